@@ -197,7 +197,7 @@ let dataPlane: [Target] = [
   library("ErasureCoding", in: "DataPlane", .speed, ["CIsal", "CMappedCoding", "Core", "Runtime"]),
   library(
     "Chunks", in: "DataPlane", .speed,
-    ["Core", "Crypto", "Disk", "ErasureCoding", "JSON", "Observability", "Runtime"]),
+    ["Core", "Crypto", "Disk", "ErasureCoding", "JSON", "Observability", "Protobuf", "Runtime"]),
   library(
     "Needles", in: "DataPlane", .speed, ["Core", "Disk", "ErasureCoding", "JSON", "Protobuf", "Runtime"]),
 ]
@@ -239,8 +239,9 @@ let services: [Target] = [
   library(
     "FileService", in: "Services", .speed,
     [
-      "Chunks", "Cluster", "CommandLine", "Core", "Database", "Disk", "FileInterface", "Log", "Namespace",
-      "Observability", "Projections", "Runtime",
+      "Chunks", "Cluster", "CommandLine", "Core", "Crypto", "Database", "Disk", "FileInterface", "Log",
+      "Namespace",
+      "Observability", "Projections", "Protobuf", "Runtime",
     ]),
   library(
     "BangumiStore", in: "Services", .size,

@@ -48,6 +48,11 @@ extension Features {
     if configuration.isInCluster, let index = features.firstIndex(where: { $0 is ReplicationFeature }) {
       features.insert(LeaderFeature(), at: index + 1)
       if features.contains(where: { $0 is RelayFeature }) { features.append(HandoverFeature()) }
+      if features.contains(where: { $0 is FilesFeature }),
+        let access = features.firstIndex(where: { $0 is AccessFeature })
+      {
+        features.insert(HolderFeature(configuration, context), at: access + 1)
+      }
     }
     self.init(features, in: context, configuration: configuration)
   }

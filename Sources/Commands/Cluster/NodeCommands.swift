@@ -202,8 +202,8 @@ struct NodeRemoveCommand: DataCommand {
     purpose: """
       Its disks are retired, and its id is never used again. A node that was not drained needs --force; the \
       last node cannot be removed, nor the one whose disks hold the file system. A node that replicates the log \
-      needs no draining; it is refused if it leads, or if too few others are in sync. Its data directory keeps the \
-      cluster's data and keys, so wipe it afterwards.
+      needs no draining; it is refused if it leads, if too few others are in sync, or if files cannot be read \
+      without it. Its data directory keeps the cluster's data and keys, so wipe it afterwards.
       """,
     examples: [
       CommandExample("varve cluster node remove alpha", "Remove a drained node."),
@@ -219,7 +219,7 @@ struct NodeRemoveCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("reason", \.reason, .reason, "Reason, kept in the event log.")
-    arguments.flag("force", \.isForced, "Remove the node although it was not drained.")
+    arguments.flag("force", \.isForced, "Remove the node although it was not drained, or files depend on it.")
     arguments.argument("NODE", \.node, .clusterName, "Name or id of the node.")
   }
 

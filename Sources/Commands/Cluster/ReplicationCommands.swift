@@ -48,6 +48,7 @@ struct ClusterJoinCommand: DataCommand {
   var advertised = ""
   var name: String?
   var isWitness = false
+  var replaces = false
   var token = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -55,11 +56,13 @@ struct ClusterJoinCommand: DataCommand {
     arguments.requiredOption("advertise", \.advertised, .advertised, advertiseMeaning)
     arguments.option("name", \.name, .clusterName, nameMeaning)
     arguments.flag("witness", \.isWitness, "Keep no data, and only take part in etcd.")
+    arguments.flag("replace", \.replaces, "Remove the lost node that has this name, and take its place.")
     arguments.argument("TOKEN", \.token, .string(bytes: 1...4096), "The output of `varve cluster token`.")
   }
 
   func execute(_ console: Console) async throws {
-    let request = ReplicationAPI.Joining(token: token, advertise: advertised, name: name, witness: isWitness)
+    let request = ReplicationAPI.Joining(
+      token: token, advertise: advertised, name: name, witness: isWitness, replace: replaces)
     try await options.report(ReplicationOperations.join, request, console) { joined in
       TerminalText.sanitized(
         "node \(joined.node) joined the cluster \(joined.cluster); start it with `varve serve`")
@@ -148,6 +151,7 @@ extension ReplicationAPI.Status {
       : "the loss of any one node" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
     let voters = etcdMembers.filter(\.voter)
     let warnings = differences + nodes.compactMap { node in node.obstacle.map { "\(node.name): \($0)" } }
+    let notes = (files.map { ["files     \($0)"] } ?? []) + warnings.map { "warning   \($0)" }
     let lines =
       [
         "cluster   \(name) (\(id))", "node      \(node), \(role)",
@@ -155,7 +159,7 @@ extension ReplicationAPI.Status {
         "in sync   \(inSync.joined(separator: ", ")); the minimum is \(inSyncMinimum)",
         "etcd      \(etcdFailure ?? "\(voters.count(where: \.responds)) of \(voters.count) voters respond")",
         "survives  \(survival)",
-      ] + warnings.map { "warning   \($0)" }
+      ] + notes
     var table = TextTable(.text("NODE"), .text("ADDRESS"), .text("STATE"), .number("LAG"), .text("ETCD"))
     for node in nodes {
       let member = etcdMembers.first { $0.name == node.name }

@@ -46,7 +46,8 @@ struct FileDiskAddCommand: DataCommand {
     purpose: """
       The node remembers the disk, so files.disks need not name it. With the name and path of a known disk, the \
       directory is prepared as its replacement. Missing chunks are then written in the background. A retired \
-      disk that is added under its old name comes back with the chunks that it has.
+      disk that is added under its old name comes back with the chunks that it has. In a cluster, a new disk \
+      is added to files.disks of its node instead.
       """,
     examples: [CommandExample("varve files disk add d /mnt/d/chunks", "Add a disk.")],
     exitCodes: ExitCodes.projections)
@@ -59,7 +60,7 @@ struct FileDiskAddCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("min-free", \.minFreeBytes, .bytes(0...1 << 50), "Space that stays free.")
-    arguments.argument("NAME", \.name, .clusterName, "Name of the disk.")
+    arguments.argument("NAME", \.name, .diskName, "Name of the disk; NODE:DISK in a cluster.")
     arguments.argument("PATH", \.path, .directory, "Directory of the disk on the node.")
   }
 
@@ -93,7 +94,7 @@ struct FileDiskRetireCommand: DataCommand {
     arguments.flag(
       "force", \.isForced,
       "Give up the chunks that cannot be moved. Stripes without spare parity are lost then.")
-    arguments.argument("NAME", \.name, .clusterName, "Name of the disk.")
+    arguments.argument("NAME", \.name, .diskName, "Name of the disk; NODE:DISK in a cluster.")
   }
 
   func execute(_ console: Console) async throws {
@@ -114,4 +115,8 @@ struct FileDiskRetireCommand: DataCommand {
     try console.print(
       "disk \(name) retired: \(disk.movedChunks.counted("chunk")) moved, \(disk.lostChunks) given up")
   }
+}
+
+extension ValueFormat where Value == String {
+  fileprivate static var diskName: ValueFormat { .string(bytes: 1...255).placeholder("NAME") }
 }

@@ -6,28 +6,25 @@ import Runtime
 ///
 /// No call waits without end. A disk is *stalled* while one of its calls makes no progress past its deadline, and calls then
 /// throw `DiskError.stalled`. A change that was given up may still take effect, but always before any change that is requested
-/// later. Calls ignore the cancellation of their task.
+/// later. A call that has begun ignores the cancellation of its task.
 protocol ChunkDisk: Sendable {
   /// True while calls wait for their turn at a disk that makes progress.
   var isBusy: Bool { get }
-  /// Equal for disks that one `sync` makes durable together. Nil before the first check, and after `close`.
-  var syncGroup: UInt64? { get }
-  var logCopy: DiskLogCopy { get }
+  /// Equal for the disks of a node that share a file system. Nil before the first check.
+  var device: UInt64? { get }
 
   /// Prepares a new disk, see `DiskMarker.initialize`.
   func initialize() async throws(ChunkError)
   /// Returns whether the marker is missing or malformed, while the directories of the chunks are still there.
   func hasLostMarker() async throws(ChunkError) -> Bool
-  /// Checks the marker, opens the disk and returns its space. It throws `DiskError.remounted` until `close`.
+  /// Checks the marker, opens the disk and returns its space.
   ///
   /// - Parameter writes: also checks that the disk stores a file.
   func check(writes: Bool) async throws(ChunkError) -> StorageSpace
   /// Reads a sample of the chunks, and counts the corrupt ones.
   func sample() async throws(ChunkError) -> (chunks: Int, corrupt: Int)
-  /// Releases the disk until the next check, so that it can be unmounted.
-  func close()
 
-  /// Writes a chunk's file, in place of one with this name that belongs to the same file. It is durable after `sync`.
+  /// Writes a chunk's file, in place of one with this name that belongs to the same file.
   func write(
     _ pieces: [ByteBuffer], as name: ChunkFileName, of fileID: UUID, _ patience: Patience
   ) async throws(ChunkError)
@@ -37,24 +34,15 @@ protocol ChunkDisk: Sendable {
   ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind>
   /// Reads a chunk's file as it is.
   func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer
-  /// Has the next read of a chunk come from the device, as far as the chunk was synced or has failed to be.
-  func dropCache(of name: ChunkFileName) async throws(ChunkError)
   /// Returns the length of a chunk's file.
   func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int
-  /// Removes chunks, and the folders that this empties. A stalled disk throws, and removes them when it responds again.
+  /// Removes chunks, and the folders that this empties. A stalled disk throws, and may remove them later.
   func remove(_ names: [ChunkFileName]) async throws(ChunkError)
-  /// Makes all that was written before durable.
-  func sync(_ patience: Patience) async throws(ChunkError)
 
   /// Lists the chunk files of a directory, and its folders. A missing directory has none.
   func list(_ directory: String) async throws(ChunkError) -> (names: [ChunkFileName], folders: [String])
   /// Reads the headers of chunks. Missing chunks are left out.
   func headers(of names: [ChunkFileName]) async throws(ChunkError) -> [FoundChunk]
-  func hasFolder(_ folder: String) async throws(ChunkError) -> Bool
-  /// Writes the index of a folder.
-  ///
-  /// - Parameter index: describes the file, and has no entries yet.
-  func write(_ index: ChunkIndex, of names: [ChunkFileName], in folder: String) async throws(ChunkError)
 }
 
 /// The time for which a caller waits for a disk. It depends on what else the caller could do.

@@ -26,6 +26,10 @@ public enum ChunkError: Error, Equatable, Sendable {
   case notRun(PoolError)
   /// A disk could not start a thread.
   case noThread(ThreadError)
+  /// A disk of a cluster has seen a later leader.
+  case fenced
+  /// The node that has a disk cannot use it.
+  case holder(String)
 
   /// True if the process lacks descriptors or threads, which says nothing about a disk.
   var isOutOfResources: Bool {
@@ -40,7 +44,8 @@ public enum ChunkError: Error, Equatable, Sendable {
 extension ChunkError: CustomStringConvertible {
   public var description: String {
     switch self {
-    case .invalid(let reason): reason
+    case .invalid(let reason), .holder(let reason): reason
+    case .fenced: "another node has taken over the disks"
     case .placement(let error): "\(error)"
     case .disk(let error): "\(error)"
     case .marker(let error): "\(error)"

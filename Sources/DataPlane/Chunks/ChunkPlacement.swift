@@ -11,6 +11,8 @@ public struct PlacementPolicy: Hashable, Sendable {
   /// The parity with which stripes are still written when so many disks have failed that not even one data chunk fits with all
   /// of it. Nil refuses such writes.
   public var parityChunksMinimum: Int?
+  /// The number of nodes that must get chunks of a new stripe; 0 outside a cluster.
+  public var nodesMinimum = 0
 
   public init() {}
 }
@@ -50,7 +52,7 @@ public struct ChunkPlacement: Hashable, Sendable {
 /// owed after each stripe is its credit, and those with the highest credits are next: so after any number of stripes
 /// each has its share, give or take one chunk.
 public struct PlacementStrategy: Sendable {
-  public let policy: PlacementPolicy
+  public internal(set) var policy: PlacementPolicy
   private var credits: [DiskNumber: Double] = [:]
   private var placements: UInt64 = 0
 
@@ -65,10 +67,12 @@ public struct PlacementStrategy: Sendable {
   /// - Parameters:
   ///   - chunkBytes: the length of a chunk's file.
   ///   - disks: all disks.
-  ///   - occupied: the disks that hold chunks of the stripe already.
+  ///   - occupied: the disks that must get none, such as those that hold chunks of the stripe already.
+  ///   - stripe: the disks of the chunks that stay, and the parity, by which `FailureDomains` limits the choice.
   ///   - attempt: rises when the chosen disks failed, and gives another order.
   public mutating func place(
-    chunks: Int, chunkBytes: Int = 0, on disks: [DiskInfo], occupied: Set<DiskNumber> = [], attempt: Int = 0
+    chunks: Int, chunkBytes: Int = 0, on disks: [DiskInfo], occupied: Set<DiskNumber> = [],
+    stripe: (disks: [DiskNumber], parity: Int) = ([], .max), attempt: Int = 0
   ) throws(PlacementError) -> ChunkPlacement {
     guard attempt < policy.attemptsMaximum else { throw .attemptsExceeded(attempt) }
     let available = disks.filter(\.takesWrites)
@@ -77,15 +81,20 @@ public struct PlacementStrategy: Sendable {
       throw .tooFewDisks(needed: policy.disksMinimum, available: available.count)
     }
     let eligible = available.filter { !occupied.contains($0.number) && $0.hasSpace(for: chunkBytes) }
-    guard !eligible.isEmpty else { throw .noDisks }
-    if eligible.count < chunks {
-      guard policy.allowsDegraded else { throw .tooFewDisks(needed: chunks, available: eligible.count) }
+    let domains = FailureDomains(disks)
+    func choose(from candidates: [DiskNumber]) -> [DiskNumber] {
+      domains.choose(chunks, of: candidates, beside: stripe.disks, parity: stripe.parity)
+    }
+    let places = choose(from: eligible.map(\.number)).count
+    guard !eligible.isEmpty, places > 0 || chunks == 0 else { throw .noDisks }
+    if places < chunks {
+      guard policy.allowsDegraded else { throw .tooFewDisks(needed: chunks, available: places) }
       let order = ordered(eligible, attempt: attempt)
       return ChunkPlacement((0..<chunks).map { order[$0 * order.count / chunks] })
     }
     let order =
       attempt == 0
-      ? takeCredits(chunks, of: eligible) : Array(ordered(eligible, attempt: attempt).prefix(chunks))
+      ? takeCredits(chunks, of: eligible, choose) : choose(from: ordered(eligible, attempt: attempt))
     return ChunkPlacement(order)
   }
 
@@ -103,10 +112,13 @@ public struct PlacementStrategy: Sendable {
   }
 
   /// The disks with the highest credits, of which each pays for its chunk.
-  private mutating func takeCredits(_ chunks: Int, of disks: [DiskInfo]) -> [DiskNumber] {
+  private mutating func takeCredits(
+    _ chunks: Int, of disks: [DiskInfo], _ choose: ([DiskNumber]) -> [DiskNumber]
+  ) -> [DiskNumber] {
     let weights = disks.map { policy.prefersMoreSpace ? Double($0.availableBytes) : 1 }
     for (disk, share) in zip(disks, Self.shares(chunks, of: weights)) {
-      credits[disk.number, default: 0] += share
+      let credit = credits[disk.number, default: 0]
+      credits[disk.number] = min(max(credit, -Self.creditMaximum), Self.creditMaximum) + share
     }
     let byCredit = disks.sorted { left, right in
       let (first, second) = (credits[left.number] ?? 0, credits[right.number] ?? 0)
@@ -114,7 +126,7 @@ public struct PlacementStrategy: Sendable {
       if left.availableBytes != right.availableBytes { return left.availableBytes > right.availableBytes }
       return left.id < right.id
     }
-    let chosen = byCredit.prefix(chunks).map(\.number)
+    let chosen = choose(byCredit.map(\.number))
     for disk in chosen { credits[disk, default: 0] -= 1 }
     // Readers need the data chunks: without the rotation they would all be on the same disks. The golden ratio spreads
     // it evenly, whatever the rhythm of the credits.
@@ -122,6 +134,9 @@ public struct PlacementStrategy: Sendable {
     placements &+= 1
     return Array(chosen[first...] + chosen[..<first])
   }
+
+  /// Failure domains can keep a disk from its share forever. Without a limit, a new disk would have to make up for that.
+  private static let creditMaximum = 16.0
 
   /// Sums of fractions differ by rounding.
   private static let equalCredits = 1e-6
@@ -148,6 +163,7 @@ public enum PlacementError: Error, Hashable, Sendable {
   /// No disk takes writes, has space and holds no chunk of the stripe.
   case noDisks
   case tooFewDisks(needed: Int, available: Int)
+  case tooFewNodes(needed: Int, available: Int)
   case severalChunks(on: DiskNumber)
   case attemptsExceeded(Int)
 }
@@ -158,6 +174,8 @@ extension PlacementError: CustomStringConvertible {
     case .invalidConfiguration(let reason): reason
     case .noDisks: "no disk takes chunks: all are offline, full, or hold this stripe already"
     case .tooFewDisks(let needed, let available): "\(needed) disks are needed, and \(available) take chunks"
+    case .tooFewNodes(let needed, let available):
+      "content must be stored on \(needed) nodes, and \(available) can take it, see `varve files disk list`"
     case .severalChunks(let disk): "disk \(disk) would hold several chunks of a stripe"
     case .attemptsExceeded(let attempts): "disks failed in each of \(attempts) attempts to write a stripe"
     }

@@ -20,6 +20,14 @@ extension ChunkStore {
     return disk
   }
 
+  /// Returns a disk for the work that only a single node does: deferred syncs, copies of the log, and folders with an index.
+  func localDisk(_ number: DiskNumber) throws(ChunkError) -> LocalChunkDisk {
+    guard let disk = try disk(number) as? LocalChunkDisk else {
+      throw .invalid("disk \(number) is not local")
+    }
+    return disk
+  }
+
   /// Prepares a new disk. Call it once in the life of a disk, see `DiskMarker.initialize`.
   public func initialize(_ number: DiskNumber) async throws(ChunkError) {
     try await disk(number).initialize()
@@ -64,7 +72,7 @@ extension ChunkStore {
     } catch {
       throw .disk(error)
     }
-    state.withLock { $0.disks.removeValue(forKey: number) }?.close()
+    (state.withLock { $0.disks.removeValue(forKey: number) } as? LocalChunkDisk)?.close()
   }
 
   /// Lets a disk take no new chunks, while `move` empties it, or ends that.
@@ -104,11 +112,11 @@ extension ChunkStore {
       change = state.withLock { state in
         state.monitor.checkSucceeded(
           number, totalBytes: space.totalBytes, availableBytes: space.availableBytes,
-          availableInodes: space.availableInodes, device: disk.syncGroup, at: time.wall)
+          availableInodes: space.availableInodes, device: disk.device, at: time.wall)
       }
     } catch {
       // It is checked when it responds again.
-      if error.isStall { return }
+      if error.isStall || error == .notRun(.cancelled) { return }
       if case .disk(.remounted) = error {
         report(state.withLock { $0.monitor.accessFailed(number, reason: "\(error)") })
         close(disk, number, reason: "\(error)")
@@ -133,7 +141,7 @@ extension ChunkStore {
   }
 
   private func close(_ disk: any ChunkDisk, _ number: DiskNumber, reason: String) {
-    if disk.syncGroup == nil { return }
+    guard let disk = disk as? LocalChunkDisk, disk.device != nil else { return }
     syncs.recordLoss(on: number, reason: reason)
     disk.close()
   }
@@ -171,7 +179,7 @@ extension ChunkStore {
     requestCheck(of: disk)
   }
 
-  private func recordStall(of disk: DiskNumber, _ isStalled: Bool) {
+  func recordStall(of disk: DiskNumber, _ isStalled: Bool) {
     report(state.withLock { $0.monitor.setStalled(disk, isStalled) })
     if !isStalled { requestCheck(of: disk) }
   }

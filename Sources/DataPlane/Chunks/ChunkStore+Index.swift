@@ -11,7 +11,7 @@ extension ChunkStore {
       let folder = hash.folder(collision: collision)
       var isUsed = used.contains(folder)
       let results = await concurrently(writable) { [self] disk throws(ChunkError) in
-        try await onDisk(disk) { disk throws(ChunkError) in try await disk.hasFolder(folder) }
+        try await onDisk(disk) { _ throws(ChunkError) in try await localDisk(disk).hasFolder(folder) }
       }
       for result in results {
         switch result {
@@ -38,8 +38,8 @@ extension ChunkStore {
     }
     let index = ChunkIndex(fileID: fileID, path: path, fileBytes: fileBytes, now: time.wall)
     let results = await concurrently(Array(Self.namesByDisk(stripes))) { [self] part throws(ChunkError) in
-      try await onDisk(part.key) { disk throws(ChunkError) in
-        try await disk.write(index, of: part.value, in: folder)
+      try await onDisk(part.key) { _ throws(ChunkError) in
+        try await localDisk(part.key).write(index, of: part.value, in: folder)
       }
     }
     for result in results { try result.get() }

@@ -16,7 +16,7 @@ extension ChunkStore {
       throw .invalid("there is no chunk \(chunk) of \(stripe)")
     }
     let bytes = try await readWhole(chunk, of: stripe)
-    let target = try checkTarget(target, for: bytes.count, of: stripe)
+    let target = try checkTarget(target, for: bytes.count, chunk, of: stripe)
     let epoch = syncs.epoch
     try await writeFile([bytes], chunk, of: stripe, to: target, .untilStalled)
     var moved = stripe
@@ -54,15 +54,18 @@ extension ChunkStore {
   }
 
   private func checkTarget(
-    _ target: DiskNumber?, for fileBytes: Int, of stripe: StoredStripe
+    _ target: DiskNumber?, for fileBytes: Int, _ chunk: Int, of stripe: StoredStripe
   ) throws(ChunkError) -> DiskNumber {
     let occupied = Set(stripe.disks.compactMap(\.self))
+    let kept = stripe.disks.indices.compactMap { $0 == chunk ? nil : stripe.disks[$0] }
     do throws(PlacementError) {
       return try state.withLock { state throws(PlacementError) in
-        let disks = state.monitor.disks.filter { target == nil || $0.number == target }
+        let disks = state.monitor.disks
+        let others = target == nil ? [] : disks.map(\.number).filter { $0 != target }
         if let target, occupied.contains(target) { throw .severalChunks(on: target) }
         let placement = try state.strategy.place(
-          chunks: 1, chunkBytes: fileBytes, on: disks, occupied: occupied, attempt: target == nil ? 0 : 1)
+          chunks: 1, chunkBytes: fileBytes, on: disks, occupied: occupied.union(others),
+          stripe: (kept, stripe.parityChunks), attempt: target == nil ? 0 : 1)
         state.monitor.used(fileBytes, on: placement.disks[0])
         return placement.disks[0]
       }
@@ -73,7 +76,7 @@ extension ChunkStore {
 
   // MARK: Removal
 
-  /// Removes the chunks of stripes, and the folders that this empties. A stalled disk does so when it responds again. Chunks
+  /// Removes the chunks of stripes, and the folders that this empties. A stalled local disk does so when it responds again. Chunks
   /// that cannot be removed are orphans, which `scan` finds.
   public func remove(_ stripes: [StoredStripe]) async {
     _ = await concurrently(Array(Self.namesByDisk(stripes))) { [self] part in

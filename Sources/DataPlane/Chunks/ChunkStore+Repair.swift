@@ -29,8 +29,8 @@ extension ChunkStore {
   public func dropCache(of stripe: StoredStripe) async {
     let results = await concurrently(Array(stripe.disks.indices)) { [self] chunk throws(ChunkError) in
       guard let number = stripe.disks[chunk] else { return }
-      try await onDisk(number) { disk throws(ChunkError) in
-        try await disk.dropCache(of: stripe.fileName(ofChunk: chunk))
+      try await onDisk(number) { _ throws(ChunkError) in
+        try await localDisk(number).dropCache(of: stripe.fileName(ofChunk: chunk))
       }
     }
     // The check reports the chunks that cannot be opened.

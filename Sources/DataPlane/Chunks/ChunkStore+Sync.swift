@@ -157,6 +157,7 @@ extension ChunkStore {
   /// Makes chunks durable that a repair, a move or a new encoding has written since an epoch, and throws if one of their disks
   /// fails or stalls. That is not one of the `syncFailures`, since the content is still in the chunks that they were made from.
   func sync(rewritten chunks: [Int], of stripe: StoredStripe, since epoch: Int) async throws(ChunkError) {
+    if isInCluster { return }
     let disks = chunks.compactMap { stripe.disks[$0] }.sorted()
     let outcome = await finish(
       syncs.add(stripe, SyncRounds.Dependency(disks: disks, spareChunks: disks.count, epoch: epoch)))
@@ -191,7 +192,7 @@ extension ChunkStore {
         (disks: disks, patience: isDurable(without: Set(disks)) ? patience : patience.extended)
       }
       let results = await concurrently(groups) { [self] group throws(ChunkError) in
-        try await disk(group.disks[0]).sync(group.patience)
+        try await localDisk(group.disks[0]).sync(group.patience)
       }
       for (group, result) in zip(groups, results) {
         if case .failure(let error) = result, error.isStall { continue }
@@ -232,7 +233,7 @@ extension ChunkStore {
     let (disks, monitor) = state.withLock { ($0.disks, $0.monitor) }
     var (groups, closed) = ([UInt64: [DiskNumber]](), [[DiskNumber]]())
     for number in numbers.sorted() {
-      guard let group = disks[number]?.syncGroup else {
+      guard let group = disks[number]?.device else {
         closed.append([number])
         continue
       }

@@ -16,7 +16,7 @@ extension ChunkStore {
     _ content: [ByteBuffer], of stripe: NewStripe
   ) async throws(ChunkError) -> StoredStripe {
     let (stored, epoch) = try await writeAroundStalledDisks(content, of: stripe)
-    syncs.add(stored, since: epoch)
+    if !isInCluster { syncs.add(stored, since: epoch) }
     return stored
   }
 
@@ -26,13 +26,21 @@ extension ChunkStore {
     _ content: [ByteBuffer], of stripe: NewStripe
   ) async throws(ChunkError) -> Written {
     let needed = stripe.coding.parityChunks + 1
+    let end = time.monotonic.advanced(by: HolderClient.offlineAfter)
     var patience = Patience.untilStalled
     while !Task.isCancelled {
-      let stalled = disks.filter(\.isStalled).map(\.number)
+      let (stalled, arrivals) = (disks.filter(\.isStalled).map(\.number), diskArrivals)
       do { return try await write(content, of: stripe, patience) } catch {
         if error.isStall { continue }
         guard case .placement = error else { throw error }
         if disks.filter(\.isStalled).map(\.number) != stalled { continue }
+        if isInCluster {
+          // A node that restarts is soon back, and its disks take writes after their checks.
+          let isUnsettled = disks.contains { $0.state == .suspect || $0.state == .validating }
+          guard isUnsettled || diskArrivals != arrivals, time.monotonic < end else { throw error }
+          do { try await time.sleep(for: .milliseconds(200)) } catch { break }
+          continue
+        }
         let usable = disks.filter {
           $0.checkedState == .online && !$0.isDraining && $0.hasSpace(for: 1 << 20)
         }
@@ -68,6 +76,7 @@ extension ChunkStore {
         failedWidth = width
       }
     }
+    try requireNodes(FailureDomains(disks).nodes)
     // This fails unless the configuration gives up parity, or lets chunks share disks.
     let spareChunks = placement.parityChunksRequired(of: coding.parityChunks, on: disks)
     return try await write(content, of: stripe, dataChunks: 1, spareChunks: spareChunks, patience)
@@ -123,7 +132,17 @@ extension ChunkStore {
     description.stripeBytes = UInt64(coding.stripeBytes)
     let epoch = try await write(
       encoded, Array(0..<codec.chunks), of: &stored, description, spareChunks: spareChunks, patience)
+    // Nodes may have failed during the write.
+    do { try requireNodes(FailureDomains(disks) { stored.disks.contains($0.number) }.nodes) } catch {
+      await remove([stored])
+      throw error
+    }
     return (stored, epoch)
+  }
+
+  private func requireNodes(_ count: Int) throws(ChunkError) {
+    let needed = placement.nodesMinimum
+    if count < needed { throw .placement(.tooFewNodes(needed: needed, available: count)) }
   }
 
   /// Writes chunks of a stripe to disks that have none of it, and sets their disks.
@@ -169,8 +188,8 @@ extension ChunkStore {
           continue
         }
         switch error {
-        case .folderTaken: ownFailure = error
-        case _ where error.isOutOfResources: ownFailure = error
+        case .folderTaken, .fenced, .notRun(.cancelled): ownFailure = error
+        case _ where error.isOutOfResources && !isInCluster: ownFailure = error
         default: if error.isStall { stall = error }
         }
         failedDisks.insert(disk)
@@ -192,17 +211,18 @@ extension ChunkStore {
     spareChunks: Int
   ) throws(PlacementError) -> ChunkPlacement {
     try state.withLock { state throws(PlacementError) in
-      let disks = state.monitor.disks
+      let (disks, kept) = (state.monitor.disks, (stripe.disks.compactMap(\.self), stripe.parityChunks))
       let placement: ChunkPlacement
       do throws(PlacementError) {
         placement = try state.strategy.place(
-          chunks: count, chunkBytes: fileBytes, on: disks, occupied: occupied, attempt: attempt)
+          chunks: count, chunkBytes: fileBytes, on: disks, occupied: occupied, stripe: kept, attempt: attempt)
       } catch {
         guard case .tooFewDisks(_, let available) = error, available < count,
           stripe.spareChunks + available >= spareChunks
         else { throw error }
         placement = try state.strategy.place(
-          chunks: available, chunkBytes: fileBytes, on: disks, occupied: occupied, attempt: attempt)
+          chunks: available, chunkBytes: fileBytes, on: disks, occupied: occupied, stripe: kept,
+          attempt: attempt)
       }
       for disk in placement.disks { state.monitor.used(fileBytes, on: disk) }
       return placement
@@ -217,6 +237,7 @@ extension ChunkStore {
     var description = description
     description.stripeVersion = stripe.version == 1 ? nil : stripe.version
     description.policyDataChunks = stripe.policyDataChunks == 0 ? nil : UInt64(stripe.policyDataChunks)
+    description.generation = generation
     let fields = description.encoded()
     var randomBytes = [UInt64](repeating: 0, count: 2 * chunks.count)
     randomBytes.withUnsafeMutableBytes { random.fill($0) }

@@ -1,4 +1,4 @@
-import Core
+public import Core
 public import Disk
 public import Observability
 public import Runtime
@@ -12,11 +12,20 @@ public struct ChunkStoreConfiguration: Sendable {
   public var placement = PlacementPolicy()
   /// The most threads with which a disk reads, and the most with which it writes.
   public var threadsPerDisk = 4
+  var generation: UUID?
 
   public init(nodeID: String, clusterID: String, disks: [DiskConfiguration]) {
     self.nodeID = nodeID
     self.clusterID = clusterID
     self.disks = disks
+  }
+
+  /// The settings for the leader of a cluster, which gets its disks by `ChunkStore.setDisks`.
+  ///
+  /// - Parameter generation: changes with each recovery of the cluster.
+  public init(generation: UUID) {
+    self.init(nodeID: "", clusterID: "", disks: [])
+    self.generation = generation
   }
 }
 
@@ -25,7 +34,7 @@ public struct ChunkStoreConfiguration: Sendable {
 /// It knows nothing of files but what it is told with each stripe: the caller stores a `StoredStripe` and passes it to
 /// every other call. It reaches each disk through a `ChunkDisk`, and goes around one that fails or stalls.
 ///
-/// A written stripe is durable after `sync`. Nothing refers to its chunks before the caller has stored the
+/// A written stripe is durable after `sync`, and in a cluster at once. Nothing refers to its chunks before the caller has stored the
 /// `StoredStripe`, so they are written under their final names.
 public final class ChunkStore: Sendable {
   struct State {
@@ -68,7 +77,12 @@ public final class ChunkStore: Sendable {
     self.onChange = onChange
     let monitor: DiskMonitor
     let strategy: PlacementStrategy
-    do { monitor = try DiskMonitor(configuration.disks, policy: configuration.monitoring) } catch {
+    do {
+      monitor =
+        configuration.generation == nil
+        ? try DiskMonitor(configuration.disks, policy: configuration.monitoring)
+        : DiskMonitor(policy: configuration.monitoring)
+    } catch {
       throw .disk(error)
     }
     do { strategy = try PlacementStrategy(configuration.placement) } catch { throw .placement(error) }
@@ -82,7 +96,12 @@ public final class ChunkStore: Sendable {
   /// Returns whether all chunks of a stripe have a place when all disks work.
   public func hasDisks(forChunks chunks: Int) -> Bool { placement.allowsDegraded || disks.count >= chunks }
 
-  public var placement: PlacementPolicy { configuration.placement }
+  public var placement: PlacementPolicy { state.withLock { $0.strategy.policy } }
+
+  /// The generation of the cluster; nil on a single node.
+  public var generation: UUID? { configuration.generation }
+
+  public var isInCluster: Bool { generation != nil }
 
   public var diskStatistics: DiskStatistics { state.withLock { $0.monitor.statistics } }
 
@@ -122,6 +141,7 @@ public final class ChunkStore: Sendable {
     guard info.state != .offline else { throw .disk(.offline(number, reason: info.lastError)) }
     do { return try await call(disk) } catch {
       if case .file(let cause) = error { recordFailure(of: number, cause) }
+      if case .holder(let reason) = error { recordFailure(of: number, reason: reason) }
       throw error
     }
   }

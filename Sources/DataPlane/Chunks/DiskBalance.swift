@@ -8,8 +8,10 @@ public struct DiskBalance: Sendable {
 
   private var disks: [DiskInfo]
   private let mean: Double
+  private let domains: FailureDomains
 
   public init(_ disks: [DiskInfo]) {
+    domains = FailureDomains(ofAll: disks)
     let disks = disks.filter { $0.takesWrites && $0.totalBytes > 0 }
     let fileSystems = disks.filter { disk in disks.first(where: disk.sharesFileSystem)?.number == disk.number
     }
@@ -28,11 +30,13 @@ public struct DiskBalance: Sendable {
   public mutating func move(of stripe: StripeLayout) -> (chunk: Int, target: DiskNumber)? {
     let bytes = stripe.chunkFileBytes
     let sources = disks.filter { stripe.disks.contains($0.number) && $0.usagePercent > mean }
+    guard let source = sources.max(by: { $0.usagePercent < $1.usagePercent }) else { return nil }
+    let kept = stripe.disks.compactMap(\.self).filter { $0 != source.number }
     let targets = disks.filter {
       !stripe.disks.contains($0.number) && $0.usagePercent < mean && $0.hasSpace(for: bytes)
+        && domains.admits($0.number, beside: kept, parity: stripe.parityChunks)
     }
-    guard let source = sources.max(by: { $0.usagePercent < $1.usagePercent }),
-      let target = targets.min(by: { $0.usagePercent < $1.usagePercent }),
+    guard let target = targets.min(by: { $0.usagePercent < $1.usagePercent }),
       let chunk = stripe.disks.firstIndex(of: source.number),
       max(source.usagePercent - mean, mean - target.usagePercent) >= Self.deviationToEnd
     else { return nil }

@@ -98,13 +98,9 @@ public struct DiskLogCopy: Sendable {
   }
 }
 
-extension LocalChunkDisk {
-  var logCopy: DiskLogCopy { DiskLogCopy(self) }
-}
-
 extension ChunkStore {
   public func logCopy(on number: DiskNumber) throws(ChunkError) -> DiskLogCopy {
-    var copy = try disk(number).logCopy
+    var copy = DiskLogCopy(try localDisk(number))
     // Between two checks of the disk, chunks would otherwise take the inodes that are to stay free.
     copy.willCreate = { [weak self] in self?.state.withLock { $0.monitor.used(0, on: number) } }
     return copy

@@ -9,6 +9,8 @@ public struct DiskConfiguration: Hashable, Sendable {
   public var path: FilePath
   /// Space that new chunks leave free.
   public var minFreeBytes: UInt64
+  /// Nil outside a cluster.
+  public var site: DiskSite?
 
   public static let minFreeBytesDefault: UInt64 = 1 << 30
 
@@ -57,13 +59,15 @@ public enum DiskState: String, Hashable, Sendable {
 
 /// A disk with its state and space.
 public struct DiskInfo: Hashable, Sendable {
-  public let configuration: DiskConfiguration
+  public internal(set) var configuration: DiskConfiguration
   /// The state by the results of calls and checks.
   var checkedState = DiskState.offline
   /// True while a call makes no progress past its deadline. Chunks are read only if the others do not suffice.
   public internal(set) var isStalled = false
-  /// True while the disk's chunks are moved to others, and it gets no new ones.
-  public internal(set) var isDraining = false
+  /// True while it is offline because its node cannot be reached.
+  var isUnreachable = false
+  /// True while this disk alone is drained.
+  public internal(set) var isRetiring = false
   public internal(set) var totalBytes: UInt64 = 0
   public internal(set) var availableBytes: UInt64 = 0
   /// Nil if the file system has no limit for them.
@@ -84,10 +88,13 @@ public struct DiskInfo: Hashable, Sendable {
   public var lastError: String? { isStalled ? "it does not respond" : failure }
   public var number: DiskNumber { configuration.number }
   public var id: String { configuration.id }
+  public var node: String? { configuration.site?.node }
   public var usedBytes: UInt64 { totalBytes - min(totalBytes, availableBytes) }
   public var usagePercent: Double {
     totalBytes == 0 ? 0 : Double(usedBytes) / Double(totalBytes) * 100
   }
+  /// True while the disk's chunks are moved to others, and it gets no new ones.
+  public var isDraining: Bool { isRetiring || configuration.site?.isDraining == true }
   public var takesWrites: Bool { state == .online && !isDraining }
   /// True if the disk is in use and has no space for a long chunk.
   public var isFull: Bool { isFull(for: 0) }
@@ -111,7 +118,7 @@ public struct DiskInfo: Hashable, Sendable {
   func usableBytes(of bytes: UInt64) -> UInt64 { bytes - min(bytes, configuration.minFreeBytes) }
 
   func sharesFileSystem(with other: DiskInfo) -> Bool {
-    number == other.number || device != nil && device == other.device
+    number == other.number || device != nil && device == other.device && node == other.node
   }
 
   /// Counts a new file.
@@ -155,6 +162,9 @@ public struct DiskMonitor: Sendable {
     for disk in disks { try add(disk) }
   }
 
+  /// Creates the monitor of a cluster, which has no disks before `setDisks`.
+  init(policy: DiskMonitoringPolicy) { self.policy = policy }
+
   public subscript(number: DiskNumber) -> DiskInfo? { index(of: number).map { disks[$0] } }
 
   private func index(of number: DiskNumber) -> Int? { disks.firstIndex { $0.number == number } }
@@ -175,13 +185,23 @@ public struct DiskMonitor: Sendable {
     disks.insert(DiskInfo(disk), at: disks.firstIndex { $0.number > disk.number } ?? disks.endIndex)
   }
 
+  /// Replaces the disks, and keeps the states of those that stay. A new one is suspect, so that reads wait for its node.
+  mutating func setDisks(_ configurations: [DiskConfiguration]) {
+    disks = configurations.sorted { $0.number < $1.number }.map { configuration in
+      var disk = self[configuration.number] ?? DiskInfo(configuration)
+      if self[configuration.number] == nil { disk.checkedState = .suspect }
+      disk.configuration = configuration
+      return disk
+    }
+  }
+
   public mutating func remove(_ number: DiskNumber) throws(DiskError) {
     guard let index = index(of: number) else { throw .notFound(number) }
     disks.remove(at: index)
   }
 
   public mutating func setDraining(_ number: DiskNumber, _ isDraining: Bool) {
-    if let index = index(of: number) { disks[index].isDraining = isDraining }
+    if let index = index(of: number) { disks[index].isRetiring = isDraining }
   }
 
   // MARK: Events
@@ -228,7 +248,16 @@ public struct DiskMonitor: Sendable {
   public mutating func setStalled(_ number: DiskNumber, _ isStalled: Bool) -> DiskChange? {
     guard let index = index(of: number) else { return nil }
     let before = disks[index].state
-    disks[index].isStalled = isStalled
+    (disks[index].isStalled, disks[index].isUnreachable) = (isStalled, false)
+    return change(index, from: before)
+  }
+
+  /// Takes a disk offline whose node has been away for so long that no call should wait for it.
+  mutating func setUnreachable(_ number: DiskNumber, reason: String) -> DiskChange? {
+    guard let index = index(of: number) else { return nil }
+    let before = disks[index].state
+    (disks[index].isStalled, disks[index].isUnreachable) = (false, true)
+    _ = change(index, to: .offline, reason)
     return change(index, from: before)
   }
 

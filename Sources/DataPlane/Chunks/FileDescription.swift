@@ -1,4 +1,4 @@
-import Core
+public import Core
 public import Runtime
 
 /// Facts about a file that each of its chunks repeats, so that the metadata can be rebuilt from chunks alone. All are
@@ -28,6 +28,8 @@ public struct FileDescription: Hashable, Sendable {
   public var stripeVersion: UInt64?
   /// The data chunks of the stripe's policy, if the disks allowed only fewer.
   public var policyDataChunks: UInt64?
+  /// The generation of the cluster that has written the chunk; nil for a single node.
+  public var generation: UUID?
 
   /// The longest path that fits into a header.
   public static let pathBytesMaximum = 3800
@@ -55,12 +57,14 @@ public struct FileDescription: Hashable, Sendable {
     case stripeVersion = 5
     case stripeBytes = 6
     case policyDataChunks = 7
+    case generation = 8
 
     /// Nil for any length.
     var bytes: Int? {
       switch self {
       case .path: nil
       case .owner: 12
+      case .generation: 16
       case .fileBytes, .modified, .stripeVersion, .stripeBytes, .policyDataChunks: 8
       }
     }
@@ -92,6 +96,12 @@ public struct FileDescription: Hashable, Sendable {
     append(.stripeVersion, stripeVersion)
     append(.stripeBytes, stripeBytes)
     append(.policyDataChunks, policyDataChunks)
+    if let generation {
+      fields.append(Field.generation.rawValue)
+      fields.append(littleEndian: UInt16(16))
+      fields.append(bigEndian: generation.high)
+      fields.append(bigEndian: generation.low)
+    }
     return fields
   }
 
@@ -123,6 +133,10 @@ public struct FileDescription: Hashable, Sendable {
       case .stripeVersion: stripeVersion = load()
       case .stripeBytes: stripeBytes = load()
       case .policyDataChunks: policyDataChunks = load()
+      case .generation:
+        generation = UUID(
+          high: UInt64(bigEndian: value.loadUnaligned(as: UInt64.self)),
+          low: UInt64(bigEndian: value.loadUnaligned(fromByteOffset: 8, as: UInt64.self)))
       }
     }
   }

@@ -18,6 +18,8 @@ final class LocalChunkDisk: ChunkDisk {
   let queue: DiskQueue
   private let number: DiskNumber
   private let marker: DiskMarker
+  /// True if a write returns only when its chunk is durable. Otherwise that takes a `sync`.
+  private let syncsWrites: Bool
   private let time: any TimeSource
   private let random: any RandomSource
   private let log: Logger
@@ -25,12 +27,14 @@ final class LocalChunkDisk: ChunkDisk {
 
   /// - Parameter onStall: called with true when the disk stalls, and with false when it responds again.
   init(
-    _ disk: DiskConfiguration, of store: ChunkStoreConfiguration, files: any FileSystem, time: any TimeSource,
+    _ disk: DiskConfiguration, of store: ChunkStoreConfiguration, syncsWrites: Bool = false,
+    files: any FileSystem, time: any TimeSource,
     random: any RandomSource, log: Logger, onStall: @escaping @Sendable (Bool) -> Void
   ) throws(ChunkError) {
     root = disk.path
     number = disk.number
     marker = DiskMarker(diskID: disk.id, nodeID: store.nodeID, clusterID: store.clusterID)
+    self.syncsWrites = syncsWrites
     self.files = files
     self.time = time
     self.random = random
@@ -45,7 +49,8 @@ final class LocalChunkDisk: ChunkDisk {
 
   var isBusy: Bool { queue.isBusy }
 
-  var syncGroup: UInt64? { state.withLock { $0.root?.device } }
+  /// One `sync` covers all disks of a device. Nil after `close`.
+  var device: UInt64? { state.withLock { $0.root?.device } }
 
   /// Runs calls of the file system on the queue, see `DiskQueue.run`.
   func run<Output: Sendable>(
@@ -60,11 +65,23 @@ final class LocalChunkDisk: ChunkDisk {
 
   // MARK: Checks
 
-  func initialize() async throws(ChunkError) {
+  func initialize() async throws(ChunkError) { try await initialize(with: marker) }
+
+  func initialize(with marker: DiskMarker) async throws(ChunkError) {
     try await queue.run(.sync, .untilStalled.extended) { [self] _ throws(ChunkError) in
       do throws(DiskMarkerError) {
         try marker.initialize(root, isKnown: true, at: time.wall, in: files)
       } catch { throw .marker(error) }
+    }
+  }
+
+  /// Returns nil if there is none.
+  func readMarker() async throws(ChunkError) -> DiskMarker? {
+    try await queue.run(.read) { [self] _ throws(ChunkError) -> DiskMarker? in
+      do throws(DiskMarkerError) { return try DiskMarker(at: root, in: files) } catch {
+        guard case .missing = error else { throw .marker(error) }
+        return nil
+      }
     }
   }
 
@@ -81,6 +98,11 @@ final class LocalChunkDisk: ChunkDisk {
   }
 
   func check(writes: Bool) async throws(ChunkError) -> StorageSpace {
+    try await check(for: marker, writes: writes)
+  }
+
+  /// It throws `DiskError.remounted` until `close`.
+  func check(for marker: DiskMarker, writes: Bool) async throws(ChunkError) -> StorageSpace {
     try await queue.run(writes ? .change : .read) { [self] progress throws(ChunkError) in
       do throws(DiskMarkerError) {
         let found = try DiskMarker(at: root, in: files)
@@ -127,6 +149,7 @@ final class LocalChunkDisk: ChunkDisk {
     }
   }
 
+  /// Releases the disk until the next check, so that it can be unmounted.
   func close() { _ = state.withLock { $0.root.take() } }
 
   /// Checks that the disk takes writes. A full disk passes: its chunks can be read.
@@ -181,6 +204,7 @@ final class LocalChunkDisk: ChunkDisk {
 
   // MARK: Syncing
 
+  /// Makes all that was written before durable.
   func sync(_ patience: Patience) async throws(ChunkError) {
     guard let (file, device) = state.withLock({ $0.root }) else { throw .disk(.offline(number, reason: nil)) }
     try await queue.run(.sync, patience) { [self] _ in
@@ -273,6 +297,7 @@ final class LocalChunkDisk: ChunkDisk {
     }
   }
 
+  /// Has the next read of a chunk come from the device, as far as the chunk was synced or has failed to be.
   func dropCache(of name: ChunkFileName) async throws(ChunkError) {
     try await run(.read) { [self] _ throws(FileError) in
       let file = try files.open(root / name.path, .read)
@@ -345,7 +370,11 @@ final class LocalChunkDisk: ChunkDisk {
         case .created(let file, let replaces):
           isCreated = true
           try file.write(gathering: pieces, at: 0)
-          if bytes >= Self.writeBackBytes { try file.startWriteBack(at: 0, length: bytes) }
+          if syncsWrites {
+            try makeDurable(file, as: name)
+          } else if bytes >= Self.writeBackBytes {
+            try file.startWriteBack(at: 0, length: bytes)
+          }
           try file.close()
           // The caller has put the chunk on another disk. A stripe may still name a file that was replaced.
           if !replaces, !progress.isAwaited { discard(name, isCreated: true) }
@@ -357,6 +386,14 @@ final class LocalChunkDisk: ChunkDisk {
       }
     }
     if let owner { throw .folderTaken(name.folder, by: owner) }
+  }
+
+  /// Unlike a sync of the file system, this does not wait for the data of other programs, and its error concerns only this chunk.
+  private func makeDurable(_ file: File, as name: ChunkFileName) throws(FileError) {
+    let directory = (root / name.path).parent
+    try file.syncData()
+    try files.syncDirectory(directory)
+    if name.hasOwnFolder { try files.syncDirectory(directory.parent) }
   }
 
   private enum Creation {
@@ -435,6 +472,9 @@ final class LocalChunkDisk: ChunkDisk {
     if name.hasOwnFolder { try files.removeIfEmpty(root / name.folder) }
   }
 
+  /// Writes the index of a folder.
+  ///
+  /// - Parameter new: describes the file, and has no entries yet.
   func write(_ new: ChunkIndex, of names: [ChunkFileName], in folder: String) async throws(ChunkError) {
     try await run(.change) { [self] progress throws(FileError) in
       let (path, now) = (root / folder / ChunkIndex.fileName, new.modified)

@@ -36,12 +36,20 @@ public struct RedundancyRules: Sendable {
     case widen
     /// Moves chunks that share a disk apart.
     case spread
+    /// Encodes it again, since it would not survive the loss of a node or of another failure domain.
+    case disperse
+    /// Moves its chunks off a node that is drained.
+    case drain
   }
 
   private let policy: PlacementPolicy
   private let disks: [DiskInfo]
   private let states: [DiskNumber: DiskState]
   private let emptied: Set<DiskNumber>
+  private let sites: [DiskNumber: DiskSite]
+  private let domains: FailureDomains
+  /// False while so many nodes are away that a new encoding would survive less than the old one.
+  private let hasEnoughDomains: Bool
 
   /// - Parameter emptied: disks that work, but lack chunks which they should have.
   public init(_ policy: PlacementPolicy, disks: [DiskInfo], emptied: Set<DiskNumber> = []) {
@@ -49,6 +57,9 @@ public struct RedundancyRules: Sendable {
     self.disks = disks
     self.emptied = emptied
     states = Dictionary(disks.map { ($0.number, $0.state) }) { first, _ in first }
+    sites = disks.reduce(into: [:]) { $0[$1.number] = $1.configuration.site }
+    domains = FailureDomains(ofAll: disks)
+    hasEnoughDomains = FailureDomains(disks).level == domains.level
   }
 
   /// Returns the number of disks that the stripe can lose, whichever they are; nil if it cannot be read.
@@ -57,11 +68,43 @@ public struct RedundancyRules: Sendable {
   public func spareDisks(of stripe: StripeLayout) -> Int? {
     let reachable = stripe.disks.compactMap(\.self).filter { states[$0] ?? .offline != .offline }
     guard reachable.count >= stripe.dataChunks else { return nil }
-    return Self.spareDisks(reachable.filter(isSound), dataChunks: stripe.dataChunks)
+    return Self.spare(reachable.filter(isSound), dataChunks: stripe.dataChunks)
   }
 
-  /// Returns the number of disks that can be lost before fewer than `dataChunks` chunks are left.
-  static func spareDisks(_ chunks: [DiskNumber], dataChunks: Int) -> Int {
+  /// Returns the number of nodes of a cluster that the stripe can lose, whichever they are.
+  public func spareNodes(of stripe: StripeLayout) -> Int {
+    Self.spare(soundDisks(of: stripe).map { sites[$0]?.node }, dataChunks: stripe.dataChunks)
+  }
+
+  /// Returns true if the stripe could not be read without a node.
+  public func depends(_ stripe: StripeLayout, on node: String) -> Bool {
+    stripe.disks.contains { $0.flatMap { sites[$0]?.node } == node }
+      && soundDisks(of: stripe).count { sites[$0]?.node != node } < stripe.dataChunks
+  }
+
+  /// Returns true if the stripe has a chunk on a node that is drained.
+  public func isOnDrainingNode(_ stripe: StripeLayout) -> Bool {
+    stripe.disks.contains { $0.flatMap { sites[$0]?.isDraining } == true }
+  }
+
+  /// Returns true if a new encoding of a stripe is worth more than the old one.
+  public func prefers(_ new: StripeLayout, to old: StripeLayout) -> Bool {
+    guard !new.disks.contains(nil), !isCrowded(new) else { return false }
+    let isComplete = old.disks.allSatisfy { $0.flatMap { states[$0] } != nil }
+    return !isComplete || new.dataChunks > old.dataChunks || isCrowded(old)
+      || disks.contains { $0.isDraining && old.disks.contains($0.number) }
+  }
+
+  private func isCrowded(_ stripe: StripeLayout) -> Bool {
+    domains.isCrowded(stripe.disks.compactMap(\.self), parity: stripe.parityChunks)
+  }
+
+  private func soundDisks(of stripe: StripeLayout) -> [DiskNumber] {
+    stripe.disks.compactMap(\.self).filter(isSound)
+  }
+
+  /// Returns the number of disks or nodes that can be lost before fewer than `dataChunks` chunks are left.
+  private static func spare(_ chunks: [some Hashable], dataChunks: Int) -> Int {
     var (left, spare) = (chunks.count, 0)
     for count in Dictionary(chunks.map { ($0, 1) }, uniquingKeysWith: +).values.sorted(by: >) {
       left -= count
@@ -86,15 +129,19 @@ public struct RedundancyRules: Sendable {
     let used = stripe.disks.compactMap(\.self).filter { states[$0] != nil }
     if used.contains(where: { emptied.contains($0) && states[$0] == .online }) { return .repair }
     let (lost, shared) = (stripe.disks.count - used.count, used.count - Set(used).count)
-    if lost == 0 && shared == 0 && !stripe.isNarrow { return nil }
-    let unused = disks.count {
+    let (isCrowded, isDrained) = (isCrowded(stripe), isOnDrainingNode(stripe))
+    if lost == 0 && shared == 0 && !stripe.isNarrow && !isCrowded && !isDrained { return nil }
+    let free = disks.filter {
       $0.takesWrites && !used.contains($0.number) && $0.hasSpace(for: stripe.chunkFileBytes)
     }
+    let unused = domains.choose(of: free.map(\.number), beside: used, parity: stripe.parityChunks).count
+    guard hasEnoughDomains else { return lost > 0 && unused > 0 ? .repair : nil }
     let width = policy.dataChunks(
       upTo: max(stripe.dataChunks, stripe.policyDataChunks), parityChunks: stripe.parityChunks,
       contentBytes: stripe.contentBytes, on: disks)
     if lost > unused && width != nil { return .narrow }
     if lost > 0 { return unused > 0 ? .repair : nil }
+    if width != nil && (isCrowded || isDrained) { return isCrowded ? .disperse : .drain }
     if let width, width > stripe.dataChunks { return .widen }
     return shared > 0 && unused >= shared ? .spread : nil
   }

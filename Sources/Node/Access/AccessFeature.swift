@@ -88,7 +88,9 @@ package struct AccessFeature: NodeFeature {
 
   private func readKeyFiles(_ scope: FeatureScope) throws {
     let path = configuration.files.identitiesPath(data: scope.data)
-    try FileIdentities.createLocal(in: path)
+    let shared =
+      configuration.isInCluster ? try ClusterDirectory(in: scope.data).sharedKey(for: "local user") : nil
+    try FileIdentities.createLocal(in: path, shared: shared)
     let directory = IdentityDirectory(
       path, into: rules.principals, time: scope.time, logger: scope.context.logger("files"))
     try directory.reload()

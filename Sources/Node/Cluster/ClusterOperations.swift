@@ -37,15 +37,6 @@ package enum ClusterOperations {
     let (id, roster) = try await ClusterFounding(call.node.configuration, on: call.node.loop).found(
       request.name, policy: policy, advertised: advertised, nodeName: request.nodeName)
     if roster.name != request.name { call.warn("the cluster keeps its name \(roster.name)") }
-    // The command may have been given only the data directory, and not the node's configuration.
-    let topics = try await call.node.blocking { [node = call.node] in
-      try node.logDirectory().topics().map(\.name.text)
-    }
-    if topics.contains("files") {
-      call.warn(
-        "this node has a file system, which a cluster does not serve; to make it a single node again, delete "
-          + "cluster, etcd and log/replica in its data directory before it starts")
-    }
     return ClusterAPI.Change(cluster: id.description)
   }
 
@@ -102,7 +93,8 @@ package enum ClusterOperations {
   }
 
   package static let drainNode = NodeOperation(
-    "cluster node drain", .post, "/nodes/{node}/drain", right: .manage, "Send a node no new data.",
+    "cluster node drain", .post, "/nodes/{node}/drain", right: .manage,
+    "Send a node no new data, and move its chunks to others.",
     example: ClusterAPI.Drain(node: "alpha", reason: "new disks")
   ) { request, call in
     try await call.submit(.drain(try await call.target(request.node).id, reason: request.reason ?? ""))
@@ -131,11 +123,16 @@ package enum ClusterOperations {
         }
       }
       if let node {
-        try await control.askLeader(.remove(node.name))
+        try await control.askLeader(request.force ? .forceRemove(node.name) : .remove(node.name))
         return ClusterAPI.Change()
       }
     }
-    let id = try await call.target(request.node).id
+    let member = try await call.target(request.node)
+    let id = member.id
+    if call.node.configuration.isInCluster {
+      if !request.force { try await call.node.requireRunning().requireFiles(without: member.name) }
+      return try await call.submit(.remove(id, reason: request.reason ?? "", isForced: request.force))
+    }
     let disks = try await call.query { queries throws(DatabaseError) in try await queries.disks(of: id) }
     // Draining a node moves no chunks, and the file system's disks are on the machine with the log.
     let used = try await call.node.blocking {

@@ -15,27 +15,14 @@ extension ReplicationStatus {
   /// - Parameter members: those of the domain, with the removed ones.
   func changes(to members: [ClusterNode], now: Timestamp) -> [ClusterCommand] {
     let (roster, leader) = (leadership.roster, leadership.leader.node)
-    var gone = members.filter { member in
-      member.id.isDerived && member.standing != .removed
-        && !roster.nodes.contains { $0.id.memberID == member.id }
-    }
-    // A recovered node has a new key. Its former member keeps the name for as long as it is the last one, which cannot be removed.
-    if members.count(where: { $0.standing != .removed }) == gone.count {
-      gone.removeAll { $0.name == roster.name(of: leader) }
-    }
-    func member(_ node: Roster.Node) -> ClusterNode? {
-      members.first { $0.id == node.id.memberID }
-        ?? members.first { member in
-          member.name == node.name && member.standing != .removed && !gone.contains { $0.id == member.id }
-        }
-    }
+    let gone = departed(among: members)
     let removals = gone.map {
       ClusterCommand.remove($0.id, reason: "it has left the cluster", isForced: true)
     }
-    let detector = roster[leader].flatMap(member).flatMap { $0.standing == .removed ? nil : $0.id }
+    let detector = member(leader, among: members).flatMap { $0.standing == .removed ? nil : $0.id }
     var commands: [ClusterCommand] = []
     for node in roster.nodes {
-      guard let member = member(node) else {
+      guard let member = member(node.id, among: members) else {
         commands.append(.join(NewNode(id: node.id.memberID, name: node.name, addresses: [node.multiaddress])))
         continue
       }
@@ -53,13 +40,31 @@ extension ReplicationStatus {
     // A removal frees a name that a new node may need. But the last member cannot be removed, and then it comes second.
     return members.count { $0.standing != .removed } > gone.count ? removals + commands : commands + removals
   }
+
+  /// Finds a node of the roster in the domain. The first node may have been a member before it had a key.
+  func member(_ id: PeerID, among members: [ClusterNode]) -> ClusterNode? {
+    guard let node = leadership.roster[id] else { return nil }
+    let memberID = id.memberID
+    return members.first { $0.id == memberID }
+      ?? members.first {
+        $0.name == node.name && $0.standing != .removed && !departed(among: members).contains($0)
+      }
+  }
+
+  private func departed(among members: [ClusterNode]) -> [ClusterNode] {
+    let (roster, leader) = (leadership.roster, leadership.leader.node)
+    var gone = members.filter { member in
+      member.id.isDerived && member.standing != .removed
+        && !roster.nodes.contains { $0.id.memberID == member.id }
+    }
+    // A recovered node has a new key. Its former member keeps the name for as long as it is the last one, which cannot be removed.
+    if members.count(where: { $0.standing != .removed }) == gone.count {
+      gone.removeAll { $0.name == roster.name(of: leader) }
+    }
+    return gone
+  }
 }
 
 extension PeerID {
   var memberID: NodeID { NodeID(UUID(version5: .urls, name: "/p2p/\(self)")) }
-}
-
-extension NodeID {
-  /// True if it was computed from the key of a node. Those that the domain generates have version 7.
-  fileprivate var isDerived: Bool { uuid.version == 5 }
 }

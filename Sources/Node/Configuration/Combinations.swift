@@ -21,12 +21,12 @@ package struct Combination: Sendable {
     Combination("access", AccessFeature.self, [:]),
     Combination("sync.http.listen", SyncFeature.self, [:]),
     Combination(
-      "sync.files.store: disk", if: { $0.sync.isEnabled && $0.sync.files.store == .disk },
+      "sync.files.store: disk", if: { $0.sync.isEnabled && $0.blobStore == .disk },
       [
         .followedNode:
           "other nodes would not find the files; set it to s3, with one bucket for all, or to none"
       ],
-      inCluster: "the next leader would not find the files; set it to s3, with one bucket for all, or to none"
+      inCluster: "the next leader would not find the files; leave it unset, and they move into the cluster"
     ),
     Combination(
       "bangumi.http.listen", CatalogueTablesFeature.self,
@@ -43,8 +43,7 @@ package struct Combination: Sendable {
     Combination("canal", CaptureFeature.self, outside("captured changes are written to the node's own log")),
     Combination(
       "files.disks", FilesFeature.self,
-      outside("the file system has one writer, which copies the segments of its own log to the disks"),
-      inCluster: "the chunks are on the disks of one node, where the next leader would not find them"),
+      outside("the file system has one writer, which copies the segments of its own log to the disks")),
     Combination("kafka.listen", KafkaFeature.self, onUnusedLog),
     Combination("grpc.listen", GRPCFeature.self, onUnusedLog),
     Combination("bridges", BridgesFeature.self, onUnusedLog),
@@ -98,7 +97,10 @@ extension NodeConfiguration {
         .configuration,
         "\(logPlace.setting) cannot be set in a cluster: the events are in the log that its nodes replicate")
     }
-    var conflicts = Combination.table.compactMap { $0.conflict(in: self, inCluster: inCluster) }
+    var checked = self
+    if inCluster { checked.sync.files.store = sync.files.store ?? .cluster }
+    var conflicts = Combination.table.compactMap { $0.conflict(in: checked, inCluster: inCluster) }
+    if inCluster { conflicts += files.conflictsInCluster }
     if logPlace == .kafka && follow.node != nil {
       conflicts.insert(
         "follow.node cannot be set with \(logPlace.setting): the events can be in one place only", at: 0)
@@ -109,5 +111,20 @@ extension NodeConfiguration {
       hint: logPlace == .kafka
         ? "other programs use the Kafka cluster itself; the rest needs a node with \(LogPlace.ownLog.setting)"
         : follow.node.map { "the node that has the log is \($0)" })
+  }
+}
+
+extension FilesConfiguration {
+  fileprivate var conflictsInCluster: [String] {
+    [
+      (
+        "mounts", !mounts.isEmpty,
+        "such a mount would end with a failover; run `varve mount` with the addresses of the nodes instead"
+      ),
+      (
+        "allow_fewer_disks", allowsFewerDisks,
+        "stripes get fewer data chunks instead, so that they survive the loss of a node"
+      ),
+    ].compactMap { key, isSet, reason in isSet ? "files.\(key) cannot be set in a cluster: \(reason)" : nil }
   }
 }

@@ -1,5 +1,6 @@
 import CommandLine
 import Core
+import FileService
 import LogReplication
 import Observability
 import Runtime
@@ -13,6 +14,18 @@ extension Features {
 
   /// True if this process may append to its log. Outside a cluster it always may.
   var isLeading: Bool { !isInCluster || clusterStatus?.role == .leader }
+
+  /// Throws if files could not be read without a node. Call it on the leader.
+  func requireFiles(without node: String) async throws {
+    guard let configuration, FilesFeature.isEnabled(in: configuration) else { return }
+    let stripes = try await running(FilesFeature.self).administrator.stripes(dependingOn: node)
+    if stripes == 0 { return }
+    throw CommandFailure(
+      .data, "\(stripes.counted("stripe")) of files cannot be read without the disks of \(node)",
+      hint:
+        "bring the nodes and disks back that are away, or run `varve cluster node drain \(node)` and wait; "
+        + "with `varve cluster node remove --force` the stripes are lost unless a new node gets these disks")
+  }
 
   /// The refusal of a change on a node that does not lead.
   var notLeader: CommandFailure {

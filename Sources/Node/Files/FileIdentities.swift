@@ -1,4 +1,5 @@
 import Core
+import Crypto
 package import Disk
 import FilesProtocol
 import Glibc
@@ -18,16 +19,16 @@ package enum FileIdentities {
 
   /// Creates the key of the local user, if it is missing. It has the user and groups of this process, so that files which
   /// commands store belong to the same user as those in the node's mounts.
-  static func createLocal(in directory: FilePath) throws {
+  ///
+  /// - Parameter shared: the key that all nodes of a cluster use, since a follower relays its commands to the leader.
+  static func createLocal(in directory: FilePath, shared: SecretBytes? = nil) throws {
     let files = LocalFileSystem()
     try files.createDirectories(directory)
     let path = file(of: localUser, in: directory)
     if try files.exists(path) { return }
-    var key = ByteBuffer()
-    key.append(repeating: 0, count: FileUser.Limit.keyBytes.lowerBound)
-    key.withMutableReadableBytes { SystemRandom().fill($0) }
+    let key = shared ?? SecretBytes(randomCount: FileUser.Limit.keyBytes.lowerBound)
     let user = Caller.process
-    var content = "\(Hex.encode(key.readable))\nuid=\(user.user)\ngid=\(user.group)\nrole=admin\n"
+    var content = "\(key.withBytes { Hex.encode($0) })\nuid=\(user.user)\ngid=\(user.group)\nrole=admin\n"
     let groups = user.groups.filter { $0 != user.group }.prefix(FileUser.Limit.groups)
     if !groups.isEmpty { content += "groups=\(groups.map { "\($0)" }.joined(separator: ","))\n" }
     try files.replace(atomically: path, with: ByteBuffer(content))

@@ -4,7 +4,9 @@ import Disk
 import FileInterface
 import FileService
 import FilesGateway
+import HTTPServer
 import Log
+import LogReplication
 import Mount
 import Namespace
 import Observability
@@ -16,25 +18,39 @@ package struct FilesAPIFeature: NodeFeature {
   package static let listener: ListenerStatus? = ListenerStatus("files-api", path: nil)
 
   package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
-    FilesFeature.keyToEnable(in: configuration)
-      ?? (configuration.files.addresses.isEmpty ? "files.listen" : nil)
+    // The disk that a cluster has only for blobs opens no port.
+    !configuration.files.isEnabled
+      ? "files.disks" : configuration.files.addresses.isEmpty ? "files.listen" : nil
   }
 
   private let configuration: FilesConfiguration
+  private let addresses: [SocketAddress]
 
-  package init(_ node: NodeConfiguration, _ context: NodeContext) { configuration = node.files }
+  package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+    configuration = node.files
+    addresses = try configuration.addresses.map { try SocketAddress(resolving: $0, key: "files.listen") }
+    let server = HTTPServer.Configuration(name: Self.name, addresses: addresses)
+    context.provide(
+      RelayedPort(listener: ListenerStatus(Self.name, path: nil).at([], isEncrypted: true), server: server))
+  }
 
   /// Returns the addresses on which it listens.
   package func start(_ scope: FeatureScope) async throws -> [SocketAddress] {
     let files = try await scope.need(FilesFeature.self)
     let principals = try await scope.need(AccessFeature.self).rules.principals
-    var settings = FilesServer.Configuration(
-      addresses: try configuration.addresses.map { try SocketAddress(resolving: $0, key: "files.listen") })
+    var settings = FilesServer.Configuration(addresses: addresses)
     settings.service = configuration.api
     settings.service.lifetime = configuration.lease
-    // Disks can also lose writes while the machine keeps running.
-    settings.service.bootID =
-      try Self.bootID() + (files.service.rollbackTime.map { "/\($0.nanoseconds)" } ?? "")
+    if let relay = scope.features.started(RelayFeature.self) ?? nil {
+      // A cluster loses changes only in the recovery from a disaster.
+      settings.service.bootID = "\(relay.replicator.status.leadership.generation)"
+      settings.service.offersDirectReads = true
+      settings.openPort = { try await relay.handOver(Self.name, to: $0) }
+    } else {
+      // Disks can also lose writes while the machine keeps running.
+      settings.service.bootID =
+        try Self.bootID() + (files.service.rollbackTime.map { "/\($0.nanoseconds)" } ?? "")
+    }
     let server = FilesServer(
       settings, principals: principals, on: scope.loops, administration: files.administrator,
       time: scope.time,
@@ -42,6 +58,7 @@ package struct FilesAPIFeature: NodeFeature {
       logger: scope.logger
     ) { files.service.connect(as: $0) }
     try await scope.start(server)
+    scope.provide(server)
     scope.provide(ListenerStatus(Self.name, path: nil).at(server.addresses, isEncrypted: true))
     return server.addresses
   }

@@ -7,7 +7,7 @@ package import FilesGateway
 import Namespace
 import Runtime
 
-/// The file system: erasure-coded files over the disks of this node.
+/// The file system: erasure-coded files over the disks of this node, or of all nodes of its cluster.
 package struct FilesConfiguration: ConfigurationSection {
   package static let disksMaximum = 255
 
@@ -58,7 +58,7 @@ package struct FilesConfiguration: ConfigurationSection {
       "Chunks of a stripe that may be lost, with their disks.")
     section.key(
       "parity_chunks_minimum", \.parityChunksMinimum, .integer(0...254),
-      "Parity with which files are still written when so many disks have failed that not even one data chunk fits with all of it. Default: such writes are refused."
+      "Parity with which files are still written when so many disks have failed that not even one data chunk fits with all of it. Default: such writes are refused; 1 in a cluster."
     )
     section.key("stripe", \.stripeBytes, .bytes(4096...1 << 30), "Content of a file in one stripe.")
     section.key(
@@ -122,9 +122,9 @@ package struct FilesConfiguration: ConfigurationSection {
     try StripeCoding(dataChunks: dataChunks, parityChunks: parityChunks, stripeBytes: stripeBytes)
   }
 
-  func fileDisks() throws -> FileDisks.Configuration {
+  func fileDisks(data: FilePath) throws -> FileDisks.Configuration {
     let coding = try coding()
-    return FileDisks.Configuration(
+    var configuration = FileDisks.Configuration(
       cluster: cluster,
       policy: ErasureCoding(
         dataShards: coding.dataChunks, parityShards: coding.parityChunks, stripeBytes: coding.stripeBytes),
@@ -133,6 +133,9 @@ package struct FilesConfiguration: ConfigurationSection {
         NewDisk(
           name: name.text, path: try FilePath(absolute: disk.path).string, minFreeBytes: disk.minFreeBytes)
       }, mounts: try mounts.map { try FilePath(absolute: $0) }, adoptsDisks: adoptsDisks)
+    let data = try FilePath(absolute: data.string)
+    configuration.reserved = [data / DataDirectory.logDirectoryName, data / ReadModelStorage.directoryName]
+    return configuration
   }
 
   /// The directory with the key files.
@@ -153,6 +156,22 @@ package struct FilesConfiguration: ConfigurationSection {
     (service.scrub.interval, service.scrub.quickInterval) = (scrub.interval, scrub.quickInterval)
     (service.scrub.bytesPerSecond, service.scrub.stripesPerSecond) = (scrub.rate, scrub.stripesPerSecond)
     return service
+  }
+}
+
+extension NodeConfiguration {
+  /// `files`, with the defaults of a cluster.
+  var effectiveFiles: FilesConfiguration {
+    guard isInCluster else { return files }
+    var files = files
+    // Writes go on while a node is away. Blobs alone are stored on as few nodes as the log's records.
+    files.parityChunksMinimum = files.parityChunksMinimum ?? (files.isEnabled ? 1 : 0)
+    if !files.isEnabled && sync.isEnabled && blobStore == .cluster {
+      var disk = FileDiskConfiguration()
+      disk.path = (dataPath / "chunks").string
+      files.disks = [EntryName(text: "data"): disk]
+    }
+    return files
   }
 }
 

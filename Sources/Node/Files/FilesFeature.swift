@@ -2,16 +2,18 @@ import Chunks
 import Cluster
 import CommandLine
 import Core
+import Database
 import Disk
 import FileInterface
 package import FileService
 import Log
+import LogReplication
 import Namespace
 import Observability
 package import Projections
 import Runtime
 
-/// The file system on the disks of the node.
+/// The file system on the disks of the node. In a cluster the leader runs it, on the disks of all nodes.
 package struct FilesFeature: NodeFeature {
   package struct Running: Sendable {
     package let service: FileService
@@ -23,17 +25,20 @@ package struct FilesFeature: NodeFeature {
   package static var projections: [any Projection] { get throws { [try NamespaceDomain()] } }
 
   package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
-    configuration.files.isEnabled ? nil : "files.disks"
+    configuration.effectiveFiles.isEnabled ? nil : "files.disks"
   }
 
   /// Precedes advice that would give up events of which the disks have copies.
   package static let recoveryAdvice =
     "first stop the node and run `varve files recover`, which takes lost events from the copies on the disks"
 
+  private static let heartbeatInterval = Duration.milliseconds(500)
+
   private let configuration: FilesConfiguration
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) {
-    configuration = node.files
+    configuration = node.effectiveFiles
+    if node.isInCluster { return }
     context.provide(RecoveryAdvice(projections: ["cluster", "files"], text: Self.recoveryAdvice))
   }
 
@@ -41,33 +46,41 @@ package struct FilesFeature: NodeFeature {
     let (logger, time) = (scope.logger, scope.time)
     let log = try await scope.need(LogFeature.self)
     let cluster = try await scope.open(try ClusterDomain())
-    let namespace = try await scope.open(try NamespaceDomain(time: time))
+    let namespace = try await scope.open(
+      try NamespaceDomain(time: time, isReplicated: scope.features.isInCluster))
+    try scope.requireLeadership()
     if !configuration.adoptsDisks, try FilesRecovery.isInterrupted(in: scope.context) {
       throw CommandFailure(
         .configuration, "the recovery of the file system was interrupted",
         hint: "run again: varve files recover")
     }
-    let data = try FilePath(absolute: scope.data.string)
-    var fileDisks = try configuration.fileDisks()
-    fileDisks.reserved = [data / DataDirectory.logDirectoryName, data / ReadModelStorage.directoryName]
-    let (registry, disks) = try await FileDisks(
-      fileDisks, cluster: cluster, namespace: namespace, log: log, time: time,
-      logger: logger
-    ).register()
-    let chunks = try await openChunks(on: disks, of: registry, scope)
+    let disks = FileDisks(
+      try configuration.fileDisks(data: scope.data), cluster: cluster, namespace: namespace, log: log,
+      time: time,
+      logger: logger)
+    let storage =
+      scope.features.isInCluster
+      ? try await openClusterDisks(disks, in: cluster, scope)
+      : try await openOwnDisks(disks, beside: log, scope)
+    let (chunks, registry) = (storage.chunks, storage.registry)
     let user = Caller.process
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: user.user, group: user.group))
-    let logCopies = try LogCopies(
-      of: log, data: data, on: chunks, group: scope.loops, time: time,
-      logger: logger)
+    var settings = try configuration.service()
+    // Clients need up to one lease to notice that a leader hangs.
+    if chunks.isInCluster { settings.gracePeriod *= 2 }
     let service = FileService(
-      try configuration.service(), namespace: namespace, cluster: cluster, chunks: chunks,
-      logCopies: logCopies,
+      settings, namespace: namespace, cluster: cluster, chunks: chunks, logCopies: storage.logCopies,
       on: scope.loops, time: time, logger: logger)
     try await service.updatePolicies()
-    try await service.start(isRecovery: configuration.adoptsDisks)
+    if let epoch = storage.epoch {
+      try await service.takeOver(epoch: UInt32(epoch), mayLackEvents: epoch >= ClusterFounding.recoveryEpochs)
+    } else {
+      try await service.start(isRecovery: configuration.adoptsDisks)
+      warnOfMissingDisks(of: chunks, for: service.policies.standard, logger)
+    }
+    let administrator = FileAdministrator(
+      service, disks: registry, addresses: configuration.addresses.map { "\($0)" })
     scope.onStop { _ in await service.stop() }
-    warnOfMissingDisks(of: chunks, for: service.policies.standard, logger)
     scope.spawn { await service.maintain() }
     scope.spawn { await chunks.monitorDisks() }
     scope.every(.seconds(1), "files-cluster") {
@@ -79,34 +92,74 @@ package struct FilesFeature: NodeFeature {
       scope.spawn { await Rebuilder(service).run() }
     }
     scope.reportHealth {
-      let (problems, disks) = (await RedundancyMonitor(service).problems(), chunks.diskStatistics)
+      let (problems, disks) = (await administrator.problems(), chunks.diskStatistics)
       if disks.online == 0 { return .notReady(reason: "all \(disks.offline) disks are offline") }
       return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
     }
     service.addMetrics(to: scope.metrics)
-    logger.info("file system open", ["disks": .int(disks.count)])
-    return Running(
-      service: service,
-      administrator: FileAdministrator(
-        service, disks: registry, addresses: configuration.addresses.map { "\($0)" }))
+    logger.info("file system open", ["disks": .int(chunks.disks.count)])
+    return Running(service: service, administrator: administrator)
   }
 
-  private func openChunks(on disks: [DiskConfiguration], of registry: DiskRegistry, _ scope: FeatureScope)
-    async throws -> ChunkStore
+  private struct Storage {
+    let chunks: ChunkStore
+    let registry: DiskRegistry
+    /// On a single node.
+    var logCopies: LogCopies?
+    /// In a cluster.
+    var epoch: Int32?
+  }
+
+  private func openOwnDisks(_ disks: FileDisks, beside log: EventLog, _ scope: FeatureScope) async throws
+    -> Storage
   {
+    let (registry, own) = try await disks.register()
+    let chunks = try openChunks(
+      ChunkStoreConfiguration(
+        nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: own), scope)
+    await chunks.checkDisks()
+    for disk in chunks.disks where !disk.isStalled { scope.logger.warnIfExposed(disk.configuration.path) }
+    let logCopies = try LogCopies(
+      of: log, data: try FilePath(absolute: scope.data.string), on: chunks, group: scope.loops,
+      time: scope.time,
+      logger: scope.logger)
+    return Storage(chunks: chunks, registry: registry, logCopies: logCopies)
+  }
+
+  private func openClusterDisks(
+    _ disks: FileDisks, in cluster: DomainService<ClusterDomain>, _ scope: FeatureScope
+  )
+    async throws -> Storage
+  {
+    let holders = try await scope.need(HolderFeature.self).holders
+    let members = try await cluster.read { tables throws(DatabaseError) in
+      try await ClusterQueries(tables).nodes(includingRemoved: true)
+    }
+    // The first leader of a cluster records itself within a second.
+    guard let leadership = holders.beginLeading(), let node = holders.ownMember(among: members) else {
+      throw scope.standby
+    }
+    let chunks = try openChunks(ChunkStoreConfiguration(generation: leadership.generation), scope)
+    await holders.sendHeartbeats()
+    let registry = try await disks.register(asLeader: node, in: chunks) { holders.membership(of: $0) }
+    scope.every(Self.heartbeatInterval, "files-heartbeats") {
+      await holders.sendHeartbeats()
+      chunks.followHolders()
+    }
+    scope.every(.seconds(1), "files-disks") { try await registry.clusterDisks?.refresh() }
+    return Storage(chunks: chunks, registry: registry, epoch: leadership.epoch)
+  }
+
+  private func openChunks(_ disks: ChunkStoreConfiguration, _ scope: FeatureScope) throws -> ChunkStore {
     let pool = try BlockingPool(name: "chunks", threads: configuration.threads, queueLimit: 4096)
     scope.onStop { _ in await pool.shutdown() }
-    var settings = ChunkStoreConfiguration(
-      nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: disks)
+    var settings = disks
     settings.placement.allowsDegraded = configuration.allowsFewerDisks
     settings.placement.parityChunksMinimum = configuration.parityChunksMinimum
     settings.threadsPerDisk = configuration.threads
     settings.monitoring.checkInterval = configuration.diskCheckInterval
     settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
-    let chunks = try ChunkStore(settings, pool: pool, time: scope.time, log: scope.logger)
-    await chunks.checkDisks()
-    for disk in chunks.disks where !disk.isStalled { scope.logger.warnIfExposed(disk.configuration.path) }
-    return chunks
+    return try ChunkStore(settings, pool: pool, time: scope.time, log: scope.logger)
   }
 
   private func warnOfMissingDisks(of chunks: ChunkStore, for coding: StripeCoding, _ logger: Logger) {

@@ -29,7 +29,8 @@ struct FilesHTTPFeature: NodeFeature {
         .configuration, "files.http.listen is set, but the node has no file system: set files.disks")
     }
     configuration = node.files
-    http = try context.server(configuration.http, key: "files.http", reportsHealth: true)
+    http = try context.server(
+      configuration.http, key: "files.http", reportsHealth: true, relayedAs: Self.listener)
   }
 
   func start(_ scope: FeatureScope) async throws {

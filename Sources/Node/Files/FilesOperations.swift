@@ -27,7 +27,10 @@ package enum FilesOperations {
     "files endpoint", .get, "/files/endpoint", right: .owner,
     "Get the address and the key directory of the files' gRPC API, for commands.", example: Nothing()
   ) { (_, call) -> FilesAPI.Endpoint in
-    let addresses = try await call.node.requireRunning().running(FilesAPIFeature.self)
+    let features = try call.node.requireRunning()
+    // A follower relays the port.
+    let open = features.context.provided(ListenerStatus.self).first { $0.name == FilesAPIFeature.name }
+    let addresses = if let open { open.addresses } else { try await features.running(FilesAPIFeature.self) }
     guard let address = addresses.first(where: { $0.port != nil }) else {
       throw CommandFailure(
         .configuration, "files.listen has no TCP address", hint: "add one, such as 127.0.0.1:4002")
@@ -239,7 +242,7 @@ extension NodeCall {
   func withFiles<Output>(
     about subject: String? = nil, _ body: (FilesFeature.Running) async throws -> Output
   ) async throws -> Output {
-    try node.configuration.files.requireEnabled()
+    try node.configuration.effectiveFiles.requireEnabled()
     _ = try await node.log(mayCreate: true)
     let files = try await node.running(FilesFeature.self)
     do { return try await body(files) } catch let error as FileOperationError {

@@ -21,6 +21,11 @@ package struct FilesRecovery {
   package static func with<Result: Sendable>(
     _ configuration: NodeConfiguration, isForced: Bool, _ body: (FilesRecovery) async throws -> Result
   ) async throws -> Result {
+    if configuration.isInCluster {
+      throw CommandFailure(
+        .configuration, "this node is part of a cluster, whose other nodes have the copies of its log",
+        hint: "if most of them are lost, see `varve cluster recover --help`")
+    }
     guard configuration.files.isEnabled else {
       throw CommandFailure(
         .configuration, "the configuration names no disks to recover from",
@@ -28,7 +33,10 @@ package struct FilesRecovery {
     }
     var configuration = configuration
     configuration.files.adoptsDisks = true
-    let (paths, storage) = (try configuration.files.fileDisks().paths, try ReadModelStorage(configuration))
+    let (paths, storage) = (
+      try configuration.files.fileDisks(data: configuration.dataPath).paths,
+      try ReadModelStorage(configuration)
+    )
     return try await Features.with(configuration) { features in
       try await FileDisks.checkUnused(paths)
       let copies = try FileLogCopies(

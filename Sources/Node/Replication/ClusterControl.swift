@@ -1,11 +1,15 @@
+import Cluster
 import CommandLine
 import Core
 import Crypto
+import Database
 import Disk
 import Etcd
+import FileService
 import LibP2P
 import LogReplication
 import Observability
+import Projections
 import Protobuf
 import Runtime
 
@@ -26,7 +30,7 @@ final class ClusterControl: Sendable {
   private let directory: ClusterDirectory
   private let restart: ProcessRestart
   private let setup: [String: String]
-  private let pool: BlockingPool
+  private let features: Features
   private let logger: Logger
   private let time = SystemTime()
   private let removing = AsyncMutex()
@@ -34,10 +38,12 @@ final class ClusterControl: Sendable {
 
   init(
     cluster: UUID, own: Roster.Node, directory: ClusterDirectory, client: EtcdClient, etcd: EtcdKeeper?,
-    restart: ProcessRestart, setup: [String: String], pool: BlockingPool, logger: Logger
+    restart: ProcessRestart, setup: [String: String], features: Features, logger: Logger
   ) {
     (self.cluster, self.own, self.directory, self.client) = (cluster, own, directory, client)
-    (self.etcd, self.restart, self.setup, self.pool, self.logger) = (etcd, restart, setup, pool, logger)
+    (self.etcd, self.restart, self.setup, self.features, self.logger) = (
+      etcd, restart, setup, features, logger
+    )
   }
 
   var handlers: [String: PeerHost.Handler] {
@@ -141,6 +147,7 @@ final class ClusterControl: Sendable {
     guard let change else {
       response.lacksEtcdData = try await etcd?.hasData() == false
       response.setup = setup
+      response.files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service).summary } ?? ""
       response.obstacle = status.obstacle ?? ""
       return response
     }
@@ -149,6 +156,7 @@ final class ClusterControl: Sendable {
       switch change {
       case .invite(let key): response.expires = try await invite(try PeerID(parsing: key)).seconds
       case .remove(let name): try await remove(name)
+      case .forceRemove(let name): try await remove(name, isForced: true)
       case .transfer(let name): try transfer(to: name, status)
       }
     } catch {
@@ -171,7 +179,7 @@ final class ClusterControl: Sendable {
     return expires
   }
 
-  private func remove(_ name: String) async throws {
+  private func remove(_ name: String, isForced: Bool = false) async throws {
     let replicator = try replicator
     @Sendable func removal(_ roster: inout Roster) throws {
       try roster.remove(name, leader: replicator.id, inSync: replicator.status.leadership.inSync.map(\.node))
@@ -179,12 +187,24 @@ final class ClusterControl: Sendable {
     await removing.lock()
     defer { removing.unlock() }
     var trial = replicator.status.leadership.roster
+    let id = try trial.node(named: name).id
     try removal(&trial)
+    // A node can be removed while the tables are unavailable.
+    let domain = features.started(ClusterFeature.self) ?? nil
+    let members = try? await domain?.read { tables throws(DatabaseError) in
+      try await ClusterQueries(tables).nodes(includingRemoved: true)
+    }
+    let member = replicator.status.member(id, among: members ?? [])
+    if !isForced { try await features.requireFiles(without: member?.name ?? name) }
     // Its member goes first. It may be needed for the quorum, and nodes look for etcd only among the roster.
     defer { etcd?.endDismissal() }
     try await etcd?.dismissMember(of: name)
     try await replicator.changeRoster(removal)
     logger.info("node removed", ["node": .string(name)])
+    // This retires its disks before the next removal counts on them, or a new node takes the name.
+    if let member {
+      try await domain?.submit(.remove(member.id, reason: "it has left the cluster", isForced: true))
+    }
   }
 
   private func transfer(to name: String, _ status: ReplicationStatus) throws {
@@ -221,8 +241,18 @@ final class ClusterControl: Sendable {
     let former = request.formerID.isEmpty ? nil : try PeerID(parsing: request.formerID)
     var response = JoinResponse()
     // The files are read first, so that an error leaves the roster as it is.
-    response.files = try await pool.perform { [directory] in
+    response.files = try await features.context.loops.pool.perform { [directory] in
       try JoinFiles(directory).collect(for: node, now: now)
+    }
+    var trial = replicator.status.leadership.roster
+    if request.replaces, let old = trial.nodes.first(where: { $0.name == node.name && $0.id != node.id }) {
+      // Nothing is removed for a request that would be refused.
+      trial.nodes.removeAll { $0.id == old.id }
+      try trial.admit(node, from: peer, former: former, now: now)
+      guard old.id != own.id, !replicator.status.connected.contains(old.id) else {
+        throw CommandFailure(.data, "\(old.name) is running", hint: "stop it, or choose another name")
+      }
+      try await remove(old.name)
     }
     try await replicator.changeRoster { try $0.admit(node, from: peer, former: former, now: now) }
     response.leadership = try replicator.status.leadership.encoded()

@@ -16,6 +16,7 @@ import TLS
 struct ClusterDirectory: Sendable {
   enum File: String {
     case id, key, secret, node, leadership
+    case chunkEpoch = "chunk-epoch"
     case authority = "authority.crt"
     case authorityKey = "authority.key"
     case certificate = "etcd.crt"

@@ -4,9 +4,11 @@ import Core
 import Crypto
 import Disk
 import Etcd
+import FileService
 import LibP2P
 import Log
 import LogReplication
+import Namespace
 import Observability
 import Projections
 import Runtime
@@ -17,7 +19,7 @@ import Runtime
 struct ClusterFounding: Sendable {
   private static let etcdPatience = Duration.seconds(30)
   /// Nodes that were left behind may have seen later epochs than the one that recovers.
-  private static let recoveryEpochs: Int32 = 1000
+  static let recoveryEpochs: Int32 = 1000
   /// The same holds for versions, by which an operator chooses the node for the next recovery.
   private static let recoveryVersions: UInt64 = 1_000_000
 
@@ -81,6 +83,7 @@ struct ClusterFounding: Sendable {
     try await Features.with(configuration) { features in
       try UnfinishedImport.requireNone(
         in: try await features.running(LogFeature.self), reserved: configuration.reservedNames)
+      try await requireVerifiedFiles(features)
       let domain = try await features.running(ProjectionsFeature.self).open(try ClusterDomain())
       do {
         _ = try await domain.submit(.create(name: name, policy: policy))
@@ -89,6 +92,18 @@ struct ClusterFounding: Sendable {
         return existing
       }
     }
+  }
+
+  /// A cluster does not look for writes that a power failure has torn, since it has none of its own.
+  private func requireVerifiedFiles(_ features: Features) async throws {
+    let domain = try NamespaceDomain()
+    guard try await features.running(LogFeature.self).hasTopic(domain.topic) else { return }
+    let namespace = try await features.running(ProjectionsFeature.self).open(domain)
+    guard try await namespace.hasUnverifiedWrites() || FilesRecovery.isInterrupted(in: features.context)
+    else { return }
+    throw CommandFailure(
+      .data, "the file system of this node has writes that were not checked after a failure",
+      hint: "start the node once with all its disks, and stop it with SIGTERM")
   }
 
   /// Only then do all its records count as committed.

@@ -46,6 +46,7 @@ struct ClusterJoin: Sendable {
 
     return try await DataDirectory.withLock(of: configuration.dataPath) {
       var message = JoinRequest()
+      message.replaces = request.replace
       (message.node, message.formerID) = (node.entry, try formerID(isRepeated: isRepeated)?.description ?? "")
       try files.createDirectories(unfinished.path)
       try unfinished.store(key.seed, as: .key)

@@ -46,6 +46,8 @@ final class Relay: Sendable {
   private static let drainMaximum = Duration.seconds(3)
   /// The limit on the connections that one node relays.
   private static let connectionsMaximum = 16_384
+  private static let helloTimeout = Duration.seconds(10)
+  private static let helloBytesMaximum = 1024
 
   private struct State {
     var host: PeerHost?
@@ -53,6 +55,8 @@ final class Relay: Sendable {
     var ports: [String: SocketServer] = [:]
     /// The servers that run on this node.
     var servers: [String: HTTPServer] = [:]
+    /// See `divert`, by the names of the ports.
+    var diversions: [String: (serverName: [UInt8], server: HTTPServer)] = [:]
   }
 
   let replicator: Replicator
@@ -83,10 +87,11 @@ final class Relay: Sendable {
 
   /// Opens a stream of a `PeerProtocol` to another node, and runs `body` with it on the connection's loop.
   func withStream<Output: Sendable>(
-    to node: PeerID, protocol name: String, _ body: @escaping @Sendable (PeerStream) async throws -> Output
+    to node: PeerID, protocol name: String, within timeout: Duration? = nil,
+    _ body: @escaping @Sendable (PeerStream) async throws -> Output
   ) async throws -> Output {
     guard let host = state.withLock({ $0.host }) else { throw PeerError.notConnected(node) }
-    return try await host.withStream(to: node, protocol: name, body)
+    return try await host.withStream(to: node, protocol: name, within: timeout, body)
   }
 
   fileprivate func start(ports: [RelayedPort], _ scope: FeatureScope) throws {
@@ -101,7 +106,8 @@ final class Relay: Sendable {
       for address in server.addresses {
         logger.info("relaying", ["port": .string(port.listener.name), "address": .describing(address)])
       }
-      scope.provide(port.listener.at(server.addresses, isEncrypted: port.server.tls != nil))
+      scope.provide(
+        port.listener.at(server.addresses, isEncrypted: port.listener.isEncrypted || port.server.tls != nil))
     }
   }
 
@@ -156,7 +162,25 @@ final class Relay: Sendable {
 
   // MARK: On a follower
 
+  /// Passes the TLS connections of a port that have a server name to a server of this node, instead of the leader's.
+  func divert(serverName: String, of port: String, to server: HTTPServer) {
+    state.withLock { $0.diversions[port] = (Array(serverName.utf8), server) }
+  }
+
+  private func diversion(of client: inout Connection, on port: String) async throws -> HTTPServer? {
+    guard let (serverName, server) = state.withLock({ $0.diversions[port] }) else { return nil }
+    _ = try await client.receive(until: client.loop.deadline(in: Self.helloTimeout))
+    // The name is plain text in the ClientHello. If it is missed, the leader serves the client as well.
+    let hello = [UInt8](client.input.slice(from: 0, count: min(client.input.count, Self.helloBytesMaximum)))
+    return hello.indices.contains { hello[$0...].starts(with: serverName) } ? server : nil
+  }
+
   private func relay(_ client: consuming Connection, to name: String) async {
+    var client = client
+    let local: HTTPServer?
+    do { local = try await diversion(of: &client, on: name) } catch {
+      return logger.debug("connection not relayed", ["port": .string(name), "cause": .error(error)])
+    }
     relayed.increment()
     defer { relayed.decrement() }
     var request = Varve_Replication_V1_Relay()
@@ -164,18 +188,20 @@ final class Relay: Sendable {
       name, client.peerAddress.flatMap { $0.ip == nil ? nil : "\($0)" } ?? ""
     )
     let ((near, far), loop) = (RelayPipe.pair(), client.loop)
-    async let _: Void = forward(request, far, on: loop)
+    async let _: Void = forward(request, far, to: local, on: loop)
     await near.run(client, isClient: true)
   }
 
-  private func forward(_ request: Varve_Replication_V1_Relay, _ pipe: RelayPipe, on loop: EventLoop) async {
+  private func forward(
+    _ request: Varve_Replication_V1_Relay, _ pipe: RelayPipe, to local: HTTPServer?, on loop: EventLoop
+  ) async {
     let deadline = loop.deadline(in: Failover.waitMaximum)
     // Until a leader has taken the connection, none of its bytes are sent, so another may get it instead.
     let isTaken = LockedValue(false)
     var cause = "the cluster has no leader"
     while loop.now < deadline && !Task.isCancelled {
       do {
-        if let server = state.withLock({ $0.servers[request.server] }) {
+        if let server = local ?? state.withLock({ $0.servers[request.server] }) {
           isTaken.withLock { $0 = true }
           return try await connect(pipe, to: server, for: request)
         }

@@ -62,7 +62,8 @@ struct RelayPipe: Sendable {
   private func read(_ reader: inout ConnectionReader) async {
     defer { outgoing.end() }
     // The other side learns of an error as it does of the end, and still gets to send what it has.
-    while (try? await reader.receive()) ?? 0 > 0 {
+    while true {
+      if reader.input.isEmpty, (try? await reader.receive()) ?? 0 == 0 { return }
       // A server that has closed its socket takes nothing more. Reading on lets the client finish its request.
       if await !outgoing.send(reader.input.split(reader.input.count)), isAborted.withLock({ $0 }) { return }
     }

@@ -62,7 +62,7 @@ package struct ReplicationFeature: NodeFeature {
     let control = ClusterControl(
       cluster: cluster, own: own, directory: directory, client: store.client, etcd: etcd, restart: restart,
       setup: setup,
-      pool: scope.loops.pool, logger: scope.logger)
+      features: scope.features, logger: scope.logger)
     var options = Replicator.Configuration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
     options.handlers = control.handlers

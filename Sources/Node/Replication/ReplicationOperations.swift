@@ -85,8 +85,13 @@ package enum ReplicationAPI {
     package var token, advertise: String
     package var name: String?
     package var witness: Bool
+    /// Takes the place of an unreachable node with the same name.
+    package var replace: Bool
 
-    package init(token: String, advertise: String, name: String? = nil, witness: Bool = false) {
+    package init(
+      token: String, advertise: String, name: String? = nil, witness: Bool = false, replace: Bool = false
+    ) {
+      self.replace = replace
       (self.token, self.advertise, self.name, self.witness) = (token, advertise, name, witness)
     }
   }
@@ -158,6 +163,8 @@ package enum ReplicationAPI {
     package let unfollowedLeader: String?
     /// Writes would go on if any one of these nodes failed now.
     package let survivesLossOf: [String]
+    /// The losses that the files would survive now; nil without a file system or a leader.
+    package let files: String?
     /// The keys and services in which data nodes differ from the leader, so that a failover would change what clients see.
     package let differences: [String]
     /// The reason why the cluster is not complete; nil if all nodes are up and in sync, and etcd has all its voters.
@@ -220,6 +227,7 @@ extension ClusterControl {
       obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
       unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
       survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name),
+      files: report.flatMap { $0.files.isEmpty ? nil : $0.files },
       differences: roster.dataNodes.flatMap { node -> [String] in
         guard let report, let other = reports[node.name] else { return [] }
         return Self.differences(of: other.setup, from: report.setup).map { "\(node.name) \($0)" }

@@ -40,7 +40,7 @@ extension Roster {
     }
     let removal = "if that node is gone for good, run `varve cluster node remove` first"
     if nodes.contains(where: { $0.name == node.name }) {
-      throw refusal("the name \(node.name) is taken", removal)
+      throw refusal("the name \(node.name) is taken", "if that node is gone for good, add --replace")
     }
     if let other = nodes.first(where: {
       $0.address.host == node.address.host

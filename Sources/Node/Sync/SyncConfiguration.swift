@@ -141,10 +141,11 @@ package struct SyncConfiguration: ConfigurationSection {
 /// Storage of the sync server's files.
 package struct SyncFilesConfiguration: ConfigurationSection {
   package enum Store: String, CaseIterable, Sendable {
-    case none, disk, s3
+    case none, disk, cluster, s3
   }
 
-  package var store = Store.disk
+  /// Nil for the default, see `NodeConfiguration.blobStore`.
+  package var store: Store?
   package var path: String?
   package var endpoint: String?
   package var region = "us-east-1"
@@ -157,7 +158,8 @@ package struct SyncFilesConfiguration: ConfigurationSection {
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key(
       "store", \.store, .choice,
-      "none: no files; disk: a directory; s3: a bucket, which several servers may share.")
+      "none: no files; disk: a directory; cluster: the disks of all nodes; s3: a bucket, which several servers may share. Default: disk, or cluster in a cluster."
+    )
     section.key("path", \.path, .directory, "Directory; default: `files` in the data directory.")
     section.key(
       "endpoint", \.endpoint, .string(bytes: 1...1024), "URL of the S3 service.")
@@ -172,6 +174,10 @@ package struct SyncFilesConfiguration: ConfigurationSection {
       ($0.accessKey == nil) == ($0.secretKey == nil)
     }
   }
+}
+
+extension NodeConfiguration {
+  var blobStore: SyncFilesConfiguration.Store { sync.files.store ?? (isInCluster ? .cluster : .disk) }
 }
 
 extension ListenerConfiguration {

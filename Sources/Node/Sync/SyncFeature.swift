@@ -36,11 +36,16 @@ struct SyncFeature: NodeFeature {
   private let hasNeighbors: Bool
   /// Nil unless the followers of a cluster serve their clients themselves.
   private let cluster: (proposals: Proposals<SyncDomain>, presence: PresenceExchange)?
+  private let blobStore: SyncFilesConfiguration.Store
+  /// Nil outside a cluster.
+  private let blobRequests: ClusterBlobStore.Requests?
 
   init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.sync
     http = try context.server(
       configuration.http, key: "sync.http", name: "sync", reportsHealth: true, relayedAs: Self.listener)
+    blobStore = node.blobStore
+    blobRequests = node.isInCluster ? Forwarding(ClusterBlobStore.protocolName, context) : nil
     isShared = node.mayHaveFollowers
     hasNeighbors = Features.all.contains {
       $0.listener != nil && ![Self.name, AdminFeature.name].contains($0.name) && $0.isEnabled(in: node)
@@ -183,10 +188,11 @@ struct SyncFeature: NodeFeature {
 
   private func openFiles(_ scope: FeatureScope) async throws -> (any BlobStore)? {
     let files = configuration.files
-    switch files.store {
+    let path = files.path.map { FilePath($0) } ?? scope.data / "files"
+    switch blobStore {
     case .none: return nil
+    case .cluster: return try await openClusterBlobs(formerlyAt: path, scope)
     case .disk:
-      let path = files.path.map { FilePath($0) } ?? scope.data / "files"
       if files.path != nil { scope.logger.warnIfExposed(path) }
       return try await DiskBlobStore(path, files: scope.context.fileSystem)
     case .s3:
@@ -202,6 +208,29 @@ struct SyncFeature: NodeFeature {
         Bucket(
           .init(address, region: files.region, key: key), client: client, on: scope.loops, time: scope.time))
     }
+  }
+
+  private func openClusterBlobs(formerlyAt path: FilePath, _ scope: FeatureScope) async throws
+    -> ClusterBlobStore
+  {
+    guard let blobRequests else {
+      throw CommandFailure(
+        .configuration, "sync.files.store is cluster, but this node is not part of one",
+        hint: "leave the key unset")
+    }
+    let pool = scope.loops.pool
+    let hasFormer = try await pool.perform { try LocalFileSystem().exists(path) }
+    let store = try await ClusterBlobStore(
+      blobRequests, former: hasFormer ? try await DiskBlobStore(path, files: scope.context.fileSystem) : nil,
+      scope)
+    guard hasFormer else { return store }
+    scope.every(.seconds(10), "sync-move-blobs", after: .zero) {
+      let count = try await store.moveFormerBlobs(pool: pool)
+      scope.logger.info("all blobs are in the cluster", ["moved": .int(count)])
+      // This ends the job.
+      throw CancellationError()
+    }
+    return store
   }
 
   /// Notifies subscribers of new events. After an error of the log, such as a rejected token, it resumes at the same position.

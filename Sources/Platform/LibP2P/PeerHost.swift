@@ -103,8 +103,11 @@ public final class PeerHost: Sendable {
   public var connectedPeers: Set<PeerID> { state.withLock { $0.table.connectedPeers } }
 
   /// Opens a stream to a connected peer, and runs `body` with it on the connection's loop. The stream ends with `body`.
+  ///
+  /// - Parameter timeout: for agreeing on the protocol, in place of `Options.handshakeTimeout`.
   public func withStream<Output: Sendable>(
-    to peer: PeerID, protocol name: String, _ body: @escaping @Sendable (PeerStream) async throws -> Output
+    to peer: PeerID, protocol name: String, within timeout: Duration? = nil,
+    _ body: @escaping @Sendable (PeerStream) async throws -> Output
   ) async throws -> Output {
     guard let connection = state.withLock({ $0.table.link(to: peer) }) else {
       throw PeerError.notConnected(peer)
@@ -112,7 +115,7 @@ public final class PeerHost: Sendable {
     return try await connection.loop.run { [options] in
       try await connection.use(connection.openStream()) { stream in
         _ = try await stream.negotiate(
-          .proposing(name), until: stream.loop.deadline(in: options.handshakeTimeout))
+          .proposing(name), until: stream.loop.deadline(in: timeout ?? options.handshakeTimeout))
         return try await body(stream)
       }
     }

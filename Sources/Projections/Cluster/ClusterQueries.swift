@@ -274,7 +274,7 @@ public struct ClusterNode: Hashable, Sendable {
 public struct ClusterDisk: Hashable, Sendable {
   public let id: DiskID
   public let node: NodeID
-  public let name: String
+  public var name: String
   /// The path on the node.
   public let path: String
   /// 0 if unknown.

@@ -64,3 +64,8 @@ extension Identifier: Comparable {
   /// By bytes, which sorts generated ids by time.
   public static func < (left: Self, right: Self) -> Bool { left.uuid < right.uuid }
 }
+
+extension NodeID {
+  /// True if it was computed from the key of a node that replicates the log. Those that the domain generates have version 7.
+  public var isDerived: Bool { uuid.version == 5 }
+}

@@ -13,8 +13,9 @@ public struct NamespaceDomain: Domain {
 
   public let name: ProjectionName = "files"
   public let version = 1
-  /// As with other file systems, changes survive a power failure after a sync.
-  public let waitsForSync = false
+  /// As with other file systems, changes survive a power failure after a sync. In a cluster they must survive a failover at
+  /// once, because clients do not repeat them.
+  public let waitsForSync: Bool
   /// One partition, because a rename changes two directories at once.
   public let topic: TopicName
   public let schema = Schema("files", NamespaceMigrations.migrations, indexes: NamespaceMigrations.indexes)
@@ -23,7 +24,8 @@ public struct NamespaceDomain: Domain {
 
   public static let topicText = "files"
 
-  public init(time: any TimeSource = SystemTime()) throws(LogError) {
+  public init(time: any TimeSource = SystemTime(), isReplicated: Bool = false) throws(LogError) {
+    waitsForSync = isReplicated
     topic = try TopicName(Self.topicText)
     clock = FileClock(time)
   }

@@ -49,6 +49,8 @@ public protocol FileAdministration: Sendable {
 
   // MARK: Locks
 
+  /// Throws if another node of a cluster may have taken over the sessions and locks.
+  func confirmLeadership() async throws(FileOperationError)
   /// Records that a client is about to hold locks, so that it can reclaim them after a restart of the node.
   func addLockHolder(_ client: UUID) async throws(FileOperationError)
   func update(_ change: LockHolderChange, ofLockHolder client: UUID) async

@@ -28,6 +28,10 @@ public struct RepairProgress: Hashable, Sendable {
   public enum Activity: String, CaseIterable, Sendable {
     /// Stripes get the chunks that they lack.
     case rebuilding
+    /// Stripes that would not survive the loss of a node are encoded again.
+    case spreading
+    /// Chunks move off the nodes that are drained.
+    case draining
     /// Narrow stripes get the data chunks of their policy.
     case widening
     /// Chunks move from the fuller disks to the emptier ones.

@@ -110,7 +110,7 @@ final class Checkpointer: Sendable {
 
   /// Records that this run has leaked no chunks, unless the last checkpoint has left some.
   func recordStop() async {
-    guard garbage.count == 0, earlierLeaks == nil else { return }
+    guard garbage.count == 0, earlierLeaks == nil, !chunks.isInCluster else { return }
     do {
       _ = try await submit(SyncRecord(offset: state.withLock { $0.verified }))
     } catch {
@@ -208,6 +208,8 @@ final class Checkpointer: Sendable {
   private func record(syncedUpTo end: Int64) async throws(FileOperationError) {
     let known = state.withLock { $0 }
     if known.recorded >= end { return }
+    // In a cluster chunks are durable before their events, so no start looks for the record.
+    if chunks.isInCluster { return state.withLock { $0.recorded = end } }
     var record = SyncRecord(offset: end, leaksFrom: known.earlierLeaks?.lowerBound ?? known.recentEnds[0])
     if known.hasUndecidedWrites {
       // Content may be lost, so the next start examines all that was written since, and undoes what is torn.

@@ -89,7 +89,7 @@ struct CrashRecovery {
   }
 
   /// Clients may still know inodes whose creation the log has lost. With the same numbers, new files would get their writes.
-  private func skipLostNumbers(hasCrashed: Bool, isRecovery: Bool) async throws(FileOperationError) {
+  func skipLostNumbers(hasCrashed: Bool, isRecovery: Bool) async throws(FileOperationError) {
     let mayLackSyncedEvents =
       isRecovery || service.logCopies?.contradictsLog == true
       || (hasCrashed && service.logCopies?.matchesLog != true)

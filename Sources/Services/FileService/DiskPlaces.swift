@@ -1,5 +1,4 @@
 import Chunks
-import Cluster
 import Core
 import Disk
 import FileInterface
@@ -55,15 +54,29 @@ struct DiskPlaces: Sendable {
     }
   }
 
+  /// On a disk they would be orphans, which are removed. Blocks.
+  static func requireNoChunksOfWormFS(_ path: FilePath) throws(FileOperationError) {
+    let isInUse: Bool
+    do { isInUse = try WormFSDirectory(path).isInUse() } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+    if isInUse {
+      throw FileOperationError(
+        .notEmpty, "\(path) has chunks of WormFS: choose another directory, and import them")
+    }
+  }
+
   /// Refuses a disk that would take the files of another for its own, or the other way round.
-  func requireApart(_ path: FilePath, from disks: [ClusterDisk]) async throws(FileOperationError) {
+  func requireApart(_ path: FilePath, from disks: [(name: String, path: FilePath)])
+    async throws(FileOperationError)
+  {
     let place = try await Place(path)
     for directory in reserved where try await Place(directory).contains(place) {
       throw FileOperationError(
         .invalid, "\(path) is inside \(directory), where the node has other data: choose another directory")
     }
     for disk in disks {
-      let other = try await Place(configured[disk.name] ?? FilePath(disk.path))
+      let other = try await Place(configured[disk.name] ?? disk.path)
       let (isInside, isAround) = (other.contains(place), place.contains(other))
       guard isInside || isAround else { continue }
       let relation = isInside && isAround ? "is" : isInside ? "is inside" : "contains"

@@ -14,13 +14,16 @@ public struct DiskRegistry: Sendable {
   private let namespace: DomainService<NamespaceDomain>
   public let node: NodeID
   public let clusterID: ClusterID
+  /// Set on the leader of a cluster, which adds the disks of all nodes through it.
+  public let clusterDisks: ClusterDisks?
   private let places: DiskPlaces
   private let time: any TimeSource
 
   init(
     cluster: DomainService<ClusterDomain>, namespace: DomainService<NamespaceDomain>, node: NodeID,
-    clusterID: ClusterID, places: DiskPlaces, time: any TimeSource
+    clusterID: ClusterID, places: DiskPlaces, clusterDisks: ClusterDisks? = nil, time: any TimeSource
   ) {
+    self.clusterDisks = clusterDisks
     self.places = places
     self.time = time
     self.cluster = cluster
@@ -32,6 +35,17 @@ public struct DiskRegistry: Sendable {
   public func disks(includingRetired: Bool = false) async throws(FileOperationError) -> [ClusterDisk] {
     try await cluster.query { queries throws(DatabaseError) in
       try await queries.disks(of: node, includingRetired: includingRetired)
+    }
+  }
+
+  /// Returns the disks that the chunk store may have, by their names there.
+  func disksByName() async throws(FileOperationError) -> [String: ClusterDisk] {
+    if clusterDisks == nil { return try await disks().reduce(into: [:]) { $0[$1.name] = $1 } }
+    return try await cluster.query { queries throws(DatabaseError) in
+      let nodes = try await queries.nodes()
+      return try await queries.disks().reduce(into: [String: ClusterDisk]()) { named, disk in
+        named[ClusterDisks.name(of: disk.name, on: nodes.first { $0.id == disk.node })] = disk
+      }
     }
   }
 
@@ -68,22 +82,14 @@ public struct DiskRegistry: Sendable {
     try await DiskPlaces.requireMounted(path)
     // A disk that exists already may be replaced and recovered, wherever it is.
     if adopts || known.contains(where: { $0.name == disk.name }) { return }
-    try await places.requireApart(path, from: known)
+    try await places.requireApart(path, from: known.map { ($0.name, FilePath($0.path)) })
   }
 
   /// Blocks.
   private func prepare(_ disk: NewDisk, with marker: DiskMarker, adopts: Bool)
     throws(FileOperationError)
   {
-    // On a disk they would be orphans, which are removed.
-    let isInUse: Bool
-    do { isInUse = try WormFSDirectory(FilePath(disk.path)).isInUse() } catch {
-      throw FileOperationError(.inputOutput, "\(error)")
-    }
-    if isInUse {
-      throw FileOperationError(
-        .notEmpty, "\(disk.path) has chunks of WormFS: choose another directory, and import them")
-    }
+    try DiskPlaces.requireNoChunksOfWormFS(FilePath(disk.path))
     do {
       try marker.initialize(FilePath(disk.path), adopts: adopts, at: time.wall, in: LocalFileSystem())
     } catch {
@@ -93,45 +99,19 @@ public struct DiskRegistry: Sendable {
   }
 
   public func configuration(of disk: ClusterDisk) async throws(FileOperationError) -> DiskConfiguration {
-    let numbered = try await numberedID(of: disk)
-    do throws(CommandError<FileOperationError>) {
-      return DiskConfiguration(
-        number: DiskNumber(try await namespace.submit(.numberDisk(numbered)).reply.disk), id: disk.name,
-        path: FilePath(disk.path), minFreeBytes: UInt64(clamping: disk.minFreeBytes))
-    } catch {
-      throw FileOperationError(.inputOutput, "\(error)")
-    }
-  }
-
-  /// The reason with which a disk is retired that no stripe refers to any more.
-  static let drainedReason = "drained"
-
-  /// Returns the id under which stripes know a disk. A new disk takes the place of one with its name that was retired
-  /// without being drained, so that adding such a disk again makes its chunks readable.
-  private func numberedID(of disk: ClusterDisk) async throws(FileOperationError) -> UUID {
-    let numbered: Set<UUID>
-    do {
-      numbered = try await namespace.read { tables throws(DatabaseError) in
-        Set(try await NamespaceQueries(tables).disks().values)
-      }
-    } catch {
-      throw FileOperationError(.inputOutput, "\(error)")
-    }
-    if numbered.contains(disk.id.uuid) { return disk.id.uuid }
     let all = try await cluster.query { queries throws(DatabaseError) in
       try await queries.disks(includingRetired: true)
     }
-    let undrained = all.filter {
-      $0.name == disk.name && $0.state == .retired && $0.error != Self.drainedReason
-        && numbered.contains($0.id.uuid)
-    }
-    return (undrained.max { $0.added < $1.added } ?? disk).id.uuid
+    let id = DiskLineage(all, numbered: try await namespace.numberedDisks()).numberedID(of: disk)
+    return DiskConfiguration(
+      number: try await namespace.number(ofDisk: id), id: disk.name, path: FilePath(disk.path),
+      minFreeBytes: UInt64(clamping: disk.minFreeBytes))
   }
 
   /// Records the disks whose state has changed, or whose free space has by a hundredth of their size.
   public func report(_ current: [DiskInfo]) async throws(FileOperationError) {
-    for known in try await disks() {
-      guard let disk = current.first(where: { $0.id == known.name }) else { continue }
+    for (name, known) in try await disksByName() {
+      guard let disk = current.first(where: { $0.id == name }) else { continue }
       let (total, free) = (Int(clamping: disk.totalBytes), Int(clamping: disk.availableBytes))
       let state: Cluster.DiskState =
         disk.state == .online ? .online : disk.state == .offline ? .offline : .suspect
@@ -140,10 +120,29 @@ public struct DiskRegistry: Sendable {
       }
       try await cluster.change(
         .updateDisk(
-          node, known.id,
+          known.node, known.id,
           .init(
             totalBytes: total, freeBytes: free, state: state,
             error: state == .online ? "" : String((disk.lastError ?? "").prefix(200)))))
+    }
+  }
+}
+
+extension DomainService<NamespaceDomain> {
+  func numberedDisks() async throws(FileOperationError) -> [UInt32: UUID] {
+    do {
+      return try await read { tables throws(DatabaseError) in try await NamespaceQueries(tables).disks() }
+    } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+  }
+
+  /// Gives a disk a number, unless it has one.
+  func number(ofDisk id: UUID) async throws(FileOperationError) -> DiskNumber {
+    do throws(CommandError<FileOperationError>) {
+      return DiskNumber(try await submit(.numberDisk(id)).reply.disk)
+    } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
     }
   }
 }

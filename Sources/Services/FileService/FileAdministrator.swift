@@ -122,6 +122,8 @@ public struct FileAdministrator: FileAdministration {
 
   // MARK: Locks
 
+  public func confirmLeadership() async throws(FileOperationError) { try await service.confirmLeadership() }
+
   public func addLockHolder(_ client: UUID) async throws(FileOperationError) {
     try await service.gracePeriod.add(client, in: service)
   }
@@ -134,10 +136,18 @@ public struct FileAdministrator: FileAdministration {
 
   /// Refuses a disk that `addDisk` would refuse for its place, if it is meant for this node.
   public func check(_ disk: NewDisk, for node: NodeID) async throws(FileOperationError) {
+    guard disks.clusterDisks == nil else {
+      throw FileOperationError(
+        .invalid, "the nodes of this cluster add their disks themselves: see files.disks")
+    }
     if node == disks.node { try await disks.check(disk) }
   }
 
   public func addDisk(_ disk: NewDisk) async throws(FileOperationError) {
+    if let clusterDisks = disks.clusterDisks {
+      try await clusterDisks.replace(disk)
+      return RedundancyMonitor(service).suspectEmptiedDisk()
+    }
     let used = service.chunks.disks
     let known = used.first { $0.id == disk.name || $0.configuration.path == FilePath(disk.path) }
     if let known, known.id != disk.name || known.configuration.path != FilePath(disk.path) {
@@ -160,11 +170,11 @@ public struct FileAdministrator: FileAdministration {
   ) async throws(FileOperationError) -> FileCheckReport {
     let chunks = service.chunks
     guard let disk = chunks.disks.first(where: { $0.id == name }),
-      let id = try await disks.disks().first(where: { $0.name == name })?.id
+      let record = try await disks.disksByName()[name]
     else { throw FileOperationError(.notFound, "there is no disk \(name)") }
     // The former content of a file that may be torn would stay behind.
     if !isForced, let refusal = service.refusal { throw refusal }
-    if disk.isDraining { throw FileOperationError(.wouldBlock, "disk \(name) is being drained") }
+    if disk.isRetiring { throw FileOperationError(.wouldBlock, "disk \(name) is being drained") }
     if chunks.disks.count == 1 { throw FileOperationError(.invalid, "\(name) is the last disk") }
     chunks.setDraining(disk.number, true)
     defer { chunks.setDraining(disk.number, false) }
@@ -179,8 +189,12 @@ public struct FileAdministrator: FileAdministration {
     try await RedundancyMonitor(service).refresh(isExact: false)
     await service.logCopies?.catchUp()
     try await disks.cluster.change(
-      .retireDisk(node, id, reason: isForced ? "given up" : DiskRegistry.drainedReason))
-    do { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }
+      .retireDisk(record.node, record.id, reason: isForced ? "given up" : DiskLineage.drainedReason))
+    if let clusterDisks = disks.clusterDisks {
+      try await clusterDisks.refresh()
+    } else {
+      do { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }
+    }
     return report
   }
 
@@ -258,18 +272,25 @@ public struct FileAdministrator: FileAdministration {
     }
     let monitor = RedundancyMonitor(service)
     try await monitor.refresh(isExact: true)
-    let now = service.time.wall
+    let (now, names) = (service.time.wall, try await disks.disksByName())
     let applied = UInt64(clamping: service.namespace.positions.first?.next.value ?? 0)
+    func named(_ disk: ClusterDisk) -> ClusterDisk {
+      var named = disk
+      named.name = names.first { $0.value.id == disk.id }?.key ?? disk.name
+      return named
+    }
     return FileClusterStatus(
       term: 1, leader: node,
       nodes: found.0.map { node in
         FileClusterStatus.Node(
-          node, disks: found.1.filter { $0.node == node.id }, lastSeen: now, applied: applied)
+          node, disks: found.1.filter { $0.node == node.id }.map(named), lastSeen: now, applied: applied)
       }, redundancy: monitor.redundancy, progress: service.repairs.progress.withLock { $0 },
       repairBacklog: UInt64(service.repairs.queue.count))
   }
 
-  public func problems() async -> [String] { await RedundancyMonitor(service).problems() }
+  public func problems() async -> [String] {
+    await RedundancyMonitor(service).problems() + (disks.clusterDisks?.problems ?? [])
+  }
 
   public func nodes() async throws(FileOperationError) -> [FileServiceNode] {
     [FileServiceNode(id: node, addresses: addresses)]

@@ -21,7 +21,7 @@ package struct FileDisks {
     /// The name of this node; nil for the host name.
     let node: String?
     /// With absolute paths.
-    let disks: [NewDisk]
+    package let disks: [NewDisk]
     /// The absolute paths at which the node mounts the file system.
     let mounts: [FilePath]
     /// The absolute paths of the log and the tables.
@@ -40,6 +40,16 @@ package struct FileDisks {
     /// The directories of the disks, by their names.
     package var paths: [String: FilePath] {
       Dictionary(uniqueKeysWithValues: disks.map { ($0.name, FilePath($0.path)) })
+    }
+
+    fileprivate var places: DiskPlaces { DiskPlaces(mounts: mounts, reserved: reserved, configured: paths) }
+
+    /// Refuses one of the disks if it is in a place where a cluster must not prepare it.
+    package func checkPlace(of disk: DiskConfiguration) async throws {
+      try await DiskPlaces.requireMounted(disk.path)
+      try await places.requireApart(
+        disk.path, from: paths.filter { $0.key != disk.id }.map { ($0.key, $0.value) })
+      try await readUnlessStalled { Result { try DiskPlaces.requireNoChunksOfWormFS(disk.path) } }?.get()
     }
   }
 
@@ -70,8 +80,7 @@ package struct FileDisks {
     }
     let registry = DiskRegistry(
       cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id,
-      places: DiskPlaces(
-        mounts: configuration.mounts, reserved: configuration.reserved, configured: configuration.paths),
+      places: configuration.places,
       time: time)
     let known = try await registry.disks(includingRetired: true)
     for disk in configuration.disks {
@@ -93,6 +102,19 @@ package struct FileDisks {
           "add one with another name there; then `varve files disk add NAME PATH` brings a retired one back")
     }
     return (registry, disks)
+  }
+
+  /// Gives the chunk store of a cluster's leader the disks of all nodes.
+  package func register(
+    asLeader node: NodeID, in chunks: ChunkStore, membership: @escaping ClusterDisks.MembershipSource
+  ) async throws -> DiskRegistry {
+    guard let id = try await summary()?.id else { throw ClusterError.noCluster }
+    let disks = ClusterDisks(
+      id, cluster: cluster, namespace: namespace, chunks: chunks, logger: logger, membership: membership)
+    try await disks.refresh()
+    return DiskRegistry(
+      cluster: cluster, namespace: namespace, node: node, clusterID: id, places: configuration.places,
+      clusterDisks: disks, time: time)
   }
 
   /// Refuses disks that belong to another data directory, before one is taken over and before any event is appended.

@@ -66,6 +66,10 @@ extension FileService {
       "varve_files_lost_stripes", help: "Stripes that cannot be read.",
       read: value { RedundancyMonitor($0).redundancy.lostStripes })
     registry.gauge(
+      "varve_files_node_dependent_stripes",
+      help: "Stripes of a cluster that may not survive the loss of a node.",
+      read: value { RedundancyMonitor($0).exposedStripes })
+    registry.gauge(
       "varve_files_narrow_stripes", help: "Stripes with fewer data chunks than their policy has.",
       read: value { RedundancyMonitor($0).redundancy.narrowStripes })
     registry.gauge(

@@ -5,6 +5,7 @@ import Disk
 public import FileInterface
 public import Namespace
 import Observability
+import Projections
 import Runtime
 
 extension FileService {
@@ -198,7 +199,10 @@ extension FileService {
         let batch: [FoundChunk]?
         do { batch = try await scan.next() } catch { throw FileOperationError(error) }
         guard let batch else { break }
-        for chunk in batch where chunk.modified.nanoseconds < latest {
+        // In a cluster no rollback can need a chunk, so its age matters only for a report.
+        let collects = chunks.isInCluster && removal != .none
+        for chunk in batch where collects || chunk.modified.nanoseconds < latest {
+          let removal = collects && isOfOwnGeneration(chunk) ? .all : removal
           guard let isRemoved = try await examine(chunk, removing: removal) else { continue }
           var issue = FileIssue(
             kind: .orphanedChunk, severity: .warning, description: "\(chunk.path) on disk \(disk.id)")
@@ -220,7 +224,12 @@ extension FileService {
       try await queries.inode(withID: fileID)
     }
     let id = StripeID(inode: file?.attributes.inode ?? InodeNumber(0), index: chunk.name.stripe)
-    if openFile(id.inode)?.isModified == true { return nil }
+    if let open = openFile(id.inode) {
+      // A truncation writes its last stripe before the buffer knows of it.
+      await open.mutex.lock()
+      defer { open.mutex.unlock() }
+      if open.isModified { return nil }
+    }
     // A repair may write a chunk of this name.
     await repairs.relocating.lock(id)
     defer { repairs.relocating.unlock(id) }
@@ -240,7 +249,7 @@ extension FileService {
       isRemoved = !isLacked && damage.count <= listed.stripe.parityChunks
     }
     // The next start may need the former version of a readable stripe, since a file is rolled back as a whole.
-    guard isRemoved, refusal == nil else { return false }
+    guard isRemoved, refusal == nil, namespace.refusal == nil else { return false }
     // Neither a power failure nor the rollback after it must bring back a stripe that refers to it.
     let changed = try await read { queries throws(DatabaseError) in
       try await queries.inode(id.inode)?.attributes.changed

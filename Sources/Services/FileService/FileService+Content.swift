@@ -231,7 +231,7 @@ extension FileService {
     let proposed = newVersion(after: try await committedStripe(index, of: file)?.version ?? 0)
     let path = await path(of: file)
     let (version, attributes, coding) = file.withBuffer {
-      ($0.version(of: index, proposed: proposed), $0.attributes, $0.coding)
+      (chunks.isInCluster ? proposed : $0.version(of: index, proposed: proposed), $0.attributes, $0.coding)
     }
     // Without its ACL, the mode of a file may permit the group and the others more than they had.
     let mode = attributes.accessACL == nil ? attributes.mode : attributes.mode & 0o7700
@@ -246,6 +246,7 @@ extension FileService {
         stripeVersion: version))
     let stored: FileStripe
     do { stored = FileStripe(try await writeChunks(buffer, of: stripe)) } catch {
+      try await confirmLeadership()
       logger.warning(
         "storing a stripe failed", ["inode": .describing(file.inode), "cause": .describing(error)])
       throw FileOperationError(error)

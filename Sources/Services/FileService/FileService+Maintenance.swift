@@ -226,6 +226,7 @@ extension FileService {
 extension FileOperationError {
   init(_ error: ChunkError) {
     switch error {
+    case .placement(.tooFewNodes): self.init(.inputOutput, "\(error)")
     case .placement: self.init(.noSpace, "\(error)")
     default: self.init(.inputOutput, "\(error)")
     }

@@ -14,6 +14,9 @@ extension FileService {
   /// The chunks of a stripe are computed in memory, all at once.
   private static let encodedStripeBytesMaximum = 128 << 20
 
+  /// The owner of the disks, for messages.
+  private var owner: String { chunks.isInCluster ? "cluster" : "node" }
+
   /// Refuses a policy with which a user could fill the node's memory.
   func checkPolicy(_ coding: StripeCoding, of caller: Caller) throws(FileOperationError) {
     if coding.shardBytes * coding.chunks > Self.encodedStripeBytesMaximum {
@@ -32,16 +35,18 @@ extension FileService {
     if chunks.hasDisks(forChunks: coding.chunks) { return }
     throw FileOperationError(
       .invalid,
-      "the policy \(coding) needs \(coding.chunks) disks, and the node has \(chunks.disks.count): add disks, or choose fewer chunks"
+      "the policy \(coding) needs \(coding.chunks) disks, and the \(owner) has \(chunks.disks.count): add disks, or choose fewer chunks"
     )
   }
 
   /// Refuses a write for which even all disks together are too few: the narrowest stripe has one data chunk and all its parity.
   func checkParity(of coding: StripeCoding) throws(FileOperationError) {
-    if chunks.hasDisks(forChunks: 1 + coding.parityChunks) { return }
+    if chunks.hasDisks(forChunks: chunks.isInCluster ? disksMinimum(for: coding) : 1 + coding.parityChunks) {
+      return
+    }
     throw FileOperationError(
       .noSpace,
-      "the policy \(coding) needs at least \(1 + coding.parityChunks) disks, and the node has \(chunks.disks.count): add disks, or choose less parity"
+      "the policy \(coding) needs at least \(1 + coding.parityChunks) disks, and the \(owner) has \(chunks.disks.count): add disks, or choose less parity"
     )
   }
 

@@ -116,6 +116,7 @@ extension FileService {
       counters.readBytes.add(bytes.count, ordering: .relaxed)
       return part(of: bytes)
     } catch {
+      try await confirmLeadership()
       logger.error(
         "reading a stripe failed",
         ["inode": .describing(file.inode), "stripe": .describing(stripe.index), "cause": .describing(error)])

@@ -125,9 +125,13 @@ public final class FileService: Sendable {
     await logCopies?.update()
     try await CrashRecovery(self).run(isRecovery: isRecovery)
     let isReadOnly = checkpointer.hasUndecidedWrites && !isRecovery
-    state.withLock { ($0.started, $0.isReadOnly) = (time.wall, isReadOnly) }
+    state.withLock { $0.isReadOnly = isReadOnly }
+    try await beginServing()
+  }
+
+  func beginServing() async throws(FileOperationError) {
     let end = checkpointer.end
-    state.withLock { $0.startOffset = end }
+    state.withLock { ($0.started, $0.startOffset) = (time.wall, end) }
     gracePeriod.begin(
       awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })
   }
@@ -182,6 +186,7 @@ public final class FileService: Sendable {
     } catch .refused(let error) {
       throw error
     } catch {
+      try await confirmLeadership()
       logger.error("file system command failed", ["cause": .describing(error)])
       throw FileOperationError(error)
     }
@@ -240,6 +245,7 @@ public final class FileService: Sendable {
         try await query(NamespaceQueries(tables))
       }
     } catch {
+      try await confirmLeadership()
       logger.error("file system query failed", ["cause": .describing(error)])
       throw FileOperationError(.inputOutput, "\(error)")
     }

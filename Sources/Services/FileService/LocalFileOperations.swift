@@ -260,7 +260,10 @@ public final class LocalFileOperations: FileOperations {
     if node.path != nil { await service.choosingFolder.lock() }
     defer { if node.path != nil { service.choosingFolder.unlock() } }
     var folder = ""
-    if let path = node.path { folder = try await service.unusedFolder(for: path) }
+    // In a cluster, a node that is away might have the folder.
+    if let path = node.path, !service.chunks.isInCluster {
+      folder = try await service.unusedFolder(for: path)
+    }
     var inode: StoredInode
     do {
       inode = StoredInode(try await create(node, folder: folder, as: name, in: directory, as: caller))
@@ -359,12 +362,16 @@ public final class LocalFileOperations: FileOperations {
   public func read(_ handle: FileHandle, at offset: UInt64, count: Int)
     async throws(FileOperationError) -> ByteBuffer
   {
+    try await service.read(try await beginReading(handle), at: offset, count: count)
+  }
+
+  func beginReading(_ handle: FileHandle) async throws(FileOperationError) -> OpenFile {
     let found = try self.handle(handle)
     if !found.mode.contains(.read) { throw FileOperationError(.badDescriptor) }
     let attributes = found.file.attributes
     if attributes.kind == .directory { throw FileOperationError(.isDirectory) }
     if !found.mode.contains(.keepsAccessTime) { await service.recordAccess(attributes) }
-    return try await service.read(found.file, at: offset, count: count)
+    return found.file
   }
 
   public func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64)
@@ -434,9 +441,13 @@ public final class LocalFileOperations: FileOperations {
     // This stands in for `syncfs`, so it covers the files that the client has closed, even if it has ignored their errors.
     var failure: FileOperationError?
     for inode in state.withLock({ exchange(&$0.unflushed, with: []) }) {
-      // A file that is gone has nothing left to lose.
-      guard let attributes = try? await existing(inode), attributes.links > 0 else { continue }
-      do { if let file = service.openFile(inode) { try await service.commit(file) } } catch {
+      do {
+        let stored = try await service.read { queries throws(DatabaseError) in try await queries.inode(inode)
+        }
+        // A file that is gone has nothing left to lose.
+        guard let stored, stored.attributes.links > 0 else { continue }
+        if let file = service.openFile(inode) { try await service.commit(file) }
+      } catch {
         failure = error
       }
       failure = failure ?? service.discarded.error(of: inode)
@@ -470,6 +481,7 @@ public final class LocalFileOperations: FileOperations {
       if !waits { throw FileOperationError(.wouldBlock) }
       try await service.locks.lock(lock, of: inode)
     }
+    try await service.confirmLeadership()
     if state.withLock({ $0.counts[inode] != nil }) { return }
     // The file was closed during the wait, say because the session has expired. Nobody would release the lock.
     service.locks.unlockAll(of: inode) { $0.client == id }

@@ -1,3 +1,4 @@
+import Chunks
 import Core
 import Disk
 public import FileInterface
@@ -36,7 +37,9 @@ struct MarkCheck {
 
 extension FileAdministrator {
   public var mark: LogMark? {
-    LogMark(
+    // In a cluster no change that has returned can be lost.
+    if service.chunks.isInCluster { return nil }
+    return LogMark(
       start: service.state.withLock { $0.startOffset }, synced: service.checkpointer.syncedOffset,
       end: service.checkpointer.end, time: service.time.wall.milliseconds)
   }

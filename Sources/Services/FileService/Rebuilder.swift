@@ -9,8 +9,10 @@ import Runtime
 
 /// Brings the stripes into the best shape that the disks allow, in the background.
 ///
-/// It first rebuilds missing chunks at full speed, those of the stripes with the fewest spare disks first. Then it widens narrow
-/// stripes and balances the disks, both at the scrubber's rate. There are no stored jobs: the work follows from the tables and
+/// It first rebuilds missing chunks at full speed, those of the stripes with the fewest spare disks first. Then, at the
+/// scrubber's rate, it spreads stripes over the nodes of a cluster, drains nodes, widens narrow stripes and balances the disks.
+///
+/// There are no stored jobs: the work follows from the tables and
 /// the disks, so that a restart finds what is left. Stripes are only listed if one of their groups can be improved.
 public struct Rebuilder: Sendable {
   private enum Job: Sendable {
@@ -38,6 +40,10 @@ public struct Rebuilder: Sendable {
   /// Chooses the job for each stripe of a batch.
   private typealias Planner = (StripeLayout) -> Job?
 
+  /// The work that follows a rebuild, the most urgent first.
+  private static let pacedRemedies: [(remedy: RedundancyRules.Remedy, activity: RepairProgress.Activity)] = [
+    (.disperse, .spreading), (.drain, .draining), (.widen, .widening),
+  ]
   private static let pageStripes = 256
   /// Balancing leaves the disks to clients after a start, unless a disk arrives.
   private static let balancingDelayMaximum = Duration.seconds(60)
@@ -83,12 +89,13 @@ public struct Rebuilder: Sendable {
     try await monitor.refresh(isExact: false)
     var totals = Totals()
     try await rebuild(&totals)
-    if case let rules = monitor.rules,
-      monitor.groups.contains(where: { rules.remedy(for: $0.layout) == .widen })
-    {
-      try await pass(.widening, &totals) {
+    for (remedy, activity) in Self.pacedRemedies {
+      guard case let rules = monitor.rules,
+        monitor.groups.contains(where: { rules.remedy(for: $0.layout) == remedy })
+      else { continue }
+      try await pass(activity, &totals) {
         let rules = monitor.rules
-        return { rules.remedy(for: $0) == .widen ? .remedy(.widen) : nil }
+        return { rules.remedy(for: $0) == remedy ? .remedy(remedy) : nil }
       }
     }
     if balances { try await balance(&totals) }
@@ -99,7 +106,10 @@ public struct Rebuilder: Sendable {
 
   private func rebuild(_ totals: inout Totals) async throws(FileOperationError) {
     func urgency(_ layout: StripeLayout, _ rules: RedundancyRules) -> Int? {
-      rules.remedy(for: layout).flatMap { $0 == .widen ? nil : rules.spareDisks(of: layout) }
+      guard let remedy = rules.remedy(for: layout),
+        !Self.pacedRemedies.contains(where: { $0.remedy == remedy })
+      else { return nil }
+      return rules.spareDisks(of: layout)
     }
     // A disk that was found emptied later may have stripes that the groups lack.
     let conditions = monitor.refreshedConditions
@@ -175,7 +185,7 @@ public struct Rebuilder: Sendable {
       }
       if activity != .rebuilding && !batch.isEmpty {
         let bytes =
-          activity == .widening ? contentBytes : batch.reduce(0) { $0 + $1.listed.stripe.chunkBytes }
+          activity != .balancing ? contentBytes : batch.reduce(0) { $0 + $1.listed.stripe.chunkBytes }
         await Scrubber(service).pause(stripes: batch.count, bytes: bytes)
         // The next batch is planned with the space that this one has freed.
         await chunks.checkDisks()
@@ -207,7 +217,9 @@ public struct Rebuilder: Sendable {
     do {
       switch job {
       case .remedy(.repair): return try await repair(listed)
-      case .remedy(.narrow), .remedy(.widen): return try await repairer.recode(listed) ? .changed : .unchanged
+      case .remedy(.drain): try await repairer.drain(listed)
+      case .remedy(.narrow), .remedy(.widen), .remedy(.disperse):
+        return try await repairer.recode(listed) ? .changed : .unchanged
       case .remedy(.spread): try await repairer.spread(listed.id)
       case .move(let chunk, let target): try await repairer.move(chunk: chunk, of: listed, to: target)
       }
@@ -233,7 +245,7 @@ public struct Rebuilder: Sendable {
 }
 
 extension StripeLayout {
-  fileprivate init(_ stripe: FileStripe) {
+  init(_ stripe: FileStripe) {
     self.init(
       dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks,
       policyDataChunks: stripe.policyDataChunks, disks: stripe.disks.map(DiskNumber.init(stored:)),

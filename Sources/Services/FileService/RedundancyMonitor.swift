@@ -26,6 +26,7 @@ public struct RedundancyMonitor: Sendable {
   /// The states of the disks, on which the redundancy of every stripe depends.
   struct Conditions: Hashable, Sendable {
     var states: [DiskNumber: DiskState] = [:]
+    var sites: [DiskSite] = []
     var emptied: Set<DiskNumber> = []
   }
 
@@ -37,6 +38,7 @@ public struct RedundancyMonitor: Sendable {
     /// Those for which `redundancy` was computed.
     var conditions = Conditions()
     var redundancy = FileRedundancy()
+    var byNodes = NodeRedundancy()
     /// Disks that work but lack chunks, until these are rebuilt.
     var emptied: Set<DiskNumber> = []
     /// The number of disk arrivals at the last sample; nil if another one is due anyway.
@@ -67,6 +69,17 @@ public struct RedundancyMonitor: Sendable {
   /// The number of stripes that cannot be read, as far as the last `refresh` and the last check have shown.
   public var lostStripes: Int { redundancy.lostStripes }
 
+  /// One line about the losses that the files of a cluster would survive, as of the last `refresh`.
+  public var summary: String {
+    guard let byNodes = state.withLock({ $0.read == nil ? nil : $0.byNodes }) else {
+      return "are being examined"
+    }
+    return byNodes.summary(redundancy, service.repairs.progress.withLock { $0 })
+  }
+
+  /// The stripes of a cluster that the loss of one node may make unreadable.
+  var exposedStripes: Int { state.withLock { $0.byNodes.exposedStripes } }
+
   var groups: [Group] { state.withLock { $0.groups } }
 
   var stripes: Int { state.withLock { $0.stripes } }
@@ -77,6 +90,7 @@ public struct RedundancyMonitor: Sendable {
   var conditions: Conditions {
     Conditions(
       states: Dictionary(service.chunks.disks.map { ($0.number, $0.state) }) { first, _ in first },
+      sites: service.chunks.disks.compactMap(\.configuration.site),
       emptied: state.withLock { $0.emptied })
   }
 
@@ -114,6 +128,10 @@ public struct RedundancyMonitor: Sendable {
         "\(redundancy.degradedStripes.counted("stripe lacks", "stripes lack")) chunks and \(redundancy.unprotected.stripes) may not survive "
           + "the loss of another disk, see `varve files stats`")
     }
+    if exposedStripes > 0 && Set(disks.map(\.node)).count > 1 {
+      problems.append(
+        "\(exposedStripes.counted("stripe")) may not survive the loss of a node, see `varve cluster status`")
+    }
     let width = service.chunks.placement.dataChunks(
       upTo: coding.dataChunks, parityChunks: coding.parityChunks, contentBytes: coding.stripeBytes, on: disks)
     if width == nil {
@@ -144,9 +162,10 @@ public struct RedundancyMonitor: Sendable {
     guard reads || conditions != before.conditions else { return }
     let groups = reads ? try await readGroups() : before.groups
     let redundancy = FileRedundancy(of: groups, rules)
+    let byNodes = service.chunks.isInCluster ? NodeRedundancy(of: groups, rules) : NodeRedundancy()
     state.withLock { state in
       (state.groups, state.stripes) = (groups, groups.reduce(0) { $0 + $1.stripes })
-      (state.conditions, state.redundancy) = (conditions, redundancy)
+      (state.conditions, state.redundancy, state.byNodes) = (conditions, redundancy, byNodes)
       if reads { state.read = (position, now) }
     }
     service.logCopies?.follow(storedParity: groups.map(\.layout.parityChunks).max() ?? 0)

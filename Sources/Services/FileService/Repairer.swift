@@ -228,8 +228,6 @@ struct Repairer: Sendable {
     if await hasUncommittedContent(id) { return false }
     guard try await service.stripe(id)?.stripe == old else { return false }
     let before = service.location(of: old, in: listed.file)
-    let known = chunks.disks.map(\.number)
-    let isComplete = before.disks.allSatisfy { $0.map(known.contains) ?? false }
     let after: StoredStripe
     do {
       after = try await chunks.recode(before, version: version, stripeBytes: listed.file.stripeBytes)
@@ -237,7 +235,8 @@ struct Repairer: Sendable {
       if try await service.stripe(id)?.stripe != old { return false }
       throw FileOperationError(error)
     }
-    guard after.lostChunks.isEmpty, !isComplete || after.dataChunks > before.dataChunks else {
+    guard RedundancyMonitor(service).rules.prefers(StripeLayout(FileStripe(after)), to: StripeLayout(old))
+    else {
       await chunks.remove([after])
       return false
     }
@@ -292,7 +291,7 @@ struct Repairer: Sendable {
     while case let batch = try await service.batch(after: last), let end = batch.last {
       if Task.isCancelled { throw FileOperationError(.interrupted) }
       let stripes = batch.filter { $0.stripe.disks.contains(disk.rawValue) }
-      let failures = try await service.map(stripes) { await failure(ofMoving: $0.id, from: disk) }
+      let failures = try await service.map(stripes) { await failure(ofMoving: $0, from: disk) }
       for (listed, failure) in zip(stripes, failures) {
         if let failure, !isForced { throw failure }
         if failure == nil { report.stripes += 1 } else { report.lostStripes += 1 }
@@ -305,23 +304,39 @@ struct Repairer: Sendable {
     return report
   }
 
-  private func failure(ofMoving id: StripeID, from disk: DiskNumber) async -> FileOperationError? {
+  /// Moves the chunks of a stripe off the nodes that are drained.
+  func drain(_ listed: ListedStripe) async throws(FileOperationError) {
+    for disk in chunks.disks where disk.isDraining && listed.stripe.disks.contains(disk.number.rawValue) {
+      if let failure = await failure(ofMoving: listed, from: disk.number) { throw failure }
+    }
+  }
+
+  private func failure(ofMoving listed: ListedStripe, from disk: DiskNumber) async -> FileOperationError? {
     do throws(FileOperationError) {
-      try await relocate(id) { stripe throws(ChunkError) in
-        var moved = stripe
-        while let chunk = moved.disks.firstIndex(of: disk) {
-          do throws(ChunkError) { moved = try await chunks.move(chunk: chunk, of: moved) } catch {
-            // It cannot be read, so it is computed from the others.
-            guard case .tooFewChunks = error else { throw error }
-            moved = try await chunks.repair(moved)
-            if moved.disks[chunk] == disk || moved.disks[chunk] == nil { throw .placement(.noDisks) }
-          }
-        }
-        return moved
+      do { try await move(listed.id, from: disk) } catch {
+        // The other nodes may have as many chunks as they can take, unless the stripe gets narrower.
+        guard chunks.isInCluster, error.number == .noSpace, let current = try await service.stripe(listed.id),
+          try await recode(current)
+        else { throw error }
       }
       return nil
     } catch {
       return error
+    }
+  }
+
+  private func move(_ id: StripeID, from disk: DiskNumber) async throws(FileOperationError) {
+    try await relocate(id) { stripe throws(ChunkError) in
+      var moved = stripe
+      while let chunk = moved.disks.firstIndex(of: disk) {
+        do throws(ChunkError) { moved = try await chunks.move(chunk: chunk, of: moved) } catch {
+          // It cannot be read, so it is computed from the others.
+          guard case .tooFewChunks = error else { throw error }
+          moved = try await chunks.repair(moved)
+          if moved.disks[chunk] == disk || moved.disks[chunk] == nil { throw .placement(.noDisks) }
+        }
+      }
+      return moved
     }
   }
 }

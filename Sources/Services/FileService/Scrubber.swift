@@ -56,7 +56,13 @@ public struct Scrubber: Sendable {
   public func run() async {
     await withDiscardingTaskGroup { group in
       group.addTask { await runQuickPasses() }
-      group.addTask { await logFailure(LeakCollector(service).run) }
+      group.addTask {
+        if service.chunks.isInCluster {
+          await collectAfterArrivals()
+        } else {
+          await logFailure(LeakCollector(service).run)
+        }
+      }
       group.addTask {
         let job = PeriodicJob("files-scrub-deep", every: min(policy.interval, Self.delayMaximum), time: time)
         await job.run(logger: service.logger) { try await deepPassIfDue() }
@@ -78,6 +84,18 @@ public struct Scrubber: Sendable {
     }
   }
 
+  /// In a cluster, orphans come from a failover, and from requests to a disk that did not respond. Disks arrive after both.
+  private func collectAfterArrivals() async {
+    var collected = 0
+    let job = PeriodicJob("files-orphans", every: min(policy.quickInterval, Self.delayMaximum), time: time)
+    await job.run(logger: service.logger) {
+      let arrivals = service.chunks.diskArrivals
+      guard arrivals != collected, RedundancyMonitor(service).foundLost == 0 else { return }
+      try await collectOrphans()
+      collected = arrivals
+    }
+  }
+
   /// Continues the pass that reads all chunks, or begins one if its time has come.
   public func deepPassIfDue() async throws(FileOperationError) {
     var cursor = try await service.read { queries throws(DatabaseError) in try await queries.scrubCursor() }
@@ -95,6 +113,12 @@ public struct Scrubber: Sendable {
     for issue in try await service.logCopies?.check(reads: true, repairs: true) ?? [] where issue.isRepaired {
       service.logger.warning("log copy repaired", ["damage": .string(issue.description)])
     }
+    try await collectOrphans()
+    cursor.last = .start
+    _ = try await service.submit(.recordScrub(cursor))
+  }
+
+  private func collectOrphans() async throws(FileOperationError) {
     var (removed, kept) = (0, 0)
     try await service.findOrphans(removing: RedundancyMonitor(service).foundLost == 0 ? .superseded : .none) {
       issue in
@@ -108,12 +132,12 @@ public struct Scrubber: Sendable {
         "chunks found that the log does not know",
         [
           "chunks": .int(kept),
-          "hint":
-            "varve files recover restores lost files; when all are readable, repair --orphans removes the chunks",
+          "hint": service.chunks.isInCluster
+            ? "they are older than the cluster or its last recovery; if no file is missing, varve files repair --orphans removes them"
+            : "varve files recover restores lost files; when all are readable, repair --orphans removes the chunks"
+            ,
         ])
     }
-    cursor.last = .start
-    _ = try await service.submit(.recordScrub(cursor))
   }
 
   /// Continues a pass. At its end, it reports the findings and is reset.

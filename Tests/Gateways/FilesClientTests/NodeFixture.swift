@@ -253,6 +253,8 @@ struct TestAdministration: FileAdministration {
 
   func isDurable(_ mark: LogMark) -> Bool { false }
 
+  func confirmLeadership() {}
+
   /// The model has no grace period.
   func addLockHolder(_ client: Core.UUID) async throws(FileOperationError) {}
 

@@ -34,8 +34,6 @@ final class NodeConnector: Sendable {
 
   private enum Limit {
     static let backoff = Backoff(.milliseconds(50), upTo: .seconds(1))
-    /// After this time the next node is tried.
-    static let failoverDelay = Duration.seconds(1)
     static let callTimeout = Duration.seconds(5)
   }
 
@@ -151,26 +149,19 @@ final class NodeConnector: Sendable {
 
   private func run() async {
     var (node, backoff, last) = (0, Limit.backoff, NodeSession?.none)
-    var interruptedAt: MonotonicInstant?
     while !Task.isCancelled {
       switch state.withLock({ $0.stage }) {
       case .closed: return
       case .connected(let session):
-        (node, interruptedAt) = (session.node, nil)
+        node = session.node
         backoff.reset()
         if await changed.wait(until: loop.deadline(in: session.lifetime / 3)) != .timedOut { continue }
         await renew(session)
       case .unconfirmed(let session):
         if await renew(session) { continue }
-        let since = interruptedAt ?? loop.now
-        interruptedAt = since
-        if nodes.count > 1 && loop.now.since(since) >= Limit.failoverDelay {
-          node = (session.node + 1) % nodes.count
-          set(.connecting, if: session)
-        }
+        node = session.node
         await pause(for: backoff.next())
       case .connecting:
-        interruptedAt = nil
         if await connect(to: node, replacing: &last) { continue }
         node = (node + 1) % nodes.count
         await pause(for: backoff.next())
@@ -198,6 +189,8 @@ final class NodeConnector: Sendable {
       switch error {
       case .disconnected(let status, _):
         set(.unconfirmed(session), if: session, "\(nodes[session.node]): \(status)")
+        // If only a follower of a cluster has failed, the session and its locks go on through another node.
+        session.node = (session.node + 1) % nodes.count
       case .sessionEnded: set(.connecting, if: session, "the session has ended")
       case .failed(let cause): set(.connecting, if: session, "\(nodes[session.node]): \(cause)")
       }
@@ -214,7 +207,7 @@ final class NodeConnector: Sendable {
       (request.previous, request.client) = (last?.name ?? "", client)
       let call = try await channels.start(
         Wormfs_WormFSService.Methods.openSession, GRPCCallOptions(timeout: Limit.callTimeout), node: node,
-        waits: false)
+        lane: .main)
       let response = try await call.call { () throws(GRPCStatus) in
         try await call.requests.send(request)
         try await call.requests.finish()

@@ -36,8 +36,6 @@ extension CallError: CustomStringConvertible {
 
 /// A session with a node: the context of calls.
 final class NodeSession: Sendable {
-  /// Index of the node's address.
-  let node: Int
   let name: String
   /// The time without a call after which the node ends the session.
   let lifetime: Duration
@@ -47,10 +45,12 @@ final class NodeSession: Sendable {
   let bootID: String
   /// The same for all sessions between which the node cannot have lost changes. Without marks, only the boot id tells.
   let run: String
+  let offersDirectReads: Bool
   private let latestMark: LockedValue<LogMark?>
   private let namespace: UUID
   private let channels: NodeChannels
   private let options: GRPCCallOptions
+  private let address: Atomic<Int>
   private let requests = Atomic<UInt64>(0)
   private let abandoned = Atomic(false)
   private let latestChange = Atomic<Int64>(0)
@@ -61,7 +61,8 @@ final class NodeSession: Sendable {
     guard let namespace = UUID(bytes: response.namespace.readable) else {
       throw .failed(FileOperationError(.inputOutput, "the node sent an invalid session"))
     }
-    self.node = node
+    address = Atomic(node)
+    offersDirectReads = response.directReads
     self.channels = channels
     self.namespace = namespace
     name = response.session
@@ -77,6 +78,12 @@ final class NodeSession: Sendable {
       throw .failed(FileOperationError(.inputOutput, "the node sent an invalid session: \(error)"))
     }
     self.options = options
+  }
+
+  /// The index of the node's address. It can change, since all nodes of a cluster lead to the same sessions.
+  var node: Int {
+    get { address.load(ordering: .relaxed) }
+    set { address.store(newValue, ordering: .relaxed) }
   }
 
   /// True from before the open files are restored in the next session. A response that is read then is of no use: its lock
@@ -111,13 +118,12 @@ final class NodeSession: Sendable {
 
   /// Calls a method with one request and one response.
   ///
-  /// - Parameters:
-  ///   - waits: the call may wait for others, and must not keep them from being sent.
-  ///   - timeout: nil for none.
+  /// - Parameter timeout: nil for none.
   func call<Request, Response>(
-    _ method: GRPCMethod<Request, Response>, _ request: Request, waits: Bool = false, timeout: Duration? = nil
+    _ method: GRPCMethod<Request, Response>, _ request: Request, lane: NodeChannels.Lane = .main,
+    timeout: Duration? = nil
   ) async throws(CallError) -> Response {
-    let stream = try await start(method, waits: waits, timeout: timeout)
+    let stream = try await start(method, lane: lane, timeout: timeout)
     let response = try await stream.call { () throws(GRPCStatus) in
       try await stream.requests.send(request)
       try await stream.requests.finish()
@@ -130,11 +136,11 @@ final class NodeSession: Sendable {
   }
 
   func start<Request, Response>(
-    _ method: GRPCMethod<Request, Response>, waits: Bool = false, timeout: Duration? = nil
+    _ method: GRPCMethod<Request, Response>, lane: NodeChannels.Lane = .main, timeout: Duration? = nil
   ) async throws(CallError) -> NodeCall<Request, Response> {
     var options = options
     options.timeout = timeout
-    return try await channels.start(method, options, node: node, waits: waits)
+    return try await channels.start(method, options, node: node, lane: lane)
   }
 }
 
@@ -180,17 +186,20 @@ extension GRPCStatus {
   }
 }
 
-/// Connections to the nodes: for each event loop and node one for calls that end soon, and one for those that wait for others. The
-/// number of concurrent calls of a connection is limited, and waiting ones must not stop those for which they wait.
+/// Connections to the nodes: one for each event loop, node and lane.
 final class NodeChannels: Sendable {
-  private struct Pair {
-    let main: GRPCChannel
-    let waiting: GRPCChannel
+  enum Lane: Int, CaseIterable {
+    case main
+    /// For calls that wait for others. The concurrent calls of a connection are limited, and these must not keep out the ones for
+    /// which they wait.
+    case waiting
+    /// See `DirectReads`.
+    case directReads
   }
 
   private let group: EventLoopGroup
-  /// By event loop and node.
-  private let channels: [[Pair]]
+  /// By event loop, node and lane.
+  private let channels: [[[GRPCChannel]]]
 
   init(
     _ nodes: [GRPCChannel.Configuration], on group: EventLoopGroup,
@@ -198,7 +207,13 @@ final class NodeChannels: Sendable {
   ) {
     self.group = group
     channels = group.loops.map { loop in
-      nodes.map { Pair(main: make($0, loop), waiting: make($0, loop)) }
+      nodes.map { node in
+        Lane.allCases.map { lane in
+          var channel = node
+          if lane == .directReads { channel.serverName = DirectReads.serverName }
+          return make(channel, loop)
+        }
+      }
     }
   }
 
@@ -212,14 +227,13 @@ final class NodeChannels: Sendable {
   }
 
   func start<Request, Response>(
-    _ method: GRPCMethod<Request, Response>, _ options: GRPCCallOptions, node: Int, waits: Bool
+    _ method: GRPCMethod<Request, Response>, _ options: GRPCCallOptions, node: Int, lane: Lane
   ) async throws(CallError) -> NodeCall<Request, Response> {
     guard let loop = currentLoop else {
       preconditionFailure("calls are made on the event loops of the group")
     }
-    let pair = channels[loop.index][node]
     do {
-      let call = try await (waits ? pair.waiting : pair.main).bidirectional(method, options)
+      let call = try await channels[loop.index][node][lane.rawValue].bidirectional(method, options)
       return NodeCall(requests: call.requests, responses: call.responses)
     } catch {
       if error.code == .cancelled && Task.isCancelled { throw .failed(FileOperationError(.interrupted)) }
@@ -228,9 +242,6 @@ final class NodeChannels: Sendable {
   }
 
   func close() async {
-    for pair in channels.joined() {
-      await pair.main.close(within: .zero)
-      await pair.waiting.close(within: .zero)
-    }
+    for channel in channels.joined().joined() { await channel.close(within: .zero) }
   }
 }

@@ -192,12 +192,14 @@ extension NodeSession {
     return try received(try await call(Wormfs_WormFSService.Methods.getAttr, request).attr)
   }
 
-  func read(_ handle: ByteBuffer, at offset: UInt64, count: Int) async throws(CallError) -> ByteBuffer {
+  func read(_ handle: ByteBuffer, at offset: UInt64, count: Int, lane: NodeChannels.Lane = .main)
+    async throws(CallError) -> ByteBuffer
+  {
     var request = Wormfs_ReadRequest()
     request.handle = handle
     request.offset = offset
     request.length = UInt32(clamping: count)
-    let call = try await start(Wormfs_WormFSService.Methods.read)
+    let call = try await start(Wormfs_WormFSService.Methods.read, lane: lane)
     return try await call.call { [request] () throws(GRPCStatus) in
       try await call.requests.send(request)
       try await call.requests.finish()

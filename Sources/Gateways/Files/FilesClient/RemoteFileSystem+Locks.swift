@@ -44,7 +44,8 @@ extension RemoteFileSystem {
       let handle = try await self.files.handle(of: file, in: attempt.session)
       var request = Wormfs_LockRequest(lock, handle: handle)
       request.waitMs = waits ? .max : 0
-      let response = try await attempt.session.call(Methods.acquireLock, request, waits: waits)
+      let response = try await attempt.session.call(
+        Methods.acquireLock, request, lane: waits ? .waiting : .main)
       if !response.granted { throw .failed(FileOperationError(.wouldBlock)) }
       // Others may have appended. After a crash, the end tells whether an append was done.
       if self.files.files(of: file.inode).contains(where: { $0.mode.contains(.append) }) {

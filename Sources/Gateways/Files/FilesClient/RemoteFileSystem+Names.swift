@@ -382,7 +382,7 @@ extension RemoteFileSystem {
   private static func watch(
     _ attempt: Attempt, _ deliver: @Sendable (FileSystemChange) async -> Void
   ) async throws(CallError) {
-    let call = try await attempt.session.start(Methods.watchEvents, waits: true)
+    let call = try await attempt.session.start(Methods.watchEvents, lane: .waiting)
     var hasBegun = false
     do {
       try await call.call { () throws(GRPCStatus) in

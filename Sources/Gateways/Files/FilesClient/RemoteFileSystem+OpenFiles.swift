@@ -100,12 +100,22 @@ extension RemoteFileSystem {
 
   // MARK: Reading
 
+  /// For less, the leader's cache is worth more than its bandwidth.
+  private static let directReadBytes = 64 << 10...partBytes
+
   public func read(_ handle: FileHandle, at offset: UInt64, count: Int) async throws(FileOperationError)
     -> ByteBuffer
   {
     let file = try files.file(handle)
     return try await perform { attempt throws(CallError) in
       let remote = try await self.files.handle(of: file, in: attempt.session)
+      if attempt.session.offersDirectReads && Self.directReadBytes.contains(count) && attempt.doubts.isEmpty {
+        do throws(CallError) {
+          return try await attempt.session.read(remote, at: offset, count: count, lane: .directReads)
+        } catch {
+          self.logger.debug("direct read failed", ["cause": .error(error)])
+        }
+      }
       return try await attempt.session.read(remote, at: offset, count: count)
     }
   }

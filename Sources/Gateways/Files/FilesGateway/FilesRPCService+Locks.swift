@@ -138,6 +138,7 @@ extension FilesRPCService {
   ) async throws(GRPCStatus) -> Wormfs_LockResponse {
     // Finding the session has renewed it.
     try await respond(to: call) { client throws(FileOperationError) in
+      try await administration.confirmLeadership()
       if request.reclaim, let holder = client.session.lockHolder {
         // Its grace period may have ended since.
         if client.session.hasReclaimedLocks.load(ordering: .relaxed) {
@@ -210,7 +211,7 @@ extension FilesRPCService {
     response.user = Wormfs_Caller(Caller(user: user.user, group: user.group))
     response.role = user.role.rawValue
     response.namespace = session.namespace.bytes
-    response.bootID = configuration.bootID
+    (response.bootID, response.directReads) = (configuration.bootID, configuration.offersDirectReads)
     response.mark = administration.mark?.description ?? ""
     response.now = Wormfs_Time(time.wall)
     return response

@@ -24,6 +24,8 @@ public final class FilesRPCService: Sendable {
     public var sessionsMaximum = 1000
     /// Distinguishes this run of the machine from others.
     public var bootID = ""
+    /// True in a cluster, see `DirectReadServer`.
+    public var offersDirectReads = false
 
     public init() {}
   }

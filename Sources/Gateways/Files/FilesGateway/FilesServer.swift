@@ -4,9 +4,9 @@ public import FileInterface
 import FilesProtocol
 import GRPC
 import HTTP
-import HTTPServer
+public import HTTPServer
 public import Log
-import Namespace
+public import Namespace
 public import Observability
 public import Runtime
 import TLS
@@ -19,6 +19,9 @@ public final class FilesServer: Service {
     public var service = FilesRPCService.Configuration()
     /// Concurrent calls of a connection, of which those that wait for locks are many.
     public var callsMaximum = 1024
+    /// Opens the server. In a cluster it first takes the port from the relay, and passes its addresses.
+    public var openPort:
+      @Sendable (_ open: ([SocketAddress]?) throws -> HTTPServer) async throws -> HTTPServer = { try $0(nil) }
 
     public init(addresses: [SocketAddress]) { self.addresses = addresses }
   }
@@ -69,9 +72,15 @@ public final class FilesServer: Service {
     let service = FilesRPCService(
       configuration.service, principals: principals, administration: administration, time: time,
       logger: logger, files: files)
-    let server = try HTTPServer(
-      try http(), on: group, time: time, metrics: metrics, logger: logger,
-      handler: try router(service))
+    let (http, router) = (
+      try configuration.http(name: name, principals: principals, time: time, logger: logger),
+      try router(service)
+    )
+    let server = try await configuration.openPort { addresses in
+      var http = http
+      http.addresses = addresses ?? http.addresses
+      return try HTTPServer(http, on: group, time: time, metrics: metrics, logger: logger, handler: router)
+    }
     running.withLock { $0 = Running(server: server, service: service) }
     health.set(.serving)
     for address in server.addresses {
@@ -79,32 +88,15 @@ public final class FilesServer: Service {
     }
   }
 
-  private func http() throws -> HTTPServer.Configuration {
-    var tls = TLSServerConfiguration()
-    tls.applicationProtocols = ["h2"]
-    tls.minimumVersion = .v1_3
-    tls.resumesSessions = false
-    let refusals = LogThrottle(every: .seconds(1), time: time)
-    tls.preSharedKeys = { [principals, logger] name in
-      let key = principals.user(name)?.key
-      if key == nil {
-        refusals.log("unknown user refused", ["user": .string(String(name.prefix(255)))], to: logger)
-      }
-      return key
-    }
-    var http = HTTPServer.Configuration(name: name, addresses: configuration.addresses)
-    http.tls = try TLSServerContext(tls, time: time)
-    let connections = UserConnections(principals, logger: logger)
-    http.onHTTP2Connection = { connections.track($0) }
-    // Open files may belong to a connection.
-    http.requestsPerConnectionMaximum = .max
-    var limits = HTTP2Limits()
-    limits.concurrentStreamsMaximum = configuration.callsMaximum
-    // Several parts of content may be on their way.
-    limits.streamWindowBytes = 2 * FilesRPCService.partBytes
-    limits.connectionWindowBytes = 16 * FilesRPCService.partBytes
-    http.http2 = limits
-    return http
+  /// Finds a file that a client reads through another node of a cluster.
+  public func handle(of file: SessionFile) throws(FileOperationError) -> (
+    files: any FileOperations, handle: FileHandle
+  ) {
+    guard let service = running.withLock({ $0?.service }), let user = principals.user(file.user),
+      let session = service.sessions.session(named: file.session, of: file.user)
+    else { throw FileSession.ended }
+    let client = FilesRPCService.Client(user: user, session: session)
+    return (client.files, try service.handle(file.handle, of: client).handle)
   }
 
   private func router(_ service: FilesRPCService) throws -> GRPCRouter {
@@ -124,6 +116,38 @@ public final class FilesServer: Service {
     let aborted = await running.server.drain(within: deadline.since(time.monotonic) * 8 / 10)
     if aborted > 0 { logger.warning("connections cut at the deadline", ["count": .int(aborted)]) }
     await running.service.close()
+  }
+}
+
+extension FilesServer.Configuration {
+  func http(name: String, principals: PrincipalTable, time: any TimeSource, logger: Logger) throws
+    -> HTTPServer.Configuration
+  {
+    var tls = TLSServerConfiguration()
+    tls.applicationProtocols = ["h2"]
+    tls.minimumVersion = .v1_3
+    tls.resumesSessions = false
+    let refusals = LogThrottle(every: .seconds(1), time: time)
+    tls.preSharedKeys = { name in
+      let key = principals.user(name)?.key
+      if key == nil {
+        refusals.log("unknown user refused", ["user": .string(String(name.prefix(255)))], to: logger)
+      }
+      return key
+    }
+    var http = HTTPServer.Configuration(name: name, addresses: addresses)
+    http.tls = try TLSServerContext(tls, time: time)
+    let connections = UserConnections(principals, logger: logger)
+    http.onHTTP2Connection = { connections.track($0) }
+    // Open files may belong to a connection.
+    http.requestsPerConnectionMaximum = .max
+    var limits = HTTP2Limits()
+    limits.concurrentStreamsMaximum = callsMaximum
+    // Several parts of content may be on their way.
+    limits.streamWindowBytes = 2 * FilesRPCService.partBytes
+    limits.connectionWindowBytes = 16 * FilesRPCService.partBytes
+    http.http2 = limits
+    return http
   }
 }
 

@@ -126,6 +126,9 @@ struct Varve_Membership_V1_JoinRequest: Protobuf.Message {
   /// The peer ID under which the data directory has belonged to this cluster before.
   var formerID: String = ""
 
+  /// Removes the node that has the same name, if it is unreachable.
+  var replaces: Bool = false
+
   private var _node: Varve_Membership_V1_NodeEntry?
 
   init() {}
@@ -133,6 +136,7 @@ struct Varve_Membership_V1_JoinRequest: Protobuf.Message {
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.membership.v1.JoinRequest", [
     .optional(1, Varve_Membership_V1_NodeEntry.self, MemoryLayout<Self>.offset(of: \._node)),
     .plain(2, .string, MemoryLayout<Self>.offset(of: \.formerID)),
+    .plain(3, .bool, MemoryLayout<Self>.offset(of: \.replaces)),
   ])
 }
 
@@ -213,6 +217,12 @@ struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
     set { self.change = .transfer(newValue) }
   }
 
+  /// Like remove, even if files cannot be read without the node.
+  var forceRemove: String {
+    get { if case .forceRemove(let value)? = self.change { value } else { "" } }
+    set { self.change = .forceRemove(newValue) }
+  }
+
   enum OneOf_Change: Protobuf.ProtobufOneof {
     /// The peer ID of a new invitation.
     case invite(String)
@@ -220,12 +230,15 @@ struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
     case remove(String)
     /// The name of the next leader.
     case transfer(String)
+    /// Like remove, even if files cannot be read without the node.
+    case forceRemove(String)
 
     static func decode(_ tag: UInt32, into choice: inout Self?, from decoder: inout Protobuf.ProtobufDecoder) throws(Protobuf.ProtobufError) {
       switch tag {
       case 10: choice = .invite(try Protobuf.ProtobufString.decode(from: &decoder))
       case 18: choice = .remove(try Protobuf.ProtobufString.decode(from: &decoder))
       case 26: choice = .transfer(try Protobuf.ProtobufString.decode(from: &decoder))
+      case 34: choice = .forceRemove(try Protobuf.ProtobufString.decode(from: &decoder))
       default: break
       }
     }
@@ -235,6 +248,7 @@ struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
       case .invite(let value): if tag == 10 { Protobuf.ProtobufString.encodeField(present: value, tag: tag, into: &encoder) }
       case .remove(let value): if tag == 18 { Protobuf.ProtobufString.encodeField(present: value, tag: tag, into: &encoder) }
       case .transfer(let value): if tag == 26 { Protobuf.ProtobufString.encodeField(present: value, tag: tag, into: &encoder) }
+      case .forceRemove(let value): if tag == 34 { Protobuf.ProtobufString.encodeField(present: value, tag: tag, into: &encoder) }
       }
     }
   }
@@ -245,6 +259,7 @@ struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
     .member(10, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
     .member(18, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
     .member(26, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
+    .member(34, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
   ])
 }
 
@@ -278,6 +293,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The reason why the node neither leads nor follows.
   var obstacle: String = ""
 
+  /// On a leader with a file system: the losses that the files would survive.
+  var files: String = ""
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -307,6 +325,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .map(6, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.setup)),
     .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.version)),
     .plain(8, .string, MemoryLayout<Self>.offset(of: \.obstacle)),
+    .plain(9, .string, MemoryLayout<Self>.offset(of: \.files)),
   ])
 }
 

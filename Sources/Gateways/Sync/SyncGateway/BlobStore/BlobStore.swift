@@ -86,6 +86,7 @@ public enum BlobContent: Sendable {
 public enum BlobError: Error, Sendable {
   case disk(FileError)
   case service(ObjectStorageError)
+  case cluster(String)
 }
 
 extension BlobError: CustomStringConvertible {
@@ -93,6 +94,7 @@ extension BlobError: CustomStringConvertible {
     switch self {
     case .disk(let error): "\(error)"
     case .service(let error): "\(error)"
+    case .cluster(let reason): reason
     }
   }
 }

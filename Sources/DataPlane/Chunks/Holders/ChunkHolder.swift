@@ -1,0 +1,155 @@
+public import Core
+public import Disk
+public import Observability
+import Protobuf
+public import Runtime
+
+/// The disks of a node in a cluster. It stores, reads and deletes chunk files for the leader, and decides nothing itself.
+///
+/// It needs neither the log nor tables, so a node serves its chunks while it is still catching up. It touches only the disks of its
+/// own configuration, whatever a request says.
+public final class ChunkHolder: Sendable {
+  /// Throws if a directory must not become a new disk.
+  public typealias PlaceCheck = @Sendable (DiskConfiguration) async throws -> Void
+
+  private struct Entry: Sendable {
+    let configuration: DiskConfiguration
+    let disk: LocalChunkDisk
+    let fence: ChunkFence
+    let isStalled: LockedValue<Bool>
+    /// The marker that the last check has found; nil if it has failed.
+    let verified = LockedValue<DiskMarker?>(nil)
+  }
+
+  private let entries: [Entry]
+  private let checkPlace: PlaceCheck
+
+  /// Blocks.
+  ///
+  /// - Parameter epochFile: see `StoredEpoch`.
+  public init(
+    _ disks: [DiskConfiguration], epochFile: FilePath, threadsPerDisk: Int,
+    files: any FileSystem = LocalFileSystem(), pool: BlockingPool, time: any TimeSource = SystemTime(),
+    log: Logger = .disabled, checkPlace: @escaping PlaceCheck
+  ) throws {
+    // Each request names the IDs that the marker must have.
+    var settings = ChunkStoreConfiguration(nodeID: "", clusterID: "", disks: disks)
+    settings.threadsPerDisk = threadsPerDisk
+    let epoch = try StoredEpoch(at: epochFile, files: files, pool: pool, log: log)
+    self.checkPlace = checkPlace
+    entries = try disks.map { configuration in
+      let isStalled = LockedValue(false)
+      let disk = try LocalChunkDisk(
+        configuration, of: settings, syncsWrites: true, files: files, time: time, random: SystemRandom(),
+        log: log
+      ) { stalls in isStalled.withLock { $0 = stalls } }
+      return Entry(configuration: configuration, disk: disk, fence: ChunkFence(epoch), isStalled: isStalled)
+    }
+  }
+
+  public func respond(to request: ChunkRequest, content: [ByteBuffer]) async -> ChunkReply {
+    do {
+      var reply = try await execute(request, content)
+      reply.response.contentBytes = UInt32(reply.content.count)
+      return reply
+    } catch {
+      return ChunkReply(ChunkResponse(error))
+    }
+  }
+
+  private func execute(_ request: ChunkRequest, _ content: [ByteBuffer]) async throws(ChunkError)
+    -> ChunkReply
+  {
+    var reply = ChunkReply()
+    if request.operation == .heartbeat {
+      reply.response.disks = entries.map(Self.describe)
+      return reply
+    }
+    guard let entry = entries.first(where: { $0.configuration.id == request.disk }) else {
+      throw .holder("its node does not have it in files.disks")
+    }
+    let marker = DiskMarker(diskID: request.disk, nodeID: request.nodeID, clusterID: request.clusterID)
+    switch request.operation {
+    case .readMarker: reply.content = try await entry.disk.readMarker()?.encoded() ?? ByteBuffer()
+    case .checkMarker: reply.response.isMarkerLost = try await entry.disk.hasLostMarker()
+    case .initialize:
+      do { try await checkPlace(entry.configuration) } catch { throw .holder("\(error)") }
+      try await entry.fence.admit(request.token) { () throws(ChunkError) in
+        try await entry.disk.initialize(with: marker)
+      }
+    case .check, .probe:
+      reply.response.space = try await check(entry, for: marker, writes: request.operation == .probe)
+    default:
+      // The node may have restarted with other disks since the leader's last check.
+      if entry.verified.withLock({ $0 }) != marker { _ = try await check(entry, for: marker, writes: false) }
+      return try await accessChunks(request, content, on: entry)
+    }
+    return reply
+  }
+
+  private func accessChunks(_ request: ChunkRequest, _ content: [ByteBuffer], on entry: Entry)
+    async throws(ChunkError) -> ChunkReply
+  {
+    guard request.names.count <= ChunkScan.batchMaximum else {
+      throw .invalid("a request has too many names")
+    }
+    let names = try request.names.map { name throws(ChunkError) in try ChunkFileName(name) }
+    let disk = entry.disk
+    var reply = ChunkReply()
+    switch request.operation {
+    case .write where names.count == 1:
+      guard let file = UUID(request.fileID) else { throw .invalid("a request has an invalid file ID") }
+      try await entry.fence.admit(request.token) { () throws(ChunkError) in
+        try await disk.write(content, as: names[0], of: file, .untilStalled)
+      }
+    case .delete:
+      try await entry.fence.admit(request.token) { () throws(ChunkError) in try await disk.remove(names) }
+    case .read where names.count == 1:
+      let maximum = min(Int(request.fileBytesMaximum), ChunkProtocol.contentBytesMaximum)
+      reply.content = try await disk.contents(of: names[0], bytesMaximum: maximum)
+    case .length where names.count == 1:
+      reply.response.fileBytes = UInt64(try await disk.length(of: names[0], .untilStalled))
+    case .list
+    where FolderHash.isTopDirectory(request.directory) || FolderHash.isFolderOrPrefix(request.directory):
+      let found = try await disk.list(request.directory)
+      reply.response.names = found.names.filter { FolderHash.isFolderOrPrefix($0.folder) }.map(\.message)
+      reply.response.folders = found.folders.filter(FolderHash.isFolderOrPrefix)
+    case .readHeaders: reply.response.headers = try await disk.headers(of: names).map(\.message)
+    case .sample:
+      let (chunks, corrupt) = try await disk.sample()
+      (reply.response.sampled, reply.response.corrupt) = (UInt32(chunks), UInt32(corrupt))
+    default: throw .invalid("the node does not understand a request, and may run an older release")
+    }
+    return reply
+  }
+
+  private func check(_ entry: Entry, for marker: DiskMarker, writes: Bool) async throws(ChunkError)
+    -> ChunkResponse.Space
+  {
+    do {
+      let found = try await entry.disk.check(for: marker, writes: writes)
+      entry.verified.withLock { $0 = marker }
+      var space = ChunkResponse.Space()
+      (space.totalBytes, space.availableBytes) = (found.totalBytes, found.availableBytes)
+      space.device = entry.disk.device ?? 0
+      if let inodes = found.availableInodes { space.availableInodes = inodes }
+      return space
+    } catch {
+      // No write waits for a sync, so the disk can be released for unmounting at once.
+      entry.verified.withLock { $0 = nil }
+      entry.disk.close()
+      throw error
+    }
+  }
+
+  private static func describe(_ entry: Entry) -> ChunkResponse.Disk {
+    var disk = ChunkResponse.Disk()
+    (disk.name, disk.path) = (entry.configuration.id, entry.configuration.path.string)
+    (disk.minFreeBytes, disk.isStalled) = (entry.configuration.minFreeBytes, entry.isStalled.withLock { $0 })
+    return disk
+  }
+}
+
+extension ChunkRequest {
+  fileprivate var token: ChunkFence.Token { ChunkFence.Token(epoch: epoch, session: session) }
+}

@@ -1,0 +1,111 @@
+import Chunks
+import Core
+import LibP2P
+import LogReplication
+import Protobuf
+import Runtime
+
+/// Both sides of `ChunkProtocol`, on the connections of the relay. Requests for the node's own disks do not leave the process.
+final class ChunkNetwork: Sendable {
+  /// The time for which a peer may leave a request or a response half sent.
+  private static let transferTimeout = Duration.seconds(300)
+
+  private struct Route: ChunkTransport {
+    let network: ChunkNetwork
+    let node: PeerID
+
+    func send(_ request: ChunkRequest, content: [ByteBuffer], within timeout: Duration) async throws
+      -> ChunkReply
+    {
+      try await (EventLoop.current ?? network.loops.next()).runUncancelled {
+        try await network.send(request, content, to: node, within: timeout)
+      }
+    }
+  }
+
+  let relay: Relay
+  private let holder: ChunkHolder
+  private let loops: EventLoopGroup
+  /// Each peer has its own, so that one that hangs keeps no other waiting.
+  private let budgets = LockedValue<[PeerID: AsyncSemaphore]>([:])
+
+  init(_ holder: ChunkHolder, relay: Relay, on loops: EventLoopGroup) {
+    (self.holder, self.relay, self.loops) = (holder, relay, loops)
+  }
+
+  func transport(to node: PeerID) -> any ChunkTransport { Route(network: self, node: node) }
+
+  private func send(
+    _ request: ChunkRequest, _ content: [ByteBuffer], to node: PeerID, within timeout: Duration
+  )
+    async throws -> ChunkReply
+  {
+    // The disks have deadlines of their own.
+    if node == relay.replicator.id { return await holder.respond(to: request, content: content) }
+    do {
+      return try await relay.withStream(to: node, protocol: ChunkProtocol.name, within: timeout) { stream in
+        let deadline = stream.loop.deadline(in: timeout)
+        try await stream.send(request, until: deadline)
+        for piece in content { try await stream.send(piece, until: deadline) }
+        let response = try await stream.receive(
+          ChunkResponse.self, bytesMaximum: ChunkProtocol.responseBytesMaximum, until: deadline)
+        guard let response else { throw ReplicationError("the node has not responded") }
+        let maximum = max(Int(request.fileBytesMaximum), PeerStream.messageBytesMaximum)
+        let pieces = try await stream.receive(
+          count: Int(response.contentBytes), maximum: maximum, until: deadline)
+        if pieces.count == 1 { return ChunkReply(response, content: pieces[0]) }
+        var whole = ByteBuffer(capacity: Int(response.contentBytes))
+        for piece in pieces { whole.append(piece) }
+        return ChunkReply(response, content: whole)
+      }
+    } catch PeerError.network(let cause) {
+      throw cause
+    }
+  }
+
+  /// The relay accepts only the data nodes of the cluster. All of them may read, and only the leader may do more.
+  func accept(_ stream: PeerStream) async throws {
+    let deadline = stream.loop.deadline(in: Self.transferTimeout)
+    guard let request = try await stream.receive(ChunkRequest.self, until: deadline) else { return }
+    let known = relay.replicator.status.leadership
+    guard request.operation == .read || stream.peer == known.leader.node && request.epoch == known.epoch
+    else {
+      throw ReplicationError(
+        "\(known.roster.name(of: stream.peer)) is not the leader of epoch \(request.epoch)")
+    }
+    let budget = budgets.withLock { budgets in
+      let budget = budgets[stream.peer] ?? AsyncSemaphore(permits: ChunkProtocol.bytesInFlightMaximum)
+      budgets[stream.peer] = budget
+      return budget
+    }
+    // A busy node must not seem to be dead.
+    let cost = request.operation == .heartbeat ? 0 : ChunkProtocol.cost(of: request)
+    if cost > 0 { try await budget.acquire(cost) }
+    defer { if cost > 0 { budget.release(cost) } }
+    let maximum = request.operation == .write ? ChunkProtocol.contentBytesMaximum : 0
+    let content = try await stream.receive(
+      count: Int(request.contentBytes), maximum: maximum, until: deadline)
+    let reply = await holder.respond(to: request, content: content)
+    try await stream.send(reply.response, until: deadline)
+    if !reply.content.isEmpty { try await stream.send(reply.content, until: deadline) }
+  }
+}
+
+extension PeerStream {
+  /// Returns exactly `count` bytes, in the pieces in which they have arrived.
+  fileprivate func receive(count: Int, maximum: Int, until deadline: MonotonicInstant) async throws
+    -> [ByteBuffer]
+  {
+    guard count <= maximum else { throw PeerError.messageTooLarge(bytesMaximum: maximum) }
+    var (pieces, missing) = ([ByteBuffer](), count)
+    while missing > 0 {
+      if input.isEmpty, try await receive(until: deadline) == 0 {
+        throw PeerError.protocolViolation("a stream ended inside a chunk")
+      }
+      let piece = input.split(min(input.count, missing))
+      missing -= piece.count
+      pieces.append(piece)
+    }
+    return pieces
+  }
+}

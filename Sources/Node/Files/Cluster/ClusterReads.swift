@@ -1,0 +1,142 @@
+import CBOR
+import Chunks
+import Core
+import Disk
+import FileInterface
+import FileService
+import FilesGateway
+import Namespace
+import Observability
+import Protobuf
+
+/// Reads content on any node of a cluster. The leader checks each read and names its chunks, which then come straight from their
+/// holders. Only what is unflushed or damaged comes from the leader itself.
+struct ClusterReads: Sendable {
+  typealias Requests = Forwarding<Request, FileOutcome<[Part]>>
+
+  enum Source: Codable, Sendable {
+    /// A file that a client of the API has open.
+    case handle(ByteBuffer, user: String, session: String)
+    /// A file that the node reads for itself.
+    case inode(UInt64)
+  }
+
+  struct Request: Codable, Sendable {
+    let source: Source
+    let offset: UInt64
+    let count: UInt32
+    /// False to get all of the content from the leader.
+    var isDirect: Bool
+  }
+
+  /// The encoding of a `ReadPart`.
+  enum Part: Codable, Sendable {
+    case content(ByteBuffer)
+    case stripe(inode: UInt64, location: ByteBuffer, start: UInt32, count: UInt32)
+  }
+
+  private static let countMaximum = 32 << 20
+
+  private let requests: Requests
+  private let reader: DirectReader
+  private let directBytes: Counter
+  private let logger: Logger
+
+  init(_ requests: Requests, _ reader: DirectReader, _ scope: FeatureScope) async throws {
+    (self.requests, self.reader, logger) = (requests, reader, scope.logger)
+    directBytes = scope.metrics.counter(
+      "varve_files_direct_read_bytes_total", help: "Content that a follower has served without the leader.")
+    try await requests.start(scope) { [features = scope.features] request, _ in
+      try await FileOutcome(in: features) { files in
+        try await Self.execute(request, in: files, features.context).map(Part.init)
+      }
+    }
+  }
+
+  func read(_ source: Source, at offset: UInt64, count: Int) async throws -> ByteBuffer {
+    var request = Request(
+      source: source, offset: offset, count: UInt32(clamping: count), isDirect: !requests.isLeading)
+    let parts = try await locate(request)
+    do {
+      let content = try await reader.content(of: parts)
+      for case .stripe(_, _, let range) in parts { directBytes.increment(by: UInt64(range.count)) }
+      return content
+    } catch {
+      logger.debug("direct read failed", ["cause": .error(error)])
+      request.isDirect = false
+      return try await reader.content(of: try await locate(request))
+    }
+  }
+
+  private func locate(_ request: Request) async throws -> [ReadPart] {
+    try await requests.send(request, isRepeatable: true).response.get().map { try $0.decoded() }
+  }
+
+  private static func execute(_ request: Request, in files: FilesFeature.Running, _ context: NodeContext)
+    async throws -> [ReadPart]
+  {
+    guard request.count <= countMaximum else { throw FileOperationError(.invalid) }
+    func read(_ handle: FileHandle, of client: any FileOperations) async throws -> [ReadPart] {
+      if request.isDirect, let local = client as? LocalFileOperations {
+        return try await local.locate(handle, at: request.offset, count: Int(request.count))
+      }
+      return [.content(try await client.read(handle, at: request.offset, count: Int(request.count)))]
+    }
+    switch request.source {
+    case .handle(let handle, let user, let session):
+      guard let server = context.provided(FilesServer.self).last else { throw FileOperationError(.stale) }
+      let open = try server.handle(of: SessionFile(user: user, session: session, handle: handle))
+      return try await read(open.handle, of: open.files)
+    case .inode(let number):
+      let client = files.client
+      let handle = try await client.open(InodeNumber(number), [.read, .keepsAccessTime], as: .administrator)
+        .handle
+      return try await withCleanup(
+        { try await read(handle, of: client) }, cleanup: { try await client.close(handle) })
+    }
+  }
+}
+
+extension ClusterReads.Part {
+  fileprivate init(_ part: ReadPart) throws {
+    switch part {
+    case .content(let content): self = .content(content)
+    case .stripe(let inode, let location, let range):
+      self = .stripe(
+        inode: inode.rawValue, location: try location.serializedBytes(), start: UInt32(range.lowerBound),
+        count: UInt32(range.count))
+    }
+  }
+
+  func decoded() throws -> ReadPart {
+    switch self {
+    case .content(let content): .content(content)
+    case .stripe(let inode, let location, let start, let count):
+      .stripe(
+        of: InodeNumber(inode), try StripeLocation(serializedBytes: location),
+        Int(start)..<Int(start) + Int(count))
+    }
+  }
+}
+
+/// The result of a forwarded request to the file system. These requests can be repeated.
+enum FileOutcome<Value: Codable & Sendable>: Codable, Sendable {
+  case done(Value)
+  case failed(number: Int32, reason: String)
+
+  /// Returns nil if the node has not started the file system, or no longer leads.
+  init?(in features: Features, _ body: (FilesFeature.Running) async throws -> Value) async throws {
+    guard let files = features.started(FilesFeature.self) else { return nil }
+    do { self = .done(try await body(files)) } catch let error as FileOperationError {
+      if error.number == .interrupted { return nil }
+      self = .failed(number: error.number.rawValue, reason: error.reason ?? "")
+    }
+  }
+
+  func get() throws -> Value {
+    switch self {
+    case .done(let value): return value
+    case .failed(let number, let reason): throw FileOperationError(ErrorNumber(rawValue: number), reason)
+    }
+  }
+}

@@ -1,0 +1,134 @@
+import CBOR
+import Core
+import Disk
+import Observability
+import Runtime
+import Sync
+import SyncGateway
+
+/// The sync server's blobs in the file system of a cluster, where every node finds them.
+///
+/// Each step is a request to the leader's `BlobDirectory` that can be repeated, so an upload outlasts a failover.
+struct ClusterBlobStore: BlobStore {
+  typealias Requests = Forwarding<BlobDirectory.Request, FileOutcome<BlobDirectory.Response>>
+
+  static let protocolName = "/varve/blobs/1"
+  /// The content of one request, which is also the memory of one upload.
+  private static let pieceBytes = 1 << 20
+
+  private let requests: Requests
+  private let reads: ClusterReads
+  /// The blobs that this node has had as a single node, until `moveFormerBlobs` has succeeded.
+  private let former: DiskBlobStore?
+
+  init(_ requests: Requests, former: DiskBlobStore?, _ scope: FeatureScope) async throws {
+    (self.requests, self.former) = (requests, former)
+    reads = try await scope.need(HolderFeature.self).reads
+    try await requests.start(scope) { [features = scope.features] request, _ in
+      try await FileOutcome(in: features) { try await BlobDirectory(in: $0.client).execute(request) }
+    }
+  }
+
+  @discardableResult
+  private func send(_ request: BlobDirectory.Request) async throws(BlobError) -> BlobDirectory.Response {
+    do { return try await requests.send(request, isRepeatable: true).response.get() } catch {
+      throw .cluster((error as? ForwardingError)?.reason ?? "\(error)")
+    }
+  }
+
+  func begin(_ blob: BlobName, bytes: Int) async throws(BlobError) -> (any BlobWriter)? {
+    try await content(of: blob) == nil ? Writer(store: self, blob: blob, replaces: false) : nil
+  }
+
+  func replace(_ blob: BlobName) async throws(BlobError) -> any BlobWriter {
+    try await former?.remove(blob)
+    return Writer(store: self, blob: blob, replaces: true)
+  }
+
+  func content(of blob: BlobName) async throws(BlobError) -> BlobContent? {
+    if let content = try await former?.content(of: blob) { return content }
+    guard let file = try await send(.find(BlobDirectory.Name(blob))).file else { return nil }
+    return .remote(bytes: Int(clamping: file.bytes)) { [reads] range throws(BlobError) in
+      do {
+        return try await reads.read(.inode(file.inode), at: UInt64(range.lowerBound), count: range.count)
+      } catch {
+        throw .cluster("\(error)")
+      }
+    }
+  }
+
+  func remove(_ blob: BlobName) async throws(BlobError) {
+    try await former?.remove(blob)
+    try await send(.remove(BlobDirectory.Name(blob)))
+  }
+
+  func list(storedBefore moment: Timestamp, from next: String?) async throws(BlobError) -> BlobPage {
+    let response = try await send(.list(before: moment.nanoseconds, cookie: next.flatMap { UInt64($0) } ?? 0))
+    var page = BlobPage()
+    (page.blobs, page.next) = (response.names.map(\.blob), response.cookie.map { "\($0)" })
+    return page
+  }
+
+  /// Moves the blobs of the former single node into the cluster, and returns their number.
+  func moveFormerBlobs(pool: BlockingPool) async throws -> Int {
+    guard let former else { return 0 }
+    var (next, moved) = (String?.none, 0)
+    repeat {
+      let page = try await former.list(storedBefore: Timestamp(nanoseconds: .max), from: next)
+      for blob in page.blobs {
+        guard case .file(let file, let bytes) = try await former.content(of: blob) else { continue }
+        var writer = Writer(store: self, blob: blob, replaces: false)
+        do {
+          for offset in stride(from: 0, to: bytes, by: Self.pieceBytes) {
+            let piece = try await pool.perform {
+              var piece = ByteBuffer()
+              try file.read(exactly: min(Self.pieceBytes, bytes - offset), into: &piece, at: offset)
+              return piece
+            }
+            try await writer.write(piece)
+          }
+          _ = try await writer.finish()
+        } catch {
+          await writer.abandon()
+          throw error
+        }
+        try await former.remove(blob)
+        moved += 1
+      }
+      next = page.next
+    } while next != nil
+    return moved
+  }
+
+  private struct Writer: BlobWriter {
+    let store: ClusterBlobStore
+    let blob: BlobName
+    let replaces: Bool
+    let upload = UUID(high: .random(in: 0 ... .max), low: .random(in: 0 ... .max))
+    var buffer = ByteBuffer()
+    var written: UInt64 = 0
+
+    mutating func write(_ piece: ByteBuffer) async throws(BlobError) {
+      buffer.append(piece)
+      while buffer.count >= ClusterBlobStore.pieceBytes { try await flush(ClusterBlobStore.pieceBytes) }
+    }
+
+    private mutating func flush(_ count: Int) async throws(BlobError) {
+      let content = buffer.split(count)
+      try await store.send(.write(upload: upload, offset: written, content))
+      written += UInt64(count)
+    }
+
+    mutating func finish() async throws(BlobError) -> Bool {
+      if !buffer.isEmpty || written == 0 { try await flush(buffer.count) }
+      return try await store.send(.finish(upload: upload, BlobDirectory.Name(blob), replaces: replaces)).file
+        != nil
+    }
+
+    mutating func abandon() async {
+      buffer = ByteBuffer()
+      // The search for orphaned blobs removes what is left.
+      _ = try? await store.send(.abandon(upload: upload))
+    }
+  }
+}

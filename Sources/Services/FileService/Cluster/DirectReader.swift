@@ -1,0 +1,99 @@
+public import Chunks
+public import Core
+import Disk
+public import FileInterface
+public import Namespace
+import Protobuf
+import Runtime
+
+/// A part of the result of a read, as the leader of a cluster describes it to another node.
+public enum ReadPart: Sendable {
+  case content(ByteBuffer)
+  /// A range of the content of a stripe, which the node reads from the holders of its chunks.
+  case stripe(of: InodeNumber, StripeLocation, Range<Int>)
+}
+
+extension LocalFileOperations {
+  /// Like `read`, but only names the stripes that another node can read by itself. Chunks never change, so that node gets what
+  /// `read` would return now, or fails because they have been removed.
+  public func locate(_ handle: FileHandle, at offset: UInt64, count: Int) async throws(FileOperationError)
+    -> [ReadPart]
+  {
+    let file = try await beginReading(handle)
+    let (size, stripeBytes) = file.withBuffer { ($0.attributes.size, $0.stripeBytes) }
+    if offset >= size || count <= 0 { return [] }
+    let end = offset + min(UInt64(count), size - offset)
+    var (position, parts) = (offset, [ReadPart]())
+    while position < end {
+      let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
+      let length = Int(min(end - position, stripeBytes - UInt64(start)))
+      if let stripe = try await service.stripe(index, of: file), start + length <= stripe.contentBytes,
+        stripe.contentBytes <= DirectReader.stripeBytesMaximum,
+        let location = service.chunks.locate(file.location(of: stripe))
+      {
+        parts.append(.stripe(of: file.inode, location, start..<start + length))
+      } else {
+        let content = try await service.read(file, at: position, count: length)
+        parts.append(.content(content))
+        // The file has been truncated meanwhile.
+        if content.count < length { break }
+      }
+      position += UInt64(length)
+    }
+    return parts
+  }
+}
+
+/// Reads content on any node of a cluster, so that it does not pass the leader.
+public final class DirectReader: Sendable {
+  /// Longer stripes would miss the timeout of a direct read.
+  static let stripeBytesMaximum = 16 << 20
+
+  private let transport: @Sendable (String) throws -> any ChunkTransport
+  private let cache: ContentCache
+  private let memory = StripeMemory()
+  /// The kernel reads ahead with several requests for one stripe.
+  private let loading = KeyedMutex<ContentCache.Key>()
+
+  /// - Parameter transport: returns the way to a holder, by its ID.
+  public init(cachedBytesMaximum: Int, transport: @escaping @Sendable (String) throws -> any ChunkTransport) {
+    self.transport = transport
+    cache = ContentCache(bytesMaximum: cachedBytesMaximum)
+  }
+
+  /// After an error, the leader has to do the read.
+  public func content(of parts: [ReadPart]) async throws -> ByteBuffer {
+    var result = ByteBuffer()
+    for part in parts {
+      let content = try await content(of: part)
+      if parts.count == 1 { return content }
+      result.append(content)
+    }
+    return result
+  }
+
+  private func content(of part: ReadPart) async throws -> ByteBuffer {
+    switch part {
+    case .content(let content): return content
+    case .stripe(let inode, let location, let range):
+      let content = try await load(location, of: inode)
+      guard range.lowerBound >= 0, range.upperBound <= content.count else {
+        throw FileOperationError(.outOfRange)
+      }
+      return content.slice(from: range.lowerBound, count: range.count).detached
+    }
+  }
+
+  private func load(_ location: StripeLocation, of inode: InodeNumber) async throws -> ByteBuffer {
+    guard let name = location.chunks.first?.request.names.first else { throw FileOperationError(.invalid) }
+    let key = ContentCache.Key(inode: inode, stripe: name.stripe, version: name.version)
+    await loading.lock(key)
+    defer { loading.unlock(key) }
+    if let cached = cache.value(key) { return cached }
+    try await memory.acquire(Int(location.contentBytes))
+    defer { memory.release(Int(location.contentBytes)) }
+    let content = try await location.read(through: transport)
+    cache.insert(content, key)
+    return content
+  }
+}

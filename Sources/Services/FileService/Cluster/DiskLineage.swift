@@ -1,0 +1,54 @@
+import Cluster
+import Core
+import Crypto
+
+/// Relates the records of disks in the `cluster` domain to the numbers by which stripes name them. It does no I/O.
+///
+/// A record belongs to one node, but a disk can outlive its node: it moves to another machine, or its node joins again under a new
+/// ID. Its next record then gets an ID that is derived from that of the last one. The first record of such a line, its origin, has
+/// the number, and its node stays in the disk's marker.
+struct DiskLineage {
+  /// The reason with which a disk is retired that no stripe refers to any more.
+  static let drainedReason = "drained"
+
+  /// All records, also the retired ones.
+  let disks: [ClusterDisk]
+  private let numbers: [UUID: UInt32]
+  private let predecessors: [DiskID: ClusterDisk]
+
+  init(_ disks: [ClusterDisk], numbered: [UInt32: UUID]) {
+    self.disks = disks
+    numbers = numbered.reduce(into: [:]) { $0[$1.value] = $1.key }
+    predecessors = disks.reduce(into: [:]) { $0[Self.successorID(of: $1)] = $1 }
+  }
+
+  static func successorID(of disk: ClusterDisk) -> DiskID {
+    DiskID(UUID(version5: disk.id.uuid, name: "successor"))
+  }
+
+  func origin(of disk: ClusterDisk) -> ClusterDisk { predecessors[disk.id].map(origin(of:)) ?? disk }
+
+  /// Returns the newest record of the disk that has a marker with this name and node.
+  func latest(named name: String, markedBy node: NodeID) -> ClusterDisk? {
+    let ends = disks.filter { disk in
+      disk.name == name && origin(of: disk).node == node
+        && !disks.contains { predecessors[$0.id]?.id == disk.id }
+    }
+    return ends.first { $0.state != .retired } ?? ends.max { $0.added < $1.added }
+  }
+
+  /// Returns nil for a disk that has never been prepared for chunks.
+  func number(of disk: ClusterDisk) -> UInt32? { numbers[numberedID(of: disk)] }
+
+  /// Returns the ID under which stripes know a disk. On a single node, a new disk takes the place of one with its name that was
+  /// retired without being drained, so that adding such a disk again makes its chunks readable.
+  func numberedID(of disk: ClusterDisk) -> UUID {
+    let first = origin(of: disk)
+    if numbers[first.id.uuid] != nil || first.node.isDerived { return first.id.uuid }
+    let undrained = disks.filter {
+      $0.name == first.name && $0.state == .retired && $0.error != Self.drainedReason && !$0.node.isDerived
+        && numbers[$0.id.uuid] != nil
+    }
+    return (undrained.max { $0.added < $1.added } ?? first).id.uuid
+  }
+}

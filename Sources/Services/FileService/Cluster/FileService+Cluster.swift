@@ -1,0 +1,126 @@
+import Chunks
+import Cluster
+import CommandLine
+import Core
+import Database
+import Disk
+import FileInterface
+import Log
+public import Namespace
+import Observability
+public import Projections
+import Runtime
+
+/// The differences of the service on the leader of a cluster.
+///
+/// Chunks are durable before their event, and an event is committed before its command returns. So no write can be torn, and there is
+/// nothing to sync, to record or to roll back.
+extension FileService {
+  /// The versions of stripes in a cluster are above those of a single node, which count microseconds.
+  private static let firstVersionInCluster: UInt64 = 1 << 62
+  /// The lower bits count the stripes of one leader.
+  private static let epochShift: UInt64 = 40
+
+  /// Takes over from the last leader. Call it in place of `start`.
+  ///
+  /// - Parameters:
+  ///   - epoch: the leader epoch. It is part of each new version, so that two leaders never write chunks with the same name.
+  ///   - mayLackEvents: true if the cluster has been recovered from a disaster.
+  public func takeOver(epoch: UInt32, mayLackEvents: Bool) async throws(FileOperationError) {
+    guard epoch < Self.firstVersionInCluster >> Self.epochShift else {
+      throw FileOperationError(
+        .outOfRange, "the leader epoch \(epoch) does not fit into the versions of stripes")
+    }
+    try await CrashRecovery(self).skipLostNumbers(hasCrashed: false, isRecovery: mayLackEvents)
+    state.withLock { $0.lastVersion = Self.firstVersionInCluster + UInt64(epoch) << Self.epochShift }
+    try await beginServing()
+  }
+
+  /// Throws EINTR if another node may have taken over. Clients then repeat their calls there.
+  ///
+  /// It also precedes the report of a failure, since a leader that is cut off sees all others fail.
+  func confirmLeadership() async throws(FileOperationError) {
+    guard chunks.isInCluster else { return }
+    do { try await namespace.passBarrier() } catch { throw FileOperationError(.interrupted, "\(error)") }
+  }
+
+  /// True if the log must know a chunk that is in use. It may have lost the events of an earlier generation, or of a single node.
+  func isOfOwnGeneration(_ chunk: FoundChunk) -> Bool {
+    guard let generation = chunks.generation else { return false }
+    // A chunk with a torn header is of no use to a recovery either.
+    guard case .success(let header) = chunk.header else {
+      return chunk.name.version >= Self.firstVersionInCluster
+    }
+    return header.description.generation == generation
+  }
+}
+
+extension DomainService<NamespaceDomain> {
+  /// True if a single node has written content that a power failure may have torn, and that its next start would examine.
+  public func hasUnverifiedWrites() async throws -> Bool {
+    let verified = try await read { tables throws(DatabaseError) in
+      try await NamespaceQueries(tables).syncedOffset()
+    }
+    guard let end = positions.first, verified < end.next.value else { return false }
+    var feed = try events(from: ConsistencyToken(end.partition, next: LogOffset(verified)))
+    while true {
+      for entry in try await feed.next() where entry.eventPosition.offset >= verified {
+        if case .written = entry.event { return true }
+        if entry.eventPosition.offset >= end.next.value - 1 { return false }
+      }
+    }
+  }
+}
+
+extension FileAdministrator {
+  /// Returns the number of stripes that could not be read without the disks of a node.
+  public func stripes(dependingOn node: String) async throws(FileOperationError) -> Int {
+    // Another node may just have been removed, and open files may have chunks that the tables do not know yet.
+    try await disks.clusterDisks?.refresh()
+    await service.writeBackAll()
+    await service.chunks.checkDisks()
+    let monitor = RedundancyMonitor(service)
+    try await monitor.refresh(isExact: true)
+    let rules = monitor.rules
+    return monitor.groups.reduce(0) { $0 + (rules.depends($1.layout, on: node) ? $1.stripes : 0) }
+  }
+}
+
+/// The losses that the files of a cluster would survive.
+struct NodeRedundancy: Sendable {
+  private var stripes = 0
+  /// Stripes that the loss of one node may make unreadable.
+  private(set) var exposedStripes = 0
+  private var drainingStripes = 0
+  private var spareNodes = Int.max
+
+  init() {}
+
+  init(of groups: [RedundancyMonitor.Group], _ rules: RedundancyRules) {
+    for group in groups {
+      let spare = rules.spareNodes(of: group.layout)
+      (stripes, spareNodes) = (stripes + group.stripes, min(spareNodes, spare))
+      if spare == 0 { exposedStripes += group.stripes }
+      if rules.isOnDrainingNode(group.layout) { drainingStripes += group.stripes }
+    }
+  }
+
+  func summary(_ redundancy: FileRedundancy, _ progress: RepairProgress?) -> String {
+    if stripes == 0 { return "have no content yet" }
+    let spareDisks = redundancy.bySpareDisks.keys.min() ?? 0
+    var parts =
+      if redundancy.lostStripes > 0 {
+        ["\(redundancy.lostStripes) of \(stripes.counted("stripe")) cannot be read"]
+      } else if exposedStripes > 0 {
+        ["\(exposedStripes) of \(stripes.counted("stripe")) may not survive the loss of a node"]
+      } else {
+        ["survive the loss of any \(spareNodes.counted("node")) or any \(spareDisks.counted("disk"))"]
+      }
+    if drainingStripes > 0 { parts.append("\(drainingStripes.counted("stripe")) left on draining nodes") }
+    if let progress {
+      parts.append(
+        "\(progress.activity.rawValue), at stripe \(progress.examinedStripes) of \(progress.totalStripes)")
+    }
+    return parts.joined(separator: "; ")
+  }
+}
