@@ -32,7 +32,8 @@ import Testing
     #expect(node.sync.http.addresses.map(\.description) == ["0.0.0.0:5379"])
     #expect(node.sync.issuers.map(\.keysURL) == ["https://accounts.example.com/.well-known/jwks.json"])
     #expect(
-      node.sync.files.store == .none && node.sync.audiences.isEmpty && node.projections.store == .sqlite)
+      node.sync.files.store == .some(.none) && node.sync.audiences.isEmpty
+        && node.projections.store == .sqlite)
     let other = try load(["DATABASE_URL": "postgres://db/sync"])
     #expect(other.projections.store == .postgres)
     #expect(other.projections.postgres.connection?.reveal() == "postgres://db/sync")

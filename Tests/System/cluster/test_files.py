@@ -1,0 +1,308 @@
+"""The file system of a cluster, and the sync server's blobs in it."""
+
+import base64
+import contextlib
+import fcntl
+import itertools
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import time
+import urllib.request
+import uuid
+
+import pytest
+
+from ..clients.sync_client_peer import User
+from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, read, write
+from ..harness import PATIENCE, ROOT, Process, free_port, run, wait
+from ..harness.cluster import Cluster, signal_with_etcd
+from ..harness.disks import cut_power
+from ..harness.web import WITHOUT_PROXIES
+from ..mount.programs import PROGRAMS
+from ..node.test_log_places import SyncClient
+from ..sync.accounts import IdentityProvider
+from .files import STRIPE, FilesCluster
+from .test_faults import Hosts
+
+with_mounts = pytest.mark.needs("root", "fuse")
+
+
+@pytest.fixture
+def cluster(folder):
+    with FilesCluster(folder) as cluster:
+        cluster.start().wait_for_disks()
+        yield cluster
+
+
+def download(node, path):
+    key = (node.data / "identities/local.psk").read_text().split()[0]
+    headers = {"Authorization": "Basic " + base64.b64encode(f"local:{key}".encode()).decode()}
+    with WITHOUT_PROXIES.open(urllib.request.Request(f"http://{node.dav}{path}", headers=headers), timeout=PATIENCE) as response:
+        return response.read()
+
+
+@pytest.mark.parametrize("losses", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_files_of_a_single_node_spread_out_and_survive_the_loss_of_each_node(folder, losses):
+    files = {f"/{size}": os.urandom(size) for size in (1, 5000, 5 * STRIPE + 1)}
+    settings = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.checkpoint_interval": "1h"}
+    with FilesCluster(folder, settings=settings) as cluster:
+        first = cluster.nodes[0].start()
+        for path, content in files.items():
+            first.run("files", "store", write(folder / "source", content), path)
+        first.stop()
+        for node in cluster.nodes:
+            node.settings["files.checkpoint_interval"] = "1s"
+        cluster.start().wait_for_disks()
+        cluster.wait_for_redundancy()
+        for node in cluster.nodes[:losses]:
+            cluster.destroy(node)
+            files[f"/without-{node.name}"] = content = os.urandom(3 * STRIPE)
+            cluster.store(f"/without-{node.name}", content)
+            assert {path: download(cluster.followers()[0], path) for path in files} == files
+            cluster.replace(node)
+            cluster.wait_for_redundancy()
+        wait("wide stripes", lambda: cluster.objects("stats")[0]["narrow_stripes"] == 0)
+        cluster.verify()
+
+
+@with_mounts
+def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_and_of_the_leader(cluster):
+    leader, (near, far) = cluster.leader(), cluster.followers()
+    one, other = cluster.mount("one", [near, leader, far]), cluster.mount("other", [far])
+    content = os.urandom(9 * STRIPE + 7)
+    write(one.path / "closed", content)
+    assert read(other.path / "closed") == content
+    assert far.metrics()["varve_files_direct_read_bytes_total"] >= len(content) / 2
+
+    # The follower leaves damaged chunks to the leader.
+    before = set(cluster.chunks(near))
+    write(one.path / "damaged", content)
+    for chunk in set(cluster.chunks(near)) - before:
+        os.truncate(chunk, 300)
+    assert read(other.path / "damaged") == content
+    cluster.command("files", "repair")
+
+    with open(one.path / "open", "wb", 0) as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        for node in (near, leader):
+            file.write(content)
+            node.kill()
+            file.write(b"more")
+            run(["flock", "--nonblock", "--conflict-exit-code=9", other.path / "open", "true"], code=9)
+            node.launch()
+            cluster.settle()
+    assert read(other.path / "open") == (content + b"more") * 2
+    one.stop()
+    other.stop()
+    cluster.verify()
+
+
+def fail_over_until_end(cluster, process):
+    """Kills one leader after another, and returns the output of the process."""
+    while process.poll() is None:
+        leader = cluster.leader()
+        leader.kill()
+        cluster.leader()
+        leader.launch()
+        cluster.settle()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(10)
+    return process.finish()
+
+
+@pytest.mark.long
+@with_mounts
+def test_git_and_databases_work_on_a_mount_while_leaders_are_killed(cluster, folder):
+    mount = cluster.mount("mount", cluster.nodes)
+    programs = [name for name in PROGRAMS if name.startswith(("git", "sqlite", "postgres"))]
+    command = [sys.executable, "-m", "Tests.System.mount.programs", mount.path, *programs]
+    print(fail_over_until_end(cluster, Process(command, folder / "programs.log", cwd=ROOT, env={"TMPDIR": folder})))
+    mount.stop()
+    cluster.verify()
+
+
+@pytest.mark.long
+@pytest.mark.needs("root", "fuse", "ext4")
+def test_calls_have_the_results_of_ext4_while_leaders_are_killed(cluster, folder):
+    mount, command = cluster.mount("mount", cluster.nodes), [sys.executable, ROOT / "Tests/System/mount/posix.py"]
+    for directory in (folder / "ext4", mount.path / "calls"):
+        directory.mkdir()
+    expected = run([*command, folder / "ext4"]).stdout.splitlines()
+    found = fail_over_until_end(cluster, Process([*command, mount.path / "calls"], folder / "calls.log")).splitlines()
+    assert [pair for pair in zip(expected, found, strict=True) if pair[0] != pair[1]] == []
+    mount.stop()
+
+
+def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
+    content = os.urandom(4 * STRIPE)
+    cluster.store("/file", content)
+    leader, node = cluster.leader(), cluster.followers()[0]
+    disk = leader.data / "disks/a"
+    shutil.rmtree(disk)
+    assert "cannot be read without" in leader.run("cluster", "node", "remove", node.name, code=BAD_DATA).stderr
+    assert "is running" in cluster.join(cluster.new_node(), "--replace", name=node.name, code=BAD_DATA).stderr
+    cluster.command("files", "disk", "add", f"{leader.name}:a", disk)
+    cluster.wait_for_redundancy()
+
+    cluster.command("cluster", "node", "drain", node.name)
+    wait("the node to be empty", lambda: not cluster.chunks(node))
+    cluster.command("cluster", "node", "remove", node.name)
+    node.kill()
+    assert cluster.retrieve("/file") == content
+    cluster.verify()
+
+
+def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
+    content, (first, *others) = os.urandom(4 * STRIPE), cluster.nodes
+    cluster.store("/file", content)
+    cluster.settle()
+    first.stop()
+    cluster.store("/lost", content)
+    for node in others:
+        node.kill()
+    chunks = [chunk for node in others for chunk in cluster.chunks(node)]
+    assert "part of a cluster" in first.run("files", "recover", *first.arguments(), code=BAD_CONFIGURATION).stderr
+    first.run("cluster", "recover", *first.arguments())
+    first.launch()
+    for node in others:
+        cluster.join(node)
+        node.launch()
+    cluster.settle()
+    assert cluster.retrieve("/file") == content
+    cluster.wait_for_redundancy()
+    # They are all that is left of the write that the recovered log lacks.
+    cluster.leader().wait_for_lines("chunks found that the log does not know")
+    assert all(os.path.exists(chunk) for chunk in chunks if b"/lost" in read(chunk)[:300])
+
+
+@with_mounts
+def test_node_with_unchecked_writes_or_its_own_mount_cannot_found_a_cluster(folder):
+    settings = {"files.parity_chunks": 1, "files.checkpoint_interval": "1h", "files.mounts": ["own"]}
+    with FilesCluster(folder, 1, settings) as cluster:
+        [node] = cluster.nodes
+        (node.folder / "own").mkdir()
+        write(node.start().folder / "own/file", "unsynced")
+        node.kill()
+        init = ["cluster", "init", "lake", "--advertise", node.address]
+        assert "run `varve mount`" in node.run(*init, *node.arguments(), code=BAD_CONFIGURATION).stderr
+        del node.settings["files.mounts"]
+        assert "not checked after a failure" in node.run(*init, *node.arguments(), code=BAD_DATA).stderr
+        node.start().stop()
+        assert cluster.start().retrieve("/file") == b"unsynced"
+
+
+class Blobs(SyncClient):
+    """A user of the sync server who uploads files."""
+
+    def __init__(self, token, space):
+        self.token, self.space, self.contents = token, space, {}
+
+    def upload(self, node, size):
+        self.address, name, content = node.sync, uuid.uuid4(), os.urandom(size)
+        headers = {"X-Record-ID": self.push(b"note"), "X-Wrapped-DEK": base64.b64encode(bytes(44)).decode()}
+        self.file("PUT", name, content, headers | {"Content-Type": "application/octet-stream"})
+        self.contents[name] = content
+
+    def check(self, node):
+        self.address = node.sync
+        assert all(self.file("GET", name) == content for name, content in self.contents.items())
+
+
+def test_blobs_outlast_the_node_that_has_taken_them(folder):
+    provider = IdentityProvider()
+
+    def settings(node):
+        node.sync = f"127.0.0.1:{free_port()}"
+        return {"sync.http.listen": node.sync, "sync.issuers": [provider.url]}
+
+    provider.open()
+    with contextlib.closing(provider), Cluster(folder, 3, settings) as cluster:
+        first, second, third = cluster.nodes
+        user = User(provider.url, "alice")
+        blobs = Blobs(user.token(), user.space)
+        blobs.upload(first.start(), 1_500_000)
+        first.stop()
+        cluster.start()
+        first.wait_for_lines("all blobs are in the cluster")
+        for node, size in ((first, 1), (second, 3_000_000), (first, 1 << 20)):
+            blobs.upload(node, size)
+        wait("redundancy", lambda: (cluster.status(first).get("files") or "").startswith("survive"))
+        first.kill()
+        cluster.settle()
+        blobs.upload(second, 100_000)
+        for node in (second, third):
+            blobs.check(node)
+
+
+# Random operations under faults
+
+
+class FileHosts(FilesCluster, Hosts):
+    """Nodes with disks, each on a host of its own."""
+
+    def store_without(self, node):
+        leader = self.leader(among=[other for other in self.running if other is not node])
+        source = write(self.folder / "source", os.urandom(STRIPE))
+        wait("a write", lambda: leader.run("files", "store", "--replace", source, "/progress"), ignoring=AssertionError)
+
+
+def kill(cluster, node):
+    node.kill()
+    cluster.store_without(node)
+    node.launch()
+
+
+def pause(cluster, node):
+    signal_with_etcd(node, signal.SIGSTOP)
+    cluster.store_without(node)
+    signal_with_etcd(node, signal.SIGCONT)
+
+
+def cut_off(cluster, node):
+    cluster.cut([node])
+    cluster.store_without(node)
+    cluster.network.heal()
+
+
+def cut_all_power(cluster, node):
+    cut_power([node.disk for node in cluster.nodes], cluster.nodes)
+    for node in cluster.nodes:
+        node.disk.remount(lazily=True)
+        node.launch()
+
+
+def destroy(cluster, node):
+    cluster.wait_for_redundancy()
+    cluster.destroy(node)
+    cluster.replace(node)
+    cluster.wait_for_redundancy()
+
+
+@pytest.mark.needs("root", "fuse", "loop")
+@pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
+def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, seed, duration):
+    choices, faults = random.Random(seed), [cut_off, cut_all_power, pause, kill, destroy]
+    with FileHosts(folder, count) as cluster:
+        cluster.start().wait_for_disks()
+        mounts = [cluster.mount("one", cluster.nodes), cluster.mount("other", cluster.nodes[::-1])]
+        command = [sys.executable, "-m", "Tests.System.mount.chaos", *(mount.path for mount in mounts), "--processes=4"]
+        command += ["--rounds=1", "--seconds=8", f"--stripe={STRIPE}", f"--state={folder}/journal"]
+        end = time.monotonic() + duration(0, 900)
+        for number in itertools.takewhile(lambda number: number < 2 or time.monotonic() < end, itertools.count()):
+            fault = faults[number % len(faults)]
+            node = cluster.leader() if number < len(faults) else choices.choice(cluster.nodes)
+            print(f"{time.strftime('%T')} {fault.__name__} {node.name}, led by {cluster.leader().name}")
+            journal = folder / "journal/worker-0.log"
+            begun = (journal.stat().st_size if number else 0) + 500
+            workers = Process([*command, f"--seed={seed + number}"], folder / "chaos.log", cwd=ROOT)
+            wait("operations", lambda: journal.exists() and journal.stat().st_size > begun or workers.poll() is not None)  # noqa: B023
+            fault(cluster, node)
+            print(workers.finish())
+            cluster.settle()
+        for mount in mounts:
+            mount.stop()
+        cluster.verify()
