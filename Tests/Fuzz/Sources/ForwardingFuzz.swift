@@ -1,16 +1,19 @@
 import Bangumi
 import Core
 import LogGateway
-import Node
 import Sync
 import SyncGateway
+
+@testable import Node
 
 /// The requests that followers forward, their responses, and presence. The first byte selects the type.
 let forwardedMessageFuzz = FuzzTarget(name: "forwarded-message") { bytes in
   let types: [any Codable.Type] = [
     Proposal<BangumiCommand>.self, ForwardedResponse<ProposalOutcome<BangumiError>>.self,
     Proposal<SyncCommand>.self, ForwardedResponse<ProposalOutcome<SyncError>>.self, ForwardedCall.self,
-    ForwardedResponse<ForwardedCall.Outcome>.self, HubMessage.self,
+    ForwardedResponse<ForwardedCall.Outcome>.self, HubMessage.self, ClusterReads.Request.self,
+    FileOutcome<[ClusterReads.Part]>.self, BlobDirectory.Request.self,
+    FileOutcome<BlobDirectory.Response>.self,
   ]
   guard let first = bytes.first else { return }
   let message = ByteBuffer(copying: UnsafeRawBufferPointer(rebasing: bytes[1...]))

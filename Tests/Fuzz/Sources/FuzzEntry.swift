@@ -58,6 +58,7 @@ let allTargets: [FuzzTarget] = [
   logCopyFuzz,
   logSideFilesFuzz,
   membershipFuzz,
+  chunkMessageFuzz,
   multipartFuzz,
   needleFuzz,
   needleVolumeFuzz,
