@@ -15,7 +15,7 @@ help: ## print the targets
 run: varve ## build varve and start a node on DATA (default data), with every service that needs no other server
 	@scripts/run bin/varve $(DATA)
 
-cluster: varve ## start a cluster of three nodes on 127.0.0.1 to 127.0.0.3, with nginx before them and data in DATA-cluster
+cluster: varve ## start a cluster of three nodes on 127.0.0.1 to 127.0.0.3, with nginx, a mount, and data in DATA-cluster
 	@scripts/setup
 	@scripts/run-cluster bin/varve $(DATA)-cluster
 
