@@ -19,6 +19,7 @@ import time
 
 import grpc
 
+import cluster_files
 from System.cluster.history import TOPIC, LogClient
 from System.harness import Node, Process, free_port, run, wait
 from System.harness.cluster import ETCD, Cluster, etcd_of, signal_with_etcd
@@ -147,7 +148,16 @@ def main():
     parser.add_argument("--faults", type=int, default=20, help="the number of each kind")
     parser.add_argument("--turns", type=int, default=3)
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="a folder on the disk to measure")
+    parser.add_argument("--only", choices=["log", "files"], help="the files need root and FUSE")
     options = parser.parse_args()
+    if options.only != "files":
+        measure_log(options)
+    if options.only != "log":
+        with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+            cluster_files.measure(folder, options.turns)
+
+
+def measure_log(options):
     with tempfile.TemporaryDirectory(dir=options.dir) as folder, Cluster(folder, 3, settings) as cluster:
         subprocess.run(["cc", "-O2", "-o", f"{folder}/load", HERE / "kafka.c"], check=True)
         cluster.start()
