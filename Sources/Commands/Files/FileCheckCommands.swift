@@ -111,15 +111,15 @@ struct FileRecoverCommand: DataCommand {
     let offline =
       report.offlineDisks.isEmpty ? "" : " without the disks \(report.offlineDisks.joined(separator: ", "))"
     let remount = offline.isEmpty ? "" : "mount these disks and run this again; "
-    if case let lost = max(report.lostStripes, report.unreadableStripes), lost > 0 {
-      throw CommandFailure(
-        .lost, "\(lost.counted("stripe has", "stripes have")) too few chunks\(offline)",
-        hint: remount + "varve files verify names the files")
-    }
     if report.hasUndecidedWrites {
       throw CommandFailure(
         .lost, "the last writes cannot be read\(offline), so a node would keep all files read-only",
         hint: remount + "see \"Power failures\" in docs/guides/files/overview.md for disks that are lost")
+    }
+    if case let lost = max(report.lostStripes, report.unreadableStripes), lost > 0 {
+      throw CommandFailure(
+        .lost, "\(lost.counted("stripe has", "stripes have")) too few chunks\(offline)",
+        hint: remount + "varve files verify names the files")
     }
     if restored.givenUp > 0 {
       throw CommandFailure(
