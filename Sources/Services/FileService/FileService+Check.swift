@@ -201,7 +201,7 @@ extension FileService {
         guard let batch else { break }
         // In a cluster no rollback can need a chunk, so its age matters only for a report.
         let collects = chunks.isInCluster && removal != .none
-        for chunk in batch where collects || chunk.modified.nanoseconds < latest {
+        for chunk in try await unnamed(batch.filter { collects || $0.modified.nanoseconds < latest }) {
           let removal = collects && isOfOwnGeneration(chunk) ? .all : removal
           guard let isRemoved = try await examine(chunk, removing: removal) else { continue }
           var issue = FileIssue(
@@ -211,6 +211,22 @@ extension FileService {
         }
         await pace(batch.count)
       }
+    }
+  }
+
+  /// Leaves out the chunks that the tables name. It takes one query, since in a cluster each costs a round trip.
+  private func unnamed(_ found: [FoundChunk]) async throws(FileOperationError) -> [FoundChunk] {
+    try await read(isBrief: false) { queries throws(DatabaseError) in
+      var unnamed: [FoundChunk] = []
+      for chunk in found {
+        if let id = chunk.fileID, let inode = try await queries.inode(withID: id)?.attributes.inode,
+          try await queries.stripe(StripeID(inode: inode, index: chunk.name.stripe))?.stripe.names(chunk) == true
+        {
+          continue
+        }
+        unnamed.append(chunk)
+      }
+      return unnamed
     }
   }
 
@@ -235,12 +251,8 @@ extension FileService {
     defer { repairs.relocating.unlock(id) }
     var isRemoved = removal == .all
     if let listed = try await stripe(id) {
-      let (disks, isCurrent) = (listed.stripe.disks, listed.stripe.version == chunk.name.version)
-      if isCurrent && disks.indices.contains(chunk.name.chunk)
-        && disks[chunk.name.chunk] == chunk.disk.rawValue
-      {
-        return nil
-      }
+      if listed.stripe.names(chunk) { return nil }
+      let isCurrent = listed.stripe.version == chunk.name.version
       if removal == .none || listed.stripe.isPlaceholder { return false }
       if removal == .superseded && listed.stripe.version < chunk.name.version { return false }
       let damage = try await damage(of: location(of: listed.stripe, in: listed.file), .shallow)
@@ -261,6 +273,12 @@ extension FileService {
     }
     do { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
     return true
+  }
+}
+
+extension FileStripe {
+  fileprivate func names(_ chunk: FoundChunk) -> Bool {
+    version == chunk.name.version && disks.dropFirst(chunk.name.chunk).first == chunk.disk.rawValue
   }
 }
 

@@ -40,7 +40,7 @@ struct LeakCollector {
   }
 
   /// Reading a header costs about a tenth of checking a stripe.
-  private static let headersPerStripe = 10
+  static let headersPerStripe = 10
 
   private let service: FileService
 

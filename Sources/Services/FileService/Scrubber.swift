@@ -124,7 +124,7 @@ public struct Scrubber: Sendable {
       issue in
       if issue.isRepaired { removed += 1 } else { kept += 1 }
     } pace: { count in
-      await pause(stripes: count, bytes: 0)
+      await pause(stripes: (count - 1) / LeakCollector.headersPerStripe + 1, bytes: 0)
     }
     if removed > 0 { service.logger.info("orphans removed", ["chunks": .int(removed)]) }
     if kept > 0 {
