@@ -15,6 +15,8 @@ public struct DiskMarker: Hashable, Sendable {
   public private(set) var emptyAt: Int64?
 
   public static let fileName = ".wormfs_disk.json"
+  /// An empty file beside the marker, once the disk has served a cluster of several nodes.
+  public static let clusterFileName = ".varve_cluster"
   static let fileBytesMaximum = 64 << 10
 
   public init(diskID: String, nodeID: String, clusterID: String, layout: FolderLayout = .version2) {

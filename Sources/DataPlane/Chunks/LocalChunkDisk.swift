@@ -18,8 +18,8 @@ final class LocalChunkDisk: ChunkDisk {
   let queue: DiskQueue
   private let number: DiskNumber
   private let marker: DiskMarker
-  /// True if a write returns only when its chunk is durable. Otherwise that takes a `sync`.
-  private let syncsWrites: Bool
+  /// In a cluster a write returns only when its chunk is durable. Otherwise that takes a `sync`.
+  private let isInCluster: Bool
   private let time: any TimeSource
   private let random: any RandomSource
   private let log: Logger
@@ -27,14 +27,14 @@ final class LocalChunkDisk: ChunkDisk {
 
   /// - Parameter onStall: called with true when the disk stalls, and with false when it responds again.
   init(
-    _ disk: DiskConfiguration, of store: ChunkStoreConfiguration, syncsWrites: Bool = false,
+    _ disk: DiskConfiguration, of store: ChunkStoreConfiguration, isInCluster: Bool = false,
     files: any FileSystem, time: any TimeSource,
     random: any RandomSource, log: Logger, onStall: @escaping @Sendable (Bool) -> Void
   ) throws(ChunkError) {
     root = disk.path
     number = disk.number
     marker = DiskMarker(diskID: disk.id, nodeID: store.nodeID, clusterID: store.clusterID)
-    self.syncsWrites = syncsWrites
+    self.isInCluster = isInCluster
     self.files = files
     self.time = time
     self.random = random
@@ -159,6 +159,7 @@ final class LocalChunkDisk: ChunkDisk {
       progress.record()
       // They are missing after `rm -r *`, which spares the marker.
       try files.createTopDirectories(in: root)
+      if isInCluster { try files.open(root / DiskMarker.clusterFileName, [.write, .create]).close() }
     } catch {
       if !error.isOutOfSpace { throw error }
     }
@@ -370,7 +371,7 @@ final class LocalChunkDisk: ChunkDisk {
         case .created(let file, let replaces):
           isCreated = true
           try file.write(gathering: pieces, at: 0)
-          if syncsWrites {
+          if isInCluster {
             try makeDurable(file, as: name)
           } else if bytes >= Self.writeBackBytes {
             try file.startWriteBack(at: 0, length: bytes)

@@ -37,6 +37,7 @@ package struct FilesRecovery {
       try configuration.files.fileDisks(data: configuration.dataPath).paths,
       try ReadModelStorage(configuration)
     )
+    try await FileDisks.checkOutsideCluster(paths)
     return try await Features.with(configuration) { features in
       try await FileDisks.checkUnused(paths)
       let copies = try FileLogCopies(

@@ -147,7 +147,9 @@ final class ClusterControl: Sendable {
     guard let change else {
       response.lacksEtcdData = try await etcd?.hasData() == false
       response.setup = setup
-      response.files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service).summary } ?? ""
+      let files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service) }
+      response.files = files?.summary ?? ""
+      response.filesDependOnOneNode = files?.dependsOnOneNode ?? features.isWaiting(FilesFeature.self)
       response.obstacle = status.obstacle ?? ""
       return response
     }

@@ -167,7 +167,8 @@ package enum ReplicationAPI {
     package let files: String?
     /// The keys and services in which data nodes differ from the leader, so that a failover would change what clients see.
     package let differences: [String]
-    /// The reason why the cluster is not complete; nil if all nodes are up and in sync, and etcd has all its voters.
+    /// The reason why the cluster is not complete; nil if all nodes are up and in sync, etcd has all its voters, and no file
+    /// depends on one node.
     package let unsettled: String?
   }
 }
@@ -207,6 +208,8 @@ extension ClusterControl {
     } else if report?.version ?? .max > status.leadership.version {
       // A node may have joined, so that all of the above is outdated.
       unsettled = "this node may not know the leader's last change"
+    } else if report?.filesDependOnOneNode == true {
+      unsettled = "the files may not survive the loss of a node"
     }
     return ReplicationAPI.Status(
       name: roster.name, id: cluster.description, node: own.name, role: status.role.rawValue,

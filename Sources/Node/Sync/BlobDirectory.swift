@@ -2,6 +2,7 @@ import CBOR
 import Core
 import Disk
 import FileInterface
+import FileService
 import Namespace
 import Runtime
 import Sync
@@ -41,7 +42,7 @@ struct BlobDirectory {
     var cookie: UInt64?
   }
 
-  private static let name = ".sync"
+  private static let name = FileService.blobDirectory
   private static let incoming = "incoming"
 
   private let files: any FileOperations
@@ -51,7 +52,7 @@ struct BlobDirectory {
   init(in files: any FileOperations) async throws {
     self.files = files
     let found = try await directory(Self.name, in: .root)
-    // A user who may write to the root directory could have been first.
+    // A user could have taken the name before the node became part of a cluster.
     guard [0, caller.user].contains(found.user), found.mode & 0o077 == 0 else {
       throw FileOperationError(
         .accessDenied, "/\(Self.name) must belong to the node's user, and have the mode 0700")

@@ -126,6 +126,7 @@ package struct FileDisks {
       !Self.areRetired(known.filter { $0.name == name })
     }
     try await Self.checkUnused(paths)
+    try await Self.checkOutsideCluster(paths)
     // A recovery has taken all from the copies that it can.
     if configuration.adoptsDisks { return }
     for disk in known where disk.state != .retired && paths[disk.name] == nil {
@@ -185,6 +186,22 @@ package struct FileDisks {
   /// Refuses disks whose directory the chunk store of another process has locked.
   package static func checkUnused(_ paths: [String: FilePath]) async throws {
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) { try await checkUnused(name, at: path) }
+  }
+
+  /// Refuses disks with only a part of a cluster's chunks. A single node would take them away from that cluster.
+  package static func checkOutsideCluster(_ paths: [String: FilePath]) async throws {
+    for (name, path) in paths.sorted(by: { $0.key < $1.key }) {
+      // The chunk store reports a disk that fails or hangs.
+      let found = try await readUnlessStalled {
+        (try? LocalFileSystem().exists(path / DiskMarker.clusterFileName)) == true
+      }
+      guard found == true else { continue }
+      throw CommandFailure(
+        .configuration, "files.disks.\(name): \(path) belongs to a cluster, and this data directory does not",
+        hint:
+          "if the node has lost its data directory, run `varve cluster join --replace` with an empty one; "
+          + "its disks then come back with their chunks")
+    }
   }
 
   private static func checkUnused(_ name: String, at path: FilePath) async throws {

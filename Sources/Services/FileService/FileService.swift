@@ -169,6 +169,7 @@ public final class FileService: Sendable {
     -> NamespaceDomain.Reply
   {
     if command.changesFiles, let refusal { throw refusal }
+    if chunks.isInCluster { try checkReservedName(in: command) }
     do { try await commands.acquire() } catch {
       throw FileOperationError(.interrupted)
     }

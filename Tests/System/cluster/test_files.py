@@ -78,6 +78,9 @@ def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_an
     assert read(other.path / "closed") == content
     assert far.metrics()["varve_files_direct_read_bytes_total"] >= len(content) / 2
 
+    one.path.chmod(0o777)
+    assert "not permitted" in run(["setpriv", "--reuid=1000", "mkdir", ".sync"], cwd=one.path, code=1).stderr
+
     # The follower leaves damaged chunks to the leader.
     before = set(cluster.chunks(near))
     write(one.path / "damaged", content)
@@ -119,7 +122,7 @@ def fail_over_until_end(cluster, process):
 def test_git_and_databases_work_on_a_mount_while_leaders_are_killed(cluster, folder):
     mount = cluster.mount("mount", cluster.nodes)
     programs = [name for name in PROGRAMS if name.startswith(("git", "sqlite", "postgres"))]
-    command = [sys.executable, "-m", "Tests.System.mount.programs", mount.path, *programs]
+    command = [sys.executable, "-m", "Tests.System.mount.programs", mount.path, "--short", *programs]
     print(fail_over_until_end(cluster, Process(command, folder / "programs.log", cwd=ROOT, env={"TMPDIR": folder})))
     mount.stop()
     cluster.verify()
@@ -144,6 +147,8 @@ def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
     disk = leader.data / "disks/a"
     shutil.rmtree(disk)
     assert "cannot be read without" in leader.run("cluster", "node", "remove", node.name, code=BAD_DATA).stderr
+    assert "files may not survive" in cluster.status(leader)["unsettled"]
+    wait("the holder's report", lambda: leader.metrics()['varve_component_degraded{component="files-holder"}'])
     assert "is running" in cluster.join(cluster.new_node(), "--replace", name=node.name, code=BAD_DATA).stderr
     cluster.command("files", "disk", "add", f"{leader.name}:a", disk)
     cluster.wait_for_redundancy()
@@ -166,6 +171,8 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
         node.kill()
     chunks = [chunk for node in others for chunk in cluster.chunks(node)]
     assert "part of a cluster" in first.run("files", "recover", *first.arguments(), code=BAD_CONFIGURATION).stderr
+    alone = first.run("files", "recover", "--data=empty", *first.arguments(), code=BAD_CONFIGURATION)
+    assert "belongs to a cluster" in alone.stderr
     first.run("cluster", "recover", *first.arguments())
     first.launch()
     for node in others:

@@ -19,6 +19,7 @@ public final class ChunkHolder: Sendable {
     let isStalled: LockedValue<Bool>
     /// The marker that the last check has found; nil if it has failed.
     let verified = LockedValue<DiskMarker?>(nil)
+    let failure = LockedValue<ChunkError?>(nil)
   }
 
   private let entries: [Entry]
@@ -40,10 +41,19 @@ public final class ChunkHolder: Sendable {
     entries = try disks.map { configuration in
       let isStalled = LockedValue(false)
       let disk = try LocalChunkDisk(
-        configuration, of: settings, syncsWrites: true, files: files, time: time, random: SystemRandom(),
+        configuration, of: settings, isInCluster: true, files: files, time: time, random: SystemRandom(),
         log: log
       ) { stalls in isStalled.withLock { $0 = stalls } }
       return Entry(configuration: configuration, disk: disk, fence: ChunkFence(epoch), isStalled: isStalled)
+    }
+  }
+
+  /// The disks that hang, or have failed their last check.
+  public var problems: [String] {
+    entries.compactMap { entry in
+      let reason =
+        entry.isStalled.withLock { $0 } ? "it does not respond" : entry.failure.withLock { $0 }?.description
+      return reason.map { "disk \(entry.configuration.id): \($0)" }
     }
   }
 
@@ -129,6 +139,7 @@ public final class ChunkHolder: Sendable {
     do {
       let found = try await entry.disk.check(for: marker, writes: writes)
       entry.verified.withLock { $0 = marker }
+      entry.failure.withLock { $0 = nil }
       var space = ChunkResponse.Space()
       (space.totalBytes, space.availableBytes) = (found.totalBytes, found.availableBytes)
       space.device = entry.disk.device ?? 0
@@ -138,6 +149,7 @@ public final class ChunkHolder: Sendable {
       // No write waits for a sync, so the disk can be released for unmounting at once.
       entry.verified.withLock { $0 = nil }
       entry.disk.close()
+      if !error.isStall { entry.failure.withLock { $0 = error } }
       throw error
     }
   }

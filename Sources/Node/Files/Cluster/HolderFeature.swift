@@ -37,7 +37,12 @@ struct HolderFeature: Feature {
   func start(_ scope: FeatureScope) async throws -> Running {
     guard let relay = try await scope.need(RelayFeature.self) else { throw scope.standby }
     let principals = try await scope.need(AccessFeature.self).rules.principals
-    let opened = ChunkNetwork(try await openHolder(scope), relay: relay, on: scope.loops)
+    let holder = try await openHolder(scope)
+    scope.reportHealth {
+      let problems = holder.problems
+      return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
+    }
+    let opened = ChunkNetwork(holder, relay: relay, on: scope.loops)
     network.withLock { $0 = opened }
     scope.onStop { _ in network.withLock { $0 = nil } }
 

@@ -296,6 +296,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// On a leader with a file system: the losses that the files would survive.
   var files: String = ""
 
+  /// True if files may become unreadable while a node restarts.
+  var filesDependOnOneNode: Bool = false
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -326,6 +329,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.version)),
     .plain(8, .string, MemoryLayout<Self>.offset(of: \.obstacle)),
     .plain(9, .string, MemoryLayout<Self>.offset(of: \.files)),
+    .plain(10, .bool, MemoryLayout<Self>.offset(of: \.filesDependOnOneNode)),
   ])
 }
 

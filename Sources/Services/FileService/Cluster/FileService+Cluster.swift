@@ -44,6 +44,26 @@ extension FileService {
     do { try await namespace.passBarrier() } catch { throw FileOperationError(.interrupted, "\(error)") }
   }
 
+  /// The name in the root directory that a cluster keeps for the blobs of its sync server.
+  public static let blobDirectory = ".sync"
+
+  /// Keeps the users who may write to the root directory from taking or moving `blobDirectory`.
+  func checkReservedName(in command: NamespaceCommand) throws(FileOperationError) {
+    func check(_ name: ByteBuffer, in directory: InodeNumber, _ caller: Caller) throws(FileOperationError) {
+      guard directory == .root, name == ByteBuffer(Self.blobDirectory), ![0, configuration.owner.user].contains(caller.user)
+      else { return }
+      throw FileOperationError(.notPermitted, "/\(Self.blobDirectory) is reserved for the sync server")
+    }
+    switch command {
+    case .create(_, let name, let directory, let caller), .link(_, let name, let directory, let caller):
+      try check(name, in: directory, caller)
+    case .rename(let rename, let caller):
+      try check(rename.name, in: rename.directory, caller)
+      try check(rename.newName, in: rename.newDirectory, caller)
+    default: break
+    }
+  }
+
   /// True if the log must know a chunk that is in use. It may have lost the events of an earlier generation, or of a single node.
   func isOfOwnGeneration(_ chunk: FoundChunk) -> Bool {
     guard let generation = chunks.generation else { return false }
