@@ -41,6 +41,7 @@ extension FileService {
       (last, only) = (StripeID(inode: InodeNumber(inode.rawValue - 1), index: .max), inode)
     }
     for issue in try await diskIssues(repairs: options.repairs) { await add(issue) }
+    if options.repairs && state.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(self).run() }
     if let logCopies, only == nil {
       for issue in try await logCopies.check(reads: options.depth != .quick, repairs: options.repairs) {
         await add(issue)
@@ -193,22 +194,32 @@ extension FileService {
   ) async throws(FileOperationError) {
     let latest = time.wall.nanoseconds - Int64(configuration.scrub.orphanAge.wholeNanoseconds)
     await removeUnused()
+    // In a cluster no rollback can need a chunk, so its age matters only for a report.
+    let collects = chunks.isInCluster && removal != .none
+    try await scanUnnamedChunks(pace: pace) { chunk, disk throws(FileOperationError) in
+      guard collects || chunk.modified.nanoseconds < latest,
+        let isRemoved = try await examine(
+          chunk, removing: collects && isOfOwnGeneration(chunk) ? .all : removal)
+      else { return }
+      var issue = FileIssue(
+        kind: .orphanedChunk, severity: .warning, description: "\(chunk.path) on disk \(disk.id)")
+      issue.isRepaired = isRemoved
+      await found(issue)
+    }
+  }
+
+  /// Walks over the chunks on all working disks that the tables do not name. Some of them may just be written.
+  func scanUnnamedChunks(
+    pace: (Int) async -> Void = { _ in },
+    _ body: (FoundChunk, DiskInfo) async throws(FileOperationError) -> Void
+  ) async throws(FileOperationError) {
     for disk in chunks.disks where disk.state == .online {
       var scan = chunks.scan(disk.number).makeAsyncIterator()
       while true {
         let batch: [FoundChunk]?
         do { batch = try await scan.next() } catch { throw FileOperationError(error) }
         guard let batch else { break }
-        // In a cluster no rollback can need a chunk, so its age matters only for a report.
-        let collects = chunks.isInCluster && removal != .none
-        for chunk in try await unnamed(batch.filter { collects || $0.modified.nanoseconds < latest }) {
-          let removal = collects && isOfOwnGeneration(chunk) ? .all : removal
-          guard let isRemoved = try await examine(chunk, removing: removal) else { continue }
-          var issue = FileIssue(
-            kind: .orphanedChunk, severity: .warning, description: "\(chunk.path) on disk \(disk.id)")
-          issue.isRepaired = isRemoved
-          await found(issue)
-        }
+        for chunk in try await unnamed(batch) { try await body(chunk, disk) }
         await pace(batch.count)
       }
     }
@@ -218,12 +229,7 @@ extension FileService {
   private func unnamed(_ found: [FoundChunk]) async throws(FileOperationError) -> [FoundChunk] {
     try await read(isBrief: false) { queries throws(DatabaseError) in
       var unnamed: [FoundChunk] = []
-      for chunk in found {
-        if let id = chunk.fileID, let inode = try await queries.inode(withID: id)?.attributes.inode,
-          try await queries.stripe(StripeID(inode: inode, index: chunk.name.stripe))?.stripe.names(chunk) == true
-        {
-          continue
-        }
+      for chunk in found where try await queries.stripe(of: chunk)?.stripe.names(chunk) != true {
         unnamed.append(chunk)
       }
       return unnamed
@@ -273,6 +279,14 @@ extension FileService {
     }
     do { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
     return true
+  }
+}
+
+extension NamespaceQueries {
+  /// Returns the current version of the stripe to which a chunk belongs, or has belonged.
+  func stripe(of chunk: FoundChunk) async throws(DatabaseError) -> ListedStripe? {
+    guard let id = chunk.fileID, let file = try await inode(withID: id) else { return nil }
+    return try await stripe(StripeID(inode: file.attributes.inode, index: chunk.name.stripe))
   }
 }
 

@@ -54,6 +54,7 @@ public final class FileService: Sendable {
     /// True if the start has lacked the disks to tell whether writes are torn. Changes would get in the way of their rollback.
     var isReadOnly = false
     var hasRolledBack = false
+    var isOfRecoveredCluster = false
     /// The end of the log after the start.
     var startOffset: Int64 = 0
     /// The number of times that deleted files have given way to new content.

@@ -258,7 +258,7 @@ struct Repairer: Sendable {
   }
 
   /// Returns false if the stripe was replaced or removed meanwhile.
-  private func commit(
+  func commit(
     _ stripe: FileStripe, replacing old: FileStripe, of inode: InodeNumber
   ) async throws(FileOperationError) -> Bool {
     // A commit of the file must know which version it replaces, to remove its chunks.
@@ -268,7 +268,9 @@ struct Repairer: Sendable {
     // After an error it is unknown which version the log has.
     defer { service.openFile(inode)?.withBuffer { $0.forgetCommittedStripes() } }
     do {
-      _ = try await service.submit(.recodeStripe(stripe, replacing: old.version, inode))
+      _ = try await service.submit(
+        stripe.version == old.version
+          ? .moveStripes([stripe], inode) : .recodeStripe(stripe, replacing: old.version, inode))
       return true
     } catch {
       if error.number == .stale { return false }

@@ -167,9 +167,13 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
     cluster.settle()
     first.stop()
     cluster.store("/lost", content)
+    # The other nodes encode the file again, which the first one does not learn.
+    old = [chunk for node in others for chunk in cluster.chunks(node) if b"/file" in read(chunk)[:300]]
+    cluster.command("cluster", "node", "drain", first.name)
+    wait("the old chunks to go", lambda: not any(map(os.path.exists, old)))
     for node in others:
         node.kill()
-    chunks = [chunk for node in others for chunk in cluster.chunks(node)]
+    chunks = [chunk for node in others for chunk in cluster.chunks(node) if b"/lost" in read(chunk)[:300]]
     assert "part of a cluster" in first.run("files", "recover", *first.arguments(), code=BAD_CONFIGURATION).stderr
     alone = first.run("files", "recover", "--data=empty", *first.arguments(), code=BAD_CONFIGURATION)
     assert "belongs to a cluster" in alone.stderr
@@ -179,11 +183,13 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
         cluster.join(node)
         node.launch()
     cluster.settle()
+    cluster.wait_for_disks()
+    cluster.command("files", "repair")
     assert cluster.retrieve("/file") == content
     cluster.wait_for_redundancy()
     # They are all that is left of the write that the recovered log lacks.
     cluster.leader().wait_for_lines("chunks found that the log does not know")
-    assert all(os.path.exists(chunk) for chunk in chunks if b"/lost" in read(chunk)[:300])
+    assert chunks and all(map(os.path.exists, chunks))
 
 
 @with_mounts

@@ -33,6 +33,7 @@ extension FileService {
     }
     try await CrashRecovery(self).skipLostNumbers(hasCrashed: false, isRecovery: mayLackEvents)
     state.withLock { $0.lastVersion = Self.firstVersionInCluster + UInt64(epoch) << Self.epochShift }
+    state.withLock { $0.isOfRecoveredCluster = mayLackEvents }
     try await beginServing()
   }
 
