@@ -289,7 +289,11 @@ extension NodeCall {
   {
     // This comes before anything is created on disk.
     try command.check()
-    return ClusterAPI.Change(try await cluster.submit(command, self, mayCreate: mayCreate))
+    let change = ClusterAPI.Change(try await cluster.submit(command, self, mayCreate: mayCreate))
+    do { try await node.serving?.started(FilesFeature.self)?.administrator.followCluster() } catch {
+      warn("the file system does not follow the change yet: \(error)")
+    }
+    return change
   }
 
   /// Finds a node by its id, or a member by its name.

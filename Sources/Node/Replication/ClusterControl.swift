@@ -148,8 +148,9 @@ final class ClusterControl: Sendable {
       response.lacksEtcdData = try await etcd?.hasData() == false
       response.setup = setup
       let files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service) }
-      response.files = files?.summary ?? ""
-      response.filesDependOnOneNode = files?.dependsOnOneNode ?? features.isWaiting(FilesFeature.self)
+      let isDown = features.isWaiting(FilesFeature.self) || features.obstacle(of: FilesFeature.self) != nil
+      response.files = isDown ? "are not available, see `varve status` on \(own.name)" : files?.summary ?? ""
+      response.filesDependOnOneNode = isDown || files?.dependsOnOneNode == true
       response.obstacle = status.obstacle ?? ""
       return response
     }

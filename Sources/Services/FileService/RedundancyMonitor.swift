@@ -82,7 +82,8 @@ public struct RedundancyMonitor: Sendable {
 
   /// True unless the files are known to survive the loss of any node, or only one node has disks.
   public var dependsOnOneNode: Bool {
-    state.withLock { $0.read == nil || $0.byNodes.exposedStripes > 0 } && Set(service.chunks.disks.map(\.node)).count > 1
+    state.withLock { $0.read == nil || $0.byNodes.exposedStripes > 0 }
+      && Set(service.chunks.disks.map(\.node)).count > 1
   }
 
   var groups: [Group] { state.withLock { $0.groups } }
@@ -139,7 +140,12 @@ public struct RedundancyMonitor: Sendable {
     }
     let width = service.chunks.placement.dataChunks(
       upTo: coding.dataChunks, parityChunks: coding.parityChunks, contentBytes: coding.stripeBytes, on: disks)
-    if width == nil {
+    let (nodes, needed) = (
+      Set(disks.filter(\.takesWrites).map(\.node)).count, service.chunks.placement.nodesMinimum
+    )
+    if nodes < needed {
+      problems.append("new content needs \(needed.counted("node")), and too many are away or draining")
+    } else if width == nil {
       problems.append("too few disks have space for new files with their parity, see `varve files disk list`")
     }
     if let shortage = service.logCopies?.shortage {

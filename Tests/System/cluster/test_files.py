@@ -158,6 +158,11 @@ def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
     cluster.command("cluster", "node", "remove", node.name)
     node.kill()
     assert cluster.retrieve("/file") == content
+
+    # A policy holds from the moment at which its command returns.
+    cluster.command("cluster", "policy", "set", "/", "--data-shards=1", "--parity-shards=1")
+    cluster.store("/mirrored", content[:STRIPE])
+    assert cluster.objects("list", "--prefix=/mirrored")[0]["chunks"] == 2
     cluster.verify()
 
 

@@ -51,7 +51,8 @@ extension FileService {
   /// Keeps the users who may write to the root directory from taking or moving `blobDirectory`.
   func checkReservedName(in command: NamespaceCommand) throws(FileOperationError) {
     func check(_ name: ByteBuffer, in directory: InodeNumber, _ caller: Caller) throws(FileOperationError) {
-      guard directory == .root, name == ByteBuffer(Self.blobDirectory), ![0, configuration.owner.user].contains(caller.user)
+      guard directory == .root, name == ByteBuffer(Self.blobDirectory),
+        ![0, configuration.owner.user].contains(caller.user)
       else { return }
       throw FileOperationError(.notPermitted, "/\(Self.blobDirectory) is reserved for the sync server")
     }
@@ -94,6 +95,14 @@ extension DomainService<NamespaceDomain> {
 }
 
 extension FileAdministrator {
+  /// Applies changed policies and nodes at once, and not within the next second.
+  public func followCluster() async throws(FileOperationError) {
+    try await service.updatePolicies()
+    guard let clusterDisks = disks.clusterDisks else { return }
+    try await clusterDisks.refresh()
+    try await RedundancyMonitor(service).refresh(isExact: false)
+  }
+
   /// Returns the number of stripes that could not be read without the disks of a node.
   public func stripes(dependingOn node: String) async throws(FileOperationError) -> Int {
     // Another node may just have been removed, and open files may have chunks that the tables do not know yet.
