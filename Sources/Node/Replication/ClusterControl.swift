@@ -147,6 +147,7 @@ final class ClusterControl: Sendable {
     guard let change else {
       response.lacksEtcdData = try await etcd?.hasData() == false
       response.setup = setup
+      response.movesBlobs = features.context.provided(ClusterBlobStore.self).contains(where: \.isMoving)
       let files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service) }
       let isDown = features.isWaiting(FilesFeature.self) || features.obstacle(of: FilesFeature.self) != nil
       response.files = isDown ? "are not available, see `varve status` on \(own.name)" : files?.summary ?? ""
@@ -199,6 +200,10 @@ final class ClusterControl: Sendable {
     }
     let member = replicator.status.member(id, among: members ?? [])
     if !isForced { try await features.requireFiles(without: member?.name ?? name) }
+    if !isForced, await report(of: id)?.movesBlobs == true {
+      throw CommandFailure(
+        .data, "\(name) is still moving its blobs into the cluster", hint: "wait with `varve cluster status --wait-all`")
+    }
     // Its member goes first. It may be needed for the quorum, and nodes look for etcd only among the roster.
     defer { etcd?.endDismissal() }
     try await etcd?.dismissMember(of: name)

@@ -194,7 +194,8 @@ extension ClusterControl {
       let rest = up.count { $0 != lost && inSync.contains($0.id) }
       return votes > members.count { !$0.isLearner } / 2 && rest >= roster.inSyncMinimum
     }
-    var unsettled: String?
+    let moving = reports.first { $0.value.movesBlobs }.map { "blobs are still on \($0.key) only" }
+    var unsettled = moving
     // The largest odd number that the nodes allow.
     let voters = (min(roster.nodes.count, EtcdMembership.votersMaximum) - 1) | 1
     if let node = roster.nodes.first(where: { !up.contains($0) }) {
@@ -230,7 +231,7 @@ extension ClusterControl {
       obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
       unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
       survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name),
-      files: report.flatMap { $0.files.isEmpty ? nil : $0.files },
+      files: moving ?? report.flatMap { $0.files.isEmpty ? nil : $0.files },
       differences: roster.dataNodes.flatMap { node -> [String] in
         guard let report, let other = reports[node.name] else { return [] }
         return Self.differences(of: other.setup, from: report.setup).map { "\(node.name) \($0)" }

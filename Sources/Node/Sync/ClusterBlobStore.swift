@@ -20,6 +20,7 @@ struct ClusterBlobStore: BlobStore {
   private let reads: ClusterReads
   /// The blobs that this node has had as a single node, until `moveFormerBlobs` has succeeded.
   private let former: DiskBlobStore?
+  private let hasMovedAll = LockedValue(false)
 
   init(_ requests: Requests, former: DiskBlobStore?, _ scope: FeatureScope) async throws {
     (self.requests, self.former) = (requests, former)
@@ -69,6 +70,9 @@ struct ClusterBlobStore: BlobStore {
     return page
   }
 
+  /// True while some blobs may be on this node only.
+  var isMoving: Bool { former != nil && !hasMovedAll.withLock { $0 } }
+
   /// Moves the blobs of the former single node into the cluster, and returns their number.
   func moveFormerBlobs(pool: BlockingPool) async throws -> Int {
     guard let former else { return 0 }
@@ -97,6 +101,7 @@ struct ClusterBlobStore: BlobStore {
       }
       next = page.next
     } while next != nil
+    hasMovedAll.withLock { $0 = true }
     return moved
   }
 

@@ -244,7 +244,15 @@ def test_blobs_outlast_the_node_that_has_taken_them(folder):
         blobs = Blobs(user.token(), user.space)
         blobs.upload(first.start(), 1_500_000)
         first.stop()
-        cluster.start()
+        # A file in the place of the node's disk keeps the blob from moving.
+        write(first.data / "chunks", "")
+        cluster.init(first).launch()
+        wait("the warning", lambda: cluster.status(first).get("unsettled") == "blobs are still on n1 only")
+        (first.data / "chunks").unlink()
+        for node in (second, third):
+            cluster.join(node)
+            node.launch()
+        cluster.settle()
         first.wait_for_lines("all blobs are in the cluster")
         for node, size in ((first, 1), (second, 3_000_000), (first, 1 << 20)):
             blobs.upload(node, size)

@@ -299,6 +299,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// True if files may become unreadable while a node restarts.
   var filesDependOnOneNode: Bool = false
 
+  /// True while the node has blobs of the sync server that it has not moved into the cluster.
+  var movesBlobs: Bool = false
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -330,6 +333,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(8, .string, MemoryLayout<Self>.offset(of: \.obstacle)),
     .plain(9, .string, MemoryLayout<Self>.offset(of: \.files)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.filesDependOnOneNode)),
+    .plain(11, .bool, MemoryLayout<Self>.offset(of: \.movesBlobs)),
   ])
 }
 
