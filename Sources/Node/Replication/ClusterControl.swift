@@ -151,7 +151,7 @@ final class ClusterControl: Sendable {
       let files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service) }
       let isDown = features.isWaiting(FilesFeature.self) || features.obstacle(of: FilesFeature.self) != nil
       response.files = isDown ? "are not available, see `varve status` on \(own.name)" : files?.summary ?? ""
-      response.filesDependOnOneNode = isDown || files?.dependsOnOneNode == true
+      response.filesAreAtRisk = isDown || files?.isAtRisk == true
       response.obstacle = status.obstacle ?? ""
       return response
     }
@@ -202,7 +202,8 @@ final class ClusterControl: Sendable {
     if !isForced { try await features.requireFiles(without: member?.name ?? name) }
     if !isForced, await report(of: id)?.movesBlobs == true {
       throw CommandFailure(
-        .data, "\(name) is still moving its blobs into the cluster", hint: "wait with `varve cluster status --wait-all`")
+        .data, "\(name) is still moving its blobs into the cluster",
+        hint: "wait with `varve cluster status --wait-all`")
     }
     // Its member goes first. It may be needed for the quorum, and nodes look for etcd only among the roster.
     defer { etcd?.endDismissal() }

@@ -46,7 +46,8 @@ final class Relay: Sendable {
   private static let drainMaximum = Duration.seconds(3)
   /// The limit on the connections that one node relays.
   private static let connectionsMaximum = 16_384
-  private static let helloTimeout = Duration.seconds(10)
+  /// Silent connections must not keep the descriptors from other clients.
+  private static let helloTimeout = Duration.seconds(2)
   private static let helloBytesMaximum = 1024
 
   private struct State {

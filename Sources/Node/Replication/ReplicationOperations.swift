@@ -209,7 +209,7 @@ extension ClusterControl {
     } else if report?.version ?? .max > status.leadership.version {
       // A node may have joined, so that all of the above is outdated.
       unsettled = "this node may not know the leader's last change"
-    } else if report?.filesDependOnOneNode == true {
+    } else if report?.filesAreAtRisk == true {
       unsettled = "the files may not survive the loss of a node"
     }
     return ReplicationAPI.Status(

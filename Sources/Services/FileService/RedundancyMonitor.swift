@@ -80,9 +80,10 @@ public struct RedundancyMonitor: Sendable {
   /// The stripes of a cluster that the loss of one node may make unreadable.
   var exposedStripes: Int { state.withLock { $0.byNodes.exposedStripes } }
 
-  /// True unless the files are known to survive the loss of any node, or only one node has disks.
-  public var dependsOnOneNode: Bool {
-    state.withLock { $0.read == nil || $0.byNodes.exposedStripes > 0 }
+  /// True if stripes are lost, or if several nodes have disks and the files are not known to survive the loss of each.
+  public var isAtRisk: Bool {
+    if lostStripes > 0 { return true }
+    return state.withLock { $0.read == nil || $0.byNodes.exposedStripes > 0 }
       && Set(service.chunks.disks.map(\.node)).count > 1
   }
 
@@ -134,7 +135,7 @@ public struct RedundancyMonitor: Sendable {
         "\(redundancy.degradedStripes.counted("stripe lacks", "stripes lack")) chunks and \(redundancy.unprotected.stripes) may not survive "
           + "the loss of another disk, see `varve files stats`")
     }
-    if exposedStripes > 0 && dependsOnOneNode {
+    if exposedStripes > 0 && isAtRisk {
       problems.append(
         "\(exposedStripes.counted("stripe")) may not survive the loss of a node, see `varve cluster status`")
     }

@@ -296,8 +296,8 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// On a leader with a file system: the losses that the files would survive.
   var files: String = ""
 
-  /// True if files may become unreadable while a node restarts.
-  var filesDependOnOneNode: Bool = false
+  /// True if files cannot be read, or may become unreadable while a node restarts.
+  var filesAreAtRisk: Bool = false
 
   /// True while the node has blobs of the sync server that it has not moved into the cluster.
   var movesBlobs: Bool = false
@@ -332,7 +332,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.version)),
     .plain(8, .string, MemoryLayout<Self>.offset(of: \.obstacle)),
     .plain(9, .string, MemoryLayout<Self>.offset(of: \.files)),
-    .plain(10, .bool, MemoryLayout<Self>.offset(of: \.filesDependOnOneNode)),
+    .plain(10, .bool, MemoryLayout<Self>.offset(of: \.filesAreAtRisk)),
     .plain(11, .bool, MemoryLayout<Self>.offset(of: \.movesBlobs)),
   ])
 }
