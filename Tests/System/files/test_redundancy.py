@@ -213,6 +213,8 @@ def test_chunks_leave_inodes_for_the_copies_of_the_log(folder):
         # Many segments of the log, which no check of the disks counts.
         for _ in range(40):
             os.setxattr(folder / "mnt", "user.filler", randbytes(15_000))
+        # Otherwise a fast machine fills the disks before a checkpoint copies them.
+        run(["sync", folder / "mnt"])
         fill(node, 100)
         assert min(os.statvfs(folder / f"d{number}").f_favail for number in range(3)) > 0
         node.verify_and_stop()

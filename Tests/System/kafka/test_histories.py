@@ -11,6 +11,7 @@ Processes produce, transform and read while the node is killed, clients are kill
 """
 
 import collections
+import contextlib
 import random
 import socket
 import sys
@@ -144,6 +145,13 @@ def inject_faults(node, proxy, clients, victims, chance, seconds):
 
 def contents(servers, topic):
     """All committed records: a list of (offset, value) for each partition."""
+    # A reader of committed records would get the start of a killed client's open transaction as the end.
+    with contextlib.closing(
+        Consumer({"bootstrap.servers": servers, "group.id": "check", "isolation.level": "read_uncommitted"})
+    ) as all_records:
+        ends = [
+            all_records.get_watermark_offsets(TopicPartition(topic, number), timeout=PATIENCE)[1] for number in range(PARTITIONS)
+        ]
     consumer = Consumer(
         {
             "bootstrap.servers": servers,
@@ -167,8 +175,7 @@ def contents(servers, topic):
             ended.discard(message.partition())
             found[message.partition()].append((message.offset(), message.value().decode()))
         elif message.error().code() == KafkaError._PARTITION_EOF:
-            _, end = consumer.get_watermark_offsets(TopicPartition(topic, message.partition()), timeout=PATIENCE)
-            if consumer.position([TopicPartition(topic, message.partition())])[0].offset >= end:
+            if consumer.position([TopicPartition(topic, message.partition())])[0].offset >= ends[message.partition()]:
                 ended.add(message.partition())
     consumer.close()
     return found

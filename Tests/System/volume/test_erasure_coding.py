@@ -6,6 +6,7 @@ file is read from every server and compared. With `pytest -s` it is the demonstr
 
 import random
 import shutil
+from urllib.error import HTTPError
 
 from ..harness import VARVE, get, run, wait
 from ..harness.seaweedfs import WEED, Master, VolumeServer
@@ -116,4 +117,5 @@ def test_files_survive_encoding_the_loss_of_a_server_rebuilding_and_decoding(fol
     cluster.scrub("volume.scrub -mode=full")
     # SeaweedFS's volume server caches the locations of volumes for ten minutes. A master redirects requests for files.
     del cluster.servers["seaweed"]
-    cluster.compare(cluster.servers | {"master": master})
+    # Ours look a volume up again after a 404, but only if its location is ten seconds old.
+    wait("the new locations", lambda: cluster.compare(cluster.servers | {"master": master}) is None, ignoring=HTTPError)
