@@ -46,11 +46,23 @@ package final class ProcessRestart: Sendable {
     if successor != nil { restart() }
   }
 
+  /// Ends the process if its data directory is gone. An orderly stop would wait for commits, and delay the failover. Blocks.
+  func endIfDeleted() {
+    // The log reports a disk that fails.
+    guard (try? ClusterDirectory(in: context.data).exists) == false else { return }
+    context.logger("node").critical(
+      "data directory deleted", ["hint": "let a new node take its place with `varve cluster join --replace`"])
+    _ = context.logs.flush(within: .seconds(1))
+    _exit(ExitCode.data.rawValue)
+  }
+
   /// Restarts at once. A node that was told to stop ends instead.
   func restart() -> Never {
     _ = context.logs.flush(within: .seconds(1))
     // That is how the last node of a cluster stops if something waits for a commit. All that it has acknowledged is durable.
     if isNodeStopping && successor == nil { _exit(0) }
+    // The new image would be a single node without data.
+    endIfDeleted()
     state.withLock { $0.etcd }?.prepareForExec()
     // The new image inherits the mask of this thread. A signal that arrives meanwhile has to stay pending until it is read.
     var signals = sigset_t()

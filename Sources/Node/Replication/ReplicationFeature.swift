@@ -94,6 +94,10 @@ package struct ReplicationFeature: NodeFeature {
         logger.info("copying the log", ["records_left": .int(Int(lag.records))])
       }
     }
+    // Open files still take writes, so the node would go on counting as a copy, or lead a cluster that can do nothing.
+    scope.every(.seconds(1), "data-directory", on: loop) {
+      try await loop.pool.perform { restart.endIfDeleted() }
+    }
     scope.reportHealth { Self.health(replicator.status, etcdFailure: etcd?.failure) }
     scope.logger.info(
       "replication started",
