@@ -50,9 +50,11 @@ extension FileService {
     )
   }
 
-  /// True if so many disks are away that no stripe can be stored, however much space there is.
+  /// True if so many disks or nodes are away that no stripe can be stored, however much space there is.
   func lacksDisks(for coding: StripeCoding) -> Bool {
-    chunks.disks.count { $0.state != .offline && !$0.isDraining } < disksMinimum(for: coding)
+    let usable = chunks.disks.filter { $0.state != .offline && !$0.isDraining }
+    return usable.count < disksMinimum(for: coding)
+      || Set(usable.map(\.node)).count < chunks.placement.nodesMinimum
   }
 
   /// True if all disks work. Content gives way only then: while a disk is away, that may not help, and its return may.

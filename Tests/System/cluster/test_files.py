@@ -101,6 +101,15 @@ def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_an
             node.launch()
             cluster.settle()
     assert read(other.path / "open") == (content + b"more") * 2
+
+    # A file is not emptied while too few nodes could take its new content.
+    for node in (near, far):
+        cluster.command("cluster", "node", "drain", node.name)
+    with pytest.raises(OSError, match="No space"):
+        write(one.path / "closed", b"")
+    for node in (near, far):
+        cluster.command("cluster", "node", "reactivate", node.name)
+    assert read(other.path / "closed") == content
     one.stop()
     other.stop()
     cluster.verify()
