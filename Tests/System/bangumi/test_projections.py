@@ -9,7 +9,7 @@ import confluent_kafka.admin
 
 from ..capture.node import CaptureNode
 from ..harness import PATIENCE, ROOT, Node, free_port, wait
-from .servers import BangumiNode, Client, wait_for_search
+from .servers import BangumiNode, Client
 from .test_workers import TABLES, post
 
 COLUMNS = "tml_uid, tml_cat, tml_type, tml_related, tml_memo, tml_batch, tml_source, tml_dateline"
@@ -117,7 +117,9 @@ def test_searches_follow_the_changes_on_the_leader_and_on_a_follower(folder, dat
     leader.client = Client(port)
     follower = BangumiNode(folder / "follower", {"follow.node": address, "follow.token": TOKEN}).start()
     for node in (leader, follower):
-        wait_for_search(node)
+        # During a snapshot the indexes are built in the order in which their tables arrive.
+        for index in ("subjects", "characters", "persons"):
+            node.wait_for_lines("search index built", index=index)
 
     def check(statement, expected, kind="subjects", **body):
         def found(node):
