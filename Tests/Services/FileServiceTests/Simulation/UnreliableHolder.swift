@@ -1,0 +1,149 @@
+import Core
+import Disk
+import Runtime
+import SimulatedDisk
+import TestKit
+
+@testable import Chunks
+
+/// A broken rule that the simulation must detect. Each is planted around the real code.
+enum PlantedChunkBug: CaseIterable {
+  case respondBeforeSync, deleteBeforeCommit, holderIgnoresEpoch, holderForgetsEpoch
+  case noNewSessionAfterTimeout, collectWhileWriting
+}
+
+/// A `ChunkHolder` with one simulated disk, behind a network that delays changes and loses their responses.
+///
+/// A leader sends to several holders at once, in an order that depends on its threads. So each holder has its own random numbers and
+/// its own trace.
+actor UnreliableHolder: ChunkTransport {
+  /// A point at which a leader can be held up while other things happen.
+  enum Pause: CaseIterable { case beforeWrite, afterWrite, beforeDeletion }
+
+  private static let epochFile: FilePath = "/epoch"
+
+  let disk: DiskConfiguration
+  let marker: DiskMarker
+  private let bug: PlantedChunkBug?
+  private let pool: BlockingPool
+  private var random: SeededGenerator
+  private var files = SimulatedFileSystem()
+  private var running: ChunkHolder?
+  private var delayed: [(request: ChunkRequest, content: [ByteBuffer])] = []
+  /// The highest token of a change that has succeeded.
+  private var accepted = ChunkFence.Token(epoch: 0, session: 0)
+  private var pauses: [Pause: @Sendable () async -> Void] = [:]
+  private var trace: [String] = []
+
+  init(_ number: UInt32, seed: UInt64, bug: PlantedChunkBug?, pool: BlockingPool) {
+    var disk = DiskConfiguration(number: DiskNumber(number), id: "d\(number)", path: "/disk", minFreeBytes: 0)
+    disk.site = DiskSite(node: "n\(number)", label: "")
+    self.disk = disk
+    self.bug = bug
+    self.pool = pool
+    marker = DiskMarker(diskID: disk.id, nodeID: "n\(number)", clusterID: "cluster")
+    random = SeededGenerator(seed: seed)
+  }
+
+  func takeTrace() -> [String] { exchange(&trace, with: []).map { "  \(disk.id): \($0)" } }
+
+  /// Looks at the disk itself, so that checking the invariant does not affect the run.
+  func hasIntact(chunk: Int, of stripe: StoredStripe) -> Bool {
+    let path = disk.path / stripe.filePath(ofChunk: chunk)
+    guard let file = try? ChunkFile(parsing: files.contents(of: path, bytesMaximum: 1 << 20)) else {
+      return false
+    }
+    return stripe.has(file.header, asChunk: chunk)
+  }
+
+  // MARK: Faults
+
+  /// Runs `work` the next time that a request reaches the point.
+  func pause(_ point: Pause, for work: @escaping @Sendable () async -> Void) { pauses[point] = work }
+
+  func cancelPauses() { pauses = [:] }
+
+  func cutPower() throws {
+    let survival: Survival = Bool.random(using: &random) ? .nothing : .everything
+    trace.append("power cut, \(survival)")
+    (files, running) = (files.afterCrash(survival), nil)
+    // Requests end with their connections, but a deposed leader may connect again.
+    delayed.removeAll { $0.request.epoch >= accepted.epoch }
+    if bug == .holderForgetsEpoch, try files.exists(Self.epochFile) { try files.remove(Self.epochFile) }
+  }
+
+  func deliverDelayed() async throws {
+    for (request, content) in exchange(&delayed, with: []).shuffled(using: &random) {
+      _ = try await change(request, content)
+    }
+  }
+
+  // MARK: Requests
+
+  func send(_ request: ChunkRequest, content: [ByteBuffer], within timeout: Duration) async throws
+    -> ChunkReply
+  {
+    let isWrite = request.operation == .write
+    guard isWrite || request.operation == .delete else {
+      return try await holder().respond(to: request, content: content)
+    }
+    await pauses.removeValue(forKey: isWrite ? .beforeWrite : .beforeDeletion)?()
+    switch Int.random(in: 0..<20, using: &random) {
+    case 0:
+      _ = try await change(request, content)
+      trace.append("response lost")
+    case 1:
+      files.faults.turnOff(afterChanges: Int.random(in: 0...4, using: &random))
+      _ = try await change(request, content)
+      try cutPower()
+    case 2..<(isWrite ? 3 : 8):
+      delayed.append((request, content))
+      record(request, "delayed")
+    default:
+      let reply = try await change(request, content)
+      if isWrite { await pauses.removeValue(forKey: .afterWrite)?() }
+      return reply
+    }
+    throw NetworkError.timedOut
+  }
+
+  private func holder() throws -> ChunkHolder {
+    if let running { return running }
+    let holder = try ChunkHolder(
+      [disk], epochFile: Self.epochFile, threadsPerDisk: 1, files: files, pool: pool, time: ManualTime()
+    ) { _ in }
+    running = holder
+    return holder
+  }
+
+  private func change(_ sent: ChunkRequest, _ content: [ByteBuffer]) async throws -> ChunkReply {
+    var request = sent
+    if bug == .noNewSessionAfterTimeout { request.session = 0 }
+    if bug == .holderIgnoresEpoch && request.epoch < accepted.epoch {
+      (request.epoch, request.session) = (accepted.epoch, accepted.session)
+    }
+    let reply = try await holder().respond(to: request, content: content)
+    let failure = reply.response.failure
+    record(sent, failure == .none ? "done" : failure == .fenced ? "fenced" : "failed")
+    guard failure == .none, !files.faults.isOff else { return reply }
+    accepted = max(accepted, ChunkFence.Token(epoch: request.epoch, session: request.session))
+    if bug == .respondBeforeSync && request.operation == .write {
+      // This fails only in a power cut, which loses the response anyway.
+      try? undoSync(of: content, at: disk.path / ChunkFileName(request.names[0]).path)
+    }
+    return reply
+  }
+
+  private func undoSync(of content: [ByteBuffer], at path: FilePath) throws {
+    let file = try files.open(path, [.write, .truncate])
+    try file.sync()
+    try file.write(gathering: content, at: 0)
+    try file.close()
+  }
+
+  private func record(_ request: ChunkRequest, _ outcome: String) {
+    let names = request.names.map { "chunk \($0.chunk) of \(String($0.version, radix: 16))" }
+    let operation = request.operation == .write ? "write" : "delete"
+    trace.append("\(operation) \(names), epoch \(request.epoch), session \(request.session): \(outcome)")
+  }
+}
