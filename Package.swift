@@ -400,8 +400,9 @@ let suites: [Target] = [
   tests(
     "FileServiceTests", in: "Services",
     [
-      "Chunks", "Core", "Database", "Disk", "DomainTestKit", "FileInterface", "FileService", "FilesTestKit",
-      "Log", "Namespace", "Observability", "Projections", "Runtime", "SimulatedDisk", "TestKit",
+      "Chunks", "Cluster", "Core", "Database", "Disk", "DomainTestKit", "FileInterface", "FileService",
+      "FilesTestKit", "Log", "Namespace", "Observability", "Projections", "Runtime", "SimulatedDisk",
+      "TestKit",
     ]),
   tests(
     "FilesClientTests", in: "Gateways",
