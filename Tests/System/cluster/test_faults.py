@@ -28,8 +28,8 @@ GRPC_PORT, KAFKA_PORT = 7411, 9092
 class Hosts(Cluster):
     """A cluster whose nodes each have a host of their own."""
 
-    def __init__(self, folder, count):
-        self.network = Network(folder)
+    def __init__(self, folder, count, delay=0):
+        self.network = Network(folder, delay)
         super().__init__(folder, count)
 
     def new_node(self):

@@ -1,13 +1,16 @@
-"""Hosts in network namespaces of their own, between which a test can drop packets. Tests declare `needs("root")`."""
+"""Hosts in network namespaces of their own, between which a test can drop and delay packets. Tests declare `needs("root")`."""
 
 import contextlib
 import ctypes
 import ipaddress
 import os
+import signal
 import socket
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+from . import delayed_link
 from .ports import free_port
 from .process import Process, run
 
@@ -15,6 +18,8 @@ from .process import Process, run
 ADDRESSES = ipaddress.ip_network("198.18.0.0/15")
 NOBODY = "02:00:00:00:00:00"
 CLONE_NEWNET = 0x40000000
+# Each frame of a delayed link passes through a Python process, so they should be few.
+DELAYED_MTU = 65_000
 
 
 def in_background(function, *arguments):
@@ -67,9 +72,13 @@ class Host:
 
 
 class Network:
-    """A switch that connects the test with hosts."""
+    """A switch that connects the test with hosts.
 
-    def __init__(self, folder):
+    A packet takes at least `delay` seconds from one host to another. Tests with a delay declare `needs("tun")`.
+    """
+
+    def __init__(self, folder, delay=0):
+        self.delay, self.links = delay, []
         # No other test has this number.
         number = free_port() - 12_000
         self.folder, self.addresses, self.dropped = folder, (ADDRESSES[number * 8 + 1 + index] for index in range(6)), []
@@ -82,9 +91,22 @@ class Network:
     def new_host(self):
         host = Host(self.folder, str(next(self.addresses)))
         pid = host.process.pid
-        self.switch.ip(f"link add to{pid} type veth peer name eth0 netns {pid}", f"link set to{pid} master switch up")
+        if self.delay:
+            # A packet crosses the links of both hosts.
+            command = [*self.switch.prefix, sys.executable, "-I", delayed_link.__file__, self.delay / 2, f"to{pid}", "eth0"]
+            link = Process(command, self.folder / "links.log")
+            link.wait_until("its interfaces", lambda: "link ready" in link.output())
+            self.links.append(link)
+            self.switch.ip(f"link set to{pid} mtu {DELAYED_MTU}", f"link set eth0 mtu {DELAYED_MTU} netns {pid}")
+        else:
+            self.switch.ip(f"link add to{pid} type veth peer name eth0 netns {pid}")
+        self.switch.ip(f"link set to{pid} master switch up")
         host.ip("link set lo up", f"address add {host.address}/29 dev eth0", "link set eth0 up")
         return host
+
+    def end_delay(self):
+        for link in self.links:
+            link.send_signal(signal.SIGUSR1)
 
     def drop(self, source, target):
         """Loses the packets of one direction in silence, by sending them to a hardware address that nobody has."""
