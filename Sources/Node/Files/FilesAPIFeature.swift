@@ -44,7 +44,7 @@ package struct FilesAPIFeature: NodeFeature {
     if let relay = scope.features.started(RelayFeature.self) ?? nil {
       // A cluster loses changes only in the recovery from a disaster.
       settings.service.bootID = "\(relay.replicator.status.leadership.generation)"
-      settings.service.offersDirectReads = true
+      settings.service.isInCluster = true
       settings.openPort = { try await relay.handOver(Self.name, to: $0) }
     } else {
       // Disks can also lose writes while the machine keeps running.

@@ -46,6 +46,13 @@ public protocol FileAdministration: Sendable {
   var mark: LogMark? { get }
   /// True if all changes before the mark of an earlier run are in the log, were not undone, and have been synced since.
   func isDurable(_ mark: LogMark) async throws(FileOperationError) -> Bool
+  /// Runs a client's request in a cluster. Its first change of names or attributes is committed together with `id`.
+  func record<Output>(
+    request id: UUID, _ body: () async throws(FileOperationError) -> Output
+  ) async throws(FileOperationError) -> Output
+  /// Finds out what became of a request that was passed to `record`, on any node. It waits if the request is still running.
+  func outcome(ofRequest id: UUID, sentAfter time: Timestamp) async throws(FileOperationError)
+    -> RequestOutcome
 
   // MARK: Locks
 
@@ -163,4 +170,12 @@ public struct FileServiceNode: Hashable, Sendable {
     self.id = id
     self.addresses = addresses
   }
+}
+
+/// What became of a request whose response was lost.
+public enum RequestOutcome: Equatable, Sendable {
+  /// With the inode whose attributes its response had, if any.
+  case executed(InodeNumber)
+  case notExecuted
+  case unknown
 }

@@ -93,6 +93,8 @@ public final class FileService: Sendable {
   let reclaiming = AsyncMutex()
   /// Held from the choice of a new file's folder until the file is open.
   let choosingFolder = AsyncMutex()
+  /// Held while a `RecordedRequest` runs.
+  let runningRequests = KeyedMutex<UUID>()
   let state: LockedValue<State>
   /// Has the policies of directories; nil in a file system without a cluster.
   let cluster: DomainService<ClusterDomain>?
@@ -177,7 +179,7 @@ public final class FileService: Sendable {
     defer { commands.release() }
     if let client { try await checkPathLocks(for: command, by: client) }
     do throws(CommandError<FileOperationError>) {
-      let accepted = try await namespace.submit(command)
+      let accepted = try await namespace.submit(command, id: client == nil ? nil : RecordedRequest.takeKey())
       // The event is in the log, but the tables could not take it: the caller's next step would not find what it has made.
       if let reached = namespace.positions.first, reached.next < accepted.position.next,
         let cause = namespace.refusal

@@ -219,6 +219,14 @@ struct TestAdministration: FileAdministration {
 
   func discard(_ inode: InodeNumber) async throws(FileOperationError) { try await remove(inode, as: .root) }
 
+  func record<Output>(
+    request id: Core.UUID, _ body: () async throws(FileOperationError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    try await body()
+  }
+
+  func outcome(ofRequest id: Core.UUID, sentAfter time: Timestamp) -> RequestOutcome { .unknown }
+
   func uploads() -> [InodeNumber] { [] }
 
   func isReachable(_ inode: InodeNumber, by caller: Caller) -> Bool { true }

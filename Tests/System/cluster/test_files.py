@@ -10,9 +10,11 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
 import urllib.request
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -113,6 +115,48 @@ def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_an
     one.stop()
     other.stop()
     cluster.verify()
+
+
+@with_mounts
+def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster):
+    mounts, stopping, rounds = [cluster.mount(name, cluster.followers()) for name in ("one", "other")], threading.Event(), [0] * 6
+
+    def work(number):
+        # All of them use one directory, so that its times say nothing about a single call.
+        first, second = (mounts[number % 2].path / f"{number}{ending}" for ending in "ab")
+        while not stopping.is_set():
+            with open(first, "xb", 0) as file:
+                for change in (lambda fd: os.utime(fd, (1, 2)), lambda fd: os.setxattr(fd, "user.a", b"", os.XATTR_CREATE)):
+                    file.write(b"1")
+                    file.write(b"2")
+                    change(file.fileno())
+            first.rename(second)
+            first.mkdir()
+            assert read(second) == b"1212"
+            second.unlink()
+            first.rmdir()
+            rounds[number] += 1
+
+    def wait_for_rounds():
+        before = list(rounds)
+        wait("further calls", lambda: all(now > then or worker.done() for now, then, worker in zip(rounds, before, workers)))
+
+    with ThreadPoolExecutor(len(rounds)) as threads:
+        workers = [threads.submit(work, number) for number in range(len(rounds))]
+        try:
+            for _ in range(2):
+                wait_for_rounds()
+                leader = cluster.leader()
+                leader.kill()
+                leader.launch()
+                cluster.settle()
+            wait_for_rounds()
+        finally:
+            stopping.set()
+    for worker in workers:
+        worker.result()
+    for node in cluster.nodes:
+        node.run("replay", "--verify")
 
 
 def fail_over_until_end(cluster, process):

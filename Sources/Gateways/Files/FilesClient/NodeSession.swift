@@ -46,6 +46,9 @@ final class NodeSession: Sendable {
   /// The same for all sessions between which the node cannot have lost changes. Without marks, only the boot id tells.
   let run: String
   let offersDirectReads: Bool
+  private let recordsRequests: Bool
+  /// By the node's clock.
+  private let opened: Timestamp
   private let latestMark: LockedValue<LogMark?>
   private let namespace: UUID
   private let channels: NodeChannels
@@ -62,7 +65,8 @@ final class NodeSession: Sendable {
       throw .failed(FileOperationError(.inputOutput, "the node sent an invalid session"))
     }
     address = Atomic(node)
-    offersDirectReads = response.directReads
+    (offersDirectReads, recordsRequests) = (response.directReads, response.recordsRequests)
+    opened = Timestamp(response.now) ?? Timestamp(nanoseconds: 0)
     self.channels = channels
     self.namespace = namespace
     name = response.session
@@ -96,7 +100,21 @@ final class NodeSession: Sendable {
   func nextRequest() -> UInt64 { requests.wrappingAdd(1, ordering: .relaxed).newValue }
 
   /// The id of the file that a numbered request creates.
-  func fileID(of request: UInt64) -> UUID { UUID(version5: namespace, name: String(request)) }
+  func fileID(of request: UInt64) -> UUID { UUID(request: request, in: namespace) }
+
+  /// Asks the node what became of a try in a session that has ended.
+  func outcome(of doubt: RemoteFileSystem.Doubt) async throws(CallError) -> RequestOutcome {
+    guard recordsRequests, doubt.session.recordsRequests else { return .unknown }
+    var request = Wormfs_CheckRequestRequest()
+    (request.namespace, request.request) = (doubt.session.namespace.bytes, doubt.request)
+    request.sentAfter = Wormfs_Time(max(doubt.session.opened, doubt.lastSeenChange))
+    let response = try await call(Wormfs_WormFSService.Methods.checkRequest, request)
+    switch response.outcome {
+    case .executed: return .executed(InodeNumber(response.ino))
+    case .notExecuted: return .notExecuted
+    default: return .unknown
+    }
+  }
 
   /// The latest time of a change that a response has had. Whatever a later call changes gets a later time, since the node's
   /// clock for files never stands still or goes back.

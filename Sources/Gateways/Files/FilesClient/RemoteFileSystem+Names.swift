@@ -71,6 +71,12 @@ extension RemoteFileSystem {
     try await perform { attempt throws(CallError) in try await attempt.session.attributes(of: inode) }
   }
 
+  private static func attributes(_ attempt: Attempt, _ inode: InodeNumber) async throws(CallError)
+    -> FileAttributes
+  {
+    try await attempt.session.attributes(of: inode)
+  }
+
   public func setAttributes(
     _ change: AttributeChange, of inode: InodeNumber, through handle: FileHandle?, as caller: Caller
   ) async throws(FileOperationError) -> FileAttributes {
@@ -79,13 +85,16 @@ extension RemoteFileSystem {
     if let size = change.size { try await storeWrites(of: inode, beforeResizingTo: size) }
     let before = LockedValue<ContentVersion?>(nil)
     let resizes = change.size != nil
-    let attributes = try await performChange(of: { (_: FileAttributes) in [inode] }, changesContent: resizes)
-    {
+    // Emptying a file is committed only by its next flush, so the log does not show whether that has survived.
+    let attributes = try await performChange(
+      of: { (_: FileAttributes) in [inode] }, changesContent: resizes,
+      ifExecuted: change.size == 0 ? nil : Self.attributes
+    ) {
       [file] attempt throws(CallError) in
-      if !attempt.doubtful.isEmpty && !change.onlyTruncates {
+      if !attempt.unresolved.isEmpty && !change.onlyTruncates {
         let found = try await attempt.session.attributes(of: inode)
         if change.isApplied(in: found) { return found }
-        try attempt.doubtful.checkNotExecuted(witness: found)
+        try attempt.unresolved.checkNotExecuted(witness: found)
       }
       var request = Wormfs_SetAttrRequest(change)
       request.request = attempt.request
@@ -129,9 +138,10 @@ extension RemoteFileSystem {
   public func create(_ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await performChange(of: { [directory, $0.inode] }) { attempt throws(CallError) in
+    try await performChange(of: { [directory, $0.inode] }, ifExecuted: Self.attributes) {
+      attempt throws(CallError) in
       if let created = try await self.created(name, in: directory, as: caller, attempt) { return created }
-      try await attempt.doubtful.checkNotExecuted(witness: directory, in: attempt.session)
+      try await attempt.unresolved.checkNotExecuted(witness: directory, in: attempt.session)
       let response: Wormfs_AttrResponse
       switch node.kind {
       case .directory:
@@ -169,21 +179,23 @@ extension RemoteFileSystem {
   func created(
     _ name: ByteBuffer, in directory: InodeNumber, as caller: Caller, _ attempt: Attempt
   ) async throws(CallError) -> FileAttributes? {
-    if attempt.doubtful.isEmpty { return nil }
+    if attempt.unresolved.isEmpty { return nil }
     guard let found = try await find(name, in: directory, as: caller, attempt) else { return nil }
-    return attempt.doubtful.contains { $0.session.fileID(of: $0.request) == found.fileID } ? found : nil
+    return attempt.unresolved.contains { $0.session.fileID(of: $0.request) == found.fileID } ? found : nil
   }
 
   public func link(_ inode: InodeNumber, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await performChange(of: { _ in [directory, inode] }) { attempt throws(CallError) in
-      if !attempt.doubtful.isEmpty, let found = try await self.find(name, in: directory, as: caller, attempt),
+    try await performChange(of: { _ in [directory, inode] }, ifExecuted: Self.attributes) {
+      attempt throws(CallError) in
+      if !attempt.unresolved.isEmpty,
+        let found = try await self.find(name, in: directory, as: caller, attempt),
         found.inode == inode
       {
         return found
       }
-      try await attempt.doubtful.checkNotExecuted(witness: inode, in: attempt.session)
+      try await attempt.unresolved.checkNotExecuted(witness: inode, in: attempt.session)
       try self.unsynced.reportIncomplete(inode)
       var request = Wormfs_LinkRequest()
       request.parent = directory.rawValue
@@ -213,10 +225,10 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, in directory: InodeNumber, as caller: Caller,
     _ method: GRPCMethod<Wormfs_UnlinkRequest, Wormfs_Empty>
   ) async throws(FileOperationError) {
-    try await performChange(of: { _ in [directory] }) { attempt throws(CallError) in
-      if !attempt.doubtful.isEmpty {
+    try await performChange(of: { _ in [directory] }, ifExecuted: { _, _ in }) { attempt throws(CallError) in
+      if !attempt.unresolved.isEmpty {
         guard let found = try await self.find(name, in: directory, as: caller, attempt) else { return }
-        try attempt.doubtful.checkNotExecuted(witness: found)
+        try attempt.unresolved.checkNotExecuted(witness: found)
       }
       var request = Wormfs_UnlinkRequest()
       request.parent = directory.rawValue
@@ -231,14 +243,15 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
-    try await performChange(of: { _ in [directory, newDirectory] }) { attempt throws(CallError) in
-      if let doubt = attempt.doubtful.first {
+    try await performChange(of: { _ in [directory, newDirectory] }, ifExecuted: { _, _ in }) {
+      attempt throws(CallError) in
+      if let doubt = attempt.unresolved.first {
         guard let source = try await self.find(name, in: directory, as: caller, attempt) else {
           let target = try await self.find(newName, in: newDirectory, as: caller, attempt)
           if mode != .exchange, let target, target.changed > doubt.lastSeenChange { return }
           throw Self.doubtfulChange
         }
-        try attempt.doubtful.checkNotExecuted(witness: source)
+        try attempt.unresolved.checkNotExecuted(witness: source)
       }
       let moved = [(name, directory)] + (mode == .exchange ? [(newName, newDirectory)] : [])
       for (name, directory) in moved where self.unsynced.hasIncompleteFiles {
@@ -333,8 +346,8 @@ extension RemoteFileSystem {
   ) async throws(FileOperationError) {
     // Earlier writes would remove the capabilities if they were repeated after a restart of the node.
     if name == ExtendedAttributeName.capabilities { try await storeWrites(of: inode) }
-    try await performChange(of: { _ in [inode] }) { attempt throws(CallError) in
-      try await attempt.doubtful.checkNotExecuted(witness: inode, in: attempt.session)
+    try await performChange(of: { _ in [inode] }, ifExecuted: { _, _ in }) { attempt throws(CallError) in
+      try await attempt.unresolved.checkNotExecuted(witness: inode, in: attempt.session)
       var request = Self.request(name, of: inode)
       request.value = value
       request.flags = UInt32(mode.rawValue)
@@ -347,8 +360,8 @@ extension RemoteFileSystem {
   public func removeExtendedAttribute(_ name: ByteBuffer, of inode: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
-    try await performChange(of: { _ in [inode] }) { attempt throws(CallError) in
-      try await attempt.doubtful.checkNotExecuted(witness: inode, in: attempt.session)
+    try await performChange(of: { _ in [inode] }, ifExecuted: { _, _ in }) { attempt throws(CallError) in
+      try await attempt.unresolved.checkNotExecuted(witness: inode, in: attempt.session)
       var request = Self.request(name, of: inode)
       request.request = attempt.request
       request.set(caller, attempt)

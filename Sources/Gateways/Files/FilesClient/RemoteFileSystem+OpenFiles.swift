@@ -16,12 +16,15 @@ extension RemoteFileSystem {
     _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
   ) async throws(FileOperationError) -> OpenedFile {
     if node.kind != .file { throw FileOperationError(.invalid) }
-    return try await performChange(of: { [directory, $0.attributes.inode] }) { attempt throws(CallError) in
+    @Sendable func reopen(_ attempt: Attempt, _ inode: InodeNumber) async throws(CallError) -> OpenedFile {
+      try await open(inode, mode.subtracting(.truncate), as: caller, attempt, reopens: true)
+    }
+    return try await performChange(of: { [directory, $0.attributes.inode] }, ifExecuted: reopen) {
+      attempt throws(CallError) in
       if mode.contains(.exclusive),
         let file = try await self.created(name, in: directory, as: caller, attempt)
       {
-        return try await self.open(
-          file.inode, mode.subtracting(.truncate), as: caller, attempt, reopens: true)
+        return try await reopen(attempt, file.inode)
       }
       if !attempt.doubtful.isEmpty {
         if !mode.contains(.exclusive),
@@ -31,7 +34,7 @@ extension RemoteFileSystem {
             try attempt.doubtful.checkNotExecuted(witness: file)
           }
         } else {
-          try await attempt.doubtful.checkNotExecuted(witness: directory, in: attempt.session)
+          try await attempt.unresolved.checkNotExecuted(witness: directory, in: attempt.session)
         }
       }
       var request = Wormfs_CreateRequest()
@@ -64,7 +67,7 @@ extension RemoteFileSystem {
     if mode.isDisjoint(with: [.write, .truncate]) { return try await perform(body) }
     // A writer keeps its truncation until it flushes.
     return try await performChange(
-      of: { _ in mode.contains(.write) ? [] : [inode] }, changesContent: true, body)
+      of: { _ in mode.contains(.write) ? [] : [inode] }, changesContent: true, ifExecuted: nil, body)
   }
 
   private func open(

@@ -49,8 +49,16 @@ public final class RemoteFileSystem: FileOperations {
     /// Earlier tries of which it is not known whether they were done.
     let doubts: [Doubt]
 
+    /// Those of `doubts` that the log of a cluster shows to have changed neither names nor attributes.
+    var disproved: [Doubt] = []
+
     /// Those in sessions that have ended. The current one executes a numbered call once by itself.
     var doubtful: [Doubt] { doubts.filter { $0.session !== session } }
+
+    /// Those of `doubtful` that may have changed names or attributes.
+    var unresolved: [Doubt] {
+      doubtful.filter { doubt in !disproved.contains { $0.session === doubt.session } }
+    }
   }
 
   struct Doubt: Sendable {
@@ -132,15 +140,26 @@ public final class RemoteFileSystem: FileOperations {
   /// Like `perform`, for a change by name or inode. It fails if locks are lost meanwhile: they may have protected what it
   /// changes, and the next holder may have written since.
   ///
-  /// - Parameter inodes: those that the node has changed in its log, given the result.
+  /// - Parameters:
+  ///   - inodes: those that the node has changed in its log, given the result.
+  ///   - executed: takes the place of `body` if the log shows that an earlier try was executed. It gets the inode that the try has returned.
   func performChange<Output: Sendable>(
     of inodes: @escaping @Sendable (Output) -> [InodeNumber], changesContent: Bool = false,
+    ifExecuted executed: (@Sendable (Attempt, InodeNumber) async throws(CallError) -> Output)?,
     _ body: @escaping @Sendable (Attempt) async throws(CallError) -> Output
   ) async throws(FileOperationError) -> Output {
     let losses = files.lockLosses
     return try await perform { attempt throws(CallError) in
       if self.files.lockLosses != losses { throw .failed(OpenFiles.lostLock) }
-      let output = try await body(attempt)
+      var (attempt, found) = (attempt, Output?.none)
+      for doubt in attempt.doubtful where found == nil {
+        switch try await attempt.session.outcome(of: doubt) {
+        case .executed(let inode): found = try await executed?(attempt, inode)
+        case .notExecuted: attempt.disproved.append(doubt)
+        case .unknown: break
+        }
+      }
+      let output = if let found { found } else { try await body(attempt) }
       self.unsynced.note(inodes(output), changesContent: changesContent, in: attempt.session)
       return output
     }

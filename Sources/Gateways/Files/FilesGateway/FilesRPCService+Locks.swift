@@ -211,7 +211,8 @@ extension FilesRPCService {
     response.user = Wormfs_Caller(Caller(user: user.user, group: user.group))
     response.role = user.role.rawValue
     response.namespace = session.namespace.bytes
-    (response.bootID, response.directReads) = (configuration.bootID, configuration.offersDirectReads)
+    response.bootID = configuration.bootID
+    (response.directReads, response.recordsRequests) = (configuration.isInCluster, configuration.isInCluster)
     response.mark = administration.mark?.description ?? ""
     response.now = Wormfs_Time(time.wall)
     return response
@@ -226,6 +227,25 @@ extension FilesRPCService {
       }
       var response = Wormfs_CheckMarkResponse()
       response.isDurable = try await administration.isDurable(mark)
+      return response
+    }
+  }
+
+  public func checkRequest(
+    _ request: Wormfs_CheckRequestRequest, _ call: GRPCCall
+  ) async throws(GRPCStatus) -> Wormfs_CheckRequestResponse {
+    try await respond(to: call) { _ throws(FileOperationError) in
+      guard let namespace = UUID(bytes: request.namespace.readable), let time = Timestamp(request.sentAfter)
+      else {
+        throw FileOperationError(.invalid, "the namespace or the time is not one that a node has sent")
+      }
+      let id = UUID(request: request.request, in: namespace)
+      var response = Wormfs_CheckRequestResponse()
+      switch try await administration.outcome(ofRequest: id, sentAfter: time) {
+      case .executed(let inode): (response.outcome, response.ino) = (.executed, inode.rawValue)
+      case .notExecuted: response.outcome = .notExecuted
+      case .unknown: response.outcome = .unknown
+      }
       return response
     }
   }

@@ -24,8 +24,8 @@ public final class FilesRPCService: Sendable {
     public var sessionsMaximum = 1000
     /// Distinguishes this run of the machine from others.
     public var bootID = ""
-    /// True in a cluster, see `DirectReadServer`.
-    public var offersDirectReads = false
+    /// A cluster offers direct reads, see `DirectReadServer`, and records numbered requests.
+    public var isInCluster = false
 
     public init() {}
   }
@@ -118,7 +118,14 @@ public final class FilesRPCService: Sendable {
     return try await respond(to: call, access) { client throws(FileOperationError) in
       try await client.session.requests.once(request.request, on: call.loop) {
         () throws(FileOperationError) in
-        try await body(client)
+        guard self.configuration.isInCluster, let id = client.fileID(for: request) else {
+          return try await body(client)
+        }
+        return try await self.administration.record(request: id) { () throws(FileOperationError) in
+          // The client's next session may already have learned that the request was not executed.
+          if client.session.hasEnded { throw FileOperationError(.interrupted) }
+          return try await body(client)
+        }
       }
     }
   }
@@ -268,7 +275,7 @@ extension FilesRPCService {
 extension FilesRPCService.Client {
   /// The id of a file that a request creates; nil for any.
   func fileID(for request: some NumberedRequest) -> UUID? {
-    request.request == 0 ? nil : UUID(version5: session.namespace, name: String(request.request))
+    request.request == 0 ? nil : UUID(request: request.request, in: session.namespace)
   }
 }
 

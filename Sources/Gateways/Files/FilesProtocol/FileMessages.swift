@@ -1,4 +1,5 @@
 public import Core
+import Crypto
 public import FileInterface
 import Glibc
 public import Namespace
@@ -332,5 +333,12 @@ extension Wormfs_FileInfo {
     chunkCount = file.chunks
     created = Wormfs_Time(file.created)
     checksum = file.checksum ?? 0
+  }
+}
+
+extension UUID {
+  /// The ID of a numbered request in the namespace of its session. A file that the request creates gets this ID too.
+  public init(request number: UInt64, in namespace: UUID) {
+    self.init(version5: namespace, name: String(number))
   }
 }

@@ -110,6 +110,13 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     }
   }
 
+  /// Returns the serialized reply of the command that was accepted with an `id`; nil if there was none within a day.
+  public func storedReply(to id: ByteBuffer) async throws(QueryError) -> ByteBuffer? {
+    try await read(isBrief: true) { tables throws(DatabaseError) in
+      try await EngineTables.storedReply(id, tables)?.reply
+    }
+  }
+
   private func processor(for command: Decider.Command) async -> CommandProcessor<Decider> {
     await suspend { (waiter: Waiter<Void>) in
       let mustWait = state.withLock { state in

@@ -1657,6 +1657,9 @@ public struct Wormfs_OpenSessionResponse: Protobuf.Message {
   /// True in a cluster. On a connection with the TLS server name direct-reads.varve.invalid, any node then serves Read itself.
   public var directReads: Bool = false
 
+  /// True in a cluster. The log then has each numbered request that has changed names or attributes, for CheckRequest.
+  public var recordsRequests: Bool = false
+
   private var _user: Wormfs_Caller?
   private var _namespace: ByteBuffer?
   private var _now: Wormfs_Time?
@@ -1674,6 +1677,7 @@ public struct Wormfs_OpenSessionResponse: Protobuf.Message {
     .plain(9, .string, MemoryLayout<Self>.offset(of: \.bootID)),
     .plain(10, .string, MemoryLayout<Self>.offset(of: \.mark)),
     .plain(11, .bool, MemoryLayout<Self>.offset(of: \.directReads)),
+    .plain(12, .bool, MemoryLayout<Self>.offset(of: \.recordsRequests)),
   ])
 }
 
@@ -1702,6 +1706,88 @@ public struct Wormfs_CheckMarkResponse: Protobuf.Message {
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.CheckMarkResponse", [
     .plain(1, .bool, MemoryLayout<Self>.offset(of: \.isDurable)),
+  ])
+}
+
+/// The message `wormfs.CheckRequestRequest`.
+public struct Wormfs_CheckRequestRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// The `namespace` of the session, and the number of the request in it.
+  public var namespace: ByteBuffer {
+    get { self._namespace ?? ByteBuffer() }
+    set { self._namespace = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var request: UInt64 = 0
+
+  /// A time of the node's clock from before the request. Requests are remembered for a day.
+  public var sentAfter: Wormfs_Time {
+    get { self._sentAfter ?? Wormfs_Time() }
+    set { self._sentAfter = newValue }
+  }
+  public var hasSentAfter: Bool { self._sentAfter != nil }
+  public mutating func clearSentAfter() { self._sentAfter = nil }
+
+  private var _namespace: ByteBuffer?
+  private var _sentAfter: Wormfs_Time?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.CheckRequestRequest", [
+    .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._namespace)),
+    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.request)),
+    .optional(3, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._sentAfter)),
+  ])
+}
+
+/// The message `wormfs.CheckRequestResponse`.
+public struct Wormfs_CheckRequestResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var outcome: Wormfs_CheckRequestResponse.Outcome = .unknown
+
+  /// The inode whose attributes the response had, if any.
+  public var ino: UInt64 = 0
+
+  public init() {}
+
+  /// The enum `wormfs.CheckRequestResponse.Outcome`.
+  public enum Outcome: Protobuf.Enum, CaseIterable {
+    public typealias RawValue = Int
+    /// The request is too old, or the node does not record requests.
+    case unknown // = 0
+    case executed // = 1
+    /// Nor will it be.
+    case notExecuted // = 2
+    case UNRECOGNIZED(Int)
+
+    public init() { self = .unknown }
+
+    public init(number: Int32) {
+      switch number {
+      case 0: self = .unknown
+      case 1: self = .executed
+      case 2: self = .notExecuted
+      default: self = .UNRECOGNIZED(Int(number))
+      }
+    }
+
+    public var number: Int32 {
+      switch self {
+      case .unknown: 0
+      case .executed: 1
+      case .notExecuted: 2
+      case .UNRECOGNIZED(let number): Int32(truncatingIfNeeded: number)
+      }
+    }
+
+    public static var allCases: [Self] { [.unknown, .executed, .notExecuted] }
+  }
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.CheckRequestResponse", [
+    .plain(1, Wormfs_CheckRequestResponse.Outcome.self, MemoryLayout<Self>.offset(of: \.outcome)),
+    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.ino)),
   ])
 }
 
@@ -2685,7 +2771,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      Cv9vChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CpRzChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIs8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2769,114 +2855,119 @@ public enum Wormfs_WormFSService {
       YWl0TXMSGAoHcmVjbGFpbRgEIAEoCFIHcmVjbGFpbSJ6CgxMb2NrUmVzcG9uc2USJAoEbG9jaxgBIAEoCzIQLndvcm1mcy5Mb2Nr\
       SW5mb1IEbG9jaxIYCgdncmFudGVkGAIgASgIUgdncmFudGVkEioKB2Jsb2NrZXIYAyABKAsyEC53b3JtZnMuTG9ja0luZm9SB2Js\
       b2NrZXIiSAoST3BlblNlc3Npb25SZXF1ZXN0EhoKCHByZXZpb3VzGAEgASgJUghwcmV2aW91cxIWCgZjbGllbnQYAiABKAlSBmNs\
-      aWVudCKiAgoTT3BlblNlc3Npb25SZXNwb25zZRIYCgdzZXNzaW9uGAEgASgJUgdzZXNzaW9uEhUKBnR0bF9tcxgCIAEoDVIFdHRs\
+      aWVudCLNAgoTT3BlblNlc3Npb25SZXNwb25zZRIYCgdzZXNzaW9uGAEgASgJUgdzZXNzaW9uEhUKBnR0bF9tcxgCIAEoDVIFdHRs\
       TXMSFAoFZXBvY2gYAyABKARSBWVwb2NoEiIKBHVzZXIYBSABKAsyDi53b3JtZnMuQ2FsbGVyUgR1c2VyEhIKBHJvbGUYBiABKAlS\
       BHJvbGUSHAoJbmFtZXNwYWNlGAcgASgMUgluYW1lc3BhY2USHgoDbm93GAggASgLMgwud29ybWZzLlRpbWVSA25vdxIXCgdib290\
-      X2lkGAkgASgJUgZib290SWQSEgoEbWFyaxgKIAEoCVIEbWFyaxIhCgxkaXJlY3RfcmVhZHMYCyABKAhSC2RpcmVjdFJlYWRzIiYK\
-      EENoZWNrTWFya1JlcXVlc3QSEgoEbWFyaxgBIAEoCVIEbWFyayIyChFDaGVja01hcmtSZXNwb25zZRIdCgppc19kdXJhYmxlGAEg\
-      ASgIUglpc0R1cmFibGUiXwoQTGlzdEZpbGVzUmVxdWVzdBIWCgZwcmVmaXgYASABKAlSBnByZWZpeBIWCgZjdXJzb3IYAiABKAxS\
-      BmN1cnNvchIbCglwYWdlX3NpemUYAyABKA1SCHBhZ2VTaXplItMBCghGaWxlSW5mbxIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQS\
-      EgoEcGF0aBgCIAEoCVIEcGF0aBISCgRzaXplGAMgASgEUgRzaXplEiEKDHN0cmlwZV9jb3VudBgEIAEoBFILc3RyaXBlQ291bnQS\
-      HwoLY2h1bmtfY291bnQYBSABKARSCmNodW5rQ291bnQSJgoHY3JlYXRlZBgGIAEoCzIMLndvcm1mcy5UaW1lUgdjcmVhdGVkEhoK\
-      CGNoZWNrc3VtGAcgASgHUghjaGVja3N1bSJuChFMaXN0RmlsZXNSZXNwb25zZRImCgVmaWxlcxgBIAMoCzIQLndvcm1mcy5GaWxl\
-      SW5mb1IFZmlsZXMSHwoLbmV4dF9jdXJzb3IYAiABKAxSCm5leHRDdXJzb3ISEAoDZW5kGAMgASgIUgNlbmQibgoOVG90YWxzUmVz\
-      cG9uc2USFAoFZmlsZXMYASABKARSBWZpbGVzEhQKBWJ5dGVzGAIgASgEUgVieXRlcxIYCgdzdHJpcGVzGAMgASgEUgdzdHJpcGVz\
-      EhYKBmNodW5rcxgEIAEoBFIGY2h1bmtzIsgBChhMaXN0RGVsZXRlZEZpbGVzUmVzcG9uc2USOwoFZmlsZXMYASADKAsyJS53b3Jt\
-      ZnMuTGlzdERlbGV0ZWRGaWxlc1Jlc3BvbnNlLkZpbGVSBWZpbGVzGm8KBEZpbGUSFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIK\
-      BHBhdGgYAiABKAlSBHBhdGgSEgoEc2l6ZRgDIAEoBFIEc2l6ZRImCgdkZWxldGVkGAQgASgLMgwud29ybWZzLlRpbWVSB2RlbGV0\
-      ZWQiQQoSUmVzdG9yZUZpbGVSZXF1ZXN0EhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJUgRwYXRoIikKE1Jl\
-      c3RvcmVGaWxlUmVzcG9uc2USEgoEcGF0aBgBIAEoCVIEcGF0aCJtChJSZXN0b3JlVHJlZVJlcXVlc3QSEgoEcGF0aBgBIAEoCVIE\
-      cGF0aBIhCgVhc19vZhgCIAEoCzIMLndvcm1mcy5UaW1lUgRhc09mEiAKC2Rlc3RpbmF0aW9uGAMgASgJUgtkZXN0aW5hdGlvbiLa\
-      AgoTUmVzdG9yZVRyZWVSZXNwb25zZRI/Cghwcm9ibGVtcxgBIAMoCzIjLndvcm1mcy5SZXN0b3JlVHJlZVJlc3BvbnNlLlByb2Js\
-      ZW1SCHByb2JsZW1zEiIKBXNpbmNlGAIgASgLMgwud29ybWZzLlRpbWVSBXNpbmNlEhQKBXRvdGFsGAMgASgEUgV0b3RhbBIaCghy\
-      ZXN0b3JlZBgEIAEoBFIIcmVzdG9yZWQSGAoHc2tpcHBlZBgFIAEoBFIHc2tpcHBlZBInCg9yZXN0b3JlZF9iZWZvcmUYBiABKARS\
-      DnJlc3RvcmVkQmVmb3JlEhQKBW9sZGVyGAcgASgEUgVvbGRlchpTCgdQcm9ibGVtEhIKBGtpbmQYASABKAlSBGtpbmQSEgoEcGF0\
-      aBgCIAEoCVIEcGF0aBIgCgtkZXNjcmlwdGlvbhgDIAEoCVILZGVzY3JpcHRpb24iyQEKEUNoZWNrRmlsZXNSZXF1ZXN0EjIKBG1v\
-      ZGUYASABKA4yHi53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QuTW9kZVIEbW9kZRIXCgdmaWxlX2lkGAIgASgMUgZmaWxlSWQSFgoG\
-      cmVwYWlyGAMgASgIUgZyZXBhaXISJQoOcmVtb3ZlX29ycGhhbnMYBCABKAhSDXJlbW92ZU9ycGhhbnMiKAoETW9kZRILCgdTSEFM\
-      TE9XEAASCQoFUVVJQ0sQARIICgRERUVQEAIiogQKEkNoZWNrRmlsZXNSZXNwb25zZRI4CgZpc3N1ZXMYASADKAsyIC53b3JtZnMu\
-      Q2hlY2tGaWxlc1Jlc3BvbnNlLklzc3VlUgZpc3N1ZXMSFAoFZmlsZXMYAiABKARSBWZpbGVzEhgKB3N0cmlwZXMYAyABKARSB3N0\
-      cmlwZXMSFgoGY2h1bmtzGAQgASgEUgZjaHVua3MSFAoFYnl0ZXMYBSABKARSBWJ5dGVzEhgKB29ycGhhbnMYBiABKARSB29ycGhh\
-      bnMSIQoMbG9zdF9zdHJpcGVzGAcgASgEUgtsb3N0U3RyaXBlcxIQCgNlbmQYCCABKAhSA2VuZBIYCgdzdG9wcGVkGAkgASgJUgdz\
-      dG9wcGVkGooCCgVJc3N1ZRISCgRraW5kGAEgASgJUgRraW5kEhoKCHNldmVyaXR5GAIgASgJUghzZXZlcml0eRIXCgdmaWxlX2lk\
-      GAMgASgMUgZmaWxlSWQSEgoEcGF0aBgEIAEoCVIEcGF0aBIhCgxzdHJpcGVfaW5kZXgYBSABKARSC3N0cmlwZUluZGV4Eh8KC2No\
-      dW5rX2luZGV4GAYgASgNUgpjaHVua0luZGV4EiAKC2Rlc2NyaXB0aW9uGAcgASgJUgtkZXNjcmlwdGlvbhIdCgpjYW5fcmVwYWly\
-      GAggASgIUgljYW5SZXBhaXISHwoLaXNfcmVwYWlyZWQYCSABKAhSCmlzUmVwYWlyZWQimAIKEFN0b3JlRmlsZVJlcXVlc3QSEgoE\
-      cGF0aBgBIAEoCVIEcGF0aBISCgRtb2RlGAIgASgNUgRtb2RlEiYKBnBvbGljeRgDIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGlj\
-      eRISCgRkYXRhGAQgASgMUgRkYXRhEhwKCWV4Y2x1c2l2ZRgFIAEoCFIJZXhjbHVzaXZlEhcKB2ZpbGVfaWQYBiABKAxSBmZpbGVJ\
-      ZBIiCgVtdGltZRgHIAEoCzIMLndvcm1mcy5UaW1lUgVtdGltZRIXCgRzaXplGAggASgESABSBHNpemWIAQESGQoFY3JjMzIYCSAB\
-      KAdIAVIFY3JjMzKIAQFCBwoFX3NpemVCCAoGX2NyYzMyIlYKEVN0b3JlRmlsZVJlc3BvbnNlEhcKB2ZpbGVfaWQYASABKAxSBmZp\
-      bGVJZBISCgRzaXplGAIgASgEUgRzaXplEhQKBWNyYzMyGAMgASgHUgVjcmMzMiI0ChNSZXRyaWV2ZUZpbGVSZXF1ZXN0Eh0KA3Jl\
-      ZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiIqChRSZXRyaWV2ZUZpbGVSZXNwb25zZRISCgRkYXRhGAEgASgMUgRkYXRhIjIKEURl\
-      bGV0ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiJdChRTdG9yYWdlUG9saWN5UmVxdWVzdBIdCgpz\
-      Y29wZV9wYXRoGAEgASgJUglzY29wZVBhdGgSJgoGcG9saWN5GAIgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5Ij8KFVN0b3Jh\
-      Z2VQb2xpY3lSZXNwb25zZRImCgZwb2xpY3kYASABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiLAoRTm9kZUhlYWx0aFJlcXVl\
-      c3QSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkIl4KDkFkZERpc2tSZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUSEgoEcGF0aBgC\
-      IAEoCVIEcGF0aBIkCg5taW5fZnJlZV9ieXRlcxgDIAEoBFIMbWluRnJlZUJ5dGVzIj0KEVJldGlyZURpc2tSZXF1ZXN0EhIKBG5h\
-      bWUYASABKAlSBG5hbWUSFAoFZm9yY2UYAiABKAhSBWZvcmNlIrkBCgpEaXNrU3RhdHVzEhcKB2Rpc2tfaWQYASABKAlSBmRpc2tJ\
-      ZBISCgRwYXRoGAIgASgJUgRwYXRoEh8KC3RvdGFsX2J5dGVzGAMgASgEUgp0b3RhbEJ5dGVzEh0KCmZyZWVfYnl0ZXMYBCABKARS\
-      CWZyZWVCeXRlcxIUCgVzdGF0ZRgFIAEoCVIFc3RhdGUSFAoFZXJyb3IYBiABKAlSBWVycm9yEhIKBG5hbWUYByABKAlSBG5hbWUi\
-      +wEKCk5vZGVTdGF0dXMSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhcKB3BlZXJfaWQYAiABKAlSBnBlZXJJZBIUCgVzdGF0ZRgD\
-      IAEoCVIFc3RhdGUSKQoJbGFzdF9zZWVuGAQgASgLMgwud29ybWZzLlRpbWVSCGxhc3RTZWVuEhUKBnJ0dF9tcxgFIAEoDVIFcnR0\
-      TXMSHwoLYXBwbGllZF9zZXEYBiABKARSCmFwcGxpZWRTZXESKAoFZGlza3MYByADKAsyEi53b3JtZnMuRGlza1N0YXR1c1IFZGlz\
-      a3MSGAoHdmVyc2lvbhgIIAEoCVIHdmVyc2lvbiKeBAoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEhIKBHRlcm0YASABKARSBHRlcm0S\
-      FgoGbWFzdGVyGAIgASgJUgZtYXN0ZXISKAoFbm9kZXMYAyADKAsyEi53b3JtZnMuTm9kZVN0YXR1c1IFbm9kZXMSKQoQZGVncmFk\
-      ZWRfc3RyaXBlcxgEIAEoBFIPZGVncmFkZWRTdHJpcGVzEiEKDGxvc3Rfc3RyaXBlcxgFIAEoBFILbG9zdFN0cmlwZXMSJQoOcmVw\
-      YWlyX2JhY2tsb2cYBiABKARSDXJlcGFpckJhY2tsb2cSSAoKcmVkdW5kYW5jeRgHIAMoCzIoLndvcm1mcy5DbHVzdGVyU3RhdHVz\
-      UmVzcG9uc2UuUmVkdW5kYW5jeVIKcmVkdW5kYW5jeRIlCg5uYXJyb3dfc3RyaXBlcxgIIAEoBFINbmFycm93U3RyaXBlcxIaCghh\
-      Y3Rpdml0eRgJIAEoCVIIYWN0aXZpdHkSKQoQZXhhbWluZWRfc3RyaXBlcxgKIAEoBFIPZXhhbWluZWRTdHJpcGVzEiMKDXRvdGFs\
-      X3N0cmlwZXMYCyABKARSDHRvdGFsU3RyaXBlcxpdCgpSZWR1bmRhbmN5Eh8KC3NwYXJlX2Rpc2tzGAEgASgNUgpzcGFyZURpc2tz\
-      EhgKB3N0cmlwZXMYAiABKARSB3N0cmlwZXMSFAoFYnl0ZXMYAyABKARSBWJ5dGVzIogBChFMaXN0Tm9kZXNSZXNwb25zZRI0CgVu\
-      b2RlcxgBIAMoCzIeLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZS5Ob2RlUgVub2Rlcxo9CgROb2RlEhcKB25vZGVfaWQYASABKAlS\
-      Bm5vZGVJZBIcCglhZGRyZXNzZXMYAiADKAlSCWFkZHJlc3NlcyKiAQoTSGVhbHRoQ2hlY2tSZXNwb25zZRI6CgZzdGF0dXMYASAB\
-      KA4yIi53b3JtZnMuSGVhbHRoQ2hlY2tSZXNwb25zZS5TdGF0dXNSBnN0YXR1cxIaCghwcm9ibGVtcxgCIAMoCVIIcHJvYmxlbXMi\
-      MwoGU3RhdHVzEgsKB1VOS05PV04QABILCgdTRVJWSU5HEAESDwoLTk9UX1NFUlZJTkcQAiLeAQoJTWV0YUV2ZW50EhAKA3NlcRgB\
-      IAEoBFIDc2VxEioKBGtpbmQYAiABKA4yFi53b3JtZnMuTWV0YUV2ZW50LktpbmRSBGtpbmQSEAoDaW5vGAMgASgEUgNpbm8SFgoG\
-      cGFyZW50GAQgASgEUgZwYXJlbnQSHgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2VuZXJhdGlvbhISCgRuYW1lGAYgASgMUgRuYW1lIjUK\
-      BEtpbmQSDwoLVU5TUEVDSUZJRUQQABIJCgVJTk9ERRABEggKBE5BTUUQAhIHCgNBTEwQAzLnGAoNV29ybUZTU2VydmljZRI1CgZM\
-      b29rdXASFS53b3JtZnMuTG9va3VwUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHR2V0QXR0chIWLndvcm1mcy5HZXRB\
-      dHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHU2V0QXR0chIWLndvcm1mcy5TZXRBdHRyUmVxdWVzdBoULndvcm1m\
-      cy5BdHRyUmVzcG9uc2USOQoIVHJ1bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIz\
-      CgVNa2RpchIULndvcm1mcy5Na2RpclJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEi0KBVJtZGlyEhUud29ybWZzLlVubGlu\
-      a1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGVW5saW5rEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoG\
-      UmVuYW1lEhUud29ybWZzLlJlbmFtZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSNwoHU3ltbGluaxIWLndvcm1mcy5TeW1saW5rUmVx\
-      dWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoIUmVhZExpbmsSFy53b3JtZnMuUmVhZExpbmtSZXF1ZXN0Ghgud29ybWZzLlJl\
-      YWRMaW5rUmVzcG9uc2USMQoETGluaxITLndvcm1mcy5MaW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtub2QS\
-      FC53b3JtZnMuTWtub2RSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI8CgdSZWFkRGlyEhYud29ybWZzLlJlYWREaXJSZXF1\
-      ZXN0Ghcud29ybWZzLlJlYWREaXJSZXNwb25zZTABEjoKCEdldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoYLndvcm1mcy5H\
-      ZXRYYXR0clJlc3BvbnNlEi8KCFNldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRI8CglMaXN0WGF0\
-      dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJlc3BvbnNlEjIKC1JlbW92ZVhhdHRyEhQud29ybWZz\
-      LlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIvCgZTdGF0RnMSDS53b3JtZnMuRW1wdHkaFi53b3JtZnMuU3RhdEZzUmVzcG9u\
-      c2USNwoGQ3JlYXRlEhUud29ybWZzLkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMuQ3JlYXRlUmVzcG9uc2USMQoET3BlbhITLndvcm1m\
-      cy5PcGVuUmVxdWVzdBoULndvcm1mcy5PcGVuUmVzcG9uc2USMwoEUmVhZBITLndvcm1mcy5SZWFkUmVxdWVzdBoULndvcm1mcy5S\
-      ZWFkUmVzcG9uc2UwARI2CgVXcml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3QaFS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZh\
-      bGxvY2F0ZRIYLndvcm1mcy5GYWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5I\
-      YW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGc3luYxIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZz\
-      LkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KClJl\
-      YWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUu\
-      d29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UoARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2Nr\
-      UmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxv\
-      Y2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVz\
-      dExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9w\
-      ZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3BvbnNlEiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0\
-      eRoNLndvcm1mcy5FbXB0eRJACglDaGVja01hcmsSGC53b3JtZnMuQ2hlY2tNYXJrUmVxdWVzdBoZLndvcm1mcy5DaGVja01hcmtS\
-      ZXNwb25zZRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVzUmVxdWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTAB\
-      EjIKCUdldFRvdGFscxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5Ub3RhbHNSZXNwb25zZRJCCglTdG9yZUZpbGUSGC53b3JtZnMu\
-      U3RvcmVGaWxlUmVxdWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNwb25zZSgBEksKDFJldHJpZXZlRmlsZRIbLndvcm1mcy5SZXRy\
-      aWV2ZUZpbGVSZXF1ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJlc3BvbnNlMAESNgoKRGVsZXRlRmlsZRIZLndvcm1mcy5EZWxl\
-      dGVGaWxlUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVsZXRlZEZpbGVzEg0ud29ybWZzLkVtcHR5GiAud29ybWZzLkxp\
-      c3REZWxldGVkRmlsZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxlEhoud29ybWZzLlJlc3RvcmVGaWxlUmVxdWVzdBobLndvcm1m\
-      cy5SZXN0b3JlRmlsZVJlc3BvbnNlEkgKC1Jlc3RvcmVUcmVlEhoud29ybWZzLlJlc3RvcmVUcmVlUmVxdWVzdBobLndvcm1mcy5S\
-      ZXN0b3JlVHJlZVJlc3BvbnNlMAESRQoKQ2hlY2tGaWxlcxIZLndvcm1mcy5DaGVja0ZpbGVzUmVxdWVzdBoaLndvcm1mcy5DaGVj\
-      a0ZpbGVzUmVzcG9uc2UwARIwCgdBZGREaXNrEhYud29ybWZzLkFkZERpc2tSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EkUKClJldGly\
-      ZURpc2sSGS53b3JtZnMuUmV0aXJlRGlza1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESTwoQU2V0U3RvcmFn\
-      ZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9uc2USTwoQR2V0\
-      U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9uc2US\
-      QAoQR2V0Q2x1c3RlclN0YXR1cxINLndvcm1mcy5FbXB0eRodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2USSQoNR2V0Tm9k\
-      ZUhlYWx0aBIZLndvcm1mcy5Ob2RlSGVhbHRoUmVxdWVzdBodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2USNQoJTGlzdE5v\
-      ZGVzEg0ud29ybWZzLkVtcHR5Ghkud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlEjkKC0hlYWx0aENoZWNrEg0ud29ybWZzLkVtcHR5\
-      Ghsud29ybWZzLkhlYWx0aENoZWNrUmVzcG9uc2USMQoLV2F0Y2hFdmVudHMSDS53b3JtZnMuRW1wdHkaES53b3JtZnMuTWV0YUV2\
-      ZW50MAFiBnByb3RvMw==
+      X2lkGAkgASgJUgZib290SWQSEgoEbWFyaxgKIAEoCVIEbWFyaxIhCgxkaXJlY3RfcmVhZHMYCyABKAhSC2RpcmVjdFJlYWRzEikK\
+      EHJlY29yZHNfcmVxdWVzdHMYDCABKAhSD3JlY29yZHNSZXF1ZXN0cyImChBDaGVja01hcmtSZXF1ZXN0EhIKBG1hcmsYASABKAlS\
+      BG1hcmsiMgoRQ2hlY2tNYXJrUmVzcG9uc2USHQoKaXNfZHVyYWJsZRgBIAEoCFIJaXNEdXJhYmxlInoKE0NoZWNrUmVxdWVzdFJl\
+      cXVlc3QSHAoJbmFtZXNwYWNlGAEgASgMUgluYW1lc3BhY2USGAoHcmVxdWVzdBgCIAEoBFIHcmVxdWVzdBIrCgpzZW50X2FmdGVy\
+      GAMgASgLMgwud29ybWZzLlRpbWVSCXNlbnRBZnRlciKgAQoUQ2hlY2tSZXF1ZXN0UmVzcG9uc2USPgoHb3V0Y29tZRgBIAEoDjIk\
+      Lndvcm1mcy5DaGVja1JlcXVlc3RSZXNwb25zZS5PdXRjb21lUgdvdXRjb21lEhAKA2lubxgCIAEoBFIDaW5vIjYKB091dGNvbWUS\
+      CwoHVU5LTk9XThAAEgwKCEVYRUNVVEVEEAESEAoMTk9UX0VYRUNVVEVEEAIiXwoQTGlzdEZpbGVzUmVxdWVzdBIWCgZwcmVmaXgY\
+      ASABKAlSBnByZWZpeBIWCgZjdXJzb3IYAiABKAxSBmN1cnNvchIbCglwYWdlX3NpemUYAyABKA1SCHBhZ2VTaXplItMBCghGaWxl\
+      SW5mbxIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBISCgRzaXplGAMgASgEUgRzaXplEiEKDHN0\
+      cmlwZV9jb3VudBgEIAEoBFILc3RyaXBlQ291bnQSHwoLY2h1bmtfY291bnQYBSABKARSCmNodW5rQ291bnQSJgoHY3JlYXRlZBgG\
+      IAEoCzIMLndvcm1mcy5UaW1lUgdjcmVhdGVkEhoKCGNoZWNrc3VtGAcgASgHUghjaGVja3N1bSJuChFMaXN0RmlsZXNSZXNwb25z\
+      ZRImCgVmaWxlcxgBIAMoCzIQLndvcm1mcy5GaWxlSW5mb1IFZmlsZXMSHwoLbmV4dF9jdXJzb3IYAiABKAxSCm5leHRDdXJzb3IS\
+      EAoDZW5kGAMgASgIUgNlbmQibgoOVG90YWxzUmVzcG9uc2USFAoFZmlsZXMYASABKARSBWZpbGVzEhQKBWJ5dGVzGAIgASgEUgVi\
+      eXRlcxIYCgdzdHJpcGVzGAMgASgEUgdzdHJpcGVzEhYKBmNodW5rcxgEIAEoBFIGY2h1bmtzIsgBChhMaXN0RGVsZXRlZEZpbGVz\
+      UmVzcG9uc2USOwoFZmlsZXMYASADKAsyJS53b3JtZnMuTGlzdERlbGV0ZWRGaWxlc1Jlc3BvbnNlLkZpbGVSBWZpbGVzGm8KBEZp\
+      bGUSFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHBhdGgYAiABKAlSBHBhdGgSEgoEc2l6ZRgDIAEoBFIEc2l6ZRImCgdkZWxl\
+      dGVkGAQgASgLMgwud29ybWZzLlRpbWVSB2RlbGV0ZWQiQQoSUmVzdG9yZUZpbGVSZXF1ZXN0EhcKB2ZpbGVfaWQYASABKAxSBmZp\
+      bGVJZBISCgRwYXRoGAIgASgJUgRwYXRoIikKE1Jlc3RvcmVGaWxlUmVzcG9uc2USEgoEcGF0aBgBIAEoCVIEcGF0aCJtChJSZXN0\
+      b3JlVHJlZVJlcXVlc3QSEgoEcGF0aBgBIAEoCVIEcGF0aBIhCgVhc19vZhgCIAEoCzIMLndvcm1mcy5UaW1lUgRhc09mEiAKC2Rl\
+      c3RpbmF0aW9uGAMgASgJUgtkZXN0aW5hdGlvbiLaAgoTUmVzdG9yZVRyZWVSZXNwb25zZRI/Cghwcm9ibGVtcxgBIAMoCzIjLndv\
+      cm1mcy5SZXN0b3JlVHJlZVJlc3BvbnNlLlByb2JsZW1SCHByb2JsZW1zEiIKBXNpbmNlGAIgASgLMgwud29ybWZzLlRpbWVSBXNp\
+      bmNlEhQKBXRvdGFsGAMgASgEUgV0b3RhbBIaCghyZXN0b3JlZBgEIAEoBFIIcmVzdG9yZWQSGAoHc2tpcHBlZBgFIAEoBFIHc2tp\
+      cHBlZBInCg9yZXN0b3JlZF9iZWZvcmUYBiABKARSDnJlc3RvcmVkQmVmb3JlEhQKBW9sZGVyGAcgASgEUgVvbGRlchpTCgdQcm9i\
+      bGVtEhIKBGtpbmQYASABKAlSBGtpbmQSEgoEcGF0aBgCIAEoCVIEcGF0aBIgCgtkZXNjcmlwdGlvbhgDIAEoCVILZGVzY3JpcHRp\
+      b24iyQEKEUNoZWNrRmlsZXNSZXF1ZXN0EjIKBG1vZGUYASABKA4yHi53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QuTW9kZVIEbW9k\
+      ZRIXCgdmaWxlX2lkGAIgASgMUgZmaWxlSWQSFgoGcmVwYWlyGAMgASgIUgZyZXBhaXISJQoOcmVtb3ZlX29ycGhhbnMYBCABKAhS\
+      DXJlbW92ZU9ycGhhbnMiKAoETW9kZRILCgdTSEFMTE9XEAASCQoFUVVJQ0sQARIICgRERUVQEAIiogQKEkNoZWNrRmlsZXNSZXNw\
+      b25zZRI4CgZpc3N1ZXMYASADKAsyIC53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlLklzc3VlUgZpc3N1ZXMSFAoFZmlsZXMYAiAB\
+      KARSBWZpbGVzEhgKB3N0cmlwZXMYAyABKARSB3N0cmlwZXMSFgoGY2h1bmtzGAQgASgEUgZjaHVua3MSFAoFYnl0ZXMYBSABKARS\
+      BWJ5dGVzEhgKB29ycGhhbnMYBiABKARSB29ycGhhbnMSIQoMbG9zdF9zdHJpcGVzGAcgASgEUgtsb3N0U3RyaXBlcxIQCgNlbmQY\
+      CCABKAhSA2VuZBIYCgdzdG9wcGVkGAkgASgJUgdzdG9wcGVkGooCCgVJc3N1ZRISCgRraW5kGAEgASgJUgRraW5kEhoKCHNldmVy\
+      aXR5GAIgASgJUghzZXZlcml0eRIXCgdmaWxlX2lkGAMgASgMUgZmaWxlSWQSEgoEcGF0aBgEIAEoCVIEcGF0aBIhCgxzdHJpcGVf\
+      aW5kZXgYBSABKARSC3N0cmlwZUluZGV4Eh8KC2NodW5rX2luZGV4GAYgASgNUgpjaHVua0luZGV4EiAKC2Rlc2NyaXB0aW9uGAcg\
+      ASgJUgtkZXNjcmlwdGlvbhIdCgpjYW5fcmVwYWlyGAggASgIUgljYW5SZXBhaXISHwoLaXNfcmVwYWlyZWQYCSABKAhSCmlzUmVw\
+      YWlyZWQimAIKEFN0b3JlRmlsZVJlcXVlc3QSEgoEcGF0aBgBIAEoCVIEcGF0aBISCgRtb2RlGAIgASgNUgRtb2RlEiYKBnBvbGlj\
+      eRgDIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeRISCgRkYXRhGAQgASgMUgRkYXRhEhwKCWV4Y2x1c2l2ZRgFIAEoCFIJZXhj\
+      bHVzaXZlEhcKB2ZpbGVfaWQYBiABKAxSBmZpbGVJZBIiCgVtdGltZRgHIAEoCzIMLndvcm1mcy5UaW1lUgVtdGltZRIXCgRzaXpl\
+      GAggASgESABSBHNpemWIAQESGQoFY3JjMzIYCSABKAdIAVIFY3JjMzKIAQFCBwoFX3NpemVCCAoGX2NyYzMyIlYKEVN0b3JlRmls\
+      ZVJlc3BvbnNlEhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRzaXplGAIgASgEUgRzaXplEhQKBWNyYzMyGAMgASgHUgVjcmMz\
+      MiI0ChNSZXRyaWV2ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiIqChRSZXRyaWV2ZUZpbGVSZXNw\
+      b25zZRISCgRkYXRhGAEgASgMUgRkYXRhIjIKEURlbGV0ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3Jl\
+      ZiJdChRTdG9yYWdlUG9saWN5UmVxdWVzdBIdCgpzY29wZV9wYXRoGAEgASgJUglzY29wZVBhdGgSJgoGcG9saWN5GAIgASgLMg4u\
+      d29ybWZzLlBvbGljeVIGcG9saWN5Ij8KFVN0b3JhZ2VQb2xpY3lSZXNwb25zZRImCgZwb2xpY3kYASABKAsyDi53b3JtZnMuUG9s\
+      aWN5UgZwb2xpY3kiLAoRTm9kZUhlYWx0aFJlcXVlc3QSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkIl4KDkFkZERpc2tSZXF1ZXN0\
+      EhIKBG5hbWUYASABKAlSBG5hbWUSEgoEcGF0aBgCIAEoCVIEcGF0aBIkCg5taW5fZnJlZV9ieXRlcxgDIAEoBFIMbWluRnJlZUJ5\
+      dGVzIj0KEVJldGlyZURpc2tSZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUSFAoFZm9yY2UYAiABKAhSBWZvcmNlIrkBCgpEaXNr\
+      U3RhdHVzEhcKB2Rpc2tfaWQYASABKAlSBmRpc2tJZBISCgRwYXRoGAIgASgJUgRwYXRoEh8KC3RvdGFsX2J5dGVzGAMgASgEUgp0\
+      b3RhbEJ5dGVzEh0KCmZyZWVfYnl0ZXMYBCABKARSCWZyZWVCeXRlcxIUCgVzdGF0ZRgFIAEoCVIFc3RhdGUSFAoFZXJyb3IYBiAB\
+      KAlSBWVycm9yEhIKBG5hbWUYByABKAlSBG5hbWUi+wEKCk5vZGVTdGF0dXMSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhcKB3Bl\
+      ZXJfaWQYAiABKAlSBnBlZXJJZBIUCgVzdGF0ZRgDIAEoCVIFc3RhdGUSKQoJbGFzdF9zZWVuGAQgASgLMgwud29ybWZzLlRpbWVS\
+      CGxhc3RTZWVuEhUKBnJ0dF9tcxgFIAEoDVIFcnR0TXMSHwoLYXBwbGllZF9zZXEYBiABKARSCmFwcGxpZWRTZXESKAoFZGlza3MY\
+      ByADKAsyEi53b3JtZnMuRGlza1N0YXR1c1IFZGlza3MSGAoHdmVyc2lvbhgIIAEoCVIHdmVyc2lvbiKeBAoVQ2x1c3RlclN0YXR1\
+      c1Jlc3BvbnNlEhIKBHRlcm0YASABKARSBHRlcm0SFgoGbWFzdGVyGAIgASgJUgZtYXN0ZXISKAoFbm9kZXMYAyADKAsyEi53b3Jt\
+      ZnMuTm9kZVN0YXR1c1IFbm9kZXMSKQoQZGVncmFkZWRfc3RyaXBlcxgEIAEoBFIPZGVncmFkZWRTdHJpcGVzEiEKDGxvc3Rfc3Ry\
+      aXBlcxgFIAEoBFILbG9zdFN0cmlwZXMSJQoOcmVwYWlyX2JhY2tsb2cYBiABKARSDXJlcGFpckJhY2tsb2cSSAoKcmVkdW5kYW5j\
+      eRgHIAMoCzIoLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2UuUmVkdW5kYW5jeVIKcmVkdW5kYW5jeRIlCg5uYXJyb3dfc3Ry\
+      aXBlcxgIIAEoBFINbmFycm93U3RyaXBlcxIaCghhY3Rpdml0eRgJIAEoCVIIYWN0aXZpdHkSKQoQZXhhbWluZWRfc3RyaXBlcxgK\
+      IAEoBFIPZXhhbWluZWRTdHJpcGVzEiMKDXRvdGFsX3N0cmlwZXMYCyABKARSDHRvdGFsU3RyaXBlcxpdCgpSZWR1bmRhbmN5Eh8K\
+      C3NwYXJlX2Rpc2tzGAEgASgNUgpzcGFyZURpc2tzEhgKB3N0cmlwZXMYAiABKARSB3N0cmlwZXMSFAoFYnl0ZXMYAyABKARSBWJ5\
+      dGVzIogBChFMaXN0Tm9kZXNSZXNwb25zZRI0CgVub2RlcxgBIAMoCzIeLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZS5Ob2RlUgVu\
+      b2Rlcxo9CgROb2RlEhcKB25vZGVfaWQYASABKAlSBm5vZGVJZBIcCglhZGRyZXNzZXMYAiADKAlSCWFkZHJlc3NlcyKiAQoTSGVh\
+      bHRoQ2hlY2tSZXNwb25zZRI6CgZzdGF0dXMYASABKA4yIi53b3JtZnMuSGVhbHRoQ2hlY2tSZXNwb25zZS5TdGF0dXNSBnN0YXR1\
+      cxIaCghwcm9ibGVtcxgCIAMoCVIIcHJvYmxlbXMiMwoGU3RhdHVzEgsKB1VOS05PV04QABILCgdTRVJWSU5HEAESDwoLTk9UX1NF\
+      UlZJTkcQAiLeAQoJTWV0YUV2ZW50EhAKA3NlcRgBIAEoBFIDc2VxEioKBGtpbmQYAiABKA4yFi53b3JtZnMuTWV0YUV2ZW50Lktp\
+      bmRSBGtpbmQSEAoDaW5vGAMgASgEUgNpbm8SFgoGcGFyZW50GAQgASgEUgZwYXJlbnQSHgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2Vu\
+      ZXJhdGlvbhISCgRuYW1lGAYgASgMUgRuYW1lIjUKBEtpbmQSDwoLVU5TUEVDSUZJRUQQABIJCgVJTk9ERRABEggKBE5BTUUQAhIH\
+      CgNBTEwQAzKyGQoNV29ybUZTU2VydmljZRI1CgZMb29rdXASFS53b3JtZnMuTG9va3VwUmVxdWVzdBoULndvcm1mcy5BdHRyUmVz\
+      cG9uc2USNwoHR2V0QXR0chIWLndvcm1mcy5HZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHU2V0QXR0chIW\
+      Lndvcm1mcy5TZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USOQoIVHJ1bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVS\
+      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa2RpchIULndvcm1mcy5Na2RpclJlcXVlc3QaFC53b3JtZnMuQXR0clJl\
+      c3BvbnNlEi0KBVJtZGlyEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGVW5saW5rEhUud29ybWZzLlVu\
+      bGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGUmVuYW1lEhUud29ybWZzLlJlbmFtZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkS\
+      NwoHU3ltbGluaxIWLndvcm1mcy5TeW1saW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoIUmVhZExpbmsSFy53b3Jt\
+      ZnMuUmVhZExpbmtSZXF1ZXN0Ghgud29ybWZzLlJlYWRMaW5rUmVzcG9uc2USMQoETGluaxITLndvcm1mcy5MaW5rUmVxdWVzdBoU\
+      Lndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtub2QSFC53b3JtZnMuTWtub2RSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI8\
+      CgdSZWFkRGlyEhYud29ybWZzLlJlYWREaXJSZXF1ZXN0Ghcud29ybWZzLlJlYWREaXJSZXNwb25zZTABEjoKCEdldFhhdHRyEhQu\
+      d29ybWZzLlhhdHRyUmVxdWVzdBoYLndvcm1mcy5HZXRYYXR0clJlc3BvbnNlEi8KCFNldFhhdHRyEhQud29ybWZzLlhhdHRyUmVx\
+      dWVzdBoNLndvcm1mcy5FbXB0eRI8CglMaXN0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJl\
+      c3BvbnNlEjIKC1JlbW92ZVhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIvCgZTdGF0RnMSDS53b3Jt\
+      ZnMuRW1wdHkaFi53b3JtZnMuU3RhdEZzUmVzcG9uc2USNwoGQ3JlYXRlEhUud29ybWZzLkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMu\
+      Q3JlYXRlUmVzcG9uc2USMQoET3BlbhITLndvcm1mcy5PcGVuUmVxdWVzdBoULndvcm1mcy5PcGVuUmVzcG9uc2USMwoEUmVhZBIT\
+      Lndvcm1mcy5SZWFkUmVxdWVzdBoULndvcm1mcy5SZWFkUmVzcG9uc2UwARI2CgVXcml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3Qa\
+      FS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5GYWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0\
+      dHJSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGc3luYxIV\
+      Lndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRsZVJlcXVl\
+      c3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJp\
+      cGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2Uo\
+      ARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2NrEhMu\
+      d29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVz\
+      dBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3Bv\
+      bnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3BvbnNl\
+      EiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJACglDaGVja01hcmsSGC53b3JtZnMuQ2hlY2tN\
+      YXJrUmVxdWVzdBoZLndvcm1mcy5DaGVja01hcmtSZXNwb25zZRJJCgxDaGVja1JlcXVlc3QSGy53b3JtZnMuQ2hlY2tSZXF1ZXN0\
+      UmVxdWVzdBocLndvcm1mcy5DaGVja1JlcXVlc3RSZXNwb25zZRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVzUmVxdWVz\
+      dBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEjIKCUdldFRvdGFscxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5Ub3RhbHNS\
+      ZXNwb25zZRJCCglTdG9yZUZpbGUSGC53b3JtZnMuU3RvcmVGaWxlUmVxdWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNwb25zZSgB\
+      EksKDFJldHJpZXZlRmlsZRIbLndvcm1mcy5SZXRyaWV2ZUZpbGVSZXF1ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJlc3BvbnNl\
+      MAESNgoKRGVsZXRlRmlsZRIZLndvcm1mcy5EZWxldGVGaWxlUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVsZXRlZEZp\
+      bGVzEg0ud29ybWZzLkVtcHR5GiAud29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxlEhoud29y\
+      bWZzLlJlc3RvcmVGaWxlUmVxdWVzdBobLndvcm1mcy5SZXN0b3JlRmlsZVJlc3BvbnNlEkgKC1Jlc3RvcmVUcmVlEhoud29ybWZz\
+      LlJlc3RvcmVUcmVlUmVxdWVzdBobLndvcm1mcy5SZXN0b3JlVHJlZVJlc3BvbnNlMAESRQoKQ2hlY2tGaWxlcxIZLndvcm1mcy5D\
+      aGVja0ZpbGVzUmVxdWVzdBoaLndvcm1mcy5DaGVja0ZpbGVzUmVzcG9uc2UwARIwCgdBZGREaXNrEhYud29ybWZzLkFkZERpc2tS\
+      ZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EkUKClJldGlyZURpc2sSGS53b3JtZnMuUmV0aXJlRGlza1JlcXVlc3QaGi53b3JtZnMuQ2hl\
+      Y2tGaWxlc1Jlc3BvbnNlMAESTwoQU2V0U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1m\
+      cy5TdG9yYWdlUG9saWN5UmVzcG9uc2USTwoQR2V0U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBod\
+      Lndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9uc2USQAoQR2V0Q2x1c3RlclN0YXR1cxINLndvcm1mcy5FbXB0eRodLndvcm1mcy5D\
+      bHVzdGVyU3RhdHVzUmVzcG9uc2USSQoNR2V0Tm9kZUhlYWx0aBIZLndvcm1mcy5Ob2RlSGVhbHRoUmVxdWVzdBodLndvcm1mcy5D\
+      bHVzdGVyU3RhdHVzUmVzcG9uc2USNQoJTGlzdE5vZGVzEg0ud29ybWZzLkVtcHR5Ghkud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNl\
+      EjkKC0hlYWx0aENoZWNrEg0ud29ybWZzLkVtcHR5Ghsud29ybWZzLkhlYWx0aENoZWNrUmVzcG9uc2USMQoLV2F0Y2hFdmVudHMS\
+      DS53b3JtZnMuRW1wdHkaES53b3JtZnMuTWV0YUV2ZW50MAFiBnByb3RvMw==
       """
 
   /// The service's methods.
@@ -3024,6 +3115,10 @@ public enum Wormfs_WormFSService {
     /// Checks whether the changes that an earlier run of the node has acknowledged have survived.
     public static let checkMark = GRPC.GRPCMethod<Wormfs_CheckMarkRequest, Wormfs_CheckMarkResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "CheckMark"), .unary)
+
+    /// Finds out whether a numbered request of a session that has ended has changed names or attributes. See `records_requests`.
+    public static let checkRequest = GRPC.GRPCMethod<Wormfs_CheckRequestRequest, Wormfs_CheckRequestResponse>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "CheckRequest"), .unary)
 
     /// Lists files by path. Needs the role admin, because it shows all files.
     public static let listFiles = GRPC.GRPCMethod<Wormfs_ListFilesRequest, Wormfs_ListFilesResponse>(
@@ -3209,6 +3304,9 @@ public enum Wormfs_WormFSService {
         },
         .unary(Methods.checkMark) { request, call throws(GRPC.GRPCStatus) in
           try await provider.checkMark(request, call)
+        },
+        .unary(Methods.checkRequest) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.checkRequest(request, call)
         },
         .serverStreaming(Methods.listFiles) { request, responses, call throws(GRPC.GRPCStatus) in
           try await provider.listFiles(request, responses, call)
@@ -3454,6 +3552,11 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
   func checkMark(
     _ request: Wormfs_CheckMarkRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Wormfs_CheckMarkResponse
+
+  /// Finds out whether a numbered request of a session that has ended has changed names or attributes. See `records_requests`.
+  func checkRequest(
+    _ request: Wormfs_CheckRequestRequest, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_CheckRequestResponse
 
   /// Lists files by path. Needs the role admin, because it shows all files.
   func listFiles(
@@ -3817,6 +3920,13 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     _ request: Wormfs_CheckMarkRequest, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> Wormfs_CheckMarkResponse {
     try await self.caller.unary(Wormfs_WormFSService.Methods.checkMark, request, options)
+  }
+
+  /// Finds out whether a numbered request of a session that has ended has changed names or attributes. See `records_requests`.
+  public func checkRequest(
+    _ request: Wormfs_CheckRequestRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_CheckRequestResponse {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.checkRequest, request, options)
   }
 
   /// Lists files by path. Needs the role admin, because it shows all files.

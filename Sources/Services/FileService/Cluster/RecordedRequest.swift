@@ -1,0 +1,54 @@
+import Chunks
+public import Core
+import Disk
+public import FileInterface
+public import Namespace
+import Projections
+import Protobuf
+public import Runtime
+
+/// A client's request whose change is committed with an idempotency key.
+///
+/// After a failover the client must know whether to send it again. The files cannot show that, since other requests may have changed
+/// them in the same way, or have undone the change. A single node records nothing: its rollback after a power failure may undo a
+/// change that the log has.
+enum RecordedRequest {
+  /// Half of the time for which replies are stored, since the clocks of the nodes may differ.
+  fileprivate static let lifetimeNanoseconds: Int64 = 12 * 3600 * 1_000_000_000
+
+  @TaskLocal fileprivate static var key: LockedValue<ByteBuffer?>?
+
+  /// Returns the key of the task's request, only once: a second command with it would pass for a retry of the first.
+  static func takeKey() -> ByteBuffer? { key?.withLock { $0.take() } }
+}
+
+extension FileAdministrator {
+  public func record<Output>(
+    request id: UUID, _ body: () async throws(FileOperationError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    await service.runningRequests.lock(id)
+    defer { service.runningRequests.unlock(id) }
+    return try await RecordedRequest.$key.withValue(LockedValue(ByteBuffer(id.text()))) {
+      await Result { () async throws(FileOperationError) in try await body() }
+    }.get()
+  }
+
+  public func outcome(ofRequest id: UUID, sentAfter time: Timestamp) async throws(FileOperationError)
+    -> RequestOutcome
+  {
+    await service.runningRequests.lock(id)
+    service.runningRequests.unlock(id)
+    do {
+      if let stored = try await service.namespace.storedReply(to: ByteBuffer(id.text())) {
+        let reply = try NamespaceDomain.Reply(serializedBytes: stored)
+        return .executed(FileAttributes(reply.attributes)?.inode ?? InodeNumber(0))
+      }
+    } catch {
+      try await service.confirmLeadership()
+      throw FileOperationError(.inputOutput, "looking for a request failed: \(error)")
+    }
+    let isRecent = time.nanoseconds > service.time.wall.nanoseconds - RecordedRequest.lifetimeNanoseconds
+    return isRecent && service.chunks.isInCluster && service.namespace.refusal == nil
+      ? .notExecuted : .unknown
+  }
+}
