@@ -34,20 +34,47 @@ final class NoiseCipher {
     }
   }
 
-  /// Moves all of `plaintext` to `output`, as encrypted messages.
+  /// Moves all of `plaintext` to `output`, as encrypted messages. They are encrypted there, so that each byte is copied once.
   func encryptAll(_ plaintext: inout ByteBuffer, to output: inout ByteBuffer) throws(PeerError) {
+    let (empty, messages) = (ByteBuffer(), plaintext.count / Self.plaintextBytesMaximum + 1)
+    output.reserve(plaintext.count + messages * (2 + AEADTag.byteCount))
     while !plaintext.isEmpty {
-      var message = plaintext.split(min(plaintext.count, Self.plaintextBytesMaximum))
-      try encrypt(&message, associatedData: ByteBuffer())
-      output.appendNoiseMessage(message)
+      let (count, nonce) = (min(plaintext.count, Self.plaintextBytesMaximum), nextNonce())
+      output.append(bigEndian: UInt16(count + AEADTag.byteCount))
+      output.append(plaintext.split(count))
+      do {
+        let tag = try output.withMutableReadableBytes {
+          try cipher.seal(
+            inPlace: UnsafeMutableRawBufferPointer(rebasing: $0.suffix(count)), nonce: nonce,
+            associatedData: empty.readable)
+        }
+        output.append(tag)
+      } catch {
+        output.clear()
+        throw .authenticationFailed
+      }
     }
   }
 
-  /// Moves the content of all complete messages from `input` to `plaintext`.
+  /// Moves the content of all complete messages from `input` to `plaintext`, and decrypts it there.
   func decryptAll(_ input: inout ByteBuffer, to plaintext: inout ByteBuffer) throws(PeerError) {
+    let empty = ByteBuffer()
     while var message = input.takeNoiseMessage() {
-      try decrypt(&message, associatedData: ByteBuffer())
-      plaintext.append(message)
+      let (count, nonce) = (max(0, message.count - AEADTag.byteCount), nextNonce())
+      let content = message.split(count)
+      guard let tag = AEADTag(message.readable) else { throw .authenticationFailed }
+      plaintext.reserve(count + input.count)
+      plaintext.append(content)
+      do {
+        try plaintext.withMutableReadableBytes {
+          try cipher.open(
+            inPlace: UnsafeMutableRawBufferPointer(rebasing: $0.suffix(count)), tag: tag, nonce: nonce,
+            associatedData: empty.readable)
+        }
+      } catch {
+        plaintext.truncate(to: plaintext.count - count)
+        throw .authenticationFailed
+      }
     }
   }
 

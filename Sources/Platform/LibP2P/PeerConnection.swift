@@ -7,6 +7,8 @@ import Runtime
 final class PeerConnection: @unchecked Sendable {
   /// The time in which the peer has to accept one piece of output, even if it keeps sending.
   static let sendTimeout = Duration.seconds(30)
+  /// The bytes that one call may take from the socket while bulk data arrives.
+  private static let bulkReadBytes = 256 << 10
 
   let loop: EventLoop
   let peer: PeerID
@@ -21,6 +23,8 @@ final class PeerConnection: @unchecked Sendable {
   private let onClose: (PeerConnection, PeerError) -> Void
   private var streams: [YamuxSession.StreamID: PeerStream] = [:]
   private let hasOutput: AsyncCondition
+  /// The streams that wait for space in the output, in the order of their turns.
+  private var writers: [PeerStream] = []
   private var isFlushing = false
 
   init(
@@ -98,6 +102,20 @@ final class PeerConnection: @unchecked Sendable {
     return stream
   }
 
+  // MARK: Turns of writers
+
+  /// - Parameter isUrgent: true for a small message, such as a heartbeat, which must not wait for a turn of every bulk transfer.
+  func addWriter(_ stream: PeerStream, isUrgent: Bool) {
+    writers.insert(stream, at: isUrgent ? 0 : writers.count)
+  }
+
+  func removeWriter(_ stream: PeerStream) { writers.removeAll { $0 === stream } }
+
+  /// Wakes one waiting stream if the output has space. That stream calls this again after its turn.
+  func wakeNextWriter() {
+    if !session.isOutputFull, !writers.isEmpty { writers.removeFirst().wake() }
+  }
+
   // MARK: The socket
 
   private func read(
@@ -118,6 +136,7 @@ final class PeerConnection: @unchecked Sendable {
             }
           }
           flush()
+          if !reader.input.isEmpty { reader.input.reserve(Self.bulkReadBytes) }
           guard try await reader.receive(until: loop.deadline(in: options.silenceMaximum)) > 0 else {
             throw NetworkError.closed
           }
@@ -160,9 +179,8 @@ final class PeerConnection: @unchecked Sendable {
   }
 
   private func send(to writer: inout ConnectionWriter, until deadline: MonotonicInstant) async throws {
-    let wasFull = session.output.count >= YamuxSession.outputBytesHighWater
     try channel.noise.sending.encryptAll(&session.output, to: &writer.output)
-    if wasFull { for stream in streams.values { stream.wake() } }
+    wakeNextWriter()
     isFlushing = true
     defer { isFlushing = false }
     try await writer.flush(until: deadline)

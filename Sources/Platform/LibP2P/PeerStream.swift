@@ -10,6 +10,7 @@ public import Runtime
 public final class PeerStream: @unchecked Sendable {
   /// The default limit on a received message.
   public static let messageBytesMaximum = 1 << 20
+  private static let urgentBytesMaximum = 4 << 10
 
   /// Received bytes that are not consumed yet.
   public var input = ByteBuffer()
@@ -54,11 +55,19 @@ public final class PeerStream: @unchecked Sendable {
     precondition(loop.isCurrent, "a stream is used on its loop")
     if let failure = connection.failure { throw failure }
     var data = data
+    defer { connection.wakeNextWriter() }
     do {
       while true {
         try connection.session.write(&data, to: id)
         connection.flush()
         if data.isEmpty { return }
+        if connection.session.isOutputFull {
+          connection.addWriter(self, isUrgent: data.count <= Self.urgentBytesMaximum)
+        } else {
+          // This stream waits for its window.
+          connection.wakeNextWriter()
+        }
+        defer { connection.removeWriter(self) }
         try await wait(for: writable, until: deadline)
       }
     } catch {

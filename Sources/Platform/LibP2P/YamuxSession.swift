@@ -53,6 +53,8 @@ struct YamuxSession {
 
   // MARK: The application's side
 
+  var isOutputFull: Bool { output.count >= Self.outputBytesHighWater }
+
   mutating func open() throws(PeerError) -> StreamID {
     guard let id = StreamID(exactly: nextID) else { throw .streamIDsExhausted }
     guard ownStreamCount < streamsMaximum else { throw .tooManyStreams(maximum: streamsMaximum) }
@@ -66,7 +68,7 @@ struct YamuxSession {
   mutating func write(_ data: inout ByteBuffer, to id: StreamID) throws(PeerError) {
     guard var window = streams[id]?.sendWindow, streams[id]?.isReset == false else { throw .streamReset }
     precondition(streams[id]?.hasFinished == false, "a stream is not written after its end")
-    while !data.isEmpty, window > 0, output.count < Self.outputBytesHighWater {
+    while !data.isEmpty, window > 0, !isOutputFull {
       let count = min(data.count, window, Self.frameBytesMaximum)
       send(.data, stream: id, length: count)
       output.append(data.split(count))
