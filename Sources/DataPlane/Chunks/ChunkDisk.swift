@@ -32,6 +32,10 @@ protocol ChunkDisk: Sendable {
   func read(
     _ name: ChunkFileName, into shard: ShardBuffer, _ patience: Patience
   ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind>
+  /// Like `read`, for a caller that does not need the data.
+  func verify(
+    _ name: ChunkFileName, dataBytes: Int, _ patience: Patience
+  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind>
   /// Reads a chunk's file as it is.
   func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer
   /// Returns the length of a chunk's file.

@@ -86,6 +86,8 @@ extension ChunkStore {
     var failures: [Int: ChunkDamage.Kind] = [:]
     /// Chunks whose disks did not respond in time. They are among the failures.
     var late: Set<Int> = []
+    /// A lack of descriptors or threads among the failures. A check must not report it as damage.
+    var shortage: ChunkError?
 
     init(_ stripe: StoredStripe) {
       self.stripe = stripe
@@ -114,6 +116,7 @@ extension ChunkStore {
       case .failure(let error):
         found.failures[chunk] = ChunkDamage.Kind(error)
         if error.isStall { found.late.insert(chunk) }
+        if error.isOutOfResources { found.shortage = error }
       }
     }
   }

@@ -17,11 +17,7 @@ public enum CheckDepth: Hashable, Sendable {
 extension ChunkStore {
   /// Checks all chunks of a stripe, and returns those that are damaged.
   public func check(_ stripe: StoredStripe, _ depth: CheckDepth) async throws(ChunkError) -> [ChunkDamage] {
-    switch depth {
-    case .quick: try await examineAll(of: stripe, readsData: false).damage
-    case .shallow: try await examineAll(of: stripe, readsData: true).damage
-    case .deep: try await inspect(stripe).damage
-    }
+    depth == .deep ? try await inspect(stripe).damage : try await examineAll(of: stripe, depth).damage
   }
 
   /// Has the next check of a stripe read what its disks have stored. After a failed write, the kernel keeps the pages as if they
@@ -38,19 +34,37 @@ extension ChunkStore {
   }
 
   /// Examines all chunks of a stripe. Those on stalled disks count as offline, unless the content depends on them.
-  private func examineAll(of stripe: StoredStripe, readsData: Bool) async throws(ChunkError) -> FoundShards {
+  /// Only a deep examination returns their data.
+  private func examineAll(of stripe: StoredStripe, _ depth: CheckDepth) async throws(ChunkError)
+    -> FoundShards
+  {
     guard stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(stripe)") }
     if Task.isCancelled { throw .notRun(.cancelled) }
     @Sendable func check(_ chunk: Int, _ patience: Patience) async throws(ChunkError) -> ChunkReading {
-      if readsData { return try await read(chunk, of: stripe, patience) }
-      return try await checkLength(chunk, of: stripe, patience)
+      switch depth {
+      case .quick: try await checkLength(chunk, of: stripe, patience)
+      case .shallow: try await verify(chunk, of: stripe, patience)
+      case .deep: try await read(chunk, of: stripe, patience)
+      }
     }
     var found = FoundShards(stripe)
     await examine(Array(stripe.disks.indices), adding: &found) { chunk throws(ChunkError) in
       try await check(chunk, .untilStalled)
     }
     try await complete(&found, .untilStalled, check)
+    if let shortage = found.shortage { throw shortage }
     return found
+  }
+
+  /// Verifies the checksums of a chunk, and returns no data.
+  private func verify(
+    _ chunk: Int, of stripe: StoredStripe, _ patience: Patience
+  ) async throws(ChunkError) -> ChunkReading {
+    guard let number = stripe.disks[chunk] else { return .failure(.lost) }
+    let header = try await onDisk(number) { disk throws(ChunkError) in
+      try await disk.verify(stripe.fileName(ofChunk: chunk), dataBytes: stripe.shardBytes, patience)
+    }
+    return header.flatMap { stripe.has($0, asChunk: chunk) ? .success(ByteBuffer()) : .failure(.foreign) }
   }
 
   /// Compares the length of a chunk's file with the expected one, and returns no data.
@@ -74,7 +88,7 @@ extension ChunkStore {
 
   /// Reads all chunks and compares them with each other.
   func inspect(_ stripe: StoredStripe) async throws(ChunkError) -> Inspection {
-    let found = try await examineAll(of: stripe, readsData: true)
+    let found = try await examineAll(of: stripe, .deep)
     return try await compute(bytes: stripe.contentBytes) { [self] () throws(ChunkError) in try compare(found)
     }
   }
@@ -140,8 +154,11 @@ extension ChunkStore {
     }
     if written.isEmpty { return repaired }
     try await sync(rewritten: written, of: repaired, since: epoch)
-    let damage = try await check(repaired, .shallow).filter { written.contains($0.chunk) }
-    guard damage.isEmpty else { throw .notRepaired(damage) }
+    var verified = FoundShards(repaired)
+    await examine(written, adding: &verified) { [self, repaired] chunk throws(ChunkError) in
+      try await verify(chunk, of: repaired, .untilStalled)
+    }
+    guard verified.damage.isEmpty else { throw verified.shortage ?? .notRepaired(verified.damage) }
     return repaired
   }
 

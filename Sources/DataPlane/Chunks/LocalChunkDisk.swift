@@ -258,6 +258,12 @@ final class LocalChunkDisk: ChunkDisk {
     }
   }
 
+  func verify(
+    _ name: ChunkFileName, dataBytes: Int, _ patience: Patience
+  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
+    try await read(name, into: ShardBuffer(bytes: ShardBuffer.allocate(dataBytes)), patience)
+  }
+
   private static func read(
     _ file: File, into shard: UnsafeMutableRawBufferPointer
   ) throws(FileError) -> Result<ChunkHeader, ChunkDamage.Kind> {

@@ -117,6 +117,15 @@ public final class ChunkHolder: Sendable {
     case .read where names.count == 1:
       let maximum = min(Int(request.fileBytesMaximum), ChunkProtocol.contentBytesMaximum)
       reply.content = try await disk.contents(of: names[0], bytesMaximum: maximum)
+    case .verify where names.count == 1 && request.fileBytesMaximum <= ChunkProtocol.contentBytesMaximum:
+      guard
+        case .success(let header) = try await disk.verify(
+          names[0], dataBytes: Int(request.fileBytesMaximum), .untilStalled)
+      else { break }
+      var found = ChunkResponse.Header()
+      found.name = names[0].message
+      header.append(to: &found.header)
+      reply.response.headers = [found]
     case .length where names.count == 1:
       reply.response.fileBytes = UInt64(try await disk.length(of: names[0], .untilStalled))
     case .list

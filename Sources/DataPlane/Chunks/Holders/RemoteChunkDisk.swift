@@ -97,6 +97,25 @@ final class RemoteChunkDisk: ChunkDisk {
     }
   }
 
+  /// The holder reads the chunk. Only a damaged one travels, to find out what is wrong with it.
+  func verify(
+    _ name: ChunkFileName, dataBytes: Int, _ patience: Patience
+  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
+    var request = ChunkRequest(.verify, on: marker, [name])
+    request.fileBytesMaximum = UInt32(clamping: dataBytes)
+    do {
+      if let found = try await call(request, patience).response.headers.first,
+        case .success(let header) = try FoundChunk(found, on: number).header
+      {
+        return .success(header)
+      }
+    } catch {
+      // A holder of an older release does not know the request.
+      guard case .holder = error else { throw error }
+    }
+    return try await read(name, into: ShardBuffer(bytes: ShardBuffer.allocate(dataBytes)), patience)
+  }
+
   func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer {
     try await contents(of: name, bytesMaximum: bytesMaximum, .untilStalled)
   }

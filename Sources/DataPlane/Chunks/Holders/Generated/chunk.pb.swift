@@ -91,6 +91,8 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     case list // = 12
     /// Returns the `headers` of the names.
     case readHeaders // = 13
+    /// Reads the file of one name, and returns its `headers` only if it is intact and has exactly `file_bytes_maximum` of data.
+    case verify // = 14
     case UNRECOGNIZED(Int)
 
     public init() { self = .unspecified }
@@ -111,6 +113,7 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
       case 11: self = .delete
       case 12: self = .list
       case 13: self = .readHeaders
+      case 14: self = .verify
       default: self = .UNRECOGNIZED(Int(number))
       }
     }
@@ -131,11 +134,12 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
       case .delete: 11
       case .list: 12
       case .readHeaders: 13
+      case .verify: 14
       case .UNRECOGNIZED(let number): Int32(truncatingIfNeeded: number)
       }
     }
 
-    public static var allCases: [Self] { [.unspecified, .heartbeat, .readMarker, .initialize, .checkMarker, .check, .probe, .sample, .write, .read, .length, .delete, .list, .readHeaders] }
+    public static var allCases: [Self] { [.unspecified, .heartbeat, .readMarker, .initialize, .checkMarker, .check, .probe, .sample, .write, .read, .length, .delete, .list, .readHeaders, .verify] }
   }
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.chunk.v1.Request", [
