@@ -77,9 +77,9 @@ public struct RedundancyRules: Sendable {
   }
 
   /// Returns true if the stripe could not be read without a node.
-  public func depends(_ stripe: StripeLayout, on node: String) -> Bool {
+  public func depends(_ stripe: StripeLayout, on node: String, spareChunks: Int = 0) -> Bool {
     stripe.disks.contains { $0.flatMap { sites[$0]?.node } == node }
-      && soundDisks(of: stripe).count { sites[$0]?.node != node } < stripe.dataChunks
+      && soundDisks(of: stripe).count { sites[$0]?.node != node } < stripe.dataChunks + spareChunks
   }
 
   /// Returns true if the stripe has a chunk on a node that is drained.

@@ -15,13 +15,20 @@ extension Features {
   /// True if this process may append to its log. Outside a cluster it always may.
   var isLeading: Bool { !isInCluster || clusterStatus?.role == .leader }
 
-  /// Throws if files could not be read without a node. Call it on the leader.
+  /// Throws if files could not be read without a node, or would give up their last redundancy without need. Call it on the leader.
   func requireFiles(without node: String) async throws {
     guard let configuration, FilesFeature.isEnabled(in: configuration) else { return }
     let stripes = try await running(FilesFeature.self).administrator.stripes(dependingOn: node)
-    if stripes == 0 { return }
+    if stripes.lost == 0 {
+      if stripes.exposed == 0 { return }
+      throw CommandFailure(
+        .data,
+        "\(stripes.exposed.counted("stripe")) of files would have no spare chunk without \(node), which is running",
+        hint: "run `varve cluster node drain \(node)` and wait; if the other nodes cannot take its chunks, "
+          + "run `varve files repair` and add --force")
+    }
     throw CommandFailure(
-      .data, "\(stripes.counted("stripe")) of files cannot be read without the disks of \(node)",
+      .data, "\(stripes.lost.counted("stripe")) of files cannot be read without the disks of \(node)",
       hint:
         "bring the nodes and disks back that are away, or run `varve cluster node drain \(node)` and wait; "
         + "with `varve cluster node remove --force` the stripes are lost unless a new node gets these disks")

@@ -199,7 +199,15 @@ final class ClusterControl: Sendable {
       try await ClusterQueries(tables).nodes(includingRemoved: true)
     }
     let member = replicator.status.member(id, among: members ?? [])
-    if !isForced { try await features.requireFiles(without: member?.name ?? name) }
+    if !isForced {
+      // Disks go by the name in the tables, which an operator may have changed.
+      if members == nil, features.started(FilesFeature.self) != nil {
+        throw CommandFailure(
+          .unavailable, "the disks of \(name) are not known while the cluster's tables cannot be read",
+          hint: "varve status")
+      }
+      try await features.requireFiles(without: member?.name ?? name)
+    }
     if !isForced, await report(of: id)?.movesBlobs == true {
       throw CommandFailure(
         .data, "\(name) is still moving its blobs into the cluster",

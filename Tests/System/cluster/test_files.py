@@ -199,6 +199,7 @@ def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
     content = os.urandom(4 * STRIPE)
     cluster.store("/file", content)
     leader, node = cluster.leader(), cluster.followers()[0]
+    assert "no spare chunk" in leader.run("cluster", "node", "remove", node.name, code=BAD_DATA).stderr
     disk = leader.data / "disks/a"
     shutil.rmtree(disk)
     assert "cannot be read without" in leader.run("cluster", "node", "remove", node.name, code=BAD_DATA).stderr

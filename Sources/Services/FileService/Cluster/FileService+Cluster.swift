@@ -103,8 +103,10 @@ extension FileAdministrator {
     try await RedundancyMonitor(service).refresh(isExact: false)
   }
 
-  /// Returns the number of stripes that could not be read without the disks of a node.
-  public func stripes(dependingOn node: String) async throws(FileOperationError) -> Int {
+  /// Returns the number of stripes that could not be read without the disks of a node. `exposed` ones would then have no spare chunk,
+  /// so that a corrupt one which no scrub has found yet would lose them; it is 0 if the disks are away already.
+  public func stripes(dependingOn node: String) async throws(FileOperationError) -> (lost: Int, exposed: Int)
+  {
     // Another node may just have been removed, and open files may have chunks that the tables do not know yet.
     try await disks.clusterDisks?.refresh()
     await service.writeBackAll()
@@ -112,7 +114,13 @@ extension FileAdministrator {
     let monitor = RedundancyMonitor(service)
     try await monitor.refresh(isExact: true)
     let rules = monitor.rules
-    return monitor.groups.reduce(0) { $0 + (rules.depends($1.layout, on: node) ? $1.stripes : 0) }
+    func count(spareChunks: Int) -> Int {
+      monitor.groups.reduce(0) {
+        $0 + (rules.depends($1.layout, on: node, spareChunks: spareChunks) ? $1.stripes : 0)
+      }
+    }
+    let isPresent = service.chunks.disks.contains { $0.node == node && $0.state == .online }
+    return (count(spareChunks: 0), isPresent ? count(spareChunks: 1) : 0)
   }
 }
 
