@@ -42,12 +42,11 @@ struct ClusterBlobStore: BlobStore {
   }
 
   func replace(_ blob: BlobName) async throws(BlobError) -> any BlobWriter {
-    try await former?.remove(blob)
-    return Writer(store: self, blob: blob, replaces: true)
+    Writer(store: self, blob: blob, replaces: true)
   }
 
   func content(of blob: BlobName) async throws(BlobError) -> BlobContent? {
-    if let content = try await former?.content(of: blob) { return content }
+    if isMoving, let content = try await former?.content(of: blob) { return content }
     guard let file = try await send(.find(BlobDirectory.Name(blob))).file else { return nil }
     return .remote(bytes: Int(clamping: file.bytes)) { [reads] range throws(BlobError) in
       do {
@@ -126,8 +125,10 @@ struct ClusterBlobStore: BlobStore {
 
     mutating func finish() async throws(BlobError) -> Bool {
       if !buffer.isEmpty || written == 0 { try await flush(buffer.count) }
-      return try await store.send(.finish(upload: upload, BlobDirectory.Name(blob), replaces: replaces)).file
-        != nil
+      let response = try await store.send(
+        .finish(upload: upload, BlobDirectory.Name(blob), replaces: replaces))
+      if replaces { try await store.former?.remove(blob) }
+      return response.file != nil
     }
 
     mutating func abandon() async {

@@ -257,13 +257,11 @@ public final class LocalFileOperations: FileOperations {
     _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
   ) async throws(FileOperationError) -> OpenedFile {
     if node.kind != .file { throw FileOperationError(.invalid) }
-    if node.path != nil { await service.choosingFolder.lock() }
-    defer { if node.path != nil { service.choosingFolder.unlock() } }
-    var folder = ""
     // In a cluster, a node that is away might have the folder.
-    if let path = node.path, !service.chunks.isInCluster {
-      folder = try await service.unusedFolder(for: path)
-    }
+    let folderPath = service.chunks.isInCluster ? nil : node.path
+    if folderPath != nil { await service.choosingFolder.lock() }
+    defer { if folderPath != nil { service.choosingFolder.unlock() } }
+    let folder = if let folderPath { try await service.unusedFolder(for: folderPath) } else { "" }
     var inode: StoredInode
     do {
       inode = StoredInode(try await create(node, folder: folder, as: name, in: directory, as: caller))

@@ -89,10 +89,9 @@ public struct Rebuilder: Sendable {
     try await monitor.refresh(isExact: false)
     var totals = Totals()
     try await rebuild(&totals)
-    for (remedy, activity) in Self.pacedRemedies {
-      guard case let rules = monitor.rules,
-        monitor.groups.contains(where: { rules.remedy(for: $0.layout) == remedy })
-      else { continue }
+    let rules = monitor.rules
+    let needed = Set(monitor.groups.compactMap { rules.remedy(for: $0.layout) })
+    for (remedy, activity) in Self.pacedRemedies where needed.contains(remedy) {
       try await pass(activity, &totals) {
         let rules = monitor.rules
         return { rules.remedy(for: $0) == remedy ? .remedy(remedy) : nil }
