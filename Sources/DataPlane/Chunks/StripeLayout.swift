@@ -76,7 +76,7 @@ public struct RedundancyRules: Sendable {
     Self.spare(soundDisks(of: stripe).map { sites[$0]?.node }, dataChunks: stripe.dataChunks)
   }
 
-  /// Returns true if the stripe could not be read without a node.
+  /// Returns true if the stripe could not be read without a node, or would have fewer than `spareChunks` to spare.
   public func depends(_ stripe: StripeLayout, on node: String, spareChunks: Int = 0) -> Bool {
     stripe.disks.contains { $0.flatMap { sites[$0]?.node } == node }
       && soundDisks(of: stripe).count { sites[$0]?.node != node } < stripe.dataChunks + spareChunks

@@ -14,6 +14,7 @@ final class SimulatedHolder: ChunkTransport {
     var files: SimulatedFileSystem
     var holder: ChunkHolder
     var network = Network.working
+    var reads = 0
     var delayed: [(ChunkRequest, [ByteBuffer])] = []
   }
 
@@ -42,6 +43,8 @@ final class SimulatedHolder: ChunkTransport {
 
   var files: SimulatedFileSystem { state.withLock { $0.files } }
 
+  var reads: Int { state.withLock { $0.reads } }
+
   func set(_ network: Network) { state.withLock { $0.network = network } }
 
   func cutPower() throws {
@@ -69,6 +72,7 @@ final class SimulatedHolder: ChunkTransport {
       state.withLock { $0.delayed.append((request, content)) }
       throw NetworkError.timedOut
     }
+    if request.operation == .read { state.withLock { $0.reads += 1 } }
     return await holder.respond(to: request, content: content)
   }
 }

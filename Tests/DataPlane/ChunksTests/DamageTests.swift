@@ -155,6 +155,7 @@ struct DamageTests {
     files.faults.add(FaultRule(.fail(number), on: [.open]))
     for _ in 0..<5 { await fixture.store.checkDisks() }
     await #expect(throws: ChunkError.self) { try await fixture.store.read(stripe, range: 0..<1000) }
+    await #expect(throws: ChunkError.self) { try await fixture.store.check(stripe, .shallow) }
     #expect(fixture.store.disks.allSatisfy { $0.state == .online })
     files.faults.removeAll()
     #expect(try await fixture.store.read(stripe, range: 0..<1000).damage.isEmpty)

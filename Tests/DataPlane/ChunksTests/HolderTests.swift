@@ -79,6 +79,16 @@ struct HolderTests {
     #expect(try await cluster.store.check(stripe, .deep) == [])
   }
 
+  @Test func `a check transfers only the chunks that are damaged`() async throws {
+    let cluster = try await ClusterFixture(disks: [1, 1, 1])
+    let stripe = try await cluster.write(2, 1)
+    let holder = cluster.holder(of: try #require(stripe.disks[1]))
+    try holder.files.open(FilePath("/d1") / stripe.fileName(ofChunk: 1).path, .write).write(
+      ByteBuffer("rot"), at: 2000)
+    #expect(try await cluster.store.check(stripe, .shallow).map(\.chunk) == [1])
+    #expect(cluster.holders.allSatisfy { $0.reads == ($0 === holder ? 1 : 0) })
+  }
+
   enum Interlude: CaseIterable { case timeout, failover, failoverAndPowerCut }
 
   @Test(arguments: Interlude.allCases)
@@ -113,7 +123,9 @@ struct HolderTests {
       "log-copy/a",
     ]
     for folder in hostile + ["001/valid"] {
-      for operation: ChunkRequest.Operation in [.write, .read, .length, .readHeaders, .list, .delete] {
+      for operation: ChunkRequest.Operation in [
+        .write, .read, .verify, .length, .readHeaders, .list, .delete,
+      ] {
         let name = ChunkFileName(folder: folder, name: ChunkName(stripe: 0, chunk: 0))
         var request = ChunkRequest(operation, on: marker, operation == .list ? [] : [name])
         (request.epoch, request.directory, request.fileID, request.fileBytesMaximum) = (

@@ -45,6 +45,42 @@ import Testing
     }
   }
 
+  @Test func aSmallMessageIsSentBeforeTheBulkDataThatWaits() async throws {
+    try await withLoops { group in
+      let sink: PeerHost.Handler = { while try await $0.receive() > 0 { $0.input.clear() } }
+      let (client, server) = (
+        try TestHost(1, on: group), try TestHost(2, on: group, handlers: ["/sink": sink])
+      )
+      try await client.connect(to: server)
+      let (bulk, writers) = (randomBytes(YamuxSession.outputBytesHighWater), 50)
+      let (turns, started, isOver) = (LockedValue(0), LockedValue(0), LockedValue(false))
+      try await withThrowingDiscardingTaskGroup { tasks in
+        defer { isOver.withLock { $0 = true } }
+        for _ in 0..<writers {
+          tasks.addTask {
+            try await client.host.withStream(to: server.id, protocol: "/sink") { stream in
+              started.withLock { $0 += 1 }
+              while !isOver.withLock({ $0 }) {
+                try await stream.send(bulk)
+                turns.withLock { $0 += 1 }
+              }
+            }
+          }
+        }
+        try await waitUntil { started.withLock { $0 } == writers }
+        try await client.host.withStream(to: server.id, protocol: "/sink") { stream in
+          for _ in 0..<5 {
+            // This fills the output.
+            try await stream.send(bulk)
+            let before = turns.withLock { $0 }
+            try await stream.send(ByteBuffer("heartbeat"))
+            #expect(turns.withLock { $0 } - before < writers / 10)
+          }
+        }
+      }
+    }
+  }
+
   @Test func messagesAreFramedAndLimited() async throws {
     try await withLoops { group in
       let upper: PeerHost.Handler = { stream in
