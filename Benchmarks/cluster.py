@@ -148,13 +148,17 @@ def main():
     parser.add_argument("--faults", type=int, default=20, help="the number of each kind")
     parser.add_argument("--turns", type=int, default=3)
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="a folder on the disk to measure")
-    parser.add_argument("--only", choices=["log", "files"], help="the files need root and FUSE")
+    parser.add_argument("--only", choices=["log", "files", "memory"], help="the files need root and FUSE")
+    parser.add_argument("--chunks", type=int, default=1_000_000, help="for the memory; each takes a block and an inode")
     options = parser.parse_args()
-    if options.only != "files":
+    if options.only in (None, "log"):
         measure_log(options)
-    if options.only != "log":
+    if options.only in (None, "files"):
         with tempfile.TemporaryDirectory(dir=options.dir) as folder:
             cluster_files.measure(folder, options.turns)
+    if options.only in (None, "memory"):
+        with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+            cluster_files.measure_memory(folder, options.chunks)
 
 
 def measure_log(options):
