@@ -212,8 +212,7 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
         applications.check()
 
         def equal_records():
-            # The command lists the directory for each segment, which takes minutes after a long run.
-            found = [node.run("log", "cat", TOPIC, "--json", code=None, seconds=None).stdout for node in cluster.nodes]
+            found = [node.run("log", "cat", TOPIC, "--json", code=None).stdout for node in cluster.nodes]
             return len(set(found)) == 1 and found[0]
 
         history.check([line["value"] for line in map(json.loads, wait("equal records", equal_records).splitlines())])

@@ -263,6 +263,12 @@ public struct BatchReader: Sendable {
     if let damage = source.damage(inSegment: current.info.base), position >= damage.position {
       throw .damaged(damage)
     }
+    // A segment that begins exactly at the next offset skips no record, whatever has happened to the others.
+    if nextOffset.value > current.info.base, let adjacent = try source.knownSegment(at: nextOffset.value) {
+      segment = nil
+      try open(adjacent)
+      return true
+    }
     // The order matters: if the open file still holds its offsets after the following segment was looked up,
     // no segment was inserted between them.
     guard let following = try source.segment(after: current.info.base) else {

@@ -18,6 +18,8 @@ protocol BatchSource: Sendable {
   func segment(of offset: Int64) throws(LogError) -> ReadableSegment?
   /// The segment after the one with base offset `base`; nil if that is the last.
   func segment(after base: Int64) throws(LogError) -> ReadableSegment?
+  /// A sealed segment with this base offset, if the source knows of one without a search. Its file may have been removed since.
+  func knownSegment(at base: Int64) throws(LogError) -> ReadableSegment?
   /// The first segment with a record at or after a time.
   func segment(notBefore timestamp: Int64) throws(LogError) -> ReadableSegment?
   /// The reason why the partition cannot be read at all.
@@ -42,6 +44,8 @@ extension BatchSource {
   var isRetired: Bool { false }
 
   func activeBytes(of base: Int64) -> Int? { nil }
+
+  func knownSegment(at base: Int64) throws(LogError) -> ReadableSegment? { nil }
 
   var failure: LogError? { nil }
 

@@ -57,6 +57,21 @@ final class DirectorySource: BatchSource {
     try segment { $0.entry(after: base) }
   }
 
+  /// Uses the last listing. Listing the directory for each segment would take quadratic time.
+  func knownSegment(at base: Int64) throws(LogError) -> ReadableSegment? {
+    let listing = state.withLock { $0.listing }
+    guard let entry = listing.entry(of: base), entry.base == base, entry.swap == nil,
+      let following = listing.entry(after: base)
+    else { return nil }
+    do throws(FileError) {
+      // On a follower that copies its partition again, a segment of the same name may be the active one.
+      return try directory.files.exists(directory.log(following.base))
+        ? Self.readable(entry, in: listing) : nil
+    } catch {
+      throw .file(error)
+    }
+  }
+
   private func segment(
     _ choose: (SegmentListing) -> SegmentListing.Entry?
   ) throws(LogError) -> ReadableSegment? {

@@ -56,6 +56,20 @@ struct ChangingDirectoryTests {
     (0..<300).filter { $0 < bases[1] || $0 >= bases[3] || $0 % 2 == 0 || $0 == bases[3] - 1 }
   }
 
+  @Test func readerDoesNotListTheDirectoryForEachSegment() throws {
+    let listings = try [5, 50].map { (count: Int) throws -> Int in
+      let segment = [BarePartition.Append(records: [Record("value")])]
+      let files = try BarePartition(Array(repeating: segment, count: count)).files
+      let source = DirectorySource(BarePartition.directory(on: files), lockPath: nil)
+      var reader = try BatchReader(source, from: ReadStart.beginning, options: .init())
+      var batches = 0
+      while try reader.next() != nil { batches += 1 }
+      #expect(batches == count + 1)
+      return files.faults.record.count { $0.operation == .list }
+    }
+    #expect(listings[0] == listings[1])
+  }
+
   @Test func readerSurvivesCompaction() async throws {
     let files = try await makeFiles()
     for stop in stride(from: 0, to: 300, by: 17) {
