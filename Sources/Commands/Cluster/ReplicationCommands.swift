@@ -150,7 +150,13 @@ extension ReplicationAPI.Status {
       ? "no loss of a node"
       : "the loss of any one node" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
     let voters = etcdMembers.filter(\.voter)
-    let warnings = differences + nodes.compactMap { node in node.obstacle.map { "\(node.name): \($0)" } }
+    var warnings = differences
+    for node in nodes {
+      if let obstacle = node.obstacle { warnings.append("\(node.name): \(obstacle)") }
+      if let partition = node.damagedPartition {
+        warnings.append("\(node.name): its copy of \(partition) is damaged; see `varve status` there")
+      }
+    }
     let notes = (files.map { ["files     \($0)"] } ?? []) + warnings.map { "warning   \($0)" }
     let lines =
       [
@@ -173,6 +179,7 @@ extension ReplicationAPI.Status {
   private func state(of node: ReplicationAPI.Status.Node) -> String {
     if !node.connected { return "unreachable" }
     if node.witness { return "witness" }
+    if node.damagedPartition != nil { return node.name == leader ? "leader, damaged" : "damaged" }
     return node.name == leader ? "leader" : inSync.contains(node.name) ? "in sync" : "catching up"
   }
 }

@@ -7,6 +7,7 @@ import Disk
 import Etcd
 import FileService
 import LibP2P
+import Log
 import LogReplication
 import Observability
 import Projections
@@ -153,6 +154,8 @@ final class ClusterControl: Sendable {
       response.files = isDown ? "are not available, see `varve status` on \(own.name)" : files?.summary ?? ""
       response.filesAreAtRisk = isDown || files?.isAtRisk == true
       response.obstacle = status.obstacle ?? ""
+      let damaged = features.started(LogFeature.self)?.partitions.first { $0.damage != nil }
+      response.damagedPartition = damaged?.id.description ?? ""
       return response
     }
     do {

@@ -140,6 +140,8 @@ package enum ReplicationAPI {
       package let lag: Int?
       /// The reason that another node gives why it does not follow the leader.
       package let obstacle: String?
+      /// The first partition of its log in which it has found damage. It may be in the in-sync set all the same.
+      package let damagedPartition: String?
     }
 
     package struct Member: Codable, Sendable {
@@ -161,13 +163,13 @@ package enum ReplicationAPI {
     package let obstacle: String?
     /// The node that leads although this one does not follow it.
     package let unfollowedLeader: String?
-    /// Writes would go on if any one of these nodes failed now.
+    /// Writes would go on on intact logs if any one of these nodes failed now.
     package let survivesLossOf: [String]
     /// The losses that the files would survive now; nil without a file system or a leader.
     package let files: String?
     /// The keys and services in which data nodes differ from the leader, so that a failover would change what clients see.
     package let differences: [String]
-    /// The reason why the cluster is not complete; nil if all nodes are up and in sync, etcd has all its voters, and no file
+    /// The reason why the cluster is not complete; nil if all nodes are up, intact and in sync, etcd has all its voters, and no file
     /// depends on one node.
     package let unsettled: String?
   }
@@ -187,19 +189,23 @@ extension ClusterControl {
     // A witness has no stream from the leader.
     let leader = status.role == .witness && report?.leads == true ? elected : status.activeLeader
     let up = roster.nodes.filter { $0.id == own.id || status.connected.contains($0.id) }
+    let damaged = reports.mapValues(\.damagedPartition).filter { !$0.value.isEmpty }
     func survivesLoss(of lost: Roster.Node) -> Bool {
       guard inSync.contains(lost.id) else { return true }
       let votes = responding.count { !$0.isLearner && (etcd == nil || $0.name != lost.name) }
-      // A node outside the set may never catch up, as when its disk is full.
-      let rest = up.count { $0 != lost && inSync.contains($0.id) }
+      // A node outside the set may never catch up, as when its disk is full. Once a reader has met its damage, a
+      // node can neither lead nor follow the next leader.
+      let rest = up.count { $0 != lost && inSync.contains($0.id) && damaged[$0.name] == nil }
       return votes > members.count { !$0.isLearner } / 2 && rest >= roster.inSyncMinimum
     }
     let moving = reports.first { $0.value.movesBlobs }.map { "blobs are still on \($0.key) only" }
     var unsettled = moving
     // The largest odd number that the nodes allow.
     let voters = (min(roster.nodes.count, EtcdMembership.votersMaximum) - 1) | 1
-    if let node = roster.nodes.first(where: { !up.contains($0) }) {
+    if let node = roster.nodes.first(where: { !up.contains($0) || reports[$0.name] == nil }) {
       unsettled = "\(node.name) is unreachable"
+    } else if let name = damaged.keys.min() {
+      unsettled = "the log of \(name) is damaged"
     } else if inSync.count < Leadership.inSyncMaximum,
       let node = roster.nodes.first(where: { !$0.isWitness && !inSync.contains($0.id) })
     {
@@ -222,7 +228,8 @@ extension ClusterControl {
           name: node.name, address: node.address.description, witness: node.isWitness,
           connected: up.contains(node),
           lag: report?.lags.first { $0.node == node.id.description }.map { Int($0.records) },
-          obstacle: reports[node.name].flatMap { leader == nil || $0.obstacle.isEmpty ? nil : $0.obstacle })
+          obstacle: reports[node.name].flatMap { leader == nil || $0.obstacle.isEmpty ? nil : $0.obstacle },
+          damagedPartition: damaged[node.name])
       },
       etcdMembers: members.sorted { $0.name < $1.name }.map {
         ReplicationAPI.Status.Member(name: $0.name, voter: !$0.isLearner, responds: responding.contains($0))

@@ -157,13 +157,21 @@ def test_refusals_change_nothing(folder):
 
 
 def test_transfer_replacement_of_lost_directories_and_removal(folder):
-    cluster = with_data(Cluster(folder)).start()
+    scrub = {"event_log.maintenance_interval": "1s", "event_log.scrub.interval": "1s"}
+    cluster = with_data(Cluster(folder, settings=scrub)).start()
     old = cluster.leader()
     new, other = cluster.followers()
     old.run("cluster", "transfer", new.name)
     assert cluster.leader() is new
     old.wait_for_lines("etcd adopted")
     cluster.settle()
+
+    flip(segment(other, "jobs"), RECORD)
+    other.wait_for_lines("scrub found damage")
+    for node in cluster.nodes:
+        wait("the damage", lambda node=node: cluster.status(node).get("unsettled") == f"the log of {other.name} is damaged")
+        wait("its effect", lambda node=node: cluster.status(node).get("survives_loss_of") == [other.name])
+    assert f"{other.name}: its copy of jobs-0 is damaged" in new.run("cluster", "status").stdout
 
     other.stop()
     assert "delete data/log/replica" in other.run("log", "repair", "jobs", "--yes", code=65).stderr

@@ -302,6 +302,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// True while the node has blobs of the sync server that it has not moved into the cluster.
   var movesBlobs: Bool = false
 
+  /// The first partition of the node's log in which it has found damage.
+  var damagedPartition: String = ""
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -334,6 +337,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(9, .string, MemoryLayout<Self>.offset(of: \.files)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.filesAreAtRisk)),
     .plain(11, .bool, MemoryLayout<Self>.offset(of: \.movesBlobs)),
+    .plain(12, .string, MemoryLayout<Self>.offset(of: \.damagedPartition)),
   ])
 }
 
