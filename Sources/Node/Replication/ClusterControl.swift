@@ -18,6 +18,10 @@ import Runtime
 final class ClusterControl: Sendable {
   private static let invitationSeconds: Int64 = 3600
   private static let reportTimeout = Duration.seconds(2)
+  /// A disk with less free space counts as full. A write that has failed may leave some.
+  private static let fullDiskBytes: UInt64 = 16 << 20
+  /// Well above `fullDiskBytes`, so that nodes whose disks fill up together do not pass the leadership around.
+  private static let successorBytesMinimum: UInt64 = 64 << 20
 
   private struct Attachment {
     weak var replicator: Replicator?
@@ -36,6 +40,7 @@ final class ClusterControl: Sendable {
   private let time = SystemTime()
   private let removing = AsyncMutex()
   private let attachment = LockedValue(Attachment())
+  private let hasSpaceToLead = LockedValue(false)
 
   init(
     cluster: UUID, own: Roster.Node, directory: ClusterDirectory, client: EtcdClient, etcd: EtcdKeeper?,
@@ -156,6 +161,7 @@ final class ClusterControl: Sendable {
       response.obstacle = status.obstacle ?? ""
       let damaged = features.started(LogFeature.self)?.partitions.first { $0.damage != nil }
       response.damagedPartition = damaged?.id.description ?? ""
+      response.hasSpaceToLead = hasSpaceToLead.withLock { $0 }
       return response
     }
     do {
@@ -238,6 +244,24 @@ final class ClusterControl: Sendable {
     }
     logger.info("transferring leadership", ["node": .string(name)])
     restart.beginTransfer(to: successor)
+  }
+
+  /// Hands over if this node leads but is not ready, the disk of its tables is full, and another node would do better. The log
+  /// would not make it step down, since that may have preallocated space or another disk.
+  func checkSpace(ofTables tables: FilePath) async throws {
+    let free = try await features.context.loops.pool.perform {
+      let files = LocalFileSystem()
+      return try files.space(at: files.exists(tables) ? tables : tables.parent).availableBytes
+    }
+    let isReady = features.context.health.report.isReady
+    hasSpaceToLead.withLock { $0 = isReady && free >= Self.successorBytesMinimum }
+    guard !isReady, free < Self.fullDiskBytes, try replicator.status.role == .leader else { return }
+    let able = await reports().filter { $0.value.hasSpaceToLead && $0.value.damagedPartition.isEmpty }
+    let status = try replicator.status
+    let inSync = status.leadership.inSync.map { status.leadership.roster.name(of: $0.node) }
+    guard !restart.isNodeStopping, let successor = inSync.first(where: { able[$0] != nil }) else { return }
+    try transfer(to: successor, status)
+    logger.warning("stepping down as leader", ["cause": .string("the disk of \(tables) is full")])
   }
 
   // MARK: Joining

@@ -20,6 +20,8 @@ package struct ReplicationFeature: NodeFeature {
   /// The names of the features that are on.
   private let services: [String]
   private let directory: ClusterDirectory
+  /// The directory of the node's own tables; nil if all nodes share those in PostgreSQL.
+  private let tables: FilePath?
   /// Nil outside a cluster.
   private let restart: ProcessRestart?
 
@@ -27,6 +29,8 @@ package struct ReplicationFeature: NodeFeature {
     self.configuration = configuration.cluster
     services = Features.all.filter { $0.isEnabled(in: configuration) }.map { $0.name }
     directory = ClusterDirectory(in: configuration.dataPath)
+    tables =
+      configuration.sharesTablesInCluster ? nil : configuration.dataPath / ReadModelStorage.directoryName
     restart = configuration.isInCluster ? ProcessRestart(context) : nil
     if let restart { context.provide(restart) }
   }
@@ -93,6 +97,9 @@ package struct ReplicationFeature: NodeFeature {
         else { return }
         logger.info("copying the log", ["records_left": .int(Int(lag.records))])
       }
+    }
+    if log != nil, let tables {
+      scope.every(.seconds(1), "table-space", on: loop) { try await control.checkSpace(ofTables: tables) }
     }
     // Open files still take writes, so the node would go on counting as a copy, or lead a cluster that can do nothing.
     scope.every(.seconds(1), "data-directory", on: loop) {

@@ -1,5 +1,6 @@
 """The services that only the leader runs, and the tables of all nodes, through changes of the leader."""
 
+import itertools
 import json
 import shutil
 import signal
@@ -13,7 +14,7 @@ import pytest
 from ..admin.api import PREFIX, send
 from ..bangumi.test_workers import post
 from ..faults.test_flipped_bits import RECORD, flip_batch, segment
-from ..harness import PATIENCE, Process, wait
+from ..harness import PATIENCE, Process, run, wait
 from ..harness.cluster import Cluster, signal_with_etcd
 from ..harness.postgres import Postgres
 from ..kafka.broker import Broker
@@ -81,6 +82,36 @@ def test_worker_and_bridge_go_on_after_the_leader_is_killed(folder):
 
 def policies(node):
     return succeed(node, "cluster", "policy", "list").stdout
+
+
+@pytest.mark.needs("root")
+def test_a_leader_whose_tables_lack_space_hands_over_once_another_node_has_some(folder):
+    cluster = Cluster(folder, 2)
+    first, second = cluster.nodes
+
+    def start(node):
+        tables = node.data / "projections"
+        tables.mkdir(exist_ok=True)
+        run(["mount", "-t", "tmpfs", "-o", "size=8m,mode=700", "tmpfs", tables])
+        node.launch()
+
+    with cluster:
+        start(cluster.init(first))
+        cluster.join(second)
+        start(second)
+        cluster.settle()
+        run(["dd", "if=/dev/zero", f"of={first.data}/projections/ballast", "bs=64k"], code=1)
+        paths = (f"/{number}" for number in itertools.count())
+        wait("a refusal", lambda: first.run("cluster", "policy", "set", next(paths), code=None).returncode != 0)
+        wait("the leader to report it", lambda: not first.is_ready())
+        runs = 'varve_periodic_job_runs_total{name="table-space"}'
+        before = first.metrics()[runs]
+        wait("the job", lambda: first.metrics()[runs] >= before + 2)
+        assert not first.lines("transferring leadership")
+
+        run(["mount", "-o", "remount,size=128m", second.data / "projections"])
+        succeed(second, "cluster", "policy", "set", "/after")
+        first.wait_for_lines("etcd adopted")
 
 
 @pytest.mark.long

@@ -305,6 +305,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The first partition of the node's log in which it has found damage.
   var damagedPartition: String = ""
 
+  /// True if the node is ready, and has tables of its own with space to grow.
+  var hasSpaceToLead: Bool = false
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -338,6 +341,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.filesAreAtRisk)),
     .plain(11, .bool, MemoryLayout<Self>.offset(of: \.movesBlobs)),
     .plain(12, .string, MemoryLayout<Self>.offset(of: \.damagedPartition)),
+    .plain(13, .bool, MemoryLayout<Self>.offset(of: \.hasSpaceToLead)),
   ])
 }
 
