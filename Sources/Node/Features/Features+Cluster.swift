@@ -85,15 +85,27 @@ struct LeaderFeature: Feature {
   private static let checkInterval = Duration.milliseconds(100)
 
   func start(_ scope: FeatureScope) async throws {
-    guard let replicator = try await scope.need(ReplicationFeature.self)?.replicator else { return }
-    let (features, time) = (scope.features, scope.time)
+    guard let replication = try await scope.need(ReplicationFeature.self) else { return }
+    let (replicator, features, time) = (replication.replicator, scope.features, scope.time)
+    let tablesFailure = LockedValue<String?>(nil)
+    if features.configuration?.sharesTablesInCluster == true {
+      // A follower has no tables then, and can serve its clients only as well as the leader does.
+      scope.every(.seconds(1), "leader-tables") {
+        guard let leader = replicator.status.activeLeader, leader != replicator.id,
+          let failure = await replication.control.report(of: leader)?.tablesFailure
+        else { return }
+        tablesFailure.withLock {
+          $0 = failure.isEmpty ? nil : "the leader's tables are not ready: \(failure)"
+        }
+      }
+    }
     scope.health.state = .notReady(reason: "waiting for a leader")
     scope.run { for await _ in replicator.statuses { features.wakeWaiting() } }
     scope.run {
       var lastServed: MonotonicInstant?
       while !scope.isStopping {
         let now = time.monotonic
-        if let obstacle = Self.obstacle(replicator.status, features) {
+        if let obstacle = Self.obstacle(replicator.status, features, tablesFailure.withLock { $0 }) {
           if lastServed.map({ now.since($0) >= Self.patience }) ?? true {
             scope.health.state = .notReady(reason: obstacle)
           }
@@ -105,11 +117,14 @@ struct LeaderFeature: Feature {
     }
   }
 
-  private static func obstacle(_ status: ReplicationStatus, _ features: Features) -> String? {
+  private static func obstacle(_ status: ReplicationStatus, _ features: Features, _ tablesFailure: String?)
+    -> String?
+  {
     switch status.role {
     case .witness: status.obstacle
     case .leader: features.firstOnStandby.map { "starting \($0)" }
-    case .follower, .elected: status.activeLeader == nil ? status.obstacle ?? "waiting for a leader" : nil
+    case .follower, .elected:
+      status.activeLeader == nil ? status.obstacle ?? "waiting for a leader" : tablesFailure
     }
   }
 }

@@ -161,6 +161,8 @@ final class ClusterControl: Sendable {
       response.obstacle = status.obstacle ?? ""
       let damaged = features.started(LogFeature.self)?.partitions.first { $0.damage != nil }
       response.damagedPartition = damaged?.id.description ?? ""
+      let tables = features.context.health.report.components.first { $0.name == ProjectionsFeature.name }
+      if case .notReady(let reason) = tables?.state { response.tablesFailure = String(reason.prefix(1000)) }
       response.hasSpaceToLead = hasSpaceToLead.withLock { $0 }
       return response
     }

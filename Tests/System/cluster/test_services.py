@@ -166,6 +166,11 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
                 len(set(postgres.query("SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2").split())) == 1
             )
 
+            postgres.stop()
+            wait("all nodes to report the outage", lambda: not any(node.is_ready() for node in cluster.nodes))
+            postgres.start()
+            cluster.settle()
+
 
 @pytest.mark.long
 def test_a_new_node_fetches_the_tables_that_a_log_with_a_gap_cannot_give(folder):

@@ -308,6 +308,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// True if the node is ready, and has tables of its own with space to grow.
   var hasSpaceToLead: Bool = false
 
+  /// The reason why the node's tables are not ready.
+  var tablesFailure: String = ""
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -342,6 +345,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(11, .bool, MemoryLayout<Self>.offset(of: \.movesBlobs)),
     .plain(12, .string, MemoryLayout<Self>.offset(of: \.damagedPartition)),
     .plain(13, .bool, MemoryLayout<Self>.offset(of: \.hasSpaceToLead)),
+    .plain(14, .string, MemoryLayout<Self>.offset(of: \.tablesFailure)),
   ])
 }
 
