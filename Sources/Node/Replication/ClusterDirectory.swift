@@ -21,6 +21,7 @@ struct ClusterDirectory: Sendable {
     case authorityKey = "authority.key"
     case certificate = "etcd.crt"
     case certificateKey = "etcd.key"
+    case existingEtcd = "existing-etcd"
   }
 
   static let name = "cluster"
@@ -117,6 +118,9 @@ struct ClusterDirectory: Sendable {
 
   func store(_ leadership: Leadership) throws { try store(try leadership.encoded(), as: .leadership) }
 
+  /// True if the cluster is known to keep its key in an etcd that its nodes do not run.
+  var usesExistingEtcd: Bool { get throws { try files.exists(self[.existingEtcd]) } }
+
   // MARK: Certificates
 
   var identity: TLSIdentity {
@@ -210,6 +214,16 @@ extension NodeConfiguration {
   package var isInCluster: Bool {
     // If the directory cannot be searched, opening it reports that.
     (try? ClusterDirectory(in: dataPath).exists) == true
+  }
+
+  /// Without the addresses of its cluster's etcd, a node would follow and count as in sync, but could never be elected.
+  func requireEtcdEndpoints() throws {
+    guard isInCluster, cluster.etcd.isSupervised, try ClusterDirectory(in: dataPath).usesExistingEtcd else {
+      return
+    }
+    throw CommandFailure(
+      .configuration, "this node's cluster uses an existing etcd, but cluster.etcd.endpoints is not set",
+      hint: "set it as it was for `varve cluster init`")
   }
 
   /// True if the data directory is that of a node that keeps no log, and only takes part in etcd.

@@ -215,6 +215,11 @@ struct ClusterFounding: Sendable {
     } cleanup: {
       await etcd.stop()
     }
+    if !options.isSupervised {
+      try directory.store(ByteBuffer(), as: .existingEtcd)
+    } else if try directory.usesExistingEtcd {
+      try files.remove(directory[.existingEtcd])
+    }
     try directory.store(value)
   }
 

@@ -46,6 +46,7 @@ struct JoinFiles {
     for file: ClusterDirectory.File in node.isWitness ? [.authority] : [.authority, .authorityKey, .secret] {
       own[file] = try directory.contents(of: file)
     }
+    if try directory.usesExistingEtcd { own[.existingEtcd] = ByteBuffer() }
     var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
     for name in node.isWitness ? [] : Self.shared where try files.exists(directory.data / name) {
       let paths =
@@ -75,7 +76,9 @@ struct JoinFiles {
   /// Throws for any path that `collect` does not produce.
   func place(of path: String) throws -> FilePath {
     let names = path.pathNames
-    let given: [ClusterDirectory.File] = [.authority, .authorityKey, .secret, .certificate, .certificateKey]
+    let given: [ClusterDirectory.File] = [
+      .authority, .authorityKey, .secret, .certificate, .certificateKey, .existingEtcd,
+    ]
     if let file = given.first(where: { names == [ClusterDirectory.name, $0.rawValue] }) {
       return directory[file]
     }

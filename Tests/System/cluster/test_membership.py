@@ -328,3 +328,6 @@ def test_cluster_uses_an_existing_etcd(folder):
     append(cluster, "one")
     expect_records(cluster.running, ["old", "one"])
     assert not any((node.data / "etcd").exists() for node in cluster.nodes)
+    for node in cluster.nodes:
+        node.kill()
+        assert "cluster.etcd.endpoints is not set" in node.run("serve", "--set=admin.listen=127.0.0.1:0", code=78).stderr
