@@ -9,6 +9,12 @@ extension Replicator {
   /// Campaigns whenever `election` says so, and leads after a win. Returns when the task is cancelled.
   func campaignAndLead(_ log: EventLog) async {
     while !Task.isCancelled {
+      if isSuccessor && !election.known.inSync.contains(election.own) {
+        // A node that has just entered the set learns of that only at its next poll, and the leader asks only once.
+        let epoch = election.known.epoch
+        _ = await probe(asCandidate: false)
+        if election.known.epoch != epoch { isSuccessor = false }
+      }
       var action =
         isStopping ? nil : exchange(&isSuccessor, with: false) ? election.takeOver() : election.tick(now: now)
       while let current = action.take() {

@@ -68,6 +68,20 @@ import Testing
     }
   }
 
+  @Test func aNodeThatHasJustEnteredTheSetTakesOver() async throws {
+    try await TestCluster.with(3) { cluster in
+      let former = cluster[0].replicator
+      try await cluster.kill(2)
+      try await cluster.waitUntilInSync(2)
+      try await cluster.start(2)
+      try await cluster.waitUntilInSync(3)
+      try await waitUntil { former.status.leadership.inSync.count == 3 }
+      try await cluster.stop(0, successor: 2)
+      let leader = try await cluster.leader()
+      #expect(leader == 2)
+    }
+  }
+
   @Test func aRecordThatOnlyTheFormerLeaderHasIsTakenBack() async throws {
     try await TestCluster.with(3) { cluster in
       let partition = try await cluster[0].log.createTopic(name).partitions[0]
