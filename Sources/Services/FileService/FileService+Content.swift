@@ -116,7 +116,7 @@ extension FileService {
     if mode & ~0x13 != 0 || (removes && !keepsSize) { throw FileOperationError(.notSupported) }
     if range.isEmpty { throw FileOperationError(.invalid) }
     if range.upperBound > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
-    if !removes { try await checkSpace(for: range, of: file.attributes) }
+    if !removes { try await checkSpace(for: range, of: file) }
     let admitted = try await admitChange(of: file)
     defer { changing.release(admitted) }
     if zeroes || removes { try await limitBuffers(beforeWriting: file) }
@@ -131,18 +131,30 @@ extension FileService {
   }
 
   /// Throws ENOSPC if a range could not be filled now. Nothing is set aside, since each write makes new chunks anyway.
-  private func checkSpace(for range: Range<UInt64>, of file: FileAttributes) async throws(FileOperationError)
-  {
-    let existing = range.clamped(to: 0..<file.size)
-    let needed =
-      range.upperBound - range.lowerBound - min(file.storedBytes, existing.upperBound - existing.lowerBound)
-    let free = try await statistics().freeBytes
+  private func checkSpace(for range: Range<UInt64>, of file: OpenFile) async throws(FileOperationError) {
+    let (attributes, coding) = (file.attributes, file.coding)
+    let existing = range.clamped(to: 0..<attributes.size)
+    let needed = UInt64(range.count) - min(attributes.storedBytes, UInt64(existing.count))
+    var free: UInt64 { chunks.placement.capacity(for: coding, on: chunks.disks).freeBytes }
     if needed <= free { return }
-    // Deleted files give way when the disks are full.
-    let deleted = try await read(isBrief: false) { queries throws(DatabaseError) in
-      try await queries.deletedBytes()
+    // The capacity does not cover writes that wait for a suspect disk, or that may have less parity.
+    let hasFullDisk = chunks.disks.contains { $0.takesWrites && $0.isFull(for: coding.stripeBytes) }
+    if free == 0 && !hasFullDisk && !lacksDisks(for: coding) { return }
+    // Deleted files give way when the disks are full, and so does the content that is being replaced.
+    var reclaimable: UInt64 = 0
+    if hasAllDisks {
+      reclaimable = try await read(isBrief: false) { queries throws(DatabaseError) in
+        try await queries.deletedBytes()
+      }
+      if file.withBuffer({ $0.replacesContent }) {
+        reclaimable += try await inode(file.inode).attributes.storedBytes
+      }
     }
-    if needed - free > deleted {
+    if needed <= free + reclaimable { return }
+    // Chunks that were replaced take space until a checkpoint.
+    await checkpointer.run()
+    await chunks.checkDisks()
+    if needed > free + reclaimable {
       throw FileOperationError(.noSpace, "\(needed) bytes are needed, and \(free) free")
     }
   }

@@ -86,8 +86,10 @@ public final class LocalFileOperations: FileOperations {
   ) async throws(FileOperationError) -> FileAttributes {
     if change.size != nil {
       if let handle {
-        if try self.handle(handle).file.inode != inode { throw FileOperationError(.invalid) }
-        if try !self.handle(handle).mode.contains(.write) { throw FileOperationError(.invalid) }
+        let found = try self.handle(handle)
+        if found.file.inode != inode || !found.mode.contains(.write) { throw FileOperationError(.invalid) }
+        // A client that returns after a restart repeats truncations that it has acknowledged.
+        if change.size == 0 && !found.mode.contains(.reopen) { try service.checkReplacing(found.file) }
         state.withLock { $0.handles[handle]?.isFlushed = false }
       }
       try await resize(inode, to: change, isOpen: handle != nil, as: caller)

@@ -129,6 +129,10 @@ def test_file_can_be_replaced_if_only_one_of_its_versions_fits(folder):
     for content in (os.urandom(10 << 20), os.urandom(10 << 20)):
         write(folder / "own/file", content)
     assert node.retrieve("/file") == content
+    with open(folder / "own/file", "wb") as file:
+        os.posix_fallocate(file.fileno(), 0, len(content))
+        file.write(content[::-1])
+    assert node.retrieve("/file") == content[::-1]
     node.verify_and_stop()
 
 

@@ -324,6 +324,8 @@ def test_a_file_is_not_emptied_while_too_few_disks_are_online_to_write_it(folder
             node.wait_until("offline disks", lambda: len(node.lines("disk offline")) >= 2)
         with pytest.raises(OSError, match="No space"):
             open(paths[1], "wb")
+        with pytest.raises(OSError, match="No space"), open(paths[1], "r+b") as file:
+            file.truncate(0)
         node.stop()
         for disk in ("d0", "d1"):
             os.rename(folder / f"away-{disk}", folder / disk)
