@@ -52,12 +52,16 @@ struct FileStoreCommand: DataCommand {
     let progress = ProgressReporter(ProgressState("storing", unit: .bytes, total: bytes), console: console)
     var (new, offset, isAtEnd) = (FilesAPI.NewFile(path: path), 0, false)
     new.replaces = replaces
+    // With the size, the node refuses at once what cannot fit. Bytes that are appended meanwhile are left out.
+    let end = bytes > FileTransfer.partBytes ? bytes : nil
+    new.size = end.map { UInt64($0) }
     let stored = try await options.transfer(console, about: path) { transfer in
       try await transfer.store(new) { () throws(GRPCStatus) in
         if isAtEnd { return nil }
-        let part = try Self.read(file, at: offset, of: bytes)
+        let count = min(FileTransfer.partBytes, (end ?? .max) - offset)
+        let part = try Self.read(file, count: count, at: offset, of: bytes)
         offset += part.count
-        isAtEnd = part.count < FileTransfer.partBytes
+        isAtEnd = part.count < count || offset == end
         progress.advance(to: min(offset, bytes))
         return part
       }
@@ -69,11 +73,13 @@ struct FileStoreCommand: DataCommand {
   }
 
   /// - Parameter bytes: the size that the file had at first.
-  private static func read(_ file: File, at offset: Int, of bytes: Int) throws(GRPCStatus) -> ByteBuffer {
+  private static func read(_ file: File, count: Int, at offset: Int, of bytes: Int) throws(GRPCStatus)
+    -> ByteBuffer
+  {
     var part = ByteBuffer()
     let hasShrunk: Bool
     do {
-      try file.read(into: &part, count: FileTransfer.partBytes, at: offset)
+      try file.read(into: &part, count: count, at: offset)
       hasShrunk = try file.status().bytes < bytes
     } catch {
       throw GRPCStatus(.cancelled, "reading the file failed: \(error)")

@@ -96,6 +96,15 @@ public protocol FileOperations: Sendable {
 }
 
 extension FileOperations {
+  /// Throws ENOSPC if an upload cannot fit into its empty file. Its writes would fail too, but only after all deleted files have
+  /// given way to them.
+  public func checkSpace(forUploadOf bytes: UInt64, to handle: FileHandle) async throws(FileOperationError) {
+    // A small upload displaces too little to be worth a further call.
+    guard bytes > 1 << 20 else { return }
+    let keepsSize: Int32 = 0x01
+    try await allocate(0..<bytes, mode: keepsSize, of: handle)
+  }
+
   /// Returns entries, and records the access to the directory.
   public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
     async throws(FileOperationError) -> [DirectoryEntry]

@@ -10,8 +10,8 @@ from random import randbytes
 
 import pytest
 
-from ..harness import get, run, wait
-from .files_node import DATA_LOST, ISSUES_FOUND, FilesNode, read, write
+from ..harness import free_port, get, run, wait
+from .files_node import DATA_LOST, ISSUES_FOUND, TRY_LATER, FilesNode, read, write
 from .test_power import remote_mount
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -331,3 +331,22 @@ def test_a_file_is_not_emptied_while_too_few_disks_are_online_to_write_it(folder
             os.rename(folder / f"away-{disk}", folder / disk)
         node.start()
         assert [read(path) for path in paths] == [b"old", b"old"]
+
+
+def test_deleted_files_do_not_give_way_to_an_upload_that_cannot_fit(folder):
+    address = f"127.0.0.1:{free_port()}"
+    with start(folder, ["size=4m"] * 3, {"files.http.listen": address}) as node:
+        files, large = store(node, 1), bytes(12 * MIB)
+        os.unlink(folder / "mnt/f0")
+        os.truncate(write(folder / "mnt/sparse", b""), len(large))
+        curl = ["curl", "-s", "-o", os.devnull, "-w", "%{http_code}", "-u", f"local:{node.key('local')}", f"{address}/sparse"]
+        for request in (
+            ["-T", node.source(large), "--expect100-timeout", "60"],
+            ["-X", "COPY", "-H", "Destination: /copy"],
+            ["-X", "POST", "-H", "Tus-Resumable: 1.0.0", "-H", f"Upload-Length: {len(large)}"],
+        ):
+            assert run(curl + request).stdout == "507"
+            assert "/f0" in node.files("restore")
+        node.store("/large", large, code=TRY_LATER)
+        node.files("restore", "/f0")
+        assert unreadable(node, files) == []

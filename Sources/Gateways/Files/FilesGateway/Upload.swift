@@ -44,6 +44,7 @@ public struct Upload: Sendable {
     var (part, checksum, size) = (Optional(request.data), CRC32(), UInt64(0))
     do {
       let handle = try await begin()
+      if request.hasSize { try await files.checkSpace(forUploadOf: request.size, to: handle) }
       while let data = part {
         data.withReadableBytes { checksum.update($0) }
         if !data.isEmpty { try await files.write(data, to: handle, at: size) }

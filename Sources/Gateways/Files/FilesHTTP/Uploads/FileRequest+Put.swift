@@ -19,6 +19,9 @@ extension FileRequest {
     try checkBody(exchange.bodyLength, maximum: maximum)
     let entry = try await writableEntry()
     return try await stage(for: entry, access(of: entry)) { file in
+      if case .exactly(let count) = exchange.bodyLength {
+        try await files.checkSpace(forUploadOf: UInt64(count), to: file.handle)
+      }
       try await receive(&exchange, at: 0, end: maximum) { bytes, offset in
         try await files.write(bytes, to: file.handle, at: offset)
       }

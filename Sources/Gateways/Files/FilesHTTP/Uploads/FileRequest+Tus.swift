@@ -82,7 +82,7 @@ extension FileRequest {
     let entry = try await request(of: upload).writableEntry()
     let (staged, file) = try await staging.createFile(for: entry, access(of: entry))
     do {
-      try await files.close(file.handle)
+      try await files.closing(file) { try await files.checkSpace(forUploadOf: length, to: file.handle) }
       let record = try await files.create(
         NewNode(.file, mode: 0o600), as: staged.recordName, in: staged.directory, as: .root)
       try await files.setExtendedAttribute(

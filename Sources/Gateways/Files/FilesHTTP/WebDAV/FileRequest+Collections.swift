@@ -257,6 +257,7 @@ extension FileRequest {
   }
 
   private func copyContent(of source: OpenedFile, to copy: OpenedFile) async throws {
+    try await files.checkSpace(forUploadOf: source.attributes.size, to: copy.handle)
     try await files.read(0..<Int64(source.attributes.size), of: source, into: contentMemory()) {
       bytes, offset in
       try server.checkNotRevoked(user)
