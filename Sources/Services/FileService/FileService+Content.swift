@@ -352,6 +352,27 @@ extension FileService {
     }
   }
 
+  /// Keeps the beginning of a file that has outgrown the disks, as a local disk does: a recording cannot be written again. The
+  /// caller holds the mutex, and is about to discard the buffer.
+  func commitStoredPart(of file: OpenFile) async {
+    guard lacksOnlySpace(for: file.coding), let end = file.withBuffer({ $0.storedEnd }) else { return }
+    do {
+      let old = try await inode(file.inode).attributes
+      // The whole old content is worth more than a part of its replacement.
+      let grows = file.withBuffer { $0.replacesContent } ? old.size == 0 : old.size < end
+      guard grows, old.links > 0 else { return }
+      // From here on a sync or a rename would find nothing that fails to be stored.
+      discarded.add(file.inode, cause: .noSpace)
+      let now = clock.now()
+      apply(to: file) { $0.truncate(to: end, time: now) }
+      try await commitLocked(file)
+    } catch {
+      logger.warning(
+        "keeping the stored part of a file failed",
+        ["inode": .describing(file.inode), "cause": .error(error)])
+    }
+  }
+
   private func fitsInPlaceOfOldContent(_ file: OpenFile) async throws(FileOperationError) -> Bool {
     let old = try await stripes(of: file.inode, from: 0).map { file.location(of: $0) }
     let bytes = file.withBuffer { buffer in

@@ -369,6 +369,9 @@ public final class FileService: Sendable {
     if commits || file.state.withLock({ $0.handles == 1 }) {
       do { try await commitLocked(file) } catch { failure = error }
     }
+    if failure?.number == .noSpace, file.state.withLock({ $0.handles == 1 }) {
+      await commitStoredPart(of: file)
+    }
     // The old content is about to come back.
     if failure != nil, let access = file.state.withLock({ $0.handles == 1 ? $0.formerAccess : nil }) {
       do { _ = try await change(.setAttributes(access, file.inode, .root)) } catch {

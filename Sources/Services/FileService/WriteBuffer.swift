@@ -262,6 +262,14 @@ struct WriteBuffer: Sendable {
     dirty.keys.contains { $0 < end } ? storingError : nil
   }
 
+  /// The offset at which newly stored stripes end and the first dirty one begins; nil if there is no such place.
+  var storedEnd: UInt64? {
+    guard storing.isEmpty, let first = dirty.keys.min(), first > 0, stored[first - 1] != nil else {
+      return nil
+    }
+    return first * stripeBytes
+  }
+
   /// Hands out a dirty stripe, whose chunks the driver writes. Then it calls `didStore` or `storingFailed`.
   mutating func takeForStoring(_ index: UInt64) -> (content: StripeBuffer, Effects)? {
     guard var content = dirty.removeValue(forKey: index) else { return nil }

@@ -350,3 +350,14 @@ def test_deleted_files_do_not_give_way_to_an_upload_that_cannot_fit(folder):
         node.store("/large", large, code=TRY_LATER)
         node.files("restore", "/f0")
         assert unreadable(node, files) == []
+
+
+def test_a_file_that_outgrows_the_disks_keeps_its_beginning(folder):
+    with start(folder, ["size=8m"] * 3, {"files.checkpoint_interval": "1h"}) as node:
+        content = randbytes(20 * MIB)
+        with pytest.raises(OSError, match="No space"):
+            write(folder / "mnt/recording", content)
+        node.wait_for_lines("written content discarded")
+        kept = node.retrieve("/recording")
+        assert len(kept) >= STRIPE and content.startswith(kept)
+        assert "No space" in run(["sync", folder / "mnt/recording"], code=1).stderr
