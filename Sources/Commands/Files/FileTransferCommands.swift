@@ -111,7 +111,7 @@ struct FileRetrieveCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    if output.count == 0 {
+    if output.count == 0 || Self.isStandardOutput(FilePath(output.value)) {
       return try await retrieve(console, showsProgress: false) { data, _ in try console.write(data.readable) }
     }
     let output = output.value
@@ -119,12 +119,25 @@ struct FileRetrieveCommand: DataCommand {
     // The new file takes the place of the old one, which must not be a device or a link.
     let target = FilePath(realPath(of: output) ?? output)
     let old = try FileError.nilIfNotFound { () throws(FileError) in try files.status(of: target) }
-    if let old, old.kind != .file { throw CommandFailure(.usage, "\(output) is not a regular file") }
+    if let old, old.kind != .file || Self.namesDescriptor(FilePath(output)) {
+      throw CommandFailure(.usage, "\(output) is not a regular file")
+    }
     let mode = old.map { FileMode(rawValue: $0.mode.rawValue & 0o777) } ?? .userFile
     try await target.writeWhole(mode: mode) { local in
       try await retrieve(console, showsProgress: true) { try local.write($0, at: $1) }
     }
     if !options.isJSON { try console.print("\(file.value) written to \(output)") }
+  }
+
+  private static func isStandardOutput(_ path: FilePath) -> Bool {
+    ["stdout", "1"].contains(path.name) && namesDescriptor(path)
+  }
+
+  /// True for paths such as /dev/stderr and /dev/fd/3. They lead to a file that the shell has opened, perhaps for appending, and
+  /// that must not be replaced.
+  private static func namesDescriptor(_ path: FilePath) -> Bool {
+    guard let directory = realPath(of: path.parent.string) else { return false }
+    return directory == "/dev" || directory == realPath(of: "/proc/self/fd")
   }
 
   private func retrieve(

@@ -144,6 +144,15 @@ def test_retrieving_keeps_pipes_links_and_modes(node):
     assert (os.path.islink(link), os.stat(private).st_mode & 0o777, read(private)) == (True, 0o600, b""), "links and modes stay"
 
 
+def test_retrieving_to_a_descriptor_keeps_the_file_that_it_appends_to(node):
+    node.store("/new", b"new")
+    target = write(node.folder / "appended", "old ")
+    for path, descriptor, code in (("/dev/stdout", 1, 0), ("/dev/fd/3", 3, USAGE)):
+        retrieve = [VARVE, "files", "retrieve", "/new", path, *node.arguments()]
+        run(["sh", "-c", f'"$@" {descriptor}>> "$0"', target, *retrieve], cwd=node.folder, code=code)
+        assert read(target) == b"old new"
+
+
 def store_many(node):
     """Stores files of various sizes at once. Returns their content by path, and their IDs."""
     files = {f"/many/{size}": randbytes(size) for size in (512, 1024, 1536, 2047, 200 << 10, 1 << 20)} | {"/new": b""}
