@@ -24,6 +24,41 @@ struct DiskPlaces: Sendable {
     }
   }
 
+  /// Refuses a disk in a mount of `varve mount`. The kernel does not show whose files that has, and they may be this node's own.
+  static func requireOutsideRemoteMounts(_ path: FilePath) async throws(FileOperationError) {
+    let devices: [UInt64]?
+    do { devices = try await readUnlessStalled { devicesOfMounts() } } catch {
+      throw FileOperationError(error)
+    }
+    guard let devices, !devices.isEmpty, let device = try await Place(path).device, devices.contains(device)
+    else { return }
+    throw FileOperationError(.invalid, "\(path) is inside a mount of Varve: choose another directory")
+  }
+
+  private static let mountTableBytesMaximum = 4 << 20
+
+  /// Blocks. Without /proc there is no evidence against a disk.
+  private static func devicesOfMounts() -> [UInt64] {
+    var table = ByteBuffer()
+    do {
+      let file = try LocalFileSystem().open("/proc/self/mountinfo", .read)
+      try file.read(into: &table, count: mountTableBytesMaximum, at: 0)
+      try file.close()
+    } catch {
+      return []
+    }
+    return String(decoding: [UInt8](table), as: UTF8.self).split(separator: "\n").compactMap {
+      line -> UInt64? in
+      let fields = line.split(separator: " ")
+      // The third field is the device, whose major number is 0 for FUSE.
+      guard fields.dropFirst(3).contains("fuse.varve"), let minor = UInt64(fields[2].dropFirst(2)) else {
+        return nil
+      }
+      // This is the encoding of makedev(3).
+      return (minor >> 8) << 20 | minor & 0xff
+    }
+  }
+
   /// Refuses a disk below a mount point of /etc/fstab that is empty, because nothing is mounted there. Its chunks would go to
   /// the file system beneath, and the next mount would hide them.
   static func requireMounted(_ path: FilePath) async throws(FileOperationError) {
@@ -124,6 +159,9 @@ private struct Place: Sendable {
       directory = FilePath("\(directory)/..")
     }
   }
+
+  /// The file system in which it is, or would be created.
+  var device: UInt64? { lineage.first?.device }
 
   /// Also true for the same directory.
   func contains(_ other: Place) -> Bool {

@@ -80,6 +80,9 @@ public struct DiskRegistry: Sendable {
     let (path, known) = (FilePath(disk.path), try await disks())
     try await places.requireOutsideMounts(path)
     try await DiskPlaces.requireMounted(path)
+    if !adopts && !known.contains(where: { $0.path == disk.path }) {
+      try await DiskPlaces.requireOutsideRemoteMounts(path)
+    }
     // A disk that exists already may be replaced and recovered, wherever it is.
     if adopts || known.contains(where: { $0.name == disk.name }) { return }
     try await places.requireApart(path, from: known.map { ($0.name, FilePath($0.path)) })

@@ -361,3 +361,9 @@ def test_a_file_that_outgrows_the_disks_keeps_its_beginning(folder):
         kept = node.retrieve("/recording")
         assert len(kept) >= STRIPE and content.startswith(kept)
         assert "No space" in run(["sync", folder / "mnt/recording"], code=1).stderr
+
+
+def test_a_disk_inside_a_remote_mount_is_refused(folder):
+    with start(folder, [None] * 3) as node, remote_mount(node) as (remote, _):
+        assert "is inside" in node.command("files", "disk", "add", "new", remote / "new/chunks", code=None).stderr
+        assert os.listdir(remote) == []
