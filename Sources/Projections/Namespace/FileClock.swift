@@ -13,6 +13,9 @@ public final class FileClock: Sendable {
 
   public func now() -> Timestamp { now(notBefore: 0) }
 
+  /// Makes all further times later than one of an earlier run.
+  public func advance(past time: Timestamp) { last.max(time.nanoseconds, ordering: .relaxed) }
+
   /// - Parameter minimum: nanoseconds since 1970.
   func now(notBefore minimum: Int64) -> Timestamp {
     last.max(max(time.wall.nanoseconds, minimum) - 1, ordering: .relaxed)

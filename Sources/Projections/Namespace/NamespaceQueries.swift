@@ -1,6 +1,6 @@
 public import Core
 public import Database
-import Runtime
+public import Runtime
 
 /// Queries to the tables of the file system within one snapshot.
 public struct NamespaceQueries {
@@ -302,6 +302,14 @@ public struct NamespaceQueries {
     try await tables.first(
       "SELECT CAST(coalesce(SUM(i.stored_bytes), 0) AS INTEGER) FROM deleted_files d JOIN inodes i ON i.inode = d.inode"
     ) { row throws(DatabaseError) in UInt64(clamping: try row.take(Int.self)) } ?? 0
+  }
+
+  /// The time of the last change of any inode.
+  public func lastChange() async throws(DatabaseError) -> Timestamp {
+    let nanoseconds = try await tables.first("SELECT coalesce(MAX(changed_ns), 0) FROM inodes") {
+      row throws(DatabaseError) in try row.take(Int.self)
+    }
+    return Timestamp(nanoseconds: Int64(nanoseconds ?? 0))
   }
 
   // MARK: Extended attributes

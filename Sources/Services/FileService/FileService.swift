@@ -126,10 +126,28 @@ public final class FileService: Sendable {
   public func start(isRecovery: Bool = false) async throws(FileOperationError) {
     logCopies?.follow(policies)
     await logCopies?.update()
+    try await continueClock()
     try await CrashRecovery(self).run(isRecovery: isRecovery)
     let isReadOnly = checkpointer.hasUndecidedWrites && !isRecovery
     state.withLock { $0.isReadOnly = isReadOnly }
     try await beginServing()
+  }
+
+  /// One day. Without a limit, a clock that was once years ahead would keep the times of all new files there.
+  private static let clockLagNanosecondsMaximum: Int64 = 86_400_000_000_000
+
+  /// Keeps the times and versions in chunks rising across a restart, since `recover` finds the newest content by them.
+  private func continueClock() async throws(FileOperationError) {
+    let last = try await read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.lastChange()
+    }
+    guard last.nanoseconds - time.wall.nanoseconds <= Self.clockLagNanosecondsMaximum else {
+      return logger.warning(
+        "files were changed in the future",
+        ["changed": .describing(last), "hint": "check the system's clock"])
+    }
+    clock.advance(past: last)
+    state.withLock { $0.lastVersion = max($0.lastVersion, UInt64(clamping: last.nanoseconds / 1000)) }
   }
 
   func beginServing() async throws(FileOperationError) {

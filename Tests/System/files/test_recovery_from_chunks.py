@@ -9,6 +9,7 @@ from random import randbytes
 import pytest
 
 from ..harness import run
+from ..harness.clock import Clock
 from .files_node import DATA_LOST, FilesNode, read, write
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -181,3 +182,19 @@ def test_without_a_log_stripes_that_were_cut_off_do_not_return(node, mount):
     node.files("recover")
     node.start()
     assert {path: read(path) for path in files} == files
+
+
+def test_the_newest_content_is_recovered_after_a_start_with_the_clock_behind(folder, mount):
+    clock = Clock(folder)
+    clock.control()
+    clock.advance(7200)
+    with FilesNode.with_disks(folder, 3, SETTINGS) as node:
+        for content, environment in ((b"old", clock.environment), (b"new", None)):
+            node.start(env=environment)
+            (mount / "file").unlink(missing_ok=True)
+            write(mount / "file", content)
+            node.stop()
+        shutil.rmtree(node.data)
+        node.remove_log_copies()
+        node.files("recover")
+        assert node.retrieve("/file") == b"new"
