@@ -79,7 +79,8 @@ package struct FilesFeature: NodeFeature {
       warnOfMissingDisks(of: chunks, for: service.policies.standard, logger)
     }
     let administrator = FileAdministrator(
-      service, disks: registry, addresses: configuration.addresses.map { "\($0)" })
+      service, disks: registry, addresses: configuration.addresses.map { "\($0)" },
+      logHealth: scope.context.health.component(LogFeature.name))
     scope.onStop { _ in await service.stop() }
     scope.spawn { await service.maintain() }
     scope.spawn { await chunks.monitorDisks() }

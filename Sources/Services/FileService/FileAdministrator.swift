@@ -6,6 +6,7 @@ import Disk
 public import FileInterface
 import Log
 public import Namespace
+public import Observability
 import Projections
 import Runtime
 
@@ -15,16 +16,18 @@ public struct FileAdministrator: FileAdministration {
   let disks: DiskRegistry
   /// Host and port of the API, in order of preference.
   let addresses: [String]
+  private let logHealth: HealthComponent
 
   private var cluster: DomainService<ClusterDomain> { disks.cluster }
   private var node: NodeID { disks.node }
   /// The client that makes changes, so that all others learn of them.
   private static let client = UUID(high: 0, low: 0)
 
-  public init(_ service: FileService, disks: DiskRegistry, addresses: [String]) {
+  public init(_ service: FileService, disks: DiskRegistry, addresses: [String], logHealth: HealthComponent) {
     self.service = service
     self.disks = disks
     self.addresses = addresses
+    self.logHealth = logHealth
   }
 
   // MARK: Files
@@ -289,7 +292,12 @@ public struct FileAdministrator: FileAdministration {
   }
 
   public func problems() async -> [String] {
-    await RedundancyMonitor(service).problems() + (disks.clusterDisks?.problems ?? [])
+    var problems = await RedundancyMonitor(service).problems() + (disks.clusterDisks?.problems ?? [])
+    // A data directory that hangs returns no errors, so only the log's watchdog notices it.
+    if logHealth.state != .starting, case .notReady(let reason) = logHealth.state {
+      problems.append("the log is not ready: \(reason)")
+    }
+    return problems
   }
 
   public func nodes() async throws(FileOperationError) -> [FileServiceNode] {

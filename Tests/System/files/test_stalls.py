@@ -11,7 +11,7 @@ import pytest
 from ..harness import PATIENCE
 from ..harness.disks import LoopDisk
 from ..harness.web import get
-from .files_node import FilesNode, read, write
+from .files_node import ISSUES_FOUND, FilesNode, read, write
 from .test_disks import FAST_CHECKS, SETTINGS, STRIPE, compare, fill, finish, is_clean, start, states
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -81,6 +81,18 @@ def test_a_node_starts_and_stops_with_a_frozen_disk(folder):
     disks[0].unmount()
     compare(node.start(), files)
     node.stop()
+
+
+@pytest.mark.needs("loop")
+def test_the_health_check_reports_a_frozen_data_directory(folder):
+    disk = LoopDisk(folder / "data", 64 << 20)
+    with start(folder, 3) as node, concurrent.futures.ThreadPoolExecutor(1) as executor:
+        with disk.frozen():
+            created = executor.submit(os.mkdir, folder / "mnt/new")
+            node.wait_until("the watchdog", lambda: not node.is_ready())
+            assert "the log is not ready" in node.files("health-check", code=ISSUES_FOUND)
+        created.result(PATIENCE)
+        node.wait_until("good health", lambda: node.command("files", "health-check", code=None).stdout == "OK\n")
 
 
 @contextlib.contextmanager
