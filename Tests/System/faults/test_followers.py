@@ -86,6 +86,21 @@ def test_a_follower_serves_no_space_beyond_a_gap(sync_nodes):
     assert not subscribed()
 
 
+def test_a_follower_that_has_missed_a_revocation_refuses_the_ucan(sync_nodes):
+    leader, follower = sync_nodes
+    alice, eve, space = Client(leader.start(), "alice"), Client(follower.start(), "eve"), str(uuid.uuid4())
+    alice.call("space.create", id=space, root_public_key=compressed(alice.key))
+    own, given = alice.gives(alice, "/space/admin", space), alice.gives(eve, "/space/write", space)
+    assert eve.push(b"personal")["ok"]
+    assert isinstance(eve.call("membership.list", space=space, ucan=given), dict)
+    leader.stop()
+    del leader.settings["grpc.listen"]
+    admin, digest = Client(leader.start(), "alice"), hashlib.sha256(given.encode())
+    assert admin.call("membership.revoke", space=space, ucan=own, ucan_cid=digest.hexdigest()) == {}
+    assert eve.pull() == [b"personal"]
+    assert eve.call("membership.list", space=space, ucan=given) == "internal"
+
+
 def test_a_rebuild_passes_only_the_gaps_that_were_accepted(folder):
     node = Node(folder)
     for name in ("anna", "ben", "carl", "dora"):
