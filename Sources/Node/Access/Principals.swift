@@ -290,29 +290,39 @@ package final class Principals: Sendable {
     let reader: Reader = { tables throws(DatabaseError) in try await StoredPrincipal.all(in: tables) }
     if isFollower {
       let replica = try await projections.follow(domain)
-      try await applyRevocations(before: end) { try replica.events(from: $0) }
-      return (try await replica.read(atLeast: end, reader), end.next, try replica.events(from: end))
-    }
-    let service = try await projections.open(domain)
-    try await applyRevocations(before: end) { try service.events(from: $0) }
-    return (try await service.read(atLeast: end, reader), end.next, try service.events(from: end))
-  }
-
-  /// Removes the principals that the log has revoked since the last call. It does not need the tables, which lack these events while
-  /// their disk is full.
-  private func applyRevocations(
-    before end: ConsistencyToken, in events: (ConsistencyToken) throws -> EventFeed<AccessEvent>
-  ) async throws {
-    var feed = try events(revokedThrough.withLock { $0 } ?? end)
-    while feed.position.next < end.next {
-      do {
-        for case .revoked(let event) in try await feed.nextAppended() { remove(event.name) }
-      } catch {
-        if !Task.isCancelled { removeAll() }
-        throw error
+      return try await read(before: end, events: replica.events) {
+        try await replica.read(atLeast: end, reader)
       }
     }
+    let service = try await projections.open(domain)
+    return try await read(before: end, events: service.events) {
+      try await service.read(atLeast: end, reader)
+    }
+  }
+
+  /// Reads the principals from the tables. Those that the log has revoked since the last call are removed first, because the tables
+  /// lack these events while their disk is full.
+  private func read(
+    before end: ConsistencyToken, events: (ConsistencyToken) throws -> EventFeed<AccessEvent>,
+    tables: () async throws -> [StoredPrincipal]
+  ) async throws -> Loaded {
+    var feed = try events(revokedThrough.withLock { $0 } ?? end)
+    var isComplete = false
+    defer { if !isComplete && !Task.isCancelled { removeAll() } }
+    do {
+      while feed.position.next < end.next {
+        for case .revoked(let event) in try await feed.nextAppended() { remove(event.name) }
+      }
+      revokedThrough.withLock { $0 = end }
+      isComplete = true
+    } catch {
+      // A reader passes older batches on its way to an offset. Damage there hides nothing if the tables have all events.
+      guard case .log(.damaged) = error else { throw error }
+    }
+    let loaded: Loaded = (try await tables(), end.next, try events(end))
     revokedThrough.withLock { $0 = end }
+    isComplete = true
+    return loaded
   }
 
   /// For events that this node cannot get, since they may have revoked any principal.

@@ -9,6 +9,8 @@ from ..harness import PATIENCE, Node, free_port
 from ..harness.disks import LoopDisk
 from .test_access import CLUSTER_DENIED, GROUP_DENIED, TRANSACTION_DENIED, KafkaUser, LogUser, access_settings, port
 from .test_flipped_bits import COORDINATOR_NOT_AVAILABLE, RECORD, Client, flip_batch, health, segment
+from .test_principals import access, api
+from .test_tables import flip
 
 INVALID_GROUP_ID, INVALID_REQUEST, INVALID_PRODUCER_EPOCH, STORAGE_ERROR = 24, 42, 47, 56
 
@@ -118,6 +120,15 @@ def test_principals_that_cannot_be_read_keep_their_names(folder):
     assert "never copy it over a partition" in node.run("log", "repair", "varve.access", code=65).stderr
     node.run("log", "repair", "varve.access", "--yes")
     assert "revoke it again" in node.run("replay", "--projection", "access", "--accept-loss").stderr
+
+
+def test_a_revocation_after_old_damage_leaves_the_other_principals(folder):
+    with Node(folder).start() as node:
+        secrets = [access(node, "add", name, "--right=manage") for name in ("anna", "ben")]
+        flip(segment(node, "varve.access"), RECORD)
+        revocation = node.run("access", "revoke", "anna", code=None)
+        assert [api(node, secret, path="/overview")[0] for secret in secrets] == [401, 200]
+        assert revocation.returncode == 0
 
 
 @pytest.mark.parametrize("lost", [["orders", "invoices"], ["orders"]], ids=["second-partition", "beginning"])
