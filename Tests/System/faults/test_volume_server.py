@@ -520,6 +520,20 @@ def test_shards_keep_their_deletions_beside_an_unchanged_or_decoded_volume(folde
         server.call("VolumeEcShardsToVolume", volume)
 
 
+def test_a_decoded_volume_gets_the_later_deletions_of_its_shards(folder):
+    server, volume = Server(folder), message((1, 1))
+    for fid in (MINE, THEIRS, THIRD):
+        server.put(fid, b"old")
+    server.replace_by_shards()
+    server.call("VolumeEcShardsToVolume", volume)
+    assert server.ask("DELETE", MINE)[0] == 202
+    server.call("VolumeMount", volume)
+    assert server.ask("GET", MINE)[0] == 404
+    server.call("VolumeEcBlobDelete", message((1, 1), (3, 2)))
+    server.call("VolumeEcShardsDelete", message((1, 1), (3, bytes(range(14)))))
+    assert [server.ask("GET", fid)[0] for fid in (MINE, THEIRS, THIRD)] == [404, 404, 200]
+
+
 def test_the_same_data_is_stored_again_if_anything_else_differs(folder):
     server = Server(folder)
     uploads = [

@@ -64,9 +64,17 @@ extension ErasureStore {
       try await lowPriorityParts.pool.onShards { [self] () throws(ErasureError) in
         try requireCurrent(directories.paths)
       }
-      let outcome = try await VolumeDecoder(lowPriorityParts).run(
-        directories.paths, otherDirectories: directories.others,
-        without: open.reduce(into: []) { $0.formUnion($1.shardIndex.deleted) })
+      let earlier = lateDeletions.withLock { $0.updateValue([], forKey: id) }
+      let outcome: VolumeDecoder.Outcome
+      do throws(ErasureError) {
+        outcome = try await VolumeDecoder(lowPriorityParts).run(
+          directories.paths, otherDirectories: directories.others,
+          without: open.reduce(into: []) { $0.formUnion($1.shardIndex.deleted) })
+      } catch {
+        // The volume of an earlier decoding may still be mounted later.
+        lateDeletions.withLock { $0[id] = earlier?.union($0[id] ?? []) }
+        throw error
+      }
       let failure = outcome.liveBytes < outcome.dataBytes ? await vacuum(directories.paths) : nil
       onChange(.decoded(id))
       return failure

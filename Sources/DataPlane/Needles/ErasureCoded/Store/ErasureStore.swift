@@ -27,6 +27,9 @@ public final class ErasureStore: Sendable {
   let lowPriorityParts: VolumeDependencies
   let onChange: @Sendable (ShardChange) -> Void
   let locks = KeyedMutex<VolumeID>()
+  /// The deletions that shards have taken since their decoding began, and that the decoded volume still lacks. They need not be
+  /// durable: after a restart the shards serve the volume, and are decoded again.
+  let lateDeletions = LockedValue<[VolumeID: Set<NeedleID>]>([:])
   /// The entries of a volume are in the order of their directories.
   private let table = LockedValue<[VolumeID: [MountedShards]]>([:])
 
@@ -93,6 +96,7 @@ public final class ErasureStore: Sendable {
       let remaining = table[entry.volume.id, default: []].filter { $0.location !== entry.location }
       table[entry.volume.id] = remaining.isEmpty ? nil : remaining
     }
+    if shards(of: entry.volume.id).isEmpty { lateDeletions.withLock { $0[entry.volume.id] = nil } }
     entry.volume.close()
     countShards(in: entry.location)
   }
@@ -161,6 +165,18 @@ extension ErasureStore {
     try await volume.delete(needle)
     // Every directory has a journal, so that the deletion survives the loss of another disk.
     try await applyDeletions([needle], to: id)
+    lateDeletions.withLock { _ = $0[id]?.insert(needle) }
+    do { try await applyLateDeletions(to: id) } catch { throw .needle(error) }
+  }
+
+  /// Deletes those needles from a decoded volume that were deleted from its shards too late for the decoding. Does nothing
+  /// unless the volume is mounted.
+  public func applyLateDeletions(to id: VolumeID) async throws(NeedleError) {
+    guard let needles = lateDeletions.withLock({ $0[id] }), !needles.isEmpty, let volume = volumes.volume(id)
+    else { return }
+    for needle in needles.sorted() { _ = try await volume.delete(needle) }
+    try await volume.sync()
+    lateDeletions.withLock { $0[id]?.subtract(needles) }
   }
 
   /// Applies deletions that another server has recorded.

@@ -44,6 +44,7 @@ extension VolumeService {
     let id = VolumeID(rawValue: request.volumeID)
     try await attempt(notFound: "volume \(id) not found on disk") { () async throws(NeedleError) in
       try await server.store.mount(id)
+      try await server.shards.applyLateDeletions(to: id)
     }
     return VolumeServerPb_VolumeMountResponse()
   }

@@ -239,7 +239,10 @@ extension VolumeService {
       }
     }
     if existing != nil {
-      try await attempt { () async throws(NeedleError) in try await server.store.mount(id) }
+      try await attempt { () async throws(NeedleError) in
+        try await server.store.mount(id)
+        try await server.shards.applyLateDeletions(to: id)
+      }
     }
     if let decodingError { throw decodingError }
   }
