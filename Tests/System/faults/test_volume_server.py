@@ -5,6 +5,7 @@ import gzip
 import hmac
 import http.client
 import json
+import re
 import socket
 import struct
 import zlib
@@ -212,6 +213,17 @@ def test_a_flipped_bit_among_the_deletions_of_shards_deletes_no_other_needle(fol
     server.start()
     assert [server.ask("GET", fid)[0] for fid in (THEIRS, THIRD)] == [404, 200]
     assert (folder / "1.ecj").read_bytes() == (2).to_bytes(8)
+
+
+def test_a_flipped_shard_count_leaves_the_needles_readable(folder):
+    server, description = Server(folder), folder / "1.vif"
+    server.put(MINE, b"safe")
+    server.replace_by_shards()
+    server.process.stop()
+    description.write_text(re.sub(r'("dataShards": *)10', r"\g<1>18", description.read_text()))
+    (folder / "1.ec00").unlink()
+    server.start()
+    assert server.ask("GET", MINE) == (200, b"safe")
 
 
 def test_a_new_or_copied_volume_leaves_the_description_of_its_shards(folder):

@@ -191,8 +191,31 @@ public final class ErasureVolume: Sendable {
 extension VolumePaths {
   /// The description of an erasure-coded volume, which is beside the shards or beside the index.
   func shardInfo(_ files: any FileSystem) throws(NeedleError) -> VolumeInfo? {
-    if let info = try VolumeInfo.load(files, from: path(.info)) { return info }
-    return try VolumeInfo.load(files, from: indexDirectory / path(.info).name)
+    var info = try VolumeInfo.load(files, from: path(.info))
+    if info == nil { info = try VolumeInfo.load(files, from: indexDirectory / path(.info).name) }
+    if let described = info, let counts = correctedCounts(of: described, files) {
+      info?.shards?.dataShards = UInt32(counts.data)
+      info?.shards?.parityShards = UInt32(counts.parity)
+    }
+    return info
+  }
+
+  /// The counts in the file of checksums, if one count is all that the description disagrees on. That file has a checksum of its
+  /// own, and the description has none. Any further difference means that the file is left from another encoding.
+  private func correctedCounts(of info: VolumeInfo, _ files: any FileSystem) -> ShardCounts? {
+    do {
+      let file = try files.contents(of: shardChecksumsPath, bytesMaximum: ShardChecksums.fileBytesMaximum)
+      guard let shards = info.shards, let checksums = try ShardChecksums.parse(file) else { return nil }
+      let counts = checksums.counts
+      guard (Int(shards.dataShards) == counts.data) != (Int(shards.parityShards) == counts.parity),
+        shards.blockBytes == checksums.blockBytes,
+        try ShardLayout(info, counts, id, shardBytes: nil).shardBytes == checksums.rows.first?.shardBytes
+      else { return nil }
+      return counts
+    } catch {
+      // The checksums are optional, and the operations that use them report a file that cannot be read.
+      return nil
+    }
   }
 }
 
