@@ -39,10 +39,9 @@ public struct ShardJournal: Sendable {
   /// Corrects a flipped bit in the journal at `path`, which may not exist, and returns its entries.
   public static func repair(_ files: any FileSystem, at path: FilePath) throws(FileError) -> [NeedleID] {
     func read(_ path: FilePath) throws(FileError) -> ByteBuffer {
-      do { return try files.contents(of: path, bytesMaximum: fileBytesMaximum) } catch {
-        guard error.isNotFound else { throw error }
-        return ByteBuffer()
-      }
+      try FileError.nilIfNotFound { () throws(FileError) in
+        try files.contents(of: path, bytesMaximum: fileBytesMaximum)
+      } ?? ByteBuffer()
     }
     var ids = needles(in: try read(path))
     guard !ids.isEmpty, let (index, id) = correction(of: ids, by: try read(checksumPath(of: path))) else {
