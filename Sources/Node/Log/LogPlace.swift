@@ -1,5 +1,6 @@
 import CommandLine
 import Configuration
+import Core
 import Disk
 import DomainLogs
 import GRPC
@@ -77,9 +78,35 @@ extension NodeConfiguration {
 
   /// Throws on a node that follows another, for commands that would work on its own, unused log.
   package func requireOwnEvents(hint: String = "run this command there") throws {
-    guard let leader = follow.node else { return }
+    guard let leader = follow.node else { return try FollowerMarker(self).requireAbsent(hint: hint) }
     throw CommandFailure(
       .configuration, "follow.node is set: the events are in the log of \(leader)", hint: hint)
+  }
+}
+
+/// The file that marks a data directory whose node last ran with `follow.node`. A command need not have the node's configuration,
+/// and would otherwise report success for a change to a log that nothing reads.
+struct FollowerMarker: Sendable {
+  private let path: FilePath
+  private let text: String?
+
+  init(_ configuration: NodeConfiguration) {
+    path = configuration.dataPath / "followed-node"
+    text = configuration.follow.node.map { "\($0)\n" }
+  }
+
+  /// Writes or removes the file. The caller is the node, and holds the lock of the data directory.
+  func update() throws {
+    let files = LocalFileSystem()
+    if let text { return try files.replace(atomically: path, with: ByteBuffer(text)) }
+    if try files.exists(path) { try files.removeDurably(path) }
+  }
+
+  fileprivate func requireAbsent(hint: String) throws {
+    guard try LocalFileSystem().exists(path) else { return }
+    throw CommandFailure(
+      .configuration, "this node follows another: the events are in the log of the node that \(path) names",
+      hint: "\(hint); if this node no longer follows it, delete that file")
   }
 }
 

@@ -14,7 +14,7 @@ from ..kafka.broker import Broker
 from ..sync.accounts import IdentityProvider
 from .test_principals import access, api
 from .test_sync_server import Client, Server
-from .test_tables import CATALOGUE, TOKEN, flip, leader_and_follower, wait_until_not_ready, wait_until_ready
+from .test_tables import BAD_CONFIGURATION, CATALOGUE, TOKEN, flip, leader_and_follower, wait_until_not_ready, wait_until_ready
 from .test_unseen_events import give_foreign_events
 
 
@@ -99,6 +99,16 @@ def test_a_follower_that_has_missed_a_revocation_refuses_the_ucan(sync_nodes):
     assert admin.call("membership.revoke", space=space, ucan=own, ucan_cid=digest.hexdigest()) == {}
     assert eve.pull() == [b"personal"]
     assert eve.call("membership.list", space=space, ucan=given) == "internal"
+
+
+def test_commands_leave_the_unused_log_of_a_stopped_follower_alone(folder):
+    _, as_follower = leader_and_follower()
+    node = Node(folder, as_follower).start()
+    node.stop()
+    for words in (["access", "add", "anna"], ["cluster", "init", "lake"], ["log", "topic", "create", "jobs"]):
+        assert "this node follows another" in node.run(*words, code=BAD_CONFIGURATION).stderr
+    with Node(folder).start() as node:
+        access(node, "add", "anna")
 
 
 def test_a_rebuild_passes_only_the_gaps_that_were_accepted(folder):
