@@ -47,8 +47,9 @@ actor SimulatedLeader {
       ChunkStoreConfiguration(generation: UUID(high: 1, low: 1)), pool: pool, time: time)
     var disks: [HeldDisk] = []
     for holder in environment.holders {
-      // Its clock stands still, so no holder is away for long enough to count as offline.
-      let client = HolderClient(of: holder.marker.nodeID, holder, epoch: epoch, time: ManualTime())
+      let clock = HeartbeatTime()
+      let client = HolderClient(of: holder.marker.nodeID, holder, epoch: epoch, time: clock)
+      clock.heartbeat.withLock { $0 = { [weak client] in await client?.sendHeartbeat() } }
       if epoch == 1 { try await client.initialize(holder.marker) }
       disks.append(HeldDisk(holder.disk, marker: holder.marker, holder: client))
     }
@@ -149,5 +150,19 @@ private struct SkippingTime: TimeSource {
 
   func sleep(until deadline: MonotonicInstant) async throws(CancellationError) {
     if deadline > monotonic { time.advance(by: deadline.since(monotonic)) }
+  }
+}
+
+/// A clock that stands still, so that no holder is away for long enough to count as offline. A call that waits for its holder gets
+/// the next heartbeat at once.
+private struct HeartbeatTime: TimeSource {
+  let heartbeat = LockedValue<@Sendable () async -> Void>({})
+  private let time = ManualTime()
+
+  var monotonic: MonotonicInstant { time.monotonic }
+  var wall: Timestamp { time.wall }
+
+  func sleep(until deadline: MonotonicInstant) async throws(CancellationError) {
+    await heartbeat.withLock { $0 }()
   }
 }
