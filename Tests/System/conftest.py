@@ -25,7 +25,6 @@ pytest.register_assert_rewrite(
 LONG_TIMEOUT_SECONDS = 3600
 ABILITIES = {
     "root": lambda: os.geteuid() == 0,
-    "tun": lambda: os.access("/dev/net/tun", os.R_OK | os.W_OK),
     "fuse": lambda: os.access("/dev/fuse", os.R_OK | os.W_OK),
     "loop": lambda: os.geteuid() == 0 and os.access("/dev/loop-control", os.R_OK | os.W_OK),
     # For temporary files. stat(1) has one name for ext2, ext3 and ext4.

@@ -29,33 +29,38 @@ public struct ChunkScan: AsyncSequence, Sendable {
 
   /// The longest batch.
   public static let batchMaximum = 1000
+  /// The directories of a holder that are listed at the same time, so that they share a round trip.
+  fileprivate static let remoteListings = 16
 
   public struct AsyncIterator: AsyncIteratorProtocol {
     private let scan: ChunkScan
-    private var topDirectory: Int
-    private var folders: ArraySlice<String> = []
+    /// Those that are not listed yet, the next one last.
+    private var directories: [String]
+    private var listings: ArraySlice<(names: [ChunkFileName], folders: [String])> = []
     private var names: ArraySlice<ChunkFileName> = []
 
     fileprivate init(_ scan: ChunkScan) {
       self.scan = scan
-      topDirectory = scan.topDirectories.lowerBound
+      directories = scan.topDirectories.reversed().map(FolderHash.directoryName)
     }
 
     /// Reads the headers of the next files.
     public mutating func next() async throws(ChunkError) -> [FoundChunk]? {
       while true {
         if Task.isCancelled { throw .notRun(.cancelled) }
-        let batch = Array(names.prefix(ChunkScan.batchMaximum))
-        names = names.dropFirst(batch.count)
-        let chunks = batch.isEmpty ? [] : try await scan.store.readHeaders(batch, on: scan.disk)
-        if !chunks.isEmpty { return chunks }
-        if let folder = folders.popFirst() {
-          names = try await scan.store.chunkNames(in: folder, on: scan.disk).names[...]
-        } else if scan.topDirectories.contains(topDirectory) {
-          let directory = FolderHash.directoryName(topDirectory)
-          let found = try await scan.store.chunkNames(in: directory, on: scan.disk)
-          (names, folders) = (found.names[...], found.folders[...])
-          topDirectory += 1
+        if !names.isEmpty {
+          let batch = Array(names.prefix(ChunkScan.batchMaximum))
+          names = names.dropFirst(batch.count)
+          let chunks = try await scan.store.readHeaders(batch, on: scan.disk)
+          if !chunks.isEmpty { return chunks }
+        } else if let listing = listings.popFirst() {
+          names = listing.names[...]
+          directories += listing.folders.reversed()
+        } else if !directories.isEmpty {
+          let next = Array(
+            directories.suffix(scan.store.isInCluster ? ChunkScan.remoteListings : 1).reversed())
+          directories.removeLast(next.count)
+          listings = try await scan.store.list(next, on: scan.disk)[...]
         } else {
           return nil
         }
@@ -77,10 +82,12 @@ extension ChunkStore {
     return ChunkScan(store: self, disk: disk, topDirectories: topDirectories)
   }
 
-  fileprivate func chunkNames(
-    in directory: String, on disk: DiskNumber
-  ) async throws(ChunkError) -> (names: [ChunkFileName], folders: [String]) {
-    try await onDisk(disk) { disk throws(ChunkError) in try await disk.list(directory) }
+  fileprivate func list(
+    _ directories: [String], on disk: DiskNumber
+  ) async throws(ChunkError) -> [(names: [ChunkFileName], folders: [String])] {
+    try await concurrently(directories) { [self] directory throws(ChunkError) in
+      try await onDisk(disk) { disk throws(ChunkError) in try await disk.list(directory) }
+    }.map { result throws(ChunkError) in try result.get() }
   }
 
   fileprivate func readHeaders(

@@ -364,11 +364,11 @@ def destroy(cluster, node):
     cluster.wait_for_redundancy()
 
 
-@pytest.mark.needs("root", "fuse", "loop", "tun")
+@pytest.mark.needs("root", "fuse", "loop")
 @pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
-def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, seed, duration):
+def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, seed, duration, long):
     choices, faults = random.Random(seed), [cut_off, cut_all_power, pause, kill, destroy]
-    with FileHosts(folder, count, delay=0.002) as cluster:
+    with FileHosts(folder, count, delay=0.002 if long else 0) as cluster:
         cluster.start().wait_for_disks()
         mounts = [cluster.mount("one", cluster.nodes), cluster.mount("other", cluster.nodes[::-1])]
         command = [sys.executable, "-m", "Tests.System.mount.chaos", *(mount.path for mount in mounts), "--processes=4"]
@@ -387,6 +387,4 @@ def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, s
             cluster.settle()
         for mount in mounts:
             mount.stop()
-        # Each search for orphans takes a thousand round trips for each disk.
-        cluster.network.end_delay()
         cluster.verify()

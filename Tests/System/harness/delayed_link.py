@@ -1,6 +1,6 @@
 """delayed_link.py SECONDS ONE OTHER: creates two network interfaces, and passes frames between them after a delay.
 
-It takes the place of netem, which not every kernel has. SIGUSR1 ends the delay.
+It takes the place of netem, which not every kernel has.
 """
 
 import collections
@@ -8,7 +8,6 @@ import contextlib
 import fcntl
 import os
 import select
-import signal
 import struct
 import sys
 import time
@@ -25,11 +24,6 @@ def create_interface(name):
 
 
 def forward(delay, one, other):
-    def end_delay(*_):
-        nonlocal delay
-        delay = 0
-
-    signal.signal(signal.SIGUSR1, end_delay)
     print("link ready", flush=True)
     targets, frames = {one: other, other: one}, collections.deque()
     while True:

@@ -4,7 +4,6 @@ import contextlib
 import ctypes
 import ipaddress
 import os
-import signal
 import socket
 import sys
 import threading
@@ -74,11 +73,11 @@ class Host:
 class Network:
     """A switch that connects the test with hosts.
 
-    A packet takes at least `delay` seconds from one host to another. Tests with a delay declare `needs("tun")`.
+    A packet takes at least `delay` seconds from one host to another. A delay needs /dev/net/tun.
     """
 
     def __init__(self, folder, delay=0):
-        self.delay, self.links = delay, []
+        self.delay = delay
         # No other test has this number.
         number = free_port() - 12_000
         self.folder, self.addresses, self.dropped = folder, (ADDRESSES[number * 8 + 1 + index] for index in range(6)), []
@@ -96,17 +95,12 @@ class Network:
             command = [*self.switch.prefix, sys.executable, "-I", delayed_link.__file__, self.delay / 2, f"to{pid}", "eth0"]
             link = Process(command, self.folder / "links.log")
             link.wait_until("its interfaces", lambda: "link ready" in link.output())
-            self.links.append(link)
             self.switch.ip(f"link set to{pid} mtu {DELAYED_MTU}", f"link set eth0 mtu {DELAYED_MTU} netns {pid}")
         else:
             self.switch.ip(f"link add to{pid} type veth peer name eth0 netns {pid}")
         self.switch.ip(f"link set to{pid} master switch up")
         host.ip("link set lo up", f"address add {host.address}/29 dev eth0", "link set eth0 up")
         return host
-
-    def end_delay(self):
-        for link in self.links:
-            link.send_signal(signal.SIGUSR1)
 
     def drop(self, source, target):
         """Loses the packets of one direction in silence, by sending them to a hardware address that nobody has."""
