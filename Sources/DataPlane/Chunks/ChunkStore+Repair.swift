@@ -20,6 +20,20 @@ extension ChunkStore {
     depth == .deep ? try await inspect(stripe).damage : try await examineAll(of: stripe, depth).damage
   }
 
+  /// Returns a stripe with the disks on which its damaged chunks are intact, as far as there are any.
+  public func search(for damage: [ChunkDamage], of stripe: StoredStripe) async -> StoredStripe {
+    var found = stripe
+    for chunk in damage.map(\.chunk) {
+      for disk in disks where disk.state == .online && disk.number != stripe.disks[chunk] {
+        var candidate = found
+        candidate.disks[chunk] = disk.number
+        // Most disks fail, since they have no such file.
+        if case .success? = try? await verify(chunk, of: candidate, .untilStalled) { found = candidate }
+      }
+    }
+    return found
+  }
+
   /// Has the next check of a stripe read what its disks have stored. After a failed write, the kernel keeps the pages as if they
   /// had been written. Call it after a sync, since pages that are still to be written stay in the cache.
   public func dropCache(of stripe: StoredStripe) async {

@@ -133,6 +133,10 @@ extension DiskMarkerError: CustomStringConvertible {
     case .missing(let root):
       "\(root) has no file \(DiskMarker.fileName): the disk is not mounted, or was never initialized; "
         + "if only that file is lost, `varve files repair` writes it again"
+    case .foreign(let found, let expected)
+    where found.nodeID == expected.nodeID && found.clusterID == expected.clusterID:
+      "its marker says that this is the node's disk \(found.diskID), not \(expected.diskID): "
+        + "if disks are swapped, mount each at its own path"
     case .foreign(let found, let expected):
       "the disk belongs to another configuration: its marker says disk \(found.diskID) of node \(found.nodeID) "
         + "in cluster \(found.clusterID), expected \(expected.diskID) of \(expected.nodeID) in \(expected.clusterID)"

@@ -195,7 +195,7 @@ struct CrashRecovery {
     service.chunks.includeInNextSync(location)
     await service.chunks.dropCache(of: location)
     let damage: [ChunkDamage]
-    do { damage = try await service.chunks.check(location, .shallow) } catch {
+    do { damage = try await self.damage(of: location, in: inode) } catch {
       service.logger.error(
         "examining a stripe failed", ["inode": .describing(inode), "cause": .error(error)])
       return .unknown
@@ -217,6 +217,25 @@ struct CrashRecovery {
     if damage.count > stripe.parityChunks { return .unknown }
     if !gone.isEmpty { service.repairs.queue.add(id) }
     return .readable
+  }
+
+  /// Chunks that are merely on other disks than the log says must not pass for torn: an operator may have swapped two disks, or a
+  /// recovery may have given them new numbers. If the stripe can be read with them, the log gets their places.
+  private func damage(of stripe: StoredStripe, in inode: InodeNumber) async throws(FileOperationError)
+    -> [ChunkDamage]
+  {
+    let damage = try await service.damage(of: stripe, .shallow)
+    guard damage.count > stripe.parityChunks,
+      try await service.stripe(StripeID(inode: inode, index: stripe.index))?.stripe.version == stripe.version,
+      case let found = await service.chunks.search(for: damage, of: stripe), found != stripe
+    else { return damage }
+    await service.chunks.dropCache(of: found)
+    let remaining = try await service.damage(of: found, .shallow)
+    if remaining.count <= stripe.parityChunks {
+      service.chunks.includeInNextSync(found)
+      _ = try await service.submit(.moveStripes([FileStripe(found)], inode))
+    }
+    return remaining
   }
 
   // MARK: Rolling back

@@ -198,3 +198,18 @@ def test_the_newest_content_is_recovered_after_a_start_with_the_clock_behind(fol
         node.remove_log_copies()
         node.files("recover")
         assert node.retrieve("/file") == b"new"
+
+
+def test_writes_on_swapped_disks_do_not_pass_for_torn(folder, mount):
+    with FilesNode.with_disks(folder, 3, SETTINGS | {"files.checkpoint_interval": "1h"}).start() as node:
+        content = os.urandom(3 << 20)
+        write(mount / "file", content)
+        node.kill()
+        for old, new in (("d0", "swap"), ("d1", "d0"), ("swap", "d1")):
+            os.rename(folder / old, folder / new)
+        node.start().wait_for_lines("if disks are swapped")
+        for disk in ("d0", "d1"):
+            os.unlink(folder / disk / ".wormfs_disk.json")
+        node.files("repair", code=None)
+        node.stop()
+        assert node.start().retrieve("/file") == content
