@@ -155,10 +155,11 @@ final class LocalChunkDisk: ChunkDisk {
   /// Checks that the disk takes writes. A full disk passes: its chunks can be read.
   private func probe(_ progress: DiskQueue.Progress) throws(FileError) {
     do {
-      try storeProbeFile()
-      progress.record()
       // They are missing after `rm -r *`, which spares the marker.
       try files.createTopDirectories(in: root)
+      progress.record()
+      // The root may take files although these do not, as after a `chown` without -R.
+      try storeProbeFile(in: root / FolderHash.directoryName(1))
       if isInCluster { try files.open(root / DiskMarker.clusterFileName, [.write, .create]).close() }
     } catch {
       if !error.isOutOfSpace { throw error }
@@ -166,9 +167,9 @@ final class LocalChunkDisk: ChunkDisk {
   }
 
   /// Stores a small file, reads it and removes it.
-  private func storeProbeFile() throws(FileError) {
+  private func storeProbeFile(in directory: FilePath) throws(FileError) {
     // Checks may run at the same time.
-    let path = root / ".wormfs_probe.\(random.next(below: .max))"
+    let path = directory / ".wormfs_probe.\(random.next(below: .max))"
     let file = try files.open(path, [.read, .write, .create, .truncate])
     try files.remove(path)
     let bytes = marker.encoded()
@@ -235,7 +236,7 @@ final class LocalChunkDisk: ChunkDisk {
     }
     guard begins else { return }
     queue.start { [self] in
-      do throws(FileError) { try storeProbeFile() } catch {
+      do throws(FileError) { try storeProbeFile(in: root) } catch {
         // An error is a response too, and the sync reports its own.
         log.debug("disk not probed", ["disk": .string(marker.diskID), "cause": .error(error)])
       }

@@ -138,6 +138,18 @@ struct DamageTests {
     #expect(try await fixture.store.check(stripe, .deep).isEmpty)
   }
 
+  @Test func `a disk whose directories take no files does not come back online`() async throws {
+    let files = SimulatedFileSystem()
+    let fixture = try await StoreFixture(disks: 6, files: files)
+    for directory in ["001", "434"] {
+      files.faults.add(
+        FaultRule(.fail(.accessDenied), on: [.open], of: .inside(FilePath("/disks/3") / directory)))
+    }
+    _ = try await fixture.write(content(1000), .fourPlusTwo)
+    await fixture.store.checkDisks()
+    #expect(fixture.store.disks.count { $0.state == .online } == 5)
+  }
+
   @Test func `too many open files are not the fault of a disk`() async throws {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(files: files)
