@@ -347,6 +347,9 @@ def test_deleted_files_do_not_give_way_to_an_upload_that_cannot_fit(folder):
         ):
             assert run(curl + request).stdout == "507"
             assert "/f0" in node.files("restore")
+        write(folder / "mnt/tree/kept", b"kept")
+        assert run([*curl, "-X", "COPY", "-H", "Destination: /tree"]).stdout == "507"
+        assert node.retrieve("/tree/kept") == b"kept"
         node.store("/large", large, code=TRY_LATER)
         node.files("restore", "/f0")
         assert unreadable(node, files) == []

@@ -198,6 +198,9 @@ extension FileRequest {
       try await checkConditions(source)
       let target = try await replaceableEntry(at: destination)
       var failures = Failures()
+      if let old = target.existing, source.isDirectory ? !isShallow : old.isDirectory {
+        try await checkSpace(forCopyOf: source, replacing: old)
+      }
       try await clear(target, for: source, in: origin.directory.inode, &failures)
       if let response = failures.response { return response }
       if source.isDirectory {
@@ -222,6 +225,28 @@ extension FileRequest {
       }
       return failures.response ?? HTTPResponse(target.existing == nil ? 201 : 204)
     }
+  }
+
+  /// Throws ENOSPC unless a copy fits in the place of its destination, which would otherwise be deleted for good, and in vain.
+  private func checkSpace(forCopyOf source: FileAttributes, replacing old: FileAttributes) async throws {
+    let (needed, freed) = (try await total(\.size, of: source), try await total(\.storedBytes, of: old))
+    guard needed > freed, try await needed - freed > files.statistics().freeBytes else { return }
+    throw FileOperationError(.noSpace, "the copy needs \(needed) bytes")
+  }
+
+  /// Adds up a size of the files in a tree, as far as the caller can list it.
+  private func total(_ size: (FileAttributes) -> UInt64, of node: FileAttributes, depth: Int = 0) async throws
+    -> UInt64
+  {
+    guard node.isDirectory else { return size(node) }
+    guard depth < ResourcePath.depthMaximum,
+      (try? Permissions.check([.read, .execute], of: node, for: caller)) != nil
+    else { return 0 }
+    var sum: UInt64 = 0
+    try await files.forEachEntry(of: node.inode, as: caller) { member in
+      sum += min(try await total(size, of: member.attributes, depth: depth + 1), .max - sum)
+    }
+    return sum
   }
 
   /// Copies a tree to a new name. Its files are written in place, like those of cp(1).
