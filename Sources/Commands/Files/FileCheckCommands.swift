@@ -136,7 +136,8 @@ struct FileRecoverCommand: DataCommand {
     }
     if report.endsAtDamage {
       try console.print(
-        "the copies end with bytes that are torn or damaged; later changes are taken from the chunks")
+        "the copies end with bytes that are torn or damaged; later content is taken from the chunks, "
+          + "but later renames are lost, so files may have older content than /lost+found has")
     }
   }
 }

@@ -76,6 +76,27 @@ struct LostAndFound {
       .setExtendedAttribute(name: Self.pathAttribute, value: ByteBuffer(path), .any, inode, .root))
   }
 
+  /// Takes a file in if it is an upload, and returns whether it was. The log may lack only its last rename, and a node would delete
+  /// it as abandoned.
+  func keep(upload file: FileAttributes, at path: String, for destination: String?)
+    async throws(FileOperationError) -> Bool
+  {
+    let names = path.utf8.split(separator: UInt8(ascii: "/")).map { ByteBuffer($0) }
+    guard let last = names.last, names.first == FileName.staging || last == FileName.upload(of: file.fileID)
+    else { return false }
+    var parent = InodeNumber.root
+    for name in names.dropLast() {
+      guard let found = try await lookUp(name, in: parent) else { return false }
+      parent = found.inode
+    }
+    guard try await lookUp(last, in: parent)?.inode == file.inode else { return false }
+    try await note(destination ?? path, of: file.inode)
+    let rename = Rename(
+      last, in: parent, to: ByteBuffer("\(file.fileID).upload"), in: try await directory(), .keep)
+    _ = try await service.submit(.rename(rename, .root))
+    return true
+  }
+
   /// Gives a file its path. Returns false if that is taken or invalid, or leads through anything but directories.
   func move(_ name: String, to path: String) async throws(FileOperationError) -> Bool {
     let source = try await directory()

@@ -103,7 +103,13 @@ public struct MetadataRecovery {
       return (inode, path)
     }
     if let (inode, path) = known, path != "\(lostAndFound.path)/\(file.fileID)" {
+      let before = report.files
       try await update(inode, at: path, from: file, lostAndFound, &report)
+      if let path, try await lostAndFound.keep(upload: inode.attributes, at: path, for: file.description.path)
+      {
+        report.unnamedFiles += 1
+        report.files = max(report.files, before + 1, report.unnamedFiles)
+      }
       return nil
     }
     let inode: InodeNumber

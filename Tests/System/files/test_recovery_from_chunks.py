@@ -1,15 +1,18 @@
 """What `recover` makes of chunks that are newer than the log: it mixes no contents, takes no name away and opens nothing."""
 
+import base64
 import os
 import shutil
 import stat
 import struct
+import urllib.request
 from random import randbytes
 
 import pytest
 
-from ..harness import run
+from ..harness import free_port, run
 from ..harness.clock import Clock
+from ..harness.web import WITHOUT_PROXIES
 from .files_node import DATA_LOST, FilesNode, read, write
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -201,8 +204,8 @@ def test_the_newest_content_is_recovered_after_a_start_with_the_clock_behind(fol
 
 
 def test_writes_on_swapped_disks_do_not_pass_for_torn(folder, mount):
-    with FilesNode.with_disks(folder, 3, SETTINGS | {"files.checkpoint_interval": "1h"}).start() as node:
-        content = os.urandom(3 << 20)
+    with FilesNode.with_disks(folder, 3, SETTINGS).start() as node:
+        content = os.urandom(3 * STRIPE)
         write(mount / "file", content)
         node.kill()
         for old, new in (("d0", "swap"), ("d1", "d0"), ("swap", "d1")):
@@ -213,3 +216,25 @@ def test_writes_on_swapped_disks_do_not_pass_for_torn(folder, mount):
         node.files("repair", code=None)
         node.stop()
         assert node.start().retrieve("/file") == content
+
+
+def test_an_upload_whose_end_the_log_lacks_is_kept(folder, mount):
+    address, part = f"127.0.0.1:{free_port()}", os.urandom(2 << 20)
+    with FilesNode.with_disks(folder, 3, SETTINGS | {"files.http.listen": address}).start() as node:
+
+        def parts():
+            yield part
+            node.wait_until("the first chunks", node.chunks)
+            run(["sync", mount])
+            shutil.copytree(node.data / "log", folder / "backup/log")
+            yield part
+
+        headers = {"Authorization": "Basic " + base64.b64encode(f"local:{node.key('local')}".encode()).decode()}
+        WITHOUT_PROXIES.open(urllib.request.Request(f"http://{address}/file", parts(), headers, method="PUT")).close()
+        node.stop()
+        shutil.rmtree(node.data)
+        os.rename(folder / "backup", node.data)
+        node.remove_log_copies()
+        node.files("recover")
+        assert all(path.startswith("/lost+found/") for path in node.paths())
+        assert part * 2 in map(node.retrieve, node.paths())
