@@ -101,7 +101,9 @@ public final class PeerStream: @unchecked Sendable {
     repeat {
       if let bytes = try input.takeDelimited(bytesMaximum: bytesMaximum) {
         do {
-          return try Received(serializedBytes: bytes)
+          return try Received(
+            serializedBytes: bytes,
+            limits: ProtobufDecodingLimits(messageBytes: bytesMaximum, fieldBytes: bytesMaximum))
         } catch {
           throw .protocolViolation("a message is malformed: \(error)")
         }

@@ -123,3 +123,16 @@ def test_java_copies_each_record_once_while_leaders_are_killed_and_stopped(folde
             leader.launch()
             cluster.settle()
         assert len(pipeline.check()) > 3
+
+
+def test_a_batch_of_more_than_64_mib_is_replicated(folder):
+    limits = {"record_bytes_maximum": "128MiB", "batch_bytes_maximum": "128MiB", "queue_bytes_maximum": "1GiB"}
+    with Cluster(folder, 2, lambda node: settings(node) | {"topics": {SOURCE: limits}}) as cluster:
+        leader = cluster.start().leader()
+        producer = Producer({"bootstrap.servers": leader.kafka, "message.max.bytes": 200 << 20, "enable.idempotence": True})
+        producer.produce(SOURCE, bytes(65 << 20))
+        assert producer.flush(PATIENCE) == 0
+        leader.run("log", "append", "private", "later")
+        cluster.settle()
+        for node in cluster.nodes:
+            assert sum(path.stat().st_size for path in node.data.glob(f"log/**/{SOURCE}-0/*.log")) > 65 << 20
