@@ -132,7 +132,7 @@ struct ClusterFounding: Sendable {
         recovered: !isDryRun)
       if isDryRun { return report }
       let address = try await configuration.checkForCluster(as: node, on: loop)
-      if !configuration.cluster.etcd.isSupervised { try await requireStopped(known.roster.nodes) }
+      try await requireStopped(known.roster.nodes)
       if stored == nil { try await closeLogCleanly() }
       var record =
         try stored
@@ -153,7 +153,8 @@ struct ClusterFounding: Sendable {
     }
   }
 
-  /// The key in an existing etcd is shared with every copy of this directory, so recovering a backup would stop the running cluster.
+  /// Beside a running cluster, the recovered one would be a second leader for the same clients. With an existing etcd it would also
+  /// replace the key of the running one.
   private func requireStopped(_ nodes: [Roster.Node]) async throws {
     for node in nodes {
       let isRunning = await loop.run { [loop] () -> Bool in
@@ -167,8 +168,10 @@ struct ClusterFounding: Sendable {
       }
       guard isRunning else { continue }
       throw CommandFailure(
-        .data, "\(node.name) is running at \(node.address), and the recovery would replace its state in etcd",
-        hint: "stop all nodes; to try a backup, recover and run it without cluster.etcd.endpoints")
+        .data, "\(node.name) is running at \(node.address), and may have records that this node lacks",
+        hint:
+          "stop all nodes; to try a backup, use a machine that cannot reach them, without cluster.etcd.endpoints"
+      )
     }
   }
 

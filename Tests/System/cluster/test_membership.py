@@ -262,6 +262,7 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     survivor = cluster.leader()
     assert cluster.status(survivor)["survives_loss_of"] == ["n3"]
 
+    assert "is running at" in stopped.run("cluster", "recover", *stopped.arguments(), code=65).stderr
     assert "stop it first" in survivor.run("cluster", "recover", code=65).stderr
     witness.kill()
     survivor.stop()
