@@ -124,7 +124,7 @@ package final class OperatedNode: Sendable {
 
   /// Records an entry durably. In a command it waits until the work opens the log, which it does before it changes anything.
   ///
-  /// A node that does not lead its cluster can change only what is its own, such as its tables, and logs that instead.
+  /// A follower logs the entry and passes it to the leader. It goes on without one, since its operator then needs it most.
   package func audit(_ entry: AuditEntry) async throws {
     if notLeader != nil {
       serving?.context.logger("admin").info(
@@ -134,6 +134,11 @@ package final class OperatedNode: Sendable {
           "outcome": .string(entry.outcome.rawValue), "actor": .string(entry.actor),
           "address": .string(entry.address), "request_id": .string(entry.requestID),
         ])
+      guard let serving, let replication = serving.started(ReplicationFeature.self) else { return }
+      do { try await replication?.control.audit(entry) } catch {
+        serving.context.logger("admin").warning(
+          "operation not audited", ["request_id": .string(entry.requestID), "cause": .error(error)])
+      }
       return
     }
     if serving != nil { return try await AuditTopic.append(entry, to: try await log()) }

@@ -123,7 +123,8 @@ package enum ClusterOperations {
         }
       }
       if let node {
-        try await control.askLeader(request.force ? .forceRemove(node.name) : .remove(node.name))
+        try await control.askLeader(
+          request.force ? .forceRemove(node.name) : .remove(node.name), reason: request.reason ?? "")
         return ClusterAPI.Change()
       }
     }

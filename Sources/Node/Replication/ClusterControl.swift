@@ -1,3 +1,4 @@
+import AdminGateway
 import Cluster
 import CommandLine
 import Core
@@ -6,6 +7,7 @@ import Database
 import Disk
 import Etcd
 import FileService
+import JSON
 import LibP2P
 import Log
 import LogReplication
@@ -85,12 +87,15 @@ final class ClusterControl: Sendable {
   }
 
   @discardableResult
-  func askLeader(_ change: ControlRequest.OneOf_Change) async throws -> ControlResponse {
+  func askLeader(
+    _ change: ControlRequest.OneOf_Change, reason: String = "",
+    within timeout: Duration = MembershipProtocol.timeout
+  ) async throws -> ControlResponse {
     let status = try replicator.status
     let leader = status.leadership.leader.node
     let response: ControlResponse
     do {
-      response = try await ask(leader, change, within: MembershipProtocol.timeout)
+      response = try await ask(leader, change, reason: reason, within: timeout)
     } catch {
       throw CommandFailure(
         .unavailable,
@@ -99,6 +104,11 @@ final class ClusterControl: Sendable {
     }
     if response.hasRefusal { throw response.refusal.failure }
     return response
+  }
+
+  /// Has the leader add an entry to the audit.
+  func audit(_ entry: AuditEntry) async throws {
+    try await askLeader(.audit(ByteBuffer(try JSONValue(encoding: entry).text())), within: Self.reportTimeout)
   }
 
   /// Returns nil if the node does not respond.
@@ -117,13 +127,15 @@ final class ClusterControl: Sendable {
     }
   }
 
-  private func ask(_ node: PeerID, _ change: ControlRequest.OneOf_Change?, within timeout: Duration)
+  private func ask(
+    _ node: PeerID, _ change: ControlRequest.OneOf_Change?, reason: String = "", within timeout: Duration
+  )
     async throws
     -> ControlResponse
   {
-    if node == own.id { return try await respond(to: change) }
     var request = ControlRequest()
-    request.change = change
+    (request.change, request.reason) = (change, reason)
+    if node == own.id { return try await respond(to: request) }
     return try await replicator.peers.call(node, MembershipProtocol.control, request, within: timeout)
   }
 
@@ -134,14 +146,14 @@ final class ClusterControl: Sendable {
       throw ReplicationError("\(stream.peer) is not a node of this cluster")
     }
     try await stream.serve { (request: ControlRequest) in
-      guard let refusal = request.refusalAsUnknown else { return try await respond(to: request.change) }
+      guard let refusal = request.refusalAsUnknown else { return try await respond(to: request) }
       var response = ControlResponse()
       response.refusal = refusal
       return response
     }
   }
 
-  private func respond(to change: ControlRequest.OneOf_Change?) async throws -> ControlResponse {
+  private func respond(to request: ControlRequest) async throws -> ControlResponse {
     var response = ControlResponse()
     let status = try replicator.status
     (response.leads, response.version) = (status.role == .leader, status.leadership.version)
@@ -150,7 +162,7 @@ final class ClusterControl: Sendable {
       (lag.node, lag.records) = (follower.node.description, follower.lag)
       return lag
     }
-    guard let change else {
+    guard let change = request.change else {
       response.lacksEtcdData = try await etcd?.hasData() == false
       response.setup = setup
       response.movesBlobs = features.context.provided(ClusterBlobStore.self).contains(where: \.isMoving)
@@ -170,9 +182,13 @@ final class ClusterControl: Sendable {
       try requireLeadership(status)
       switch change {
       case .invite(let key): response.expires = try await invite(try PeerID(parsing: key)).seconds
-      case .remove(let name): try await remove(name)
-      case .forceRemove(let name): try await remove(name, isForced: true)
+      case .remove(let name): try await remove(name, reason: request.reason)
+      case .forceRemove(let name): try await remove(name, reason: request.reason, isForced: true)
       case .transfer(let name): try transfer(to: name, status)
+      case .audit(let entry):
+        try await AuditTopic.append(
+          try JSONValue(parsing: entry.readable).decoded(as: AuditEntry.self),
+          to: try await features.running(LogFeature.self))
       }
     } catch {
       response.refusal = Refusal(error)
@@ -194,7 +210,7 @@ final class ClusterControl: Sendable {
     return expires
   }
 
-  private func remove(_ name: String, isForced: Bool = false) async throws {
+  private func remove(_ name: String, reason: String = "", isForced: Bool = false) async throws {
     let replicator = try replicator
     @Sendable func removal(_ roster: inout Roster) throws {
       try roster.remove(name, leader: replicator.id, inSync: replicator.status.leadership.inSync.map(\.node))
@@ -231,7 +247,8 @@ final class ClusterControl: Sendable {
     logger.info("node removed", ["node": .string(name)])
     // This retires its disks before the next removal counts on them, or a new node takes the name.
     if let member {
-      try await domain?.submit(.remove(member.id, reason: "it has left the cluster", isForced: true))
+      try await domain?.submit(
+        .remove(member.id, reason: reason.isEmpty ? "it has left the cluster" : reason, isForced: true))
     }
   }
 

@@ -257,6 +257,9 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     assert cluster.status(witness)["leader"] == stopped.name
     assert not any((witness.data / name).exists() for name in ["log", "projections", "federation.seal", "cluster/secret"])
     assert "varve_cluster_has_leader" not in witness.metrics()
+    entries = stopped.run("audit", "--json").stdout.count("token")
+    cluster.token(cluster.followers()[0])
+    assert stopped.run("audit", "--json").stdout.count("token") > entries
     stopped.stop()
     append(cluster, "one")
     survivor = cluster.leader()

@@ -223,6 +223,15 @@ struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
     set { self.change = .forceRemove(newValue) }
   }
 
+  /// An entry for the audit, as JSON.
+  var audit: ByteBuffer {
+    get { if case .audit(let value)? = self.change { value } else { ByteBuffer() } }
+    set { self.change = .audit(newValue) }
+  }
+
+  /// The operator's reason for a removal.
+  var reason: String = ""
+
   enum OneOf_Change: Protobuf.ProtobufOneof {
     /// The peer ID of a new invitation.
     case invite(String)
@@ -232,6 +241,8 @@ struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
     case transfer(String)
     /// Like remove, even if files cannot be read without the node.
     case forceRemove(String)
+    /// An entry for the audit, as JSON.
+    case audit(ByteBuffer)
 
     static func decode(_ tag: UInt32, into choice: inout Self?, from decoder: inout Protobuf.ProtobufDecoder) throws(Protobuf.ProtobufError) {
       switch tag {
@@ -239,6 +250,7 @@ struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
       case 18: choice = .remove(try Protobuf.ProtobufString.decode(from: &decoder))
       case 26: choice = .transfer(try Protobuf.ProtobufString.decode(from: &decoder))
       case 34: choice = .forceRemove(try Protobuf.ProtobufString.decode(from: &decoder))
+      case 42: choice = .audit(try Protobuf.ProtobufBytes.decode(from: &decoder))
       default: break
       }
     }
@@ -249,6 +261,7 @@ struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
       case .remove(let value): if tag == 18 { Protobuf.ProtobufString.encodeField(present: value, tag: tag, into: &encoder) }
       case .transfer(let value): if tag == 26 { Protobuf.ProtobufString.encodeField(present: value, tag: tag, into: &encoder) }
       case .forceRemove(let value): if tag == 34 { Protobuf.ProtobufString.encodeField(present: value, tag: tag, into: &encoder) }
+      case .audit(let value): if tag == 42 { Protobuf.ProtobufBytes.encodeField(present: value, tag: tag, into: &encoder) }
       }
     }
   }
@@ -260,6 +273,8 @@ struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
     .member(18, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
     .member(26, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
     .member(34, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
+    .member(42, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
+    .plain(6, .string, MemoryLayout<Self>.offset(of: \.reason)),
   ])
 }
 
