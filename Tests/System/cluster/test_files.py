@@ -119,7 +119,11 @@ def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_an
 
 @with_mounts
 def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster):
-    mounts, stopping, rounds = [cluster.mount(name, cluster.followers()) for name in ("one", "other")], threading.Event(), [0] * 6
+    mounts, stopping, rounds = (
+        [cluster.mount(name, cluster.followers()) for name in ("one", "other")],
+        threading.Event(),
+        [0] * 12,
+    )
 
     def work(number):
         # All of them use one directory, so that its times say nothing about a single call.
@@ -137,12 +141,22 @@ def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster):
             first.rmdir()
             rounds[number] += 1
 
+    def overwrite(number):
+        path, content = mounts[0].path / str(number), bytearray(100)
+        with open(write(path, content), "r+b", 0) as file:
+            while not stopping.wait(0.05):
+                offset, piece = random.choice([0, 50, len(content)]), os.urandom(10)
+                os.pwrite(file.fileno(), piece, offset)
+                content[offset : offset + 10] = piece
+                rounds[number] += 1
+        assert read(path) == content
+
     def wait_for_rounds():
         before = list(rounds)
         wait("further calls", lambda: all(now > then or worker.done() for now, then, worker in zip(rounds, before, workers)))
 
     with ThreadPoolExecutor(len(rounds)) as threads:
-        workers = [threads.submit(work, number) for number in range(len(rounds))]
+        workers = [threads.submit(work if number < 6 else overwrite, number) for number in range(len(rounds))]
         try:
             for _ in range(2):
                 wait_for_rounds()

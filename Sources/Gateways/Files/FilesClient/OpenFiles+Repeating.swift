@@ -133,7 +133,7 @@ extension OpenFiles {
     of file: RemoteFile, _ mode: OpenMode, in session: NodeSession,
     _ body: (ByteBuffer) async throws(CallError) -> Output
   ) async throws(CallError) -> Output {
-    let handle = try await open(file, mode, in: session)
+    let handle = try await open(file, mode, in: session).handle
     let result = await Result { () async throws(CallError) -> Output in try await body(handle) }
     try await session.release(handle)
     return try result.get()

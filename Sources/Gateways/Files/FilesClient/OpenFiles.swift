@@ -9,6 +9,8 @@ import Runtime
 
 /// The open files of a client.
 final class OpenFiles: Sendable {
+  typealias Opened = (handle: ByteBuffer, attributes: FileAttributes?)
+
   private struct State {
     var files: [FileHandle: RemoteFile] = [:]
     var byInode: [InodeNumber: [FileHandle: RemoteFile]] = [:]
@@ -98,10 +100,10 @@ final class OpenFiles: Sendable {
     defer { file.reopening.unlock() }
     if let handle = try file.handle(in: session) { return handle }
     if session.isAbandoned { throw .sessionEnded }
-    let handle = try await open(file, file.mode, in: session)
-    try await repeatChanges(of: file, through: handle, in: session)
-    try file.attach(handle, in: session)
-    return handle
+    let opened = try await open(file, file.mode, in: session)
+    try await repeatChanges(of: file, through: opened.handle, in: session)
+    try file.attach(opened, in: session)
+    return opened.handle
   }
 
   // MARK: Restoring
@@ -177,11 +179,12 @@ final class OpenFiles: Sendable {
 
   func open(
     _ file: RemoteFile, _ mode: OpenMode, in session: NodeSession
-  ) async throws(CallError) -> ByteBuffer {
+  ) async throws(CallError) -> Opened {
     var request = Wormfs_OpenRequest(mode, of: file.inode)
     request.reopens = true
     if session.isAdmin { request.caller = Wormfs_Caller(file.caller) }
-    return try await session.call(Wormfs_WormFSService.Methods.open, request).handle
+    let response = try await session.call(Wormfs_WormFSService.Methods.open, request)
+    return (response.handle, FileAttributes(response.attr))
   }
 }
 

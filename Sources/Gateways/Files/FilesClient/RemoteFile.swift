@@ -41,6 +41,8 @@ final class RemoteFile: Sendable {
     /// The last generation that the node has reported.
     var generation: UInt64
     var version: ContentVersion
+    var isVersionOutdated = false
+    var reopened: FileAttributes?
   }
 
   let inode: InodeNumber
@@ -79,12 +81,16 @@ final class RemoteFile: Sendable {
     }
   }
 
-  func attach(_ handle: ByteBuffer, in session: NodeSession) throws(CallError) {
+  func attach(_ opened: OpenFiles.Opened, in session: NodeSession) throws(CallError) {
     try state.withLock { (state) throws(CallError) in
       if session.isAbandoned { throw .sessionEnded }
-      (state.handle, state.session) = (handle, session)
+      (state.handle, state.reopened, state.session) = (opened.handle, opened.attributes, session)
+      if !state.writes.isEmpty { state.isVersionOutdated = true }
     }
   }
+
+  /// The file as the former sessions have left it, before this client repeated its writes.
+  var reopened: FileAttributes? { state.withLock { $0.reopened } }
 
   var hasFailed: Bool { state.withLock { $0.failure != nil } }
 
@@ -114,8 +120,11 @@ final class RemoteFile: Sendable {
   /// The content as the node has last reported it to this client.
   var version: ContentVersion {
     get { state.withLock { $0.version } }
-    set { state.withLock { $0.version = newValue } }
+    set { state.withLock { ($0.version, $0.isVersionOutdated) = (newValue, false) } }
   }
+
+  /// True if this client has written since, without getting the attributes back.
+  var isVersionOutdated: Bool { state.withLock { $0.isVersionOutdated } }
 
   /// Keeps a write, or without bytes a truncation, until the file is flushed.
   ///
@@ -151,6 +160,8 @@ final class RemoteFile: Sendable {
       state.end = attributes?.size ?? max(state.end, write.end)
       if let attributes {
         (write.generation, state.generation) = (attributes.generation, attributes.generation)
+      } else {
+        state.isVersionOutdated = true
       }
       (write.formerSize, write.isDone) = (min(write.formerSize, state.end), true)
       state.writes[number] = write

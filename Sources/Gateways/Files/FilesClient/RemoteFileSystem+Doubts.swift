@@ -63,7 +63,8 @@ extension RemoteFileSystem {
   ) async throws(CallError) -> Bool {
     let session = attempt.session
     if attempt.doubtful.isEmpty || files.locks.hasLock(on: file.inode) { return true }
-    if before.version.isCurrent(in: try await session.attributes(of: file.inode)) { return true }
+    // By now the client's own repeated writes may have been committed, which would pass for those of another.
+    if let found = file.reopened, before.version.isCurrent(in: found) { return true }
     // The file may be open for writing only.
     let found = try await files.withHandle(of: file, .read, in: session) { reader throws(CallError) in
       try await session.read(reader, at: offset, count: bytes.count)

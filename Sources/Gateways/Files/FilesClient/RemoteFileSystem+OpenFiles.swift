@@ -148,6 +148,8 @@ extension RemoteFileSystem {
   private func write(_ bytes: ByteBuffer, to file: RemoteFile, at offset: UInt64)
     async throws(FileOperationError)
   {
+    // If the response to an overwrite gets lost, the version tells the client's earlier writes from those of others.
+    if offset < file.end && file.isVersionOutdated { files.noteVersion(try await attributes(of: file.inode)) }
     let (end, version) = (file.end, file.version)
     // Writes that only continue the file can be repeated without their generation, which costs the node a query.
     let continues = offset == end && file.hasWrites
