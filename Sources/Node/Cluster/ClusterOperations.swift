@@ -123,6 +123,8 @@ package enum ClusterOperations {
         }
       }
       if let node {
+        // The leader records the reason only after the removal.
+        try ClusterCommand.remove(node.id.memberID, reason: request.reason ?? "", isForced: true).check()
         try await control.askLeader(
           request.force ? .forceRemove(node.name) : .remove(node.name), reason: request.reason ?? "")
         return ClusterAPI.Change()

@@ -73,6 +73,8 @@ final class ClusterControl: Sendable {
     }
   }
 
+  private var blobs: ClusterBlobStore? { features.context.provided(ClusterBlobStore.self).last }
+
   // MARK: Requests of operators
 
   func createToken() async throws -> JoinToken {
@@ -165,11 +167,13 @@ final class ClusterControl: Sendable {
     guard let change = request.change else {
       response.lacksEtcdData = try await etcd?.hasData() == false
       response.setup = setup
-      response.movesBlobs = features.context.provided(ClusterBlobStore.self).contains(where: \.isMoving)
+      response.movesBlobs = blobs?.isMoving == true
+      response.unmovedBlobs = blobs?.nodesWithUnmovedBlobs ?? []
       let files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service) }
       let isDown = features.isWaiting(FilesFeature.self) || features.obstacle(of: FilesFeature.self) != nil
       response.files = isDown ? "are not available, see `varve status` on \(own.name)" : files?.summary ?? ""
-      response.filesAreAtRisk = isDown || files?.isAtRisk == true
+      response.filesAreAtRisk =
+        isDown || files?.isAtRisk == true || blobs != nil && blobs?.nodesWithUnmovedBlobs == nil
       response.obstacle = status.obstacle ?? ""
       let damaged = features.started(LogFeature.self)?.partitions.first { $0.damage != nil }
       response.damagedPartition = damaged?.id.description ?? ""
@@ -235,10 +239,12 @@ final class ClusterControl: Sendable {
       }
       try await features.requireFiles(without: member?.name ?? name)
     }
-    if !isForced, await report(of: id)?.movesBlobs == true {
+    if !isForced, try await hasUnmovedBlobs(id) {
       throw CommandFailure(
         .data, "\(name) is still moving its blobs into the cluster",
-        hint: "wait with `varve cluster status --wait-all`")
+        hint:
+          "let it run, and wait with `varve cluster status --wait-all`; `varve cluster node remove --force` gives them up"
+      )
     }
     // Its member goes first. It may be needed for the quorum, and nodes look for etcd only among the roster.
     defer { etcd?.endDismissal() }
@@ -250,6 +256,11 @@ final class ClusterControl: Sendable {
       try await domain?.submit(
         .remove(member.id, reason: reason.isEmpty ? "it has left the cluster" : reason, isForced: true))
     }
+  }
+
+  private func hasUnmovedBlobs(_ node: PeerID) async throws -> Bool {
+    if await report(of: node)?.movesBlobs == true { return true }
+    return try await blobs?.findNodesWithUnmovedBlobs().contains(node.description) == true
   }
 
   private func transfer(to name: String, _ status: ReplicationStatus) throws {

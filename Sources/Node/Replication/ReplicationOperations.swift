@@ -198,7 +198,9 @@ extension ClusterControl {
       let rest = up.count { $0 != lost && inSync.contains($0.id) && damaged[$0.name] == nil }
       return votes > members.count { !$0.isLearner } / 2 && rest >= roster.inSyncMinimum
     }
-    let moving = reports.first { $0.value.movesBlobs }.map { "blobs are still on \($0.key) only" }
+    let moving = roster.nodes.first {
+      reports[$0.name]?.movesBlobs == true || report?.unmovedBlobs.contains($0.id.description) == true
+    }.map { "blobs are still on \($0.name) only" }
     var unsettled = moving
     // The largest odd number that the nodes allow.
     let voters = (min(roster.nodes.count, EtcdMembership.votersMaximum) - 1) | 1

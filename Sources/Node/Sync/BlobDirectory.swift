@@ -30,6 +30,8 @@ struct BlobDirectory {
     case remove(Name)
     /// Returns the `names` of one space that were stored before a time, and the `cookie` for the next. It removes older uploads.
     case list(before: Int64, cookie: UInt64)
+    /// Records whether a node has blobs outside the cluster, so that this is known while it is away. Returns all such `nodes`.
+    case setUnmoved(node: String, Bool?)
   }
 
   struct Response: Codable, Sendable {
@@ -40,10 +42,12 @@ struct BlobDirectory {
     var file: File?
     var names: [Name] = []
     var cookie: UInt64?
+    var nodes: [String]?
   }
 
   private static let name = FileService.blobDirectory
   private static let incoming = "incoming"
+  private static let unmoved = "unmoved"
 
   private let files: any FileOperations
   private let caller = Caller.administrator
@@ -70,6 +74,7 @@ struct BlobDirectory {
     case .remove(let name): try await remove(name.blob.path.pathNames)
     case .list(let before, let cookie):
       return try await list(before: Timestamp(nanoseconds: before), after: cookie)
+    case .setUnmoved(let node, let hasBlobs): return Response(nodes: try await setUnmoved(node, hasBlobs))
     }
     return Response()
   }
@@ -124,6 +129,17 @@ struct BlobDirectory {
     guard let space = entry.id else { return Response(cookie: entry.cookie) }
     let found = try await ids(in: ["spaces", space.text(), "files"], before: moment)
     return Response(names: found.map { Name(BlobName(space: space, file: $0)) }, cookie: entry.cookie)
+  }
+
+  /// - Parameter hasBlobs: nil changes nothing.
+  private func setUnmoved(_ node: String, _ hasBlobs: Bool?) async throws -> [String] {
+    let parent = try await directory(Self.unmoved, in: root).inode
+    if hasBlobs == true { _ = try await directory(node, in: parent) }
+    if hasBlobs == false, try await lookUp(node, in: parent) != nil {
+      try await files.removeDirectory(ByteBuffer(node), in: parent, as: caller)
+    }
+    return try await files.entries(of: parent, after: 0, maximum: 1000, keepsAccessTime: true, as: caller)
+      .compactMap { String(validating: $0.name) }
   }
 
   // MARK: Names

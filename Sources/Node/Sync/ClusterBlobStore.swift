@@ -1,6 +1,8 @@
 import CBOR
 import Core
 import Disk
+import LibP2P
+import LogReplication
 import Observability
 import Runtime
 import Sync
@@ -21,13 +23,37 @@ struct ClusterBlobStore: BlobStore {
   /// The blobs that this node has had as a single node, until `moveFormerBlobs` has succeeded.
   private let former: DiskBlobStore?
   private let hasMovedAll = LockedValue(false)
+  private let ownID: String
+  private let unmoved = LockedValue<[String]?>(nil)
 
   init(_ requests: Requests, former: DiskBlobStore?, _ scope: FeatureScope) async throws {
     (self.requests, self.former) = (requests, former)
     reads = try await scope.need(HolderFeature.self).reads
-    try await requests.start(scope) { [features = scope.features] request, _ in
-      try await FileOutcome(in: features) { try await BlobDirectory(in: $0.client).execute(request) }
+    ownID = try await scope.need(ReplicationFeature.self)?.replicator.id.description ?? ""
+    let recording = AsyncMutex()
+    try await requests.start(scope) { [features = scope.features, unmoved] request, _ in
+      try await FileOutcome(in: features) { files in
+        let directory = try await BlobDirectory(in: files.client)
+        guard case .setUnmoved = request else { return try await directory.execute(request) }
+        await recording.lock()
+        defer { recording.unlock() }
+        let response = try await directory.execute(request)
+        unmoved.withLock { $0 = response.nodes }
+        return response
+      }
     }
+    scope.every(.milliseconds(500), "sync-unmoved-blobs") { [self] in
+      if nodesWithUnmovedBlobs == nil && scope.features.started(FilesFeature.self) != nil {
+        _ = try await findNodesWithUnmovedBlobs()
+      }
+    }
+  }
+
+  /// The peer IDs of the nodes that have blobs outside the cluster. Only the leader knows them, from soon after its start.
+  var nodesWithUnmovedBlobs: [String]? { unmoved.withLock { $0 } }
+
+  func findNodesWithUnmovedBlobs() async throws(BlobError) -> [String] {
+    try await send(.setUnmoved(node: ownID, nil)).nodes ?? []
   }
 
   @discardableResult
@@ -78,6 +104,7 @@ struct ClusterBlobStore: BlobStore {
     var (next, moved) = (String?.none, 0)
     repeat {
       let page = try await former.list(storedBefore: Timestamp(nanoseconds: .max), from: next)
+      if moved == 0 && !page.blobs.isEmpty { try await send(.setUnmoved(node: ownID, true)) }
       for blob in page.blobs {
         guard case .file(let file, let bytes) = try await former.content(of: blob) else { continue }
         var writer = Writer(store: self, blob: blob, replaces: false)
@@ -101,6 +128,7 @@ struct ClusterBlobStore: BlobStore {
       next = page.next
     } while next != nil
     hasMovedAll.withLock { $0 = true }
+    try await send(.setUnmoved(node: ownID, false))
     return moved
   }
 

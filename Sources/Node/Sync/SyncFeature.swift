@@ -223,9 +223,9 @@ struct SyncFeature: NodeFeature {
     let store = try await ClusterBlobStore(
       blobRequests, former: hasFormer ? try await DiskBlobStore(path, files: scope.context.fileSystem) : nil,
       scope)
-    guard hasFormer else { return store }
     scope.provide(store)
-    scope.every(.seconds(10), "sync-move-blobs", after: .zero) {
+    guard hasFormer else { return store }
+    scope.every(.seconds(2), "sync-move-blobs", after: .zero) {
       let count = try await store.moveFormerBlobs(pool: pool)
       scope.logger.info("all blobs are in the cluster", ["moved": .int(count)])
       // This ends the job.

@@ -314,14 +314,22 @@ def test_blobs_outlast_the_node_that_has_taken_them(folder):
         blobs = Blobs(user.token(), user.space)
         blobs.upload(first.start(), 1_500_000)
         first.stop()
-        # A file in the place of the node's disk keeps the blob from moving.
+        # Files in the place of the nodes' disks keep the blob from moving.
         write(first.data / "chunks", "")
         cluster.init(first).launch()
         wait("the warning", lambda: cluster.status(first).get("unsettled") == "blobs are still on n1 only")
-        (first.data / "chunks").unlink()
         for node in (second, third):
             cluster.join(node)
+            write(node.data / "chunks", "")
             node.launch()
+        wait("the copies", lambda: len(cluster.status(first).get("in_sync", [])) == 3)
+        wait("the voters", lambda: sum(member["voter"] for member in cluster.status(first).get("etcd_members", [])) == 3)
+        first.wait_for_lines("sync-move-blobs")
+        first.kill()
+        wait("the refusal", lambda: "still moving" in cluster.leader().run("cluster", "node", "remove", "n1", code=None).stderr)
+        for node in cluster.nodes:
+            (node.data / "chunks").unlink()
+        first.launch()
         cluster.settle()
         first.wait_for_lines("all blobs are in the cluster")
         for node, size in ((first, 1), (second, 3_000_000), (first, 1 << 20)):

@@ -326,6 +326,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The reason why the node's tables are not ready.
   var tablesFailure: String = ""
 
+  /// The peer IDs of the nodes that have recorded unmoved blobs in the file system. Only the leader sets it.
+  var unmovedBlobs: [String] = []
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -361,6 +364,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(12, .string, MemoryLayout<Self>.offset(of: \.damagedPartition)),
     .plain(13, .bool, MemoryLayout<Self>.offset(of: \.hasSpaceToLead)),
     .plain(14, .string, MemoryLayout<Self>.offset(of: \.tablesFailure)),
+    .repeated(15, .string, MemoryLayout<Self>.offset(of: \.unmovedBlobs)),
   ])
 }
 
