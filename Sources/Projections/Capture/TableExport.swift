@@ -25,7 +25,7 @@ public struct TableExport {
 
   /// Returns the names of the exported tables.
   public func run() async throws(DatabaseError) -> [String] {
-    let described = try await CapturedTables(reading: reader).tables
+    let captured = try await CapturedTables(reading: reader)
     let names = try await reader.rows(
       "SELECT mirror FROM varve_canal_tables WHERE is_current = 1 AND mirror <> '' ORDER BY mirror"
     ) {
@@ -36,14 +36,30 @@ public struct TableExport {
     if let unknown = selected.subtracting(names).min() {
       throw .inconsistent(reason: "there is no table \(unknown)")
     }
+    // No capture can complete tables that have changed on the log, so those can still be exported by name.
+    if selected.isEmpty || !captured.hasOwnRows {
+      try Self.requireComplete(selected.isEmpty ? Set(names) : selected, in: captured)
+    }
     try write(Self.preamble)
     var exported: [String] = []
     for name in names where selected.isEmpty || selected.contains(name) {
-      guard let table = described.values.first(where: { $0.name == name }) else { continue }
+      guard let table = captured.tables.values.first(where: { $0.name == name }) else { continue }
       try await export(table)
       exported.append(name)
     }
     return exported
+  }
+
+  /// The script replaces all rows of a table, so it would delete those that the mirror lacks from the server.
+  private static func requireComplete(_ names: Set<String>, in captured: CapturedTables) throws(DatabaseError)
+  {
+    let advice = "an export would delete them in MySQL: complete its capture, or name the other tables"
+    if let failure = captured.failures.first(where: { names.contains($0.table.table) }) {
+      throw .inconsistent(reason: "\(failure.table) lacks rows, because its capture has failed; \(advice)")
+    }
+    if let unread = captured.position?.snapshots.first(where: { names.contains($0.name) }) {
+      throw .inconsistent(reason: "\(unread.name) lacks rows that have not been read yet; \(advice)")
+    }
   }
 
   private func export(_ table: Varve_Canal_V1_TableDescribed) async throws(DatabaseError) {

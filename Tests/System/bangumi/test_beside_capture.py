@@ -91,3 +91,17 @@ def test_a_node_serves_from_mysql_without_tables_and_shows_codes_as_numbers(fold
     assert database.sql("SELECT interest_subject_id FROM chii_subject_interests") == [("7",)]
     node.stop()
     assert "createdAt" in node.run("log", "cat", "timeline").stdout
+
+
+def test_a_table_whose_capture_has_failed_is_not_exported(folder, database, shop):
+    database.fill()
+    node = BangumiNode(folder, shop | {"canal.tables": ["bangumi.*"]}).start()
+    database.sql("ALTER TABLE chii_usergroup ADD `\u00e9` int, ADD `e\u0301` int")
+    try:
+        node.wait_until("the failure", lambda: "chii_usergroup failed" in node.run("canal", "status", code=None).stdout)
+        node.stop()
+    finally:
+        database.sql("ALTER TABLE chii_usergroup DROP `\u00e9`, DROP `e\u0301`")
+    refusal = node.run("bangumi", "export", code=65)
+    assert "chii_usergroup lacks rows" in refusal.stderr and not refusal.stdout
+    assert "INSERT" in node.run("bangumi", "export", "chii_subjects").stdout
