@@ -565,3 +565,18 @@ def test_the_same_data_is_stored_again_if_anything_else_differs(folder):
         ("", {"Content-Type": "a/c"}, 204),
     ]
     assert [(query, fields, server.ask("PUT", MINE + query, b"same", fields)[0]) for query, fields, _ in uploads] == uploads
+
+
+def test_one_needle_with_a_longer_ttl_keeps_its_volume(folder):
+    server = Server(folder)
+    server.call("AllocateVolume", message((1, 2), (4, "000"), (5, "1m"), (8, 3)))
+    for key in range(1, 200):
+        server.put(f"2,{key:02x}11111111" + ("?ttl=1d" if key == 0x45 else ""), b"safe")
+    server.process.stop()
+    clock = Clock(folder)
+    clock.control()
+    clock.advance(600)
+    server.environment |= clock.environment
+    server.start()
+    server.process.wait_until("the expiry", lambda: re.search("has a TTL of 1d|deleted expired", server.process.output()))
+    assert server.ask("GET", "2,4511111111") == (200, b"safe")

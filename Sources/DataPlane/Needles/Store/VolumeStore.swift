@@ -321,7 +321,7 @@ extension VolumeStore {
     for location in locations {
       for volume in location.volumes where volume.seemsExpired(at: now) && !volume.isCompacting {
         if volume.expiry == nil {
-          let expiry = try await volume.onPool { () throws(NeedleError) in try VolumeExpiry(of: volume) }
+          let expiry = try await VolumeExpiry.read(volume)
           let former = volume.state.withLock { exchange(&$0.expiry, with: expiry) }
           if let conflict = expiry.conflict, former?.conflict == nil { report(volume, .disputed(conflict)) }
         }

@@ -14,16 +14,29 @@ public struct VolumeExpiry: Hashable, Sendable {
   /// The length of the data that was looked at.
   let dataBytes: Int
 
-  /// The number of needles that are read. They are spread over the volume, and any one that was written before the damage shows it.
-  private static let samples = 16
   /// The description may have been written by another server, with its clock.
   private static let clockSkewSeconds: UInt64 = 3600
 
-  /// Reads some needles. Blocks.
+  /// Reads the fields of all needles. Blocks.
   init(of volume: NeedleVolume) throws(NeedleError) {
-    let (ttl, statistics, described) = (volume.ttl, volume.statistics, volume.info.expiresAt)
+    var scan = try ExpiryScan(volume)
+    while !scan.isDone { scan = try scan.advanced() }
+    self.init(scan)
+  }
+
+  /// The same in slices on the pool, so that a shutdown does not wait for a large volume.
+  static func read(_ volume: NeedleVolume) async throws(NeedleError) -> VolumeExpiry {
+    var scan = try ExpiryScan(volume)
+    while !scan.isDone {
+      scan = try await volume.onPool { [scan] () throws(NeedleError) in try scan.advanced() }
+    }
+    return VolumeExpiry(scan)
+  }
+
+  private init(_ scan: ExpiryScan) {
+    let (volume, statistics, needles) = (scan.volume, scan.statistics, scan.witnesses)
+    let (ttl, described) = (volume.ttl, volume.info.expiresAt)
     let now = UInt64(max(0, volume.parts.time.wall.seconds))
-    let needles = try volume.sampleNeedles(Self.samples)
     dataBytes = statistics.dataBytes
     // Needles of version 1 have no fields.
     let witnesses = volume.version == .one ? [] : needles ?? []
@@ -66,22 +79,47 @@ extension NeedleVolume {
     return !ttl.isNone && statistics.dataBytes > Superblock.bytes
       && now > statistics.lastModified + ttl.seconds
   }
+}
 
-  /// Reads the fields of needles from the first row of the index to the last, and leaves out damaged ones. Blocks.
-  ///
-  /// - Returns: nil if none of these rows names a needle with data.
-  fileprivate func sampleNeedles(_ count: Int) throws(NeedleError) -> [Needle]? {
-    let (content, width) = (try openContent(), parts.offsetWidth)
-    let rows = statistics.indexBytes / width.rowBytes
-    var found: [Needle]?
-    for number in Set((0..<count).map { $0 * (rows - 1) / (count - 1) }).sorted() where rows > 0 {
-      let row = try read(content.index, at: number * width.rowBytes, count: width.rowBytes)
-        .withReadableBytes { IndexEntry($0, at: 0, width: width) }
+/// A scan for the needles that decide when a volume ends. It reads all of them, because each upload can have its own TTL.
+private struct ExpiryScan: Sendable {
+  let volume: NeedleVolume
+  let statistics: VolumeStatistics
+  /// A needle without a TTL, the one with the longest TTL, and the newest. Damaged needles are left out. Nil if no row names a
+  /// needle with data.
+  private(set) var witnesses: [Needle]?
+  private let content: VolumeFiles
+  private var unread: Range<Int>
+
+  private static let sliceRows = 64
+
+  init(_ volume: NeedleVolume) throws(NeedleError) {
+    self.volume = volume
+    statistics = volume.statistics
+    content = try volume.openContent()
+    unread = 0..<statistics.indexBytes / volume.parts.offsetWidth.rowBytes
+  }
+
+  var isDone: Bool { unread.isEmpty }
+
+  /// Reads the needles of the next rows of the index. Blocks.
+  func advanced() throws(NeedleError) -> ExpiryScan {
+    let (width, count) = (volume.parts.offsetWidth, min(unread.count, Self.sliceRows))
+    let rows = try volume.read(
+      content.index, at: unread.lowerBound * width.rowBytes, count: count * width.rowBytes)
+    var next = self
+    next.unread = unread.dropFirst(count)
+    for number in 0..<count {
+      let row = rows.withReadableBytes { IndexEntry($0, at: number * width.rowBytes, width: width) }
       guard row.isLive, row.size > 0 else { continue }
       let location = NeedleLocation(
         id: row.id, offset: row.offset, size: row.size, isDeleted: false, content: content)
-      found = (found ?? []) + [try? openFrame(location, at: row.offset).needle].compactMap(\.self)
+      var found = next.witnesses ?? []
+      if let body = try? volume.openFrame(location, at: row.offset) { found.append(body.needle) }
+      let longest = found.max { $0.ttl.seconds < $1.ttl.seconds }
+      let newest = found.max { $0.appendedAt < $1.appendedAt }
+      next.witnesses = [found.first(where: \.ttl.isNone), longest, newest].compactMap(\.self)
     }
-    return found
+    return next
   }
 }
