@@ -160,7 +160,7 @@ import Testing
       try Superblock(parsing: Self.bytes("0400000000000000").readable)
     }
     #expect(throws: NeedleError.self) { try Superblock(parsing: Self.bytes("030000").readable) }
-    #expect(try Superblock(parsing: Self.bytes("0300000000000010").readable).firstRecordOffset == 24)
+    #expect(try Superblock(parsing: Self.bytes("0300000000000010").readable).firstRecordOffset == 8)
   }
 
   @Test func encodesIndexEntries() throws {

@@ -580,3 +580,25 @@ def test_one_needle_with_a_longer_ttl_keeps_its_volume(folder):
     server.start()
     server.process.wait_until("the expiry", lambda: re.search("has a TTL of 1d|deleted expired", server.process.output()))
     assert server.ask("GET", "2,4511111111") == (200, b"safe")
+
+
+def flip_bits(path, offset, mask):
+    content = bytearray(path.read_bytes())
+    content[offset] ^= mask
+    path.write_bytes(content)
+
+
+@pytest.mark.parametrize("field", ["version", "extra size"])
+def test_a_rebuild_loses_nothing_to_a_bit_in_the_superblock(folder, field):
+    server, volume = Server(folder), message((1, 1))
+    for fid in (MINE, THEIRS, THIRD):
+        server.put(fid, b"safe")
+    server.call("VolumeUnmount", volume)
+    (folder / "1.idx").unlink()
+    flip_bits(folder / "1.dat", 0 if field == "version" else 6, 1)
+    if field == "version":
+        with pytest.raises(grpc.RpcError, match="has version 2"):
+            server.call("VolumeMount", volume)
+        flip_bits(folder / "1.dat", 0, 1)
+    server.call("VolumeMount", volume)
+    assert [server.ask("GET", fid) for fid in (MINE, THEIRS, THIRD)] == [(200, b"safe")] * 3

@@ -8,10 +8,7 @@ public struct Superblock: Hashable, Sendable {
   public var ttl: TimeToLive
   /// Number of vacuums, modulo 65 536.
   public var compactionRevision: UInt16
-  /// Number of bytes between superblock and first record. No known server writes any.
-  public var extraBytes: Int
 
-  /// Length without extra bytes.
   public static let bytes = 8
 
   public init(
@@ -22,7 +19,6 @@ public struct Superblock: Hashable, Sendable {
     self.placement = placement
     self.ttl = ttl
     self.compactionRevision = compactionRevision
-    extraBytes = 0
   }
 
   public init(parsing bytes: RawSpan) throws(NeedleError) {
@@ -37,10 +33,11 @@ public struct Superblock: Hashable, Sendable {
       version: version, placement: ReplicaPlacement(rawByte: fields[1]),
       ttl: TimeToLive(count: fields[2], unitByte: fields[3]),
       compactionRevision: UInt16(fields[4]) << 8 | UInt16(fields[5]))
-    extraBytes = Int(fields[6]) << 8 | Int(fields[7])
   }
 
-  public var firstRecordOffset: Int { version == .one ? Self.bytes : Self.bytes + extraBytes }
+  /// The size of extra bytes in the superblock is ignored. No server writes any, and SeaweedFS cannot read them, so a size other
+  /// than 0 is damage, and would hide the first records.
+  public var firstRecordOffset: Int { Self.bytes }
 
   /// The encoded superblock, without extra bytes.
   public var encoded: ByteBuffer {

@@ -50,7 +50,6 @@ final class CompactionWriter: @unchecked Sendable {
       indexBytes: statistics.indexBytes, revision: content.superblock.compactionRevision)
     var superblock = content.superblock
     superblock.compactionRevision &+= 1
-    superblock.extraBytes = 0
     superblock.placement = volume.placement
     dataBytes = Superblock.bytes
     needles = try audit.run()

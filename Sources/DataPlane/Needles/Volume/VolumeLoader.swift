@@ -31,17 +31,13 @@ struct VolumeLoader {
     // Records begin at multiples of eight, even after an incomplete one.
     let dataBytes = (status.bytes + 7) / 8 * 8
     let superblock = try readSuperblock(data)
-    let index = try openIndex(data, dataBytes, superblock)
+    let conflict = versionConflict(superblock, info)
+    let index = try openIndex(data, dataBytes, superblock, conflict)
     let content = VolumeFiles(data: data, index: index, superblock: superblock, isRemote: isRemote, parts)
     let check = VolumeCheck(content, dataBytes: dataBytes, parts)
     var report = try NeedleError.wrapFileErrors { () throws(FileError) in try check.run() }
     if !report.isSound, parts.repairsTails, readOnly.isDisjoint(with: [.unwritable, .tiered]) {
-      // With the wrong version all records have the wrong length, and a repair would cut intact ones.
-      if let described = info?.version, described != 0, described != UInt32(superblock.version.rawValue) {
-        throw .malformed(
-          "volume \(paths.id) has version \(superblock.version.rawValue) in the first byte of its .dat and "
-            + "\(described) in its .vif; unmount it and correct the wrong one, or replace it by a replica")
-      }
+      if let conflict { throw conflict }
       report = try NeedleError.wrapFileErrors { () throws(FileError) in try check.repair() }
     }
     if !report.isSound, !readOnly.contains(.tiered) { readOnly.insert(.damaged) }
@@ -133,18 +129,30 @@ struct VolumeLoader {
     return try Superblock(parsing: bytes.readable)
   }
 
+  /// With the wrong version all records have the wrong length, so a repair or a rebuild would drop intact ones.
+  private func versionConflict(_ superblock: Superblock, _ info: VolumeInfo?) -> NeedleError? {
+    guard let described = info?.version, described != 0, described != UInt32(superblock.version.rawValue)
+    else { return nil }
+    return .malformed(
+      "volume \(paths.id) has version \(superblock.version.rawValue) in the first byte of its .dat and "
+        + "\(described) in its .vif; unmount it and correct the wrong one, or replace it by a replica")
+  }
+
   private mutating func openIndex(
-    _ data: File, _ dataBytes: Int, _ superblock: Superblock
+    _ data: File, _ dataBytes: Int, _ superblock: Superblock, _ versionConflict: NeedleError?
   ) throws(NeedleError) -> File {
     let (files, directory) = (parts.files, paths.directory)
     let beside = directory / (paths.name + VolumeFile.index.rawValue)
-    return try NeedleError.wrapFileErrors { () throws(FileError) in
+    let bytes = try NeedleError.wrapFileErrors { () throws(FileError) in
       // An existing index beside the data remains there, even if new ones have another directory.
       if paths.indexDirectory != directory, try files.exists(beside) { paths.indexDirectory = directory }
-      let path = paths.path(.index)
-      // An empty index beside records is treated as missing.
-      let bytes = try files.sizeIfExists(path)
-      let exists = bytes ?? 0 > 0 || (bytes == 0 && dataBytes <= Superblock.bytes)
+      return try files.sizeIfExists(paths.path(.index))
+    }
+    let path = paths.path(.index)
+    // An empty index beside records is treated as missing.
+    let exists = bytes ?? 0 > 0 || (bytes == 0 && dataBytes <= Superblock.bytes)
+    if !exists, dataBytes > Superblock.bytes, let versionConflict { throw versionConflict }
+    return try NeedleError.wrapFileErrors { () throws(FileError) in
       if readOnly.contains(.unwritable), exists { return try files.open(path, .read) }
       if !exists, dataBytes > Superblock.bytes {
         try IndexRebuilder(files, width: parts.offsetWidth).run(data, dataBytes, superblock, to: path)
