@@ -602,3 +602,19 @@ def test_a_rebuild_loses_nothing_to_a_bit_in_the_superblock(folder, field):
         flip_bits(folder / "1.dat", 0, 1)
     server.call("VolumeMount", volume)
     assert [server.ask("GET", fid) for fid in (MINE, THEIRS, THIRD)] == [(200, b"safe")] * 3
+
+
+@pytest.mark.parametrize(("offset", "mask"), [(7, 4), (12, 128)])
+def test_a_vacuum_notices_a_deletion_whose_row_is_damaged(folder, offset, mask):
+    server, volume = Server(folder), message((1, 1))
+    server.put(MINE, b"gone")
+    server.ask("DELETE", MINE)
+    server.put(THEIRS, b"safe")
+    server.call("VolumeUnmount", volume)
+    flip_bits(folder / "1.idx", 16 + offset, mask)
+    server.call("VolumeMount", volume)
+    server.call("VolumeMarkWritable", volume)
+    with pytest.raises(grpc.RpcError, match="tombstone of needle 1"):
+        server.call("VacuumVolumeCompact", volume)
+    assert server.ask("DELETE", MINE)[0] == 202
+    server.call("VacuumVolumeCompact", volume)

@@ -61,6 +61,12 @@ struct IndexAudit {
             "write and delete needle \(row.id) again if it was meant to be deleted; only if not, \(Self.rebuild)"
           )
         }
+        // If the row has deleted nothing, its own ID is the damaged one.
+        if let header, header.size == 0, header.id != row.id,
+          let lost = lostDeletion(of: header.id, at: row.offset, needles), try !hasEarlierWrite(row)
+        {
+          return lost
+        }
       } else if header?.id != row.id || header?.size != row.size {
         let isCurrent = row.isLive && needles.recent.find(row.id) == row
         if let header, header.size == row.size {
@@ -74,6 +80,22 @@ struct IndexAudit {
     }
     // Records without a row are normal in a decoded volume. They are suspect only if a row has lost its record.
     return hasStrayRows ? try unindexedRecord(needles, disputed) : nil
+  }
+
+  /// Describes a needle that is live although a tombstone follows its record.
+  private func lostDeletion(of id: NeedleID, at offset: Int, _ needles: NeedleMapEntries) -> NeedleError? {
+    guard let current = needles.recent.find(id), current.isLive, current.offset < offset else { return nil }
+    return fault(
+      "the tombstone of needle \(id) at \(offset) has no row",
+      "delete that needle again; if it should exist, read it first and write it back afterwards")
+  }
+
+  private func hasEarlierWrite(_ deletion: IndexEntry) throws(FileError) -> Bool {
+    var rows = IndexIterator(content.index, bytes: indexBytes, width: width)
+    while let row = try rows.next(), row != deletion {
+      if row.id == deletion.id, row.isLive { return true }
+    }
+    return false
   }
 
   /// Finds out whether a live row or its record is damaged.
@@ -99,6 +121,7 @@ struct IndexAudit {
     var records = scan()
     while let found = try records.next() {
       let record = found.row
+      if !record.isLive, let lost = lostDeletion(of: record.id, at: record.offset, needles) { return lost }
       guard found.isIntact, record.isLive, (needles.recent.find(record.id)?.offset ?? 0) < record.offset
       else {
         continue
