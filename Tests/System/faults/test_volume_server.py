@@ -618,3 +618,13 @@ def test_a_vacuum_notices_a_deletion_whose_row_is_damaged(folder, offset, mask):
         server.call("VacuumVolumeCompact", volume)
     assert server.ask("DELETE", MINE)[0] == 202
     server.call("VacuumVolumeCompact", volume)
+
+
+def test_a_query_that_would_occupy_a_thread_is_refused(folder):
+    server = Server(folder)
+    server.put(MINE, json.dumps({"a": "a" * MIB}))
+    source = message((2, MINE), (4, message((3, b""))))
+    selection = message((1, "*" + "a" * 100))
+    assert server.call("Query", selection * 20 + source)
+    with pytest.raises(grpc.RpcError, match="too complex"):
+        server.call("Query", selection * 21 + source)

@@ -25,6 +25,7 @@ public struct NeedleQuery: Sendable {
   let output: QueryOutput
   /// True when the stored data is compressed.
   let isCompressed: Bool
+  let cost: QueryCost
 
   var isJSON: Bool {
     if case .json = input { return true }
@@ -37,6 +38,7 @@ public struct NeedleQuery: Sendable {
     guard request.selections.count <= Self.fieldsMaximum else {
       throw RequestError("more than \(Self.fieldsMaximum) selections")
     }
+    cost = QueryCost(request)
     fields = request.selections.map { QueryField($0) }
     filter =
       request.hasFilter
@@ -84,5 +86,34 @@ public struct NeedleQuery: Sendable {
       throw RequestError("file_header_info \(csv.fileHeaderInfo) is neither NONE, USE nor IGNORE")
     }
     return .csv(dialect, header: header)
+  }
+}
+
+/// An upper bound of the work that a query does for a record, in steps of about one byte comparison.
+struct QueryCost: Sendable {
+  private var stepsPerByte = 1
+  private var stepsPerRecord = 0
+
+  /// The work on one record cannot be interrupted. This many steps take some seconds.
+  static let recordStepsMaximum = 1 << 31
+
+  init(_ request: VolumeServerPb_QueryRequest) {
+    var patterns = request.selections
+    if request.hasFilter { patterns.append(request.filter.field) }
+    if request.filter.operand.hasSuffix("%") { patterns.append(request.filter.value) }
+    for pattern in patterns {
+      // Each path reads the record once, and the text that follows a `*` is tried at every position.
+      let retried = pattern.utf8.drop { $0 != UInt8(ascii: "*") }
+      stepsPerByte += max(1, retried.count)
+      stepsPerRecord += pattern.utf8.count
+    }
+  }
+
+  func steps(forRecordOf bytes: Int) throws(RequestError) -> Int {
+    guard bytes <= Self.recordStepsMaximum / stepsPerByte else {
+      throw RequestError(
+        "the query is too complex for a record of \(bytes) bytes: use shorter patterns or fewer selections")
+    }
+    return bytes * stepsPerByte + stepsPerRecord
   }
 }

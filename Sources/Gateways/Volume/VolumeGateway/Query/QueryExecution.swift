@@ -17,6 +17,8 @@ public struct QueryExecution: Sendable {
   /// The maximum length of the input of a slice, and of the output before it is sent.
   private static let sliceBytes = 16 << 20
   static let outputBytes = 1 << 20
+  /// The work after which a slice ends, so that a cancelled query stops soon.
+  private static let sliceSteps = 64 << 20
 
   public init(_ query: NeedleQuery, over data: ByteBuffer) throws(RequestError) {
     self.query = query
@@ -43,8 +45,11 @@ public struct QueryExecution: Sendable {
   /// - Returns: false at the end of the data.
   public mutating func proceed() throws(RequestError) -> Bool {
     let end = offset + Self.sliceBytes
-    while offset < end, output.count < Self.outputBytes {
+    var steps = 0
+    while offset < end, steps < Self.sliceSteps, output.count < Self.outputBytes {
+      let start = offset
       guard let record = try next() else { return false }
+      steps += try query.cost.steps(forRecordOf: offset - start)
       if query.filter?.matches(record) ?? true { try query.output.append(record, query.fields, to: &output) }
     }
     return true
