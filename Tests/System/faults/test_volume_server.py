@@ -628,3 +628,13 @@ def test_a_query_that_would_occupy_a_thread_is_refused(folder):
     assert server.call("Query", selection * 20 + source)
     with pytest.raises(grpc.RpcError, match="too complex"):
         server.call("Query", selection * 21 + source)
+
+
+def test_a_suffix_does_not_extend_a_token_to_the_empty_files_of_others(folder):
+    server = Server(folder, key=KEY)
+    server.put(THIRD, b"", token(THIRD))
+    server.process.stop()
+    server.environment["WEED_JWT_SIGNING_READ_KEY"] = KEY
+    server.start()
+    assert [server.ask(method, f"{MINE}_2", None, token(MINE))[0] for method in ("GET", "DELETE")] == [404, 400]
+    assert [server.ask(method, THIRD, None, token(THIRD))[0] for method in ("GET", "DELETE")] == [200, 202]

@@ -36,7 +36,7 @@ extension NeedleVolume {
   /// Reads a needle from the page cache; nil when that would block, or when the record is so long that
   /// copying it would delay the event loop.
   ///
-  /// A location of size 0 gives a needle without data and cookie, which anyone may read.
+  /// A location of size 0 gives a needle that has only its ID and its cookie.
   public func readCached(_ location: NeedleLocation) throws(NeedleError) -> Needle? {
     let bytes = location.recordBytes
     guard bytes <= VolumeLimits.cachedReadBytesMaximum, !location.content.isRemote else { return nil }
@@ -96,7 +96,7 @@ extension NeedleVolume {
     if location.size == 0 {
       // After a power failure there may be zeros instead of a record, or a row without its size.
       guard needle.id == location.id else { throw .malformed("no record of needle \(location.id)") }
-      return Needle(header: NeedleHeader(cookie: 0, id: location.id, size: 0))
+      return Needle(header: NeedleHeader(cookie: needle.cookie, id: location.id, size: 0))
     }
     try checkExpiry(of: needle)
     return needle

@@ -3,6 +3,7 @@ import Crypto
 import HTTP
 import Identity
 import JSON
+import Needles
 public import Runtime
 
 /// A key for the tokens (JWT) of a volume server.
@@ -131,5 +132,13 @@ enum AccessToken {
       // Too many cookies: the request is refused for lack of a token.
       return nil
     }
+  }
+}
+
+extension Needle {
+  /// As in SeaweedFS, an empty needle accepts any cookie, but not where requests need tokens: the suffix `_N` extends a token to
+  /// every higher needle ID, so only the cookie keeps it from the files of others.
+  func accepts(_ given: NeedleCookie, needsToken: @autoclosure () -> Bool) -> Bool {
+    cookie == given || (size == 0 && !needsToken())
   }
 }

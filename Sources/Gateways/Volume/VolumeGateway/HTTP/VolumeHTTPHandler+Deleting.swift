@@ -52,8 +52,7 @@ extension VolumeHTTPHandler {
       }
       return try await respond(&exchange, 404, json: Self.receipt(0))
     }
-    // A needle without data has no cookie.
-    guard needle.size == 0 || needle.cookie == cookie else {
+    guard needle.accepts(cookie, needsToken: server.access.writeKey != nil) else {
       return try await respondWithError(&exchange, 400, "File Random Cookie does not match.")
     }
     let size: Int
@@ -80,7 +79,7 @@ extension VolumeHTTPHandler {
       default: return try await respondWithError(&exchange, 500, "Deletion Failed: \(error)")
       }
     }
-    guard needle.size == 0 || needle.cookie == cookie else {
+    guard needle.accepts(cookie, needsToken: server.access.writeKey != nil) else {
       return try await respondWithError(&exchange, 400, "File Random Cookie does not match.")
     }
     let size: Int

@@ -59,8 +59,7 @@ extension VolumeHTTPHandler {
     _ exchange: inout Exchange, _ request: ReadRequest, _ address: NeedleAddress, _ needle: Needle,
     _ body: ResponseBody
   ) async throws(HTTPError) {
-    // A needle without data has no cookie either.
-    if needle.size != 0 && needle.cookie != address.cookie {
+    if !needle.accepts(address.cookie, needsToken: server.readKey != nil) {
       context.metrics.count(.notFound)
       return try await exchange.respond(HTTPResponse(404))
     }
