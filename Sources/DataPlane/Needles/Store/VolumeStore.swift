@@ -317,11 +317,11 @@ extension VolumeStore {
   /// Deletes volumes some time after their TTL is over.
   private func sweepExpired(_ report: (NeedleVolume, ExpiryStep) -> Void) async throws(NeedleError) {
     guard let limit = volumeBytesLimit, limit > 0 else { return }
-    let now = nowSeconds
+    let (now, start) = (nowSeconds, parts.time.monotonic)
     for location in locations {
       for volume in location.volumes where volume.seemsExpired(at: now) && !volume.isCompacting {
         if volume.expiry == nil {
-          let expiry = try await VolumeExpiry.read(volume)
+          guard let expiry = try await VolumeExpiry.read(volume, since: start) else { continue }
           let former = volume.state.withLock { exchange(&$0.expiry, with: expiry) }
           if let conflict = expiry.conflict, former?.conflict == nil { report(volume, .disputed(conflict)) }
         }

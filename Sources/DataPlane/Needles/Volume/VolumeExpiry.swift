@@ -14,27 +14,36 @@ public struct VolumeExpiry: Hashable, Sendable {
   /// The length of the data that was looked at.
   let dataBytes: Int
 
+  /// The time for which scans may delay a heartbeat.
+  private static let scanTimeMaximum = Duration.seconds(1)
   /// The description may have been written by another server, with its clock.
   private static let clockSkewSeconds: UInt64 = 3600
 
   /// Reads the fields of all needles. Blocks.
   init(of volume: NeedleVolume) throws(NeedleError) {
     var scan = try ExpiryScan(volume)
-    while !scan.isDone { scan = try scan.advanced() }
-    self.init(scan)
+    while !scan.isDone { scan = try scan.advanced(in: volume) }
+    self.init(of: volume, scan)
   }
 
-  /// The same in slices on the pool, so that a shutdown does not wait for a large volume.
-  static func read(_ volume: NeedleVolume) async throws(NeedleError) -> VolumeExpiry {
-    var scan = try ExpiryScan(volume)
-    while !scan.isDone {
-      scan = try await volume.onPool { [scan] () throws(NeedleError) in try scan.advanced() }
+  /// The same in slices on the pool. Returns nil if the time is up first; the next call continues the scan.
+  static func read(
+    _ volume: NeedleVolume, since start: MonotonicInstant
+  ) async throws(NeedleError) -> VolumeExpiry? {
+    while volume.parts.time.monotonic.since(start) < scanTimeMaximum {
+      let former = volume.state.withLock { $0.expiryScan }
+      let scan = try await volume.onPool { () throws(NeedleError) -> ExpiryScan in
+        if let former { return try former.advanced(in: volume) }
+        return try ExpiryScan(volume)
+      }
+      volume.state.withLock { $0.expiryScan = scan.isDone ? nil : scan }
+      if scan.isDone { return VolumeExpiry(of: volume, scan) }
     }
-    return VolumeExpiry(scan)
+    return nil
   }
 
-  private init(_ scan: ExpiryScan) {
-    let (volume, statistics, needles) = (scan.volume, scan.statistics, scan.witnesses)
+  private init(of volume: NeedleVolume, _ scan: ExpiryScan) {
+    let (statistics, needles) = (scan.statistics, scan.witnesses)
     let (ttl, described) = (volume.ttl, volume.info.expiresAt)
     let now = UInt64(max(0, volume.parts.time.wall.seconds))
     dataBytes = statistics.dataBytes
@@ -82,28 +91,30 @@ extension NeedleVolume {
 }
 
 /// A scan for the needles that decide when a volume ends. It reads all of them, because each upload can have its own TTL.
-private struct ExpiryScan: Sendable {
-  let volume: NeedleVolume
+struct ExpiryScan: Sendable {
   let statistics: VolumeStatistics
   /// A needle without a TTL, the one with the longest TTL, and the newest. Damaged needles are left out. Nil if no row names a
   /// needle with data.
   private(set) var witnesses: [Needle]?
-  private let content: VolumeFiles
+  private let revision: UInt16
   private var unread: Range<Int>
 
-  private static let sliceRows = 64
+  private static let sliceRows = 16
 
   init(_ volume: NeedleVolume) throws(NeedleError) {
-    self.volume = volume
+    revision = try volume.openContent().superblock.compactionRevision
     statistics = volume.statistics
-    content = try volume.openContent()
     unread = 0..<statistics.indexBytes / volume.parts.offsetWidth.rowBytes
   }
 
   var isDone: Bool { unread.isEmpty }
 
-  /// Reads the needles of the next rows of the index. Blocks.
-  func advanced() throws(NeedleError) -> ExpiryScan {
+  /// Reads the needles of the next rows of the index, or starts again if the volume has changed. Blocks.
+  func advanced(in volume: NeedleVolume) throws(NeedleError) -> ExpiryScan {
+    let content = try volume.openContent()
+    guard content.superblock.compactionRevision == revision,
+      volume.statistics.indexBytes == statistics.indexBytes
+    else { return try ExpiryScan(volume) }
     let (width, count) = (volume.parts.offsetWidth, min(unread.count, Self.sliceRows))
     let rows = try volume.read(
       content.index, at: unread.lowerBound * width.rowBytes, count: count * width.rowBytes)

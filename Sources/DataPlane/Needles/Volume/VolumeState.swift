@@ -23,6 +23,7 @@ struct VolumeState: ~Copyable {
   /// Number of issues that the last scrub found.
   var faults: Int?
   var expiry: VolumeExpiry?
+  var expiryScan: ExpiryScan?
 
   /// The placement in the description overrides that in the superblock.
   var placement: ReplicaPlacement {
