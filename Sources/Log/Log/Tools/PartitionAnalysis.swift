@@ -133,12 +133,19 @@ struct PartitionAnalysis {
     var current = files.first
     var attempts = 0
     while let file = current {
-      let bound = files.first { $0.base > file.base }?.base
-      let analysis = try analyze(file, bound: bound)
-      files = try partition.segmentFiles()
+      let next = files.first { $0.base > file.base }
+      let analysis = try analyze(file, bound: next?.base)
+      // Listing the directory after each segment would take quadratic time.
+      var isAsListed = false
+      if let analysis, let next, analysis.end == next.base, try inode(of: file) == analysis.inode {
+        isAsListed = try inode(of: next) != nil
+      }
+      if !isAsListed { files = try partition.segmentFiles() }
       let latest = files.first { $0.base == file.base }
+      let hasLostNext = next != nil && !files.contains { $0.base == next?.base }
       attempts += 1
-      if let latest, try inode(of: latest) != analysis?.inode, attempts < Self.attemptsMaximum {
+      if let latest, try inode(of: latest) != analysis?.inode || hasLostNext, attempts < Self.attemptsMaximum
+      {
         // Compaction has replaced the segment.
         current = latest
         continue
