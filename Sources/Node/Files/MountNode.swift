@@ -25,6 +25,8 @@ package struct MountNode: Sendable {
       self.directory = directory
       self.user = user
       self.key = key
+      // Several reads are then under way, which hides their round trips.
+      options.readAheadBytes = 4 << 20
     }
   }
 
