@@ -6,6 +6,7 @@ import FileInterface
 public import Namespace
 import Observability
 import Runtime
+import Synchronization
 
 /// Brings the stripes into the best shape that the disks allow, in the background.
 ///
@@ -45,6 +46,8 @@ public struct Rebuilder: Sendable {
     (.disperse, .spreading), (.drain, .draining), (.widen, .widening),
   ]
   private static let pageStripes = 256
+  /// The reads of a cluster's clients share their connections with a batch, and would wait for most of a full one.
+  private static let stripesBesideReaders = 4
   /// Balancing leaves the disks to clients after a start, unless a disk arrives.
   private static let balancingDelayMaximum = Duration.seconds(60)
   /// Looking for work examines all groups of stripes, so it happens less often if there are very many.
@@ -154,6 +157,8 @@ public struct Rebuilder: Sendable {
     let (conditions, before) = (monitor.conditions, totals)
     var progress = RepairProgress(activity, totalStripes: monitor.stripes)
     var (last, failure) = (StripeID.start, FileOperationError?.none)
+    var readBytes = service.counters.readBytes.load(ordering: .relaxed)
+    var lastRead: MonotonicInstant?
     totals.passes += 1
     service.logger.info("\(activity.rawValue) started")
     defer { service.repairs.progress.withLock { $0 = nil } }
@@ -163,8 +168,14 @@ public struct Rebuilder: Sendable {
       let page = try await page(after: last)
       if page.isEmpty { break }
       var (batch, contentBytes) = ([(listed: ListedStripe, job: Job)](), 0)
+      let now = service.time.monotonic
+      if exchange(&readBytes, with: service.counters.readBytes.load(ordering: .relaxed)) != readBytes {
+        lastRead = now
+      }
+      let yields = chunks.isInCluster && lastRead.map { now.since($0) < .seconds(1) } == true
+      let stripesMaximum = yields ? Self.stripesBesideReaders : FileService.batchMaximum.stripes
       for listed in page {
-        if batch.count == FileService.batchMaximum.stripes || contentBytes >= FileService.batchMaximum.bytes {
+        if batch.count == stripesMaximum || contentBytes >= FileService.batchMaximum.bytes {
           break
         }
         (last, progress.examinedStripes) = (
