@@ -285,6 +285,7 @@ def test_a_damaged_file_is_reported_and_can_be_uploaded_again(server):
 
 def test_renewed_cursors_are_later_than_those_that_a_restore_has_lost(server):
     Client(server, "alice").push(b"old")
+    Client(server, "alice").pull(since=1 << 48)
     server.stop()
     copy = shutil.copytree(server.data, server.folder / "copy")
     cursor = 9

@@ -140,11 +140,15 @@ extension SyncService {
     return result
   }
 
+  private static let cursorLeadMaximum: Int64 = 10_000
+
   /// Handles a client that knows later changes than the log has, which was restored from an older copy. Otherwise clients
   /// would ignore all changes until their cursors are reached again.
   private func renewCursors(
     of space: SpaceID, after cursor: SpaceCursor, _ credentials: SpaceAuthorizer.Credentials
   ) async {
+    // `varve sync renew` takes its cursors from the clock. One far beyond that is made up, and would defeat the next renewal.
+    guard cursor.value <= credentials.loop.time.wall.milliseconds + Self.cursorLeadMaximum else { return }
     do throws(AuthorizationError) {
       let caller = try await authorizer.open(space, toChange: credentials)
       logger.warning(
