@@ -151,6 +151,7 @@ package enum ProjectionOperations {
     "Build a new generation of a projection's tables from the log, and keep the old one.",
     example: ProjectionAPI.Rebuild(projection: "cluster", acceptLoss: false), kind: .job
   ) { request, call in
+    if request.acceptLoss { try requireRightToGiveUpEvents(of: request.projection, call) }
     let rebuilt = try await replay(request.projection, .full, call) { projection, stored, progress in
       let rebuilt = try await stored.models.rebuild(
         projection, from: stored.log, on: stored.loop,
@@ -162,6 +163,12 @@ package enum ProjectionOperations {
     return ProjectionAPI.Built(
       projection: request.projection, done: "rebuilt as generation \(rebuilt.generation.number)",
       offsets: rebuilt.positions.values.reduce(0) { $0 + $1.value }, replaced: rebuilt.replaced?.number)
+  }
+
+  /// One of the events may have revoked a principal who has more rights than the caller.
+  private static func requireRightToGiveUpEvents(of projection: String, _ call: NodeCall) throws {
+    guard try projection == AccessDomain().name.text, !call.caller.seesPrivateData else { return }
+    throw CommandFailure(.permission, "giving up events of \(projection) needs the permission node")
   }
 
   private static func consequenceOfLoss(in projection: Any) -> String? {
@@ -255,6 +262,7 @@ package enum ProjectionOperations {
     subject: ["projection", "offset"]
   ) { request, call in
     try call.node.configuration.requireOwnEvents()
+    try requireRightToGiveUpEvents(of: request.projection, call)
     guard (1...1000).contains(request.reason.utf8.count) else {
       throw CommandFailure(.usage, "reason must have 1 to 1000 bytes")
     }

@@ -84,6 +84,8 @@ extension AccessDomain {
         JSONValue.array($0.map { .string($0) }).text()
       }
       let files = event.files
+      // A name is used again only after its revocation, even if a repair has lost that.
+      try tables.write("DELETE FROM principals WHERE name = ?1", event.name)
       try tables.write(
         """
         INSERT INTO principals (name, log_right, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids,

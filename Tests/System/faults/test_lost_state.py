@@ -179,3 +179,20 @@ def test_a_write_that_hangs_is_reported(folder):
         assert not produced.result(PATIENCE)
         node.wait_until("the recovery", node.is_ready)
         assert node.metrics()["varve_log_write_stalled_seconds"] == 0
+
+
+def test_a_lost_revocation_does_not_undo_a_rotation_and_is_not_for_managers_to_accept(folder):
+    with Node(folder).start() as node:
+        old = access(node, "add", "anna", "--right=manage")
+        access(node, "revoke", "anna")
+        new = access(node, "add", "anna", "--right=manage")
+        remote = [f"--node=http://127.0.0.1:{node.admin_port}", f"--token-file={folder}/token"]
+        (folder / "token").write_text(new)
+        replay = ["replay", "--projection=access", "--accept-loss"]
+        assert "needs the permission node" in node.run(*replay, *remote, code=77).stderr
+        node.stop()
+        flip_batch(segment(node, "varve.access"), 1, RECORD)
+        node.run("log", "repair", "varve.access", "--yes")
+        node.run(*replay)
+        node.start()
+        assert [api(node, secret, path="/overview")[0] for secret in (old, new)] == [401, 200]
