@@ -123,6 +123,10 @@ package enum ClusterOperations {
         }
       }
       if let node {
+        // Its connections would end before the response.
+        if node.id == control.own.id && call.node.notLeader != nil {
+          throw CommandFailure(.data, "a node cannot remove itself", hint: "run the command on another node")
+        }
         // The leader records the reason only after the removal.
         try ClusterCommand.remove(node.id.memberID, reason: request.reason ?? "", isForced: true).check()
         try await control.askLeader(

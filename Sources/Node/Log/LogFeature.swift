@@ -100,6 +100,10 @@ package struct LogFeature: NodeFeature {
     for (name, change) in topics.sorted(by: { $0.key < $1.key }) {
       do {
         try await apply(change, to: name, in: log, logger)
+      } catch let error where cluster != nil {
+        // Otherwise one leader after another would end.
+        logger.error(
+          "applying a configured topic failed", ["topic": .string(name.text), "cause": .error(error)])
       } catch LogError.invalidSetting(_, let key, let reason) {
         throw CommandFailure(
           .configuration, "topics.\(name).\(key) is refused: \(reason)", hint: "nothing of it was stored")
@@ -107,14 +111,29 @@ package struct LogFeature: NodeFeature {
     }
   }
 
-  /// Creates the topic, or alters the existing one.
+  /// Creates the topic, or on a single node alters the existing one.
   private func apply(
     _ change: TopicChange, to name: TopicName, in log: EventLog, _ logger: Logger
   ) async throws {
     try change.requireWritableAudit(ifAppliedTo: name)
-    if log.topics.contains(where: { $0.name == name }) {
-      try await log.alterTopic(name) { change.apply(to: &$0) }
-      return
+    @Sendable func update(_ settings: inout TopicSettings) {
+      let partitions = settings.partitions
+      change.apply(to: &settings)
+      // A client may have added some.
+      settings.partitions = max(settings.partitions, partitions)
+    }
+    if let existing = log.topics.first(where: { $0.name == name })?.settings {
+      if cluster == nil {
+        try await log.alterTopic(name, update)
+        return
+      }
+      // An election can happen at any time, and must not undo a change such as a longer retention.
+      var configured = existing
+      update(&configured)
+      if configured == existing { return }
+      return logger.warning(
+        "topic differs from the configuration, and keeps its settings",
+        ["topic": .string(name.text), "hint": "varve log topic alter"])
     }
     var settings = reserved.settings(ofNew: name, defaults: log.topicDefaults)
     change.apply(to: &settings)

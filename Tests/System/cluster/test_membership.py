@@ -335,3 +335,20 @@ def test_cluster_uses_an_existing_etcd(folder):
     for node in cluster.nodes:
         node.kill()
         assert "cluster.etcd.endpoints is not set" in node.run("serve", "--set=admin.listen=127.0.0.1:0", code=78).stderr
+
+
+def test_an_election_does_not_apply_the_configuration_to_an_altered_topic(folder):
+    with Cluster(folder, 2, {"topics": {"jobs": {"partitions": 1, "retention_age": "1h"}}}) as cluster:
+        first, second = cluster.nodes
+        first.start().run("log", "topic", "alter", "jobs", "--partitions=2")
+        first.stop()
+        first.start().stop()
+        cluster.start()
+        first.run("log", "topic", "alter", "jobs", "--partitions=3", "--retention-age=30d")
+        altered = first.run("log", "topic", "list", "--json").stdout
+        assert "another node" in second.run("cluster", "node", "remove", "n2", code=65).stderr
+        first.run("cluster", "transfer", "n2")
+        cluster.settle()
+        second.wait_for_lines("topic differs from the configuration")
+        [line] = [line for line in altered.splitlines() if '"jobs"' in line]
+        assert line in second.run("log", "topic", "list", "--json").stdout
