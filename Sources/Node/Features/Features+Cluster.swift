@@ -12,6 +12,8 @@ extension Features {
     return replication?.replicator.status
   }
 
+  var relayObstacle: String? { started(RelayFeature.self)??.obstacle }
+
   /// True if this process may append to its log. Outside a cluster it always may.
   var isLeading: Bool { !isInCluster || clusterStatus?.role == .leader }
 
@@ -124,7 +126,8 @@ struct LeaderFeature: Feature {
     case .witness: status.obstacle
     case .leader: features.firstOnStandby.map { "starting \($0)" }
     case .follower, .elected:
-      status.activeLeader == nil ? status.obstacle ?? "waiting for a leader" : tablesFailure
+      status.activeLeader == nil
+        ? status.obstacle ?? "waiting for a leader" : features.relayObstacle ?? tablesFailure
     }
   }
 }

@@ -174,7 +174,10 @@ final class ClusterControl: Sendable {
       response.files = isDown ? "are not available, see `varve status` on \(own.name)" : files?.summary ?? ""
       response.filesAreAtRisk =
         isDown || files?.isAtRisk == true || blobs != nil && blobs?.nodesWithUnmovedBlobs == nil
-      response.obstacle = status.obstacle ?? ""
+      response.obstacle = status.obstacle ?? features.relayObstacle ?? ""
+      let (members, replica) = (status.leadership.inSync, features.started(LogFeature.self)?.replica?.replica)
+      response.hasLostLog =
+        members.contains { $0.node == own.id } && !members.contains { $0.replica == replica }
       let damaged = features.started(LogFeature.self)?.partitions.first { $0.damage != nil }
       response.damagedPartition = damaged?.id.description ?? ""
       let tables = features.context.health.report.components.first { $0.name == ProjectionsFeature.name }

@@ -1,5 +1,6 @@
 import CommandLine
 import Core
+import Disk
 import Glibc
 import LibP2P
 import Observability
@@ -56,6 +57,18 @@ package final class ProcessRestart: Sendable {
     _exit(ExitCode.data.rawValue)
   }
 
+  /// `execve` first waits for all threads, even for one that hangs on a frozen disk. Clients must not wait with it.
+  private static func endConnections() {
+    // Without /proc they end with the restart.
+    for descriptor in ((try? LocalFileSystem().list("/proc/self/fd")) ?? []).compactMap({ Int32($0.name) }) {
+      var (peer, length) = (sockaddr(), socklen_t(MemoryLayout<sockaddr>.size))
+      guard fcntl(descriptor, F_GETFD) == FD_CLOEXEC, getpeername(descriptor, &peer, &length) == 0,
+        peer.sa_family != AF_UNIX
+      else { continue }
+      shutdown(descriptor, Int32(SHUT_RDWR))
+    }
+  }
+
   /// Restarts at once. A node that was told to stop ends instead.
   func restart() -> Never {
     _ = context.logs.flush(within: .seconds(1))
@@ -69,6 +82,7 @@ package final class ProcessRestart: Sendable {
     sigemptyset(&signals)
     for signal in [SIGINT, SIGTERM, SIGHUP] { sigaddset(&signals, signal) }
     pthread_sigmask(SIG_SETMASK, &signals, nil)
+    Self.endConnections()
     if let program { execv(program, Swift.CommandLine.unsafeArgv) }
     execv("/proc/self/exe", Swift.CommandLine.unsafeArgv)
     context.logger("node").critical("restart failed", ["cause": .error(SystemError.last("execve"))])

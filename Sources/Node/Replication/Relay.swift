@@ -86,6 +86,16 @@ final class Relay: Sendable {
     state.withLock { $0.host = host }
   }
 
+  /// The reason why a follower cannot pass its clients on, although it copies the log.
+  var obstacle: String? {
+    let status = replicator.status
+    guard let leader = status.activeLeader.flatMap({ status.leadership.roster[$0] }),
+      leader.id != replicator.id,
+      state.withLock({ $0.host })?.connectedPeers.contains(leader.id) == false
+    else { return nil }
+    return "it has no connection to \(leader.name) at \(leader.relayAddress), which its clients need"
+  }
+
   /// Opens a stream of a `PeerProtocol` to another node, and runs `body` with it on the connection's loop.
   func withStream<Output: Sendable>(
     to node: PeerID, protocol name: String, within timeout: Duration? = nil,

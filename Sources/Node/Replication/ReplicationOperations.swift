@@ -185,7 +185,10 @@ extension ClusterControl {
     let (reports, status) = (await asked, try replicator.status)
     let report = reports[status.leadership.roster.name(of: elected)]
 
-    let (roster, inSync) = (status.leadership.roster, status.leadership.inSync.map(\.node))
+    let roster = status.leadership.roster
+    let inSync = status.leadership.inSync.map(\.node).filter {
+      reports[roster.name(of: $0)]?.hasLostLog != true
+    }
     // A witness has no stream from the leader.
     let leader = status.role == .witness && report?.leads == true ? elected : status.activeLeader
     let up = roster.nodes.filter { $0.id == own.id || status.connected.contains($0.id) }
@@ -212,6 +215,8 @@ extension ClusterControl {
       let node = roster.nodes.first(where: { !$0.isWitness && !inSync.contains($0.id) })
     {
       unsettled = "\(node.name) is catching up"
+    } else if let (name, hindered) = reports.first(where: { !$0.value.obstacle.isEmpty }) {
+      unsettled = "\(name): \(hindered.obstacle)"
     } else if etcd != nil, responding.count(where: { !$0.isLearner }) < voters {
       unsettled = "etcd lacks voters"
     } else if report?.version ?? .max > status.leadership.version {

@@ -8,11 +8,12 @@ import os
 import random
 import shutil
 import signal
+import socket
 import time
 
 import pytest
 
-from ..harness import wait
+from ..harness import PATIENCE, wait
 from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
 from ..harness.disks import LoopDisk
 from ..harness.network import Network
@@ -219,3 +220,35 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
         for node in cluster.nodes:
             node.run("log", "verify")
             node.run("replay", "--verify")
+
+
+@pytest.mark.long
+def test_a_blocked_relay_a_frozen_leader_and_lost_logs_do_not_pass_unnoticed(folder):
+    with Hosts(folder, 3) as cluster:
+        leader, followers = cluster.start().leader(), cluster.followers()
+        blocked, rules = followers[0], [f"ipproto tcp {side} 4002 prohibit" for side in ("sport", "dport")]
+        blocked.stop()
+        blocked.machine.ip(*(f"rule add {rule}" for rule in rules))
+        blocked.launch()
+        wait("the warning", lambda: "has no connection" in (cluster.status(leader).get("unsettled") or ""))
+        assert not blocked.is_ready()
+        blocked.machine.ip(*(f"rule delete {rule}" for rule in rules))
+        cluster.settle()
+
+        leader, followers = cluster.leader(), cluster.followers()
+        with History([f"{leader.host}:{GRPC_PORT}"]) as history:
+            history.wait_for_writes()
+            with socket.create_connection((leader.host, KAFKA_PORT), PATIENCE) as client:
+                leader.disk.freeze()
+                try:
+                    assert client.recv(1) == b""
+                finally:
+                    leader.disk.thaw()
+        cluster.settle()
+
+        for node in cluster.nodes:
+            node.kill()
+        for node in followers:
+            (node.data / "log/replica").unlink()
+            node.launch()
+        wait("the true set", lambda: cluster.status(followers[0]).get("in_sync") == [leader.name])

@@ -329,6 +329,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The peer IDs of the nodes that have recorded unmoved blobs in the file system. Only the leader sets it.
   var unmovedBlobs: [String] = []
 
+  /// True if the in-sync set names the node with a log that it no longer has.
+  var hasLostLog: Bool = false
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -365,6 +368,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(13, .bool, MemoryLayout<Self>.offset(of: \.hasSpaceToLead)),
     .plain(14, .string, MemoryLayout<Self>.offset(of: \.tablesFailure)),
     .repeated(15, .string, MemoryLayout<Self>.offset(of: \.unmovedBlobs)),
+    .plain(16, .bool, MemoryLayout<Self>.offset(of: \.hasLostLog)),
   ])
 }
 
