@@ -97,7 +97,15 @@ package enum ClusterOperations {
     "Send a node no new data, and move its chunks to others.",
     example: ClusterAPI.Drain(node: "alpha", reason: "new disks")
   ) { request, call in
-    try await call.submit(.drain(try await call.target(request.node).id, reason: request.reason ?? ""))
+    let change = try await call.submit(
+      .drain(try await call.target(request.node).id, reason: request.reason ?? ""))
+    if call.node.configuration.isInCluster {
+      // The other nodes may be too few for new content.
+      for problem in await call.node.serving?.started(FilesFeature.self)?.administrator.problems() ?? [] {
+        call.warn(problem)
+      }
+    }
+    return change
   }
 
   package static let reactivateNode = NodeOperation(

@@ -51,8 +51,12 @@ extension FileService {
   }
 
   /// True if so many disks or nodes are away that no stripe can be stored, however much space there is.
-  func lacksDisks(for coding: StripeCoding) -> Bool {
-    let usable = chunks.disks.filter { $0.state != .offline && !$0.isDraining }
+  ///
+  /// - Parameter countsSuspect: true to count on the disks that may work again in a moment.
+  func lacksDisks(for coding: StripeCoding, countsSuspect: Bool = true) -> Bool {
+    let usable = chunks.disks.filter {
+      (countsSuspect ? $0.state != .offline : $0.state == .online) && !$0.isDraining
+    }
     return usable.count < disksMinimum(for: coding)
       || Set(usable.map(\.node)).count < chunks.placement.nodesMinimum
   }
@@ -72,12 +76,20 @@ extension FileService {
     return placement.allowsDegraded ? 1 : 1 + min(coding.parityChunks, placement.parityChunksMinimum ?? .max)
   }
 
-  /// Refuses to empty a file that could not get new content.
-  func checkReplacing(_ file: OpenFile) throws(FileOperationError) {
+  private static let suspectDiskPatience = Duration.seconds(30)
+
+  /// Refuses to empty a file that could not get new content. If that depends on suspect disks, it waits for them as a write would.
+  func checkReplacing(_ file: OpenFile) async throws(FileOperationError) {
     try checkParity(of: file.coding)
-    guard lacksDisks(for: file.coding) else { return }
-    throw FileOperationError(
-      .noSpace, "too few disks are online to store new content, see `varve files disk list`")
+    let deadline = time.monotonic.advanced(by: Self.suspectDiskPatience)
+    while lacksDisks(for: file.coding, countsSuspect: false) {
+      try await confirmLeadership()
+      if lacksDisks(for: file.coding) || time.monotonic >= deadline {
+        throw FileOperationError(
+          .noSpace, "too few disks are online to store new content, see `varve files disk list`")
+      }
+      guard await pause(.milliseconds(200)) else { throw FileOperationError(.interrupted) }
+    }
   }
 
   /// Sets a policy; nil removes it.

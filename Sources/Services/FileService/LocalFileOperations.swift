@@ -89,7 +89,7 @@ public final class LocalFileOperations: FileOperations {
         let found = try self.handle(handle)
         if found.file.inode != inode || !found.mode.contains(.write) { throw FileOperationError(.invalid) }
         // A client that returns after a restart repeats truncations that it has acknowledged.
-        if change.size == 0 && !found.mode.contains(.reopen) { try service.checkReplacing(found.file) }
+        if change.size == 0 && !found.mode.contains(.reopen) { try await service.checkReplacing(found.file) }
         state.withLock { $0.handles[handle]?.isFlushed = false }
       }
       try await resize(inode, to: change, isOpen: handle != nil, as: caller)
@@ -302,7 +302,7 @@ public final class LocalFileOperations: FileOperations {
     if mode.contains(.truncate) {
       do {
         let file = try handle(opened.handle).file
-        if mode.contains(.write) { try service.checkReplacing(file) }
+        if mode.contains(.write) { try await service.checkReplacing(file) }
         try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
         if mode.contains(.write) {
           try await service.beginReplacing(file)

@@ -173,6 +173,21 @@ def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster):
         node.run("replay", "--verify")
 
 
+@with_mounts
+def test_a_file_is_not_emptied_while_the_disks_for_its_new_content_are_suspect(cluster):
+    leader, followers = cluster.leader(), cluster.followers()
+    path = write(cluster.mount("mount", [leader]).path / "file", b"old")
+    for node in followers:
+        (node.data / "disks").rename(node.data / "away")
+    leader.run("files", "verify", "--quick", code=None)
+    with pytest.raises(OSError, match="No space"):
+        write(path, b"")
+    for node in followers:
+        (node.data / "away").rename(node.data / "disks")
+    cluster.wait_for_disks()
+    assert cluster.retrieve("/file") == b"old"
+
+
 def fail_over_until_end(cluster, process):
     """Kills one leader after another, and returns the output of the process."""
     while process.poll() is None:
