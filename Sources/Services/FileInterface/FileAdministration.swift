@@ -172,7 +172,7 @@ public struct FileServiceNode: Hashable, Sendable {
   }
 }
 
-/// What became of a request whose response was lost.
+/// The outcome of a request whose response was lost.
 public enum RequestOutcome: Equatable, Sendable {
   /// With the inode whose attributes its response had, if any.
   case executed(InodeNumber)
