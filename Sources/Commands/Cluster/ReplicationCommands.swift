@@ -152,9 +152,12 @@ extension ReplicationAPI.Status {
     let voters = etcdMembers.filter(\.voter)
     var warnings = differences
     for node in nodes {
-      if let obstacle = node.obstacle { warnings.append("\(node.name): \(obstacle)") }
       if let partition = node.damagedPartition {
-        warnings.append("\(node.name): its copy of \(partition) is damaged; see `varve status` there")
+        warnings.append(
+          "\(node.name): its copy of \(partition) is damaged; see \"A damaged or lost log\" in docs/operating/replication.md"
+        )
+      } else if let obstacle = node.obstacle {
+        warnings.append("\(node.name): \(obstacle)")
       }
     }
     let notes = (files.map { ["files     \($0)"] } ?? []) + warnings.map { "warning   \($0)" }

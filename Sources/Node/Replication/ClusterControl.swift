@@ -233,6 +233,14 @@ final class ClusterControl: Sendable {
       try await ClusterQueries(tables).nodes(includingRemoved: true)
     }
     let member = replicator.status.member(id, among: members ?? [])
+    if let member,
+      let other = members?.first(where: { $0.name == name && $0.id != member.id && $0.standing != .removed })
+    {
+      throw CommandFailure(
+        .data,
+        "\(name) names two nodes: \(member.id) has joined under it, and \(other.id) has been renamed to it",
+        hint: "give the latter another name with `varve cluster node update`")
+    }
     if !isForced {
       // Disks go by the name in the tables, which an operator may have changed.
       if members == nil, features.started(FilesFeature.self) != nil {

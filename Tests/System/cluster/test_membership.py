@@ -190,6 +190,9 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
 
     wait("the node to be recorded", lambda: member_states(cluster.leader())[other.name])
     cluster.leader().run("cluster", "node", "update", other.name, "--name", "renamed")
+    cluster.leader().run("cluster", "node", "update", old.name, "--name", other.name)
+    wait("the refusal", lambda: "names two" in cluster.leader().run("cluster", "node", "remove", other.name, code=65).stderr)
+    cluster.leader().run("cluster", "node", "update", other.name, "--name", old.name)
     # On a busy machine the third node may be out of the set for a moment, and the removal is refused.
     wait("the command", lambda: cluster.leader().run("cluster", "node", "remove", "renamed", code=None).returncode == 0)
     assert other.name not in [member["name"] for member in cluster.status(cluster.leader())["etcd_members"]]
