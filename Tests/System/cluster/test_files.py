@@ -64,6 +64,9 @@ def test_files_of_a_single_node_spread_out_and_survive_the_loss_of_each_node(fol
             # The node has to notice this by itself.
             node.data.rename(node.folder / "lost")
             node.process.wait(PATIENCE)
+            # It may have begun to rebuild its tables before that.
+            if node.data.exists():
+                cluster.destroy(node)
             files[f"/without-{node.name}"] = content = os.urandom(3 * STRIPE)
             cluster.store(f"/without-{node.name}", content)
             assert {path: download(cluster.followers()[0], path) for path in files} == files

@@ -197,6 +197,7 @@ class Files(Service):
             "name": existing if name in ("Lookup", "Unlink", "Rmdir") else absent,
             "XattrRequest.name": b"user.a",
             "mark": "1.1.2.0",
+            "namespace": bytes(16),
             "old_name": existing,
             "new_name": absent,
             "path": path,
