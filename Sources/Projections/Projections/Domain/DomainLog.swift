@@ -63,7 +63,15 @@ extension DomainLog {
       let obstacles = projection.needsCompleteTopic ? current.obstaclesToReplay.map(\.reason) : []
       if !obstacles.isEmpty { throw .unsuitableTopic(topic, obstacles: obstacles) }
     } else if let models {
-      try await checkCreation(of: projection, in: models)
+      do {
+        try await checkCreation(of: projection, in: models)
+      } catch let refusal {
+        // A node that shares the tables may have created the topic, and then the tables, since the topic was looked up.
+        let exists: Bool
+        do { exists = try await settings(of: topic) != nil } catch { throw .log(error) }
+        guard exists else { throw refusal }
+        return try await prepareTopic(of: projection)
+      }
     }
     do {
       guard let current else { return try await addTopic(topic, needed) }
