@@ -132,6 +132,8 @@ let systemLibraries: [Target] = [
   system("CFuse", pkgConfig: "fuse3", debian: "libfuse3-dev"),
   system("CSQLite", pkgConfig: "sqlite3", debian: "libsqlite3-dev"),
   system("CPostgres", pkgConfig: "libpq", debian: "libpq-dev"),
+  .systemLibrary(
+    name: "CPgQuery", path: "Sources/Platform/System/CPgQuery", providers: [.apt(["libpg-query-dev"])]),
   .target(name: "CLinux", path: "Sources/Platform/System/CLinux"),
   .target(
     name: "CMappedCoding", dependencies: ["CIsal"], path: "Sources/Platform/System/CMappedCoding"),
@@ -229,6 +231,27 @@ let projections: [Target] = [
   library(
     "Sync", in: "Projections", .speed,
     ["CBOR", "Core", "Crypto", "Database", "Log", "Projections", "Protobuf", "Runtime"]),
+  library(
+    "SQLSubset", in: "Projections", .off,
+    ["Core", "CPgQuery", "Database", "JSON"]),
+  library(
+    "EventFields", in: "Projections", .speed,
+    ["Core", "Database", "JSON", "Log", "Protobuf"]),
+  library(
+    "Publishing", in: "Projections", .size,
+    [
+      "Core", "Crypto", "Database", "Disk", "EventFields", "JSON", "Log", "Observability", "Projections",
+      "Runtime",
+    ]),
+  library(
+    "Declarations", in: "Projections", .off,
+    ["Core", "Crypto", "Database", "EventFields", "JSON", "Log", "Projections", "Publishing", "SQLSubset"]),
+  library(
+    "DeclaredProjections", in: "Projections", .size,
+    [
+      "Core", "Database", "Declarations", "Disk", "EventFields", "Log", "Observability", "Projections",
+      "Protobuf", "Publishing", "Runtime", "SQLSubset",
+    ]),
 ]
 
 let services: [Target] = [
@@ -318,6 +341,12 @@ let gateways: [Target] = [
       "CBOR", "Core", "Crypto", "Database", "Disk", "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON",
       "Observability", "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
     ]),
+  library(
+    "TablesGateway", in: "Gateways/Tables", .size,
+    [
+      "Core", "Database", "Disk", "EventFields", "HTTP", "HTTPServer", "JSON", "Log", "Observability",
+      "Projections", "Publishing", "Runtime", "SQLSubset",
+    ]),
 ]
 
 let node: [Target] = [
@@ -325,15 +354,16 @@ let node: [Target] = [
     "Node", .off,
     [
       "Access", "AdminGateway", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers", "Capture",
-      "CBOR", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk",
-      "DomainLogs",
-      "Etcd", "FileInterface", "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol",
+      "CBOR", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database",
+      "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "Etcd", "EventFields", "FileInterface",
+      "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol",
       "GRPC",
       "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
       "KafkaLog", "LibP2P", "Log", "LogClient", "LogGateway", "LogReplication", "Mount", "MySQL",
       "MySQLCapture", "Namespace", "Needles",
-      "Observability", "Projections", "Protobuf", "RecordStreams", "Redis", "Runtime", "S3", "Sync",
-      "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "VolumeProtocol", "Volumes",
+      "Observability", "Projections", "Protobuf", "Publishing", "RecordStreams", "Redis", "Runtime", "S3",
+      "SQLSubset", "Sync", "SyncGateway", "SyncProtocol", "TablesGateway", "TLS", "VolumeGateway",
+      "VolumeProtocol", "Volumes",
     ])
 ]
 
@@ -342,7 +372,8 @@ let programs: [Target] = [
     "Commands", .off,
     [
       "AdminGateway", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database",
-      "Disk", "DomainLogs", "FileService", "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "JSON",
+      "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "EventFields", "FileService",
+      "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "JSON",
       "KafkaBridge", "Log", "LogClient", "Mount", "Namespace", "Node", "Observability", "Projections",
       "Protobuf", "RecordStreams", "Runtime", "TLS", "Volumes",
     ]),
@@ -552,6 +583,36 @@ let suites: [Target] = [
   tests(
     "WebSocketTests", in: "Platform",
     ["Core", "HTTPServer", "Runtime", "TestKit", "TLS", "WebSocket", "websocket-probe"]),
+  tests(
+    "SQLSubsetTests", in: "Projections",
+    ["Core", "Database", "JSON", "Runtime", "SQLSubset", "TestKit"]),
+  tests(
+    "EventFieldsTests", in: "Projections",
+    ["Core", "Database", "EventFields", "JSON", "Log", "Protobuf", "Runtime", "TestKit"]),
+  tests(
+    "PublishingTests", in: "Projections",
+    [
+      "Core", "Crypto", "Database", "Disk", "EventFields", "JSON", "Log", "Observability", "Projections",
+      "Publishing", "Runtime", "TestKit",
+    ]),
+  tests(
+    "DeclarationsTests", in: "Projections",
+    [
+      "Core", "Crypto", "Database", "Declarations", "EventFields", "JSON", "Log", "Projections", "Publishing",
+      "Runtime", "SQLSubset", "TestKit",
+    ]),
+  tests(
+    "DeclaredProjectionsTests", in: "Projections",
+    [
+      "Core", "Database", "Declarations", "DeclaredProjections", "Disk", "EventFields", "Log",
+      "Observability", "Projections", "Protobuf", "Publishing", "Runtime", "SQLSubset", "TestKit",
+    ]),
+  tests(
+    "TablesGatewayTests", in: "Gateways",
+    [
+      "Core", "Database", "Disk", "EventFields", "HTTP", "HTTPServer", "JSON", "Log", "Observability",
+      "Projections", "Publishing", "Runtime", "SQLSubset", "TablesGateway", "TestKit",
+    ]),
   support("TestKit", .off, ["Core", "Disk", "Log", "Observability", "Runtime"]),
   support("EchoService", .speed, ["Core", "GRPC", "Protobuf", "Runtime"]),
   support(
@@ -588,11 +649,12 @@ let suites: [Target] = [
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
     "AdminGateway", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto",
-    "Disk", "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
+    "Database", "Declarations", "DeclaredProjections", "Disk", "EventFields", "FileService", "FilesHTTP",
+    "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
     "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture", "Namespace",
     "Needles", "Node", "Observability",
-    "Projections", "Protobuf", "Redis", "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway",
-    "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
+    "Projections", "Protobuf", "Publishing", "Redis", "Runtime", "S3", "SimulatedDisk", "SQLSubset", "Sync",
+    "SyncGateway", "SyncProtocol", "TablesGateway", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
   ]),
 ]
 

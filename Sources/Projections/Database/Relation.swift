@@ -1,0 +1,103 @@
+/// The type of a column, a parameter or an expression.
+public enum ColumnType: String, CaseIterable, Sendable {
+  case integer, real, text, blob
+}
+
+/// The description of a table or a view.
+public struct Relation: Hashable, Sendable {
+  public struct Column: Hashable, Sendable {
+    public var name: String
+    public var type: ColumnType
+    public var isNullable: Bool
+    /// A sentence for readers of the table; may be empty.
+    public var summary: String
+
+    public init(_ name: String, _ type: ColumnType, isNullable: Bool = false, summary: String = "") {
+      (self.name, self.type, self.isNullable, self.summary) = (name, type, isNullable, summary)
+    }
+  }
+
+  public var name: String
+  public var columns: [Column]
+  /// The columns that identify a row, in key order. A view may have none.
+  public var key: [String]
+  /// The query of a view; nil for a table.
+  public var query: DialectSQL?
+  public var summary: String
+
+  public init(
+    _ name: String, columns: [Column], key: [String], query: DialectSQL? = nil, summary: String = ""
+  ) {
+    (self.name, self.columns, self.key, self.query, self.summary) = (name, columns, key, query, summary)
+  }
+
+  public func column(_ name: String) -> Column? { columns.first { $0.name == name } }
+}
+
+/// One statement in the dialect of each database. It is run as it is, without translation.
+public struct DialectSQL: Hashable, Sendable {
+  public var sqlite: String
+  public var postgres: String
+
+  public init(sqlite: String, postgres: String) { (self.sqlite, self.postgres) = (sqlite, postgres) }
+}
+
+/// A user's statement that has been checked, with all that it may touch.
+public struct CheckedStatement: Hashable, Sendable {
+  public struct Write: Hashable, Sendable {
+    public enum Kind: Sendable { case insert, update, delete }
+
+    public var kind: Kind
+    public var table: String
+    /// The columns that `update` or `on conflict do update` assigns.
+    public var updatedColumns: Set<String>
+
+    public init(_ kind: Kind, _ table: String, updatedColumns: Set<String> = []) {
+      (self.kind, self.table, self.updatedColumns) = (kind, table, updatedColumns)
+    }
+  }
+
+  public var sql: DialectSQL
+  /// The parameters `?1` or `$1` and so on, in order. The statement uses each of them.
+  public var parameters: [Relation.Column]
+  /// The columns of a query's result.
+  public var columns: [Relation.Column]
+  /// The tables and views that it names.
+  public var reads: Set<String>
+  /// Nil for a query.
+  public var write: Write?
+
+  public init(
+    _ sql: DialectSQL, parameters: [Relation.Column] = [], columns: [Relation.Column] = [],
+    reads: Set<String> = [], write: Write? = nil
+  ) {
+    (self.sql, self.parameters, self.columns, self.reads, self.write) = (
+      sql, parameters, columns, reads, write
+    )
+  }
+}
+
+/// A row that was inserted, updated or deleted.
+public struct RowChange: Hashable, Sendable {
+  public var table: String
+  /// All columns of the new row, or of the deleted one.
+  public var row: [SQLValue]
+  public var isDeletion: Bool
+
+  public init(table: String, row: [SQLValue], isDeletion: Bool = false) {
+    (self.table, self.row, self.isDeletion) = (table, row, isDeletion)
+  }
+}
+
+/// A mistake in SQL or in a directive that a user wrote.
+public struct SourceError: Error, Hashable, Sendable {
+  /// The place of the mistake, in UTF-8 bytes from the start of the text that was parsed.
+  public var offset: Int
+  public var message: String
+  /// A suggestion of what to write instead.
+  public var hint: String?
+
+  public init(at offset: Int, _ message: String, hint: String? = nil) {
+    (self.offset, self.message, self.hint) = (offset, message, hint)
+  }
+}
