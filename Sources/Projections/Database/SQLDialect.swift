@@ -15,15 +15,18 @@ enum SQLDialect {
     for token in SQLTokenizer(sql) {
       switch token.kind {
       case .unfinished: throw .unfinished(sql: sql)
-      case .foreignParameter: throw .parameter(String(token.text), sql: sql)
       case .space, .comment:
         if !isDropped { output += token.text }
         isDropped = false
-      case .parameter(let number): output += "$\(number)"
+      case .parameter:
+        guard token.text.hasPrefix("?"), let number = Int(token.text.dropFirst()), number > 0 else {
+          throw .parameter(String(token.text.prefix(1)), sql: sql)
+        }
+        output += "$\(number)"
       case .blob: output += "'\\x\(token.text.dropFirst(2).dropLast())'::bytea"
       case .word:
         let word = token.text.uppercased()
-        if let instead = replacements[word] { throw .word(String(token.text), instead: instead, sql: sql) }
+        if let instead = replacements[word] { throw .word(token.text, instead: instead, sql: sql) }
         if let instead = replacementsAfter[previous]?[word] {
           throw .word("\(previous) \(word)", instead: instead, sql: sql)
         }
@@ -36,10 +39,10 @@ enum SQLDialect {
           isDropped = true
           trimComma(&output)
         case (.definition, "WITHOUT"): isDropped = true
-        default: output += equivalents[word] ?? String(token.text)
+        default: output += equivalents[word] ?? token.text
         }
         previous = word
-      case .text, .quotedName, .other:
+      case .string, .quotedName, .number, .symbol:
         output += token.text
         isDropped = false
         if token.text == ";" {
@@ -126,116 +129,5 @@ extension DialectError: CustomStringConvertible {
     case .word(let word, let instead, let sql):
       "\(word) is not portable between SQLite and PostgreSQL; use instead: \(instead). In: \(sql)"
     }
-  }
-}
-
-/// A token of a SQL statement.
-struct SQLToken: Equatable {
-  enum Kind: Equatable {
-    /// An unquoted name or keyword.
-    case word
-    /// `?1` and up.
-    case parameter(Int)
-    /// A `?` without a number, or PostgreSQL's `$1` and SQLite's named parameters.
-    case foreignParameter
-    /// A string in single quotes.
-    case text
-    /// A blob: `x'00ff'`.
-    case blob
-    /// A name in double quotes.
-    case quotedName
-    case comment
-    case space
-    /// Any other single character, or a number.
-    case other
-    /// An unterminated quote or comment.
-    case unfinished
-  }
-
-  let kind: Kind
-  let text: Substring
-}
-
-/// A tokenizer that knows only what `SQLDialect` has to tell apart.
-struct SQLTokenizer: IteratorProtocol, Sequence {
-  private var remaining: Substring
-
-  init(_ sql: String) { remaining = sql[...] }
-
-  mutating func next() -> SQLToken? {
-    guard let first = remaining.first else { return nil }
-    switch first {
-    case "'": return quoted(.text, by: "'")
-    case "\"": return quoted(.quotedName, by: "\"")
-    case "-" where remaining.hasPrefix("--"): return token(.comment) { $0 != "\n" }
-    case "/" where remaining.hasPrefix("/*"): return blockComment()
-    case "?":
-      let digits = remaining.dropFirst().prefix { $0.isASCII && $0.isNumber }
-      guard let number = Int(digits), number > 0 else { return token(.foreignParameter, 1) }
-      return token(.parameter(number), 1 + digits.count)
-    case "$",
-      ":" where !remaining.hasPrefix("::"), "@":
-      return token(.foreignParameter, 1)
-    case "x" where remaining.dropFirst().first == "'", "X" where remaining.dropFirst().first == "'":
-      return blob()
-    case _ where first.isWhitespace: return token(.space) { $0.isWhitespace }
-    case _ where Self.isWordStart(first): return token(.word) { Self.isWordPart($0) }
-    case _ where first.isNumber: return token(.other) { Self.isWordPart($0) || $0 == "." }
-    default: return token(.other, 1)
-    }
-  }
-
-  private static func isWordStart(_ character: Character) -> Bool { character == "_" || character.isLetter }
-  private static func isWordPart(_ character: Character) -> Bool {
-    isWordStart(character) || character.isNumber
-  }
-
-  private mutating func token(_ kind: SQLToken.Kind, _ count: Int) -> SQLToken {
-    let text = remaining.prefix(count)
-    remaining = remaining.dropFirst(count)
-    return SQLToken(kind: kind, text: text)
-  }
-
-  private mutating func token(_ kind: SQLToken.Kind, while belongs: (Character) -> Bool) -> SQLToken {
-    let text = remaining.prefix(while: belongs)
-    remaining = remaining[text.endIndex...]
-    return SQLToken(kind: kind, text: text)
-  }
-
-  /// Reads a quoted token, in which a doubled quote stands for one.
-  private mutating func quoted(_ kind: SQLToken.Kind, by quote: Character) -> SQLToken {
-    var index = remaining.index(after: remaining.startIndex)
-    while index < remaining.endIndex {
-      if remaining[index] == quote {
-        index = remaining.index(after: index)
-        if index == remaining.endIndex || remaining[index] != quote { return token(kind, upTo: index) }
-      }
-      index = remaining.index(after: index)
-    }
-    return token(.unfinished, upTo: remaining.endIndex)
-  }
-
-  private mutating func blob() -> SQLToken {
-    guard let end = remaining.dropFirst(2).firstIndex(of: "'") else {
-      return token(.unfinished, upTo: remaining.endIndex)
-    }
-    return token(.blob, upTo: remaining.index(after: end))
-  }
-
-  private mutating func blockComment() -> SQLToken {
-    var index = remaining.startIndex
-    while index < remaining.endIndex {
-      if remaining[index...].hasPrefix("*/") {
-        return token(.comment, upTo: remaining.index(index, offsetBy: 2))
-      }
-      index = remaining.index(after: index)
-    }
-    return token(.unfinished, upTo: remaining.endIndex)
-  }
-
-  private mutating func token(_ kind: SQLToken.Kind, upTo end: Substring.Index) -> SQLToken {
-    let text = remaining[..<end]
-    remaining = remaining[end...]
-    return SQLToken(kind: kind, text: text)
   }
 }

@@ -86,6 +86,7 @@ let allTargets: [FuzzTarget] = [
   syncFrameFuzz,
   tlsPreSharedKeyFileFuzz,
   tlsServerFuzz,
+  sqlFuzz,
   tomlFuzz,
   trialAccountsFuzz,
   ucanFuzz,

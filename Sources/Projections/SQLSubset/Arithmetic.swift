@@ -1,0 +1,121 @@
+import Database
+
+// PostgreSQL raises an error when a result is out of range. SQLite continues with a real instead of an integer, and with infinity or
+// zero instead of a real. Here both are made to raise the error, or both to return NULL.
+extension Translator {
+  func arithmetic(_ left: Value, _ symbol: String, _ right: Value, at node: SyntaxNode) throws(SourceError)
+    -> Value
+  {
+    for value in [left, right] where value.type != .integer && value.type != .real {
+      throw node.error(
+        "\(symbol) needs numbers, not \(value.type?.rawValue ?? "null")",
+        hint: value.type == .text && symbol == "+" ? "text is joined with ||" : nil)
+    }
+    let values = try Value.unify([left, right], at: node)
+    let divides = symbol == "/" || symbol == "%"
+    if divides, right.constant == .integer(0) || right.constant == .real(0) {
+      throw node.error("division by zero")
+    }
+    if case .integer(let a)? = left.constant, case .integer(let b)? = right.constant {
+      return try fold(Int128(a), symbol, Int128(b), at: node)
+    }
+    guard values[0].type == .integer || symbol != "%" else { throw node.error("% needs integers, not real") }
+    var result =
+      values[0].type == .integer ? integers(left, symbol, right) : reals(values[0], symbol, values[1])
+    if left.isNullable || right.isNullable || divides && right.constant == nil { result.isNullable = true }
+    return result
+  }
+
+  /// PostgreSQL computes constants when it plans, so an overflow among them would fail even if no row needs the result.
+  private func fold(_ a: Int128, _ symbol: String, _ b: Int128, at node: SyntaxNode) throws(SourceError)
+    -> Value
+  {
+    let exact: Int128 =
+      switch symbol {
+      case "+": a + b
+      case "-": a - b
+      case "*": a * b
+      case "/": a / b
+      default: a % b
+      }
+    guard let result = Int64(exactly: exact) else {
+      throw node.error("the result is out of the range of an integer")
+    }
+    return Value(integer: result)
+  }
+
+  private func integers(_ left: Value, _ symbol: String, _ right: Value) -> Value {
+    let sign = SQL(both: symbol)
+    let mayDivideByZero = (symbol == "/" || symbol == "%") && right.constant == nil
+    let operand: SQL =
+      mayDivideByZero ? SQL(sqlite: right.sql, postgres: "nullif(\(right.sql), 0)") : right.sql
+    let plain: SQL = "(\(left.sql) \(sign) \(operand))"
+    if symbol == "%" || symbol == "/" && right.constant != nil && right.constant != .integer(-1) {
+      return Value(plain, .integer, isNullable: false)
+    }
+    let wide: SQL =
+      symbol == "/" ? .call("div", [left.sql, operand]) : "(\(left.sql)::numeric \(sign) \(operand))"
+    return checkedInteger(
+      SQL(
+        sqlite: "\(left.unchecked ?? left.sql) \(sign) \(right.unchecked ?? right.sql)",
+        postgres: overflowIsNull ? wide : plain))
+  }
+
+  /// Tests the range of a result that may be a real in SQLite, and a numeric in PostgreSQL.
+  func checkedInteger(_ sql: SQL) -> Value {
+    if hasOwnFunctions, !overflowIsNull {
+      return Value(
+        SQL(sqlite: "varve_integer(\(sql))", postgres: sql).typed(.integer), .integer, isNullable: false)
+    }
+    let (below, above): (SQL, SQL) = ("-9223372036854775809", "9223372036854775808")
+    let checked = SQL(
+      sqlite:
+        "(CASE typeof(\(sql)) WHEN 'real' THEN \(overflowIsNull ? "NULL" : Self.overflow) ELSE \(sql) END)",
+      postgres: overflowIsNull
+        ? "nullif(nullif(least(greatest(\(sql), \(below)), \(above)), \(below)), \(above))" : sql)
+    var value = Value(checked.typed(.integer), .integer, isNullable: overflowIsNull)
+    // A real stays a real in further arithmetic, so one test at the end is enough.
+    value.unchecked = "(\(sql))"
+    return value
+  }
+
+  private func reals(_ left: Value, _ symbol: String, _ right: Value) -> Value {
+    let sign = SQL(both: symbol)
+    func apply(_ a: SQL, _ b: SQL) -> SQL {
+      symbol == "/" ? "(\(a) / nullif(\(b), 0))" : "(\(a) \(sign) \(b))"
+    }
+    if overflowIsNull || purpose == .constraint {
+      return Value(apply(bounded(left), bounded(right)), .real, isNullable: true)
+    }
+    let plain = apply(left.sql, right.sql)
+    if hasOwnFunctions, symbol == "*" || symbol == "/" {
+      let call = SQL.call(symbol == "*" ? "varve_product" : "varve_quotient", [left.sql, right.sql])
+      return Value(SQL(sqlite: call, postgres: plain), .real, isNullable: false)
+    }
+    return checkedReal(SQL(sqlite: apply(left.unchecked ?? left.sql, right.sql), postgres: plain))
+  }
+
+  func checkedReal(_ sql: SQL) -> Value {
+    if hasOwnFunctions {
+      return Value(SQL(sqlite: "varve_real(\(sql))", postgres: sql), .real, isNullable: false)
+    }
+    let checked: SQL = "(CASE abs(\(sql)) WHEN 9e999 THEN \(Self.overflow) ELSE \(sql) END)"
+    var value = Value(SQL(sqlite: checked, postgres: sql), .real, isNullable: false)
+    value.unchecked = sql
+    return value
+  }
+
+  /// Confines an operand to the range in which no operation overflows or underflows, since PostgreSQL cannot catch the error.
+  private func bounded(_ value: Value) -> SQL {
+    let (low, high) = (1e-150, 1e150)
+    if case .real(let number)? = value.constant, (low..<high).contains(abs(number)) { return value.sql }
+    let size = SQL.call("abs", [value.sql])
+    return
+      "(CASE WHEN \(size) < \(Value(real: low).sql) THEN 0.0 WHEN \(size) < \(Value(real: high).sql) THEN \(value.sql) END)"
+  }
+
+  private var hasOwnFunctions: Bool { purpose == .query || purpose == .handler }
+
+  /// An expression for which SQLite itself raises "integer overflow".
+  private static let overflow: SQL = "abs(-9223372036854775808)"
+}

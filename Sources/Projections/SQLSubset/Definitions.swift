@@ -1,0 +1,233 @@
+import Database
+
+// `create table`, `create index` and `create view`.
+extension SQLChecker {
+  static let columnsMaximum = 200
+  /// PostgreSQL cannot index a row of more than about 2,700 bytes. A constraint makes both databases reject the same keys.
+  static let keyBytesMaximum = 2000
+  static let keyColumnsMaximum = 32
+
+  mutating func defineTable(_ node: SyntaxNode) throws(SourceError) -> SchemaObject {
+    try node.allow("relation", "tableElts", "oncommit", "if_not_exists")
+    let place = try node.child("relation")
+    var table = Relation(try newRelation(place), columns: [], key: [])
+    var constraints: [(node: SyntaxNode, column: Int?)] = []
+    for item in node.list("tableElts") {
+      if item.kind == "Constraint" {
+        constraints.append((item, nil))
+        continue
+      }
+      try item.allow("colname", "typeName", "is_local", "constraints")
+      let name = item.string("colname")
+      try Self.checkName(name, at: item)
+      guard table.column(name) == nil else { throw item.error("the column \(name) is defined twice") }
+      guard table.columns.count < Self.columnsMaximum else {
+        throw item.error("a table can have at most \(Self.columnsMaximum) columns")
+      }
+      constraints += item.list("constraints").map { ($0, table.columns.count) }
+      table.columns.append(Relation.Column(name, try ColumnType(item.child("typeName")), isNullable: true))
+    }
+
+    let translator = translator(for: table)
+    var (defaults, uniqueKeys, checks): ([String: SQL], [[String]], [SQL]) = ([:], [], [])
+    for (item, index) in constraints {
+      let kind = item.string("contype")
+      guard kind != "CONSTR_FOREIGN" else {
+        throw item.error(
+          "foreign keys are not supported",
+          hint: "remove it, and delete the dependent rows with a second statement in the handler")
+      }
+      try item.allow("contype", "conname", "keys", "raw_expr", "initially_valid")
+      switch (kind, index) {
+      case ("CONSTR_NULL", _): break
+      case ("CONSTR_NOTNULL", let index?): table.columns[index].isNullable = false
+      case ("CONSTR_DEFAULT", let index?):
+        let (column, expression) = (table.columns[index], try item.child("raw_expr"))
+        let value = try translator.expression(expression)
+        guard value.constant != nil || expression.kind == "A_Const" else {
+          throw expression.error("a default must be a constant")
+        }
+        defaults[column.name] = try value.require(
+          column.type, as: "the default of \(column.name)", at: expression
+        ).sql
+      case ("CONSTR_CHECK", _):
+        // The name appears in the error for a rejected event.
+        let subject =
+          item.has("conname") ? item.string("conname") : index.map { table.columns[$0].name } ?? table.name
+        let name = SQL(name: "check \(checks.count + 1) (\(subject.prefix(48)))")
+        checks.append("CONSTRAINT \(name) CHECK \(try translator.condition(item.child("raw_expr")).sql)")
+      case ("CONSTR_PRIMARY", _), ("CONSTR_UNIQUE", _):
+        let names = try Self.key(
+          index.map { [table.columns[$0].name] } ?? item.names("keys"), of: table, at: item
+        ).map(\.name)
+        guard kind == "CONSTR_UNIQUE" || table.key.isEmpty else {
+          throw item.error(
+            "\(table.name) has two primary keys",
+            hint: "a key of several columns is written primary key (a, b)")
+        }
+        if kind == "CONSTR_UNIQUE" { uniqueKeys.append(names) } else { table.key = names }
+      default: throw item.unsupported
+      }
+    }
+    guard !table.key.isEmpty else {
+      throw place.error(
+        "\(table.name) has no primary key", hint: "add primary key (\(table.columns.first?.name ?? "id"))")
+    }
+    for index in table.columns.indices where table.key.contains(table.columns[index].name) {
+      table.columns[index].isNullable = false
+    }
+
+    var parts = table.columns.map { column -> SQL in
+      let value: SQL = defaults[column.name].map { " DEFAULT (\($0))" } ?? ""
+      return "\(SQL(name: column.name)) \(column.type.sql)\(column.isNullable ? "" : " NOT NULL")\(value)"
+    }
+    parts +=
+      ([table.key] + uniqueKeys).enumerated().flatMap { Self.constraints(forKey: $1, number: $0, of: table) }
+      + checks
+    let options = SQL(sqlite: " STRICT, WITHOUT ROWID", postgres: "")
+    let sql = try translator.finish("CREATE TABLE \(SQL(name: table.name)) (\(parts))\(options)", at: node)
+    relations.append(table)
+    details[table.name] = Details(
+      uniqueKeys: uniqueKeys.map(Set.init), columnsWithDefault: Set(defaults.keys))
+    return .table(table, create: sql)
+  }
+
+  /// - Parameter number: 0 for the primary key.
+  private static func constraints(forKey key: [String], number: Int, of table: Relation) -> [SQL] {
+    // PostgreSQL names an index after its constraint, and its own choice could be the name of a later table.
+    let name = SQL(name: "\(table.name) key\(number == 0 ? "" : String(number))")
+    let constraint: SQL =
+      "CONSTRAINT \(name) \(number == 0 ? "PRIMARY KEY" : "UNIQUE") (\(key.map(SQL.init(name:))))"
+    let lengths = table.columns.filter { key.contains($0.name) && ($0.type == .text || $0.type == .blob) }.map
+    { column -> SQL in
+      let name = SQL(name: column.name)
+      let length = SQL(sqlite: "length(CAST(\(name) AS BLOB))", postgres: .call("octet_length", [name]))
+      return column.isNullable ? "coalesce(\(length), 0)" : length
+    }
+    guard !lengths.isEmpty else { return [constraint] }
+    let rule = SQL(
+      name: "\(number == 0 ? "the primary key" : "unique key \(number)") has at most \(keyBytesMaximum) bytes"
+    )
+    return [constraint, "CONSTRAINT \(rule) CHECK (\(lengths, separator: " + ") <= \(keyBytesMaximum))"]
+  }
+
+  mutating func defineIndex(_ node: SyntaxNode) throws(SourceError) -> SchemaObject {
+    try node.allow(
+      "idxname", "relation", "accessMethod", "indexParams", "whereClause", "unique", "if_not_exists")
+    let place = try node.child("relation")
+    let (table, name, isUnique) = (try table(place), node.string("idxname"), node.has("unique"))
+    guard !name.isEmpty else { throw node.at("on").error("the index needs a name") }
+    try checkNewName(name, at: node.at(name))
+    guard node.string("accessMethod") == "btree" else { throw node.at("using").unsupported }
+    let items = node.list("indexParams")
+    for item in items {
+      if let expression = item["expr"] {
+        throw expression.error("an index can have only columns", hint: "store the value in a column")
+      }
+      try item.allow("name", "ordering", "nulls_ordering")
+      guard item.string("nulls_ordering") == "SORTBY_NULLS_DEFAULT" else {
+        throw node.at("nulls").unsupported
+      }
+    }
+    guard !isUnique || !node.has("whereClause") else {
+      throw node.at("where").error("a unique index cannot have a condition")
+    }
+    let columns = try Self.key(items.map { $0.string("name") }, of: table, at: place)
+    let terms = zip(columns, items).map { column, item -> SQL in
+      let isDescending = item.string("ordering") == "SORTBY_DESC"
+      let nulls = SQL(
+        sqlite: "", postgres: !column.isNullable ? "" : isDescending ? " NULLS LAST" : " NULLS FIRST")
+      return "\(SQL(name: column.name))\(isDescending ? " DESC" : "")\(nulls)"
+    }
+    let translator = translator(for: table)
+    // An index is added without a rebuild, so its condition must not reject events.
+    translator.overflowIsNull = true
+    let filter = try translator.filter(node)
+    let sql = try translator.finish(
+      "CREATE \(isUnique ? "UNIQUE " : "")INDEX \(SQL(name: name)) ON \(SQL(name: table.name)) (\(terms))\(filter)",
+      at: node)
+    indexes.insert(name)
+    if isUnique { details[table.name, default: Details()].uniqueKeys.append(Set(columns.map(\.name))) }
+    return .index(name: name, table: table.name, isUnique: isUnique, create: sql)
+  }
+
+  mutating func defineView(_ node: SyntaxNode) throws(SourceError) -> SchemaObject {
+    try node.allow("view", "aliases", "query", "withCheckOption", "replace")
+    let place = try node.child("view")
+    let name = try newRelation(place)
+    let translator = Translator(.view, schema: self)
+    var query = try translator.query(node.child("query"), in: nil)
+    try Translator.rename(&query.columns, to: node.names("aliases"), at: place)
+    let columns = query.resultColumns
+    guard columns.count <= Self.columnsMaximum else {
+      throw place.error("a view can have at most \(Self.columnsMaximum) columns")
+    }
+    for column in columns { try Self.checkName(column.name, at: place.at(column.name)) }
+    var key = query.key ?? []
+    for index in key.reversed() where query.isUnique(key.filter { $0 != index }) {
+      key.removeAll { $0 == index }
+    }
+    if key.contains(where: { columns[$0].isNullable }) { key = [] }
+    let view = Relation(
+      name, columns: columns, key: key.map { columns[$0].name },
+      query: try translator.finish(query.sql, at: node))
+    relations.append(view)
+    weights[name] = (translator.weight, query.values.map(\.weight))
+    return .view(view, reads: translator.reads)
+  }
+
+  private func translator(for table: Relation) -> Translator {
+    let translator = Translator(.constraint, schema: self)
+    let source = translator.source(table, name: table.name, alias: table.name)
+    (translator.scope.sources, translator.scope.columns) = ([source], source.columns)
+    return translator
+  }
+
+  private static func key(_ names: [String], of table: Relation, at node: SyntaxNode) throws(SourceError)
+    -> [Relation.Column]
+  {
+    guard names.count <= keyColumnsMaximum else {
+      throw node.error("a key or an index can have at most \(keyColumnsMaximum) columns")
+    }
+    return try table.columns(names, at: node)
+  }
+
+  private func newRelation(_ node: SyntaxNode) throws(SourceError) -> String {
+    try node.allow("relname", "inh", "relpersistence")
+    guard node.string("relpersistence") == "p" else {
+      throw node.error("temporary and unlogged tables are not supported")
+    }
+    let name = node.string("relname")
+    guard name.utf8.count <= 56 else {
+      throw node.error("the name of a table or a view can have at most 56 bytes")
+    }
+    try checkNewName(name, at: node)
+    return name
+  }
+
+  private func checkNewName(_ name: String, at node: SyntaxNode) throws(SourceError) {
+    try Self.checkName(name, at: node, reservedPrefixes: ["varve_", "_", "pg_", "sqlite_"])
+    guard !indexes.contains(name), !relations.contains(where: { $0.name == name }) else {
+      throw node.error("\(name) is defined twice")
+    }
+  }
+
+  private static func checkName(
+    _ name: String, at node: SyntaxNode, reservedPrefixes: [String] = ["varve_", "_"]
+  ) throws(SourceError) {
+    if let prefix = reservedPrefixes.first(where: name.hasPrefix) {
+      throw node.error("names that begin with \(prefix) are reserved", hint: "choose another name")
+    }
+    guard name.first?.isLetter == true,
+      name.allSatisfy({ $0.isASCII && ($0.isLowercase || $0.isNumber || $0 == "_") })
+    else {
+      throw node.error(
+        "\(name.debugDescription) is not a valid name",
+        hint: "use the letters a to z, digits and _, with a letter first")
+    }
+    guard !isReserved(name) else {
+      throw node.error(
+        "\(name) is a key word, and cannot be used as a name", hint: "choose another, such as \(name)_id")
+    }
+  }
+}

@@ -1,0 +1,115 @@
+public import Database
+
+/// Checks a user's SQL against a schema, and translates it for SQLite and PostgreSQL so that it has the same result in both.
+///
+/// The user's text never reaches a database: both dialects are generated from the parse tree, and anything that the translator
+/// does not know is refused. docs/reference/sql.md describes the language.
+public struct SQLChecker: Sendable {
+  /// The facts from a definition that `Relation` does not have.
+  struct Details {
+    /// The unique constraints and indexes, without the primary key.
+    var uniqueKeys: [Set<String>] = []
+    var columnsWithDefault: Set<String> = []
+  }
+
+  public internal(set) var relations: [Relation]
+  var details: [String: Details] = [:]
+  /// The weight of each view that was defined here, and of its columns.
+  var weights: [String: (total: Int, columns: [Int])] = [:]
+  var indexes: Set<String> = []
+
+  public init(_ relations: [Relation] = []) { self.relations = relations }
+
+  /// Checks a `select`, which may use any of `parameters`.
+  public func query(_ text: String, parameters: [Relation.Column] = []) throws(SourceError)
+    -> CheckedStatement
+  {
+    let node = try SyntaxTree(text, verbs: ["select", "with", "values", "("], expected: "a select").root
+    let translator = Translator(.query, schema: self, parameters: parameters)
+    let query = try translator.query(node, in: nil)
+    return CheckedStatement(
+      try translator.finish(query.sql, at: node), parameters: translator.usedParameters,
+      columns: query.resultColumns,
+      reads: translator.reads)
+  }
+
+  /// Checks an `insert`, `update` or `delete` of a handler. Its effect must not depend on the plan that a database chooses.
+  public func write(_ text: String, parameters: [Relation.Column]) throws(SourceError) -> CheckedStatement {
+    let node = try SyntaxTree(
+      text, verbs: ["insert", "update", "delete", "with"], expected: "insert, update or delete"
+    ).root
+    let translator = Translator(.handler, schema: self, parameters: parameters)
+    let (sql, write) = try translator.write(node)
+    return CheckedStatement(
+      try translator.finish(sql, at: node), parameters: translator.usedParameters,
+      reads: translator.reads.union([write.table]), write: write)
+  }
+
+  /// Checks a `create` statement, and adds its object to the schema.
+  public mutating func define(_ text: String) throws(SourceError) -> SchemaObject {
+    let expected = "create table, create index or create view"
+    let node = try SyntaxTree(text, verbs: ["create"], expected: expected).root
+    switch node.kind {
+    case "CreateStmt": return try defineTable(node)
+    case "IndexStmt": return try defineIndex(node)
+    case "ViewStmt": return try defineView(node)
+    default: throw node.error("expected \(expected)")
+    }
+  }
+
+  /// Returns true for a name that a reader would have to quote in one of the databases, or that one of them uses itself.
+  public static func isReserved(_ name: String) -> Bool { reservedWords.contains(name[...]) }
+
+  func relation(_ node: SyntaxNode) throws(SourceError) -> Relation {
+    try node.allow("relname", "inh", "relpersistence", "alias")
+    let name = node.string("relname")
+    if let relation = relations.first(where: { $0.name == name }) { return relation }
+    throw node.unknown("there is no table \(name)", name, among: relations.map(\.name))
+  }
+
+  func table(_ node: SyntaxNode) throws(SourceError) -> Relation {
+    let table = try relation(node)
+    guard table.query == nil else { throw node.error("\(table.name) is a view, not a table") }
+    return table
+  }
+
+  /// The primary key and the unique constraints.
+  func keys(of relation: Relation) -> [Set<String>] {
+    (relation.key.isEmpty ? [] : [Set(relation.key)]) + (details[relation.name]?.uniqueKeys ?? [])
+  }
+
+  private static let reservedWords = Set(
+    """
+    add all alter analyse analyze and any array as asc asymmetric authorization autoincrement between binary both case cast \
+    check cmax cmin collate collation column commit concurrently constraint create cross ctid current_catalog current_date \
+    current_role current_schema current_time current_timestamp current_user default deferrable delete desc distinct do drop \
+    else end escape except excluded exists false fetch for foreign freeze from full grant group having ilike in index \
+    initially inner insert intersect into is isnull join lateral leading left like limit localtime localtimestamp natural not \
+    nothing notnull null offset on only or order outer overlaps placing primary raise references returning right select \
+    session_user set similar some symmetric system_user table tableoid tablesample then to trailing transaction true union \
+    unique update user using values variadic verbose when where window with xmax xmin
+    """.split(separator: " "))
+}
+
+/// The result of a `create` statement.
+public enum SchemaObject: Hashable, Sendable {
+  case table(Relation, create: DialectSQL)
+  case index(name: String, table: String, isUnique: Bool, create: DialectSQL)
+  case view(Relation, reads: Set<String>)
+}
+
+extension Relation {
+  func column(_ name: String, at node: SyntaxNode) throws(SourceError) -> Column {
+    if let column = column(name) { return column }
+    throw node.at(name).unknown(
+      "there is no column \(name) in \(self.name)", name, among: columns.map(\.name))
+  }
+
+  func columns(_ names: [String], at node: SyntaxNode) throws(SourceError) -> [Column] {
+    var seen: Set<String> = []
+    if let name = names.first(where: { !seen.insert($0).inserted }) {
+      throw node.at(name).error("the column \(name) is named twice")
+    }
+    return try names.map { name throws(SourceError) in try column(name, at: node) }
+  }
+}
