@@ -32,7 +32,7 @@ build: ## build all programs and tests
 volume: varve ## build bin/varve-volume, a volume server that can be started by its path alone
 	ln -sf "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" bin/varve-volume
 
-install: varve ## install varve, its manual pages and shell completions in PREFIX (default /usr/local), with sudo if needed
+install: varve ## install varve, its manual pages, completions and .proto files in PREFIX (default /usr/local), with sudo if needed
 	@ops/install "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve"
 
 uninstall: ## remove what `make install` installed

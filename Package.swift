@@ -236,7 +236,7 @@ let projections: [Target] = [
     ["Core", "CPgQuery", "Database", "JSON"]),
   library(
     "EventFields", in: "Projections", .speed,
-    ["Core", "Database", "JSON", "Log", "Protobuf"]),
+    ["Core", "Crypto", "Database", "JSON", "Log", "Protobuf", "Runtime"]),
   library(
     "Publishing", in: "Projections", .size,
     [
@@ -278,7 +278,7 @@ let services: [Target] = [
   library(
     "MySQLCapture", in: "Services", .speed,
     ["Capture", "Core", "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Runtime"]),
-  library("RecordStreams", in: "Services", .speed, ["CommandLine", "Core", "Log", "Runtime"]),
+  library("RecordStreams", in: "Services", .speed, ["Capture", "CommandLine", "Core", "Log", "Runtime"]),
 ]
 
 let gateways: [Target] = [

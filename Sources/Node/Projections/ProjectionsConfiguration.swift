@@ -8,12 +8,17 @@ package struct ProjectionsConfiguration: ConfigurationSection {
     case sqlite, postgres
   }
 
+  package var descriptors: [String] = []
   package var store = Store.sqlite
   package var postgres = PostgresConfiguration()
 
   package init() {}
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.list(
+      "descriptors", \.descriptors, of: .path, count: 0...64,
+      "Descriptor sets with the protobuf types that declared projections read. A definition stores them when it is applied."
+    )
     section.key(
       "store", \.store, .choice,
       "Storage of read models: SQLite files in the data directory, or a PostgreSQL database, which several nodes may share. After a change they are rebuilt from the log."

@@ -1,3 +1,4 @@
+import Capture
 package import Core
 package import Log
 
@@ -30,6 +31,9 @@ package struct RecordLines: Sendable {
   /// The ranges whose ends the partitions have not reached yet.
   private var unfinished: [Range] = []
   private var reader: RecordReader?
+  private var captured = CapturedJSON()
+  /// The offset up to which earlier batches have been searched for the descriptions of captured tables.
+  private var searched: LogOffset?
   private var failure: LogError?
   package private(set) var count = 0
   /// The number of records that were left out, because their transaction is aborted or open.
@@ -64,7 +68,9 @@ package struct RecordLines: Sendable {
           try range.partition.reader(from: range.start), of: id, ends: range.ends, snapshot: range.snapshot)
       }
       if let record = try reader?.next() {
-        json.append(record, partition: id.index, topic: decodes ? id.topic : nil, to: &lines)
+        let isCaptured = decodes && CaptureTopic(rawValue: id.topic.text) != nil
+        let change = isCaptured ? try change(of: record, in: range.partition) : nil
+        json.append(record, partition: id.index, topic: decodes ? id.topic : nil, change: change, to: &lines)
         lines.append("\n")
         count += 1
         continue
@@ -75,6 +81,24 @@ package struct RecordLines: Sendable {
         unfinished.append(range)
       }
       unread.removeFirst()
+    }
+  }
+
+  /// The JSON of a captured change. The topic is searched only as far as the description of its table.
+  private mutating func change(of record: StoredRecord, in partition: PartitionInspector) throws(LogError)
+    -> ByteBuffer?
+  {
+    var earlier: BatchReader?
+    while true {
+      switch captured.translate(record) {
+      case .change(let change): return change.record.value
+      case .other: return nil
+      case .unknownTable:
+        if earlier == nil { earlier = try partition.reader(from: searched.map { .offset($0) } ?? .beginning) }
+        guard let batch = try earlier?.next(), batch.header.baseOffset < record.offset else { return nil }
+        try captured.learn(from: batch, of: partition.id)
+        searched = LogOffset(batch.header.nextOffset)
+      }
     }
   }
 

@@ -102,9 +102,12 @@ extension EventTypeNameError: CustomStringConvertible {
 
 /// Descriptors of all event types, which tools use to print events.
 public enum EventCatalogue {
+  /// The descriptors as a FileDescriptorSet.
+  public static var base64: String { EventDescriptors.base64 }
+
   public static let descriptors: ProtobufDescriptors = {
     do {
-      let set = try Base64.standard.decode(EventDescriptors.base64)
+      let set = try Base64.standard.decode(base64)
       return try ProtobufDescriptors(fileDescriptorSet: set.readable)
     } catch {
       // The text is generated and part of the program.

@@ -15,8 +15,10 @@ public struct RecordJSON: Sendable {
   /// - Parameters:
   ///   - partition: nil omits the member.
   ///   - topic: nil omits the member.
+  ///   - change: the JSON of the captured change that the record stands for; nil omits the member.
   public func append(
-    _ stored: StoredRecord, partition: Int?, topic: TopicName?, to buffer: inout ByteBuffer
+    _ stored: StoredRecord, partition: Int?, topic: TopicName?, change: ByteBuffer? = nil,
+    to buffer: inout ByteBuffer
   ) {
     let payload = payloads?.payload(of: stored.record) ?? .unknown
     buffer.appendJSON { (writer: inout JSONWriter) in
@@ -35,6 +37,10 @@ public struct RecordJSON: Sendable {
       writer.integer(stored.timestamp)
       Self.write(stored.record.key, "key", "key_base64", &writer)
       Self.write(stored.record.value, payload, &writer)
+      if let change {
+        writer.key("change")
+        writer.raw(change.readable)
+      }
       if !stored.record.headers.isEmpty { Self.write(stored.record.headers, &writer) }
       writer.endObject()
     }

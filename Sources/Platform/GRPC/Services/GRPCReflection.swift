@@ -7,7 +7,9 @@ public struct GRPCReflection: Sendable {
   public let services: [GRPCService]
 
   /// Describes `described` and the reflection services.
-  public init(of described: [GRPCService]) throws(GRPCReflectionError) {
+  ///
+  /// - Parameter payloads: a FileDescriptorSet in Base64, of messages that the services carry as plain bytes.
+  public init(of described: [GRPCService], payloads: String = "") throws(GRPCReflectionError) {
     let names = [Grpc_Reflection_V1_ServerReflectionService.name, Self.alphaName]
     let own = [Grpc_Reflection_V1_ServerReflectionService.descriptors, ReflectionV1AlphaDescriptors.base64]
     var index = ReflectionIndex()
@@ -15,6 +17,7 @@ public struct GRPCReflection: Sendable {
       try index.add(service.descriptors, of: service.name)
     }
     for (name, descriptors) in zip(names, own) { try index.add(descriptors, of: name) }
+    try index.addFiles(payloads, of: "the payloads")
     try index.checkImports()
     let provider = ReflectionRPCService(index: index, services: Set(described.map(\.name) + names).sorted())
     services = [
@@ -130,6 +133,11 @@ struct ReflectionIndex: Sendable {
 
   /// Adds the descriptors of a service.
   mutating func add(_ base64: String, of service: String) throws(GRPCReflectionError) {
+    try addFiles(base64, of: service)
+    guard symbols[service] != nil else { throw .undeclared(service: service) }
+  }
+
+  mutating func addFiles(_ base64: String, of service: String) throws(GRPCReflectionError) {
     for bytes in try Self.files(in: base64, of: service) {
       let outline: Varve_Grpc_FileOutline = try Self.decoded(bytes, of: service)
       if let existing = files[outline.name] {
@@ -139,7 +147,6 @@ struct ReflectionIndex: Sendable {
       files[outline.name] = File(bytes: bytes, imports: outline.dependency)
       try add(outline)
     }
-    guard symbols[service] != nil else { throw .undeclared(service: service) }
   }
 
   /// Throws for an import that no service includes.

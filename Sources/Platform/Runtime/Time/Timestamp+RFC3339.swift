@@ -56,19 +56,11 @@ extension Timestamp {
   /// Parses RFC 3339: `2026-03-01T12:34:56Z`, with any fraction and offset: `2026-03-01T13:34:56.5+01:00`.
   /// Returns nil for anything else, and for dates outside 1677 to 2262.
   public init?(rfc3339 text: String) {
-    var rest = Substring(text).utf8
-    guard let year = Self.digits(4, &rest), Self.skip("-", &rest), let month = Self.digits(2, &rest),
-      Self.skip("-", &rest), let day = Self.digits(2, &rest), Self.skip("T", &rest),
-      let hour = Self.digits(2, &rest), Self.skip(":", &rest), let minute = Self.digits(2, &rest),
-      Self.skip(":", &rest), let second = Self.digits(2, &rest),
-      let fraction = Self.fraction(&rest), let offset = Self.offset(&rest), rest.isEmpty,
-      (1...12).contains(month), day >= 1, hour < 24, minute < 60, second < 60
-    else { return nil }
-    let days = Self.days(year: year, month: month, day: day)
-    // A day that the month does not have converts back to another date.
-    guard Self.civil(days: days) == (year, month, day) else { return nil }
-    let seconds = days * 86_400 + hour * 3600 + minute * 60 + second - offset
-    self.init(seconds: seconds, nanoseconds: fraction)
+    var text = text
+    guard let time = text.withUTF8({ TimeParser.parse(UnsafeRawBufferPointer($0), as: .rfc3339) }) else {
+      return nil
+    }
+    self.init(seconds: time.seconds, nanoseconds: time.nanoseconds)
   }
 
   /// The days from 1970-01-01 to a Gregorian date: the inverse of `civil(days:)`.
@@ -79,26 +71,69 @@ extension Timestamp {
     let dayOfYear = (153 * (month > 2 ? month - 3 : month + 9) + 2) / 5 + day - 1
     return era * 146_097 + yearOfEra * 365 + yearOfEra / 4 - yearOfEra / 100 + dayOfYear - 719_468
   }
+}
 
-  private static func skip(_ separator: Unicode.Scalar, _ rest: inout Substring.UTF8View) -> Bool {
-    guard rest.first == UInt8(ascii: separator) else { return false }
-    rest.removeFirst()
-    return true
+/// A parser of dates and times in the years 0 to 9999. It does not allocate.
+public struct TimeParser {
+  public enum Format {
+    case rfc3339
+    /// RFC 3339, and also a space in place of `T`, a time without seconds, `24:00`, and the offsets `+01` and `+0100`.
+    case iso8601
+    /// A date without a time, which stands for its midnight in UTC.
+    case date
   }
 
-  private static func digits(_ count: Int, _ rest: inout Substring.UTF8View) -> Int64? {
-    let digits = rest.prefix(count)
-    let isNumber = digits.allSatisfy { (UInt8(ascii: "0")...UInt8(ascii: "9")).contains($0) }
-    guard digits.count == count, isNumber else { return nil }
-    rest.removeFirst(count)
-    return digits.reduce(0) { $0 * 10 + Int64($1 - UInt8(ascii: "0")) }
+  private let text: UnsafeRawBufferPointer
+  private let isLenient: Bool
+  private var position = 0
+
+  /// Returns the time since 1970; nil if the text has another format, or the time does not exist.
+  public static func parse(_ text: UnsafeRawBufferPointer, as format: Format) -> (
+    seconds: Int64, nanoseconds: Int64
+  )? {
+    var parser = TimeParser(text, isLenient: format == .iso8601)
+    guard let days = parser.date(), let (seconds, nanoseconds) = format == .date ? (0, 0) : parser.time(),
+      parser.position == text.count
+    else { return nil }
+    return (days * 86_400 + seconds, nanoseconds)
+  }
+
+  private init(_ text: UnsafeRawBufferPointer, isLenient: Bool) {
+    (self.text, self.isLenient) = (text, isLenient)
+  }
+
+  private mutating func date() -> Int64? {
+    guard let year = digits(4), skip("-"), let month = digits(2), skip("-"), let day = digits(2) else {
+      return nil
+    }
+    let days = Timestamp.days(year: year, month: month, day: day)
+    // A date that does not exist converts back to another one.
+    return Timestamp.civil(days: days) == (year, month, day) ? days : nil
+  }
+
+  /// Parses a time with its offset, as seconds and nanoseconds since the date's midnight in UTC.
+  private mutating func time() -> (Int64, Int64)? {
+    guard skip("T") || isLenient && skip(" "), let hour = digits(2), skip(":"), let minute = digits(2),
+      minute < 60
+    else { return nil }
+    var (seconds, nanoseconds) = (hour * 3600 + minute * 60, Int64(0))
+    if skip(":") {
+      guard let second = digits(2), second < 60, let fraction = fraction() else { return nil }
+      (seconds, nanoseconds) = (seconds + second, fraction)
+    } else if !isLenient {
+      return nil
+    }
+    guard hour < 24 || isLenient && seconds == 86_400 && nanoseconds == 0, let offset = offset() else {
+      return nil
+    }
+    return (seconds - offset, nanoseconds)
   }
 
   /// Parses a fraction of one to nine digits as nanoseconds; zero without a decimal point.
-  private static func fraction(_ rest: inout Substring.UTF8View) -> Int64? {
-    guard skip(".", &rest) else { return 0 }
+  private mutating func fraction() -> Int64? {
+    guard skip(".") else { return 0 }
     var (value, scale): (Int64, Int64) = (0, 1_000_000_000)
-    while scale > 1, let digit = digits(1, &rest) {
+    while scale > 1, let digit = digits(1) {
       scale /= 10
       value += digit * scale
     }
@@ -106,12 +141,30 @@ extension Timestamp {
   }
 
   /// Parses `Z` or `±hh:mm` as seconds east of UTC.
-  private static func offset(_ rest: inout Substring.UTF8View) -> Int64? {
-    if skip("Z", &rest) { return 0 }
-    let isWest = skip("-", &rest)
-    guard isWest || skip("+", &rest), let hours = digits(2, &rest), hours < 24, skip(":", &rest),
-      let minutes = digits(2, &rest), minutes < 60
-    else { return nil }
+  private mutating func offset() -> Int64? {
+    if skip("Z") { return 0 }
+    let isWest = skip("-")
+    guard isWest || skip("+"), let hours = digits(2), hours < 24 else { return nil }
+    let minutes: Int64? = if skip(":") { digits(2) } else if isLenient { digits(2) ?? 0 } else { nil }
+    guard let minutes, minutes < 60 else { return nil }
     return (isWest ? -1 : 1) * (hours * 3600 + minutes * 60)
+  }
+
+  private mutating func skip(_ separator: Unicode.Scalar) -> Bool {
+    guard position < text.count, text[position] == UInt8(ascii: separator) else { return false }
+    position += 1
+    return true
+  }
+
+  private mutating func digits(_ count: Int) -> Int64? {
+    guard count <= text.count - position else { return nil }
+    var value: Int64 = 0
+    for index in position..<position + count {
+      let digit = text[index] &- UInt8(ascii: "0")
+      guard digit < 10 else { return nil }
+      value = value * 10 + Int64(digit)
+    }
+    position += count
+    return value
   }
 }
