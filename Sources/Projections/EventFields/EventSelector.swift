@@ -90,7 +90,7 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
 
   /// The arguments in a canonical form.
   public var description: String {
-    let text = format == .json ? topic.text : "\(topic) \(format.text)"
+    let text = EventSelector.quoted(topic.text) + (format == .json ? "" : " \(format.text)")
     if let typeField { return "\(text) typed by field \(typeField)" }
     guard let typeHeader, typeHeader != EventPayloads.typeHeader else { return text }
     return "\(text) typed by header \(EventSelector.quoted(typeHeader))"
@@ -174,7 +174,7 @@ public struct EventSelector: Sendable, CustomStringConvertible {
       case .tombstones: "null"
       case .others: "*"
       }
-    let source = topic.map { " from \($0)" } ?? ""
+    let source = topic.map { " from \(Self.quoted($0.text))" } ?? ""
     return (["\(names)\(source) \(signature)"] + digests).joined(separator: " ")
   }
 

@@ -35,6 +35,7 @@ let allTargets: [FuzzTarget] = [
   diskMarkerFuzz,
   ecdsaSignatureFuzz,
   erasureVolumeFuzz,
+  eventFieldsFuzz,
   exportLineFuzz,
   fileUserFuzz,
   filesHTTPFieldsFuzz,
