@@ -1,6 +1,7 @@
 import Core
 import Database
 import Log
+import Protobuf
 
 /// The handlers of a projection, compiled for `EventDecoder`.
 ///
