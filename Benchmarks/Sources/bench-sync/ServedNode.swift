@@ -33,7 +33,7 @@ final class ServedNode {
     get throws {
       let directory = folder.url("data/projections/sync")
       let files = try FileManager.default.contentsOfDirectory(atPath: directory.path)
-      guard let file = files.first(where: { $0.hasSuffix(".sqlite") }) else {
+      guard let file = files.first(where: { $0.hasSuffix(".sqlite") && $0.contains("-v") }) else {
         throw BenchmarkFailure("no database in \(directory.path)")
       }
       return directory.appendingPathComponent(file).path

@@ -54,6 +54,7 @@ struct ProjectionListCommand: DataCommand {
   private static func state(_ status: ProjectionAPI.Status) -> String {
     if let offset = status.stoppedAt { return "stopped at offset \(offset): \(status.cause ?? "")" }
     if let reason = status.loss ?? status.cause { return "stopped: \(reason)" }
+    if let reason = status.unpublished { return "views out of date: \(reason)" }
     if status.version == status.programVersion { return "ok" }
     return "outdated version \(status.version): `varve replay` builds version \(status.programVersion)"
   }

@@ -25,6 +25,8 @@ package enum ProjectionAPI {
     package let stoppedAt: Int64?
     package let cause: String?
     package let loss: String?
+    /// The reason why the published views are out of date.
+    package var unpublished: String?
     /// The version that a rebuild would have.
     package let programVersion: Int
 

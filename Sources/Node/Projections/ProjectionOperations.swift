@@ -25,7 +25,8 @@ package enum ProjectionOperations {
     "List the projections with position, lag and last error.",
     example: ListRequest(), isAlwaysAvailable: true
   ) { request, call in
-    let running = call.node.serving?.started(ProjectionsFeature.self)?.engine.statuses ?? []
+    let engine = call.node.serving?.started(ProjectionsFeature.self)?.engine
+    let running = engine?.statuses ?? []
     let statuses = try await StoredProjections.with(call, awaitsNode: false) { stored in
       var statuses: [ProjectionAPI.Status] = []
       for projection in try Features.projections {
@@ -35,7 +36,9 @@ package enum ProjectionOperations {
         let status = try await stored.status(of: projection, generation)
         for part in status.parts {
           let live = running.first { $0.projection == projection.name && $0.partition == part.partition }
-          statuses.append(ProjectionAPI.Status(part, of: status, running: live?.lastError))
+          var line = ProjectionAPI.Status(part, of: status, running: live?.lastError)
+          line.unpublished = engine?.publicationFailure(of: projection.name)?.description
+          statuses.append(line)
         }
       }
       return statuses

@@ -40,6 +40,7 @@ package struct PostgresConfiguration: ConfigurationSection {
   package var connectTimeout = Duration.seconds(10)
   package var statementTimeout = Duration.seconds(30)
   package var tls: TLSMode?
+  package var readerRole: String?
   package var caFile: String?
 
   package init() {}
@@ -53,6 +54,9 @@ package struct PostgresConfiguration: ConfigurationSection {
       "schema", \.schema, .readModelSchema,
       "Schema with the catalogue of read models; its name is the prefix of the schemas with their tables. Nodes of one log share it, other nodes need their own."
     )
+    section.key(
+      "reader_role", \.readerRole, .string(bytes: 1...63),
+      "Existing role that is granted the right to read the published views of all projections.")
     section.key(
       "connections_maximum", \.connectionsMaximum, .integer(1...1000),
       "Maximum number of connections for reading, per projection; each has one more for writing.")
@@ -76,6 +80,7 @@ package struct PostgresConfiguration: ConfigurationSection {
   package func settings(for connection: Secret) throws(DatabaseError) -> PostgresSettings {
     var settings = try PostgresSettings(connection.reveal())
     settings.schema = schema
+    settings.readerRole = readerRole
     settings.readersMaximum = connectionsMaximum
     settings.connectTimeout = connectTimeout
     settings.statementTimeout = statementTimeout

@@ -1,3 +1,4 @@
+import Core
 import Runtime
 
 /// An error of a store. The cases differ by how a caller can react: retry, check the disk, fix the SQL, or
@@ -30,6 +31,12 @@ public enum DatabaseError: Error, Equatable, Sendable {
   case storage(target: String, reason: String)
   /// The connection pool is exhausted, or the server ended a statement for lack of time or memory.
   case overloaded(target: String, reason: String)
+  /// A user's statement has failed because of its values, as it would on any store and at any time.
+  case rejected(Rejection)
+  /// A user's statement has reached a limit, which it might not on another store or at another time.
+  case exceeded(ExceededLimit)
+  /// Views of users, which are named, depend on something that has to be dropped.
+  case dependents([String])
   case closed
   /// The task was cancelled before the work began.
   case cancelled
@@ -51,7 +58,7 @@ public enum DatabaseError: Error, Equatable, Sendable {
   /// True if the request itself is invalid, so that a retry fails again.
   public var isFaultOfRequest: Bool {
     switch self {
-    case .constraint, .statement, .column, .columns, .zeroInText, .inconsistent: true
+    case .constraint, .statement, .column, .columns, .zeroInText, .inconsistent, .rejected: true
     default: false
     }
   }
@@ -75,8 +82,41 @@ extension DatabaseError: CustomStringConvertible {
     case .disconnected(let target, let reason): "the connection to \(target) was lost: \(reason)"
     case .storage(let target, let reason): "\(target) cannot be written: \(reason)"
     case .overloaded(let target, let reason): "\(target) is overloaded: \(reason)"
+    case .rejected(let rejection): rejection.description
+    case .exceeded(let limit): limit.description
+    case .dependents(let views):
+      "other views depend on what has to be dropped; drop them first: \(views.joined(separator: ", "))"
     case .closed: "the store is closed"
     case .cancelled: "cancelled"
+    }
+  }
+}
+
+/// The reason why the tables do not accept an event.
+public enum Rejection: String, Sendable, CustomStringConvertible {
+  case constraint, overflow
+  case tooManyRows = "too_many_rows"
+
+  public var description: String {
+    switch self {
+    case .constraint: "a row violates a primary key, unique, not null or check constraint"
+    case .overflow: "a calculated number is out of range"
+    case .tooManyRows: "the event changes too many rows"
+    }
+  }
+}
+
+/// A limit that a user's statement has reached.
+public enum ExceededLimit: Hashable, Sendable, CustomStringConvertible {
+  case time(Duration)
+  case memory(bytes: Int)
+  case size(bytes: Int)
+
+  public var description: String {
+    switch self {
+    case .time(let timeout): "a statement took longer than \(timeout)"
+    case .memory(let bytes): "a statement needs more than \(ByteSize(bytes: bytes)) of memory"
+    case .size(let bytes): "the tables have reached their maximum size of \(ByteSize(bytes: bytes))"
     }
   }
 }

@@ -1,4 +1,5 @@
 public import Core
+import Glibc
 
 /// A column value or statement parameter, with the four types of SQLite's strict tables. PostgreSQL has
 /// BIGINT, DOUBLE PRECISION, TEXT and BYTEA for them.
@@ -18,6 +19,38 @@ public enum SQLValue: Hashable, Sendable {
     case .text: "TEXT"
     case .bytes: "BLOB"
     }
+  }
+}
+
+extension SQLValue {
+  /// Text is compared by its bytes, as in the databases. Swift's own comparison treats composed and decomposed letters as equal.
+  public static func == (left: SQLValue, right: SQLValue) -> Bool {
+    switch (left, right) {
+    case (.null, .null): true
+    case (.integer(let left), .integer(let right)): left == right
+    case (.real(let left), .real(let right)): left == right
+    case (.text(let left), .text(let right)): left.hasSameBytes(as: right)
+    case (.bytes(let left), .bytes(let right)): left == right
+    default: false
+    }
+  }
+
+  /// True if this value sorts before another of the same column. NULL comes first.
+  public func precedes(_ other: SQLValue) -> Bool {
+    switch (self, other) {
+    case (.integer(let left), .integer(let right)): left < right
+    case (.real(let left), .real(let right)): left < right
+    case (.text(let left), .text(let right)): left.utf8.lexicographicallyPrecedes(right.utf8)
+    case (.bytes(let left), .bytes(let right)):
+      left.withReadableBytes { left in right.withReadableBytes { left.lexicographicallyPrecedes($0) } }
+    default: self == .null && other != .null
+    }
+  }
+}
+
+extension String {
+  func hasSameBytes(as other: String) -> Bool {
+    utf8.count == other.utf8.count && memcmp(self, other, utf8.count) == 0
   }
 }
 

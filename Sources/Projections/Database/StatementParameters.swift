@@ -67,6 +67,28 @@ public struct StatementParameters {
     }
   }
 
+  /// A negative zero loses its sign, which only PostgreSQL would store.
+  public mutating func add(_ number: Double) { add(SQLValue.real(number == 0 ? 0 : number)) }
+
+  public mutating func addNull() { add(SQLValue.null) }
+
+  /// - Parameter text: valid UTF-8, which is copied.
+  public mutating func add(text: UnsafeRawBufferPointer) {
+    if let statement {
+      record(statement._withUnsafeGuaranteedRef { $0.bindNext(text: text) })
+    } else {
+      values?.append(.text(String(decoding: text, as: UTF8.self)))
+    }
+  }
+
+  public mutating func add(blob: UnsafeRawBufferPointer) {
+    if let statement {
+      record(statement._withUnsafeGuaranteedRef { $0.bindNext(blob) })
+    } else {
+      values?.append(.bytes(ByteBuffer(copying: blob)))
+    }
+  }
+
   public mutating func add(_ uuid: UUID) {
     if let statement {
       record(

@@ -6,6 +6,8 @@ public final class Store: Sendable {
   enum Backend: Sendable {
     case sqlite(SQLiteBackend)
     case postgres(PostgresBackend)
+    /// A single connection, which is used on the store's loop.
+    case memory(SQLiteConnection)
   }
 
   /// The event loop of write transactions.
@@ -43,6 +45,7 @@ public final class Store: Sendable {
     defer { mutex.unlock() }
     switch backend {
     case .sqlite(let backend): return try await backend.write(orThrow: wrap, body)
+    case .memory(let connection): return try await connection.write(orThrow: wrap, body)
     case .postgres(let backend): return try await backend.write(orThrow: wrap, body)
     }
   }
@@ -56,6 +59,10 @@ public final class Store: Sendable {
     switch backend {
     case .sqlite(let backend): try await backend.read(isBrief: isBrief, body)
     case .postgres(let backend): try await backend.read(body)
+    case .memory:
+      try await loop.run { [self] () throws(DatabaseError) in
+        try await write { tables throws(DatabaseError) in try await body(tables.reader) }
+      }
     }
   }
 
@@ -64,6 +71,7 @@ public final class Store: Sendable {
     switch backend {
     case .sqlite(let backend): try await backend.close(on: loop)
     case .postgres(let backend): await backend.close(on: loop)
+    case .memory(let connection): try await loop.run { () throws(DatabaseError) in try connection.close() }
     }
   }
 }
@@ -89,6 +97,11 @@ extension Store {
 }
 
 extension Store {
+  /// Opens an empty SQLite store in memory. Its reads and writes take turns.
+  public static func openInMemory(on loop: EventLoop) async throws(DatabaseError) -> Store {
+    Store(.memory(try SQLiteConnection(path: SQLiteConnection.memoryPath, mode: .writer)), loop: loop)
+  }
+
   /// Copies a snapshot of the tables to a new SQLite file while others write. The copy is durable on return.
   public func copy(to path: String) async throws(DatabaseError) {
     guard case .sqlite(let backend) = backend else {
@@ -121,7 +134,7 @@ extension Store {
     return Store(.postgres(PostgresBackend(settings, on: loop)), loop: loop)
   }
 
-  /// Drops the schema in `settings`, with its tables.
+  /// Drops the schema in `settings`, with its tables. Throws `.dependents` if a user's view needs them.
   public static func dropPostgres(_ settings: PostgresSettings, on loop: EventLoop)
     async throws(DatabaseError)
   {
@@ -131,15 +144,17 @@ extension Store {
     try await loop.run { () throws(DatabaseError) in
       let connection = try await PostgresConnection.connect(settings, on: loop)
       defer { connection.close() }
+      try await PostgresViews([], in: schema).drop(nil, on: connection)
       try await connection.run(script: "DROP SCHEMA IF EXISTS \(Self.quoted(schema, by: "\"")) CASCADE")
     }
   }
 
-  static func quoted(_ text: String, by quote: Character) -> String {
+  static func quoted(_ text: String, by quote: Unicode.Scalar) -> String {
     var quoted = String(quote)
-    for character in text {
-      if character == quote { quoted.append(quote) }
-      quoted.append(character)
+    // A quote that is followed by a combining mark is not a character of its own.
+    for scalar in text.unicodeScalars {
+      if scalar == quote { quoted.unicodeScalars.append(quote) }
+      quoted.unicodeScalars.append(scalar)
     }
     return quoted + String(quote)
   }
@@ -180,13 +195,13 @@ public final class ReadOnlyStore: Sendable {
     backend = .postgres(PostgresPool(readersOf: settings, on: loop))
   }
 
-  /// Runs `body` on a snapshot of the tables.
+  /// Runs `body` on a snapshot of the tables, like `Store.read`.
   public func read<Output: Sendable>(
-    _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
+    isBrief: Bool = false, _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(DatabaseError) -> Output {
     switch backend {
     case .sqlite(let readers):
-      try await readers.read { connection throws(DatabaseError) in
+      try await readers.read(isBrief: isBrief) { connection throws(DatabaseError) in
         try await body(TableReader(session: .sqlite(connection)))
       }
     case .postgres(let pool): try await pool.read(body)
@@ -244,17 +259,8 @@ final class SQLiteBackend: Sendable {
     await checkpointer.awaitCapacity()
     // No checkpoint gets past a damaged page, so the write-ahead log would grow forever.
     if let failure = checkpointer.failure, case .damaged = failure { throw wrap(failure) }
-    do { try connection.begin(.write) } catch { throw wrap(error) }
-    let output: Output
+    let output = try await connection.write(orThrow: wrap, body)
     do {
-      output = try await body(Tables(.sqlite(connection)))
-    } catch {
-      // After a failed rollback every statement fails, and so does the next transaction.
-      do { try connection.rollback() } catch let second { throw wrap(second) }
-      throw error
-    }
-    do {
-      try connection.commit()
       if let pages = try connection.takeJournalPages() { checkpointer.recordCommit(journalPages: pages) }
     } catch {
       throw wrap(error)
@@ -291,6 +297,24 @@ final class SQLiteBackend: Sendable {
     try await checkpointer.close()
     let writer = writer
     try await loop.run { () throws(DatabaseError) in try writer.value.close() }
+  }
+}
+
+extension SQLiteConnection {
+  fileprivate func write<Output, Failure: Error>(
+    orThrow wrap: (DatabaseError) -> Failure, _ body: (Tables) async throws(Failure) -> Output
+  ) async throws(Failure) -> Output {
+    do { try begin(.write) } catch { throw wrap(error) }
+    let output: Output
+    do {
+      output = try await body(Tables(.sqlite(self)))
+    } catch {
+      // After a failed rollback every statement fails, and so does the next transaction.
+      do { try rollback() } catch let second { throw wrap(second) }
+      throw error
+    }
+    do { try commit() } catch { throw wrap(error) }
+    return output
   }
 }
 
@@ -375,7 +399,7 @@ extension PostgresPool {
     try await withConnection { connection throws(DatabaseError) in
       try connection.begin(.read)
       let output = try await body(TableReader(session: .postgres(connection)))
-      try await connection.commit()
+      if !connection.isAbandoned { try await connection.commit() }
       return output
     }
   }

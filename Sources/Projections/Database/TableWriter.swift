@@ -43,19 +43,22 @@ public struct DynamicSQL: Hashable, Sendable {
   }
 
   /// The name of a table or a column, for a statement.
-  public static func quoted(_ name: String) -> String {
-    // A quote that is followed by a combining mark is not a character of its own.
-    "\"" + String(String.UnicodeScalarView(name.unicodeScalars.flatMap { $0 == "\"" ? [$0, $0] : [$0] }))
-      + "\""
-  }
+  public static func quoted(_ name: String) -> String { Store.quoted(name, by: "\"") }
 }
 
 extension TableWriter {
   /// Runs a statement that was built at run time.
   public func write(_ sql: DynamicSQL, _ parameters: [SQLValue] = []) throws(DatabaseError) {
+    try write(DialectSQL(sqlite: sql.sqlite, postgres: sql.postgres), parameters)
+  }
+
+  /// Runs a trusted statement. It may be empty for a database that does not need it.
+  public func write(_ sql: DialectSQL, _ parameters: [SQLValue] = []) throws(DatabaseError) {
     switch session {
-    case .sqlite(let connection): _ = try connection.statement(dynamic: sql.sqlite).execute(parameters)
-    case .postgres(let connection): try connection.enqueue(dynamic: sql.postgres, parameters)
+    case .sqlite(let connection):
+      if !sql.sqlite.isEmpty { try connection.statement(dynamic: sql.sqlite).execute(parameters) }
+    case .postgres(let connection):
+      if !sql.postgres.isEmpty { try connection.enqueue(dynamic: sql.postgres, parameters) }
     }
   }
 }

@@ -37,6 +37,14 @@ public struct Tables {
     }
   }
 
+  /// Runs trusted statements without parameters, such as the definitions of tables.
+  public func run(_ sql: DialectSQL) async throws(DatabaseError) {
+    switch reader.session {
+    case .sqlite(let connection): try connection.run(script: sql.sqlite)
+    case .postgres(let connection): try await connection.run(script: sql.postgres)
+    }
+  }
+
   static func translated(_ script: String) throws(DatabaseError) -> String {
     do { return try SQLDialect.postgres(script) } catch {
       throw .statement(sql: script, reason: error.description)
@@ -133,13 +141,21 @@ extension TableReader {
   public func stream(
     dynamic sql: String, _ parameters: [SQLValue] = [], each row: ([SQLValue]) throws(DatabaseError) -> Void
   ) async throws(DatabaseError) {
+    let postgres = if case .postgres = session { try Tables.translated(sql) } else { "" }
+    try await stream(DialectSQL(sqlite: sql, postgres: postgres), parameters, each: row)
+  }
+
+  /// Streams the rows of a trusted query.
+  public func stream(
+    _ sql: DialectSQL, _ parameters: [SQLValue] = [], each row: ([SQLValue]) throws(DatabaseError) -> Void
+  ) async throws(DatabaseError) {
     switch session {
     case .sqlite(let connection):
-      try connection.statement(dynamic: sql).query(parameters) { columns throws(DatabaseError) in
+      try connection.statement(dynamic: sql.sqlite).query(parameters) { columns throws(DatabaseError) in
         try row(try columns.values())
       }
     case .postgres(let connection):
-      try await connection.query(dynamic: try Tables.translated(sql), parameters, each: row)
+      try await connection.query(dynamic: sql.postgres, parameters, each: row)
     }
   }
 }

@@ -173,7 +173,7 @@ import VolumeProtocol
       let tables = scenario.server.folder.path("events/projections")
       let holder = """
         import glob, sqlite3, sys
-        tables = sqlite3.connect(glob.glob(sys.argv[1] + '/**/*.sqlite', recursive=True)[0], isolation_level=None)
+        tables = sqlite3.connect(glob.glob(sys.argv[1] + '/**/*-v*.sqlite', recursive=True)[0], isolation_level=None)
         tables.execute('BEGIN IMMEDIATE')
         print('held', flush=True)
         sys.stdin.read()

@@ -35,7 +35,7 @@ def test_waiting_for_a_check_ends_like_its_command(folder):
             node.run("log", "append", "orders", value)
         compare([0, 0, 0, 0])
         node.stop()
-        [tables] = node.data.glob("projections/cluster/*.sqlite")
+        [tables] = node.data.glob("projections/cluster/*-v*.sqlite")
         change_with_checksums(tables, "UPDATE nodes SET failure_domain = 'changed'")
         node.start()
         for chunk in node.chunks():

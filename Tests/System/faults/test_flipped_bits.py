@@ -262,7 +262,7 @@ OTHER_FILES = {
     "data/log/files-0/partition.metadata": 30,
     "data/log/repaired-0/accepted-gaps": 28,
     "data/log/repaired-0/log-start": 11,
-    "data/projections/files/*.sqlite": 0,
+    "data/projections/files/*-v*.sqlite": 0,
     "data/projections/files/current": 0,
     "data/projections/files/applied-*": 25,
     "d0/*/*/*.dat": -1,
@@ -301,7 +301,7 @@ def test_a_bit_in_another_file_costs_nothing(node, patterns):
 
 
 def test_a_bit_in_a_value_of_the_tables_is_not_served(node):
-    (tables,) = node.data.glob("projections/files/*.sqlite")
+    (tables,) = node.data.glob("projections/files/*-v*.sqlite")
     # As `file-3` it is still the last name, so nothing but a checksum can tell.
     for name in re.finditer(b"file-2", tables.read_bytes()):
         flip(tables, name.end() - 1)

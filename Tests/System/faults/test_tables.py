@@ -97,7 +97,7 @@ def test_a_shortened_log_stops_its_domain_until_the_operator_accepts_the_loss(fo
         assert is_listening(kafka) and not node.lines("file system open")
         assert "has lost events" in node.command("projections", "list").stdout
         assert "--accept-loss" in node.command("replay", "--projection=files", code=BAD_DATA).stderr
-        assert len(list((node.data / "projections/files").glob("*.sqlite"))) == 1
+        assert len(list((node.data / "projections/files").glob("*-v*.sqlite"))) == 1
         node.command("replay", "--projection=files", "--accept-loss")
         wait_until_ready(node)
         assert node.paths() == ["/kept"] and node.retrieve("/kept") == b"kept"

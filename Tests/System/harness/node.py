@@ -95,7 +95,7 @@ class Node:
 
     def tables(self, projection):
         """A read-only connection to the current read model of a projection."""
-        files = sorted((self.data / "projections" / projection).glob("*.sqlite"))
+        files = sorted((self.data / "projections" / projection).glob("*-v*.sqlite"))
         if not files:
             raise sqlite3.OperationalError(f"the projection {projection} has no tables yet")
         return sqlite3.connect(f"file:{files[-1]}?mode=ro", uri=True)

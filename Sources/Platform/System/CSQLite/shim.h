@@ -1,6 +1,8 @@
 // SQLite: the embedded database for read models.
 #pragma once
+#define SQLITE_ENABLE_PREUPDATE_HOOK
 #include <sqlite3.h>
+#include <stddef.h>
 
 // Destructor constants of bound values: macros with casts, which Swift does not import.
 static inline sqlite3_destructor_type csqlite_static(void) { return SQLITE_STATIC; }
@@ -14,3 +16,49 @@ static inline int csqlite_set(sqlite3 *database, int option, int value) {
 // Disables SQLite's memory statistics for the process: their lock is taken by every allocation. Call it
 // before the first connection; later calls have no effect.
 static inline int csqlite_uncount_memory(void) { return sqlite3_config(SQLITE_CONFIG_MEMSTATUS, 0); }
+
+// memmem, which the C library declares only with _GNU_SOURCE.
+const void *csqlite_find(const void *text, size_t text_bytes, const void *part, size_t part_bytes) __asm__("memmem");
+
+// A memory budget for each thread, which limits one statement; SQLite's own limit applies to the whole process. The variables are
+// weak, so that all object files share them.
+__attribute__((weak)) __thread long csqlite_budget = __LONG_MAX__;
+__attribute__((weak)) sqlite3_mem_methods csqlite_allocator = {0};
+
+// Sets the bytes that SQLite may allocate on this thread, or LONG_MAX for no limit. Returns the rest of the previous budget.
+static inline long csqlite_exchange_budget(long bytes) {
+  long rest = csqlite_budget;
+  csqlite_budget = bytes;
+  return rest;
+}
+
+static inline void *csqlite_malloc(int bytes) {
+  if (bytes > csqlite_budget) return 0;
+  void *memory = csqlite_allocator.xMalloc(bytes);
+  if (memory && csqlite_budget != __LONG_MAX__) csqlite_budget -= csqlite_allocator.xSize(memory);
+  return memory;
+}
+
+static inline void *csqlite_realloc(void *old, int bytes) {
+  int old_bytes = csqlite_allocator.xSize(old);
+  if (bytes - old_bytes > csqlite_budget) return 0;
+  void *memory = csqlite_allocator.xRealloc(old, bytes);
+  if (memory && csqlite_budget != __LONG_MAX__) csqlite_budget -= csqlite_allocator.xSize(memory) - old_bytes;
+  return memory;
+}
+
+static inline void csqlite_free(void *memory) {
+  if (csqlite_budget != __LONG_MAX__) csqlite_budget += csqlite_allocator.xSize(memory);
+  csqlite_allocator.xFree(memory);
+}
+
+// Makes SQLite observe the budgets. Call it once, before the first connection.
+static inline int csqlite_install_budgets(void) {
+  int code = sqlite3_config(SQLITE_CONFIG_GETMALLOC, &csqlite_allocator);
+  if (code != SQLITE_OK) return code;
+  sqlite3_mem_methods methods = csqlite_allocator;
+  methods.xMalloc = csqlite_malloc;
+  methods.xRealloc = csqlite_realloc;
+  methods.xFree = csqlite_free;
+  return sqlite3_config(SQLITE_CONFIG_MALLOC, &methods);
+}

@@ -41,10 +41,12 @@ extension PostgresConnection {
 
   /// Reads replies until at most `count` are pending, with parameters of at most `bytes`.
   ///
-  /// - Parameter rows: receives the rows of the query, one or several at a time; returns false to drop the
-  /// rest.
+  /// - Parameters:
+  ///   - rows: receives the rows of the query, one or several at a time; returns false to drop the rest.
+  ///   - hasEnough: returns true to leave the remaining replies to a later call.
   func readReplies(
-    downTo count: Int, bytes: Int = 0, rows: (OpaquePointer) -> Bool = { _ in true }
+    downTo count: Int, bytes: Int = 0, rows: (OpaquePointer) -> Bool = { _ in true },
+    hasEnough: () -> Bool = { false }
   ) async throws(DatabaseError) {
     while true {
       if let connectionError { throw connectionError }
@@ -59,6 +61,7 @@ extension PostgresConnection {
       if unsent == 0 && pendingReplies.count <= count && (count == 0 || pendingReplies.bytes <= bytes) {
         return
       }
+      if hasEnough() { return }
       do {
         try await handle.wait(
           for: unsent == 0 ? .readable : [.readable, .writable],
@@ -92,6 +95,7 @@ extension PostgresConnection {
       // Single-row mode keeps libpq from buffering the whole result, so that limits apply. It must be set
       // before libpq parses the result, thus before PQisBusy.
       if case .query = entry.kind, !hasFirstAnswered { PQsetSingleRowMode(handle.connection) }
+      if entry.isCheckedWrite, !hasFirstAnswered { PQsetSingleRowMode(handle.connection) }
       guard PQisBusy(handle.connection) == 0 else { return }
       guard let result = PQgetResult(handle.connection) else {
         // End of a result; or, without a result, a broken connection.
@@ -130,7 +134,7 @@ extension PostgresConnection {
       guard case .sync = entry.kind else { return loseSync() }
       pendingReplies.removeFirst()
     case PGRES_SINGLE_TUPLE:
-      deliver(result, to: rows)
+      if entry.isCheckedWrite { deliverToWriter(result) } else { deliver(result, to: rows) }
     case PGRES_TUPLES_OK, PGRES_COMMAND_OK, PGRES_EMPTY_QUERY:
       hasFirstAnswered = true
       succeed(result, entry, rows)
@@ -153,6 +157,11 @@ extension PostgresConnection {
     }
   }
 
+  private func deliverToWriter(_ result: OpaquePointer) {
+    guard failure == nil else { return }
+    do { try eventWriter?.receive(result) } catch { failure = error }
+  }
+
   /// Replies do not match the requests, so the rest of the stream cannot be interpreted.
   private func loseSync() {
     lose(.disconnected(target: target, reason: "replies do not match the statements"))
@@ -171,7 +180,8 @@ extension PostgresConnection {
       }
       transaction = .none
     case .rollback: transaction = .none
-    case .begin, .statement, .deallocate, .session: break
+    case .statement: if entry.isCheckedWrite { deliverToWriter(result) }
+    case .begin, .deallocate, .session: break
     case .sync: loseSync()
     }
   }
@@ -188,6 +198,15 @@ extension PostgresConnection {
   private func fail(_ result: OpaquePointer, _ entry: PendingReplies.Entry) {
     skip(entry.kind)
     let error = PostgresErrorMapper.of(result, sql: entry.text.text, target: target, inReadOnly: isReadOnly)
+    if failure == nil, entry.text.isChecked {
+      let cause: DatabaseError =
+        switch PostgresErrorMapper.field(result, "C") {
+        case "22003": .rejected(.overflow)
+        case "57014": .exceeded(.time(checkedTimeout))
+        default: error
+        }
+      failure = eventWriter?.receive(failure: cause) ?? cause
+    }
     failure = failure ?? error
     switch (entry.kind, error) {
     // The server closes the connection after a fatal error.
@@ -226,6 +245,8 @@ struct PendingReplies {
     let text: PostgresText
     /// Bytes of its parameters.
     let bytes: Int
+
+    var isCheckedWrite: Bool { if case .statement = kind { text.isChecked } else { false } }
   }
 
   private var ring: ContiguousArray<Entry> = []
@@ -235,6 +256,9 @@ struct PendingReplies {
 
   var count: Int { ring.count - head }
   var isEmpty: Bool { head == ring.count }
+
+  /// True if the server may be running a statement of a user.
+  var hasChecked: Bool { ring[head...].contains { $0.text.isChecked } }
 
   var first: Entry? { head < ring.count ? ring[head] : nil }
 

@@ -64,6 +64,11 @@ final class PostgresConnection {
   var hasFirstAnswered = false
   /// Bytes of dropped rows of the current reply.
   var droppedBytes = 0
+  /// The receiver of the results of users' writes.
+  var eventWriter: EventWriter?
+  /// The timeout that was last set for the statements of users.
+  var checkedTimeout = Duration.zero
+  private(set) var isAbandoned = false
   private var parameters = PostgresParameters()
 
   var loop: EventLoop { handle.loop }
@@ -107,11 +112,18 @@ final class PostgresConnection {
 
   func close() { lose(.disconnected(target: target, reason: "it was closed here")) }
 
+  /// Closes the connection in the middle of a query whose remaining rows are not needed.
+  func abandon() {
+    isAbandoned = true
+    close()
+  }
+
   func lose(_ error: DatabaseError) {
     guard connectionError == nil else { return }
     connectionError = error
     failure = failure ?? error
     transaction = .none
+    if pendingReplies.hasChecked { handle.cancelStatement() }
     pendingReplies.removeAll()
     handle.close()
   }
@@ -168,7 +180,7 @@ final class PostgresConnection {
     if let known = statements.name(of: key, for: values) {
       name = known
     } else {
-      if case .dynamic(let sql) = text, sql.utf8.contains(0) { throw .zeroInText(sql: "a statement") }
+      if text.text.utf8.contains(0) { throw .zeroInText(sql: "a statement") }
       name = try prepare(text, key, values)
     }
     let sent = withStatementName(name) {

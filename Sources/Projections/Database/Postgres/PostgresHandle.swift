@@ -34,6 +34,22 @@ final class PostgresHandle: @unchecked Sendable {
     self.connection = nil
   }
 
+  /// Sends a request to cancel the running statement, without waiting. If it is lost, the statement ends at its timeout.
+  func cancelStatement() {
+    guard PQstatus(connection) == CONNECTION_OK, let pointer = PQgetCancel(connection) else { return }
+    // The request is independent of the connection, and only the pool's thread uses it.
+    nonisolated(unsafe) let request = pointer
+    do {
+      try loop.pool.start {
+        var message = [CChar](repeating: 0, count: 256)
+        PQcancel(request, &message, 256)
+        PQfreeCancel(request)
+      }
+    } catch {
+      PQfreeCancel(request)
+    }
+  }
+
   /// Drops the socket watch, because libpq may be about to open another socket.
   func unwatch() { watch = nil }
 

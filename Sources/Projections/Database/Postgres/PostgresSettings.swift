@@ -40,6 +40,8 @@ public struct PostgresSettings: Sendable {
 
   /// The schema of the tables; nil for the server's `search_path`.
   public var schema: String?
+  /// The role that may read published views.
+  public var readerRole: String?
   /// Refuses connections once a later leader of the cluster uses the database.
   public var fence: PostgresFence?
   /// The timeout for connecting, over all addresses of the server together.

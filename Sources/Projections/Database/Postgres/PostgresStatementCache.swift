@@ -1,17 +1,32 @@
 import CPostgres
 
+/// A user's SQL as the key of a cache. It is hashed once, and compared by its bytes, since it may contain any string.
+struct StatementText: Hashable {
+  let sql: String
+  private let hash: Int
+
+  init(_ sql: String) { (self.sql, hash) = (sql, sql.hashValue) }
+
+  static func == (left: Self, right: Self) -> Bool { left.sql.hasSameBytes(as: right.sql) }
+  func hash(into hasher: inout Hasher) { hasher.combine(hash) }
+}
+
 /// The SQL of a statement: a string literal or a string built at run time.
 enum PostgresText: Sendable {
   case literal(StaticString)
   /// A literal in the common dialect, translated when it is prepared.
   case common(StaticString)
   case dynamic(String)
+  case checked(StatementText)
+
+  var isChecked: Bool { if case .checked = self { true } else { false } }
 
   /// The original SQL.
   var text: String {
     switch self {
     case .literal(let literal), .common(let literal): literal.description
     case .dynamic(let text): text
+    case .checked(let text): text.sql
     }
   }
 
@@ -34,6 +49,7 @@ struct PostgresStatementCache {
   enum Key: Hashable {
     case literal(UInt)
     case dynamic(String)
+    case checked(StatementText)
 
     init(_ text: PostgresText) {
       switch text {
@@ -43,6 +59,7 @@ struct PostgresStatementCache {
         self = .literal(UInt(bitPattern: literal.utf8Start))
       case .literal(let literal), .common(let literal): self = .dynamic(literal.description)
       case .dynamic(let text): self = .dynamic(text)
+      case .checked(let text): self = .checked(text)
       }
     }
   }

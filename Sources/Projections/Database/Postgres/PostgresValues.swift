@@ -15,6 +15,7 @@ enum PostgresType {
   static let float4: Oid = 700
   static let float8: Oid = 701
   static let varchar: Oid = 1043
+  static let numeric: Oid = 1700
   static let void: Oid = 2278
 
   /// Returns the declared type of a parameter; the server infers the type of a null.
@@ -34,7 +35,7 @@ enum PostgresType {
     case 114, 3802: "JSON"
     case 1042: "CHARACTER"
     case 1082, 1083, 1114, 1184, 1186, 1266: "a date or time"
-    case 1700: "NUMERIC"
+    case numeric: "NUMERIC"
     case 2950: "UUID"
     default: "the type with number \(type)"
     }
@@ -83,8 +84,10 @@ extension SQLValue {
 /// A decoder of result rows.
 enum PostgresRow {
   /// Returns the values of a row, and their size in bytes.
+  ///
+  /// - Parameter acceptsNumeric: rounds NUMERIC to a real, which is how SQLite stores it.
   static func values(
-    _ result: OpaquePointer, row: Int32, sql: @autoclosure () -> String
+    _ result: OpaquePointer, row: Int32, sql: @autoclosure () -> String, acceptsNumeric: Bool = false
   ) throws(DatabaseError) -> (values: [SQLValue], bytes: Int) {
     let count = PQnfields(result)
     var values: [SQLValue] = []
@@ -99,7 +102,8 @@ enum PostgresRow {
       total += length
       let type = PQftype(result, column)
       let bytes = UnsafeRawBufferPointer(start: PQgetvalue(result, row, column), count: length)
-      guard let value = SQLValue(postgres: type, bytes) else {
+      let isNumeric = acceptsNumeric && type == PostgresType.numeric
+      guard let value = isNumeric ? numeric(bytes) : SQLValue(postgres: type, bytes) else {
         throw .column(
           sql: PostgresErrorMapper.excerpt(sql()), index: Int(column),
           expected: "BIGINT, DOUBLE PRECISION, TEXT or BYTEA", found: PostgresType.title(type))
@@ -107,5 +111,15 @@ enum PostgresRow {
       values.append(value)
     }
     return (values, total)
+  }
+
+  /// A NUMERIC consists of 16-bit numbers: a count, the exponent of the first digit, the sign, the scale, and digits in base 10,000.
+  private static func numeric(_ bytes: UnsafeRawBufferPointer) -> SQLValue? {
+    let words = (0..<bytes.count / 2).map {
+      Int(bytes.loadUnaligned(fromByteOffset: $0 * 2, as: Int16.self).bigEndian)
+    }
+    guard words.count >= 4, words[2] == 0 || words[2] == 0x4000 else { return nil }
+    let digits = words[4...].map { String(10_000 + $0).dropFirst() }.joined()
+    return Double("\(words[2] == 0 ? "" : "-")0.\(digits)0e\(4 * (words[1] + 1))").map(SQLValue.real)
   }
 }

@@ -17,17 +17,22 @@ final class SQLiteConnection: @unchecked Sendable {
   /// The application id in the file header: "Varv".
   static let applicationID: Int32 = 0x5661_7276
 
+  /// The path of a private database in memory.
+  static let memoryPath = ":memory:"
+
   let path: String
   let mode: Mode
   let settings: SQLiteSettings
 
   private var openHandle: SQLiteHandle?
   private let cache: SQLiteStatementCache
+  private var isSizeLimited = false
 
   /// Configures the library once per process, so that readers and writers do not contend for its allocator's
-  /// lock. After an earlier use of the library this has no effect, which only costs speed.
+  /// lock, and statements have a memory budget. This must be the first use of the library to take effect.
   private static let isLibraryReady: Bool = {
     _ = csqlite_uncount_memory()
+    _ = csqlite_install_budgets()
     return sqlite3_threadsafe() != 0 && SQLitePageChecksums.register()
   }()
 
@@ -37,7 +42,7 @@ final class SQLiteConnection: @unchecked Sendable {
     self.mode = mode
     self.settings = settings
     cache = SQLiteStatementCache(limit: settings.statementsMaximum)
-    if mode == .writer { try Self.makeFile(path) }
+    if mode == .writer && path != Self.memoryPath { try Self.makeFile(path) }
     let handle = try Self.open(path, mode: mode)
     openHandle = handle
     sqlite3_busy_timeout(handle.pointer, settings.busyTimeoutMilliseconds)
@@ -94,7 +99,7 @@ final class SQLiteConnection: @unchecked Sendable {
       let code = sqlite3_file_control(handle.pointer, "main", SQLITE_FCNTL_RESERVE_BYTES, &reservedBytes)
       guard code == SQLITE_OK else { throw handle.error(code, sql: "") }
       let journal = try text("PRAGMA journal_mode = WAL")
-      guard journal == "wal" else {
+      guard journal == "wal" || path == Self.memoryPath else {
         throw .cannotOpen(target: path, reason: "WAL mode is not possible, only \(journal)")
       }
       try run(
@@ -160,7 +165,48 @@ final class SQLiteConnection: @unchecked Sendable {
     return prepared
   }
 
-  private func prepare(_ sql: String, isKept: Bool) throws(DatabaseError) -> SQLiteStatement {
+  /// Returns the cached prepared statement of a user.
+  func statement(_ checked: CheckedStatement) throws(DatabaseError) -> SQLiteStatement {
+    let sql = checked.sql.sqlite
+    if let cached = cache.text(sql), let known = cached.authorized,
+      known.reads == checked.reads, known.write == checked.write, known.sql.sqlite.hasSameBytes(as: sql)
+    {
+      return cached
+    }
+    let prepared = try fence().prepare(checked, on: self)
+    prepared.authorized = checked
+    // A short text can expand to a large program, and users could fill the cache with those.
+    if sqlite3_stmt_status(prepared.pointer, SQLITE_STMTSTATUS_MEMUSED, 0) < 256 << 10 {
+      cache.insert(prepared, text: sql)
+    }
+    return prepared
+  }
+
+  /// Returns the fence, which is installed for the first statement of a user.
+  func fence() throws(DatabaseError) -> SQLiteFence {
+    let handle = try handle
+    if let fence = handle.fence { return fence }
+    let fence = try SQLiteFence(
+      of: handle, cacheBytes: mode == .writer ? settings.cacheBytes : settings.readerCacheBytes)
+    handle.fence = fence
+    return fence
+  }
+
+  /// Keeps the file from growing beyond a size in this transaction; nil lifts the limit.
+  func limitSize(to bytes: Int?) throws(DatabaseError) {
+    var pages = Int64(Int32.max)
+    if let bytes { pages = min(pages, max(1, Int64(bytes) / (try integer("PRAGMA page_size")))) }
+    try run(script: "PRAGMA max_page_count = \(pages)")
+    isSizeLimited = bytes != nil
+  }
+
+  /// SQLite reports a full disk and the limit of the size with the same error, so the free space has to decide.
+  var isDiskFull: Bool {
+    var status = statvfs()
+    return statvfs(path, &status) == 0 && status.f_bavail * status.f_frsize < 16 << 20
+  }
+
+  func prepare(_ sql: String, isKept: Bool) throws(DatabaseError) -> SQLiteStatement {
     let handle = try handle
     return try Array(sql.utf8).withUnsafeBufferPointer { text throws(DatabaseError) in
       try SQLiteStatement(preparing: text, on: handle, isKept: isKept)
@@ -257,7 +303,9 @@ extension SQLiteConnection {
       throw .statement(sql: "BEGIN", reason: "a transaction is open already")
     }
     switch access {
-    case .write: try statement("BEGIN IMMEDIATE").execute()
+    case .write:
+      if isSizeLimited { try limitSize(to: nil) }
+      try statement("BEGIN IMMEDIATE").execute()
     case .read:
       try statement("BEGIN").execute()
       // Only the first read takes the snapshot.
@@ -331,6 +379,7 @@ final class SQLiteHandle {
   /// `abortError != nil`, in a single load.
   private(set) var isAborted = false
   private var isClosed = false
+  var fence: SQLiteFence?
   /// Pages in the write-ahead log after the last commit; SQLite's WAL hook writes it.
   let journalPages = UnsafeMutablePointer<Int32>.allocate(capacity: 1)
 

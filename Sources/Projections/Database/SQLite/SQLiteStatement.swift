@@ -19,6 +19,8 @@ final class SQLiteStatement {
   var lastUse: UInt64 = 0
   /// The address of the string literal that it was prepared from; 0 for other SQL.
   var address: UInt = 0
+  /// The user's statement for which the fence has authorized it.
+  var authorized: CheckedStatement?
 
   let handle: SQLiteHandle
   let pointer: OpaquePointer
@@ -267,6 +269,11 @@ extension SQLiteStatement {
   }
 
   func bindNext(_ text: String) -> Int32 {
+    boundCount += 1
+    return bind(text: text, at: boundCount - 1)
+  }
+
+  func bindNext(text: UnsafeRawBufferPointer) -> Int32 {
     boundCount += 1
     return bind(text: text, at: boundCount - 1)
   }

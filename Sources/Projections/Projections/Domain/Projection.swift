@@ -26,6 +26,10 @@ public protocol Projection: Sendable {
   /// The tables that events have created, in addition to those of the schema.
   func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table]
 
+  /// The views that other programs may read; a relation without a query stands for the table of that name. The engine calls this
+  /// every second, and replaces the views that differ.
+  func views(reading tables: TableReader) async throws(DatabaseError) -> [Relation]
+
   /// Applies an event to the tables. An error stops the projection at this event, unless it is isolated.
   func apply(_ event: Event, at position: EventPosition, to tables: TableWriter) throws(DatabaseError)
 
@@ -61,6 +65,9 @@ extension Projection {
   public func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {
     []
   }
+
+  /// None.
+  public func views(reading tables: TableReader) async throws(DatabaseError) -> [Relation] { [] }
 
   /// The projection stops.
   public func isolate(_ event: Event, at position: EventPosition, cause: String, in tables: TableWriter)

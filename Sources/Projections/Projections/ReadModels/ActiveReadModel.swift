@@ -25,6 +25,8 @@ final class ActiveReadModel: Sendable {
   let initialEnds: [PartitionID: LogOffset]
   /// The error that has shown the current tables to be damaged, or that has prevented their rebuild since.
   let damage = LockedValue<EngineError?>(nil)
+  /// The error of the last attempt to publish the views.
+  let publicationFailure = LockedValue<EngineError?>(nil)
   private let current: LockedValue<Storage>
   private let notifiers: [PartitionID: PositionNotifier]
   private let lagTrackers = LockedValue<[PartitionID: LagTracker]>([:])
@@ -220,6 +222,14 @@ final class ActiveReadModel: Sendable {
       try await ProjectionEngine.migrate(store, for: projection)
       // Catches up mostly while the projection is still running.
       _ = try await catchUp(store, projection, from: source)
+      do {
+        try await store.createViews { tables throws(DatabaseError) in
+          try await projection.views(reading: tables)
+        }
+      } catch .database(let cause) where cause.isFaultOfRequest {
+        // A view that does not fit captured tables must not prevent their swap.
+        publicationFailure.withLock { $0 = .database(cause) }
+      }
       await pause()
       do throws(EngineError) {
         let reached = try await catchUp(store, projection, from: source)

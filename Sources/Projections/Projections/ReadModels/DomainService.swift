@@ -217,6 +217,10 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     tables.damage.withLock { $0 } ?? lastErrors.min { $0.key < $1.key }?.value
   }
 
+  func views(reading tables: TableReader) async throws(DatabaseError) -> [Relation] {
+    try await domain.views(reading: tables)
+  }
+
   // MARK: Swapping and shutdown
 
   func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)

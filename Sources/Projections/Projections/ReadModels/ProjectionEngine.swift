@@ -96,6 +96,7 @@ public final class ProjectionEngine: Sendable {
       running.append(service)
     }
     recordAppliedRanges(of: service)
+    await publish(service)
     await snapshotGaps(of: service)
     keepSnapshots(of: service)
   }
@@ -356,10 +357,14 @@ public final class ProjectionEngine: Sendable {
       // If it only lacks space or descriptors, the log retries the events later.
       let isStalled =
         service.tables.isStalled && !service.lastErrors.values.contains(where: \.isOutOfResources)
-      if current == inUse && damage == nil && !isStalled { continue }
+      if current == inUse && damage == nil && !isStalled {
+        await publish(service)
+        continue
+      }
       do {
         let next = current == inUse ? try await service.rebuild(in: self, because: damage) : current
         try await service.swap(for: next, in: readModels)
+        await publish(service)
         logger.info("switched to rebuilt read model", ["tables": .string(next.description)])
       } catch {
         failedSwaps.withLock { $0[service.name] = (current, time.monotonic) }

@@ -110,6 +110,7 @@ protocol RunningProjection: Sendable {
   var initialEnds: [PartitionID: LogOffset] { get }
   /// The errors of stopped partitions; empty if all are running.
   var lastErrors: [PartitionID: EngineError] { get }
+  func views(reading tables: TableReader) async throws(DatabaseError) -> [Relation]
   /// Builds a new generation beside the tables in use.
   func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)
     -> Generation

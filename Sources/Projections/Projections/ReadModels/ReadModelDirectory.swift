@@ -8,7 +8,7 @@ public import Runtime
 public struct ReadModelDirectory: ReadModels {
   public let path: FilePath
   let files: any FileSystem
-  let settings: SQLiteSettings
+  private(set) var settings: SQLiteSettings
   /// The highest generations that were opened. Their numbers are not used again, even if their files are deleted meanwhile.
   private let opened = LockedValue<[ProjectionName: Int]>([:])
 
@@ -24,6 +24,13 @@ public struct ReadModelDirectory: ReadModels {
     self.path = path
     self.files = files
     self.settings = settings
+  }
+
+  public func withCache(bytes: Int) -> any ReadModels {
+    var copy = self
+    copy.settings.cacheBytes = bytes / 2
+    copy.settings.readerCacheBytes = bytes / 2 / settings.readers
+    return copy
   }
 
   // MARK: Reading
@@ -72,11 +79,11 @@ public struct ReadModelDirectory: ReadModels {
     path / generation.projection.text / Self.name(generation)
   }
 
-  private static func name(_ generation: Generation) -> String {
+  static func name(_ generation: Generation) -> String {
     "\(generation.number)-v\(generation.version).sqlite"
   }
 
-  private static func generation(_ name: String, of projection: ProjectionName) -> Generation? {
+  static func generation(_ name: String, of projection: ProjectionName) -> Generation? {
     let parts = name.split(separator: "-", omittingEmptySubsequences: false)
     guard parts.count == 2, parts[1].hasPrefix("v"), parts[1].hasSuffix(".sqlite"),
       let number = Int(parts[0]), let version = Int(parts[1].dropFirst().dropLast(".sqlite".count))

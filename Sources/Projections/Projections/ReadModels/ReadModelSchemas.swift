@@ -294,6 +294,34 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     }
   }
 
+  /// It uses the connection of the catalogue, so that events are applied while it waits for readers.
+  public func publish(_ generation: Generation, _ relations: [Relation], in store: Store, at time: Timestamp)
+    async throws(EngineError)
+  {
+    let (schema, role) = (schema(of: generation.projection), settings.readerRole)
+    do {
+      try await write { tables throws(DatabaseError) in
+        try await tables.publish(relations, of: "\(schema)_\(generation.number)", in: schema, to: role)
+      }
+    } catch .database(.busy) {
+      throw .database(.busy(target: "a view in the schema \(schema)"))
+    }
+  }
+
+  public func unpublish(_ projection: ProjectionName) async throws(EngineError) {
+    let schema = schema(of: projection)
+    // The schema remains, as it may contain objects of others.
+    try await write { tables throws(DatabaseError) in
+      try await tables.publish([], of: schema, in: schema, to: nil)
+    }
+  }
+
+  /// The server has the cache.
+  public func withCache(bytes: Int) -> any ReadModels { self }
+
+  /// The schema with a projection's published views, whose name is also the prefix of those with its tables.
+  private func schema(of projection: ProjectionName) -> String { "\(prefix)_\(projection)" }
+
   public func drop(_ generation: Generation) async throws(EngineError) {
     let isCurrent = try await current(of: generation.projection) == generation
     precondition(!isCurrent, "the current generation is not dropped")
@@ -315,7 +343,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
 
   private func settings(of projection: ProjectionName, _ suffix: String) -> PostgresSettings {
     var settings = settings
-    settings.schema = "\(prefix)_\(projection)_\(suffix)"
+    settings.schema = "\(schema(of: projection))_\(suffix)"
     return settings
   }
 

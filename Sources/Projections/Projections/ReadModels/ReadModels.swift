@@ -25,6 +25,17 @@ public protocol ReadModels: Sendable {
   ) async throws(EngineError) -> ReadOnlyStore
   /// Makes the generation serve queries from now on.
   func makeCurrent(_ generation: Generation) async throws(EngineError)
+  /// Replaces the views of a generation, and points the projection's stable address to it. Repeating it changes nothing.
+  ///
+  /// In PostgreSQL, it throws `.busy` while a reader's transaction holds a view, and `.dependents` while a user's view is in the way.
+  ///
+  /// - Parameter store: the generation's store.
+  func publish(_ generation: Generation, _ relations: [Relation], in store: Store, at time: Timestamp)
+    async throws(EngineError)
+  /// Removes the stable address of a projection.
+  func unpublish(_ projection: ProjectionName) async throws(EngineError)
+  /// Returns the same storage with another size of each store's page caches.
+  func withCache(bytes: Int) -> any ReadModels
   /// Deletes a generation that is neither current nor open.
   func drop(_ generation: Generation) async throws(EngineError)
   /// Runs `body` with a temporary store, and deletes it afterwards. The next call also deletes the remains of

@@ -134,6 +134,10 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
   /// The errors of stopped partitions; empty if all are running.
   public var lastErrors: [PartitionID: EngineError] { failures.withLock { $0 } }
 
+  func views(reading tables: TableReader) async throws(DatabaseError) -> [Relation] {
+    try await projection.views(reading: tables)
+  }
+
   // MARK: Swapping and shutdown
 
   func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)

@@ -1,0 +1,192 @@
+import CPostgres
+import Core
+
+/// The queries of users, which run within limits of time and memory.
+extension TableReader {
+  static let batchBytes = 64 << 10
+  private static let resultBytesMaximum = 64 << 20
+
+  /// Returns all rows of a query.
+  public func rows(_ query: CheckedStatement, _ parameters: [SQLValue] = [], timeout: Duration = .seconds(5))
+    async throws(DatabaseError) -> [[SQLValue]]
+  {
+    var rows: [[SQLValue]] = []
+    var bytes = 0
+    try await stream(query, parameters, timeout: timeout) { batch throws(DatabaseError) in
+      for row in batch { bytes += row.memoryBytes }
+      if bytes > Self.resultBytesMaximum { throw .exceeded(.memory(bytes: Self.resultBytesMaximum)) }
+      rows += batch
+      return true
+    }
+    return rows
+  }
+
+  /// Passes the rows of a query to `body` in batches. The query waits while `body` runs.
+  ///
+  /// - Parameters:
+  ///   - timeout: includes the time in `body`.
+  ///   - body: must not use this reader. It returns false to end the query, which must then be the last of its transaction.
+  public func stream(
+    _ query: CheckedStatement, _ parameters: [SQLValue] = [], timeout: Duration = .seconds(5),
+    while body: ([[SQLValue]]) async throws(DatabaseError) -> Bool
+  ) async throws(DatabaseError) {
+    precondition(query.write == nil, "a reader runs queries")
+    switch session {
+    case .sqlite(let connection): try await connection.stream(query, parameters, timeout, body)
+    case .postgres(let connection): try await connection.stream(query, parameters, timeout, body)
+    }
+  }
+
+  /// Returns the tables that the plan of a statement reads completely. SQLite names a table by its alias, if it has one.
+  public func fullScans(of statement: CheckedStatement) async throws(DatabaseError) -> [String] {
+    if case .sqlite(let connection) = session { _ = try connection.statement(statement) }
+    let explain = DialectSQL(
+      sqlite: "EXPLAIN QUERY PLAN \(statement.sql.sqlite)", postgres: "EXPLAIN \(statement.sql.postgres)")
+    var (scans, subqueries) = (Set<String>(), Set(["CONSTANT"]))
+    try await stream(explain, statement.parameters.map(\.type.example)) { row in
+      guard case .text(let line)? = row.last else { return }
+      let words = line.split(separator: " ").map { String($0.filter { $0 != "\"" }) }
+      guard words.count > 1 else { return }
+      if words[0] == "SCAN", words[1].first?.isLetter == true { scans.insert(words[1]) }
+      if words[0] == "MATERIALIZE" || words[0] == "CO-ROUTINE" { subqueries.insert(words[1]) }
+      let node = Array(words.drop { $0 == "->" || $0 == "Parallel" })
+      if node.count > 3, node.starts(with: ["Seq", "Scan", "on"]) { scans.insert(node[3]) }
+    }
+    return scans.subtracting(subqueries).sorted()
+  }
+
+  /// Returns the bytes of each table with its indexes. In SQLite, this reads the whole file.
+  public func tableSizes() async throws(DatabaseError) -> [String: Int] {
+    let query = DialectSQL(
+      sqlite:
+        "SELECT tbl_name, sum(pgsize) FROM dbstat('main', 1) JOIN sqlite_schema USING (name) GROUP BY 1",
+      postgres: """
+        SELECT relname, pg_total_relation_size(oid) FROM pg_class
+        WHERE relkind = 'r' AND relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = current_schema())
+        """)
+    var sizes: [String: Int] = [:]
+    try await stream(query) { if case .text(let name) = $0[0] { sizes[name] = Int(sqlValue: $0[1]) } }
+    return sizes
+  }
+
+  /// Returns the bytes of all tables and indexes, without reading them.
+  public func size() async throws(DatabaseError) -> Int {
+    guard case .sqlite(let connection) = session else { return try await tableSizes().values.reduce(0, +) }
+    let sizes = try connection.sizes()
+    return (sizes.pageCount - sizes.freePages) * sizes.pageBytes
+  }
+}
+
+extension SQLiteConnection {
+  fileprivate func stream(
+    _ query: CheckedStatement, _ parameters: [SQLValue], _ timeout: Duration,
+    _ body: ([[SQLValue]]) async throws(DatabaseError) -> Bool
+  ) async throws(DatabaseError) {
+    let (statement, fence) = (try statement(query), try fence())
+    try statement.bind(parameters)
+    defer { withExtendedLifetime(parameters) { statement.reset() } }
+    fence.begin(timeout: timeout)
+    var batch: [[SQLValue]] = []
+    var bytes = 0
+    while try fence.step(statement) {
+      var row = try SQLiteRow(statement).values()
+      row.normalizeReals(of: query.columns)
+      bytes += row.memoryBytes
+      batch.append(row)
+      if bytes < TableReader.batchBytes { continue }
+      if let interruption = fence.interruption() { throw interruption }
+      guard try await body(batch) else { return }
+      (batch, bytes) = ([], 0)
+    }
+    if !batch.isEmpty { _ = try await body(batch) }
+  }
+}
+
+extension PostgresConnection {
+  /// Sets the timeout of the following statements of this transaction; nil restores that of the session. Only the server knows when
+  /// a statement in a pipeline begins. Compiling expressions is turned off, because the server cannot interrupt it.
+  func limitStatements(to timeout: Duration?) throws(DatabaseError) {
+    if let timeout { checkedTimeout = timeout }
+    let milliseconds =
+      timeout.map { max(1, $0.wholeMilliseconds) } ?? settings.statementTimeout.wholeMilliseconds
+    try enqueue(
+      "SELECT set_config('statement_timeout', $1, true), set_config('jit', 'off', true)",
+      [.text("\(milliseconds)")])
+  }
+
+  fileprivate func stream(
+    _ query: CheckedStatement, _ parameters: [SQLValue], _ timeout: Duration,
+    _ body: ([[SQLValue]]) async throws(DatabaseError) -> Bool
+  ) async throws(DatabaseError) {
+    try checkCancellation()
+    try limitStatements(to: timeout)
+    try send(.checked(StatementText(query.sql.postgres)), parameters, isQuery: true)
+    try limitStatements(to: nil)
+    try sendSync()
+    // The remaining rows may never end, and a request to cancel could hit a later statement of the same connection.
+    defer { if !pendingReplies.isEmpty { abandon() } }
+    while !pendingReplies.isEmpty {
+      let batch = try await readBatch(of: query)
+      if !batch.isEmpty, try await !body(batch) { return }
+    }
+  }
+
+  private func readBatch(of query: CheckedStatement) async throws(DatabaseError) -> [[SQLValue]] {
+    var batch: [[SQLValue]] = []
+    var bytes = 0
+    var rowFailure: DatabaseError?
+    func append(_ result: OpaquePointer) -> Bool {
+      do throws(DatabaseError) {
+        for index in 0..<PQntuples(result) {
+          var row = try PostgresRow.values(result, row: index, sql: query.sql.postgres, acceptsNumeric: true)
+            .values
+          row.normalizeReals(of: query.columns)
+          bytes += row.memoryBytes
+          batch.append(row)
+        }
+      } catch {
+        rowFailure = error
+      }
+      return true
+    }
+    do {
+      try await readReplies(downTo: 0, rows: append) { bytes >= TableReader.batchBytes || rowFailure != nil }
+    } catch {
+      throw Task.isCancelled ? .cancelled : error
+    }
+    try throwFailure()
+    if let rowFailure { throw rowFailure }
+    return batch
+  }
+}
+
+extension ColumnType {
+  /// A value to plan a statement with. Given NULL, PostgreSQL would find that there is nothing to read.
+  fileprivate var example: SQLValue {
+    switch self {
+    case .integer: .integer(1)
+    case .real: .real(1)
+    case .text: .text("a")
+    case .blob: .bytes(ByteBuffer())
+    }
+  }
+}
+
+extension [SQLValue] {
+  var memoryBytes: Int {
+    var bytes = 32 + count * MemoryLayout<SQLValue>.stride
+    for value in self {
+      if case .text(let text) = value { bytes += text.utf8.count }
+      if case .bytes(let blob) = value { bytes += blob.count }
+    }
+    return bytes
+  }
+
+  /// SQLite stores a whole real as an integer, which also drops the sign of a negative zero.
+  mutating func normalizeReals(of columns: [Relation.Column]) {
+    for index in 0..<Swift.min(count, columns.count) where columns[index].type == .real {
+      if case .integer(let number) = self[index] { self[index] = .real(Double(number)) }
+      if case .real(0) = self[index] { self[index] = .real(0) }
+    }
+  }
+}

@@ -1,0 +1,279 @@
+import CPostgres
+import CSQLite
+import Glibc
+
+/// The limits of the statements that a user has declared for events.
+public struct WriteLimits: Hashable, Sendable {
+  public var statementTimeout = Duration.seconds(5)
+  public var rowsPerEventMaximum = 100_000
+  /// The size of all tables and indexes of the store.
+  public var sizeBytesMaximum = 10 << 30
+  /// The memory for the collected changes of one transaction.
+  public var changeBytesMaximum = 256 << 20
+
+  public init() {}
+}
+
+/// A writer that runs a user's statements for events. It enforces their limits, collects the rows that they change, and knows which
+/// event has failed, with the same results on both databases. It serves one transaction at a time.
+public final class EventWriter {
+  private struct Statement {
+    let checked: CheckedStatement
+    let postgres: PostgresText
+    /// The table that it writes, if its changes are collected.
+    let observed: Relation?
+    /// The positions of that table's key in its rows.
+    let key: [Int]
+
+    init(_ statement: CheckedStatement, observing relations: [Relation]) {
+      var checked = statement
+      let observed = relations.first { $0.name == statement.write?.table }
+      if let observed {
+        let columns = observed.columns.map { DynamicSQL.quoted($0.name) }
+        checked.sql.postgres += " RETURNING " + columns.joined(separator: ", ")
+        // SQLite 3.40 confuses the types of columns, both in the old rows of its hook and in RETURNING, which can turn an integer
+        // into an inexact real. A unary plus prevents the conversion.
+        if checked.write?.kind == .delete {
+          checked.sql.sqlite += " RETURNING +" + columns.joined(separator: ", +")
+        }
+      }
+      (self.checked, self.observed) = (checked, observed)
+      postgres = .checked(StatementText(checked.sql.postgres))
+      key = observed?.key.compactMap { name in observed?.columns.firstIndex { $0.name == name } } ?? []
+    }
+  }
+
+  /// Measuring PostgreSQL's tables takes longer than a small transaction, so it is done after this many changed rows.
+  private static let rowsPerSizeCheck = 256
+
+  /// The changes of the observed tables, ordered by event, statement and key.
+  public private(set) var changes: [(event: Int, change: RowChange)] = []
+  public private(set) var changeBytes = 0
+  public private(set) var changedRows = 0
+  /// The number of updates that have found no row.
+  public private(set) var unmatchedUpdates = 0
+  /// Nil if the failure does not belong to a statement.
+  public private(set) var failedEvent: Int?
+  public private(set) var failedStatement: Int?
+  /// The failed constraint in the database's own words, without values.
+  public private(set) var failureDetail: String?
+
+  private let statements: [Statement]
+  private let limits: WriteLimits
+  private var sqlite: SQLiteConnection?
+  private var fence: SQLiteFence?
+  private var postgres: PostgresConnection?
+  private var prepared: [SQLiteStatement?]
+  private var event = 0
+  /// The statements that were sent to PostgreSQL and have no result yet.
+  private var pending: ArraySlice<(event: Int, statement: Int)> = []
+  /// The statement whose results are arriving.
+  private var current = (event: 0, statement: 0)
+  private var rowsOfEvent = 0
+  /// The first of the current statement's changes.
+  private var firstChange = 0
+  /// An error of collecting a row, which is thrown when its statement has ended.
+  private var rowFailure: DatabaseError?
+  private var rowsSinceSizeCheck = EventWriter.rowsPerSizeCheck
+
+  /// - Parameter relations: the tables whose changes are collected.
+  public init(
+    _ statements: [CheckedStatement], observing relations: [Relation] = [],
+    limits: WriteLimits = WriteLimits()
+  ) {
+    self.statements = statements.map { Statement($0, observing: relations) }
+    self.limits = limits
+    prepared = statements.map { _ in nil }
+  }
+
+  /// Runs `body`, which calls `beginEvent` and `run`, and waits for all results. If this throws, the transaction must be rolled back.
+  public func write(to tables: Tables, _ body: () async throws(DatabaseError) -> Void)
+    async throws(DatabaseError)
+  {
+    precondition(sqlite == nil && postgres == nil, "a writer serves one transaction at a time")
+    changes = []
+    (changeBytes, changedRows, unmatchedUpdates, rowsOfEvent, firstChange) = (0, 0, 0, 0, 0)
+    (failedEvent, failedStatement, failureDetail, rowFailure) = (nil, nil, nil, nil)
+    switch tables.writer.session {
+    case .sqlite(let connection): try await write(to: connection, body)
+    case .postgres(let connection): try await write(to: connection, body)
+    }
+  }
+
+  /// - Parameter event: a number that differs from that of the previous event.
+  public func beginEvent(_ event: Int) { self.event = event }
+
+  /// True if the caller should call `Tables.flushIfFull` before the next statement.
+  public var isFull: Bool { postgres?.isFull ?? false }
+
+  /// Runs the statement with the given index. In PostgreSQL, a later call throws its failure.
+  public func run(_ index: Int, binding: (inout StatementParameters) -> Void) throws(DatabaseError) {
+    guard let fence else { return try send(index, binding) }
+    begin(index, of: event)
+    do throws(DatabaseError) {
+      let statement = try prepare(index)
+      var parameters = try StatementParameters(of: statement)
+      binding(&parameters)
+      try parameters.check()
+      defer { statement.reset() }
+      fence.begin(timeout: limits.statementTimeout)
+      while try fence.step(statement) {
+        collect { () throws(DatabaseError) in try SQLiteRow(statement).values() }
+      }
+      try end(rows: Int(sqlite3_changes64(statement.handle.pointer)))
+    } catch {
+      throw fail(error)
+    }
+  }
+
+  // MARK: Results
+
+  private func begin(_ statement: Int, of event: Int) {
+    if event != current.event { rowsOfEvent = 0 }
+    current = (event, statement)
+  }
+
+  private func collect(_ values: () throws(DatabaseError) -> [SQLValue]) {
+    guard rowFailure == nil, let table = statements[current.statement].observed else { return }
+    var row: [SQLValue]
+    do { row = try values() } catch {
+      rowFailure = error
+      return
+    }
+    row.normalizeReals(of: table.columns)
+    changeBytes += row.memoryBytes
+    if changeBytes > limits.changeBytesMaximum {
+      rowFailure = .exceeded(.memory(bytes: limits.changeBytesMaximum))
+    }
+    let isDeletion = statements[current.statement].checked.write?.kind == .delete
+    changes.append((current.event, RowChange(table: table.name, row: row, isDeletion: isDeletion)))
+  }
+
+  private func end(rows: Int) throws(DatabaseError) {
+    rowsOfEvent += rows
+    changedRows += rows
+    if rowsOfEvent > limits.rowsPerEventMaximum { throw .rejected(.tooManyRows) }
+    if let rowFailure { throw rowFailure }
+    if rows == 0 && statements[current.statement].checked.write?.kind == .update { unmatchedUpdates += 1 }
+    // The order in which a statement visits rows depends on its plan.
+    if changes.count - firstChange > 1 {
+      let key = statements[current.statement].key
+      let sorted = changes[firstChange...].sorted { left, right in
+        let (left, right) = (left.change.row, right.change.row)
+        return key.first { left[$0] != right[$0] }.map { left[$0].precedes(right[$0]) } ?? false
+      }
+      changes.replaceSubrange(firstChange..., with: sorted)
+    }
+    firstChange = changes.count
+  }
+
+  private func fail(_ error: DatabaseError) -> DatabaseError {
+    (failedEvent, failedStatement) = (current.event, current.statement)
+    if error.isOutOfSpace, sqlite?.isDiskFull == false {
+      return .exceeded(.size(bytes: limits.sizeBytesMaximum))
+    }
+    guard case .constraint(_, let reason) = error else { return error }
+    failureDetail = DatabaseError.quoted(reason)
+    return .rejected(.constraint)
+  }
+
+  // MARK: SQLite
+
+  private func write(to connection: SQLiteConnection, _ body: () async throws(DatabaseError) -> Void)
+    async throws(DatabaseError)
+  {
+    let database = try connection.handle.pointer
+    try connection.limitSize(to: limits.sizeBytesMaximum)
+    fence = try connection.fence()
+    sqlite = connection
+    defer {
+      sqlite3_preupdate_hook(database, nil, nil)
+      // A connection cannot be closed while its statements are referenced.
+      for index in prepared.indices { prepared[index] = nil }
+      (sqlite, fence) = (nil, nil)
+    }
+    if statements.contains(where: { $0.observed != nil }) {
+      sqlite3_preupdate_hook(
+        database,
+        { writer, database, operation, _, _, _, _ in
+          guard let writer, operation != SQLITE_DELETE else { return }
+          Unmanaged<EventWriter>.fromOpaque(writer).takeUnretainedValue().collectNewRow(of: database)
+        }, Unmanaged.passUnretained(self).toOpaque())
+    }
+    try await body()
+    try connection.limitSize(to: nil)
+  }
+
+  private func prepare(_ index: Int) throws(DatabaseError) -> SQLiteStatement {
+    if let statement = prepared[index] { return statement }
+    guard let sqlite else { throw .closed }
+    let statement = try sqlite.statement(statements[index].checked)
+    prepared[index] = statement
+    return statement
+  }
+
+  private func collectNewRow(of database: OpaquePointer?) {
+    guard fence?.isStepping == true else { return }
+    collect { () throws(DatabaseError) in
+      try (0..<sqlite3_preupdate_count(database)).map { column throws(DatabaseError) in
+        var value: OpaquePointer?
+        guard sqlite3_preupdate_new(database, column, &value) == SQLITE_OK, let copy = SQLValue(sqlite: value)
+        else {
+          throw SQLiteFence.outOfMemory
+        }
+        return copy
+      }
+    }
+  }
+
+  // MARK: PostgreSQL
+
+  private func write(to connection: PostgresConnection, _ body: () async throws(DatabaseError) -> Void)
+    async throws(DatabaseError)
+  {
+    (postgres, connection.eventWriter) = (connection, self)
+    defer { (postgres, connection.eventWriter, pending) = (nil, nil, []) }
+    try connection.limitStatements(to: limits.statementTimeout)
+    // The first runs of a statement would be planned with their values. Those can overflow there although no row needs them, so
+    // the same event could be rejected live and accepted in a replay.
+    try connection.enqueue("SET LOCAL plan_cache_mode = force_generic_plan", [])
+    try await body()
+    try connection.limitStatements(to: nil)
+    try await connection.drain()
+    rowsSinceSizeCheck += changedRows
+    guard changedRows > 0, rowsSinceSizeCheck >= Self.rowsPerSizeCheck else { return }
+    if try await TableReader(session: .postgres(connection)).size() > limits.sizeBytesMaximum {
+      throw .exceeded(.size(bytes: limits.sizeBytesMaximum))
+    }
+    rowsSinceSizeCheck = 0
+  }
+
+  private func send(_ index: Int, _ binding: (inout StatementParameters) -> Void) throws(DatabaseError) {
+    guard let postgres else { preconditionFailure("statements run within `write`") }
+    var parameters = StatementParameters()
+    binding(&parameters)
+    try postgres.send(statements[index].postgres, parameters.values ?? [], isQuery: false)
+    pending.append((event, index))
+  }
+
+  /// Takes rows or the final result of the oldest pending statement.
+  func receive(_ result: OpaquePointer) throws(DatabaseError) {
+    guard let first = pending.first else { return }
+    begin(first.statement, of: first.event)
+    for row in 0..<PQntuples(result) {
+      collect { () throws(DatabaseError) in
+        try PostgresRow.values(result, row: row, sql: statements[first.statement].postgres.text).values
+      }
+    }
+    if PQresultStatus(result) == PGRES_SINGLE_TUPLE { return }
+    pending.removeFirst()
+    do { try end(rows: atol(PQcmdTuples(result))) } catch { throw fail(error) }
+  }
+
+  /// Takes the failure of the oldest pending statement, and returns the error to throw for it.
+  func receive(failure: DatabaseError) -> DatabaseError {
+    guard let first = pending.first else { return failure }
+    current = first
+    return fail(failure)
+  }
+}

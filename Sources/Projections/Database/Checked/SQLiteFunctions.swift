@@ -1,0 +1,129 @@
+import CSQLite
+import Core
+
+/// The SQL functions that the statements of users need in SQLite.
+enum SQLiteFunctions {
+  private typealias Arguments = UnsafeMutablePointer<OpaquePointer?>
+  private typealias Function = @convention(c) (OpaquePointer?, Int32, Arguments?) -> Void
+
+  /// The message with which SQLite's own `sum` and `abs` fail.
+  static let overflow = "integer overflow"
+
+  static func register(on handle: SQLiteHandle) throws(DatabaseError) {
+    // Where PostgreSQL reports an overflow, SQLite continues with a real or with infinity.
+    try register("varve_integer", 1, handle) { context, _, values in
+      SQLiteFunctions.pass(values?[0], to: context, if: sqlite3_value_type(values?[0]) != SQLITE_FLOAT)
+    }
+    try register("varve_real", 1, handle) { context, _, values in
+      SQLiteFunctions.pass(values?[0], to: context, if: sqlite3_value_double(values?[0]).isFinite)
+    }
+    try register("varve_product", 2, handle) { context, _, values in
+      SQLiteFunctions.calculate(context, values, *)
+    }
+    try register("varve_quotient", 2, handle) { context, _, values in
+      SQLiteFunctions.calculate(context, values) { $1 == 0 ? nil : $0 / $1 }
+    }
+    // SQLite cannot interrupt a function, and its own versions of these take quadratic time: hours for two long strings.
+    try register("instr", 2, handle) { context, _, values in SQLiteFunctions.instr(context, values) }
+    try register("replace", 3, handle) { context, _, values in SQLiteFunctions.replace(context, values) }
+  }
+
+  private static func register(
+    _ name: String, _ arguments: Int32, _ handle: SQLiteHandle, _ function: Function
+  )
+    throws(DatabaseError)
+  {
+    let flags = SQLITE_UTF8 | SQLITE_DETERMINISTIC | SQLITE_INNOCUOUS
+    let code = sqlite3_create_function(
+      handle.pointer, name, arguments, flags, Unmanaged.passUnretained(handle).toOpaque(), function, nil, nil)
+    guard code == SQLITE_OK else { throw handle.error(code, sql: name) }
+  }
+
+  private static func pass(_ value: OpaquePointer?, to context: OpaquePointer?, if isValid: Bool) {
+    if isValid { sqlite3_result_value(context, value) } else { sqlite3_result_error(context, overflow, -1) }
+  }
+
+  /// PostgreSQL also reports a product or a quotient of reals that is too small.
+  private static func calculate(
+    _ context: OpaquePointer?, _ values: Arguments?, _ operation: (Double, Double) -> Double?
+  ) {
+    if sqlite3_value_type(values?[0]) == SQLITE_NULL || sqlite3_value_type(values?[1]) == SQLITE_NULL {
+      return
+    }
+    let (left, right) = (sqlite3_value_double(values?[0]), sqlite3_value_double(values?[1]))
+    guard let result = operation(left, right) else { return }
+    guard result.isFinite, result != 0 || left == 0 || right == 0 else {
+      return sqlite3_result_error(context, overflow, -1)
+    }
+    sqlite3_result_double(context, result)
+  }
+
+  private static func instr(_ context: OpaquePointer?, _ values: Arguments?) {
+    let isBlob =
+      sqlite3_value_type(values?[0]) == SQLITE_BLOB && sqlite3_value_type(values?[1]) == SQLITE_BLOB
+    guard mayRun(context), let text = bytes(of: values?[0]), let part = bytes(of: values?[1]) else { return }
+    guard let offset = part.isEmpty ? 0 : find(part, in: text) else { return sqlite3_result_int(context, 0) }
+    sqlite3_result_int64(context, Int64(1 + (isBlob ? offset : text[..<offset].count { $0 & 0xc0 != 0x80 })))
+  }
+
+  private static func replace(_ context: OpaquePointer?, _ values: Arguments?) {
+    guard mayRun(context), var text = bytes(of: values?[0]), let old = bytes(of: values?[1]),
+      let new = bytes(of: values?[2])
+    else { return }
+    let result = sqlite3_str_new(sqlite3_context_db_handle(context))
+    func append(_ bytes: UnsafeRawBufferPointer, _ count: Int) {
+      if count > 0 {
+        sqlite3_str_append(result, bytes.baseAddress?.assumingMemoryBound(to: CChar.self), Int32(count))
+      }
+    }
+    while !old.isEmpty, sqlite3_str_errcode(result) == SQLITE_OK, let offset = find(old, in: text) {
+      append(text, offset)
+      append(new, new.count)
+      text = UnsafeRawBufferPointer(rebasing: text[(offset + old.count)...])
+    }
+    append(text, text.count)
+    let (code, count) = (sqlite3_str_errcode(result), sqlite3_str_length(result))
+    if let built = sqlite3_str_finish(result) {
+      sqlite3_result_text(context, built, count, sqlite3_free)
+    } else {
+      sqlite3_result_text(context, "", 0, csqlite_transient())
+    }
+    if code != SQLITE_OK { sqlite3_result_error_code(context, code) }
+  }
+
+  /// SQLite calls its progress handler only in loops, but one expression can have hundreds of slow calls.
+  private static func mayRun(_ context: OpaquePointer?) -> Bool {
+    let handle = Unmanaged<SQLiteHandle>.fromOpaque(sqlite3_user_data(context)).takeUnretainedValue()
+    guard handle.fence?.shouldInterrupt == true else { return true }
+    sqlite3_result_error_code(context, SQLITE_INTERRUPT)
+    return false
+  }
+
+  private static func find(_ part: UnsafeRawBufferPointer, in text: UnsafeRawBufferPointer) -> Int? {
+    guard let start = text.baseAddress else { return nil }
+    return csqlite_find(start, text.count, part.baseAddress, part.count).map { $0 - start }
+  }
+
+  /// Returns nil for NULL, and if SQLite is out of memory, which also fails the statement.
+  fileprivate static func bytes(of value: OpaquePointer?) -> UnsafeRawBufferPointer? {
+    if sqlite3_value_type(value) == SQLITE_NULL { return nil }
+    let (start, count) = (sqlite3_value_blob(value), Int(sqlite3_value_bytes(value)))
+    return start == nil && count > 0 ? nil : UnsafeRawBufferPointer(start: start, count: count)
+  }
+}
+
+extension SQLValue {
+  /// Copies a `sqlite3_value`; nil if SQLite is out of memory.
+  init?(sqlite value: OpaquePointer?) {
+    switch sqlite3_value_type(value) {
+    case SQLITE_NULL: self = .null
+    case SQLITE_INTEGER: self = .integer(sqlite3_value_int64(value))
+    case SQLITE_FLOAT: self = .real(sqlite3_value_double(value))
+    case let type:
+      guard let bytes = SQLiteFunctions.bytes(of: value) else { return nil }
+      self =
+        type == SQLITE_TEXT
+        ? .text(String(decoding: bytes, as: UTF8.self)) : .bytes(ByteBuffer(copying: bytes))
+    }
+  }
+}
