@@ -1,6 +1,7 @@
 import AdminGateway
 import CommandLine
 import Core
+import Log
 import Node
 import Runtime
 
@@ -23,12 +24,16 @@ private struct AccessAddCommand: DataCommand {
     examples: [
       CommandExample(
         "varve access add billing --right append --topic 'shop.*'", "Let a program append to some topics."),
+      CommandExample(
+        "varve access add shop --projection orders=tables", "Let a service read the tables of one projection."
+      ),
       CommandExample("varve access add anna --files append --uid 1000", "Add a user of the file system."),
     ],
     exitCodes: ExitCodes.projections)
 
   var options = ReportOptions()
   var request = AccessOperations.Addition(name: "")
+  var projections: [ProjectionGrants] = []
   var filesRight: AccessOperations.Right?
   var uid: UInt32?
   var gid: UInt32?
@@ -43,7 +48,7 @@ private struct AccessAddCommand: DataCommand {
       "NAME", \.request.name, .string(bytes: 1...64), "Letters, digits, dashes and underscores.")
     arguments.option(
       "right", \.request.right, .choice,
-      "Right on the log and the admin API; default: read, or none with --files.")
+      "Right on the log and the admin API; default: read, or none with --files or --projection.")
     arguments.repeatedOption(
       "topic", \.request.topics, pattern.placeholder("NAME"),
       "Limit the right to this topic. `shop.*` stands for all that begin with `shop.`.")
@@ -53,6 +58,10 @@ private struct AccessAddCommand: DataCommand {
     arguments.repeatedOption(
       "transactional-id", \.request.transactionalIds, pattern.placeholder("NAME"),
       "Limit it to this transactional ID, with `*` as in --topic.")
+    arguments.repeatedOption(
+      "projection", \.projections, grant,
+      "Give the right queries, tables or sql on a projection, on one table as in `orders.payments=tables`, or on `*`."
+    )
     arguments.option(
       "certificate", \.request.certificate, .string(bytes: 1...1000),
       "Subject, host name or URI of a client certificate that also signs it in on the Kafka port.")
@@ -71,8 +80,19 @@ private struct AccessAddCommand: DataCommand {
     }
   }
 
+  private static let grant = ValueFormat<ProjectionGrants>(
+    name: "grant", accepted: "NAME=queries, NAME=tables or NAME=sql", placeholder: "NAME=RIGHT",
+    read: { text throws(ValueFormatError) in
+      let parts = text.split(separator: "=").map(String.init)
+      guard parts.count == 2, let right = ProjectionRight(rawValue: parts[1]) else {
+        throw .malformed("is not a right on a projection")
+      }
+      return ProjectionGrants([parts[0]: right])
+    }, write: { $0.rights.text })
+
   func execute(_ console: Console) async throws {
     var request = request
+    for grant in projections { request.projections.merge(grant.rights, uniquingKeysWith: max) }
     if let filesRight, let uid {
       request.files = AccessOperations.FileRights(right: filesRight, uid: uid, gid: gid, gids: gids)
     }
@@ -80,6 +100,10 @@ private struct AccessAddCommand: DataCommand {
     try await options.report(AccessOperations.add, request, console, text: \.secret)
     if !options.isJSON { try console.note("added \(request.name); its secret is not shown again") }
   }
+}
+
+extension [String: ProjectionRight] {
+  fileprivate var text: String { map { "\($0.key)=\($0.value.rawValue)" }.sorted().joined(separator: ",") }
 }
 
 private struct AccessListCommand: DataCommand {
@@ -95,7 +119,8 @@ private struct AccessListCommand: DataCommand {
   func execute(_ console: Console) async throws {
     try await options.list(AccessOperations.list, ListRequest(), console) { entries in
       var table = TextTable(
-        .text("NAME"), .text("RIGHT"), .text("TOPICS"), .text("FILES"), .text("SOURCE"), .text("ADDED"))
+        .text("NAME"), .text("RIGHT"), .text("TOPICS"), .text("FILES"), .text("SOURCE"), .text("ADDED"),
+        .text("PROJECTIONS"))
       for entry in entries {
         let topics =
           entry.right == .none ? "-" : entry.topics.isEmpty ? "*" : entry.topics.joined(separator: ",")
@@ -103,7 +128,8 @@ private struct AccessListCommand: DataCommand {
           entry.name, entry.right.rawValue, topics,
           entry.files.map { "\($0.right.rawValue) as \($0.uid):\($0.gid ?? $0.uid)" } ?? "none",
           entry.source.rawValue,
-          entry.addedAt.map { "\($0.brief) by \(entry.addedBy ?? "")" } ?? "-")
+          entry.addedAt.map { "\($0.brief) by \(entry.addedBy ?? "")" } ?? "-",
+          entry.projections.isEmpty ? "-" : entry.projections.text)
       }
       return table
     }

@@ -8,7 +8,8 @@ package struct AccessConfiguration: ConfigurationSection {
 
   package struct Grant: ConfigurationSection {
     package var token: Secret?
-    package var permission = LogAccess.Permission.read
+    package var permission: LogAccess.Permission?
+    package var projections: [String: ProjectionRight] = [:]
     package var topics: [String] = []
     package var groups: [String] = []
     package var transactionalIDs: [String] = []
@@ -24,7 +25,11 @@ package struct AccessConfiguration: ConfigurationSection {
       )
       section.key(
         "right", \.permission, .choice,
-        "Permission. read: read records; append: read, append and commit positions; manage: also create, change and delete topics; node: also read and write the reserved topics, for nodes that follow this one."
+        "Permission. read: read records; append: read, append and commit positions; manage: also create, change and delete topics; node: also read and write the reserved topics, for nodes that follow this one. Not set: read, or none if projections is set and topics is not."
+      )
+      section.map(
+        "projections", \.projections, of: .choice, count: 0...ProjectionGrants.countMaximum,
+        "Rights on projections, as in `{orders: queries, files.files: tables}`; `*` stands for all. queries: call declared queries; tables: also read rows and their changes; sql: also run any select."
       )
       section.list(
         "topics", \.topics, of: .string(bytes: 1...250), count: 0...1000,
@@ -50,6 +55,7 @@ package struct AccessConfiguration: ConfigurationSection {
 
   package var anonymous = LogAccess.Permission.none
   package var anonymousTopics: [String] = []
+  package var anonymousProjections: [String: ProjectionRight] = [:]
   package var tokens: [EntryName: Grant] = [:]
 
   package init() {}
@@ -61,6 +67,9 @@ package struct AccessConfiguration: ConfigurationSection {
       "anonymous_topics", \.anonymousTopics, of: .string(bytes: 1...250), count: 0...1000,
       "Topics to which the permission of clients without a token is limited, on both ports. It has the form of tokens.<name>.topics, and can name reserved topics."
     )
+    section.map(
+      "anonymous_projections", \.anonymousProjections, of: .choice, count: 0...ProjectionGrants.countMaximum,
+      "Rights on projections of clients without a token, in the form of tokens.<name>.projections.")
     section.sections(
       "tokens", \.tokens, by: .entryName, placeholder: "<name>", count: 0...tokensMaximum,
       "Tokens by name; the name appears in error messages.")
@@ -71,6 +80,7 @@ package struct AccessConfiguration: ConfigurationSection {
     var access = LogAccess()
     access.anonymous = anonymous
     if !anonymousTopics.isEmpty { access.anonymousTopics = anonymousTopics }
+    access.anonymousProjections = try Self.grants(anonymousProjections, key: "anonymous_projections")
     var principals: [Principal] = []
     for (name, grant) in tokens {
       guard grant.token != nil || grant.certificate != nil || grant.subject != nil else {
@@ -78,15 +88,25 @@ package struct AccessConfiguration: ConfigurationSection {
           .configuration, "access.tokens.\(name.text).token is not set",
           hint: "`openssl rand -hex 32` generates one")
       }
-      var rule = Principal(grant.permission, name: name.text, token: grant.token?.reveal())
+      let permission =
+        grant.permission
+        ?? (grant.projections.isEmpty || !grant.topics.isEmpty ? .read : LogAccess.Permission.none)
+      var rule = Principal(permission, name: name.text, token: grant.token?.reveal())
       if !grant.topics.isEmpty { rule.topics = grant.topics }
       if !grant.groups.isEmpty { rule.groups = grant.groups }
       if !grant.transactionalIDs.isEmpty { rule.transactionalIDs = grant.transactionalIDs }
+      rule.projections = try Self.grants(grant.projections, key: "tokens.\(name.text).projections")
       rule.certificate = grant.certificate
       rule.subject = grant.subject
       principals.append(rule)
     }
     access.principals.replace(.configuration, with: principals)
     return access
+  }
+
+  private static func grants(_ rights: [String: ProjectionRight], key: String) throws -> ProjectionGrants {
+    let grants = ProjectionGrants(rights)
+    if let reason = grants.invalidity { throw CommandFailure(.configuration, "access.\(key): \(reason)") }
+    return grants
   }
 }

@@ -37,7 +37,9 @@ package struct AccessFeature: NodeFeature {
     if FilesAPIFeature.isEnabled(in: configuration) || FilesHTTPFeature.isEnabled(in: configuration) {
       try readKeyFiles(scope)
     }
-    let principals = Principals(rules, isFollower: configuration.logPlace == .followedNode, scope)
+    var portRules = rules
+    portRules.changeSources = { log.changeSources(of: $0) }
+    let principals = Principals(portRules, isFollower: configuration.logPlace == .followedNode, scope)
     // With a log outside this process only the admin API uses principals, and it asks for them with the first unknown token.
     try await scope.whenLeading {
       guard configuration.logPlace == .ownLog, log.hasTopic(try AccessDomain().topic) else { return }

@@ -5,7 +5,7 @@ import Database
 import Disk
 import FilesGateway
 import HTTP
-import Log
+package import Log
 import Observability
 import Projections
 package import Runtime
@@ -39,11 +39,12 @@ package enum AccessOperations {
   /// An empty list sets no limit.
   package struct Addition: Codable, Sendable {
     package var name: String
-    /// By default `read`, or `none` for a user of files.
+    /// By default `read`, or `none` for a user of files or of projections alone.
     package var right: Right?
     package var topics: [String] = []
     package var groups: [String] = []
     package var transactionalIds: [String] = []
+    package var projections: [String: ProjectionRight] = [:]
     package var files: FileRights?
     package var certificate: String?
     package var subject: String?
@@ -72,6 +73,7 @@ package enum AccessOperations {
     package let source: Source
     package let right: Right
     package let topics, groups, transactionalIds: [String]
+    package let projections: [String: ProjectionRight]
     package let files: FileRights?
     package let certificate, subject: String?
     /// Only for principals of the log.
@@ -178,7 +180,9 @@ extension NodeCall {
 
 extension Principal {
   fileprivate init(_ request: AccessOperations.Addition) {
-    self.init(request.right?.permission ?? (request.files == nil ? .read : .none), name: request.name)
+    let usesLog = request.files == nil && (request.projections.isEmpty || !request.topics.isEmpty)
+    self.init(request.right?.permission ?? (usesLog ? .read : .none), name: request.name)
+    projections = ProjectionGrants(request.projections)
     topics = request.topics.isEmpty ? nil : request.topics
     groups = request.groups.isEmpty ? nil : request.groups
     transactionalIDs = request.transactionalIds.isEmpty ? nil : request.transactionalIds
@@ -203,6 +207,7 @@ extension AccessOperations.Entry {
       }
     right = AccessOperations.Right(principal.permission)
     (topics, groups) = (principal.topics ?? [], principal.groups ?? [])
+    projections = principal.projections.rights
     transactionalIds = principal.transactionalIDs ?? []
     files = principal.files.map {
       AccessOperations.FileRights(

@@ -33,6 +33,9 @@ package enum RecordOperations {
       )
     }
     let log = try await call.node.logWriter()
+    if call.node.startedLog?.changeSources(of: name.text) != nil {
+      throw CommandFailure(.usage, "only the node writes the topic \(name), which has the changes of a table")
+    }
     let partitions = try await log.partitionCount(of: name)
     if let index = request.partition, !(0..<partitions).contains(index) {
       throw LogError.unknownPartition(try PartitionID(name, requested: index))

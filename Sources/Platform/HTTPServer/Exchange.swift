@@ -47,6 +47,21 @@ public struct Exchange: ~Copyable {
   /// True while the server shuts down. Long-running responses should then end.
   public var isDraining: Bool { httpStream.isDraining }
 
+  /// Removes the query from the request, so that a token in it is not logged.
+  public mutating func discardQuery() {
+    request.targetExtent = request.pathExtent
+    request.queryExtent = nil
+  }
+
+  /// Frees the receive buffer, which the request would otherwise hold until a long-running response has ended.
+  public mutating func releaseReceiveBuffer() {
+    let head = request.fields.bytes
+    request.fields.bytes = ByteBuffer(copying: head.readable)
+    if case .http1(let httpStream) = httpStream, httpStream.pointee.transport.input.isEmpty {
+      httpStream.pointee.transport.input = ByteBuffer()
+    }
+  }
+
   // MARK: The request's body
 
   public var bodyLength: HTTPBodyLength { httpStream.bodyLength }

@@ -149,8 +149,11 @@ extension Principal {
     guard [certificate, subject].allSatisfy({ $0?.isPrintable(bytes: 1...1000) ?? true }) else {
       return "a certificate or a subject must have 1 to 1000 bytes, and no control characters"
     }
+    if let reason = projections.invalidity { return reason }
     if permission == .none {
-      if files == nil { return "a principal needs a right on the log or on files" }
+      if files == nil && projections.isEmpty {
+        return "a principal needs a right on the log or on files, or on a projection"
+      }
       if lists.contains(where: { $0.1 != nil }) || certificate != nil || subject != nil {
         return "topics, groups, transactional IDs, a certificate and a subject need a right on the log"
       }

@@ -33,6 +33,11 @@ extension Varve_Access_V1_PrincipalAdded {
     self.vouchedTopics = vouchedTopics
     groups = principal.groups ?? []
     transactionalIds = principal.transactionalIDs ?? []
+    for (name, right) in principal.projections.rights.sorted(by: { $0.key < $1.key }) {
+      var grant = Varve_Access_V1_ProjectionGrant()
+      (grant.name, grant.right) = (name, right.rawValue)
+      projections.append(grant)
+    }
     if let user = principal.files {
       files.right = Varve_Access_V1_Right(user.permission)
       (files.uid, files.gid, files.gids) = (user.user, user.group, user.groups)
@@ -54,6 +59,9 @@ extension Principal {
     transactionalIDs = event.transactionalIds.isEmpty ? nil : event.transactionalIds
     certificate = event.certificate.isEmpty ? nil : event.certificate
     subject = event.subject.isEmpty ? nil : event.subject
+    for grant in event.projections {
+      projections.rights[grant.name] = ProjectionRight(rawValue: grant.right) ?? .sql
+    }
     let user = event.files
     let right = user.right.permission ?? .manage
     if right != .none { files = Files(right, user: user.uid, group: user.gid, groups: user.gids) }
@@ -84,6 +92,8 @@ extension AccessDomain {
         JSONValue.array($0.map { .string($0) }).text()
       }
       let files = event.files
+      var projections = JSONObject()
+      for grant in event.projections { projections[grant.name] = .string(grant.right) }
       // A name is used again only after its revocation, even if a repair has lost that.
       try tables.write("DELETE FROM principals WHERE name = ?1", event.name)
       try tables.write(
@@ -94,6 +104,9 @@ extension AccessDomain {
         """, event.name, event.right.number, lists[0], lists[1], lists[2], files.right.number, files.uid,
         files.gid, JSONValue.array(files.gids.map { .integer($0) }).text(), event.certificate, event.subject,
         event.digest, event.salt, event.actor, position.time, lists[3])
+      try tables.write(
+        "UPDATE principals SET projections = ?2 WHERE name = ?1", event.name,
+        JSONValue.object(projections).text())
     case .revoked(let event): try tables.write("DELETE FROM principals WHERE name = ?1", event.name)
     }
   }
@@ -124,7 +137,7 @@ extension StoredPrincipal {
     let rows = try await tables.rows(
       """
       SELECT name, log_right, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids, certificate, subject,
-        digest, salt, added_by, added_ms, vouched_topics
+        digest, salt, added_by, added_ms, vouched_topics, projections
       FROM principals
       """
     ) { row throws(DatabaseError) in try read(&row) }
@@ -152,6 +165,14 @@ extension StoredPrincipal {
     )
     // The events of earlier releases vouch for nothing, but the owner has always been able to grant everything.
     let vouched = try list(row.take(), \.string) ?? (addedBy == Grantor.ownerName ? principal.topics : nil)
+    let projections: String = try row.take()
+    guard let grants = (try? JSONValue(parsing: projections))?.object else {
+      throw .inconsistent(reason: "the column projections of the table principals is malformed")
+    }
+    // A right that this version does not know grants nothing.
+    for grant in grants.members {
+      principal.projections.rights[grant.key] = grant.value.string.flatMap(ProjectionRight.init)
+    }
     return StoredPrincipal(
       principal: principal, salt: salt, addedBy: addedBy, addedAt: addedAt, vouchedTopics: vouched ?? [])
   }

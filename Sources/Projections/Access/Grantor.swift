@@ -25,6 +25,15 @@ public struct Grantor: Sendable {
     let needed = max(.manage, other.permission)
     if own.permission < needed { return "the right \(needed.rawValue)" }
     if let files = other.files, let excess = Self.excess(of: files, over: own.files) { return excess }
+    for (key, right) in other.projections.rights.sorted(by: { $0.key < $1.key })
+    where own.permission < .node || !own.isOperator {
+      let (projection, member) = ProjectionGrants.parts(of: key)
+      // A query may choose rows by its caller's name, and the grantor chooses that name.
+      let (needed, table) = right == .queries ? (.tables, nil) : (right, member)
+      if !own.projections.allow(needed, on: projection, member: table) {
+        return "the right \(needed.rawValue) on \(table == nil ? projection : key)"
+      }
+    }
     if other.permission == .none { return nil }
     if let topic = (other.topics ?? ["*"]).first(where: { !mayGrant(topic: $0, own) }) {
       return topic == "*" ? "a right on all topics" : "a right on the topic \(topic)"

@@ -31,6 +31,10 @@ public struct LogAccess: Sendable {
   public var anonymous = Permission.none
   /// Like `Principal.topics`, for clients without a token.
   public var anonymousTopics: [String]?
+  /// Like `Principal.projections`, for clients without a token.
+  public var anonymousProjections = ProjectionGrants()
+  /// The log's `changeSources(of:)`.
+  public var changeSources: @Sendable (_ topic: String) -> [String]? = { _ in nil }
   public var reserved = ReservedNames()
   /// False on a port that following nodes do not use. There, not even the permission `node` changes a reserved topic.
   public var servesNodes = true

@@ -47,6 +47,8 @@ public struct Principal: Equatable, Sendable {
   public var groups: [String]?
   /// The transactional IDs that the client may use; nil for all that are not another client's.
   public var transactionalIDs: [String]?
+  /// Its rights on projections, besides those that follow from reading their topics.
+  public var projections = ProjectionGrants()
   /// Nil if it may not use the file system.
   public var files: Files?
   /// The subject of a client's certificate, one of its host names or one of its URIs.
@@ -63,6 +65,14 @@ public struct Principal: Equatable, Sendable {
     self.permission = permission
     self.token = token.map { SecretBytes(utf8: $0) }
     digest = token.map { Self.digest(ofToken: $0) }
+  }
+
+  /// The principal as a client of the log. Rights on projections alone let it sign in and join groups, but open no other topics.
+  public var onLog: Principal {
+    guard permission == .none, !projections.isEmpty else { return self }
+    var reader = self
+    (reader.permission, reader.topics) = (.read, [])
+    return reader
   }
 
   public static func digest(ofToken token: String) -> Digest<SHA256> { SHA256.hash(ByteBuffer(token)) }
@@ -94,7 +104,7 @@ public final class PrincipalTable: Sendable {
       for entry in entries {
         let principal = entry.principal
         if principal.files != nil && fileUsers[principal.name] == nil { fileUsers[principal.name] = entry }
-        if principal.files != nil && principal.permission == .none { continue }
+        if principal.files != nil && principal.onLog.permission == .none { continue }
         guard clientsByName[principal.name] == nil else { continue }
         clients.append(entry)
         clientsByName[principal.name] = entry

@@ -48,6 +48,8 @@ public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
     case notListed
     /// The topic is reserved, and the principal does not name it.
     case closedTopic
+    /// The topic has the changes of a table that the principal may not read.
+    case closedTable
     /// The request would change a topic or a position of the node itself.
     case reserved
     /// Another principal lists the resource, or has used it first.
@@ -82,6 +84,8 @@ public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
       "\(user ?? "a client without a token") lacks the permission \(permission.rawValue) on \(resource)"
     case .notListed: "\(resource) is not listed in \(setting)"
     case .closedTopic: "\(resource) is reserved for the node; to read it, name it in \(setting)"
+    case .closedTable:
+      "\(resource) has the changes of a table; reading it needs the right tables on its projection"
     case .reserved: "\(resource) is reserved for the node, and clients cannot create, change or delete it"
     case .otherOwner:
       "\(resource) belongs to another user; to share it, list it under \(list) \(isInLog ? "for each principal that uses it" : "in each user's entry of access.tokens")"
@@ -121,6 +125,7 @@ extension LogAccess {
       self.entry = entry
       var anonymous = Principal(access.anonymous, name: "")
       anonymous.topics = access.anonymousTopics
+      anonymous.projections = access.anonymousProjections
       self.anonymous = anonymous
     }
 
@@ -147,7 +152,7 @@ extension LogAccess {
     ) -> AccessDenial? {
       if isRevoked { return denial(.revoked, on: resource) }
       // The two principals are judged apart: the topics of one must never combine with the permission of the other.
-      guard let reason = refusal(operation, resource, entry?.principal ?? anonymous, topics),
+      guard let reason = refusal(operation, resource, entry?.principal.onLog ?? anonymous, topics),
         let other = entry == nil ? reason : refusal(operation, resource, anonymous, topics)
       else { return nil }
       return denial(other == .ownersUnknown ? other : reason, on: resource)
@@ -159,6 +164,21 @@ extension LogAccess {
 
     public func allows(_ operation: LogOperation, on resource: LogResource) -> Bool {
       denial(of: operation, on: resource) == nil
+    }
+
+    /// True if the client has a right on a projection, either by name or because it may read all that the projection reads.
+    ///
+    /// - Parameter member: a table or a query; nil for all of them.
+    public func allows(
+      _ right: ProjectionRight, onProjection projection: String, member: String? = nil,
+      from topics: [TopicName]
+    ) -> Bool {
+      func allows(_ principal: Principal) -> Bool {
+        principal.projections.allow(right, on: projection, member: member)
+          || principal.permission >= (right == .sql ? .manage : .read)
+            && mayRead(all: topics.map(\.text), principal)
+      }
+      return !isRevoked && (entry.map { allows($0.principal) } == true || allows(anonymous))
     }
 
     /// Makes the client the owner of a group, a transactional ID or a position that it begins to use, unless that has one.
@@ -204,6 +224,8 @@ extension LogAccess {
       let isNode = principal.permission == .node && access.servesNodes
       var needed = operation.permission
       switch resource {
+      case .topic(let name) where access.changeSources(name) != nil:
+        return isChange ? .reserved : refusal(operation, topic: name, principal)
       case .topic(let name) where isChange:
         if access.reserved.internalTopics.contains(name) { return .reserved }
         if access.reserved.contains(topic: name) && !isNode { return .reserved }
@@ -241,6 +263,10 @@ extension LogAccess {
     private func refusal(_ operation: LogOperation, topic: String, _ principal: Principal) -> AccessDenial
       .Reason?
     {
+      if access.changeSources(topic) != nil {
+        return operation == .describe && principal.isOperator || mayRead(all: [topic], principal)
+          ? nil : .closedTable
+      }
       guard access.reserved.contains(topic: topic), principal.permission < .node else {
         return principal.topics?.covers(topic) ?? true ? nil : .notListed
       }
@@ -250,6 +276,23 @@ extension LogAccess {
         access.reserved.topics.contains(topic)
         ? principal.topics?.contains(topic) : principal.topics?.names(topic)
       return isNamed == true ? nil : .closedTopic
+    }
+
+    /// A change topic is readable with a right on its table, or if its sources are, which may be change topics themselves.
+    private func mayRead(all topics: [String], _ principal: Principal) -> Bool {
+      var (pending, visited) = (topics, Set<String>())
+      while let topic = pending.popLast() {
+        guard let sources = access.changeSources(topic) else {
+          if principal.permission < .read || refusal(.read, topic: topic, principal) != nil { return false }
+          continue
+        }
+        let (projection, table) = ProjectionGrants.parts(
+          of: String(topic.dropFirst(TopicName.changesPrefix.count)))
+        if principal.projections.allow(.tables, on: projection, member: table) { continue }
+        if sources.isEmpty { return false }
+        if visited.insert(topic).inserted { pending += sources }
+      }
+      return !topics.isEmpty
     }
 
     /// The rules for the names that clients choose themselves: groups, consumers and transactional IDs.

@@ -1,4 +1,4 @@
-import Core
+public import Core
 public import HTTP
 import JSON
 
@@ -195,7 +195,9 @@ public struct OpenAPIInformation: Sendable {
 }
 
 /// A generator for the OpenAPI 3.1 document of a set of routes.
-struct OpenAPIDocument {
+public struct OpenAPIDocument {
+  public typealias Route = (method: HTTPMethod, pattern: RoutePattern, operation: Operation)
+
   private static let methods: [HTTPMethod: String] = [
     .get: "get", .put: "put", .post: "post", .delete: "delete", .options: "options", .head: "head",
     .patch: "patch", .trace: "trace",
@@ -207,12 +209,12 @@ struct OpenAPIDocument {
   private var ids: Set<String> = []
   private let information: OpenAPIInformation
 
-  init(_ routes: [Routes.Route], _ information: OpenAPIInformation) {
+  public init(_ routes: [Route], _ information: OpenAPIInformation) {
     self.information = information
     for route in routes where !route.operation.isHidden { add(route) }
   }
 
-  var json: ByteBuffer {
+  public var json: ByteBuffer {
     var info: JSONValue = ["title": .string(information.title), "version": .string(information.version)]
     if let summary = information.summary { info = Self.adding("summary", .string(summary), to: info) }
     if let text = information.text { info = Self.adding("description", .string(text), to: info) }
@@ -244,7 +246,7 @@ struct OpenAPIDocument {
     return .object(members)
   }
 
-  private mutating func add(_ route: Routes.Route) {
+  private mutating func add(_ route: Route) {
     // OpenAPI has no place for custom methods.
     guard let method = Self.methods[route.method] else { return }
     let path = Self.template(route.pattern)
@@ -264,7 +266,7 @@ struct OpenAPIDocument {
     }.joined()
   }
 
-  private mutating func operation(_ route: Routes.Route) -> JSONObject {
+  private mutating func operation(_ route: Route) -> JSONObject {
     let operation = route.operation
     var json = JSONObject()
     let id = operation.id ?? Self.id(route)
@@ -290,7 +292,7 @@ struct OpenAPIDocument {
     return json
   }
 
-  private static func id(_ route: Routes.Route) -> String {
+  private static func id(_ route: Route) -> String {
     let words = route.pattern.segments.map { segment in
       switch segment {
       case .literal(let text): text
@@ -309,7 +311,7 @@ struct OpenAPIDocument {
     return .object(JSONObject([.init(key: scheme.name, value: scopes)]))
   }
 
-  private mutating func pathParameters(_ route: Routes.Route) -> [JSONValue] {
+  private mutating func pathParameters(_ route: Route) -> [JSONValue] {
     route.pattern.parameters.map { parameter in
       let described = route.operation.pathParameters[parameter.name]
       var json = JSONObject([

@@ -173,7 +173,8 @@ final class RouterCore: Sendable {
       resources[index].actions.append((route.method, Action(route: httpRoute, chain: chain)))
     }
     for route in routes.declared { add(route) }
-    document = routes.description.map { OpenAPIDocument(routes.declared, $0.information).json }
+    let described = routes.declared.map { (method: $0.method, pattern: $0.pattern, operation: $0.operation) }
+    document = routes.description.map { OpenAPIDocument(described, $0.information).json }
     if let description = routes.description, let document {
       // Responses share the bytes of the document.
       let response = HTTPResponse(contentType: "application/json", body: document)

@@ -38,5 +38,11 @@ enum AccessMigrations {
         -- Those of `topics` that may open reserved topics, as a JSON array.
         ALTER TABLE principals ADD COLUMN vouched_topics TEXT NOT NULL DEFAULT '[]';
         """#),
+    Migration(
+      3, "projections",
+      #"""
+        -- The rights on projections, as a JSON object: {"orders": "tables"}.
+        ALTER TABLE principals ADD COLUMN projections TEXT NOT NULL DEFAULT '{}';
+        """#),
   ]
 }

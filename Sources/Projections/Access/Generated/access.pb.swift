@@ -66,6 +66,24 @@ public struct Varve_Access_V1_FileRights: Protobuf.Message {
   ])
 }
 
+/// A right on the tables of a projection.
+public struct Varve_Access_V1_ProjectionGrant: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// `*`, a projection, or one of its tables or queries, as in `orders.payments`.
+  public var name: String = ""
+
+  /// `queries`, `tables` or `sql`.
+  public var right: String = ""
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.access.v1.ProjectionGrant", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.right)),
+  ])
+}
+
 /// A principal was added. Key: its name.
 public struct Varve_Access_V1_PrincipalAdded: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -117,6 +135,8 @@ public struct Varve_Access_V1_PrincipalAdded: Protobuf.Message {
   /// becomes reserved later.
   public var vouchedTopics: [String] = []
 
+  public var projections: [Varve_Access_V1_ProjectionGrant] = []
+
   private var _files: Varve_Access_V1_FileRights?
   private var _digest: ByteBuffer?
   private var _salt: ByteBuffer?
@@ -136,6 +156,7 @@ public struct Varve_Access_V1_PrincipalAdded: Protobuf.Message {
     .plain(10, .bytes, MemoryLayout<Self>.offset(of: \._salt)),
     .plain(11, .string, MemoryLayout<Self>.offset(of: \.actor)),
     .repeated(12, .string, MemoryLayout<Self>.offset(of: \.vouchedTopics)),
+    .repeated(13, Varve_Access_V1_ProjectionGrant.self, MemoryLayout<Self>.offset(of: \.projections)),
   ])
 }
 

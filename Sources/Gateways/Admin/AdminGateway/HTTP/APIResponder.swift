@@ -134,6 +134,7 @@ public final class APIResponder: HTTPHandler {
     }
     // A token must not gain the permission that other ports give to everybody.
     access.anonymous = .none
+    access.anonymousProjections = ProjectionGrants()
     access.servesNodes = false
     let name = address.map { "\($0)" } ?? "proxy"
     let rights = try signIns.withLock { signIns in

@@ -97,7 +97,7 @@ public struct Caller: Sendable {
         return try require(operation, on: .topic(topic))
       }
     }
-    guard let principal = rights.principal, !rights.isRevoked, principal.permission >= needed else {
+    guard let principal = rights.principal?.onLog, !rights.isRevoked, principal.permission >= needed else {
       throw CommandFailure(.permission, "\(name) lacks the permission \(needed.rawValue) for \(route.name)")
     }
     guard route.scope == .checkedByWork || principal.topics?.contains("*") ?? true else {

@@ -1,0 +1,82 @@
+/// A right on the tables of a projection. Each includes the previous ones.
+public enum ProjectionRight: String, CaseIterable, Codable, Comparable, Sendable {
+  /// Call the declared queries.
+  case queries
+  /// Read rows, their changes and their past.
+  case tables
+  /// Run queries of the client's own.
+  case sql
+
+  public static func < (left: Self, right: Self) -> Bool {
+    left != right && (left == .queries || right == .sql)
+  }
+}
+
+/// The rights on projections that a principal was given by name.
+public struct ProjectionGrants: Equatable, Sendable {
+  public static let countMaximum = 256
+
+  /// A key is `*`, a projection, or `PROJECTION.MEMBER`. The member is a query if the right is `queries`, and otherwise a table.
+  public var rights: [String: ProjectionRight]
+
+  public init(_ rights: [String: ProjectionRight] = [:]) { self.rights = rights }
+
+  public var isEmpty: Bool { rights.isEmpty }
+
+  /// - Parameter member: a table or a query; nil for all of them.
+  public func allow(_ needed: ProjectionRight, on projection: String, member: String? = nil) -> Bool {
+    if isEmpty { return false }
+    if let right = rights[projection], right >= needed { return true }
+    if let right = rights["*"], right >= needed { return true }
+    guard let member, let right = rights["\(projection).\(member)"] else { return false }
+    // A query may have the name of a table, and still read other tables.
+    return needed == .queries ? right == .queries : right >= needed
+  }
+
+  /// Splits a key of `rights`.
+  public static func parts(of key: String) -> (projection: String, member: String?) {
+    guard let dot = key.firstIndex(of: ".") else { return (key, nil) }
+    return (String(key[..<dot]), String(key[dot...].dropFirst()))
+  }
+
+  /// The reason why they cannot be granted; nil if they can.
+  public var invalidity: String? {
+    if rights.count > Self.countMaximum {
+      return "at most \(Self.countMaximum) projections and tables can be named"
+    }
+    let isValid = rights.keys.allSatisfy { key in
+      let (projection, member) = Self.parts(of: key)
+      return key == "*"
+        || !projection.isEmpty && member != "" && key.utf8.count <= 250
+          && key.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7f && $0 != UInt8(ascii: "*") }
+    }
+    return isValid
+      ? nil : "a right on projections must name *, a projection, or a table as in orders.payments"
+  }
+}
+
+extension TopicName {
+  /// The beginning of the name of a table's change topic, `changes.PROJECTION.TABLE`.
+  public static let changesPrefix = "changes."
+}
+
+extension TopicSettings {
+  private static let changeSourcesKey = "varve.change.sources"
+
+  /// The topics from which the rows in a change topic have ever been computed; nil for any other topic.
+  ///
+  /// They are stored with the topic because its records outlast the projection's declaration, and because a node that has no tables
+  /// must authorize its readers too.
+  public var changeSources: [String]? {
+    get { kafkaConfigs[Self.changeSourcesKey]?.split(separator: ",").map(String.init) }
+    set { kafkaConfigs[Self.changeSourcesKey] = newValue?.joined(separator: ",") }
+  }
+}
+
+extension EventLog {
+  /// Returns nil unless the log has a change topic of this name.
+  public func changeSources(of topic: String) -> [String]? {
+    guard topic.hasPrefix(TopicName.changesPrefix) else { return nil }
+    return try? self.topic(TopicName(topic)).settings.changeSources
+  }
+}
