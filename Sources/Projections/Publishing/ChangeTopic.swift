@@ -1,0 +1,201 @@
+public import Core
+public import Database
+public import JSON
+public import Log
+public import Projections
+
+/// The compacted topic with the changes of one table. A record has a row's key and the whole row, both as JSON objects, and a deleted
+/// row is a tombstone. Reading the topic from its beginning therefore gives the table.
+public struct ChangeTopic: Sendable {
+  /// Records are appended in batches of about this size, which Kafka's clients fetch with their default settings.
+  static let batchBytes = 512 << 10
+
+  private static let settings: TopicSettings = {
+    var settings = TopicSettings()
+    settings.cleanup = .compact
+    // New readers pass all outdated records of the active segment, which is never compacted.
+    settings.segmentBytes = 32 << 20
+    settings.segmentAge = .seconds(86_400)
+    // A row is often larger than its event, and one that does not fit stops the topic.
+    settings.recordBytesMaximum = 96 << 20
+    settings.batchBytesMaximum = 96 << 20
+    settings.queueBytesMaximum = 100 << 20
+    return settings
+  }()
+
+  public let partition: Partition
+  let relation: Relation
+  private let keyColumns: [Int]
+  private let filterColumns: [Int]
+
+  public static func name(of table: String, in projection: ProjectionName) throws(LogError) -> TopicName {
+    try TopicName("changes.\(projection).\(table)")
+  }
+
+  /// Opens the topic for appending, and creates it if it is missing.
+  ///
+  /// - Parameter filters: the columns besides the key by which readers may select rows. Tombstones have them too.
+  public init(of relation: Relation, by filters: [String], in projection: ProjectionName, log: EventLog)
+    async throws
+  {
+    let topic = try await log.topic(Self.name(of: relation.name, in: projection), creating: Self.settings)
+    self.relation = relation
+    partition = try log.partition(PartitionID(topic.name, 0))
+    (keyColumns, filterColumns) = (relation.indexes(of: relation.key), relation.indexes(of: filters))
+    guard topic.partitions.count == 1, topic.settings.cleanup == .compact,
+      try await lastRecord().map({ PublishedChange($0) != nil }) ?? true
+    else { throw ChangeTopicError.foreign(topic.name) }
+  }
+
+  // MARK: Records
+
+  public func record(_ change: RowChange, _ origin: ChangeOrigin) -> Record {
+    origin.record(
+      key: key(of: change.row), row: change.isDeletion ? nil : value(of: change.row),
+      filter: filter(of: change.row))
+  }
+
+  func key(of row: [SQLValue]) -> ByteBuffer { object(keyColumns, of: row) }
+  func value(of row: [SQLValue]) -> ByteBuffer { object(relation.columns.indices, of: row) }
+  func filter(of row: [SQLValue]) -> ByteBuffer? {
+    filterColumns.isEmpty ? nil : object(filterColumns, of: row)
+  }
+
+  private func object(_ columns: some Sequence<Int>, of row: [SQLValue]) -> ByteBuffer {
+    var writer = JSONWriter()
+    writer.beginObject()
+    for index in columns {
+      writer.key(relation.columns[index].name)
+      writer.value(sql: row[index])
+    }
+    writer.endObject()
+    return writer.finish()
+  }
+
+  // MARK: The log
+
+  /// Appends records durably. They may take several batches, so a crash or an error can leave only the first of them.
+  public func append(_ records: [Record]) async throws(LogError) {
+    var (start, bytes) = (0, 0)
+    for (index, record) in records.enumerated() {
+      let size = record.headers.reduce(record.contentBytes) {
+        $0 + $1.key.utf8.count + ($1.value?.count ?? 0)
+      }
+      if index > start && bytes + size > Self.batchBytes {
+        try await partition.append(Array(records[start..<index]))
+        (start, bytes) = (index, 0)
+      }
+      bytes += size
+    }
+    if start < records.count { try await partition.append(Array(records[start...])) }
+  }
+
+  /// The newest record; nil if there is none, or if it was a tombstone that compaction has removed.
+  public func lastRecord() async throws(LogError) -> Record? {
+    try await partition.sync()
+    let extent = partition.extent()
+    if extent.count == 0 { return nil }
+    var subscription = try await partition.subscribe(from: .offset(extent.end.advanced(by: -1)))
+    guard let batch = try await subscription.nextIfAny() else { return nil }
+    do { return try batch.records().last?.record } catch {
+      throw .record(partition.id, LogOffset(batch.header.baseOffset), error)
+    }
+  }
+}
+
+public enum ChangeTopicError: Error, Equatable, Sendable, CustomStringConvertible {
+  case foreign(TopicName)
+
+  public var description: String {
+    switch self {
+    case .foreign(let topic):
+      "the topic \(topic) exists, but is not a compacted topic with one partition and only changes of the table; "
+        + "stop the node and delete the topic, or do not publish these changes"
+    }
+  }
+}
+
+private enum ChangeHeader {
+  static let position = "varve_at"
+  static let generation = "varve_generation"
+  static let filter = "varve_by"
+}
+
+/// The state of the tables to which a change belongs.
+public struct ChangeOrigin: Sendable {
+  private let headers: [RecordHeader]
+
+  /// - Parameters:
+  ///   - positions: a query that waits for these sees the change.
+  ///   - headers: further headers of each record.
+  public init(at positions: [ConsistencyToken], generation: Int, headers: [RecordHeader] = []) {
+    self.headers =
+      [
+        RecordHeader(
+          key: ChangeHeader.position, value: ByteBuffer(positions.map(\.description).joined(separator: ","))),
+        RecordHeader(key: ChangeHeader.generation, value: ByteBuffer(String(generation))),
+      ] + headers
+  }
+
+  func record(key: ByteBuffer, row: ByteBuffer?, filter: ByteBuffer?) -> Record {
+    Record(
+      key: key, value: row,
+      headers: filter == nil ? headers : headers + [RecordHeader(key: ChangeHeader.filter, value: filter)])
+  }
+}
+
+/// A record of a change topic. Its key, row and filter are JSON objects.
+public struct PublishedChange: Hashable, Sendable {
+  public let key: ByteBuffer
+  /// Nil if the row was deleted.
+  public let row: ByteBuffer?
+  /// The columns besides the key by which readers may select rows; nil if there are none.
+  public let filter: ByteBuffer?
+  /// The positions of the tables, separated by commas.
+  public let at: String
+  public let generation: Int
+
+  /// Returns nil for any other record.
+  public init?(_ record: Record) {
+    func header(_ name: String) -> ByteBuffer? { record.headers.first { $0.key == name }?.value }
+    func text(_ name: String) -> String? { header(name).flatMap { String(validating: $0) } }
+    guard let key = record.key, let at = text(ChangeHeader.position),
+      let generation = text(ChangeHeader.generation).flatMap({ Int($0) })
+    else { return nil }
+    (self.key, self.at, self.generation) = (key, at, generation)
+    (row, filter) = (record.value, header(ChangeHeader.filter))
+  }
+}
+
+extension JSONWriter {
+  /// Writes the value of a column. A blob becomes base64, and a number that JSON cannot express becomes null.
+  public mutating func value(sql value: SQLValue) {
+    switch value {
+    case .null: null()
+    case .integer(let number): integer(number)
+    // SQLite does not store the sign of zero, and PostgreSQL does.
+    case .real(let number): do { try double(number == 0 ? 0 : number) } catch { null() }
+    case .text(let text): string(text)
+    case .bytes(let bytes): base64(bytes.readable)
+    }
+  }
+}
+
+extension Relation {
+  func indexes(of names: [String]) -> [Int] {
+    names.map { wanted in
+      guard let index = columns.firstIndex(where: { $0.name == wanted }) else {
+        preconditionFailure("\(name) has the column \(wanted)")
+      }
+      return index
+    }
+  }
+
+  /// The query of all rows, in the common dialect. The cast is for the exact decimals of a mirrored table.
+  var selectAll: String {
+    let values = columns.map {
+      $0.type == .real ? "CAST(\(DynamicSQL.quoted($0.name)) AS REAL)" : DynamicSQL.quoted($0.name)
+    }
+    return "SELECT \(values.joined(separator: ", ")) FROM \(DynamicSQL.quoted(name))"
+  }
+}
