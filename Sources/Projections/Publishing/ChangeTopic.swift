@@ -29,22 +29,34 @@ public struct ChangeTopic: Sendable {
   private let filterColumns: [Int]
 
   public static func name(of table: String, in projection: ProjectionName) throws(LogError) -> TopicName {
-    try TopicName("changes.\(projection).\(table)")
+    try TopicName("\(TopicName.changesPrefix)\(projection).\(table)")
   }
 
   /// Opens the topic for appending, and creates it if it is missing.
   ///
-  /// - Parameter filters: the columns besides the key by which readers may select rows. Tombstones have them too.
-  public init(of relation: Relation, by filters: [String], in projection: ProjectionName, log: EventLog)
+  /// - Parameters:
+  ///   - filters: the columns besides the key by which readers may select rows. Tombstones have them too.
+  ///   - sources: the topics of the projection, which decide who may read this one.
+  public init(
+    of relation: Relation, by filters: [String], in projection: ProjectionName, from sources: [TopicName],
+    log: EventLog
+  )
     async throws
   {
-    let topic = try await log.topic(Self.name(of: relation.name, in: projection), creating: Self.settings)
+    var settings = Self.settings
+    settings.changeSources = sources.map(\.text)
+    let topic = try await log.topic(Self.name(of: relation.name, in: projection), creating: settings)
     self.relation = relation
     partition = try log.partition(PartitionID(topic.name, 0))
     (keyColumns, filterColumns) = (relation.indexes(of: relation.key), relation.indexes(of: filters))
-    guard topic.partitions.count == 1, topic.settings.cleanup == .compact,
+    guard let known = topic.settings.changeSources, topic.partitions.count == 1,
+      topic.settings.cleanup == .compact,
       try await lastRecord().map({ PublishedChange($0) != nil }) ?? true
     else { throw ChangeTopicError.foreign(topic.name) }
+    if sources.allSatisfy({ known.contains($0.text) }) { return }
+    _ = try await log.alterTopic(topic.name) {
+      $0.changeSources = Set(sources.map(\.text)).union($0.changeSources ?? []).sorted()
+    }
   }
 
   // MARK: Records
@@ -109,7 +121,7 @@ public enum ChangeTopicError: Error, Equatable, Sendable, CustomStringConvertibl
   public var description: String {
     switch self {
     case .foreign(let topic):
-      "the topic \(topic) exists, but is not a compacted topic with one partition and only changes of the table; "
+      "the topic \(topic) exists, but is not a change topic that the node has created; "
         + "stop the node and delete the topic, or do not publish these changes"
     }
   }

@@ -20,7 +20,7 @@ import Testing
     let store: Store
 
     func topic(by filters: [String] = ["customer"]) async throws -> ChangeTopic {
-      try await ChangeTopic(of: orders, by: filters, in: "shop", log: log)
+      try await ChangeTopic(of: orders, by: filters, in: "shop", from: [TopicName("orders")], log: log)
     }
 
     func run(_ sql: String) async throws {
