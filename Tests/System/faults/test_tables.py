@@ -126,6 +126,25 @@ def test_damaged_tables_are_rebuilt_at_the_start_and_when_a_request_meets_them(f
         node.verify_replay()
 
 
+def test_tables_are_rebuilt_if_a_checkpoint_is_ahead_of_their_damaged_write_ahead_log(folder):
+    with FilesNode.with_disks(folder, 3, CODING) as node:
+        node.start()
+        paths = [node.store(f"/{number}", "content") for number in range(5)]
+        node.kill()
+        tables = node.data / "projections/files/1-v1.sqlite"
+        log = tables.with_suffix(".sqlite-wal")
+        frames = log.read_bytes()
+        database = sqlite3.connect(tables)
+        database.execute("PRAGMA wal_checkpoint")
+        database.close()
+        log.write_bytes(frames)
+        flip(log, len(frames) * 2 // 3)
+        node.start()
+        node.wait_for_lines("rebuilding damaged read model")
+        assert node.paths() == paths
+        node.verify_replay()
+
+
 def test_a_node_starts_without_postgresql_and_opens_its_domains_when_it_is_there(folder):
     postgres, kafka = Postgres(folder / "postgres"), free_port()
     settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}

@@ -91,7 +91,7 @@ extension EngineError: CustomStringConvertible {
     case .file(let error): "\(error)"
     case .event(let error): "\(error)"
     case .stopped(let failure):
-      "stopped at \(failure); fix the program and restart, or skip the event with `varve projections skip`"
+      "stopped at \(failure); rebuild the tables with `varve replay`. If that stops there too, fix the program and restart, or give up the event for good with `varve projections skip`"
     case .ahead(let partition, let tables, let log):
       "the tables contain \(partition) up to offset \(tables), but the log ends at \(log): it has lost events, or is another one; restore the complete log, or give up those events with the option --accept-loss of `varve replay`"
     case .unsynced(let partition, let tables, let log):

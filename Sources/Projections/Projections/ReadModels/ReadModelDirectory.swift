@@ -112,6 +112,7 @@ public struct ReadModelDirectory: ReadModels {
   /// Opens a generation's file, and creates it if it is missing.
   public func open(_ generation: Generation, on loop: EventLoop) async throws(EngineError) -> Store {
     opened.withLock { $0[generation.projection] = max($0[generation.projection] ?? 0, generation.number) }
+    try WriteAheadLogCheck.requireIntact(beside: file(of: generation), in: files)
     do {
       return try await Store.openSQLite(file(of: generation).string, settings, on: loop)
     } catch {
