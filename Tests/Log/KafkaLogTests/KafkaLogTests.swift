@@ -1,6 +1,7 @@
 import AccountsDomain
 import CommandLine
 import Core
+import Disk
 import DomainLogs
 import Log
 import Node
@@ -66,6 +67,15 @@ import Testing
 
   @Test func nodesShareTablesInPostgres() async throws {
     try await KafkaLogFixture.with(.varve, sharesTables: true) { try await run($0, seed: 3) }
+  }
+
+  @Test func aTopicThatAnotherNodeHasJustCreatedIsNotMissing() async throws {
+    try await KafkaLogFixture.with(.varve) { fixture in
+      try await fixture.withNode("one") { _, log in
+        let tables = ReadModelDirectory(fixture.folder / "one-tables", files: LocalFileSystem())
+        try await OutdatedLookup(log: log).prepareTopic(of: fixture.domain, in: tables)
+      }
+    }
   }
 
   @Test(arguments: KafkaPeer.Maker.allCases) func oneNodeContinuesItsLog(_ maker: KafkaPeer.Maker)
@@ -205,4 +215,26 @@ import Testing
       }
     }
   }
+}
+
+/// A log whose first lookup of a topic took place before the topic was created.
+private struct OutdatedLookup: DomainLog {
+  let log: KafkaDomainLog
+  let lookups = LockedValue(0)
+
+  var events: any EventSource { log.events }
+
+  func settings(of topic: TopicName) async throws(LogError) -> TopicSettings? {
+    lookups.withLock { $0 += 1 }
+    return lookups.withLock { $0 } == 1 ? nil : try await log.settings(of: topic)
+  }
+
+  func checkCreation(of projection: some Projection, in models: any ReadModels) async throws(EngineError) {
+    try await log.checkCreation(of: projection, in: models)
+  }
+
+  func addTopic(_ topic: TopicName, _ settings: TopicSettings) { Issue.record("the topic exists") }
+  func upgradeTopic(_ topic: TopicName, from current: TopicSettings, to needed: TopicSettings) {}
+  func appenders(of topic: TopicName, isShared: Bool) -> [any PartitionAppender] { [] }
+  func append(_ records: [Record], to partition: PartitionID) {}
 }

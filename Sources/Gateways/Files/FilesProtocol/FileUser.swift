@@ -143,7 +143,9 @@ public struct FileUser: Equatable, Sendable {
       throw ParsingError(line: line, reason: "not a user or group number")
     }
     // One flipped bit would otherwise turn the user 1000 into root.
-    guard number != 0 || text == "0" else { throw ParsingError(line: line, reason: "write root's number as 0") }
+    guard number != 0 || text == "0" else {
+      throw ParsingError(line: line, reason: "write root's number as 0")
+    }
     return number
   }
 }

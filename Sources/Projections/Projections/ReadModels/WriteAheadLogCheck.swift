@@ -14,7 +14,10 @@ enum WriteAheadLogCheck {
   static func requireIntact(beside path: FilePath, in files: any FileSystem) throws(EngineError) {
     let isDamaged: Bool
     do { isDamaged = try findsDamage(beside: path, in: files) } catch { throw .file(error) }
-    if isDamaged { throw .database(.damaged(target: path.string, findings: ["a frame of its write-ahead log has a wrong checksum"])) }
+    if isDamaged {
+      throw .database(
+        .damaged(target: path.string, findings: ["a frame of its write-ahead log has a wrong checksum"]))
+    }
   }
 
   private static func findsDamage(beside path: FilePath, in files: any FileSystem) throws(FileError) -> Bool {
