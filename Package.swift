@@ -245,7 +245,10 @@ let projections: [Target] = [
     ]),
   library(
     "Declarations", in: "Projections", .off,
-    ["Core", "Crypto", "Database", "EventFields", "JSON", "Log", "Projections", "Publishing", "SQLSubset"]),
+    [
+      "CommandLine", "Core", "Crypto", "Database", "EventFields", "JSON", "Log", "Projections", "Protobuf",
+      "Publishing", "SQLSubset",
+    ]),
   library(
     "DeclaredProjections", in: "Projections", .size,
     [

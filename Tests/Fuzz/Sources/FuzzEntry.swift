@@ -20,6 +20,7 @@ let allTargets: [FuzzTarget] = [
   base64Fuzz,
   binlogFuzz,
   dumpFuzz,
+  declarationFuzz,
   cborCodableFuzz,
   cborFuzz,
   chunkFileFuzz,

@@ -1,0 +1,15 @@
+-- @test an outage lasts from the first report until the node is back or removed
+-- @given varve.cluster.NodeJoined.v1 {"node_id": "AQI=", "name": "alpha", "addresses": ["10.0.0.1:7000"]}
+-- @given varve.cluster.NodeLivenessChanged.v1 {"node_id": "AQI=", "liveness": "LIVENESS_OFFLINE", "since_ms": 2000}
+-- @given varve.cluster.NodeLivenessChanged.v1 {"node_id": "AQI=", "liveness": "LIVENESS_OFFLINE", "since_ms": 3000}
+-- @given varve.cluster.NodeLivenessChanged.v1 {"node_id": "AQI=", "liveness": "LIVENESS_ONLINE", "since_ms": 4000}
+-- @given varve.cluster.NodeLivenessChanged.v1 {"node_id": "AQI=", "liveness": "LIVENESS_OFFLINE", "since_ms": 5000}
+select since, ended from outages order by since;
+-- since | ended
+-- 2000  | 4000
+-- 5000  | NULL
+
+-- @given varve.cluster.NodeRemoved.v1 {"node_id": "AQI=", "forced": true}
+select n.node_id, n.name, o.ended from nodes n join outages o on o.node_id = n.node_id where o.since = 5000;
+-- node_id | name  | ended
+-- \x0102  | alpha | 6000
