@@ -75,6 +75,7 @@ extension Translator {
           "sum(distinct ...) is not allowed in a handler", hint: "use select distinct in a subquery")
       }
       // SQLite fails if a partial sum overflows, which depends on the order of the rows. The sums of the halves cannot overflow.
+      fallibleCount += 1
       let (high, low) = (call("\(value.sql) >> 32"), call("\(value.sql) & 4294967295"))
       return checkedInteger(
         SQL(

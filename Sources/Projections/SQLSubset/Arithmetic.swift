@@ -20,13 +20,25 @@ extension Translator {
       return try fold(Int128(a), symbol, Int128(b), at: node)
     }
     guard values[0].type == .integer || symbol != "%" else { throw node.error("% needs integers, not real") }
-    var result =
-      values[0].type == .integer ? integers(left, symbol, right) : reals(values[0], symbol, values[1])
+    let (a, b) = (
+      values[0].constant != nil && right.constant == nil ? values[0] : unfoldable(values[0]),
+      right.constant != nil ? values[1] : unfoldable(values[1])
+    )
+    var result = a.type == .integer ? integers(a, symbol, b) : reals(a, symbol, b)
+    result.isVariable = true
+    fallibleCount += 1
     if left.isNullable || right.isNullable || divides && right.constant == nil { result.isNullable = true }
     return result
   }
 
-  /// PostgreSQL computes constants when it plans, so an overflow among them would fail even if no row needs the result.
+  /// Hides an operand in a handler from PostgreSQL's planner, which computes what it can in advance. It would report an overflow
+  /// although no row needs the result, or skip one because the other operand is always NULL.
+  func unfoldable(_ value: Value) -> Value {
+    guard purpose == .handler, !overflowIsNull, !value.isVariable else { return value }
+    let sql = SQL(sqlite: value.sql, postgres: "(CASE WHEN (SELECT true) THEN \(value.sql) END)")
+    return Value(sql, value.type, isNullable: value.isNullable)
+  }
+
   private func fold(_ a: Int128, _ symbol: String, _ b: Int128, at node: SyntaxNode) throws(SourceError)
     -> Value
   {

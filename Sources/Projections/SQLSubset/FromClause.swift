@@ -152,7 +152,7 @@ extension Translator {
         guard matches.count == 1 else {
           throw place.at(name).error("each side of the join must have one column \(name)")
         }
-        try charge(matches[0].value.weight, at: place)
+        try charge(matches[0].value.weight + side.columns.count / 32, at: place)
         return matches[0].value
       }
     }

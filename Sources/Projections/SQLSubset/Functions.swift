@@ -126,7 +126,9 @@ extension Translator {
     case "abs" where number.type == .integer && overflowIsNull:
       return apply(
         name, Value("nullif(\(number.sql), \(Value(integer: .min).sql))", .integer, isNullable: true))
-    case "abs": return apply(name, number)
+    case "abs":
+      fallibleCount += 1
+      return apply(name, unfoldable(number))
     case "round":
       let digits =
         values.count == 2

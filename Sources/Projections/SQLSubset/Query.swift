@@ -188,6 +188,9 @@ extension Translator {
   }
 
   private func group(_ node: SyntaxNode) throws(SourceError) -> SQL {
+    guard node.list("groupClause").count <= 200 else {
+      throw node.at("group").error("group by can have at most 200 items")
+    }
     let targets = node.list("targetList")
     let names = targets.map { $0.string("name") }
     var values: [Value] = []

@@ -90,8 +90,9 @@ final class Scope {
   /// Returns the expressions in which two rows must agree if they agree in `given`.
   private func closure(of given: some Sequence<SQL>) -> Set<SQL> {
     var known = Set(given)
+    // The search is quadratic. Ignoring a dependency only makes the checker stricter.
     var pending =
-      dependencies
+      Array(dependencies.prefix(256))
       + sources.flatMap { source in source.keys.map { Dependency(inputs: $0, outputs: source.values) } }
     while let index = pending.firstIndex(where: { $0.inputs.isSubset(of: known) }) {
       known.formUnion(pending.remove(at: index).outputs)

@@ -27,6 +27,8 @@ final class Translator {
   /// True where the plan decides for which rows an expression is computed. An error there would reject an event in one run and not
   /// in another.
   var overflowIsNull = false
+  /// The number of operations so far that may overflow.
+  var fallibleCount = 0
 
   init(_ purpose: Purpose, schema: SQLChecker, parameters: [Relation.Column] = []) {
     (self.purpose, self.schema, self.parameters) = (purpose, schema, parameters)
@@ -73,13 +75,21 @@ final class Translator {
     var value = try translate(node)
     // Some translations repeat an operand, so the size of the text counts too.
     try charge(max(1, value.sql.bytes / 32 - (weight - before.weight)), at: node)
+    if node.kind == "ColumnRef" && scope.visibleSources.allSatisfy(\.isTable) || node.kind == "ParamRef" {
+      value.isVariable = true
+    }
     value.weight = weight - before.weight
     value.inputs = Set(scope.uses[before.uses...])
     if scope.groups.contains(value.sql) { scope.ungrouped.removeSubrange(before.ungrouped...) }
     return value
   }
 
-  func expressions(_ nodes: [SyntaxNode]) throws(SourceError) -> [Value] { try nodes.map(expression) }
+  func expressions(_ nodes: [SyntaxNode]) throws(SourceError) -> [Value] {
+    let before = fallibleCount
+    let values = try nodes.map(expression)
+    return fallibleCount == before
+      ? values : values.map { $0.isNullable && $0.type != nil ? unfoldable($0) : $0 }
+  }
 
   /// Translates a condition. An integer is true unless it is 0.
   func condition(_ node: SyntaxNode) throws(SourceError) -> (sql: SQL, value: Value) {
@@ -182,7 +192,8 @@ final class Translator {
       }
       throw error
     }
-    try charge(value.weight - 1, at: node)
+    // The search among very many columns takes time too.
+    try charge(value.weight - 1 + scope.visibleSources.reduce(0) { $0 + $1.columns.count } / 32, at: node)
     return value
   }
 

@@ -28,10 +28,10 @@ struct SQL: Hashable, ExpressibleByStringInterpolation {
   }
   init(stringLiteral text: String) { self.init(both: text) }
   init(stringInterpolation: StringInterpolation) { self = stringInterpolation.sql }
-  init(name: String) { self.init(name, in: UInt8(ascii: "\"")) }
-  init(string: String) { self.init(string, in: UInt8(ascii: "'")) }
+  init(name: String) { self.init(both: DynamicSQL.quoted(name)) }
 
-  private init(_ text: String, in quote: UInt8) {
+  init(string text: String) {
+    let quote = UInt8(ascii: "'")
     let inner = text.utf8.split(separator: quote, omittingEmptySubsequences: false).joined(separator: [
       quote, quote,
     ])
@@ -104,6 +104,8 @@ struct Value {
   var equalities: [Dependency] = []
   /// Arithmetic without its final test for overflow.
   var unchecked: SQL?
+  /// True if PostgreSQL's planner cannot reduce it to a constant.
+  var isVariable = false
   /// The columns of the enclosing select that it is computed from.
   var inputs: Set<SQL> = []
   /// Its size once the subqueries and views that it names have been expanded.
