@@ -3,6 +3,8 @@ import AdminGateway
 import Cluster
 package import CommandLine
 import Database
+import Declarations
+import DeclaredProjections
 import Disk
 import KafkaBridge
 import KafkaClient
@@ -34,6 +36,10 @@ extension CommandFailure {
     case let error as PoolError: self.init(LogError.notRun(error))
     case let error as ThreadError: self.init(LogError.thread(error))
     case let error as EngineError: self.init(error)
+    case let error as DeclarationError:
+      self.init(.data, messages: error.description.split(separator: "\n").map(String.init))
+    case let error as DeclaredProjectionError: self.init(.data, error.message, hint: error.hint)
+    case let error as ProjectionFailure: self.init(.data, "the replay stopped at \(error)")
     case let error as QueryError: self.init(error)
     case let error as DatabaseError:
       // A database named on the command line, so without the hint at the configuration.

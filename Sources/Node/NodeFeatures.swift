@@ -1,4 +1,5 @@
 import CommandLine
+import DeclaredProjections
 import Log
 import Observability
 package import Projections
@@ -15,6 +16,7 @@ extension Features {
     ProjectionsFeature.self,
     ClusterFeature.self,
     AccessFeature.self,
+    DeclaredFeature.self,
     SyncFeature.self,
     // Tables must have been compared with their topic before the capture appends to it, or new events would hide a loss.
     CatalogueTablesFeature.self,
@@ -89,7 +91,9 @@ extension Features {
   static let completeTopics: Set<String> = {
     do {
       return Set(
-        try projections.filter(\.needsCompleteTopic).map(\.topic.text) + [OperatorDecision.topic.text])
+        try projections.filter(\.needsCompleteTopic).map(\.topic.text) + [
+          OperatorDecision.topic.text, DeclarationHistory.topicText,
+        ])
     } catch {
       preconditionFailure("the topics of projections have valid names: \(error)")
     }

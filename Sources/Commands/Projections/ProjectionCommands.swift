@@ -1,9 +1,11 @@
 import AdminGateway
 import CommandLine
 import Configuration
+import Core
 import JSON
 import Node
 import Projections
+import Runtime
 
 /// The commands under `varve projections`.
 enum ProjectionCommands {
@@ -12,7 +14,8 @@ enum ProjectionCommands {
     [
       .command(ProjectionListCommand.self), .command(ProjectionShowCommand.self),
       .command(ProjectionSkipCommand.self),
-      .command(ProjectionDropCommand.self),
+      .command(ProjectionDropCommand.self), .command(ProjectionApplyCommand.self),
+      .command(ProjectionRejectsCommand.self),
     ])
 }
 
@@ -44,17 +47,36 @@ struct ProjectionListCommand: DataCommand {
       for status in statuses {
         table.append(
           status.projection, "\(status.version)", "\(status.generation)",
-          "\(status.topic)-\(status.partition)", "\(status.position)",
+          status.topic.isEmpty ? "-" : "\(status.topic)-\(status.partition)", "\(status.position)",
           "\(status.lag)", Self.state(status))
       }
       return table
     }
+    var described: Set<String> = []
+    for status in statuses where !options.isJSON && described.insert(status.projection).inserted {
+      for note in status.declared.map(Self.notes) ?? [] {
+        try console.print(TerminalText.sanitized("\(status.projection): \(note)"))
+      }
+    }
+  }
+
+  private static func notes(_ details: DeclaredAPI.Details) -> [String] {
+    var notes = details.warnings
+    if details.rejected > 0 { notes.append("\(details.rejected.counted("event")) rejected") }
+    let types = details.unhandled.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.prefix(10)
+    if !types.isEmpty {
+      notes.append(
+        "not handled: "
+          + types.map { "\($0.key.isEmpty ? "(no type)" : $0.key) \($0.value)" }.joined(separator: ", "))
+    }
+    return notes
   }
 
   private static func state(_ status: ProjectionAPI.Status) -> String {
     if let offset = status.stoppedAt { return "stopped at offset \(offset): \(status.cause ?? "")" }
     if let reason = status.loss ?? status.cause { return "stopped: \(reason)" }
     if let reason = status.unpublished { return "views out of date: \(reason)" }
+    if let declared = status.declared { return declared.building ? "building" : "ok" }
     if status.version == status.programVersion { return "ok" }
     return "outdated version \(status.version): `varve replay` builds version \(status.programVersion)"
   }
@@ -67,6 +89,7 @@ struct ProjectionShowCommand: DataCommand {
     examples: [
       CommandExample("varve projections show cluster", "List the tables with their columns."),
       CommandExample("varve projections show cluster nodes --json", "Print the rows of a table as JSON."),
+      CommandExample("varve projections show orders --sql", "Print the file of a declared projection."),
     ],
     exitCodes: ExitCodes.projections)
 
@@ -74,15 +97,52 @@ struct ProjectionShowCommand: DataCommand {
   var name = ""
   var table: String?
   var limit = 100
+  var showsSQL = false
+  var showsHistory = false
+  var revision: Int?
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.argument("NAME", \.name, .projection, "Name of the projection.")
     arguments.argument("TABLE", \.table, .string(bytes: 1...255), "Table whose rows to print.")
     arguments.option("limit", short: "l", \.limit, .integer(1...1_000_000), "Maximum number of rows.")
+    arguments.flag("sql", \.showsSQL, "Print the declaration in use.")
+    arguments.flag("history", \.showsHistory, "List the revisions of the declaration.")
+    arguments.option("revision", \.revision, .integer(1...Int.max), "Print this revision of the declaration.")
+    arguments.rule("TABLE, --sql, --history and --revision exclude each other") {
+      [$0.table != nil, $0.showsSQL, $0.showsHistory, $0.revision != nil].count { $0 } <= 1
+    }
+  }
+
+  private func showDeclaration(_ console: Console) async throws {
+    let all = try await options.node.withOwnSettings(console) {
+      try await $0.list(DeclaredOperations.revisions, DeclaredAPI.List(projection: name))
+    }
+    if showsHistory {
+      return try options.print(all, console) { all in
+        var text = TextTable(.number("REVISION"), .text("APPLIED"), .text("BY"), .text("IN USE"))
+        for stored in all {
+          text.append(
+            "\(stored.revision)", stored.appliedAt?.brief ?? "-", stored.actor, stored.inUse ? "yes" : "no")
+        }
+        return text
+      }
+    }
+    guard let shown = all.first(where: { revision == nil ? $0.inUse : $0.revision == revision }) else {
+      throw CommandFailure(
+        .data, "\(name) has no revision \(revision.map { "\($0)" } ?? "in use")", hint: "--history lists them"
+      )
+    }
+    if options.isJSON { return try console.printJSON(shown) }
+    let text = shown.text.dropLast(shown.text.last?.isNewline == true ? 1 : 0)
+    for line in text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline) {
+      let parts = line.split(separator: "\t", omittingEmptySubsequences: false)
+      try console.print(parts.map { TerminalText.sanitized(String($0)) }.joined(separator: "\t"))
+    }
   }
 
   func execute(_ console: Console) async throws {
+    if showsSQL || showsHistory || revision != nil { return try await showDeclaration(console) }
     guard let table else {
       let tables = try await options.node.withOwnSettings(console) {
         try await $0.call(ProjectionOperations.tables, ProjectionAPI.Name(projection: name))
@@ -149,26 +209,47 @@ struct ProjectionSkipCommand: DataCommand {
 
 struct ProjectionDropCommand: DataCommand {
   static let about = CommandDescription(
-    "drop", "Delete an old generation of a read model.",
+    "drop", "Delete an old generation of a read model, or end a declared projection.",
     purpose: "`varve replay` keeps the old generation. The current generation cannot be deleted.",
     examples: [
       CommandExample(
-        "varve projections drop cluster 1", "Delete generation 1 after a rebuild created generation 2.")
+        "varve projections drop cluster 1", "Delete generation 1 after a rebuild created generation 2."),
+      CommandExample(
+        "varve projections drop orders --tables", "End a declared projection, and delete its tables."),
     ],
     exitCodes: ExitCodes.projections)
 
   var options = NodeOptions()
   var name = ""
-  var generation = 0
+  var generation: Int?
+  var deletesTables = false
+  var deletesTopics = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.argument(
       "NAME", \.name, .projection, "Name of the projection.")
-    arguments.argument("GENERATION", \.generation, .integer(1...Int.max), "Number of the generation.")
+    arguments.argument(
+      "GENERATION", \.generation, .integer(1...Int.max),
+      "Number of the generation; without it, the declared projection is ended.")
+    arguments.flag("tables", \.deletesTables, "Delete the tables of the declared projection, on all nodes.")
+    arguments.flag("topics", \.deletesTopics, "Delete its change topics.")
+    arguments.rule("--tables and --topics exclude GENERATION") {
+      $0.generation == nil || !($0.deletesTables || $0.deletesTopics)
+    }
   }
 
   func execute(_ console: Console) async throws {
+    guard let generation else {
+      if try Features.hasProjection(named: name) {
+        throw CommandFailure(.usage, "GENERATION is missing: \(name) is built in, and cannot be ended")
+      }
+      _ = try await options.call(
+        DeclaredOperations.drop,
+        DeclaredAPI.Drop(projection: name, tables: deletesTables, topics: deletesTopics), console)
+      return try console.print(
+        "\(name) dropped" + (deletesTables ? " with its tables" : "; --tables also deletes its tables"))
+    }
     let request = ProjectionAPI.GenerationName(projection: name, generation: generation)
     let dropped = try await options.withOwnSettings(console) {
       try await $0.call(ProjectionOperations.drop, request)

@@ -88,7 +88,7 @@ struct ReplayCommand: DataCommand {
 
   /// Returns at least one projection, since success without any would be taken for a result.
   private func selected(_ session: NodeSession, _ console: Console) async throws -> [String] {
-    if !projections.isEmpty { return try projections.map { try Features.projection(named: $0).name.text } }
+    if !projections.isEmpty { return projections }
     var names: [String] = []
     for candidate in try await session.call(ProjectionOperations.replayable, Nothing()) {
       if isVerification && !candidate.hasTables {
@@ -111,7 +111,7 @@ struct ReplayCommand: DataCommand {
         .cannotCreate, "\(output) already exists", hint: "choose another file with --output")
     }
     let offsets =
-      options.url == nil
+      try options.url == nil && Features.hasProjection(named: projections[0])
       ? try await replay(into: output, to: end, try await session.configuration(), console)
       : try await download(into: output, to: end, session)
     try report(

@@ -2,6 +2,7 @@ import Access
 import AdminGateway
 import CommandLine
 import Core
+import DeclaredProjections
 import Disk
 import FilesGateway
 import KafkaBridge
@@ -150,9 +151,11 @@ extension NodeConfiguration {
       BangumiConfiguration.timelineDeadLetterTopic,
     ])
     if let prefix = canal.debeziumPrefix { reserved.topicPrefixes = ["\(prefix)."] }
+    reserved.topicPrefixes.append(DeclarationHistory.orderTopicPrefix)
     reserved.internalTopics.formUnion(KafkaBroker.internalTopics)
     reserved.consumerPrefixes = [
       "canal:", "bangumi:", "bridge:", "snapshot.", UnfinishedImport.consumerPrefix,
+      DeclarationHistory.consumerPrefix,
     ]
     reserved.positionTopics = [BridgeNames.positions, BridgeNames.offsets]
     return reserved

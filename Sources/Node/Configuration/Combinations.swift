@@ -48,6 +48,7 @@ package struct Combination: Sendable {
     Combination("grpc.listen", GRPCFeature.self, onUnusedLog),
     Combination("bridges", BridgesFeature.self, onUnusedLog),
     Combination("topics", if: { !$0.topics.isEmpty }, onUnusedLog),
+    Combination("projections.folder", if: { $0.projections.folder != nil }, outside(DeclaredFeature.refusal)),
     Combination("projections.store: postgres", if: { $0.projections.store == .postgres }, [:]),
   ]
 

@@ -1,5 +1,6 @@
 import AdminGateway
 import CommandLine
+import DeclaredProjections
 import Disk
 import Glibc
 import Log
@@ -19,17 +20,38 @@ extension NodeCall {
     of projection: some Projection, asOf bound: String,
     _ body: (FilePath, _ offsets: Int64, EventLoop) async throws -> Void
   ) async throws {
+    try await withTables(asOf: bound, body) { file, end, loop in
+      try await DomainEvents.read(node.configuration, on: loop, writer: node.startedLog) { log in
+        try await Replay(projection, from: log).build(file, to: end, on: loop)
+      }.values.reduce(0) { $0 + $1.value }
+    }
+  }
+
+  /// The same for a built-in or a declared projection.
+  func withTables(
+    named name: String, asOf bound: String,
+    _ body: (FilePath, _ offsets: Int64, EventLoop) async throws -> Void
+  ) async throws {
+    if try Features.hasProjection(named: name) {
+      return try await withTables(of: Features.projection(named: name), asOf: bound, body)
+    }
+    let projection = try await declared(name)
+    try await withTables(asOf: bound, body) { file, end, _ in
+      try await projection.build(asOf: end, into: file.string) { _ in }.positions.offsets
+    }
+  }
+
+  private func withTables(
+    asOf bound: String, _ body: (FilePath, _ offsets: Int64, EventLoop) async throws -> Void,
+    build: (FilePath, ReplayEnd, EventLoop) async throws -> Int64
+  ) async throws {
     let end = try ReadBound(bound, member: "as_of").replayEnd(now: SystemTime().wall)
     try await withPlace(in: pastTablesLimit) {
       let directory = try await node.blocking { [node] in try node.createPastDirectory() }
       try await withCleanup {
         try await TemporaryEventLoop.with { loop in
           let file = directory / "tables.sqlite"
-          let positions = try await DomainEvents.read(node.configuration, on: loop, writer: node.startedLog) {
-            log in
-            try await Replay(projection, from: log).build(file, to: end, on: loop)
-          }
-          try await body(file, positions.values.reduce(0) { $0 + $1.value }, loop)
+          try await body(file, build(file, end, loop), loop)
         }
       } cleanup: {
         try await node.loop.runUncancelled { [node] in

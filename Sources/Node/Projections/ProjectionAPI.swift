@@ -16,19 +16,24 @@ package enum ProjectionAPI {
   /// The progress of a projection in one partition.
   package struct Status: Codable, Sendable {
     package let projection: String
-    package let version: Int
-    package let generation: Int
-    package let topic: String
-    package let partition: Int
-    package let position: Int64
-    package let lag: Int
-    package let stoppedAt: Int64?
-    package let cause: String?
-    package let loss: String?
+    /// The revision of a declared projection.
+    package var version = 0
+    package var generation = 0
+    /// Empty for a declared projection without tables.
+    package var topic = ""
+    package var partition = 0
+    package var position: Int64 = 0
+    package var lag = 0
+    package var stoppedAt: Int64?
+    package var cause: String?
+    package var loss: String?
     /// The reason why the published views are out of date.
     package var unpublished: String?
     /// The version that a rebuild would have.
-    package let programVersion: Int
+    package var programVersion = 0
+    package var declared: DeclaredAPI.Details?
+
+    init(declared name: String, _ details: DeclaredAPI.Details) { (projection, declared) = (name, details) }
 
     /// - Parameter running: the error of the running projection, which may be unable to record it in its tables.
     init(_ part: ProjectionStatus.Part, of status: ProjectionStatus, running: EngineError?) {

@@ -4,6 +4,8 @@ import Capture
 import CommandLine
 import Core
 import Database
+import Declarations
+import DeclaredProjections
 import Disk
 import HTTP
 package import JSON
@@ -41,9 +43,11 @@ package enum ProjectionOperations {
           statuses.append(line)
         }
       }
-      return statuses
+      return try await statuses + DeclaredOperations.statuses(call, stored)
     }
-    return try Page(statuses, request) { "\($0.projection) \(1_000_000 + $0.partition)" }
+    return try Page(statuses, request) {
+      "\($0.projection) \($0.declared?.building == true) \($0.topic) \(1_000_000 + $0.partition)"
+    }
   }
 
   // MARK: Tables
@@ -101,6 +105,9 @@ package enum ProjectionOperations {
     _ name: String, _ call: NodeCall,
     _ body: @escaping @Sendable (TableReader, [SchemaShape.Table]) async throws(DatabaseError) -> Output
   ) async throws -> Output {
+    guard try Features.hasProjection(named: name) else {
+      return try await DeclaredOperations.read(name, call) { try await body($0, $1.revision.parse().shapes) }
+    }
     let projection = try Features.projection(named: name)
     return try await StoredProjections.with(call) { stored in
       guard let model = try await stored.models.openForReading(projection, on: stored.loop) else {
@@ -145,6 +152,11 @@ package enum ProjectionOperations {
         let isCurrent = (try? await stored.models.current(of: projection.name) == nil) != true
         used.append(ProjectionAPI.Replayable(projection: projection.name.text, hasTables: isCurrent))
       }
+      for name in await stored.declared(call).map(\.name) {
+        used.append(
+          ProjectionAPI.Replayable(
+            projection: name.text, hasTables: try await stored.models.current(of: name) != nil))
+      }
       return used
     }
   }
@@ -154,6 +166,9 @@ package enum ProjectionOperations {
     "Build a new generation of a projection's tables from the log, and keep the old one.",
     example: ProjectionAPI.Rebuild(projection: "cluster", acceptLoss: false), kind: .job
   ) { request, call in
+    guard try Features.hasProjection(named: request.projection) else {
+      return try await DeclaredOperations.rebuild(request, call)
+    }
     if request.acceptLoss { try requireRightToGiveUpEvents(of: request.projection, call) }
     let rebuilt = try await replay(request.projection, .full, call) { projection, stored, progress in
       let rebuilt = try await stored.models.rebuild(
@@ -193,7 +208,13 @@ package enum ProjectionOperations {
     example: example, kind: .job,
     audit: .never
   ) { request, call in
-    try await replay(request.projection, .reading, call) { projection, stored, progress in
+    guard try Features.hasProjection(named: request.projection) else {
+      let declared = try await call.declared(request.projection)
+      return try await declared.verify(progress: call.replayProgress(of: request.projection)).tables.map {
+        ProjectionAPI.VerifiedTable($0, of: declared.name)
+      }
+    }
+    return try await replay(request.projection, .reading, call) { projection, stored, progress in
       guard try await stored.models.current(of: projection.name) != nil else {
         throw CommandFailure(.data, "\(projection.name) has no read model yet", hint: configurationHint)
       }
@@ -208,8 +229,7 @@ package enum ProjectionOperations {
     "Get a SQLite file with the tables that a projection had at a time or offset.",
     example: ProjectionAPI.Past(projection: "cluster", asOf: "15m"), kind: .writesLines
   ) { (request, call) -> Nothing in
-    let projection = try Features.projection(named: request.projection)
-    try await call.withTables(of: projection, asOf: request.asOf) { path, offsets, _ in
+    try await call.withTables(named: request.projection, asOf: request.asOf) { path, offsets, _ in
       try await call.write(line: ["offsets": offsets])
       let file = try await call.node.blocking { try LocalFileSystem().open(path, .read) }
       for offset in stride(from: 0, to: try file.status().bytes, by: ContentLines.blockBytes) {
@@ -230,20 +250,12 @@ package enum ProjectionOperations {
       Output
   ) async throws -> Output {
     let projection = try Features.projection(named: name)
-    let step = LockedValue<JobStep?>(nil)
     do {
       return try await StoredProjections.with(call, access) { stored in
         guard try await stored.models.hasTopic(of: projection, in: stored.log) else {
           throw CommandFailure(.data, "the log has no topic \(projection.topic)", hint: configurationHint)
         }
-        return try await body(projection, stored) { progress in
-          let done = progress.resumedAt + progress.done
-          step.withLock { step in
-            step =
-              step ?? call.progress(ProgressState(name, unit: .items("events"), total: done + progress.left))
-            step?.advance(to: done)
-          }
-        }
+        return try await body(projection, stored, call.replayProgress(of: name))
       }
     } catch {
       if case .lost = error as? EngineError, call.node.configuration.files.isEnabled,
@@ -268,6 +280,9 @@ package enum ProjectionOperations {
     try requireRightToGiveUpEvents(of: request.projection, call)
     guard (1...1000).contains(request.reason.utf8.count) else {
       throw CommandFailure(.usage, "reason must have 1 to 1000 bytes")
+    }
+    guard try Features.hasProjection(named: request.projection) else {
+      return try await DeclaredOperations.skip(request, call)
     }
     let projection = try Features.projection(named: request.projection)
     let (name, index) = (projection.name, request.partition ?? 0)
@@ -320,6 +335,12 @@ package enum ProjectionOperations {
       if try await stored.models.current(of: name) == selected {
         throw CommandFailure(.data, "\(selected) is in use", hint: "`varve replay` builds a new generation")
       }
+      if call.node.serving?.started(DeclaredFeature.self)?.catalogue[name]?.statuses.contains(where: {
+        $0.generation == selected
+      }) == true {
+        throw CommandFailure(
+          .data, "\(selected) is being built", hint: "applying another declaration ends the build")
+      }
       try await stored.models.drop(selected)
       return ProjectionAPI.Dropped(tables: selected.description)
     }
@@ -361,7 +382,26 @@ struct StoredProjections {
   }
 }
 
+extension NodeCall {
+  /// Returns a function that reports a replay as the progress of the job.
+  func replayProgress(of name: String) -> @Sendable (ReplayProgress) -> Void {
+    let step = LockedValue<JobStep?>(nil)
+    return { [self] replay in
+      let done = replay.resumedAt + replay.done
+      step.withLock { step in
+        step = step ?? progress(ProgressState(name, unit: .items("events"), total: done + replay.left))
+        step?.advance(to: done)
+      }
+    }
+  }
+}
+
 extension Features {
+  /// False for a declared projection.
+  package static func hasProjection(named name: String) throws -> Bool {
+    try projections.contains { $0.name.text == name }
+  }
+
   package static func projection(named name: String) throws -> any Projection {
     let all = try projections
     guard let projection = all.first(where: { $0.name.text == name }) else {

@@ -1,5 +1,6 @@
 package import Configuration
 package import Database
+import DeclaredProjections
 import Projections
 
 /// Storage of the read models.
@@ -8,6 +9,22 @@ package struct ProjectionsConfiguration: ConfigurationSection {
     case sqlite, postgres
   }
 
+  enum FolderChanges: String, CaseIterable, Sendable {
+    case automatic, manual
+  }
+
+  enum UnknownTypes: String, CaseIterable, Sendable {
+    case count, stop
+  }
+
+  var folder: String?
+  var folderChanges = FolderChanges.automatic
+  var statementTimeout = WriteLimits().statementTimeout
+  var sizeBytesMaximum = WriteLimits().sizeBytesMaximum
+  var cacheBytes = DeclaredSettings().cacheBytes
+  var heldFor = DeclaredSettings().heldFor
+  var unknownTypes = UnknownTypes.count
+  var required: [String] = []
   package var descriptors: [String] = []
   package var store = Store.sqlite
   package var postgres = PostgresConfiguration()
@@ -23,6 +40,32 @@ package struct ProjectionsConfiguration: ConfigurationSection {
       "store", \.store, .choice,
       "Storage of read models: SQLite files in the data directory, or a PostgreSQL database, which several nodes may share. After a change they are rebuilt from the log."
     )
+    section.key(
+      "folder", \.folder, .directory,
+      "Directory with the SQL files of declared projections. Default: projections.d beside the configuration file."
+    )
+    section.key(
+      "folder_changes", \.folderChanges, .choice,
+      "automatic: apply the files of the folder whenever they change; manual: only when the node starts.")
+    section.key(
+      "statement_timeout", \.statementTimeout, .duration(.milliseconds(10) ... .seconds(3600)),
+      "Timeout for a statement of a declared projection, which then stops and tries again.")
+    section.key(
+      "size_maximum", \.sizeBytesMaximum, .bytes(1 << 20...1 << 42),
+      "Size of its tables at which a declared projection stops.")
+    section.key(
+      "cache", \.cacheBytes, .bytes(1 << 20...1 << 40),
+      "Memory for the SQLite page caches of the declared projections.")
+    section.key(
+      "held_for", \.heldFor, .duration(.seconds(1) ... .seconds(3650 * 86_400)),
+      "Time for which a declared projection that has stopped keeps retention from deleting its next events.")
+    section.key(
+      "unknown_types", \.unknownTypes, .choice,
+      "Treatment of events for which a declared projection has no handler. It takes effect when a declaration is applied."
+    )
+    section.list(
+      "required", \.required, of: .string(bytes: 1...ProjectionName.bytesMaximum), count: 0...100,
+      "Declared projections without which the node is not ready.")
     section.section("postgres", \.postgres, "The PostgreSQL database for read models.")
     section.constraint(
       "read models in PostgreSQL need a connection string", \.store, \.postgres.connection

@@ -244,6 +244,18 @@ def check_bridges(cell):
     node.wait_until("the copy", lambda: "teapot" in node.run("log", "cat", "orders", code=None).stdout)
 
 
+def check_declarations(cell):
+    node = cell.prepare(Node(cell.folder / "node", {"projections.folder": "."}))
+    (node.folder / "shop.sql").write_text(
+        "-- @from orders\ncreate table orders (id text not null, primary key (id));\n"
+        "-- @on * (id text)\ninsert into orders (id) values (:id);\n"
+    )
+    cell.start()
+    node.wait_for_lines("declaration applied")
+    node.run("log", "append", "orders", input='{"id":"teapot"}\n')
+    node.wait_until("the row", lambda: "teapot" in node.run("projections", "show", "shop", "orders", code=None).stdout)
+
+
 def check_topics(cell):
     node = cell.prepare(Node(cell.folder / "node", {"topics": {"orders": {}}}))
     cell.start()
@@ -267,6 +279,7 @@ ROWS = {
     "grpc.listen": (check_grpc_port, {"grpc.listen": "127.0.0.1:0"}),
     "bridges": (check_bridges, {"bridges": {"orders": {"direction": "in", "brokers": [NOBODY], "topics": ["orders"]}}}),
     "topics": (check_topics, {"topics": {"orders": {}}}),
+    "projections.folder": (check_declarations, {"projections.folder": "."}),
     "projections.store: postgres": (None, POSTGRES),
 }
 

@@ -1,11 +1,11 @@
-import Core
-import Log
-import Protobuf
+package import Core
+package import Log
+package import Protobuf
 import Runtime
 
 /// The log records of one accepted command. Their headers hold the event type and the command id, and the
 /// last one the reply.
-struct EncodedCommand {
+package struct EncodedCommand {
   let records: [Record]
   /// The encoded reply; nil without a command id, as no retry can ask for it.
   let reply: ByteBuffer?
@@ -39,7 +39,7 @@ struct EncodedCommand {
   }
 
   /// Encodes a message as a record.
-  static func record(
+  package static func record(
     _ key: ByteBuffer, _ message: any Message, id: ByteBuffer? = nil, reply: ByteBuffer? = nil,
     at now: Int64? = nil
   ) throws(ProtobufError) -> Record {

@@ -52,7 +52,7 @@ extension EngineError {
   }
 
   /// True if the tables are unreadable, which a rebuild cures.
-  var isDamageOfTables: Bool {
+  package var isDamageOfTables: Bool {
     switch self {
     case .database(.damaged), .migration(.database(.damaged)), .damagedCatalogue: true
     default: false
@@ -70,7 +70,7 @@ extension EngineError {
   var isAheadOfLog: Bool { if case .ahead = self { true } else { false } }
 
   /// Maps an error of reading the log from the tables' position.
-  init(reading error: LogError) {
+  package init(reading error: LogError) {
     if case .offsetOutOfRange(let partition, let requested, let first, let end) = error {
       self =
         requested < first

@@ -1,9 +1,11 @@
 import Core
-import Database
-import Log
+package import Database
+package import Log
 
 /// The engine's own tables in every store: positions, command replies and failures.
-enum EngineTables {
+package enum EngineTables {
+  package static let schema = Schema("varve", EngineMigrations.migrations)
+
   /// The retention of command replies for retries, in event time.
   static let replyRetentionMilliseconds: Int64 = 24 * 60 * 60 * 1000
   /// Expired replies are deleted at offsets divisible by this, so that a replay deletes them at the same
@@ -94,7 +96,7 @@ enum EngineTables {
 
   // MARK: Failures
 
-  static func failure(
+  package static func failure(
     _ partition: PartitionID, _ tables: TableReader
   ) async throws(DatabaseError) -> ProjectionFailure? {
     try await tables.first(
@@ -106,7 +108,8 @@ enum EngineTables {
     }
   }
 
-  static func recordFailure(_ failure: ProjectionFailure, _ tables: TableWriter) throws(DatabaseError) {
+  package static func recordFailure(_ failure: ProjectionFailure, _ tables: TableWriter) throws(DatabaseError)
+  {
     try tables.write(
       """
       INSERT INTO varve_failures (topic, partition, failed_offset, cause, time) VALUES (?1, ?2, ?3, ?4, ?5)

@@ -1,5 +1,5 @@
 public import Log
-import Runtime
+package import Runtime
 import Synchronization
 
 /// A position in a partition for read-your-writes consistency: each reply carries one, and a read can require
@@ -34,7 +34,7 @@ extension ConsistencyToken: CustomStringConvertible {
 }
 
 /// The durable position of a read model in one partition, with callers waiting for it to advance.
-final class PositionNotifier: Sendable {
+package final class PositionNotifier: Sendable {
   private struct Waiting {
     let next: Int64
     let waiter: Waiter<Bool>
@@ -63,19 +63,19 @@ final class PositionNotifier: Sendable {
   private let isBehind = Atomic(false)
   private let time: any TimeSource
 
-  init(_ next: Int64, time: any TimeSource) {
+  package init(_ next: Int64, time: any TimeSource) {
     state = LockedValue(State(next: next, ahead: next))
     self.time = time
   }
 
   /// The offset after the last event that is durable and in the tables.
-  var next: Int64 { state.withLock { $0.next } }
+  package var next: Int64 { state.withLock { $0.next } }
 
   /// True if the tables will not change any more.
   var isClosed: Bool { state.withLock { $0.isClosed } }
 
   /// Advances the position, and wakes the callers that waited for it.
-  func advance(to next: Int64) {
+  package func advance(to next: Int64) {
     let reached = state.withLock { state -> [Waiter<Bool>] in
       state.next = max(state.next, next)
       if state.next >= state.ahead { state.isStalled = false }
@@ -160,7 +160,7 @@ final class PositionNotifier: Sendable {
   }
 
   /// Wakes all waiters, since the tables will not change any more.
-  func close() {
+  package func close() {
     let waiters = state.withLock { state -> [Waiter<Bool>] in
       state.isClosed = true
       defer { state.waiting = [:] }
@@ -171,7 +171,7 @@ final class PositionNotifier: Sendable {
 
   /// Waits until the tables contain everything before `next`. Returns false after `timeout`, after `close`,
   /// if the task is cancelled, or if there are too many waiters.
-  func wait(for next: Int64, timeout: Duration) async -> Bool {
+  package func wait(for next: Int64, timeout: Duration) async -> Bool {
     if self.next >= next { return true }
     let serial = state.withLock { state in
       state.serial += 1

@@ -25,7 +25,9 @@ public final class ProjectionEngine: Sendable {
   let time: any TimeSource
   let random: any RandomSource
   let logger: Logger
-  let metrics: ProjectionMetrics
+  package let metrics: ProjectionMetrics
+  /// The statuses of declared projections, which appear in the same gauges.
+  package let declaredStatuses = LockedValue<(@Sendable () -> [ProjectionPartitionStatus])?>(nil)
   let running: LockedValue<[any RunningProjection]>
   /// The last generation that each projection failed to swap to, and when.
   private let failedSwaps = LockedValue<[ProjectionName: (Generation, MonotonicInstant)]>([:])
@@ -53,7 +55,10 @@ public final class ProjectionEngine: Sendable {
     self.logger = logger
     metrics = ProjectionMetrics(registry)
     running = LockedValue([])
-    ProjectionStatusMetrics.register(running, of: log.segments, in: registry)
+    ProjectionStatusMetrics.register(in: registry) { [running, declaredStatuses] in
+      running.withLock { $0 }.flatMap { $0.statuses(in: log.segments) }
+        + (declaredStatuses.withLock { $0 }?() ?? [])
+    }
   }
 
   /// Opens a domain, and creates its topic if that is missing. On return its tables have caught up with the log, and it accepts

@@ -1,6 +1,6 @@
 public import Database
 public import Log
-import Observability
+package import Observability
 public import Runtime
 
 /// The status of a projection, read from its tables by another process.
@@ -101,6 +101,18 @@ public struct ProjectionPartitionStatus: Equatable, Sendable {
   public let backlog: Int64
 }
 
+extension ProjectionPartitionStatus {
+  /// The status of a projection that runs outside the engine.
+  package init(
+    of projection: ProjectionName, at position: ConsistencyToken, lag: (events: Int64, time: Duration),
+    lastError: EngineError?
+  ) {
+    self.init(
+      projection: projection, partition: position.partition, position: position.next,
+      lag: Lag(events: lag.events, time: lag.time), lastError: lastError, isOutdated: false, backlog: 0)
+  }
+}
+
 /// A running projection, with or without commands.
 protocol RunningProjection: Sendable {
   var name: ProjectionName { get }
@@ -154,11 +166,11 @@ extension EventLog {
 /// docs/reference/metrics.md.
 enum ProjectionStatusMetrics {
   static func register(
-    _ running: LockedValue<[any RunningProjection]>, of log: EventLog?, in registry: MetricRegistry
+    in registry: MetricRegistry, _ statuses: @escaping @Sendable () -> [ProjectionPartitionStatus]
   ) {
     @Sendable func each(_ read: (ProjectionPartitionStatus) -> Double?) -> [(labels: [String], value: Double)]
     {
-      running.withLock { $0 }.flatMap { $0.statuses(in: log) }.compactMap { status in
+      statuses().compactMap { status in
         read(status).map { ([status.projection.text, "\(status.partition.index)"], $0) }
       }
     }
@@ -183,7 +195,7 @@ enum ProjectionStatusMetrics {
 
 /// A tracker of how long one partition's tables have been behind the log. It samples the log's end, and reads
 /// no events.
-struct LagTracker {
+package struct LagTracker {
   private struct Sample {
     let end: Int64
     let time: MonotonicInstant
@@ -195,13 +207,15 @@ struct LagTracker {
   /// Ends of the log, each with the time when it was first seen, that the tables have not reached.
   private var samples: [Sample] = []
 
+  package init() {}
+
   var count: Int { samples.count }
 
   /// Records the current positions of the tables and the log.
   ///
   /// - Returns: the age of the oldest missing event; zero if the tables are up to date. It is too short by up
   /// to one sampling interval.
-  mutating func record(position: Int64, end: Int64, at now: MonotonicInstant) -> Duration {
+  package mutating func record(position: Int64, end: Int64, at now: MonotonicInstant) -> Duration {
     samples.removeAll { $0.end <= position }
     if end > position && end > (samples.last?.end ?? position) { samples.append(Sample(end: end, time: now)) }
     if samples.count > Self.countMaximum {
@@ -212,7 +226,7 @@ struct LagTracker {
 }
 
 /// The metrics of command processing and projections.
-final class ProjectionMetrics: Sendable {
+package final class ProjectionMetrics: Sendable {
   private let commandSeconds: MetricFamily<Histogram>
   private let batchCommands: MetricFamily<Histogram>
   private let commands: MetricFamily<Counter>
@@ -235,7 +249,7 @@ final class ProjectionMetrics: Sendable {
       "varve_projection_failures_total", help: "Projections stopped by an error.", labels: ["projection"])
   }
 
-  func counts(of projection: ProjectionName) -> ProjectionCounts {
+  package func counts(of projection: ProjectionName) -> ProjectionCounts {
     let name = projection.text
     return ProjectionCounts(
       commandSeconds: commandSeconds.with(name), batchCommands: batchCommands.with(name),
@@ -245,11 +259,11 @@ final class ProjectionMetrics: Sendable {
 }
 
 /// The metrics of one projection.
-struct ProjectionCounts: Sendable {
+package struct ProjectionCounts: Sendable {
   let commandSeconds: Histogram
   let batchCommands: Histogram
   let accepted: Counter
   let refused: Counter
-  let events: Counter
-  let failures: Counter
+  package let events: Counter
+  package let failures: Counter
 }

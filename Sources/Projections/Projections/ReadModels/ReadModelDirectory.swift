@@ -140,6 +140,13 @@ public struct ReadModelDirectory: ReadModels {
     }
   }
 
+  public func clearCurrent(of projection: ProjectionName) throws(EngineError) {
+    try EngineError.wrapFileErrors { () throws(FileError) in
+      let file = path / projection.text / Self.currentName
+      if try files.exists(file) { try files.removeDurably(file) }
+    }
+  }
+
   /// Deletes a generation that is neither current nor open in any process.
   public func drop(_ generation: Generation) throws(EngineError) {
     let isCurrent = try current(of: generation.projection) == generation

@@ -294,6 +294,12 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     }
   }
 
+  public func clearCurrent(of projection: ProjectionName) async throws(EngineError) {
+    try await write { tables throws(DatabaseError) in
+      try tables.writer.write("UPDATE generations SET is_current = 0 WHERE projection = ?1", projection.text)
+    }
+  }
+
   /// It uses the connection of the catalogue, so that events are applied while it waits for readers.
   public func publish(_ generation: Generation, _ relations: [Relation], in store: Store, at time: Timestamp)
     async throws(EngineError)

@@ -25,6 +25,8 @@ public protocol ReadModels: Sendable {
   ) async throws(EngineError) -> ReadOnlyStore
   /// Makes the generation serve queries from now on.
   func makeCurrent(_ generation: Generation) async throws(EngineError)
+  /// Leaves a projection without a current generation, so that all of them can be dropped.
+  func clearCurrent(of projection: ProjectionName) async throws(EngineError)
   /// Replaces the views of a generation, and points the projection's stable address to it. Repeating it changes nothing.
   ///
   /// In PostgreSQL, it throws `.busy` while a reader's transaction holds a view, and `.dependents` while a user's view is in the way.

@@ -174,6 +174,10 @@ public struct ReplayProgress: Hashable, Sendable {
   public var left: Int
   /// Offsets processed by earlier runs.
   public var resumedAt: Int
+
+  package init(done: Int, left: Int, resumedAt: Int) {
+    (self.done, self.left, self.resumedAt) = (done, left, resumedAt)
+  }
 }
 
 /// A buffer of decoded events, which the reading and the applying thread exchange.
@@ -370,9 +374,14 @@ public struct Verification: Hashable, Sendable {
 
   /// Compares a snapshot of live tables, which may change meanwhile.
   init(of projection: some Projection, live: TableReader, replayed: Store) async throws(DatabaseError) {
-    var tables: [Table] = []
     let dynamic = try await projection.dynamicTables(reading: live)
-    for table in try Self.shape(of: projection).tables + dynamic {
+    try await self.init(of: try Self.shape(of: projection).tables + dynamic, live: live, replayed: replayed)
+  }
+
+  package init(of shapes: [SchemaShape.Table], live: TableReader, replayed: Store) async throws(DatabaseError)
+  {
+    var tables: [Table] = []
+    for table in shapes {
       let left = try await live.digest(of: table)
       let right = try await replayed.read { reader throws(DatabaseError) in
         try await reader.digest(of: table)

@@ -1,0 +1,126 @@
+import AdminGateway
+import CommandLine
+import Configuration
+import Core
+import Declarations
+import DeclaredProjections
+import Node
+
+struct ProjectionApplyCommand: DataCommand {
+  static let about = CommandDescription(
+    "apply", "Declare a projection with an SQL file, or change one.",
+    purpose: """
+      The file orders.sql declares the projection orders. It is stored in the event log, so every node gets it. If the \
+      change needs new tables, they are built beside those in use and then swapped in. The command waits for that; if it \
+      is interrupted, the node goes on.
+      """,
+    examples: [
+      CommandExample("varve projections apply orders.sql", "Apply a declaration."),
+      CommandExample("varve projections apply orders.sql --plan", "Show whether it needs a rebuild."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var paths: [String] = []
+  var isPlan = false
+  var acceptsLoss = false
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.arguments("FILE", \.paths, .path, countMinimum: 1, "Declarations to apply, in this order.")
+    arguments.flag("plan", \.isPlan, "Show what would be done, and change nothing.")
+    arguments.flag(
+      "accept-loss", \.acceptsLoss, "If earlier events are deleted, rebuild from those that remain.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await options.node.with(console) { session in
+      for file in try DeclarationFile.all(paths) {
+        let text = try await file.reporting(to: console) {
+          let text = try file.read()
+          _ = try Declaration.checked(name: file.name)
+          // A node on another machine may have descriptors that this command lacks, so only it can check the file.
+          guard options.node.url == nil else { return text }
+          return try await Declaration(
+            name: file.name, text: text, schemas: session.configuration().projections.eventSchemas()
+          ).text
+        }
+        let applied = try await session.call(
+          DeclaredOperations.apply,
+          DeclaredAPI.Apply(projection: file.name, text: text, plan: isPlan, acceptLoss: acceptsLoss))
+        for warning in applied.warnings { try console.note(warning.rendered(file: file.path)) }
+        if options.isJSON { try console.printJSON(applied) } else { try console.print(describe(applied)) }
+      }
+    }
+  }
+
+  private func describe(_ applied: DeclaredAPI.Applied) -> String {
+    let action =
+      switch applied.action {
+      case .none: "unchanged"
+      case .create: isPlan ? "would be created" : "created"
+      case .update: (isPlan ? "would be updated" : "updated") + " without a rebuild"
+      case .rebuild: (isPlan ? "would be rebuilt" : "rebuilt") + " (\(applied.reason ?? ""))"
+      }
+    var parts = ["\(applied.projection): \(action)", applied.summary]
+    if let revision = applied.revision, let offsets = applied.offsets {
+      parts.append("revision \(revision) is in use, after \(offsets.counted("offset"))")
+    }
+    if let rejected = applied.rejected, rejected > 0 {
+      parts.append(
+        "\(rejected.counted("event")) rejected, see `varve projections rejects \(applied.projection)`")
+    }
+    return TerminalText.sanitized(parts.joined(separator: "; "))
+  }
+}
+
+struct ProjectionRejectsCommand: DataCommand {
+  static let about = CommandDescription(
+    "rejects", "List the events that a declared projection has rejected.",
+    purpose:
+      "It shows their positions and the causes, but none of their values. `varve log cat` prints the events.",
+    examples: [
+      CommandExample("varve projections rejects orders", "List the rejected events."),
+      CommandExample("varve projections rejects orders --to orders.rejected", "Copy them to a topic."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var name = ""
+  var topic: String?
+  var limit = 100
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.argument("NAME", \.name, .projection, "Name of the projection.")
+    arguments.option(
+      "to", \.topic, .string(bytes: 1...249).placeholder("TOPIC"),
+      "Copy them to this topic, unless it has them.")
+    arguments.option(
+      "limit", short: "l", \.limit, .integer(1...1_000_000), "Maximum number of events to list.")
+  }
+
+  func execute(_ console: Console) async throws {
+    if let topic {
+      try await options.report(
+        DeclaredOperations.sendRejects, DeclaredAPI.Send(projection: name, to: topic), console
+      ) {
+        "\(topic) has \($0.events.counted("rejected event")) of \(name)"
+      }
+      return
+    }
+    let events = try await options.node.withOwnSettings(console) {
+      try await $0.list(DeclaredOperations.rejects, DeclaredAPI.List(projection: name), limit: limit + 1)
+    }
+    try options.print(Array(events.prefix(limit)), console) { events in
+      var table = TextTable(.text("PARTITION"), .number("OFFSET"), .text("TYPE"), .text("CAUSE"))
+      for event in events {
+        table.append(
+          "\(event.topic)-\(event.partition)", "\(event.offset)", event.type.isEmpty ? "-" : event.type,
+          event.cause)
+      }
+      return table
+    }
+    if events.count > limit { try console.note("there are more: raise --limit") }
+  }
+}

@@ -1,0 +1,218 @@
+import Core
+import Database
+import Declarations
+import Log
+import Projections
+import Publishing
+import Runtime
+
+/// The extent to which a table's changes are in its topic. The last record of every append has it as a header.
+struct ChangeMark: Equatable, CustomStringConvertible {
+  /// An event's offset, and a number of its changes.
+  struct Place: Comparable {
+    let offset: Int64
+    let count: Int
+
+    static func < (left: Place, right: Place) -> Bool {
+      (left.offset, left.count) < (right.offset, right.count)
+    }
+  }
+
+  static let header = "varve_mark"
+
+  /// Identifies the declaration whose rows the topic has; empty while differences remain to be published.
+  var stamp = ""
+  var places: [PartitionID: Place] = [:]
+
+  init(at positions: [ConsistencyToken] = []) {
+    for position in positions { places[position.partition] = Place(offset: position.next.value, count: 0) }
+  }
+
+  /// The mark after a record. Records of differences have only the position of the tables that were compared.
+  init(after record: Record) {
+    let parts = (record.header(Self.header) ?? ";" + (record.header("varve_at") ?? "")).split(
+      separator: ";", omittingEmptySubsequences: false)
+    stamp = String(parts[0])
+    for place in parts[parts.count - 1].split(separator: ",") {
+      let halves = place.split(separator: "+", omittingEmptySubsequences: false)
+      guard let token = ConsistencyToken(String(halves[0])), let count = halves.count > 1 ? Int(halves[1]) : 0
+      else {
+        self = ChangeMark()
+        return
+      }
+      places[token.partition] = Place(offset: token.next.value, count: count)
+    }
+  }
+
+  var description: String {
+    stamp + ";"
+      + places.sorted { $0.key < $1.key }.map { "\($0.key)@\($0.value.offset)+\($0.value.count)" }.joined(
+        separator: ",")
+  }
+
+  func covers(_ place: Place, of partition: PartitionID) -> Bool {
+    places[partition].map { place <= $0 } ?? false
+  }
+}
+
+/// Keeps the change topic of one table equal to the table.
+///
+/// Changes are in the topic before the tables commit them: the leader appends them, and a follower waits until it sees them. After a
+/// crash or a failover the same events give the same changes again, and those that the mark covers are left out. Tables that have
+/// taken changes in any other way, as in a rebuild, lack the stamp in `varve_state`, and are compared with the topic when their node
+/// leads.
+final class ChangePublisher {
+  private typealias Change = (partition: PartitionID, place: ChangeMark.Place, change: RowChange)
+
+  private static let appendBytes = 256 << 10
+  /// A follower waits this long for a change, which the leader may never publish if it has swapped its tables.
+  private static let patience = Failover.waitMaximum * 2
+
+  let relation: Relation
+  private let filters: [String]
+  private let tables: OpenGeneration
+  private let log: EventLog
+  private let revision: Revision
+  private let name: TopicName
+  private let stamp: String
+  private let isOrderFree: Bool
+  private var hasStamp: Bool
+  private var mark = ChangeMark()
+  private var markEnd = LogOffset.zero
+  /// Set once this node leads.
+  private var topic: ChangeTopic?
+
+  init(of relation: Relation, in tables: OpenGeneration, _ state: TablesState, log: EventLog) throws {
+    let declaration = tables.declaration
+    (self.relation, self.tables, self.log, revision) = (relation, tables, log, state.revision)
+    filters = declaration.schema.changes[relation.name] ?? []
+    name = try ChangeTopic.name(of: relation.name, in: revision.name)
+    stamp = (["\(revision.event.buildRevision)", String(declaration.rowsFingerprint.prefix(12))] + filters)
+      .joined(separator: ".")
+    isOrderFree = declaration.isOrderFree
+    hasStamp = state.values[TablesState.Key.changes(of: relation.name)] == stamp
+  }
+
+  /// Publishes the differences between the table and the topic if there may be any, and returns their number. Call it between
+  /// transactions.
+  func reconcile(at positions: Positions) async throws -> Int {
+    guard let topic = try await topicIfLeading(), mark.stamp != stamp else { return 0 }
+    // Tables that are behind the topic would publish rows of the past.
+    guard mark.places.allSatisfy({ $0.value <= .init(offset: positions[$0.key, default: 0], count: 0) })
+    else { return 0 }
+    let diff = try await TableDiff(topic)
+    try await tables.store.change { try await diff.compare(with: $0.reader) }
+    let count = try await diff.publish(
+      ChangeOrigin(at: positions.tokens, generation: tables.generation.version))
+    try await tables.store.write { tables throws(DatabaseError) in try setStamp(true, tables.writer) }
+    mark = ChangeMark(at: positions.tokens)
+    mark.stamp = stamp
+    return count
+  }
+
+  /// Returns when the changes of a transaction may be committed, with the number of those that were appended.
+  func publish(_ all: [(event: Int, change: RowChange)], of decoded: DecodedEvents, in writer: TableWriter)
+    async throws -> Int
+  {
+    var changes: [Change] = []
+    var (previous, count) = (-1, 0)
+    for (index, change) in all where change.table == relation.name {
+      (previous, count) = (index, index == previous ? count + 1 : 1)
+      let event = decoded.events[index]
+      changes.append((decoded.partitions[event.partition], .init(offset: event.offset, count: count), change))
+    }
+    if changes.isEmpty { return 0 }
+    let loop = tables.store.loop
+    let deadline = loop.deadline(in: Self.patience)
+    while true {
+      if let topic = try await topicIfLeading() {
+        try setStamp(mark.stamp == stamp, writer)
+        return try await append(changes.filter { !mark.covers($0.place, of: $0.partition) }, to: topic)
+      }
+      guard log.hasTopic(name) else { break }
+      let partition = try log.partition(PartitionID(name, 0))
+      let watch = AppendWatch([partition])
+      try await readMark(of: partition)
+      guard mark.stamp == stamp, loop.now < deadline else { break }
+      if changes.allSatisfy({ mark.covers($0.place, of: $0.partition) }) {
+        // In a free order, this says nothing about the earlier changes of other partitions.
+        try setStamp(hasStamp || !isOrderFree, writer)
+        return 0
+      }
+      try await watch.wait(on: loop, atMost: Failover.retryInterval)
+    }
+    mark.stamp = ""
+    try setStamp(false, writer)
+    return 0
+  }
+
+  private func append(_ changes: [Change], to topic: ChangeTopic) async throws -> Int {
+    var (records, bytes): ([Record], Int) = ([], 0)
+    for (index, (partition, place, change)) in changes.enumerated() {
+      let at = ConsistencyToken(partition, next: LogOffset(place.offset + 1))
+      let record = topic.record(change, ChangeOrigin(at: [at], generation: tables.generation.version))
+      bytes += record.headers.reduce(record.contentBytes) { $0 + 32 + ($1.value?.count ?? 0) }
+      records.append(record)
+      mark.places[partition] = place
+      guard bytes >= Self.appendBytes || index == changes.count - 1 else { continue }
+      // An append is atomic, so the topic always ends with a mark.
+      records[records.count - 1].headers.append(
+        RecordHeader(key: ChangeMark.header, value: ByteBuffer(mark.description)))
+      try await topic.partition.append(records)
+      (records, bytes) = ([], 0)
+    }
+    return changes.count
+  }
+
+  private func topicIfLeading() async throws -> ChangeTopic? {
+    guard topic == nil, log.acceptsAppends else { return topic }
+    let opened = try await ChangeTopic(
+      of: relation, by: filters, in: revision.name, from: revision.topics, log: log)
+    mark = try await opened.lastRecord().map(ChangeMark.init(after:)) ?? ChangeMark()
+    if !hasStamp || mark.stamp != stamp { mark.stamp = "" }
+    // The mark may be from other topics, or from events that the log has lost.
+    let partitions = try revision.partitions(in: log)
+    mark.places = mark.places.filter { id, place in
+      partitions.contains { $0.id == id && place <= .init(offset: $0.nextOffset.value, count: 0) }
+    }
+    topic = opened
+    return opened
+  }
+
+  private func readMark(of partition: Partition) async throws {
+    let extent = partition.extent()
+    guard extent.end != markEnd, extent.count > 0 else { return }
+    var subscription = try partition.subscription(from: extent.end.advanced(by: -1))
+    mark =
+      try await subscription.nextIfAny()?.records().last.map { ChangeMark(after: $0.record) } ?? ChangeMark()
+    markEnd = extent.end
+  }
+
+  private func setStamp(_ isSet: Bool, _ writer: TableWriter) throws(DatabaseError) {
+    if isSet == hasStamp { return }
+    try writer.setState(TablesState.Key.changes(of: relation.name), ByteBuffer(isSet ? stamp : ""))
+    hasStamp = isSet
+  }
+}
+
+extension EventLog {
+  /// Opens the change topics of a projection's tables, also of those that it had earlier. Users' topics of such names are left out.
+  func changeTopics(of projection: ProjectionName, except tables: Set<String> = []) async throws
+    -> [ChangeTopic]
+  {
+    var found: [ChangeTopic] = []
+    let prefix = "\(TopicName.changesPrefix)\(projection)."
+    for topic in topics where topic.name.text.hasPrefix(prefix) {
+      let table = String(topic.name.text.dropFirst(prefix.count))
+      if tables.contains(table) { continue }
+      do {
+        found.append(
+          try await ChangeTopic(
+            of: Relation(table, columns: [], key: []), by: [], in: projection, from: [], log: self))
+      } catch ChangeTopicError.foreign {
+        continue
+      }
+    }
+    return found
+  }
+}

@@ -1,0 +1,121 @@
+import Core
+import Database
+import Log
+import Projections
+
+/// Copies rejected events to a topic, once each. `varve_rejects` is its queue, and the positions of a consumer say how far it is.
+struct DeadLetterSender {
+  private static let (pageEvents, appendBytes) = (1000, 256 << 10)
+
+  let projection: ProjectionName
+  let topic: TopicName
+  let log: EventLog
+
+  static func consumer(of projection: ProjectionName) throws -> ConsumerName {
+    try ConsumerName("\(DeclarationHistory.consumerPrefix)\(projection):rejected")
+  }
+
+  /// Sends the events that were rejected since the last call.
+  ///
+  /// - Parameter commitsAlways: true to store the positions even if nothing was sent, since they hold back retention.
+  func sendNew(of tables: OpenGeneration, commitsAlways: Bool) async throws {
+    let consumer = try Self.consumer(of: projection)
+    func position(_ partition: PartitionID) -> LogOffset {
+      log.position(of: consumer, in: partition)?.position ?? .zero
+    }
+    let ends = tables.state.positions.filter { position($0.key).value < $0.value }
+    if ends.isEmpty && !commitsAlways { return }
+    let target = try await target()
+    let count = try await send(from: position, to: ends, of: tables, unlessAfter: position(target.id))
+    guard count > 0 || commitsAlways else { return }
+    for (partition, end) in ends { try await log.commit(consumer, partition, position: LogOffset(end)) }
+    // The letters of a former leader, for events that these tables have yet to reach, must still be found later.
+    let sent = try await letters(in: target, from: position(target.id))
+    guard
+      sent.allSatisfy({ $0.next <= position($0.partition) || tables.state.positions[$0.partition] == nil }),
+      position(target.id) != target.extent().end
+    else { return }
+    try await log.commit(consumer, target.id, position: target.extent().end)
+  }
+
+  /// Sends all rejected events that the log still has and the topic lacks, and returns how many it has then.
+  func sendAll(of tables: OpenGeneration) async throws -> Int {
+    try await send(from: { _ in .zero }, to: tables.state.positions, of: tables, unlessAfter: .zero)
+  }
+
+  private func target() async throws -> Partition {
+    try await log.topic(topic, creating: log.topicDefaults).partitions[0]
+  }
+
+  /// - Parameter checked: the offset from which the topic may have these letters already, as after a crash.
+  private func send(
+    from start: (PartitionID) -> LogOffset, to ends: Positions, of tables: OpenGeneration,
+    unlessAfter checked: LogOffset
+  ) async throws -> Int {
+    var (count, sent) = (0, Set<ConsistencyToken>?.none)
+    for end in ends.tokens {
+      let source = try log.partition(end.partition)
+      var next = max(start(source.id), source.extent().first)
+      while true {
+        let first = ConsistencyToken(source.id, next: next)
+        let page = try await tables.store.read { tables throws(DatabaseError) in
+          try await tables.rejectedEvents(
+            from: first, limit: Self.pageEvents)
+        }.filter { $0.partition == source.id && $0.offset < end.next.value }
+        guard let last = page.last else { break }
+        if sent == nil { sent = try await letters(in: try await target(), from: checked) }
+        let missing = page.filter { sent?.contains($0.position) == false }
+        count += try await append(missing, of: source) + page.count - missing.count
+        next = last.position.next
+      }
+    }
+    return count
+  }
+
+  private func append(_ events: [RejectedEvent], of source: Partition) async throws -> Int {
+    var (letters, bytes, count): ([Record], Int, Int) = ([], 0, 0)
+    var records: ArraySlice<StoredRecord> = []
+    for event in events {
+      if records.last?.offset ?? -1 < event.offset {
+        var subscription = try source.subscription(from: LogOffset(event.offset))
+        records = try await subscription.nextIfAny()?.records()[...] ?? []
+      }
+      records = records.drop { $0.offset < event.offset }
+      // Compaction may have replaced the record with a newer one.
+      guard let stored = records.first, stored.offset == event.offset else { continue }
+      var letter = DeadLetter(stored.record, cause: event.cause).record
+      letter.headers += [
+        RecordHeader(key: "varve_projection", value: ByteBuffer(projection.text)),
+        RecordHeader(key: "varve_at", value: ByteBuffer(event.position.description)),
+      ]
+      letters.append(letter)
+      count += 1
+      bytes += letter.headers.reduce(letter.contentBytes) { $0 + $1.key.utf8.count + ($1.value?.count ?? 0) }
+      guard bytes >= Self.appendBytes else { continue }
+      try await target().append(letters)
+      (letters, bytes) = ([], 0)
+    }
+    if !letters.isEmpty { try await target().append(letters) }
+    return count
+  }
+
+  /// The positions of the events whose letters are in a partition.
+  private func letters(in partition: Partition, from offset: LogOffset) async throws -> Set<ConsistencyToken>
+  {
+    try await partition.sync()
+    var found: Set<ConsistencyToken> = []
+    var subscription = try partition.subscription(from: max(offset, partition.extent().first))
+    while let batch = try await subscription.nextIfAny() {
+      for stored in try batch.records() where stored.record.header("varve_projection") == projection.text {
+        if let position = stored.record.header("varve_at").flatMap({ ConsistencyToken($0) }) {
+          found.insert(position)
+        }
+      }
+    }
+    return found
+  }
+}
+
+extension RejectedEvent {
+  fileprivate var position: ConsistencyToken { ConsistencyToken(partition, next: LogOffset(offset + 1)) }
+}

@@ -1,0 +1,185 @@
+import Core
+public import Declarations
+import EventFields
+public import Log
+public import Projections
+import Protobuf
+
+typealias ProjectionDeclared = Varve_Declarations_V1_ProjectionDeclared
+typealias ProjectionDropped = Varve_Declarations_V1_ProjectionDropped
+
+/// The offset of the next event in each partition.
+typealias Positions = [PartitionID: Int64]
+
+extension Positions {
+  func reaches(_ goal: Positions) -> Bool { goal.allSatisfy { self[$0.key, default: 0] >= $0.value } }
+
+  func distance(to goal: Positions) -> Int {
+    goal.reduce(0) { $0 + Int(Swift.max(0, $1.value - self[$1.key, default: 0])) }
+  }
+
+  var tokens: [ConsistencyToken] {
+    sorted { $0.key < $1.key }.map { ConsistencyToken($0.key, next: LogOffset($0.value)) }
+  }
+}
+
+/// A reason why a declared projection cannot be changed, or cannot continue.
+public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible, Sendable {
+  public let message: String
+  public let hint: String?
+
+  init(_ message: String, hint: String? = nil) { (self.message, self.hint) = (message, hint) }
+
+  init(loss: String, in projection: ProjectionName) {
+    self.init(
+      loss,
+      hint:
+        "`varve replay --projection \(projection) --accept-loss` builds tables from the events that remain")
+  }
+
+  public var description: String { hint.map { "\(message); \($0)" } ?? message }
+}
+
+/// One version of a declared projection, as the log stores it.
+public struct Revision: Equatable, Sendable {
+  let event: ProjectionDeclared
+  public let name: ProjectionName
+  public let topics: [TopicName]
+  let orderTopic: TopicName
+  /// The positions of empty tables.
+  private(set) var start: Positions = [:]
+  /// The offsets before which missing events are accepted.
+  private(set) var acceptedEnds: Positions = [:]
+
+  public var number: Int { Int(event.revision) }
+  public var text: String { event.text }
+  public var actor: String { event.actor }
+  public var milliseconds: Int64 { event.timeMs }
+
+  init(_ event: ProjectionDeclared) throws {
+    guard let name = ProjectionName(event.projection), (1..<Int32.max).contains(event.revision),
+      event.sources.allSatisfy({
+        (1...PartitionID.partitionsMaximum).contains($0.firstOffsets.count)
+          && $0.firstOffsets.allSatisfy { $0 >= 0 }
+          && $0.endOffsets.count == $0.firstOffsets.count
+      })
+    else { throw DeclaredProjectionError("the stored declaration is malformed") }
+    (self.event, self.name) = (event, name)
+    topics = try event.sources.map { try TopicName($0.topic) }
+    orderTopic = try TopicName("\(DeclarationHistory.orderTopicPrefix)\(name).\(event.orderRevision)")
+    for (topic, source) in zip(topics, event.sources) {
+      for index in source.firstOffsets.indices {
+        start[PartitionID(topic, index)] = source.firstOffsets[index]
+        acceptedEnds[PartitionID(topic, index)] = source.endOffsets[index]
+      }
+    }
+  }
+
+  public func parse() throws -> Declaration {
+    let declaration = try Declaration(name: name.text, text: text, schemas: try schemas())
+    guard Set(declaration.topics) == Set(topics) else {
+      throw DeclaredProjectionError("the stored declaration of \(name) does not match its list of topics")
+    }
+    return declaration
+  }
+
+  func schemas() throws -> EventSchemas {
+    event.descriptorSets.isEmpty ? .builtIn : try EventSchemas(descriptorSets: event.descriptorSets)
+  }
+
+  /// The partitions that it reads now. Throws if a topic was deleted, even if another one has its name.
+  func partitions(in log: EventLog) throws -> [Partition] {
+    try zip(topics, event.sources).flatMap { topic, source in
+      guard log.hasTopic(topic), try log.topic(topic).id.description == source.topicID else {
+        throw DeclaredProjectionError(loss: "the topic \(topic) was deleted", in: name)
+      }
+      return try log.topic(topic).partitions.map { try log.partition($0.id) }
+    }
+  }
+
+  /// The offsets up to which its partitions can be applied: open transactions are waited for.
+  func ends(in log: EventLog) throws -> Positions {
+    Positions(try partitions(in: log).map { ($0.id, $0.lastStableOffset.value) }, uniquingKeysWith: max)
+  }
+}
+
+/// The declarations in a log.
+public struct DeclarationHistory: Sendable {
+  public struct Entry: Equatable, Sendable {
+    /// The revisions since the projection was last created, oldest first.
+    public fileprivate(set) var revisions: [Revision]
+    fileprivate(set) var drop: ProjectionDropped?
+
+    public var latest: Revision { revisions[revisions.count - 1] }
+    public var isDropped: Bool { drop != nil }
+  }
+
+  public static let topicText = "varve.declarations"
+  public static let orderTopicPrefix = "varve.order."
+  public static let consumerPrefix = "projection:"
+
+  static var partition: PartitionID { get throws { PartitionID(try TopicName(topicText), 0) } }
+
+  public private(set) var entries: [ProjectionName: Entry] = [:]
+  private(set) var next = LogOffset.zero
+
+  init() {}
+
+  public init(in source: any EventSource) async throws { try await update(from: source) }
+
+  /// The latest revisions of the projections that are not dropped, by name.
+  public var declared: [Revision] {
+    entries.values.filter { !$0.isDropped }.map(\.latest).sorted { $0.name < $1.name }
+  }
+
+  /// Reads the events that were appended since the last call.
+  mutating func update(from source: any EventSource) async throws {
+    let partition = try Self.partition
+    guard try await source.contains(partition.topic), try await source.extent(of: partition).end > next else {
+      return
+    }
+    var subscription = try await source.subscribe(to: partition, from: next)
+    while let batch = try await subscription.nextIfAny() {
+      for stored in try batch.records() where !batch.header.attributes.isControl {
+        do { try apply(stored.record) } catch {
+          throw DeclaredProjectionError("\(partition) offset \(stored.offset): \(error)")
+        }
+      }
+      next = LogOffset(batch.header.nextOffset)
+    }
+  }
+
+  private mutating func apply(_ record: Record) throws {
+    if let event = try ProjectionDeclared(record) {
+      let revision = try Revision(event)
+      let earlier = entries[revision.name].flatMap { $0.isDropped ? nil : $0.revisions } ?? []
+      entries[revision.name] = Entry(revisions: earlier + [revision])
+    } else if let event = try ProjectionDropped(record), let name = ProjectionName(event.projection) {
+      entries[name]?.drop = event
+    } else {
+      throw DeclaredProjectionError("this release does not know the event")
+    }
+  }
+}
+
+extension Message {
+  /// Decodes a record; nil if it has an event of another type.
+  init?(_ record: Record) throws {
+    var filter = RecordFilter()
+    filter.eventType = try EventTypeName(messageName: Self.protoMessageName)
+    guard filter.matches(record), let value = record.value else { return nil }
+    try self.init(serializedBytes: value.readable)
+  }
+
+  func record(of projection: ProjectionName) throws -> Record {
+    try EncodedCommand.record(ByteBuffer(projection.text), self)
+  }
+}
+
+extension ByteBuffer {
+  var utf8Text: String { withReadableBytes { String(decoding: $0, as: UTF8.self) } }
+}
+
+extension Record {
+  func header(_ name: String) -> String? { headers.last { $0.key == name }?.value?.utf8Text }
+}

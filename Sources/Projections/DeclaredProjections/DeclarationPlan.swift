@@ -1,0 +1,191 @@
+import Core
+import Declarations
+import EventFields
+public import Log
+import Projections
+import Publishing
+import Runtime
+
+/// The effect that a declaration would have, after the checks that need the log.
+public struct DeclarationPlan: Sendable {
+  public struct Options: Sendable {
+    let rebuilds: Bool
+    let acceptsLoss: Bool
+
+    /// - Parameters:
+    ///   - rebuilds: builds new tables even if nothing has changed.
+    ///   - acceptsLoss: builds them from the events that the topics have now, if earlier ones are gone.
+    public init(rebuilds: Bool = false, acceptsLoss: Bool = false) {
+      (self.rebuilds, self.acceptsLoss) = (rebuilds, acceptsLoss)
+    }
+  }
+
+  public enum Action: String, CaseIterable, Codable, Sendable {
+    case none, create, update, rebuild
+  }
+
+  static let projectionsMaximum = 100
+
+  public private(set) var action = Action.create
+  /// The reason for a rebuild.
+  public private(set) var reason: String?
+  public private(set) var warnings: [String] = []
+  /// The topics that it reads, and that have to be created.
+  public let missingTopics: [TopicName]
+
+  let declaration: Declaration
+  let options: Options
+  let previous: DeclarationHistory.Entry?
+  /// The sources of the previous revision that are read from the same offsets as before.
+  private var keptSources: [ProjectionDeclared.Source] = []
+
+  private var descriptorSets: [ByteBuffer] {
+    declaration.inputs.contains(where: \.isProtobuf) ? declaration.schemas.descriptorSets : []
+  }
+
+  init(
+    _ declaration: Declaration, _ options: Options, inUse: OpenGeneration.Commit?, _ context: DeclaredContext
+  ) throws {
+    let (history, log, name) = (context.history.withLock { $0 }, context.log, declaration.name)
+    (self.declaration, self.options, previous) = (declaration, options, history.entries[name])
+    missingTopics = declaration.topics.filter { !log.hasTopic($0) }
+    if context.settings.compiledProjections.contains(name) {
+      throw DeclaredProjectionError(
+        "\(name) is the name of one of Varve's own projections", hint: "rename the file")
+    }
+    let others = history.declared.filter { $0.name != name }
+    guard others.count < Self.projectionsMaximum else {
+      throw DeclaredProjectionError(
+        "there are \(others.count) declared projections, which is the maximum", hint: "drop one")
+    }
+    try requireNoCycle(through: others)
+    if let topic = declaration.errorPolicy.deadLetters { try context.requireWritable(topic) }
+    for topic in missingTopics {
+      if context.isWrittenByNode(topic) {
+        throw DeclaredProjectionError(
+          "there is no topic \(topic)", hint: "start the feature or the projection that writes it first")
+      }
+      warnings.append("there is no topic \(topic) yet, so it is created with the default settings")
+    }
+    if let previous, !previous.isDropped { try compare(with: previous.latest, inUse: inUse, context) }
+    for name in declaration.topics
+    where log.hasTopic(name) && !keptSources.contains(where: { $0.topic == name.text }) {
+      let topic = try log.topic(name)
+      if topic.partitions.contains(where: { $0.extent().first > .zero }) {
+        warnings.append("the first events of \(name) are deleted, so the tables begin with those that remain")
+      }
+      if topic.settings.cleanup.deletes
+        && (topic.settings.retentionAge != nil || topic.settings.retentionBytes != nil)
+      {
+        warnings.append(
+          "\(name) has a retention limit: once it has deleted events, these tables cannot be rebuilt, nor built on a new node"
+        )
+      }
+    }
+  }
+
+  private mutating func compare(
+    with latest: Revision, inUse: OpenGeneration.Commit?, _ context: DeclaredContext
+  ) throws {
+    keptSources = latest.event.sources.filter { declaration.topics.map(\.text).contains($0.topic) }
+    let loss =
+      try inUse?.state.loss ?? keptSources.lazy.compactMap { try Self.loss(in: $0, context.log) }.first
+    if options.acceptsLoss && (loss != nil || options.rebuilds) {
+      (action, reason, keptSources) = (.rebuild, loss ?? "a rebuild was requested", [])
+      return
+    }
+    if !options.rebuilds, latest.text.utf8.elementsEqual(declaration.text.utf8),
+      latest.event.descriptorSets == descriptorSets,
+      latest.event.stopsAtUnknownTypes == context.settings.stopsAtUnknownTypes
+    {
+      action = .none
+      return
+    }
+    if let inUse, missingTopics.isEmpty {
+      let target = try revision(by: "", context)
+      if case .rebuild(let cause) = inUse.state.change(from: inUse.declaration, to: declaration, of: target) {
+        reason = cause
+      }
+    } else {
+      reason = inUse == nil ? "no tables are in use yet" : "the topics have changed"
+    }
+    action = reason == nil ? .update : .rebuild
+    guard let reason, let loss else { return }
+    throw DeclaredProjectionError(
+      "\(declaration.name) needs new tables (\(reason)), but \(loss)",
+      hint: "the tables in use are kept; with --accept-loss, new ones are built from the events that remain")
+  }
+
+  private static func loss(in source: ProjectionDeclared.Source, _ log: EventLog) throws -> String? {
+    let name = try TopicName(source.topic)
+    guard log.hasTopic(name), try log.topic(name).id.description == source.topicID else {
+      return "the topic \(name) was deleted"
+    }
+    for partition in try log.topic(name).partitions {
+      let (needed, first) = (
+        source.firstOffsets.dropFirst(partition.id.index).first ?? 0, partition.extent().first.value
+      )
+      if first > needed { return "the offsets \(needed) to \(first - 1) of \(partition.id) are deleted" }
+    }
+    return nil
+  }
+
+  /// A projection that reads its own changes or dead letters, even through others, could fill the disk from a single event.
+  private func requireNoCycle(through others: [Revision]) throws {
+    var (pending, left) = ([(declaration, [declaration.name])], others)
+    while let (writer, path) = pending.popLast() {
+      var written = try writer.schema.changes.keys.map { try ChangeTopic.name(of: $0, in: writer.name) }
+      if let letters = writer.errorPolicy.deadLetters { written.append(letters) }
+      if let topic = declaration.topics.first(where: written.contains) {
+        let cycle = (path + [declaration.name]).map(\.text).joined(separator: " -> ")
+        throw DeclaredProjectionError("reading \(topic) would close a cycle: \(cycle)")
+      }
+      let readers = left.partition { $0.topics.contains(where: written.contains) }
+      pending += try left[readers...].map { (try $0.parse(), path + [$0.name]) }
+      left.removeSubrange(readers...)
+    }
+  }
+
+  /// The event for the log. The topics must exist.
+  func revision(by actor: String, _ context: DeclaredContext) throws -> Revision {
+    var event = ProjectionDeclared()
+    (event.projection, event.text, event.descriptorSets) = (
+      declaration.name.text, declaration.text, descriptorSets
+    )
+    (event.actor, event.timeMs) = (actor, context.time.wall.milliseconds)
+    event.stopsAtUnknownTypes = context.settings.stopsAtUnknownTypes
+    event.revision = (previous?.latest.event.revision ?? 0) + 1
+    event.sources = try declaration.topics.sorted().map { name in
+      if let kept = keptSources.first(where: { $0.topic == name.text }) { return kept }
+      let topic = try context.log.topic(name)
+      let extents = try topic.partitions.map { try context.log.partition($0.id).extent() }
+      var source = ProjectionDeclared.Source()
+      (source.topic, source.topicID) = (name.text, topic.id.description)
+      (source.firstOffsets, source.endOffsets) = (extents.map(\.first.value), extents.map(\.end.value))
+      return source
+    }
+    (event.orderRevision, event.buildRevision) = (event.revision, event.revision)
+    if let before = previous?.latest.event, before.sources == keptSources, event.sources == keptSources {
+      event.orderRevision = before.orderRevision
+      if !options.rebuilds { event.buildRevision = before.buildRevision }
+    }
+    return try Revision(event)
+  }
+}
+
+extension DeclaredContext {
+  fileprivate func isWrittenByNode(_ topic: TopicName) -> Bool {
+    settings.reserved.contains(topic: topic.text) || settings.reserved.internalTopics.contains(topic.text)
+      || topic.text.hasPrefix(TopicName.changesPrefix)
+  }
+
+  func requireWritable(_ deadLetters: TopicName) throws {
+    if isWrittenByNode(deadLetters) {
+      throw DeclaredProjectionError("the topic \(deadLetters) is reserved, and cannot take rejected events")
+    }
+    if log.hasTopic(deadLetters), try log.topic(deadLetters).settings.cleanup.compacts {
+      throw DeclaredProjectionError(
+        "the topic \(deadLetters) is compacted, and would not keep rejected events")
+    }
+  }
+}

@@ -1,0 +1,125 @@
+public import Database
+public import Log
+import Observability
+public import Projections
+import Runtime
+
+/// The configuration of a node's declared projections.
+public struct DeclaredSettings: Sendable {
+  public var limits = WriteLimits()
+  /// The page cache of all projections together.
+  public var cacheBytes = 256 << 20
+  /// The time for which a projection that makes no progress holds back retention.
+  public var heldFor = Duration.seconds(7 * 86_400)
+  /// It is stored with each declaration, so that all nodes and replays agree.
+  public var stopsAtUnknownTypes = false
+  public var compiledProjections: Set<ProjectionName> = []
+  public var reserved = ReservedNames()
+
+  public init() {}
+}
+
+/// The parts that the declared projections of a node share.
+final class DeclaredContext: Sendable {
+  let settings: DeclaredSettings
+  let log: EventLog
+  let engine: ProjectionEngine
+  /// It runs the supervision of all projections, and nothing that blocks for long.
+  let loop: EventLoop
+  let logger: Logger
+  let metrics: DeclaredMetrics
+  /// Builds take turns, a transaction at a time, so that together they use one core for writing.
+  let buildTurns = AsyncSemaphore(permits: 1)
+  let history = LockedValue(DeclarationHistory())
+  let skipped = LockedValue<[ProjectionName: Set<ConsistencyToken>]>([:])
+
+  init(
+    _ settings: DeclaredSettings, log: EventLog, engine: ProjectionEngine, loop: EventLoop, logger: Logger,
+    metrics: DeclaredMetrics
+  ) {
+    (self.settings, self.log, self.engine) = (settings, log, engine)
+    (self.loop, self.logger, self.metrics) = (loop, logger, metrics)
+  }
+
+  var models: any ReadModels { engine.readModels }
+  var time: any TimeSource { loop.time }
+
+  /// Even a single projection gets only a part, since its rebuild and later ones need memory too.
+  var cacheBytesPerStore: Int { settings.cacheBytes / max(4, history.withLock { $0.declared.count }) }
+
+  /// True if an operator has allowed a projection to pass an event.
+  func skips(_ offset: LogOffset, of partition: PartitionID, in projection: ProjectionName) -> Bool {
+    skipped.withLock { $0[projection]?.contains(ConsistencyToken(partition, next: offset)) ?? false }
+  }
+
+  func startLoop(_ name: String) throws -> EventLoop {
+    try EventLoop.start(name: name, pool: loop.pool, time: time)
+  }
+
+  /// Closes a store and ends its loop. A failure loses nothing, since the log has the events.
+  func close(_ store: Store?, on storeLoop: EventLoop) async {
+    do { try await storeLoop.runUncancelled { try await store?.close() } } catch {
+      logger.warning("closing read model failed", ["cause": .error(error)])
+    }
+    await storeLoop.shutdown()
+  }
+
+  func close(_ tables: OpenGeneration?) async {
+    if let store = tables?.store { await close(store, on: store.loop) }
+  }
+}
+
+/// The metrics that declared projections have in addition to those of all projections.
+struct DeclaredMetrics: Sendable {
+  fileprivate let rejected, unknown, changes: MetricFamily<Counter>
+
+  init(_ registry: MetricRegistry) {
+    rejected = registry.counter(
+      "varve_projection_rejected_total",
+      help: "Events that a declared projection has rejected and passed over.",
+      labels: ["projection", "cause"])
+    unknown = registry.counter(
+      "varve_projection_unknown_total", help: "Events for whose type a declared projection has no handler.",
+      labels: ["projection"])
+    changes = registry.counter(
+      "varve_projection_changes_total", help: "Changes of rows that a declared projection has published.",
+      labels: ["projection"])
+  }
+}
+
+/// The metrics of one projection. They count the work on the tables in use only.
+final class DeclaredCounts: Sendable {
+  let common: ProjectionCounts
+  let changes: Counter
+  let logger: Logger
+  private let name: String
+  private let unknown: Counter
+  private let rejected: MetricFamily<Counter>
+  private let loggedKinds = LockedValue<Set<String>>([])
+
+  init(of projection: ProjectionName, _ context: DeclaredContext) {
+    name = projection.text
+    common = context.engine.metrics.counts(of: projection)
+    (changes, unknown, rejected) = (
+      context.metrics.changes.with(name), context.metrics.unknown.with(name), context.metrics.rejected
+    )
+    logger = context.logger.with(["projection": .string(name)])
+  }
+
+  func record(_ decoded: DecodedEvents, _ range: Range<Int>) {
+    common.events.increment(by: UInt64(range.count))
+    for index in range where decoded.events[index].runs.isEmpty {
+      if decoded.events[index].isUnknown { unknown.increment() }
+      guard let fault = decoded.faults[index] else { continue }
+      rejected.with(name, fault.kind).increment()
+      guard loggedKinds.withLock({ $0.insert(fault.kind).inserted }) else { continue }
+      let event = decoded.rejected(index, because: fault.explanation)
+      logger.warning(
+        "event rejected",
+        [
+          "partition": .describing(event.partition), "offset": .int(Int(event.offset)),
+          "cause": .string(event.cause),
+        ])
+    }
+  }
+}

@@ -1,0 +1,434 @@
+import Core
+import Database
+import Declarations
+import Log
+import Observability
+public import Projections
+import Publishing
+import Runtime
+
+/// A running declared projection. One task applies events to the tables in use, a second brings the tables to the latest revision, and
+/// a third sends dead letters and holds back retention.
+public final class DeclaredProjection: Sendable {
+  /// The tables in use, or those that are being built.
+  struct Side {
+    var tables: OpenGeneration?
+    var failure: (any Error)?
+    var task: Task<Void, Never>?
+  }
+
+  struct State {
+    var entry: DeclarationHistory.Entry
+    var live = Side()
+    var build = Side()
+    var maintenance = Side()
+    /// True once the first attempt to open the tables has ended.
+    var hasOpened = false
+    /// The revision with which the tables in use have last worked.
+    var runningRevision = 0
+    var isDamaged = false
+    var isClosed = false
+    var holdsLog = true
+    var sizeBytes = 0
+    var lags: [PartitionID: LagTracker] = [:]
+    var changes: Int64 = 0
+  }
+
+  /// A build is swapped in once it lacks no more events than this, since new events wait while it takes the rest.
+  private static let swapDistance = 16_384
+  /// A hold is one such interval behind the tables, because a power cut may take back SQLite's latest commits.
+  private static let holdInterval = Duration.seconds(60)
+
+  public let name: ProjectionName
+  let context: DeclaredContext
+  let state: LockedValue<State>
+  let sending = AsyncMutex()
+  private let counts: DeclaredCounts
+  /// Its position counts the changes of `state` and the commits.
+  private let notifier: PositionNotifier
+
+  var live: OpenGeneration? { state.withLock { $0.live.tables } }
+
+  init(_ entry: DeclarationHistory.Entry, _ context: DeclaredContext) {
+    (name, self.context, state) = (entry.latest.name, context, LockedValue(State(entry: entry)))
+    counts = DeclaredCounts(of: name, context)
+    notifier = PositionNotifier(0, time: context.time)
+    state.withLock {
+      $0.maintenance.task = context.loop.spawn { [self] in await retry(\.maintenance, maintain) }
+    }
+    supervise()
+  }
+
+  /// Takes a new revision. A build of an earlier one is given up.
+  func declare(_ entry: DeclarationHistory.Entry) {
+    if state.withLock({ exchange(&$0.entry, with: entry).latest.number != entry.latest.number }) {
+      supervise()
+    }
+  }
+
+  func close() async {
+    update { $0.isClosed = true }
+    for side in [\State.maintenance, \.build, \.live] { await endTask(side) }
+    notifier.close()
+    for side in [\State.build, \.live] {
+      await context.close(state.withLock { $0[keyPath: side].tables.take() })
+    }
+  }
+
+  // MARK: Tasks
+
+  private func update(_ change: (inout State) -> Void = { _ in }) {
+    let count = state.withLock { state in
+      change(&state)
+      state.changes += 1
+      return state.changes
+    }
+    notifier.advance(to: count)
+  }
+
+  /// Returns false if the condition does not hold in time.
+  func wait(atMost timeout: Duration, until condition: (State) -> Bool) async -> Bool {
+    let deadline = context.time.monotonic.advanced(by: timeout)
+    while true {
+      let (current, now) = (state.withLock { $0 }, context.time.monotonic)
+      if condition(current) { return true }
+      guard now < deadline, await notifier.wait(for: current.changes + 1, timeout: deadline.since(now)) else {
+        return false
+      }
+    }
+  }
+
+  private func endTask(_ side: WritableKeyPath<State, Side>) async {
+    let task = state.withLock { $0[keyPath: side].task.take() }
+    task?.cancel()
+    await task?.value
+  }
+
+  /// Repeats work until it succeeds or the task is cancelled.
+  private func retry(_ side: WritableKeyPath<State, Side>, _ work: () async throws -> Void) async {
+    var backoff = Backoff(.milliseconds(20), upTo: .seconds(5))
+    while !Task.isCancelled {
+      let began = context.time.monotonic
+      guard case .failure(let error) = await Result<Void, any Error>({ try await work() }), !Task.isCancelled
+      else { return }
+      let previous = state.withLock { $0[keyPath: side].failure }
+      if previous.map({ "\($0)" }) != "\(error)" {
+        counts.common.failures.increment()
+        counts.logger.error(
+          side == \.maintenance ? "projection maintenance failed" : "projection stopped",
+          ["cause": .error(error)])
+      }
+      update { $0[keyPath: side].failure = error }
+      if side == \.live { noteDamage(error) }
+      if previous == nil { backoff.reset() }
+      do {
+        if let failure = error as? ProjectionFailure {
+          while !context.skips(failure.offset, of: failure.partition, in: name) {
+            try await context.time.sleep(for: .milliseconds(100))
+          }
+        } else {
+          // A statement that keeps running into its limit must not occupy a core.
+          let wasted =
+            previous != nil && error is DeclaredProjectionError ? context.time.monotonic.since(began) : .zero
+          try await context.time.sleep(for: max(backoff.next(), min(wasted * 10, .seconds(60))))
+        }
+      } catch {
+        return
+      }
+    }
+  }
+
+  private func clearFailure(_ side: WritableKeyPath<State, Side>) {
+    if state.withLock({ $0[keyPath: side].failure != nil }) { update { $0[keyPath: side].failure = nil } }
+  }
+
+  /// Has the tables in use rebuilt if an error shows them to be damaged.
+  func noteDamage(_ error: any Error) {
+    guard error.showsDamage, state.withLock({ !exchange(&$0.isDamaged, with: true) }) else { return }
+    counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
+    supervise()
+  }
+
+  // MARK: The tables in use
+
+  private func open(_ generation: Generation, creating revision: Revision? = nil) async throws
+    -> OpenGeneration
+  {
+    let tables = try await OpenGeneration(generation, creating: revision, context) { [weak self] in
+      self?.update()
+    }
+    do { try await tables.checkForLoss(in: context.log) } catch {
+      await context.close(tables)
+      throw error
+    }
+    return tables
+  }
+
+  private func openCurrent(of entry: DeclarationHistory.Entry) async throws {
+    defer { update { $0.hasOpened = true } }
+    do {
+      guard live == nil, let generation = try await context.models.current(of: name) else { return }
+      let tables = try await open(generation)
+      // The tables of a dropped projection of the same name are not continued.
+      guard entry.revisions.contains(tables.state.revision) else { return await context.close(tables) }
+      update { $0.live.tables = tables }
+      resume()
+    } catch let error where error.showsDamage {
+      counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
+      if case EngineError.damagedCatalogue = error { try await context.models.clearCurrent(of: name) }
+    }
+  }
+
+  private func resume() {
+    guard let tables = live else { return }
+    update { state in
+      state.live.failure = nil
+      state.live.task = tables.store.loop.spawn { [self] in await retry(\.live) { try await follow(tables) } }
+    }
+  }
+
+  private func follow(_ tables: OpenGeneration) async throws {
+    try await TablesFollower.with(tables.store, of: tables, counts: counts, context) { follower in
+      let number = follower.state.revision.number
+      func recordWorking() { self.update { ($0.live.failure, $0.runningRevision) = (nil, number) } }
+      try await follower.step(beforeWaiting: recordWorking)
+      recordWorking()
+      while true { try await follower.step() }
+    }
+  }
+
+  /// Runs `body` while no events are applied to the tables in use. Queries go on.
+  private func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
+    await endTask(\.live)
+    update { $0.live.failure = nil }
+    defer { resume() }
+    return try await body()
+  }
+
+  private func publish(_ tables: OpenGeneration) async throws {
+    try await context.models.publish(
+      tables.generation, tables.declaration.schema.relations, in: tables.store, at: context.time.wall)
+  }
+
+  // MARK: New revisions
+
+  private func supervise() {
+    update { state in
+      if state.isClosed { return }
+      let (former, entry) = (state.build.task, state.entry)
+      state.build.failure = nil
+      state.build.task = context.loop.spawn { [self] in
+        former?.cancel()
+        await former?.value
+        clearFailure(\.build)
+        await retry(\.build) { try await converge(on: entry) }
+      }
+    }
+  }
+
+  private func converge(on entry: DeclarationHistory.Entry) async throws {
+    try await openCurrent(of: entry)
+    let target = entry.latest
+    if let live, !state.withLock({ $0.isDamaged }) {
+      var isReached = live.state.revision.number == target.number
+      if !isReached {
+        let declaration = try target.parse()
+        if case .rebuild = live.state.change(from: live.declaration, to: declaration, of: target) {
+          return try await build(target)
+        }
+        isReached = try await paused { try await live.adopt(target, declaration) }
+      }
+      if isReached {
+        try await publish(live)
+        try await dropBuilds(keeping: nil)
+        return clearFailure(\.build)
+      }
+    }
+    try await build(target)
+  }
+
+  /// Deletes unfinished generations, and returns the one of a revision that is to be resumed.
+  @discardableResult
+  private func dropBuilds(keeping target: Revision?) async throws -> Generation? {
+    let abandoned = state.withLock { $0.build.tables.take() }
+    await context.close(abandoned)
+    let current = try await context.models.current(of: name)
+    let newer = try await context.models.generations(of: name).filter { $0.number > current?.number ?? 0 }
+    let kept = newer.last { $0.version == target?.number }
+    // If the record of the current generation was lost, any of the others may be the only copy of some rows.
+    for generation in newer
+    where generation != kept && (current != nil || generation == abandoned?.generation) {
+      try await context.models.drop(generation)
+    }
+    return kept
+  }
+
+  private func build(_ target: Revision) async throws {
+    do {
+      let tables = try await openBuild(of: target)
+      try await hold(tables.state.positions, onlyIfEarlier: true)
+      do {
+        while try await catchUp(tables, to: try target.ends(in: context.log)) > Self.swapDistance {}
+      } catch let failure as ProjectionFailure {
+        // Tables that have stopped at an event are used if there are no better ones.
+        if let old = live?.state,
+          old.failure == nil || old.revision.topics != target.topics
+            || !tables.state.positions.reaches(old.positions)
+        {
+          throw failure
+        }
+      }
+      try await swap(to: tables)
+    } catch let error where error.showsDamage {
+      if case EngineError.damagedCatalogue = error { try await context.models.clearCurrent(of: name) }
+      if let damaged = try await dropBuilds(keeping: target) { try await context.models.drop(damaged) }
+      throw error
+    }
+  }
+
+  private func openBuild(of target: Revision) async throws -> OpenGeneration {
+    if let open = state.withLock({ $0.build.tables }), open.state.revision == target { return open }
+    let generation =
+      if let unfinished = try await dropBuilds(keeping: target) { unfinished } else {
+        try await context.models.newGeneration(of: name, version: target.number)
+      }
+    let tables = try await open(generation, creating: target)
+    update { $0.build.tables = tables }
+    guard tables.state.revision == target else {
+      throw DatabaseError.damaged(target: "\(generation)", findings: ["it was built from another log"])
+    }
+    return tables
+  }
+
+  /// Returns the number of offsets that the tables lacked.
+  @discardableResult
+  private func catchUp(_ tables: OpenGeneration, to goal: Positions) async throws -> Int {
+    try await TablesFollower.with(tables.store, of: tables, context) { follower in
+      let distance = follower.state.positions.distance(to: goal)
+      while !follower.state.positions.reaches(goal) {
+        try await follower.step(taking: self.context.buildTurns)
+        self.clearFailure(\.build)
+      }
+      return distance
+    }
+  }
+
+  private func swap(to tables: OpenGeneration) async throws {
+    let old = live
+    try await paused {
+      // Readers have seen the old positions, which must not go back.
+      var goal = try tables.state.revision.ends(in: context.log)
+      for (partition, end) in goal { goal[partition] = min(end, old?.state.positions[partition] ?? 0) }
+      if !tables.state.positions.reaches(goal) { try await catchUp(tables, to: goal) }
+      try await tables.store.loop.runUncancelled { [self] in
+        try await publish(tables)
+        try await context.models.makeCurrent(tables.generation)
+      }
+      update { ($0.live.tables, $0.build.tables, $0.build.failure, $0.isDamaged) = (tables, nil, nil, false) }
+    }
+    counts.logger.info("switched to rebuilt read model", ["tables": .describing(tables.generation)])
+    await context.close(old)
+  }
+
+  // MARK: Maintenance
+
+  private func maintain() async throws {
+    var (held, heldAt, movedAt) = (Positions(), context.time.monotonic, context.time.monotonic)
+    var seen = Positions()
+    while true {
+      try await context.time.sleep(for: .seconds(1))
+      let (now, open) = (
+        context.time.monotonic, state.withLock { [$0.live.tables, $0.build.tables].compactMap { $0 } }
+      )
+      let positions = open.reduce(Positions()) { $0.merging($1.state.positions, uniquingKeysWith: min) }
+      let hasMoved = exchange(&seen, with: positions) != positions
+      if hasMoved || state.withLock({ $0.live.failure == nil && $0.build.failure == nil }) { movedAt = now }
+      let holdsLog = now.since(movedAt) < context.settings.heldFor
+      let isDue = now.since(heldAt) >= Self.holdInterval
+      if !holdsLog {
+        try await context.log.release(try Self.consumer(of: name))
+      } else if isDue {
+        var behind = positions
+        for (partition, position) in positions { behind[partition] = min(position, held[partition] ?? 0) }
+        if !open.isEmpty { try await hold(behind, onlyIfEarlier: false) }
+        (held, heldAt) = (positions, now)
+      } else {
+        try await hold(positions, onlyIfEarlier: true)
+      }
+      if let live {
+        do {
+          try await sendDeadLetters(of: live, holdsLog: holdsLog, commitsAlways: isDue)
+          if hasMoved {
+            let size = try await live.store.change { try await $0.reader.size() }
+            state.withLock { $0.sizeBytes = size }
+          }
+        } catch  where live !== self.live {
+          // The tables were swapped meanwhile.
+          continue
+        }
+      }
+      update { ($0.holdsLog, $0.maintenance.failure) = (holdsLog, nil) }
+    }
+  }
+
+  private func sendDeadLetters(of tables: OpenGeneration, holdsLog: Bool, commitsAlways: Bool) async throws {
+    guard context.log.acceptsAppends else { return }
+    await sending.lock()
+    defer { sending.unlock() }
+    let (consumer, commit) = (try DeadLetterSender.consumer(of: name), tables.commit)
+    let topic = holdsLog ? commit.declaration.errorPolicy.deadLetters : nil
+    if let topic {
+      try await DeadLetterSender(projection: name, topic: topic, log: context.log).sendNew(
+        of: tables, commitsAlways: commitsAlways)
+    }
+    guard commit.state.revision.number == state.withLock({ $0.entry.latest.number }) else { return }
+    try await context.log.release(consumer, except: topic.map { commit.state.revision.topics + [$0] } ?? [])
+  }
+
+  static func consumer(of projection: ProjectionName) throws -> ConsumerName {
+    try ConsumerName(DeclarationHistory.consumerPrefix + projection.text)
+  }
+
+  /// Keeps retention from deleting the events from some positions on.
+  private func hold(_ positions: Positions, onlyIfEarlier: Bool) async throws {
+    let (log, consumer) = (context.log, try Self.consumer(of: name))
+    // In a cluster, a position of this kind belongs to one node, as tables in SQLite do.
+    let kind: ConsumerKind = log.replica != nil && context.models.snapshotStore != nil ? .snapshot : .consumer
+    let topics = Set(positions.keys.map(\.topic)).filter(log.hasTopic)
+    for partition in try topics.flatMap({ try log.topic($0).partitions }) {
+      let position = min(LogOffset(positions[partition.id, default: 0]), partition.extent().end)
+      if let stored = log.position(of: consumer, in: partition.id)?.position,
+        stored == position || onlyIfEarlier && stored < position
+      {
+        continue
+      }
+      try await log.commit(consumer, partition.id, position: position, kind: kind, durability: .written)
+    }
+    if !onlyIfEarlier { try await log.release(consumer, except: Array(topics)) }
+  }
+}
+
+extension EventLog {
+  /// Removes the positions of a consumer that this node may remove.
+  func release(_ consumer: ConsumerName, except topics: [TopicName] = []) async throws {
+    for position in consumers where position.name == consumer && !topics.contains(position.partition.topic) {
+      if acceptsAppends || position.kind == .snapshot {
+        try await removeConsumer(consumer, position.partition)
+      }
+    }
+  }
+}
+
+extension Error {
+  var engineError: EngineError {
+    switch self {
+    case let error as EngineError: error
+    case let error as DatabaseError: .database(error)
+    case let error as LogError: .log(error)
+    case let failure as ProjectionFailure: .stopped(failure)
+    default: .database(.inconsistent(reason: "\(self)"))
+    }
+  }
+
+  fileprivate var showsDamage: Bool { engineError.isDamageOfTables }
+}

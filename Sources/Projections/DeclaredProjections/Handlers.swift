@@ -1,0 +1,189 @@
+import Core
+import Database
+import Declarations
+import EventFields
+public import Log
+
+/// An event that does not match its signature, or that the tables have refused.
+public struct RejectedEvent: Hashable, Sendable {
+  public let partition: PartitionID
+  public let offset: Int64
+  public let type: String
+  public let cause: String
+}
+
+/// Events whose values are ready for the statements of their handlers.
+struct DecodedEvents: Sendable {
+  struct Event {
+    /// Indexes into `partitions` and `types`.
+    let partition, type: Int
+    let offset: Int64
+    /// Indexes into `runs`; empty once the event is rejected.
+    var runs: Range<Int>
+    let isUnknown: Bool
+  }
+
+  struct Fault {
+    /// The label of the metric.
+    let kind: String
+    /// It is the same in both stores, and has no value of the event.
+    let cause: String
+    /// The handler and the constraint, if the tables have refused the event.
+    var detail: String?
+    /// The offending value, which only trials show.
+    var value: String?
+
+    var explanation: String { detail.map { "\(cause) (\($0))" } ?? cause }
+  }
+
+  var events: [Event] = []
+  var runs = HandlerRuns()
+  var partitions: [PartitionID] = []
+  /// Events without a type have the empty one.
+  var types: [String] = []
+  var faults: [Int: Fault] = [:]
+  fileprivate var typeIndexes: [String: Int] = [:]
+  fileprivate var bytes = 0
+
+  /// True if this is enough for a transaction.
+  var isFull: Bool { events.count >= 16_384 || bytes + runs.byteCount >= 32 << 20 }
+
+  func rejected(_ index: Int, because cause: String) -> RejectedEvent {
+    let event = events[index]
+    return RejectedEvent(
+      partition: partitions[event.partition], offset: event.offset, type: types[event.type], cause: cause)
+  }
+
+  fileprivate mutating func index(ofType type: String) -> Int {
+    if let last = events.last?.type, types[last] == type { return last }
+    if let known = typeIndexes[type] { return known }
+    typeIndexes[type] = types.count
+    // No store accepts a zero byte in a text.
+    types.append(type.utf8.contains(0) ? Quoting.quoted(type) : type)
+    return types.count - 1
+  }
+}
+
+extension Declaration.Handler {
+  /// The values of one run.
+  fileprivate var parameterNames: [String] { Set(statements.flatMap { $0.parameters.map(\.name) }).sorted() }
+}
+
+/// The first half of applying events, which needs no tables and may run on another thread.
+final class HandlerDecoder {
+  private var decoder: EventDecoder
+  private let topics: [TopicName]
+
+  init(_ declaration: Declaration) {
+    topics = declaration.topics
+    decoder = EventDecoder(
+      inputs: declaration.inputs, handlers: declaration.handlers.map { ($0.selector, $0.parameterNames) },
+      ignoring: declaration.ignoredTypes, schemas: declaration.schemas)
+  }
+
+  /// Decodes some offsets of a batch until the output is full, and returns the offset at which to continue.
+  func decode(
+    _ batch: RecordBatch, _ offsets: Range<Int64>, of partition: PartitionID, into output: inout DecodedEvents
+  )
+    throws(LogError) -> Int64
+  {
+    guard let input = topics.firstIndex(of: partition.topic) else { throw .unknownTopic(partition.topic) }
+    if output.partitions.last != partition { output.partitions.append(partition) }
+    do throws(RecordError) {
+      let payload = try batch.payload()
+      var records = RecordIterator(batch.header, payload: payload.readable)
+      while let record = try records.next() {
+        if record.offset < offsets.lowerBound { continue }
+        if record.offset >= offsets.upperBound { break }
+        if output.isFull { return record.offset }
+        let first = output.runs.runs.count
+        var isUnknown = false
+        do throws(FieldError) {
+          isUnknown =
+            try decoder.decode(record, input: input, partition: partition.index, into: &output.runs)
+            == .unknown
+        } catch {
+          output.faults[output.events.count] = .init(
+            kind: error.kind.rawValue, cause: error.message, value: error.value)
+        }
+        let type = output.index(ofType: decoder.type ?? "")
+        output.events.append(
+          .init(
+            partition: output.partitions.count - 1, type: type, offset: record.offset,
+            runs: first..<output.runs.runs.count, isUnknown: isUnknown))
+      }
+      output.bytes += payload.count
+      return offsets.upperBound
+    } catch {
+      throw .record(partition, LogOffset(batch.header.baseOffset), error)
+    }
+  }
+}
+
+/// The second half of applying events: it runs the statements of their handlers.
+final class HandlerRunner {
+  /// A transaction ends early when its changes take this much memory.
+  private static let changeBytesMaximum = 16 << 20
+
+  let writer: EventWriter
+  /// The statements of each handler.
+  private var statements: [Range<Int>] = []
+  /// The places of each statement's parameters among the values of a run.
+  private var places: [[Int]] = []
+  private var labels: [String] = []
+
+  init(_ declaration: Declaration, observing relations: [Relation] = [], limits: WriteLimits = WriteLimits())
+  {
+    writer = EventWriter(declaration.handlers.flatMap(\.statements), observing: relations, limits: limits)
+    for handler in declaration.handlers {
+      let names = handler.parameterNames
+      statements.append(places.count..<places.count + handler.statements.count)
+      for statement in handler.statements {
+        places.append(statement.parameters.compactMap { names.firstIndex(of: $0.name) })
+        labels.append("@on \(handler.label) in line \(handler.line)")
+      }
+    }
+  }
+
+  /// The handler in which `run` has failed.
+  var failedHandler: String? { writer.failedStatement.map { labels[$0] } }
+
+  /// Applies a range of events, or a prefix of it, and returns the index of the next one.
+  func run(_ decoded: DecodedEvents, _ range: Range<Int>, in tables: Tables) async throws(DatabaseError)
+    -> Int
+  {
+    var next = range.lowerBound
+    let (writer, statements, places) = (writer, statements, places)
+    try await writer.write(to: tables) { () throws(DatabaseError) in
+      while next < range.upperBound && writer.changeBytes < Self.changeBytesMaximum {
+        writer.beginEvent(next)
+        for index in decoded.events[next].runs {
+          let run = decoded.runs.runs[index]
+          for statement in statements[run.handler] {
+            try writer.run(statement) { parameters in
+              for place in places[statement] {
+                decoded.runs.values.bind(run.firstValue + place, to: &parameters)
+              }
+            }
+            if writer.isFull { try await tables.flushIfFull() }
+          }
+        }
+        next += 1
+      }
+    }
+    return next
+  }
+
+  /// Marks the event that the tables have refused, and returns its index. Any other error says nothing about an event, and is thrown
+  /// again: otherwise a busy machine would decide what the tables contain.
+  func reject(after error: any Error, in decoded: inout DecodedEvents) throws -> Int {
+    guard case DatabaseError.rejected(let rejection) = error, let index = writer.failedEvent else {
+      throw error
+    }
+    decoded.events[index].runs = 0..<0
+    decoded.faults[index] = .init(
+      kind: rejection == .tooManyRows ? "limit" : rejection.rawValue, cause: rejection.description,
+      detail: [failedHandler, writer.failureDetail].compactMap { $0 }.joined(separator: ": "))
+    return index
+  }
+}

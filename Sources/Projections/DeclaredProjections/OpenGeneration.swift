@@ -1,0 +1,120 @@
+import Core
+import Database
+import Declarations
+import Log
+import Projections
+import Protobuf
+import Publishing
+import Runtime
+
+/// One generation of a declared projection's tables, with the thread that writes them.
+final class OpenGeneration: Sendable {
+  /// The tables after a transaction.
+  final class Commit: Sendable {
+    let state: TablesState
+    let declaration: Declaration
+    let version: TablesVersion
+
+    fileprivate init(_ state: TablesState, _ declaration: Declaration, _ generation: Generation) {
+      (self.state, self.declaration) = (state, declaration)
+      version = TablesVersion(build: "\(generation.number).\(state.revision.number)", positions: state.tokens)
+    }
+  }
+
+  let generation: Generation
+  let store: Store
+  private let last: LockedValue<(commit: Commit, isOutdated: Bool)>
+  private let onCommit: @Sendable () -> Void
+
+  var commit: Commit { last.withLock { $0.commit } }
+  var state: TablesState { commit.state }
+  var declaration: Declaration { commit.declaration }
+
+  init(
+    _ generation: Generation, creating revision: Revision?, _ context: DeclaredContext,
+    onCommit: @escaping @Sendable () -> Void
+  ) async throws {
+    let loop = try context.startLoop("tables-\(generation.projection)")
+    var opened: Store?
+    do {
+      let store = try await context.models.withCache(bytes: context.cacheBytesPerStore).open(
+        generation, on: loop)
+      opened = store
+      try await store.prepare(creating: revision)
+      let state = try await store.state()
+      let declaration = try await loop.run { try state.revision.parse() }
+      last = LockedValue((Commit(state, declaration, generation), false))
+      (self.generation, self.store, self.onCommit) = (generation, store, onCommit)
+    } catch {
+      await context.close(opened, on: loop)
+      throw error
+    }
+  }
+
+  func beginCommit() { last.withLock { $0.isOutdated = true } }
+
+  func recordCommit(_ state: TablesState) throws {
+    let before = commit
+    let declaration =
+      before.state.revision.number == state.revision.number ? before.declaration : try state.revision.parse()
+    let new = Commit(state, declaration, generation)
+    last.withLock { $0 = (new, false) }
+    onCommit()
+  }
+
+  func read<Output: Sendable>(
+    isBrief: Bool,
+    _ body:
+      @escaping @Sendable (TableReader, PublishedSchema, TablesVersion) async throws(DatabaseError) -> Output
+  ) async throws(DatabaseError) -> Output {
+    let before = commit
+    return try await store.read(isBrief: isBrief) { tables throws(DatabaseError) in
+      let (commit, isOutdated) = self.last.withLock { $0 }
+      var version = commit.version
+      // SQLite has taken its snapshot by now. Unless a commit has begun meanwhile, its position is known without a query.
+      if self.store.isShared || isOutdated || commit !== before {
+        version.positions = try await tables.positions().tokens
+      }
+      return try await body(tables, commit.declaration.schema, version)
+    }
+  }
+
+  /// Brings the tables to another revision if that leaves their rows as they are. No follower may be running.
+  func adopt(_ revision: Revision, _ new: Declaration) async throws -> Bool {
+    try recordCommit(try await store.state())
+    let old = declaration
+    let change = state.change(from: old, to: new, of: revision)
+    if case .rebuild = change { return false }
+    try await store.change { tables in
+      if case .inPlace(let dropped, let created) = change {
+        for index in dropped {
+          let sql = "DROP INDEX \(DynamicSQL.quoted(index))"
+          try await tables.run(DialectSQL(sqlite: sql, postgres: sql))
+        }
+        try await tables.replaceViews(new.schema.relations)
+        for index in created { try await tables.run(index.create) }
+      }
+      for (table, filters) in old.schema.changes where new.schema.changes[table] != filters {
+        try tables.writer.setState(TablesState.Key.changes(of: table), ByteBuffer())
+      }
+      try tables.writer.setFailure(nil)
+      try tables.writer.setState(TablesState.Key.declaration, try revision.event.serializedBytes())
+    }
+    try recordCommit(try await store.state())
+    return true
+  }
+
+  /// Notes it in the tables if the log ends before them. This has to precede new appends, which would hide the loss.
+  func checkForLoss(in log: EventLog) async throws {
+    for (id, position) in state.positions where log.hasTopic(id.topic) {
+      // The end of a damaged partition is not final, since a repair may bring back its records.
+      guard let partition = try log.topic(id.topic).partitions.first(where: { $0.id == id }),
+        partition.status == .open,
+        partition.extent(.written).end.value < position
+      else { continue }
+      let loss = EventLoss.shortened(id, applied: LogOffset(position), end: partition.extent().end)
+      try await store.change { try $0.writer.setState(TablesState.Key.loss, ByteBuffer(loss.description)) }
+      return try recordCommit(try await store.state())
+    }
+  }
+}

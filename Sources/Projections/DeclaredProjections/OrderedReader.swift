@@ -1,0 +1,272 @@
+import Core
+import Log
+import Projections
+import Protobuf
+import Runtime
+
+/// A reader of all partitions of a projection, in the one order that every node and every replay follows.
+///
+/// The order is a topic of steps such as "orders-2 up to offset 37". A reader that reaches its end extends it if its node leads, and
+/// waits otherwise. Steps name absolute offsets, so reading one again after a restart does no harm.
+final class OrderedReader {
+  private typealias EventsOrdered = Varve_Declarations_V1_EventsOrdered
+  private typealias Step = (partition: PartitionID, end: Int64)
+
+  struct Piece {
+    let partition: PartitionID
+    /// Nil if the offsets have no events for readers.
+    let batch: RecordBatch?
+    let offsets: Range<Int64>
+  }
+
+  /// The limits of one merge, whose batches stay in memory until they are decoded.
+  private static let (mergedBatchesMaximum, mergedBytesMaximum) = (4096, 4 << 20)
+  /// The memory for the read buffers of all partitions.
+  private static let bufferBytes = 16 << 20
+
+  private(set) var positions: Positions
+  /// The offset of the first record of the order that may have steps left.
+  private(set) var orderOffset: Int64
+  /// The positions at which a replay ends. Such a reader never writes.
+  var limits: Positions?
+
+  private let revision: Revision
+  private let isOrderFree: Bool
+  private let log: EventLog
+  private var steps: ArraySlice<Step> = []
+  private var nextOrderOffset: Int64
+  private var queues: [PartitionID: BatchQueue] = [:]
+
+  init(
+    _ revision: Revision, isOrderFree: Bool, in log: EventLog, from positions: Positions, orderOffset: Int64
+  ) {
+    (self.revision, self.isOrderFree, self.log, self.positions) = (revision, isOrderFree, log, positions)
+    (self.orderOffset, nextOrderOffset) = (orderOffset, orderOffset)
+  }
+
+  /// The next piece, which the caller passes with `advance`; nil if there is none now.
+  ///
+  /// - Parameter mayWait: false if the caller has events already, which should not wait for a sync or for another node.
+  func peek(mayWait: Bool) async throws -> Piece? {
+    while true {
+      guard let (id, stepEnd) = steps.first else {
+        orderOffset = nextOrderOffset
+        guard try await findSteps(mayWait: mayWait) else { return nil }
+        continue
+      }
+      let (position, end) = (positions[id, default: 0], min(stepEnd, limits?[id, default: 0] ?? .max))
+      if position >= end {
+        steps.removeFirst()
+        continue
+      }
+      let queue = try queue(of: id, from: position)
+      let stable = queue.partition.lastStableOffset.value
+      // A follower may get the order before the events.
+      if stable <= position {
+        if !log.acceptsAppends || queue.partition.nextOffset.value >= end { return nil }
+        throw DeclaredProjectionError(
+          loss: "\(id) has lost the events from offset \(stable) on", in: revision.name)
+      }
+      guard let batch = try await queue.batch(at: 0) else {
+        try requireAccepted(LogOffset(position)..<LogOffset(stable), in: queue.partition)
+        return Piece(partition: id, batch: nil, offsets: position..<min(end, stable))
+      }
+      if let gap = batch.gap(from: LogOffset(position)) { try requireAccepted(gap, in: queue.partition) }
+      let isHidden = batch.header.attributes.isControl || queue.partition.isAborted(batch.header)
+      return Piece(
+        partition: id, batch: isHidden ? nil : batch,
+        offsets: position..<min(end, stable, batch.header.nextOffset))
+    }
+  }
+
+  func advance(_ partition: PartitionID, to position: Int64) {
+    positions[partition] = position
+    queues[partition]?.remove(before: position)
+  }
+
+  private func requireAccepted(_ gap: Range<LogOffset>, in partition: Partition) throws {
+    if partition.settings.cleanup.compacts
+      || gap.upperBound.value <= revision.acceptedEnds[partition.id, default: 0]
+    {
+      return
+    }
+    throw DeclaredProjectionError(loss: EventLoss.gap(partition.id, gap).description, in: revision.name)
+  }
+
+  private func queue(of id: PartitionID, from position: Int64) throws -> BatchQueue {
+    if let queue = queues[id] { return queue }
+    var options = BatchReader.Options()
+    options.controlBatches = true
+    options.blockBytes = max(4096, min(options.blockBytes, Self.bufferBytes / max(1, positions.count)))
+    let partition = try log.partition(id)
+    do throws(LogError) {
+      let queue = BatchQueue(
+        partition, try partition.subscription(from: LogOffset(position), options: options))
+      queues[id] = queue
+      return queue
+    } catch {
+      guard case .offsetOutOfRange = error else { throw error }
+      throw DeclaredProjectionError(loss: error.description, in: revision.name)
+    }
+  }
+
+  // MARK: The order
+
+  /// Returns false if there is nothing more to read now.
+  private func findSteps(mayWait: Bool) async throws -> Bool {
+    if let limits, positions.reaches(limits) { return false }
+    if !isOrderFree, try await readOrder() { return true }
+    if let limits {
+      // A free order is replayed differently on purpose, so that a verification shows handlers that depend on the order.
+      steps = limits.sorted { $0.key > $1.key }.map { ($0.key, $0.value) }[...]
+      return true
+    }
+    let ends = try revision.ends(in: log)
+    if positions.reaches(ends) { return false }
+    if isOrderFree {
+      steps = try await merge(upTo: ends)[...]
+    } else if !mayWait {
+      return false
+    } else if ends.count == 1 {
+      // One partition needs no written order, as long as its events were there before a second partition was.
+      if !log.acceptsAppends {
+        do { try await log.confirmSettings() } catch {
+          if error == .notLeader { return false }
+          throw error
+        }
+      }
+      if try revision.partitions(in: log).count == 1 { steps = ends.map { ($0.key, $0.value) }[...] }
+    } else {
+      guard log.acceptsAppends else { return false }
+      try await extendOrder(upTo: ends)
+    }
+    return true
+  }
+
+  private func readOrder() async throws -> Bool {
+    guard log.hasTopic(revision.orderTopic) || nextOrderOffset > 0 else { return false }
+    let queue = try queue(of: PartitionID(revision.orderTopic, 0), from: nextOrderOffset)
+    guard let batch = try await queue.batch(at: 0) else { return false }
+    if let gap = batch.gap(from: LogOffset(nextOrderOffset)) { try requireAccepted(gap, in: queue.partition) }
+    steps = try batch.records().flatMap { stored -> [Step] in
+      guard let event = try EventsOrdered(stored.record),
+        event.steps.allSatisfy({
+          $0.source < revision.topics.count && $0.partition < PartitionID.partitionsMaximum
+        })
+      else {
+        throw DeclaredProjectionError(
+          loss: "\(revision.orderTopic) is malformed at offset \(stored.offset)", in: revision.name)
+      }
+      return event.steps.map {
+        (PartitionID(revision.topics[Int($0.source)], Int($0.partition)), $0.endOffset)
+      }
+    }[...]
+    nextOrderOffset = batch.header.nextOffset
+    queue.remove(before: nextOrderOffset)
+    return true
+  }
+
+  private func extendOrder(upTo ends: Positions) async throws {
+    if !log.hasTopic(revision.orderTopic) { try await log.addTopic(revision.orderTopic, TopicSettings()) }
+    let order = try log.partition(PartitionID(revision.orderTopic, 0))
+    let new: [Step]
+    if nextOrderOffset == 0, revision.start.count == 1, let first = revision.start.keys.first {
+      // The topic has grown. Any node may have applied all that its first partition has.
+      try await log.partition(first).sync()
+      new = [(first, try log.partition(first).lastStableOffset.value)]
+    } else {
+      new = try await merge(upTo: ends)
+    }
+    var event = EventsOrdered()
+    event.steps = new.map { partition, end in
+      var step = EventsOrdered.Step()
+      step.source = UInt32(revision.topics.prefix { $0 != partition.topic }.count)
+      (step.partition, step.endOffset) = (UInt32(partition.index), end)
+      return step
+    }
+    do {
+      try await order.append(
+        [try event.record(of: revision.name)], AppendOptions(expectedNext: LogOffset(nextOrderOffset)))
+    } catch LogError.conflict {
+      // The tables in use and a rebuild share the order, and the other one was first.
+      try await order.sync()
+    }
+  }
+
+  /// Orders the next batches by the times of their first records.
+  private func merge(upTo ends: Positions) async throws -> [Step] {
+    var heads: [(queue: BatchQueue, index: Int, batch: RecordBatch?, end: Int64)] = []
+    for (id, end) in ends.sorted(by: { $0.key < $1.key }) where positions[id, default: 0] < end {
+      let queue = try queue(of: id, from: positions[id, default: 0])
+      let batch = try await queue.batch(at: 0)
+      heads.append((queue, 0, batch, end))
+    }
+    func time(_ index: Int) -> Int64 {
+      guard let header = heads[index].batch?.header else { return .min }
+      return header.attributes.isLogAppendTime ? header.maxTimestamp : header.baseTimestamp
+    }
+    var (merged, bytes): ([Step], Int) = ([], 0)
+    for _ in 0..<Self.mergedBatchesMaximum {
+      guard bytes < Self.mergedBytesMaximum, let oldest = heads.indices.min(by: { time($0) < time($1) })
+      else { break }
+      let head = heads[oldest]
+      let (id, end) = (head.queue.partition.id, min(head.end, head.batch?.header.nextOffset ?? .max))
+      if merged.last?.partition == id { merged.removeLast() }
+      merged.append((id, end))
+      bytes += head.batch?.bytes.count ?? 0
+      if end == head.end {
+        heads.remove(at: oldest)
+      } else {
+        let batch = try await head.queue.batch(at: head.index + 1)
+        heads[oldest] = (head.queue, head.index + 1, batch, head.end)
+      }
+    }
+    return merged
+  }
+}
+
+/// The batches of a partition that were read and not yet passed.
+private final class BatchQueue {
+  let partition: Partition
+  private var subscription: LogSubscription
+  private var batches: ArraySlice<RecordBatch> = []
+
+  init(_ partition: Partition, _ subscription: LogSubscription) {
+    (self.partition, self.subscription) = (partition, subscription)
+  }
+
+  func batch(at index: Int) async throws(LogError) -> RecordBatch? {
+    while batches.count <= index {
+      guard let batch = try await subscription.nextIfAny() else { return nil }
+      batches.append(batch)
+    }
+    return batches[batches.startIndex + index]
+  }
+
+  func remove(before offset: Int64) {
+    batches = batches.drop { $0.header.nextOffset <= offset }
+    if batches.isEmpty { batches = [] }
+  }
+}
+
+/// The ends of some partitions. Take them before reading, so that the wait afterwards misses no append.
+struct AppendWatch {
+  private let ends: [(Partition, LogOffset)]
+
+  init(_ partitions: [Partition]) { ends = partitions.map { ($0, $0.extent().end) } }
+
+  /// Returns when one of the partitions has grown, or after the timeout. Call it on `loop`.
+  func wait(on loop: EventLoop, atMost timeout: Duration) async throws(CancellationError) {
+    let condition = AsyncCondition(loop)
+    var tickets: [(Partition, UInt64)] = []
+    defer { for (partition, ticket) in tickets { partition.cancelNotification(ticket) } }
+    for (partition, end) in ends {
+      if let ticket = partition.notify(from: end, { _ = loop.post { _ in condition.wake() } }) {
+        tickets.append((partition, ticket))
+      } else if partition.extent().end > end && !Task.isCancelled {
+        return
+      }
+    }
+    if await condition.wait(until: loop.deadline(in: timeout)) == .cancelled { throw CancellationError() }
+  }
+}

@@ -1,0 +1,190 @@
+import Core
+public import Database
+import Declarations
+import Log
+public import Projections
+import Protobuf
+import Publishing
+import Runtime
+
+/// The engine's own data in the tables of a declared projection. It is committed together with the rows.
+public struct TablesState: Sendable {
+  /// The names in `varve_state`.
+  enum Key {
+    static let (declaration, order, loss) = ("declaration", "order", "loss")
+    static func changes(of table: String) -> String { "changes.\(table)" }
+  }
+
+  /// Producers choose the types, so their number needs a limit. Further ones are counted together.
+  static let typesMaximum = 1000
+  static let otherTypes = "(other types)"
+
+  public let revision: Revision
+  var positions: Positions
+  var orderOffset: Int64
+  public internal(set) var rejected: Int64
+  /// The number of unhandled events for every type that has occurred.
+  public internal(set) var types: [String: Int64]
+  public internal(set) var failure: ProjectionFailure?
+  var values: [String: String] = [:]
+
+  public var tokens: [ConsistencyToken] { positions.tokens }
+  /// Set if the log was once seen to end before the tables. New events may have hidden that since.
+  public var loss: String? { values[Key.loss] }
+
+  /// Nil if the projection's tables have not been created.
+  public static func read(from tables: TableReader) async throws(DatabaseError) -> TablesState? {
+    let rows = try await tables.rows("SELECT name, value FROM varve_state") { row throws(DatabaseError) in
+      (try row.take(String.self), try row.take(ByteBuffer.self))
+    }
+    var values = Dictionary(rows) { first, _ in first }
+    guard let bytes = values.removeValue(forKey: Key.declaration) else { return nil }
+    let revision: Revision
+    do { revision = try Revision(ProjectionDeclared(serializedBytes: bytes.readable)) } catch {
+      throw .damaged(target: "varve_state", findings: ["\(error)"])
+    }
+    let types = try await tables.rows("SELECT type, unhandled FROM varve_types") {
+      row throws(DatabaseError) in
+      (try row.take(String.self), try row.take(Int64.self))
+    }
+    let rejected = try await tables.first("SELECT count(*) FROM varve_rejects") { row throws(DatabaseError) in
+      try row.take(Int64.self)
+    }
+    let failure = try await tables.first(
+      "SELECT topic, partition, failed_offset, cause, time FROM varve_failures"
+    ) { row throws(DatabaseError) in
+      ProjectionFailure(
+        partition: try row.takePartition(), offset: LogOffset(try row.take()), cause: try row.take(),
+        time: try row.take())
+    }
+    return TablesState(
+      revision: revision, positions: try await tables.positions(),
+      orderOffset: values[Key.order].flatMap { Int64($0.utf8Text) } ?? 0, rejected: rejected ?? 0,
+      types: Dictionary(types, uniquingKeysWith: +), failure: failure, values: values.mapValues(\.utf8Text))
+  }
+
+  /// The work that brings these tables, which have the declaration `old`, to another revision.
+  func change(from old: Declaration, to new: Declaration, of target: Revision) -> DeclarationChange {
+    let change = new.change(
+      from: old, seenTypes: types[Self.otherTypes] == nil ? Set(types.keys) : nil, rejected: rejected)
+    if case .rebuild = change { return change }
+    if target.event.buildRevision > revision.number { return .rebuild(reason: "a rebuild was requested") }
+    if target.event.stopsAtUnknownTypes && !revision.event.stopsAtUnknownTypes {
+      return .rebuild(reason: "unknown types stop the projection now")
+    }
+    return change
+  }
+}
+
+extension SQLRow {
+  fileprivate mutating func takePartition() throws(DatabaseError) -> PartitionID {
+    let name = "\(try take(String.self))-\(try take(Int.self))"
+    guard let partition = PartitionID(directoryName: name) else {
+      throw .inconsistent(reason: "\(name) is not a partition")
+    }
+    return partition
+  }
+}
+
+extension TableReader {
+  func positions() async throws(DatabaseError) -> Positions {
+    let found = try await rows("SELECT topic, partition, next_offset FROM varve_positions") {
+      row throws(DatabaseError) in
+      (try row.takePartition(), try row.take(Int64.self))
+    }
+    return Positions(found, uniquingKeysWith: max)
+  }
+
+  /// The rejected events of a declared projection from a position on, by topic, partition and offset.
+  public func rejectedEvents(from start: ConsistencyToken?, limit: Int) async throws(DatabaseError)
+    -> [RejectedEvent]
+  {
+    try await rows(
+      """
+      SELECT topic, partition, event_offset, type, cause FROM varve_rejects
+      WHERE (topic, partition, event_offset) >= (?1, ?2, ?3) ORDER BY topic, partition, event_offset LIMIT ?4
+      """, start?.partition.topic.text ?? "", start?.partition.index ?? 0, start?.next.value ?? 0, limit
+    ) { row throws(DatabaseError) in
+      RejectedEvent(
+        partition: try row.takePartition(), offset: try row.take(), type: try row.take(),
+        cause: try row.take())
+    }
+  }
+}
+
+extension TableWriter {
+  func setState(_ name: String, _ value: ByteBuffer) throws(DatabaseError) {
+    try write(
+      "INSERT INTO varve_state (name, value) VALUES (?1, ?2) ON CONFLICT (name) DO UPDATE SET value = excluded.value",
+      name, value)
+  }
+
+  func setPositions(_ positions: Positions) throws(DatabaseError) {
+    for (partition, next) in positions {
+      try write(
+        """
+        INSERT INTO varve_positions (topic, partition, next_offset) VALUES (?1, ?2, ?3)
+        ON CONFLICT (topic, partition) DO UPDATE SET next_offset = excluded.next_offset
+        """, partition.topic.text, partition.index, next)
+    }
+  }
+
+  func add(_ event: RejectedEvent) throws(DatabaseError) {
+    try write(
+      "INSERT INTO varve_rejects (topic, partition, event_offset, type, cause) VALUES (?1, ?2, ?3, ?4, ?5)",
+      event.partition.topic.text, event.partition.index, event.offset, event.type, event.cause)
+  }
+
+  func setUnhandled(_ count: Int64, ofType type: String) throws(DatabaseError) {
+    try write(
+      "INSERT INTO varve_types (type, unhandled) VALUES (?1, ?2) ON CONFLICT (type) DO UPDATE SET unhandled = excluded.unhandled",
+      type, count)
+  }
+
+  func setFailure(_ failure: ProjectionFailure?) throws(DatabaseError) {
+    try write("DELETE FROM varve_failures")
+    if let failure { try EngineTables.recordFailure(failure, self) }
+  }
+}
+
+extension Tables {
+  func create(_ declaration: Declaration) async throws(DatabaseError) {
+    for definition in declaration.tables + declaration.indexes { try await run(definition.create) }
+    try await replaceViews(declaration.schema.relations)
+  }
+}
+
+extension Store {
+  /// Runs a write transaction from any thread.
+  func change<Output: Sendable>(_ body: @escaping @Sendable (Tables) async throws -> Output) async throws
+    -> Output
+  {
+    try await loop.run { [self] in try await write(orThrow: { $0 as any Error }, body) }
+  }
+
+  /// Reads the state with the writing connection, for which the queries of clients do not compete.
+  func state() async throws -> TablesState {
+    guard let state = try await change({ try await TablesState.read(from: $0.reader) }) else {
+      throw DatabaseError.damaged(target: "varve_state", findings: ["the declaration is missing"])
+    }
+    return state
+  }
+
+  /// Migrates the engine's tables, and creates those of a revision in a store that has none.
+  func prepare(creating revision: Revision?) async throws {
+    do throws(MigrationError) {
+      _ = try await loop.run { [self] () throws(MigrationError) in
+        try await migrate([EngineTables.schema, Schema("declared", DeclaredMigrations.migrations)])
+      }
+    } catch {
+      throw EngineError.migration(error)
+    }
+    guard let revision else { return }
+    try await change { tables in
+      guard try await TablesState.read(from: tables.reader) == nil else { return }
+      try await tables.create(try revision.parse())
+      try tables.writer.setPositions(revision.start)
+      try tables.writer.setState(TablesState.Key.declaration, try revision.event.serializedBytes())
+    }
+  }
+}
