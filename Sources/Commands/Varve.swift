@@ -48,6 +48,7 @@ package enum Varve {
       BridgeCommands.node,
       CaptureCommands.node,
       BangumiCommands.node,
+      .command(QueryCommand.self),
       .command(ReplayCommand.self),
       ProjectionCommands.node,
       ClusterCommands.node,

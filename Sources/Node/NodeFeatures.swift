@@ -28,6 +28,8 @@ extension Features {
     FilesAPIFeature.self,
     MountsFeature.self,
     FilesHTTPFeature.self,
+    QueriesFeature.self,
+    TablesHTTPFeature.self,
     GRPCFeature.self,
     KafkaFeature.self,
     BridgesFeature.self,

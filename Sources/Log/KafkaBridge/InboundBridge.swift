@@ -220,7 +220,9 @@ struct InboundBridge {
 
   private func localTopic(for listing: KafkaAdministrator.TopicListing) async throws(BridgeError) -> Topic {
     let text = configuration.topics.target(of: listing.name)
-    if configuration.reserved.contains(topic: text) { throw .domainTopic(text) }
+    if configuration.reserved.contains(topic: text) || log.changeSources(of: text) != nil {
+      throw .domainTopic(text)
+    }
     let name = try await local { () throws(LogError) in try TopicName(text) }
     let existing = log.topics.first { $0.name == name }
     if let existing, !configuration.copiesSettings, existing.partitions.count >= listing.partitions {

@@ -131,10 +131,12 @@ extension NodeConfiguration {
   fileprivate func exposures(hasTokens: Bool) -> [Exposure] {
     let anonymous = "clients on the network can delete topics without a token"
     let plain = "clients on the network send their credentials without TLS"
+    let tables = projections.http.listener
     let ports = [
       (kafka.anonymousPermission(access) >= .manage, kafka.addresses, anonymous, "kafka.anonymous"),
       (access.anonymous >= .manage, grpc.addresses, anonymous, "access.anonymous"),
       (hasTokens && !grpc.tls.isEnabled, grpc.addresses, plain, "grpc.tls"),
+      (hasTokens && !tables.tls.isEnabled, tables.addresses, plain, "projections.http.tls"),
       (!files.http.tls.isEnabled, files.http.addresses, plain, "files.http.tls"),
     ]
     return ports.compactMap { isExposed, addresses, message, setting in

@@ -144,8 +144,9 @@ private struct NoTopic: Error {}
 extension NodeCall {
   fileprivate func grantor(_ principals: Principals) -> Grantor {
     guard let rights = caller.rights else { return Grantor(owner: caller.name) }
-    return Grantor(
-      rights.principal ?? Principal(.none, name: caller.name), reserved: principals.rules.reserved)
+    var own = rights.principal ?? Principal(.none, name: caller.name)
+    own.projections = effectiveProjectionGrants
+    return Grantor(own, reserved: principals.rules.reserved)
   }
 
   /// The principals of the configuration and of the key files.

@@ -26,6 +26,7 @@ package struct ProjectionsConfiguration: ConfigurationSection {
   var unknownTypes = UnknownTypes.count
   var required: [String] = []
   package var descriptors: [String] = []
+  package var http = TablesHTTPConfiguration()
   package var store = Store.sqlite
   package var postgres = PostgresConfiguration()
 
@@ -67,6 +68,8 @@ package struct ProjectionsConfiguration: ConfigurationSection {
       "required", \.required, of: .string(bytes: 1...ProjectionName.bytesMaximum), count: 0...100,
       "Declared projections without which the node is not ready.")
     section.section("postgres", \.postgres, "The PostgreSQL database for read models.")
+    section.section(
+      "http", \.http, "The HTTP port for reading and following tables. Without an address it is off.")
     section.constraint(
       "read models in PostgreSQL need a connection string", \.store, \.postgres.connection
     ) { $0.store != .postgres || $0.postgres.connection != nil }

@@ -89,6 +89,7 @@ let allTargets: [FuzzTarget] = [
   tlsPreSharedKeyFileFuzz,
   tlsServerFuzz,
   sqlFuzz,
+  tablesRequestFuzz,
   tomlFuzz,
   trialAccountsFuzz,
   ucanFuzz,

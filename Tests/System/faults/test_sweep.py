@@ -21,6 +21,7 @@ from .sweep_grpc import Files, Log, Volumes
 from .sweep_http import Needles, WebDAV
 from .sweep_kafka import Kafka
 from .sweep_sync import Sync
+from .sweep_tables import Tables
 
 on_one_node = pytest.mark.xdist_group("sweep")
 
@@ -37,7 +38,9 @@ def has_ended(process, port):
 
 class SweptNode(FilesNode):
     def __init__(self, folder, issuer):
-        self.ports = {name: free_port() for name in ("kafka", "grpc", "files.http", "sync.http", "bangumi.http")}
+        self.ports = {
+            name: free_port() for name in ("kafka", "grpc", "files.http", "sync.http", "bangumi.http", "projections.http")
+        }
         settings = {f"{name}.listen": f"127.0.0.1:{port}" for name, port in self.ports.items()}
         settings |= {
             "access.anonymous": "manage",
@@ -79,6 +82,7 @@ GATEWAYS = {
     "files": lambda node, _: Files(node, "alice", UID),
     "files-admin": lambda node, _: Files(node, "local", 0),
     "webdav": lambda node, _: WebDAV(node.ports["files.http"], "local", node.key("local")),
+    "tables": lambda node, _: Tables(node),
     "sync": lambda node, _: Sync(node.ports["sync.http"], node.issuer),
 }
 

@@ -1,0 +1,152 @@
+import Database
+import Disk
+import HTTP
+import Log
+import Observability
+import Projections
+import Publishing
+import Runtime
+
+/// The tables of past moments. They are built on request, one at a time, and kept for a while in SQLite files.
+final class Moments: Sendable {
+  struct Tables: Sendable {
+    let store: ReadOnlyStore
+    let schema: PublishedSchema
+    let version: TablesVersion
+  }
+
+  private struct Key: Hashable {
+    let projection: ProjectionName
+    let build: String
+    let end: ReplayEnd
+  }
+
+  private struct Entry {
+    let key: Key
+    var lastUse: MonotonicInstant
+    var progress: ReplayProgress?
+    var outcome: Result<Tables, any Error>?
+  }
+
+  private struct State {
+    var serial = 0
+    var entries: [Int: Entry] = [:]
+    /// A task outlasts its entry while it removes the files.
+    var tasks: [Int: Task<Void, Never>] = [:]
+    var isStopped = false
+  }
+
+  private static let countMaximum = 4
+  private static let lifetime = Duration.seconds(3600)
+  /// Long enough for a client that polls to learn of the failure.
+  private static let failureLifetime = Duration.seconds(5)
+  private static let pollInterval = Duration.milliseconds(20)
+
+  private let directory: FilePath
+  private let loop: EventLoop
+  private let logger: Logger
+  private let state = LockedValue(State())
+  private let builds = AsyncSemaphore(permits: 1)
+
+  init(in directory: FilePath, on loop: EventLoop, logger: Logger) {
+    (self.directory, self.loop, self.logger) = (directory, loop, logger)
+  }
+
+  /// Returns the tables of a moment, or throws the progress if they are not built within `wait`.
+  func tables(
+    of projection: any PublishedTables, _ current: TablesVersion, asOf end: ReplayEnd, wait: Duration
+  )
+    async throws -> Tables
+  {
+    switch end {
+    case .time(let time) where time > loop.time.wall.milliseconds:
+      throw TablesError.invalid("_as_of is in the future")
+    case .positions(let positions):
+      if let other = positions.keys.first(where: { !projection.topics.contains($0.topic) }) {
+        throw TablesError.invalid(
+          "_as_of names the topic \(other.topic), which \(projection.name) does not read")
+      }
+    default: break
+    }
+    let key = Key(projection: projection.name, build: current.build, end: end)
+    let deadline = loop.time.monotonic.advanced(by: wait)
+    while true {
+      let entry = try use(key, of: projection)
+      if let outcome = entry.outcome { return try outcome.get() }
+      guard loop.time.monotonic < deadline else {
+        let progress = entry.progress.map { ": \($0.done) of \($0.done + $0.left) events" } ?? ""
+        throw TablesError(
+          202, "building", "the tables of that moment are being built\(progress)", hint: "repeat the request")
+      }
+      try await loop.time.sleep(for: Self.pollInterval)
+    }
+  }
+
+  func stop() async {
+    let tasks = state.withLock { state in
+      state.isStopped = true
+      return Array(state.tasks.values)
+    }
+    for task in tasks { task.cancel() }
+    for task in tasks { await task.value }
+  }
+
+  /// Finds the entry of a moment, or begins to build it in place of the least recently used one.
+  private func use(_ key: Key, of projection: any PublishedTables) throws -> Entry {
+    let now = loop.time.monotonic
+    return try state.withLock { state in
+      if state.isStopped { throw DatabaseError.closed }
+      if let (serial, entry) = state.entries.first(where: { $0.value.key == key }) {
+        state.entries[serial]?.lastUse = now
+        return entry
+      }
+      if state.entries.count >= Self.countMaximum {
+        let built = state.entries.filter { $0.value.outcome != nil }
+        guard let oldest = built.min(by: { $0.value.lastUse < $1.value.lastUse })?.key else {
+          throw TablesError.busy("the tables of \(Self.countMaximum) other moments are being built")
+        }
+        state.entries[oldest] = nil
+        state.tasks[oldest]?.cancel()
+      }
+      state.serial += 1
+      let (serial, entry) = (state.serial, Entry(key: key, lastUse: now))
+      state.entries[serial] = entry
+      state.tasks[serial] = loop.spawn { await self.keep(key, of: projection, serial: serial) }
+      return entry
+    }
+  }
+
+  /// The life of one moment, from its build to the removal of its files.
+  private func keep(_ key: Key, of projection: any PublishedTables, serial: Int) async {
+    let folder = directory / "moment-\(serial)"
+    let files = AsyncFileSystem(LocalFileSystem(), pool: loop.pool, whenFull: .wait)
+    let outcome = await Result<Tables, any Error> { () async throws in
+      try await builds.acquire()
+      defer { builds.release() }
+      try await files.createDirectories(folder)
+      let file = (folder / "tables.sqlite").string
+      let (schema, positions) = try await projection.build(asOf: key.end, into: file) { progress in
+        self.state.withLock { $0.entries[serial]?.progress = progress }
+      }
+      return Tables(
+        store: try await ReadOnlyStore(sqlite: file, pool: loop.pool), schema: schema,
+        version: TablesVersion(build: "\(key.build) as of \(key.end)", positions: positions))
+    }
+    state.withLock { $0.entries[serial]?.outcome = outcome }
+    let store = try? outcome.get().store
+    // Cancellation only ends the wait.
+    try? await loop.sleep(for: store == nil ? Self.failureLifetime : Self.lifetime)
+    state.withLock { $0.entries[serial] = nil }
+    do {
+      try await loop.runUncancelled {
+        try await store?.close()
+        try await files.perform(.remove, folder) { files throws(FileError) in
+          if try files.exists(folder) { try files.removeTree(folder) }
+        }
+      }
+    } catch {
+      logger.warning("removing the tables of a moment failed", ["cause": .error(error)])
+    }
+    state.withLock { $0.tasks[serial] = nil }
+  }
+}

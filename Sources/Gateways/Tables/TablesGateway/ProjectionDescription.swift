@@ -1,0 +1,187 @@
+import Core
+import Database
+import EventFields
+import HTTP
+import HTTPServer
+import JSON
+import Log
+import Publishing
+
+extension VisibleProjection {
+  /// The tables and queries as JSON.
+  var description: JSONValue {
+    let tables = relations(with: .tables).map { relation -> JSONValue in
+      let changes: JSONValue? = schema.changes[relation.name].map {
+        [
+          "topic": .string("\(TopicName.changesPrefix)\(name).\(relation.name)"),
+          "filters": JSONValue(relation.key + $0),
+        ]
+      }
+      return [
+        "name": .string(relation.name), "summary": .string(relation.summary), "key": JSONValue(relation.key),
+        "columns": .array(relation.columns.map(\.json)), "changes": changes ?? .null,
+      ]
+    }
+    let queries = queries.map { query -> JSONValue in
+      let parameters = query.signature.fields.map { field -> JSONValue in
+        [
+          "name": .string(field.path.description), "type": .string(field.type.description),
+          "required": .bool(field.isRequired),
+        ]
+      }
+      return [
+        "name": .string(query.name), "parameters": .array(parameters),
+        "columns": .array(query.statement.columns.map(\.json)),
+      ]
+    }
+    return ["name": .string(name), "tables": .array(tables), "queries": .array(queries)]
+  }
+
+  var openAPIDocument: ByteBuffer {
+    var routes: [OpenAPIDocument.Route] = []
+    func add(_ method: HTTPMethod, _ path: String, _ operation: Operation) {
+      var operation = operation.secured(by: .bearer("token", "The token of a principal."))
+      for status: HTTPStatus in [400, 401, 403, 404, 422, 429, 503] {
+        operation = operation.responds(status, status.reason.description, .json(.failure))
+      }
+      routes.append((method, RoutePattern("/projections/\(name)/\(path)"), operation))
+    }
+    let tables = relations(with: .tables)
+    for table in tables {
+      // The name of a captured table may have any characters.
+      let (id, row) = (
+        PercentEncoding.encode(table.name), OpenAPISchema.row(table.columns).titled(table.name)
+      )
+      add(
+        .get, "tables/\(id)",
+        Operation("list_\(id)", summary: "List rows of \(table.name).").filtering(table).paged(row))
+      if table.key.isEmpty { continue }
+      add(
+        .get, "tables/\(id)/{key}",
+        Operation("get_\(id)", summary: "Get one row of \(table.name).")
+          .path("key", "The values of \(table.key.joined(separator: ", ")).", .array(of: .string()))
+          .returning([.required("row", row)]))
+    }
+    for query in queries {
+      let id = PercentEncoding.encode(query.name)
+      let operation = query.signature.fields.reduce(
+        Operation("query_\(id)", summary: "Run the query \(query.name).")
+      ) {
+        $0.parameter($1.path.description, in: .query, .argument($1.type), isRequired: $1.isRequired)
+      }
+      add(.get, "queries/\(id)", operation.paged(.row(query.statement.columns)))
+    }
+    if !relations(with: .sql).isEmpty {
+      let body = OpenAPISchema.object([
+        .required("sql", .string()), .optional("parameters", .dictionary(of: .any)),
+      ])
+      add(.post, "sql", Operation("sql", summary: "Run one select.").accepts(.json(body)).paged(.object([])))
+    }
+    let followed = tables.map(\.name).filter { schema.changes[$0] != nil }
+    if !followed.isEmpty {
+      add(
+        .get, "changes",
+        Operation("changes", summary: "Follow the changes of a table.")
+          .parameter("table", in: .query, .oneOf(followed), isRequired: true)
+          .parameter(
+            "filters", in: .query, .dictionary(of: .string()), "Values of the key and of the `by` columns."
+          )
+          .parameter("_from", in: .query, .string(), "`start`, `now`, or the ID of an event.")
+          .parameter("Last-Event-ID", in: .header, .string())
+          .responds(200, "Server-sent events.", OperationContent(ChangeStream.mediaType)))
+    }
+    return OpenAPIDocument(routes, OpenAPIInformation(title: "The tables of \(name)", version: "1")).json
+  }
+}
+
+extension Operation {
+  fileprivate func filtering(_ table: Relation) -> Operation {
+    var operation = parameter("_select", in: .query, .string(), "Columns, separated by commas.")
+      .parameter(
+        "_order", in: .query, .string(), "Columns, separated by commas; `-name` sorts in descending order.")
+    for column in table.columns {
+      for suffix in [column.name.hasPrefix("_") ? ".eq" : "", ".ne", ".lt", ".lte", ".gt", ".gte"] {
+        operation = operation.parameter(column.name + suffix, in: .query, .value(column.type))
+      }
+      operation = operation.parameter(
+        "\(column.name).in", in: .query, .string(), "Values, separated by commas.")
+      if column.isNullable { operation = operation.parameter("\(column.name).null", in: .query, .boolean()) }
+    }
+    return operation
+  }
+
+  fileprivate func paged(_ row: OpenAPISchema) -> Operation {
+    parameter(
+      "_limit", in: .query, .integer(minimum: 1),
+      "The number of rows; a page has at most \(RowsRequest.pageRowsMaximum)."
+    )
+    .parameter("_cursor", in: .query, .string(), "`next` of the previous page.")
+    .returning([.required("rows", .array(of: row)), .required("next", .string().nullable)])
+  }
+
+  fileprivate func returning(_ members: [OpenAPISchema.Property]) -> Operation {
+    parameter("_after", in: .query, .string(), "Positions that the tables must have reached.")
+      .parameter("_as_of", in: .query, .string(), "A past time, or positions.")
+      .parameter("_wait", in: .query, .string(), "The time to wait for `_after` or `_as_of`, such as `5s`.")
+      .responds(
+        200, "The result.", fields: [.required("Varve-Position", .string())],
+        .json(.object(members + [.required("position", .array(of: .string()))])),
+        OperationContent(RowFormat.ndjson.mediaType), OperationContent(RowFormat.csv.mediaType)
+      )
+      .responds(202, "The tables of `_as_of` are being built.", .json(.failure))
+  }
+}
+
+extension OpenAPISchema {
+  fileprivate static let failure = named(
+    "Failure",
+    .object([
+      .required(
+        "error",
+        .object([
+          .required("code", .string()), .required("message", .string()),
+          .required("hint", .string().nullable),
+        ]))
+    ]))
+
+  fileprivate static func value(_ type: ColumnType) -> OpenAPISchema {
+    switch type {
+    case .integer: .integer()
+    case .real: .number()
+    case .text: .string()
+    case .blob: .string(format: "byte")
+    }
+  }
+
+  fileprivate static func argument(_ type: FieldType) -> OpenAPISchema {
+    switch type {
+    case .boolean: .boolean()
+    case .decimal: .string(format: "decimal")
+    case .time: .string(format: "date-time")
+    case .date: .string(format: "date")
+    default: .value(type.columnType)
+    }
+  }
+
+  fileprivate static func row(_ columns: [Relation.Column]) -> OpenAPISchema {
+    .object(
+      columns.map {
+        .required(
+          $0.name, $0.isNullable ? value($0.type).nullable : value($0.type),
+          $0.summary.isEmpty ? nil : $0.summary)
+      })
+  }
+}
+
+extension Relation.Column {
+  fileprivate var json: JSONValue {
+    [
+      "name": .string(name), "type": .string(type.rawValue), "nullable": .bool(isNullable),
+      "summary": .string(summary),
+    ]
+  }
+}
+
+extension JSONValue {
+  init(_ strings: [String]) { self = .array(strings.map { .string($0) }) }
+}

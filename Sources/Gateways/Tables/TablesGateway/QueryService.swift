@@ -1,0 +1,350 @@
+import Core
+import Database
+public import Disk
+import EventFields
+import HTTP
+public import JSON
+import Log
+public import Observability
+import Projections
+public import Publishing
+public import Runtime
+import SQLSubset
+
+/// Runs requests for rows on the published projections, for the HTTP port and for `varve query`.
+public final class QueryService: Sendable {
+  public struct Limits: Sendable {
+    /// Lookups by key are not counted.
+    public var requestsMaximum = 256
+    public var streamsMaximum = 20_000
+    public var queryTimeout = Duration.seconds(5)
+    public var exportTimeout = Duration.seconds(60)
+    /// The disk space of all exports together.
+    public var exportBytesMaximum = 2 << 30
+
+    public init() {}
+  }
+
+  /// A result, whose body is the content of `file` followed by `bytes`.
+  struct Rows: Sendable {
+    let version: TablesVersion
+    let positions: [String]
+    let count: Int
+    let file: ExportFile?
+    let bytes: ByteBuffer
+    let memory: MemoryBudget.Reservation?
+  }
+
+  private struct Plan: Sendable {
+    let statement: CheckedStatement
+    var values: [SQLValue]
+    let columns: [Relation.Column]
+    let paging: Paging
+  }
+
+  private struct StatementKey: Hashable {
+    let projection, build: String
+    /// The SQL of a selection, or the name of the table for a plain lookup by key.
+    let text: String
+    let isLookup: Bool
+  }
+
+  /// The number of times that a request is planned, if the schema keeps changing before its query begins.
+  private static let attemptsMaximum = 3
+
+  let limits: Limits
+  /// The memory of responses and of streams that catch up.
+  let memory = MemoryBudget(bytesMaximum: 256 << 20)
+  private let requests: MemoryBudget
+  private let exportSpace: MemoryBudget
+  private let catalogues: [any TablesCatalogue]
+  private let directory: FilePath
+  private let pool: BlockingPool
+  private let moments: Moments
+  private let statements = LockedValue(BoundedCache<StatementKey, CheckedStatement>(capacity: 512))
+  /// Keeps large statements from occupying all threads of the pool.
+  private let computations = AsyncSemaphore(permits: 2)
+
+  /// - Parameter directory: for exports and moments. It is created when it is needed.
+  public init(
+    _ catalogues: [any TablesCatalogue], limits: Limits, directory: FilePath, on loop: EventLoop,
+    logger: Logger
+  ) {
+    (self.catalogues, self.limits, self.directory, pool) = (catalogues, limits, directory, loop.pool)
+    requests = MemoryBudget(bytesMaximum: limits.requestsMaximum, uncountedBytes: 0)
+    exportSpace = MemoryBudget(bytesMaximum: limits.exportBytesMaximum)
+    moments = Moments(in: directory, on: loop, logger: logger)
+  }
+
+  /// Ends the builds of moments, and removes their files.
+  public func stop() async { await moments.stop() }
+
+  // MARK: Projections
+
+  /// The projections of which the client may read anything, sorted by name.
+  public func projections(for client: TablesClient) -> [any PublishedTables] {
+    catalogues.flatMap(\.all).filter { !VisibleProjection($0, to: client).isHidden }.sorted {
+      $0.name < $1.name
+    }
+  }
+
+  func projection(_ name: String, for client: TablesClient) throws(TablesError) -> any PublishedTables {
+    if let valid = ProjectionName(name) {
+      for catalogue in catalogues {
+        if let tables = catalogue.tables(named: valid) { return tables }
+      }
+    }
+    throw .unknown("projection", name, among: projections(for: client).map(\.name.text))
+  }
+
+  func visible(_ name: String, to client: TablesClient) throws(TablesError) -> VisibleProjection {
+    let visible = VisibleProjection(try projection(name, for: client), to: client)
+    if visible.isHidden { throw client.denial(of: .tables, on: name) }
+    return visible
+  }
+
+  /// The tables and queries of a projection that the client may use.
+  public func describe(_ name: String, to client: TablesClient) throws(TablesError) -> JSONValue {
+    try visible(name, to: client).description
+  }
+
+  /// Finds a table or, if there is none of that name, a query.
+  public func source(named member: String, in name: String, for client: TablesClient) throws(TablesError)
+    -> RowsRequest.Source
+  {
+    let projection = try visible(name, to: client)
+    let (tables, queries) = (projection.relations(with: .tables).map(\.name), projection.queries.map(\.name))
+    if tables.contains(member) { return .table(member) }
+    if queries.contains(member) { return .query(member) }
+    try projection.require(.tables, member)
+    throw .unknown("table", member, among: tables + queries)
+  }
+
+  // MARK: Rows
+
+  /// Returns a page, in the form that the HTTP port sends.
+  public func page(_ request: RowsRequest, of name: String, for client: TablesClient) async throws
+    -> JSONValue
+  {
+    if request.isExport { throw TablesError.invalid("_format applies only to the HTTP port of the tables") }
+    guard let page = try await rows(request, of: name, for: client, unless: { _ in false })?.bytes else {
+      preconditionFailure("a request without a condition has a result")
+    }
+    return try JSONValue(parsing: page.readable)
+  }
+
+  /// Returns nil without running a query if the client has the result for the version of the tables.
+  func rows(
+    _ request: RowsRequest, of name: String, for client: TablesClient, unless isKnown: (TablesVersion) -> Bool
+  )
+    async throws -> Rows?
+  {
+    let tables = try projection(name, for: client)
+    if !request.after.isEmpty || request.moment != nil {
+      try VisibleProjection(tables, to: client).requireRight(to: request)
+    }
+    for _ in 0..<Self.attemptsMaximum {
+      let current = try await tables.version(atLeast: request.after, timeout: request.wait)
+      var moment: Moments.Tables?
+      if let end = request.moment {
+        moment = try await moments.tables(of: tables, current, asOf: end, wait: request.wait)
+      }
+      let place = request.isLookup ? nil : MemoryBudget.Reservation(requests, user: client.account)
+      if place?.tryResize(to: 1) == false { throw TablesError.busy("too many queries are running") }
+      defer { place?.resize(to: 0) }
+
+      let version = moment?.version ?? current
+      let plan = try await plan(
+        request, VisibleProjection(tables, schema: moment?.schema, to: client), build: version.build)
+      if isKnown(version) { return nil }
+      let outcome = try await read(tables, moment, isBrief: request.isLookup) {
+        reader, found in
+        // The plan and the rights were checked for one schema.
+        found.build == version.build
+          ? try await self.run(plan, request, on: reader, at: found, account: client.account) : nil
+      }
+      if case .failure(DatabaseError.exceeded(.time(let limit))) = outcome {
+        let scans = try await read(tables, moment, isBrief: false) { reader, _ in
+          try await reader.fullScans(of: plan.statement)
+        }
+        throw TablesError.tooSlow(limit, scanning: try scans.get())
+      }
+      if let rows = try outcome.get() { return rows }
+    }
+    throw TablesError(503, "unavailable", "the schema of \(name) is changing", hint: "try again")
+  }
+
+  /// Runs `body` on a snapshot of the tables in use, or of a moment.
+  private func read<Output: Sendable>(
+    _ tables: any PublishedTables, _ moment: Moments.Tables?, isBrief: Bool,
+    _ body: @escaping @Sendable (TableReader, TablesVersion) async throws -> Output
+  ) async throws -> Result<Output, any Error> {
+    // An error of the database has to leave the closure, so that its transaction is rolled back.
+    @Sendable func attempt(_ reader: TableReader, _ version: TablesVersion) async throws(DatabaseError)
+      -> Result<Output, any Error>
+    {
+      do { return .success(try await body(reader, version)) } catch {
+        if let error = error as? DatabaseError { throw error }
+        return .failure(error)
+      }
+    }
+    do {
+      if let moment {
+        return try await moment.store.read { reader throws(DatabaseError) in
+          try await attempt(reader, moment.version)
+        }
+      }
+      return try await tables.read(isBrief: isBrief) { reader, _, version throws(DatabaseError) in
+        try await attempt(reader, version)
+      }
+    } catch QueryError.database(let error), let error as DatabaseError {
+      return .failure(error)
+    }
+  }
+
+  private func run(
+    _ plan: Plan, _ request: RowsRequest, on reader: TableReader, at version: TablesVersion, account: String?
+  )
+    async throws -> Rows
+  {
+    var encoder = RowEncoder(request, columns: plan.columns, paging: plan.paging)
+    var (file, held, failure): (ExportFile?, MemoryBudget.Reservation?, (any Error)?)
+    let timeout = request.isExport ? limits.exportTimeout : limits.queryTimeout
+    try await reader.stream(plan.statement, plan.values, timeout: timeout) { rows in
+      let wantsMore = encoder.append(rows)
+      do {
+        if request.isExport && encoder.output.count >= ExportFile.blockBytes {
+          if file == nil {
+            file = try await ExportFile(
+              in: directory, space: MemoryBudget.Reservation(exportSpace, user: account), pool: pool)
+          }
+          try await file?.append(encoder.output)
+          encoder.output.clear()
+        }
+        if encoder.output.count > MemoryBudget.smallMessageBytes {
+          held = held ?? MemoryBudget.Reservation(memory, user: account)
+          if held?.tryResize(to: encoder.output.count) == false {
+            throw TablesError.outOfMemory
+          }
+        }
+      } catch {
+        failure = error
+      }
+      return wantsMore && failure == nil
+    }
+    if let failure { throw failure }
+    let positions = version.positions.map(\.description)
+    encoder.finish(at: positions)
+    return Rows(
+      version: version, positions: positions, count: encoder.count, file: file, bytes: encoder.output,
+      memory: held)
+  }
+
+  // MARK: Plans
+
+  private func plan(_ request: RowsRequest, _ projection: VisibleProjection, build: String) async throws
+    -> Plan
+  {
+    let statement: CheckedStatement
+    var values: [String: SQLValue] = [:]
+    switch request.source {
+    case .table(let table), .row(let table, _):
+      return try await plan(request, from: projection.relation(table), in: projection.name, build: build)
+    case .query(let name):
+      let query = try projection.query(name)
+      let arguments = try Dictionary(request.arguments.map { ($0.name, $0.value) }) { _, _ in
+        throw TablesError.invalid("a parameter of a query can be given only once")
+      }
+      (statement, values) = (query.statement, try query.signature.values(of: arguments))
+      values["_caller"] = projection.client.name.map { .text($0) }
+      if values["_caller"] == nil && statement.parameters.contains(where: { $0.name == "_caller" }) {
+        throw TablesError(
+          401, "unauthenticated", "the query \(name) depends on its caller, so it needs a token")
+      }
+    case .sql(let text, let arguments):
+      try projection.requireRight(to: request)
+      var parameters: [Relation.Column] = []
+      for argument in arguments.members {
+        let (parameter, value) = try Self.parameter(argument)
+        guard values.updateValue(value, forKey: argument.key) == nil else {
+          throw TablesError.invalid("a parameter of a query can be given only once")
+        }
+        parameters.append(parameter)
+      }
+      statement = try await check(text, parameters, against: projection.relations(with: .sql))
+    }
+    return Plan(
+      statement: statement, values: statement.parameters.map { values[$0.name] ?? .null },
+      columns: statement.columns,
+      paging: try Paging(countedFrom: request.cursor))
+  }
+
+  private func plan(_ request: RowsRequest, from relation: Relation, in projection: String, build: String)
+    async throws -> Plan
+  {
+    func statement(_ text: String, isLookup: Bool, _ selection: () throws -> Selection) async throws
+      -> CheckedStatement
+    {
+      let key = StatementKey(projection: projection, build: build, text: text, isLookup: isLookup)
+      if let known = statements.withLock({ $0[key] }) { return known }
+      let selection = try selection()
+      let checked = try await check(selection.sql, selection.parameters, against: [relation])
+      statements.withLock { $0[key] = checked }
+      return checked
+    }
+    // The most frequent request needs no SQL to be written.
+    if case .row(_, let key) = request.source, request.isPlain {
+      let values = try zip(relation.keyColumns(for: key), key).map { try $0.value(of: $1) }
+      let lookup = try await statement(relation.name, isLookup: true) {
+        try Selection(request, from: relation)
+      }
+      return Plan(
+        statement: lookup, values: Selection.arrange(values, for: lookup), columns: relation.columns,
+        paging: .counted(from: 0))
+    }
+    let selection = try Selection(request, from: relation)
+    let checked = try await statement(selection.sql, isLookup: false) { selection }
+    return Plan(
+      statement: checked, values: Selection.arrange(selection.values, for: checked),
+      columns: selection.columns, paging: selection.paging)
+  }
+
+  /// A parameter of a client's SQL has the type of its JSON value.
+  private static func parameter(_ argument: JSONObject.Member) throws(TablesError) -> (
+    Relation.Column, SQLValue
+  ) {
+    let (type, text): (ColumnType, String)
+    switch argument.value {
+    case .null: return (Relation.Column(argument.key, .text, isNullable: true), .null)
+    case .string(let string): (type, text) = (.text, string)
+    case .bool(let flag): (type, text) = (.integer, flag ? "1" : "0")
+    case .number(let number): (type, text) = (number.decimal.isIntegerLiteral ? .integer : .real, number.text)
+    case .array, .object:
+      throw .invalid(
+        "the parameter \(Quoting.quoted(argument.key)) must be a string, a number, a Boolean or null")
+    }
+    let column = Relation.Column(argument.key, type)
+    return (column, try column.value(of: text))
+  }
+
+  /// Runs work that would delay an event loop.
+  func compute<Output: Sendable>(_ work: @escaping @Sendable () throws -> Output) async throws -> Output {
+    try await computations.acquire()
+    defer { computations.release() }
+    return try await pool.perform(whenFull: .wait, refusal: { $0 as any Error }, work)
+  }
+
+  private func check(_ sql: String, _ parameters: [Relation.Column], against relations: [Relation])
+    async throws -> CheckedStatement
+  {
+    try await compute {
+      do throws(SourceError) { return try SQLChecker(relations).query(sql, parameters: parameters) } catch {
+        let lines = sql.utf8.prefix(max(error.offset, 0)).split(
+          separator: 0x0a, omittingEmptySubsequences: false)
+        let column = lines.last.map { String(decoding: $0, as: UTF8.self).count } ?? 0
+        throw TablesError(
+          400, "invalid_sql", "line \(lines.count), column \(column + 1): \(error.message)", hint: error.hint)
+      }
+    }
+  }
+}

@@ -1,0 +1,294 @@
+import Core
+import Disk
+public import HTTP
+public import HTTPServer
+import JSON
+public import Log
+public import Observability
+import Projections
+import Publishing
+import Runtime
+
+/// The HTTP port of the tables: docs/reference/protocols/tables-http.md.
+public final class TablesHandler: HTTPHandler {
+  /// Returns the rights of a token, or of a client without one; nil if the token is unknown.
+  public typealias Authenticator = @Sendable (_ token: String?) async throws -> LogAccess.Rights?
+
+  private static let bodyBytesMaximum = 64 << 10
+
+  private let service: QueryService
+  private let changes: ChangeSource
+  private let origins: [String]
+  private let authenticate: Authenticator
+  private let routes: [TablesPath.Route: HTTPRoute]
+  private let streams: Gauge
+  private let logger: Logger
+  /// Clients repeat requests that fail, and must not fill the node's log with them.
+  private let warnings = LockedValue(TokenBucket(RateLimit(burst: 10, perSecond: 1)))
+
+  /// - Parameters:
+  ///   - origins: the sites whose pages may read the responses, or `*`.
+  ///   - confirm: brings the log and the principals up to date with the cluster, and throws if there is no leader.
+  public init(
+    _ service: QueryService, log: EventLog, origins: [String], server: String, metrics: MetricRegistry,
+    logger: Logger,
+    authenticate: @escaping Authenticator, confirm: @escaping @Sendable () async throws -> Void
+  ) {
+    (self.service, self.origins, self.authenticate, self.logger) = (service, origins, authenticate, logger)
+    changes = ChangeSource(log, service, confirm: confirm)
+    routes = Dictionary(
+      uniqueKeysWithValues: TablesPath.Route.allCases.map {
+        ($0, HTTPRoute($0.rawValue, server: server, registry: metrics))
+      })
+    streams = metrics.gauge(
+      "varve_projection_streams", help: "Open streams of changes on the HTTP port of the tables.")
+  }
+
+  public func respond(to exchange: inout Exchange) async throws(HTTPError) {
+    exchange.fields.append("Cache-Control", "private, no-cache")
+    exchange.fields.append("Vary", "Accept, Authorization, Origin")
+    if !origins.isEmpty { allowOrigin(&exchange) }
+    do { try await dispatch(&exchange) } catch { try await report(error, &exchange) }
+  }
+
+  private func dispatch(_ exchange: inout Exchange) async throws {
+    let parsed = Result { try exchange.request.queryParameters() }
+    // The query has tokens and the values of rows, which do not belong in the access log.
+    exchange.discardQuery()
+    let (path, query, method) = (
+      try exchange.request.withPath(TablesPath.init), try parsed.get(), exchange.request.method
+    )
+    exchange.route = routes[path.route]
+    if method == .options { return try await exchange.respond(HTTPResponse(204)) }
+    guard path.route == .sql ? method == .post : method == .get || method == .head else {
+      throw HTTPError.methodNotAllowed(path.route == .sql ? [.post] : [.get, .head])
+    }
+    // A browser's EventSource cannot set header fields.
+    let client = try await client(
+      exchange.request.fields["authorization"], or: path.route == .changes ? query["_token"] : nil)
+
+    let source: RowsRequest.Source
+    switch path.route {
+    case .projections, .projection, .openAPI: return try await describe(path, to: client, &exchange)
+    case .changes: return try await follow(path.projection, query, client, &exchange)
+    case .table: source = .table(path.member)
+    case .row: source = .row(table: path.member, key: path.key)
+    case .query: source = .query(path.member)
+    case .sql: source = try Self.statement(in: await exchange.jsonBody(limit: Self.bodyBytesMaximum))
+    }
+    let format = RowFormat(accepting: exchange.request.fields["accept"])
+    try await send(
+      RowsRequest(source, query.parameters, format: format), of: path.projection, to: client, &exchange)
+  }
+
+  private func client(_ authorization: String?, or token: String?) async throws -> TablesClient {
+    if let authorization, authorization.prefix(7).lowercased() != "bearer " {
+      throw TablesError(401, "unauthenticated", "the field Authorization must be `Bearer TOKEN`")
+    }
+    guard let rights = try await authenticate(authorization.map { String($0.dropFirst(7)) } ?? token) else {
+      throw TablesError(401, "unauthenticated", "the token is not known")
+    }
+    return TablesClient(rights, name: rights.name)
+  }
+
+  private func allowOrigin(_ exchange: inout Exchange) {
+    guard let origin = exchange.request.fields["origin"],
+      let allowed = origins.first(where: { $0 == origin || $0 == "*" })
+    else { return }
+    exchange.fields.append("Access-Control-Allow-Origin", allowed)
+    exchange.fields.append("Access-Control-Expose-Headers", "ETag, Retry-After, Varve-Position")
+    guard exchange.request.method == .options else { return }
+    exchange.fields.append(
+      "Access-Control-Allow-Headers", "Authorization, Content-Type, If-None-Match, Last-Event-ID")
+    exchange.fields.append("Access-Control-Max-Age", "3600")
+  }
+
+  private func report(_ error: any Error, _ exchange: inout Exchange) async throws(HTTPError) {
+    let failure = TablesError(error)
+    if var error = error as? HTTPError {
+      error.representation = .init(
+        contentType: "application/json", body: ByteBuffer(failure.json.text() + "\n"))
+      error.fields.append(exchange.fields)
+      throw error
+    }
+    let now = exchange.loop.now
+    if let cause = failure.cause, !exchange.isDraining, warnings.withLock({ $0.take(at: now) }) {
+      logger.warning(
+        "reading tables failed", ["path": .string(exchange.request.path), "cause": .error(cause)])
+    }
+    let event = "event: failure\ndata: \(failure.json.text())\n\n"
+    if exchange.status != nil {
+      guard exchange.route === routes[.changes] else { throw .internalFailure(error) }
+      try await exchange.write(ByteBuffer(event))
+    } else if failure.isTemporary && exchange.request.fields["accept"] == ChangeStream.mediaType {
+      // An EventSource connects again when a stream ends, but never after a status other than 200.
+      try await exchange.respond(
+        HTTPResponse(contentType: ChangeStream.mediaType, body: ByteBuffer(ChangeStream.preamble + event)))
+    } else {
+      try await exchange.respond(failure.response)
+    }
+  }
+
+  // MARK: Routes
+
+  private func describe(_ path: TablesPath, to client: TablesClient, _ exchange: inout Exchange) async throws
+  {
+    let body: ByteBuffer
+    if path.route == .projections {
+      var list: [JSONValue] = []
+      for tables in service.projections(for: client) {
+        // One projection that has stopped must not hide the others.
+        let positions = try? await tables.version(atLeast: [], timeout: .seconds(1)).positions.map(
+          \.description)
+        list.append(["name": .string(tables.name.text), "position": positions.map { JSONValue($0) } ?? .null])
+      }
+      body = ByteBuffer((["projections": .array(list)] as JSONValue).text() + "\n")
+    } else {
+      let projection = try service.visible(path.projection, to: client)
+      body = try await service.compute {
+        path.route == .openAPI ? projection.openAPIDocument : ByteBuffer(projection.description.text() + "\n")
+      }
+    }
+    let memory = MemoryBudget.Reservation(service.memory, user: client.account)
+    guard memory.tryResize(to: body.count) else { throw TablesError.outOfMemory }
+    defer { memory.resize(to: 0) }
+    try await exchange.respond(HTTPResponse(contentType: "application/json", body: body))
+  }
+
+  private static func statement(in body: JSONValue) throws(TablesError) -> RowsRequest.Source {
+    guard let sql = body["sql"]?.string, let parameters = (body["parameters"] ?? [:]).object,
+      body.object?.members.allSatisfy({ $0.key == "sql" || $0.key == "parameters" }) == true
+    else { throw .invalid(#"the body must be {"sql": "select …", "parameters": {…}}"#) }
+    return .sql(sql, parameters: parameters)
+  }
+
+  private func send(
+    _ request: RowsRequest, of projection: String, to client: TablesClient, _ exchange: inout Exchange
+  ) async throws {
+    let result = try await service.rows(request, of: projection, for: client) { version in
+      guard exchange.request.fields.contains("if-none-match") else { return false }
+      let position = version.positions.map(\.description).joined(separator: ",")
+      let tag = Self.entityTag(version, position, request, client)
+      guard HTTPConditions(exchange.request, HTTPValidators(entityTag: tag), now: 0) == .notModified else {
+        return false
+      }
+      exchange.fields.append("Varve-Position", position)
+      exchange.fields.append("ETag", tag.description)
+      return true
+    }
+    guard let rows = result else { return try await exchange.respond(HTTPResponse(304)) }
+    // The reservations and the file last until the client has the response.
+    defer { withExtendedLifetime(rows) {} }
+    if client.rights?.isRevoked == true {
+      throw TablesError(401, "unauthenticated", "the token has been revoked")
+    }
+    let position = rows.positions.joined(separator: ",")
+    exchange.fields.append("Varve-Position", position)
+    if request.isLookup && rows.count == 0 {
+      throw TablesError(404, "unknown_row", "there is no row with this key")
+    }
+    exchange.fields.append("ETag", Self.entityTag(rows.version, position, request, client).description)
+    exchange.fields.append(
+      "Content-Type", request.format == .csv ? "text/csv; charset=utf-8" : request.format.mediaType)
+    guard let export = rows.file else { return try await exchange.respond(200, body: rows.bytes) }
+    try await exchange.start(HTTPResponseHead(), length: .exactly(export.byteCount + rows.bytes.count))
+    try await exchange.send(export.range)
+    try await exchange.write(rows.bytes)
+    try await exchange.finish()
+  }
+
+  /// The sum of the offsets grows with every event, so two states of the same tables never rely on the checksum to differ.
+  private static func entityTag(
+    _ version: TablesVersion, _ position: String, _ request: RowsRequest, _ client: TablesClient
+  ) -> EntityTag {
+    var covered = ByteBuffer(capacity: 128)
+    for part in [version.build, position, request.format.rawValue, client.name ?? ""] {
+      covered.append(part)
+      covered.append(" ")
+    }
+    let sum = version.positions.reduce(0) { $0 &+ $1.next.value }
+    return EntityTag(String(CRC32C.checksum(of: covered.readable), radix: 36) + "-" + String(sum, radix: 36))
+  }
+
+  private func follow(
+    _ projection: String, _ query: HTTPQuery, _ client: TablesClient, _ exchange: inout Exchange
+  ) async throws {
+    try await changes.confirm()
+    let stream = try ChangeStream(
+      followed(projection, query, client), query.parameters,
+      lastEventID: exchange.request.fields["last-event-id"], changes,
+      on: exchange.loop)
+    exchange.releaseReceiveBuffer()
+    streams.increment()
+    defer { streams.decrement() }
+    try await stream.run(&exchange)
+  }
+
+  private func followed(_ name: String, _ query: HTTPQuery, _ client: TablesClient) throws
+    -> VisibleProjection
+  {
+    do { return VisibleProjection(try service.projection(name, for: client), to: client) } catch {
+      // A node that has just started, or has become the leader, may still be opening the projection.
+      let topic = "\(TopicName.changesPrefix)\(name).\(query["table"] ?? "")"
+      guard changes.log.changeSources(of: topic) != nil,
+        client.rights?.allows(.read, on: .topic(topic)) != false
+      else { throw error }
+      throw TablesError(503, "unavailable", "the projection \(name) is not running on this node")
+    }
+  }
+}
+
+/// The path of a request. `Router` cannot parse it, because a key has to be split before it is decoded, and may be empty or `..`.
+public struct TablesPath: Sendable {
+  enum Route: String, CaseIterable {
+    case projections = "GET /projections"
+    case projection = "GET /projections/{projection}"
+    case openAPI = "GET /projections/{projection}/openapi.json"
+    case table = "GET /projections/{projection}/tables/{table}"
+    case row = "GET /projections/{projection}/tables/{table}/{key}"
+    case query = "GET /projections/{projection}/queries/{query}"
+    case sql = "POST /projections/{projection}/sql"
+    case changes = "GET /projections/{projection}/changes"
+  }
+
+  let route: Route
+  let projection: String
+  /// The table or query.
+  let member: String
+  public let key: [String]
+
+  public init(_ path: UnsafeRawBufferPointer) throws(TablesError) {
+    func decode(_ part: Slice<UnsafeRawBufferPointer>) throws(TablesError) -> String {
+      guard let text = PercentEncoding.decode(UnsafeRawBufferPointer(rebasing: part)) else {
+        throw .invalid("the path has an invalid escape")
+      }
+      return text
+    }
+    var (rest, count) = (path[...], 0)
+    func segment() throws(TablesError) -> String {
+      if rest.isEmpty { return "" }
+      let part = rest.dropFirst().prefix { $0 != UInt8(ascii: "/") }
+      (rest, count) = (rest[part.endIndex...], count + 1)
+      return try decode(part)
+    }
+    let (root, projection, kind, member) = (try segment(), try segment(), try segment(), try segment())
+    (self.projection, self.member) = (projection, member)
+    key =
+      rest.isEmpty
+      ? []
+      : try rest.dropFirst().split(separator: UInt8(ascii: ","), omittingEmptySubsequences: false).map(decode)
+    switch (root, kind, count) {
+    case ("projections", "tables", 4): route = rest.isEmpty ? .table : .row
+    case ("projections", "queries", 4) where rest.isEmpty: route = .query
+    case ("projections", "changes", 3): route = .changes
+    case ("projections", "sql", 3): route = .sql
+    case ("projections", "openapi.json", 3): route = .openAPI
+    case ("projections", "", ...3), ("", "", 1): route = projection.isEmpty ? .projections : .projection
+    default:
+      throw TablesError(
+        404, "not_found", "there is no such path",
+        hint:
+          "/projections/NAME is followed by /tables/TABLE, /queries/QUERY, /sql, /changes or /openapi.json")
+    }
+  }
+}

@@ -1,0 +1,83 @@
+import Database
+import HTTP
+public import Log
+import Projections
+import Publishing
+
+/// The client of a request for tables.
+public struct TablesClient: Sendable {
+  /// Nil for the owner of the data directory, who may read everything.
+  let rights: LogAccess.Rights?
+  /// The value of `:_caller`; nil for a client without a token.
+  let name: String?
+
+  public init(_ rights: LogAccess.Rights?, name: String?) { (self.rights, self.name) = (rights, name) }
+
+  /// The name under which it has a share of each limit.
+  var account: String? { rights?.account }
+
+  func denial(of right: ProjectionRight, on subject: String) -> TablesError {
+    TablesError(
+      name == nil ? 401 : 403, name == nil ? "unauthenticated" : "forbidden",
+      "\(name ?? "a client without a token") lacks the right \(right.rawValue) on \(subject)",
+      hint: "`varve access add NAME --projection \(subject)=\(right.rawValue)` prints a token that has it")
+  }
+}
+
+/// The part of a projection's schema that one client may use.
+struct VisibleProjection: Sendable {
+  let name: String
+  let schema: PublishedSchema
+  let client: TablesClient
+  private let topics: [TopicName]
+
+  /// - Parameter schema: by default that of the tables in use.
+  init(_ tables: any PublishedTables, schema: PublishedSchema? = nil, to client: TablesClient) {
+    (name, self.schema, topics, self.client) = (
+      tables.name.text, schema ?? tables.schema, tables.topics, client
+    )
+  }
+
+  func allows(_ right: ProjectionRight, _ member: String? = nil) -> Bool {
+    client.rights?.allows(right, onProjection: name, member: member, from: topics) ?? true
+  }
+
+  func require(_ right: ProjectionRight, _ member: String? = nil) throws(TablesError) {
+    if !allows(right, member) { throw client.denial(of: right, on: member.map { "\(name).\($0)" } ?? name) }
+  }
+
+  func relations(with right: ProjectionRight) -> [Relation] {
+    schema.relations.filter { allows(right, $0.name) }
+  }
+
+  var queries: [PublishedSchema.Query] { schema.queries.filter { allows(.queries, $0.name) } }
+
+  var isHidden: Bool { !allows(.queries) && queries.isEmpty && relations(with: .tables).isEmpty }
+
+  func relation(_ table: String) throws(TablesError) -> Relation {
+    try require(.tables, table)
+    guard let relation = schema.relations.first(where: { $0.name == table }) else {
+      throw .unknown("table", table, among: relations(with: .tables).map(\.name))
+    }
+    return relation
+  }
+
+  func query(_ name: String) throws(TablesError) -> PublishedSchema.Query {
+    try require(.queries, name)
+    guard let query = schema.queries.first(where: { $0.name == name }) else {
+      throw .unknown("query", name, among: queries.map(\.name))
+    }
+    return query
+  }
+
+  /// Refuses a request before it waits or builds anything.
+  func requireRight(to request: RowsRequest) throws(TablesError) {
+    switch request.source {
+    case .table(let table), .row(let table, _): try require(.tables, table)
+    // A query may limit its caller by a table of permissions, and the past has permissions that were withdrawn.
+    case .query where request.moment != nil: try require(.tables)
+    case .query(let name): try require(.queries, name)
+    case .sql: if relations(with: .sql).isEmpty { try require(.sql) }
+    }
+  }
+}

@@ -1,0 +1,133 @@
+package import Configuration
+import Disk
+import HTTP
+import HTTPServer
+import Log
+import LogReplication
+import Observability
+import Projections
+import Publishing
+import Runtime
+import TablesGateway
+
+/// Queries on the published projections, both built-in and declared.
+struct QueriesFeature: NodeFeature {
+  static let name = "queries"
+  static var operations: [AnyNodeOperation] { QueryOperations.all }
+
+  private let limits: QueryService.Limits
+  private let hasDeclarations: Bool
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+    limits = configuration.projections.http.limits
+    hasDeclarations = DeclaredFeature.isEnabled(in: configuration)
+  }
+
+  func start(_ scope: FeatureScope) async throws -> QueryService {
+    _ = try await scope.need(ProjectionsFeature.self)
+    if hasDeclarations { _ = try await scope.need(DeclaredFeature.self) }
+    // A crash leaves the files of moments behind.
+    let directory = scope.data / ".tmp-queries"
+    try await scope.context.fileSystem.perform(.remove, directory) { files throws(FileError) in
+      if try files.exists(directory) { try files.removeTree(directory) }
+    }
+    let service = QueryService(
+      scope.context.provided((any TablesCatalogue).self), limits: limits, directory: directory,
+      on: scope.loops.next(),
+      logger: scope.logger)
+    scope.onStop { _ in await service.stop() }
+    return service
+  }
+}
+
+/// The HTTP port of the tables.
+struct TablesHTTPFeature: NodeFeature {
+  static let name = "tables-http"
+  static let listener: ListenerStatus? = ListenerStatus("tables", path: "/projections")
+
+  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    configuration.projections.http.listener.addresses.isEmpty ? "projections.http.listen" : nil
+  }
+
+  private let http: HTTPServer.Configuration
+  private let origins: [String]
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+    let section = configuration.projections.http
+    http = try context.server(
+      section.listener, key: "projections.http", reportsHealth: true, relayedAs: Self.listener)
+    origins = section.origins
+  }
+
+  func start(_ scope: FeatureScope) async throws {
+    // A node that is still copying the log leaves its clients to the relay.
+    if scope.features.clusterStatus?.hasCaughtUp != true { try scope.requireLeadership() }
+    let service = try await scope.need(QueriesFeature.self)
+    let (log, principals) = (try await scope.need(LogFeature.self), try await scope.need(AccessFeature.self))
+    let (isInCluster, time, anonymous) = (
+      scope.features.isInCluster, scope.time, principals.rules.anonymousRights
+    )
+
+    @Sendable func confirm() async throws {
+      guard isInCluster else { return }
+      try await log.passBarrierWaitingForLeader(time: time)
+      try await principals.catchUp(with: log)
+    }
+    let handler = TablesHandler(
+      service, log: log, origins: origins, server: http.name, metrics: scope.metrics, logger: scope.logger,
+      authenticate: { token in
+        guard let token else { return anonymous }
+        if let rights = principals.rules.rights(ofToken: token),
+          !isInCluster || rights.principal?.source != .log
+        {
+          return rights
+        }
+        // Another node may just have added or revoked the principal.
+        try await confirm()
+        return await principals.rules(for: token).rights(ofToken: token)
+      }, confirm: confirm)
+    try await scope.listen(http, as: Self.listener, share: 0.3, handler: handler)
+  }
+}
+
+package struct TablesHTTPConfiguration: ConfigurationSection {
+  var listener = ListenerConfiguration()
+  var origins: [String] = []
+  var limits = QueryService.Limits()
+
+  package init() {
+    listener.connections.connectionsMaximum = 25_000
+    listener.connections.connectionsPerAddressMaximum = 25_000
+  }
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    let origin = ValueFormat<String>.string(
+      bytes: 1...300, accepted: "an origin such as https://shop.example, without a path, or *"
+    ) {
+      $0 == "*"
+        || $0.contains("://") && $0.count { $0 == "/" } == 2
+          && $0.utf8.allSatisfy { (0x21..<0x7f).contains($0) }
+    }
+    let timeout = ValueFormat<Duration>.duration(.milliseconds(10) ... .seconds(3600))
+    section.keys(of: \.listener)
+    section.list(
+      "origins", \.origins, of: origin, count: 0...100,
+      "Sites whose pages may read from this port (CORS). With `*`, any page can read what clients without a token may read."
+    )
+    section.key(
+      "requests_maximum", \.limits.requestsMaximum, .integer(2...100_000),
+      "Maximum number of queries at a time, not counting lookups by key. One principal gets at most half.")
+    section.key(
+      "streams_maximum", \.limits.streamsMaximum, .integer(2...10_000_000),
+      "Maximum number of streams of changes. One principal gets at most half.")
+    section.key(
+      "query_timeout", \.limits.queryTimeout, timeout,
+      "Time limit of the query for one page, also in `varve query`.")
+    section.key(
+      "export_timeout", \.limits.exportTimeout, timeout, "Time limit of the query for NDJSON or CSV.")
+    section.key(
+      "export_bytes_maximum", \.limits.exportBytesMaximum, .bytes(0...1 << 40),
+      "Space in the data directory for NDJSON and CSV that clients are receiving. One principal gets at most half."
+    )
+  }
+}
