@@ -12,6 +12,8 @@ enum ProjectionCommands {
   static let node = CommandNode.group(
     "projections", "Show projections and their tables, skip a failed event, drop old tables.",
     [
+      .command(ProjectionNewCommand.self), .command(ProjectionCheckCommand.self),
+      .command(ProjectionTryCommand.self), .command(ProjectionTestCommand.self),
       .command(ProjectionListCommand.self), .command(ProjectionShowCommand.self),
       .command(ProjectionSkipCommand.self),
       .command(ProjectionDropCommand.self), .command(ProjectionApplyCommand.self),
