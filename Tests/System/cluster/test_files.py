@@ -233,7 +233,7 @@ def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
     leader, node = cluster.leader(), cluster.followers()[0]
     assert "no spare chunk" in leader.run("cluster", "node", "remove", node.name, code=BAD_DATA).stderr
     disk = leader.data / "disks/a"
-    shutil.rmtree(disk)
+    shutil.rmtree(disk.rename(leader.folder / "lost"))
     assert "cannot be read without" in leader.run("cluster", "node", "remove", node.name, code=BAD_DATA).stderr
     assert "files may not survive" in cluster.status(leader)["unsettled"]
     wait("the holder's report", lambda: leader.metrics()['varve_component_degraded{component="files-holder"}'])
