@@ -25,6 +25,7 @@ extension Features {
     TimelineWorkerFeature.self,
     CatalogueFeature.self,
     FilesFeature.self,
+    ViewsFeature.self,
     FilesAPIFeature.self,
     MountsFeature.self,
     FilesHTTPFeature.self,

@@ -2,3 +2,4 @@
 CREATE INDEX IF NOT EXISTS entries_by_cookie ON entries (directory, cookie);
 CREATE INDEX IF NOT EXISTS inodes_by_file_id ON inodes (file_id);
 CREATE INDEX IF NOT EXISTS deleted_files_by_time ON deleted_files (deleted_ms);
+CREATE INDEX IF NOT EXISTS inodes_of_directories ON inodes (inode) WHERE kind = 2;

@@ -47,6 +47,7 @@ package struct Combination: Sendable {
     Combination("kafka.listen", KafkaFeature.self, onUnusedLog),
     Combination("grpc.listen", GRPCFeature.self, onUnusedLog),
     Combination("bridges", BridgesFeature.self, onUnusedLog),
+    Combination("projections.changes", if: { !$0.projections.changes.isEmpty }, onUnusedLog),
     Combination("topics", if: { !$0.topics.isEmpty }, onUnusedLog),
     Combination("projections.folder", if: { $0.projections.folder != nil }, outside(DeclaredFeature.refusal)),
     Combination("projections.store: postgres", if: { $0.projections.store == .postgres }, [:]),

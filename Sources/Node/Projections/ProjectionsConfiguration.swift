@@ -2,6 +2,7 @@ package import Configuration
 package import Database
 import DeclaredProjections
 import Projections
+import Publishing
 
 /// Storage of the read models.
 package struct ProjectionsConfiguration: ConfigurationSection {
@@ -28,6 +29,7 @@ package struct ProjectionsConfiguration: ConfigurationSection {
   package var descriptors: [String] = []
   package var http = TablesHTTPConfiguration()
   package var store = Store.sqlite
+  package var changes: [String] = []
   package var postgres = PostgresConfiguration()
 
   package init() {}
@@ -67,6 +69,14 @@ package struct ProjectionsConfiguration: ConfigurationSection {
     section.list(
       "required", \.required, of: .string(bytes: 1...ProjectionName.bytesMaximum), count: 0...100,
       "Declared projections without which the node is not ready.")
+    section.list(
+      "changes", \.changes,
+      of: .string(bytes: 3...240, accepted: "a projection and one of its views, such as files.files") {
+        ViewName($0) != nil
+      },
+      count: 0...100,
+      "Views of built-in projections whose changes are published, each in the topic `changes.PROJECTION.VIEW` and as server-sent events."
+    )
     section.section("postgres", \.postgres, "The PostgreSQL database for read models.")
     section.section(
       "http", \.http, "The HTTP port for reading and following tables. Without an address it is off.")

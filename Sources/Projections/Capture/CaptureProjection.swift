@@ -24,7 +24,7 @@ public struct CaptureProjection: Projection {
   public let schema = Schema("canal", CaptureMigrations.migrations)
   public let topicSettings = Self.settings
 
-  private let tables: DescribedTables
+  let tables: DescribedTables
 
   /// The tables that the source's configuration mirrors.
   public init(_ topic: CaptureTopic = .canal) throws(LogError) {
@@ -65,14 +65,20 @@ public struct CaptureProjection: Projection {
 
   /// The source's tables that are mirrored now, and have not failed.
   public func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {
+    try await mirrors(reading: tables).map(\.table.shape)
+  }
+
+  func mirrors(reading tables: TableReader) async throws(DatabaseError) -> [(
+    id: UInt32, table: MirroredTable
+  )] {
     let current = try await tables.rows(
       "SELECT table_id FROM varve_canal_tables WHERE is_current = 1 ORDER BY table_name, table_id"
     ) { row throws(DatabaseError) in try row.take(UInt32.self) }
-    var shapes: [SchemaShape.Table] = []
+    var mirrors: [(id: UInt32, table: MirroredTable)] = []
     for id in current {
-      if let mirror = try self.tables.mirror(id, at: .max) { shapes.append(mirror.shape) }
+      if let mirror = try self.tables.mirror(id, at: .max) { mirrors.append((id, mirror)) }
     }
-    return shapes
+    return mirrors
   }
 
   /// The current columns of a mirrored table; nil if there is none of that name.

@@ -243,7 +243,9 @@ final class MirroredTable: Sendable {
   }
 
   private static func drop(_ name: String, in tables: TableWriter) throws(DatabaseError) {
-    try tables.write(try DynamicSQL("DROP TABLE IF EXISTS \(quoted(name))"))
+    // In PostgreSQL the published views depend on the table. The node creates them again.
+    let drop = "DROP TABLE IF EXISTS \(quoted(name))"
+    try tables.write(DialectSQL(sqlite: drop, postgres: "\(drop) CASCADE"))
   }
 
   private func dropIndexes(in tables: TableWriter) throws(DatabaseError) {
@@ -331,6 +333,8 @@ final class MirroredTable: Sendable {
 
   private func rename(_ old: String, to new: String, in tables: TableWriter) throws(DatabaseError) {
     try Self.drop(new, in: tables)
+    // Otherwise SQLite would make views follow the table, and refuse to rename it while the table of any view is missing.
+    try tables.write(DialectSQL(sqlite: "PRAGMA legacy_alter_table = ON", postgres: ""))
     try tables.write(try DynamicSQL("ALTER TABLE \(Self.quoted(old)) RENAME TO \(Self.quoted(new))"))
   }
 
@@ -350,6 +354,31 @@ final class MirroredTable: Sendable {
   func drop(in tables: TableWriter) throws(DatabaseError) {
     try Self.drop(name, in: tables)
     try Self.drop(Self.snapshotName(name), in: tables)
+  }
+
+  // MARK: Readers
+
+  var relation: Relation {
+    let stored = fields.map { field in
+      Relation.Column(
+        field.name, ColumnType(rawValue: field.type.lowercased()) ?? .real,
+        isNullable: !key.contains(field.source))
+    }
+    return key.isEmpty
+      ? Relation(name, columns: stored + [Relation.Column(rowColumn, .integer)], key: [rowColumn])
+      : Relation(name, columns: stored, key: identifying.map(\.name))
+  }
+
+  /// The stored values of some columns before and after a change; nil if the event does not determine them.
+  func values(of names: [String], in event: Varve_Canal_V1_RowChanged, at position: EventPosition)
+    throws(DatabaseError) -> [[SQLValue]]?
+  {
+    if names == [rowColumn] { return event.before.isEmpty ? [[.integer(position.offset)]] : nil }
+    let selected = names.compactMap { name in fields.first { $0.name == name } }
+    guard selected.count == names.count else { return nil }
+    return try [event.before, event.after].filter { !$0.isEmpty }.map { image throws(DatabaseError) in
+      try values(selected, in: try row(image))
+    }
   }
 
   /// The table's shape, for comparisons with a replay. A decimal with many digits is compared by its exact text.

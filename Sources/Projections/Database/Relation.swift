@@ -66,6 +66,8 @@ public struct CheckedStatement: Hashable, Sendable {
   public var reads: Set<String>
   /// Nil for a query.
   public var write: Write?
+  /// Functions that users may not call, for a statement of Varve's own.
+  public var trustedFunctions: Set<String> = []
 
   public init(
     _ sql: DialectSQL, parameters: [Relation.Column] = [], columns: [Relation.Column] = [],

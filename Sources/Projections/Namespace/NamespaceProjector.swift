@@ -56,28 +56,36 @@ extension NamespaceDomain {
 
   /// Returns the inodes and names that the event changes, for the caches of clients.
   public func changes(of event: NamespaceEvent, at position: EventPosition) -> [ReadModelChange] {
-    func inode(_ number: UInt64) -> ReadModelChange { ReadModelChange(kind: "inode", key: "\(number)") }
-    switch event {
-    case .created(let event): return [inode(event.inode), inode(event.directory)]
-    case .attributesSet(let event): return [inode(event.inode)]
-    case .written(let event): return [inode(event.inode)]
+    if case .diskNumbered(let event) = event {
+      return [ReadModelChange(kind: "disk", key: "\(event.number)")]
+    }
+    return event.changedInodes.map { ReadModelChange(kind: "inode", key: "\($0)") }
+  }
+}
+
+extension NamespaceEvent {
+  /// The inodes whose attributes or names change, apart from the time of the last access.
+  var changedInodes: [UInt64] {
+    switch self {
+    case .created(let event): return [event.inode, event.directory]
+    case .attributesSet(let event): return [event.inode]
+    case .written(let event): return [event.inode]
     case .accessed, .stripesMoved, .namesExpired, .numbersSkipped, .chunksSynced, .scrubbed,
-      .lockHolderChanged:
+      .lockHolderChanged, .diskNumbered:
       return []
-    case .linked(let event): return [inode(event.inode), inode(event.directory)]
-    case .unlinked(let event): return [inode(event.inode), inode(event.directory)]
+    case .linked(let event): return [event.inode, event.directory]
+    case .unlinked(let event): return [event.inode, event.directory]
     case .renamed(let event):
-      return [inode(event.inode), inode(event.directory), inode(event.newDirectory)]
-        + (event.replaced == 0 ? [] : [inode(event.replaced)])
+      return [event.inode, event.directory, event.newDirectory]
+        + (event.replaced == 0 ? [] : [event.replaced])
     case .exchanged(let event):
       return [
-        inode(event.inode), inode(event.otherInode), inode(event.directory), inode(event.otherDirectory),
+        event.inode, event.otherInode, event.directory, event.otherDirectory,
       ]
-    case .extendedAttributeSet(let event): return [inode(event.inode)]
-    case .extendedAttributeRemoved(let event): return [inode(event.inode)]
-    case .removed(let event): return event.inodes.map { inode($0) }
-    case .restored(let event): return [inode(event.inode), inode(event.directory)]
-    case .diskNumbered(let event): return [ReadModelChange(kind: "disk", key: "\(event.number)")]
+    case .extendedAttributeSet(let event): return [event.inode]
+    case .extendedAttributeRemoved(let event): return [event.inode]
+    case .removed(let event): return event.inodes
+    case .restored(let event): return [event.inode, event.directory]
     }
   }
 }

@@ -65,29 +65,36 @@ extension SyncDomain {
   /// Returns the changed space or mailbox, for subscribers of the read model.
   public func changes(of event: SyncEvent, at position: EventPosition) -> [ReadModelChange] {
     switch event {
-    case .pushed(let event): Self.space(event.spaceID)
-    case .personalSpaceCreated(let event): Self.space(event.spaceID)
-    case .spaceCreated(let event): Self.space(event.spaceID)
-    case .fileRecorded(let event): Self.space(event.spaceID)
-    case .memberAppended(let event): Self.space(event.spaceID)
-    case .tokenRevoked(let event): Self.space(event.spaceID)
-    case .epochBegan(let event): Self.space(event.spaceID)
-    case .epochCompleted(let event): Self.space(event.spaceID)
-    case .recordKeysRewrapped(let event): Self.space(event.spaceID)
-    case .fileKeysRewrapped(let event): Self.space(event.spaceID)
-    case .homeServerSet(let event): Self.space(event.spaceID)
-    case .cursorsRenewed(let event): Self.space(event.spaceID)
     case .invitationCreated(let event): [ReadModelChange(kind: "mailbox", key: event.mailboxID)]
     case .invitationDeleted(let event): [ReadModelChange(kind: "mailbox", key: event.mailboxID)]
-    case .filesAbandoned, .filesPurged, .invitationsPurged, .actionCounted, .actionsSwept,
-      .federationKeyAdded,
-      .federationKeyPromoted, .federationKeyDeactivated, .peerUsageCounted:
-      []
+    default:
+      event.changedSpace.map { [ReadModelChange(kind: "space", key: UUID(bytes: $0.readable)?.text() ?? "")] }
+        ?? []
     }
   }
+}
 
-  private static func space(_ id: ByteBuffer) -> [ReadModelChange] {
-    [ReadModelChange(kind: "space", key: UUID(bytes: id.readable)?.text() ?? "")]
+extension SyncEvent {
+  /// The ID of the space that changes for its members.
+  var changedSpace: ByteBuffer? {
+    switch self {
+    case .pushed(let event): event.spaceID
+    case .personalSpaceCreated(let event): event.spaceID
+    case .spaceCreated(let event): event.spaceID
+    case .fileRecorded(let event): event.spaceID
+    case .memberAppended(let event): event.spaceID
+    case .tokenRevoked(let event): event.spaceID
+    case .epochBegan(let event): event.spaceID
+    case .epochCompleted(let event): event.spaceID
+    case .recordKeysRewrapped(let event): event.spaceID
+    case .fileKeysRewrapped(let event): event.spaceID
+    case .homeServerSet(let event): event.spaceID
+    case .cursorsRenewed(let event): event.spaceID
+    case .filesAbandoned, .filesPurged, .invitationCreated, .invitationDeleted, .invitationsPurged,
+      .actionCounted, .actionsSwept, .federationKeyAdded, .federationKeyPromoted, .federationKeyDeactivated,
+      .peerUsageCounted:
+      nil
+    }
   }
 }
 

@@ -5,6 +5,7 @@ import re
 import shlex
 import shutil
 import signal
+import sqlite3
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 
@@ -156,6 +157,10 @@ def test_a_running_volume_server_forgets_its_former_name_and_has_its_metrics_por
     run([VARVE, "volumes", "forget", "old", *data])
     run([VARVE, "volumes", "forget", "old", *data], code=65)
     assert servers() == ["new"]
+    views = sqlite3.connect(f"file:{folder}/events/projections/volumes/volumes.sqlite?mode=ro", uri=True)
+    assert views.execute("SELECT server, read_only, faults FROM volume_replicas").fetchall() == [("new", "", None)]
+    assert views.execute("SELECT * FROM volume_shards").fetchall() == []
+    views.close()
     server.process.stop()
     assert not (folder / "events/volumes.sock").exists()
     run([VARVE, "replay", "--verify", *data])

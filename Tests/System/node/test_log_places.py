@@ -31,6 +31,7 @@ EXAMPLES = ROOT / "docs/examples"
 TOKEN = "a-token-for-this-test"
 PLACES = ("own", "follower", "kafka", "cluster")
 NOBODY = "127.0.0.1:1"
+CHANGES = {"projections.changes": ["cluster.storage_policies"]}
 
 
 def table():
@@ -256,6 +257,15 @@ def check_declarations(cell):
     node.wait_until("the row", lambda: "teapot" in node.run("projections", "show", "shop", "orders", code=None).stdout)
 
 
+def check_changes(cell):
+    node = cell.prepare(Node(cell.folder / "node", CHANGES), ("cluster", "init", "lake"))
+    cell.start()
+    command(node, "cluster", "policy", "set", "/films")
+    node.wait_until(
+        "the change", lambda: "/films" in node.run("log", "cat", "changes.cluster.storage_policies", code=None).stdout
+    )
+
+
 def check_topics(cell):
     node = cell.prepare(Node(cell.folder / "node", {"topics": {"orders": {}}}))
     cell.start()
@@ -278,6 +288,7 @@ ROWS = {
     "kafka.listen": (check_kafka_port, {"kafka.listen": "127.0.0.1:0"}),
     "grpc.listen": (check_grpc_port, {"grpc.listen": "127.0.0.1:0"}),
     "bridges": (check_bridges, {"bridges": {"orders": {"direction": "in", "brokers": [NOBODY], "topics": ["orders"]}}}),
+    "projections.changes": (check_changes, CHANGES),
     "topics": (check_topics, {"topics": {"orders": {}}}),
     "projections.folder": (check_declarations, {"projections.folder": "."}),
     "projections.store: postgres": (None, POSTGRES),

@@ -14,7 +14,7 @@ public struct BangumiDomain: Domain {
   public typealias Reply = BangumiReply
   public typealias DomainError = BangumiError
 
-  private let projection: CaptureProjection
+  let projection: CaptureProjection
   private let policy: BangumiPolicy
 
   public init(_ policy: BangumiPolicy = BangumiPolicy()) throws(LogError) {

@@ -23,7 +23,7 @@ public enum NumberColumn: String, CaseIterable, Sendable {
   case field_rate_6, field_rate_7, field_rate_8, field_rate_9, field_rate_10
   case rlt_relation_type, rlt_related_subject_id
 
-  case ep_id, ep_subject_id, ep_sort, ep_type, ep_disc, ep_comment
+  case ep_id, ep_subject_id, ep_sort, ep_type, ep_disc, ep_comment, ep_ban
   case ep_stt_id, ep_stt_uid, ep_stt_sid, ep_stt_lasttouch
 
   case crt_id, crt_role, crt_type, crt_comment, crt_collects, crt_ban, crt_redirect, crt_nsfw

@@ -126,7 +126,8 @@ final class SQLiteFence {
   private func isListed(_ action: Action, in checked: CheckedStatement) -> Bool {
     let write = checked.write?.table == action.table ? checked.write : nil
     switch action.code {
-    case SQLITE_FUNCTION: return Self.functions.contains(action.name)
+    case SQLITE_FUNCTION:
+      return Self.functions.contains(action.name) || checked.trustedFunctions.contains(action.name)
     case SQLITE_INSERT: return write?.kind == .insert
     case SQLITE_DELETE: return write?.kind == .delete
     case SQLITE_UPDATE: return write?.updatedColumns.contains(action.name) ?? false

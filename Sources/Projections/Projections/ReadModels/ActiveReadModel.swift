@@ -175,7 +175,7 @@ final class ActiveReadModel: Sendable {
   }
 
   /// Tables that lack acknowledged events would hide a client's own write, or grant a right that was revoked.
-  private func requireCurrent() throws(QueryError) {
+  func requireCurrent() throws(QueryError) {
     for (partition, notifier) in notifiers {
       if let cause = notifier.causeOfMissing { throw .outdated(partition, cause: cause) }
     }

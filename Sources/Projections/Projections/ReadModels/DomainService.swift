@@ -22,6 +22,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
 
   public var name: ProjectionName { domain.name }
   var version: Int { domain.version }
+  var definition: any Projection { domain }
   /// Empty: a domain catches up before it is open.
   var initialEnds: [PartitionID: LogOffset] { [:] }
   public let domain: Decider
@@ -215,10 +216,6 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   /// The error of the first partition that rejects commands; nil if all accept them.
   public var refusal: EngineError? {
     tables.damage.withLock { $0 } ?? lastErrors.min { $0.key < $1.key }?.value
-  }
-
-  func views(reading tables: TableReader) async throws(DatabaseError) -> [Relation] {
-    try await domain.views(reading: tables)
   }
 
   // MARK: Swapping and shutdown

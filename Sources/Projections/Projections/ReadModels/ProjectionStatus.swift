@@ -117,12 +117,12 @@ extension ProjectionPartitionStatus {
 protocol RunningProjection: Sendable {
   var name: ProjectionName { get }
   var version: Int { get }
+  var definition: any Projection { get }
   var tables: ActiveReadModel { get }
   /// The ends of the log at the start, for a projection that is open before it has caught up.
   var initialEnds: [PartitionID: LogOffset] { get }
   /// The errors of stopped partitions; empty if all are running.
   var lastErrors: [PartitionID: EngineError] { get }
-  func views(reading tables: TableReader) async throws(DatabaseError) -> [Relation]
   /// Builds a new generation beside the tables in use.
   func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)
     -> Generation

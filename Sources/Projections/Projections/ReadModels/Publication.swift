@@ -99,7 +99,7 @@ extension ProjectionEngine {
     var failure: EngineError?
     do throws(EngineError) {
       let views = try await storage.store.createViews { tables throws(DatabaseError) in
-        try await service.views(reading: tables)
+        try await service.definition.views(reading: tables)
       }
       if !views.isEmpty {
         try await readModels.publish(storage.generation, views, in: storage.store, at: time.wall)

@@ -7,6 +7,7 @@ import Runtime
 public final class ReplicaService<Followed: Projection>: RunningProjection, Sendable {
   var name: ProjectionName { projection.name }
   var version: Int { projection.version }
+  var definition: any Projection { projection }
   var initialEnds: [PartitionID: LogOffset] { tables.initialEnds }
   public let projection: Followed
   private let source: any EventSource
@@ -133,10 +134,6 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
 
   /// The errors of stopped partitions; empty if all are running.
   public var lastErrors: [PartitionID: EngineError] { failures.withLock { $0 } }
-
-  func views(reading tables: TableReader) async throws(DatabaseError) -> [Relation] {
-    try await projection.views(reading: tables)
-  }
 
   // MARK: Swapping and shutdown
 
