@@ -252,7 +252,8 @@ let projections: [Target] = [
   library(
     "DeclaredProjections", in: "Projections", .size,
     [
-      "Core", "Database", "Declarations", "Disk", "EventFields", "Log", "Observability", "Projections",
+      "Capture", "Core", "Database", "Declarations", "Disk", "EventFields", "Log", "Observability",
+      "Projections",
       "Protobuf", "Publishing", "Runtime", "SQLSubset",
     ]),
 ]

@@ -49,9 +49,10 @@ struct ProjectionNewCommand: DataCommand {
         throw CommandFailure(.usage, "--from: \(error.message)", hint: error.hint)
       }
       let topic = try await session.describe(input.topic)
-      let records = try await session.sample(topic)
+      var records = try await session.sample(topic, as: input)
       if source == topic.topic {
         input = EventSample.guessInput(input.topic, from: records, schemas: schemas)
+        if input.format == .captured { records = try await session.sample(topic, as: input) }
       }
       let sample = EventSample(records, of: input, schemas: schemas)
       guard !sample.types.isEmpty else {
@@ -143,7 +144,8 @@ extension DeclarationFile {
         }
         let topic = try await session.describe(input.topic)
         if topic.isCompacted { compacted.insert(input.topic) }
-        samples[input.topic] = EventSample(try await session.sample(topic), of: input, schemas: schemas)
+        samples[input.topic] = EventSample(
+          try await session.sample(topic, as: input), of: input, schemas: schemas)
       }
     }
     let declaration = try Declaration(name: name, text: text, schemas: schemas, samples: samples)
@@ -206,7 +208,7 @@ struct ProjectionTryCommand: DataCommand {
       for topic in declaration.topics { topics.append(try await session.describe(topic)) }
       let count = last ?? first ?? Self.eventsDefault
       let events = try await session.events(
-        last == nil ? .first : .last, count, of: topics, perPartition: count)
+        last == nil ? .first : .last, count, of: topics, as: declaration.inputs, perPartition: count)
       try await declaration.withTrial { trial, store in
         let result = try await trial.apply(records: events)
         let part = events.count < count ? "" : last == nil ? "the first " : "the last "

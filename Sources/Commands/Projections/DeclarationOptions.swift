@@ -38,22 +38,27 @@ extension NodeSession {
   }
 
   /// Returns recent events of a topic.
-  func sample(_ topic: LogAPI.TopicDetails) async throws -> [Record] {
+  func sample(_ topic: LogAPI.TopicDetails, as input: EventInput) async throws -> [Record] {
     let share = max(1, 8 * Self.sampledEvents / max(8, topic.partitions.count))
-    return try await events(.last, Self.sampledEvents, of: [topic], perPartition: share).map(\.1.record)
+    return try await events(.last, Self.sampledEvents, of: [topic], as: [input], perPartition: share).map(
+      \.1.record)
   }
 
   /// Returns the first or last committed events of topics, merged by time as the past of a new projection is.
-  func events(_ end: TopicEnd, _ count: Int, of topics: [LogAPI.TopicDetails], perPartition: Int) async throws
+  func events(
+    _ end: TopicEnd, _ count: Int, of topics: [LogAPI.TopicDetails], as inputs: [EventInput],
+    perPartition: Int
+  ) async throws
     -> [(PartitionID, StoredRecord)]
   {
     var merged: [(time: Int64, partition: PartitionID, stored: StoredRecord)] = []
     for topic in topics.sorted(by: { $0.topic < $1.topic }) {
       for part in topic.partitions where part.endOffset > part.firstOffset {
         let partition = PartitionID(try TopicName(topic.topic), part.partition)
+        let isCaptured = inputs.contains { $0.topic == partition.topic && $0.format == .captured }
         var request = LogAPI.Selection(topic: topic.topic, partition: part.partition)
         (request.last, request.limit, request.undecoded) = (
-          end == .last ? perPartition : nil, perPartition, true
+          end == .last ? perPartition : nil, perPartition, !isCaptured
         )
         var (latest, bytes) = (Int64.min, merged.reduce(0) { $0 + $1.stored.record.contentBytes })
         try await receive(RecordOperations.read, request) { block in
@@ -64,11 +69,12 @@ extension NodeSession {
           }
           var lines = block
           while let line = lines.takeLine() {
-            guard case .record(let record) = try ExportLine(parsing: line, line: merged.count + 1) else {
-              continue
-            }
-            latest = max(latest, record.stored.timestamp)
-            merged.append((latest, partition, record.stored))
+            guard
+              let stored = try isCaptured
+                ? Self.change(in: line) : Self.record(in: line, number: merged.count + 1)
+            else { continue }
+            latest = max(latest, stored.timestamp)
+            merged.append((latest, partition, stored))
           }
         }
         merged.sort { $0.time < $1.time }
@@ -76,6 +82,24 @@ extension NodeSession {
       }
     }
     return merged.map { ($0.partition, $0.stored) }
+  }
+
+  private static func record(in line: ByteBuffer, number: Int) throws -> StoredRecord? {
+    guard case .record(let record) = try ExportLine(parsing: line, line: number) else { return nil }
+    return record.stored
+  }
+
+  /// The node translates captured rows, because their descriptions may be anywhere in the topic. Nil for other events.
+  private static func change(in line: ByteBuffer) throws -> StoredRecord? {
+    let members = try JSONValue(parsing: line.readable)
+    guard let change = members["change"], let type = change["type"]?.string,
+      let offset = members["offset"]?.number?.int64,
+      (0..<Int64.max).contains(offset), let time = members["timestamp"]?.number?.int64
+    else { return nil }
+    let header = RecordHeader(key: EventPayloads.typeHeader, value: ByteBuffer(type))
+    return StoredRecord(
+      offset: offset, timestamp: time,
+      record: Record(value: ByteBuffer(change.text()), headers: [header], timestamp: time))
   }
 }
 

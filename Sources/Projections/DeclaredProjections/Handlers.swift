@@ -1,8 +1,10 @@
+import Capture
 import Core
 import Database
 import Declarations
 import EventFields
 public import Log
+import Runtime
 
 /// An event that does not match its signature, or that the tables have refused.
 public struct RejectedEvent: Hashable, Sendable {
@@ -73,12 +75,30 @@ extension Declaration.Handler {
 final class HandlerDecoder {
   private var decoder: EventDecoder
   private let topics: [TopicName]
+  /// The translators of the inputs in the format `captured`.
+  private var captured: [CapturedJSON?]
+  private var prepared: Set<PartitionID> = []
 
   init(_ declaration: Declaration) {
     topics = declaration.topics
+    captured = declaration.inputs.map { $0.format == .captured ? CapturedJSON() : nil }
     decoder = EventDecoder(
       inputs: declaration.inputs, handlers: declaration.handlers.map { ($0.selector, $0.parameterNames) },
       ignoring: declaration.ignoredTypes, schemas: declaration.schemas)
+  }
+
+  /// Before the first rows of a captured topic, reads the descriptions of tables that precede them.
+  func prepare(for partition: PartitionID, at offset: Int64, in log: EventLog) async throws {
+    guard let input = topics.firstIndex(of: partition.topic), captured[input] != nil,
+      !prepared.contains(partition)
+    else { return }
+    var earlier = try await log.partition(partition).subscribe(from: .beginning)
+    while let batch = try await earlier.nextIfAny(), batch.header.baseOffset < offset {
+      try Task.checkCancellation()
+      try captured[input]?.learn(from: batch, of: partition)
+      await EventLoop.current?.yield()
+    }
+    prepared.insert(partition)
   }
 
   /// Decodes some offsets of a batch until the output is full, and returns the offset at which to continue.
@@ -99,9 +119,13 @@ final class HandlerDecoder {
         let first = output.runs.runs.count
         var isUnknown = false
         do throws(FieldError) {
-          isUnknown =
-            try decoder.decode(record, input: input, partition: partition.index, into: &output.runs)
-            == .unknown
+          let outcome =
+            if case .change(let change)? = captured[input]?.translate(record.owned()) {
+              try decoder.decode(change, input: input, partition: partition.index, into: &output.runs)
+            } else {
+              try decoder.decode(record, input: input, partition: partition.index, into: &output.runs)
+            }
+          isUnknown = outcome == .unknown
         } catch {
           output.faults[output.events.count] = .init(
             kind: error.kind.rawValue, cause: error.message, value: error.value)

@@ -32,7 +32,7 @@ final class OrderedReader {
 
   private let revision: Revision
   private let isOrderFree: Bool
-  private let log: EventLog
+  let log: EventLog
   private var steps: ArraySlice<Step> = []
   private var nextOrderOffset: Int64
   private var queues: [PartitionID: BatchQueue] = [:]

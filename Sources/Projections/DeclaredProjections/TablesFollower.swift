@@ -136,6 +136,7 @@ final class TablesFollower {
     while !chunk.decoded.isFull, let piece = try await reader.peek(mayWait: chunk.decoded.events.isEmpty) {
       var next = piece.offsets.upperBound
       if let batch = piece.batch {
+        try await decoder.prepare(for: piece.partition, at: piece.offsets.lowerBound, in: reader.log)
         next = try decoder.decode(batch, piece.offsets, of: piece.partition, into: &chunk.decoded)
       }
       reader.advance(piece.partition, to: next)

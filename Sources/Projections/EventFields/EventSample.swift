@@ -54,6 +54,7 @@ public struct EventSample: Sendable {
         unreadable += 1
       }
     }
+    let typeField = input.format == .captured ? EventPath(steps: [.member("type")]) : input.typeField
     types = shapes.map { name, shape in
       var message: EventMessage?
       if case .protobuf(let fixed) = input.format { message = (fixed ?? name).flatMap(schemas.message) }
@@ -62,7 +63,7 @@ public struct EventSample: Sendable {
       whole.field.name = "value"
       let fields =
         input.format.hasFields
-        ? shape.fields(of: message).filter { $0.field.path != input.typeField } : [whole]
+        ? shape.fields(of: message).filter { $0.field.path != typeField } : [whole]
       return EventType(name: name, count: shape.events, fields: fields)
     }
   }
@@ -82,7 +83,7 @@ public struct EventSample: Sendable {
     input.typeHeader = header ?? EventPayloads.typeHeader
     let types = header.map(headers) ?? []
     let documents = values.compactMap { try? JSONValue(parsing: $0.readable, duplicateKeys: .keepEvery) }
-    if types.contains(where: { $0.hasPrefix("varve.canal.") }) {
+    if EventInput.capturedTopics.contains(topic.text) {
       input.format = .captured
     } else if isMost(documents.count) {
       let isTyped =

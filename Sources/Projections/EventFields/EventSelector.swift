@@ -25,6 +25,8 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
     var hasFields: Bool { self != .text && self != .bytes }
   }
 
+  static let capturedTopics = ["canal", "canal_separate"]
+
   public var topic: TopicName
   public var format = Format.json
   /// The header with the type of an event; nil if a field has it.
@@ -35,9 +37,15 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
 
   public init(parsing text: String, schemas: EventSchemas) throws(SourceError) {
     var scanner = DirectiveScanner(text)
+    let start = scanner.skipSpace()
     topic = try scanner.topic()
     var ahead = scanner
     if !ahead.isAtEnd(), !ahead.take(keyword: "typed") { format = try Self.format(&scanner, schemas) }
+    if format == .captured && !Self.capturedTopics.contains(topic.text) {
+      throw SourceError(
+        at: start, "\(topic) is not a topic of captured changes",
+        hint: topic.text.suggestion(among: Self.capturedTopics))
+    }
     if format != .captured, scanner.take(keyword: "typed") { try parseTypeSource(&scanner, schemas) }
     try scanner.finish(usage: "@from TOPIC [FORMAT] [typed by header NAME | typed by field PATH]")
   }

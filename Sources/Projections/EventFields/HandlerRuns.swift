@@ -38,7 +38,13 @@ public struct FieldValues: Sendable {
 
   /// Binds a value to a statement's next parameter.
   public func bind(_ index: Int, to parameters: inout StatementParameters) {
-    parameters.add(self[index])
+    switch value(index) {
+    case .null: parameters.addNull()
+    case .integer(let number): parameters.add(number)
+    case .real(let number): parameters.add(number)
+    case .text(let text): parameters.add(text: text)
+    case .blob(let blob): parameters.add(blob: blob)
+    }
   }
 
   private func value(_ index: Int) -> FieldValue {

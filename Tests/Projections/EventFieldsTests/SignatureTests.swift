@@ -18,6 +18,7 @@ struct SignatureTests {
   /// The arguments of `@from` and of `@on`, with `^` at the mistake, and a part of the message or the hint.
   static let mistakes: [(String, String, String)] = [
     ("t ^avro", "*", "use one of json"),
+    ("^t captured", "*", "use one of canal"),
     ("t^, u", "*", "separate @from"),
     ("t protobuf ^shop.Order", "*", "projections.descriptors"),
     ("t text typed by field ^a", "*", "needs the format json"),
