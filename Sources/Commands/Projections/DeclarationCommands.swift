@@ -133,7 +133,7 @@ extension DeclarationFile {
     let text = try read()
     var (samples, compacted) = ([TopicName: EventSample](), Set<TopicName>())
     if let session {
-      let existing = try await session.list(TopicOperations.list, ListRequest()).map(\.topic)
+      let existing = try await session.topicNames()
       for input in Declaration.inputs(in: text, schemas: schemas) {
         guard existing.contains(input.topic.text) else {
           let nearest = NameSuggestions.nearest(to: input.topic.text, among: existing)
@@ -205,7 +205,10 @@ struct ProjectionTryCommand: DataCommand {
       }
       for warning in warnings { try console.note(warning.rendered(file: path)) }
       var topics: [LogAPI.TopicDetails] = []
-      for topic in declaration.topics { topics.append(try await session.describe(topic)) }
+      let existing = try await session.topicNames()
+      for topic in declaration.topics where existing.contains(topic.text) {
+        topics.append(try await session.describe(topic))
+      }
       let count = last ?? first ?? Self.eventsDefault
       let events = try await session.events(
         last == nil ? .first : .last, count, of: topics, as: declaration.inputs, perPartition: count)

@@ -33,6 +33,10 @@ extension NodeSession {
   static let sampledEvents = 1000
   private static let eventBytesMaximum = 1 << 30
 
+  func topicNames() async throws -> [String] {
+    try await list(TopicOperations.list, ListRequest()).map(\.topic)
+  }
+
   func describe(_ topic: TopicName) async throws -> LogAPI.TopicDetails {
     try await call(TopicOperations.describe, LogAPI.TopicRequest(topic: topic.text))
   }

@@ -253,6 +253,16 @@ struct DeclarationParser {
     var checked: [CheckedStatement] = []
     // Finding a hint takes time, which a file with thousands of errors must not multiply.
     for statement in statements where errors.count < 5 * Diagnostic.countMaximum {
+      if let (path, _) = zip(statement.tokens, statement.tokens.dropFirst()).first(where: {
+        $0.kind == .parameter && $1.text == "."
+      }) {
+        errors.append(
+          SourceError(
+            at: path.range.lowerBound, "a parameter cannot be a path",
+            hint:
+              "name the field in the signature, as in (customer.name text as customer), and write :customer"))
+        continue
+      }
       let unknown = statement.parameters(notIn: parameters)
       errors += unknown.map {
         $0.error(

@@ -74,6 +74,7 @@ extension Diagnostic {
     ("delete from orders where 'é😀' = :custmer;", "5:33", "did you mean :customer?"),
     ("update orders set cents = :total;", "5:27", "calls this field :cents"),
     ("update orders set cents = :_index;", "5:27", "built-in parameters"),
+    ("update orders set customer = :customer.name;", "5:30", "cannot be a path"),
     ("update orders set id = :id;", "5:19", "key"),
     ("-- @on Paid (id text)\nupdate orders set cents = :sum;", "6:27", "-- @on Paid (id text, sum text)"),
     ("-- @on Paid (id text,\n--   total intger)\ndelete from orders;", "6:12", "integer"),

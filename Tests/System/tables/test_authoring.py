@@ -12,6 +12,7 @@ from ..harness.postgres import Postgres
 pytestmark = pytest.mark.xdist_group("authoring")
 
 EXAMPLES = ROOT / "docs/examples/projections"
+TOKEN = "the-token-of-a-reader"
 SHOP = """-- @from {topic}
 create table orders (id text primary key, cents integer not null);
 -- @on Placed (id text, total decimal(2))
@@ -37,7 +38,7 @@ def rows(output, table):
 
 @pytest.fixture(scope="module")
 def node(module_folder):
-    with Node(module_folder, {"access.anonymous": "read"}) as node:
+    with Node(module_folder, {"access.tokens": {"reader": {"token": TOKEN, "right": "read"}}}) as node:
         yield node.start()
 
 
@@ -97,7 +98,9 @@ def test_check_compares_a_file_with_the_log(node, folder):
     node.run("log", "topic", "create", "latest", "--cleanup", "compact")
     append(node, "latest", [{"id": "o-1", "totl": 1}], "--key", "o-1", "--header", "ce_type=Placed")
     (folder / "shop.sql").write_text(SHOP.format(topic="latest") + "delete from orders where cents = 0;\n-- @from latst\n")
-    warnings = projections(folder, "check", "shop.sql", "--node", f"http://127.0.0.1:{node.admin_port}").stderr
+    warnings = projections(
+        folder, "check", "shop.sql", "--node", f"http://127.0.0.1:{node.admin_port}", env={"VARVE_TOKEN": TOKEN}
+    ).stderr
     for words in (
         "did you mean totl?",
         "Refunded does not occur",
@@ -143,7 +146,7 @@ def test_try_merges_partitions_explains_rejections_and_writes_nothing(folder):
     )
     append(stopped, "orders", [{}], "-p", "1", "--header", "ce_type=Noted")
     append(stopped, "orders", [{"id": "o-1"}], "-p", "0", "--header", "ce_type=Refunded")
-    (folder / "shop.sql").write_text(SHOP.format(topic="orders"))
+    (folder / "shop.sql").write_text(SHOP.format(topic="orders") + "-- @from future\n")
     before = contents()
     output = projections(folder, "try", "shop.sql").stdout
     assert rows(output, "orders") == [["o-1", "0"]]
