@@ -15,6 +15,8 @@ private enum NextStep {
   case abort
   /// Change to another protocol.
   case upgrade
+  /// Continue the response without the task of its request.
+  case stream
   /// The client sent the HTTP/2 preface.
   case http2
 }
@@ -48,7 +50,24 @@ extension Exchange {
         return await group.next() ?? (.abort, nil)
       }
     }
+    if case .stream = nextStep { nextStep = await streamBody(http1) }
     return await finish(nextStep, http1, id)
+  }
+
+  @inline(never) private static func streamBody(_ http1: UnsafeMutablePointer<HTTP1ServerStream>) async
+    -> NextStep
+  {
+    // No request follows, so the receive buffer is not needed.
+    http1.pointee.transport.input = ByteBuffer()
+    do {
+      let body = http1.pointee.streamedBody.take()
+      try await body?(ResponseWriter(httpStream: .http1(http1)))
+      try await http1.pointee.finish(trailers: nil)
+      return .close
+    } catch {
+      http1.pointee.context.logger.debug("connection ended", ["cause": .error(error)])
+      return .abort
+    }
   }
 
   /// Passes the connection on to the next protocol. Separate from `serve`, whose frame stays allocated while
@@ -67,7 +86,7 @@ extension Exchange {
     case .http2:
       let context = httpStream.context
       await HTTP2Connection.serve(httpStream.transport, context)
-    case .nextRequest, .idle, .close, .abort: break
+    case .nextRequest, .idle, .close, .abort, .stream: break
     }
     return nil
   }
@@ -140,7 +159,7 @@ extension Exchange {
         let nextStep = try await serveNext()
         switch nextStep {
         case .nextRequest: continue
-        case .idle, .abort, .upgrade, .http2: return nextStep
+        case .idle, .abort, .upgrade, .stream, .http2: return nextStep
         case .close:
           try await Self.lingerUntilClosed(http1)
           return nextStep
@@ -241,7 +260,9 @@ extension Exchange {
     do throws(HTTPError) {
       try await context.handler.respond(to: &self)
       if status == nil { throw .internalFailure(HandlerError.didNotRespond) }
-      if !http1.pointee.hasFinished { try await http1.pointee.finish(trailers: nil) }
+      if !http1.pointee.hasFinished && http1.pointee.streamedBody == nil {
+        try await http1.pointee.finish(trailers: nil)
+      }
     } catch {
       failure = error
       await sendErrorResponse(error)
@@ -286,6 +307,8 @@ extension Exchange {
     let nextStep: NextStep =
       if http1.pointee.upgradeHandler != nil {
         .upgrade
+      } else if http1.pointee.streamedBody != nil {
+        .stream
       } else if http1.pointee.hasFinished {
         http1.pointee.keepsAlive && http1.pointee.hasReadBody ? .nextRequest : .close
       } else {

@@ -53,15 +53,6 @@ public struct Exchange: ~Copyable {
     request.queryExtent = nil
   }
 
-  /// Frees the receive buffer, which the request would otherwise hold until a long-running response has ended.
-  public mutating func releaseReceiveBuffer() {
-    let head = request.fields.bytes
-    request.fields.bytes = ByteBuffer(copying: head.readable)
-    if case .http1(let httpStream) = httpStream, httpStream.pointee.transport.input.isEmpty {
-      httpStream.pointee.transport.input = ByteBuffer()
-    }
-  }
-
   // MARK: The request's body
 
   public var bodyLength: HTTPBodyLength { httpStream.bodyLength }
@@ -177,6 +168,22 @@ public struct Exchange: ~Copyable {
     try await httpStream.finish(trailers: trailers)
   }
 
+  /// Sends a response that lasts long and is mostly idle, such as server-sent events. The handler returns after this call.
+  ///
+  /// On HTTP/1.1, `body` runs once the memory of the request and of its task has been freed, and the connection then closes.
+  public mutating func stream(_ head: HTTPResponseHead, _ body: @escaping ResponseWriter.Body)
+    async throws(HTTPError)
+  {
+    if request.method == .head { return try await start(head) }
+    httpStream.closeAfterwards()
+    try await start(head)
+    try await flush()
+    guard case .http1(let http1) = httpStream else {
+      return try await body(ResponseWriter(httpStream: httpStream))
+    }
+    http1.pointee.streamedBody = body
+  }
+
   /// Sends 101 and changes the protocol: after the handler has returned, `body` gets the connection. Its
   /// `input` holds bytes that followed the request.
   ///
@@ -213,6 +220,26 @@ public struct Exchange: ~Copyable {
         status, fields, adding: self.fields, length, id: id, isHead: request.method == .head)
     }
   }
+}
+
+/// The body of a response that `Exchange.stream` has begun. It is valid until that closure returns.
+///
+/// `@unchecked Sendable`: one task at a time uses it, on the event loop of the connection.
+public struct ResponseWriter: @unchecked Sendable {
+  public typealias Body = @Sendable (ResponseWriter) async throws(HTTPError) -> Void
+
+  let httpStream: HTTPStream
+
+  /// True while the server shuts down.
+  public var isDraining: Bool { httpStream.isDraining }
+
+  /// Appends to the body, and suspends while too many bytes are unsent.
+  public func write(_ buffer: ByteBuffer) async throws(HTTPError) {
+    try httpStream.write(buffer)
+    try await httpStream.flushIfFull()
+  }
+
+  public func flush() async throws(HTTPError) { try await httpStream.flush() }
 }
 
 extension Exchange {

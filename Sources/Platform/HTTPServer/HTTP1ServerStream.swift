@@ -57,6 +57,8 @@ struct HTTP1ServerStream: ~Copyable {
   private var inlineResponder: HTTP1InlineResponder?
   /// Receives the connection after the handler has upgraded it.
   var upgradeHandler: (@Sendable (consuming Transport) async -> Void)?
+  /// Writes the rest of the response after the handler has returned.
+  var streamedBody: ResponseWriter.Body?
 
   init(_ transport: consuming Transport, _ context: HTTPServerContext) {
     loop = transport.loop

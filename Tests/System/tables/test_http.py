@@ -12,7 +12,7 @@ import pytest
 from openapi_spec_validator import validate
 
 from ..admin.api import principals, token
-from ..harness import Node, wait
+from ..harness import Node, Process, wait
 from ..harness.postgres import Postgres
 from .http_client import Follower, Items, fetch, ports, put, removed, send
 
@@ -268,6 +268,13 @@ def test_streams_filter_resume_and_reset(node):
         assert everything.connect()[:2] == ["reset", "put a"] and everything.rows == items.table()
     assert "id, shelf" in fetch(node, "/followed/changes", {"table": "items", "note": "x"}, status=400)["error"]["hint"]
     assert "@changes" in fetch(node, "/followed/changes", {"table": "pairs"}, status=404)["error"]["hint"]
+
+
+def test_a_stream_over_http2(node, stock):
+    url = f"http://{node.settings['projections.http.listen']}/projections/stock/changes?table=items&_token={token('admin')}"
+    with Process(["curl", "-sN", "--noproxy", "*", "--http2-prior-knowledge", url], node.folder / "curl.log") as curl:
+        curl.wait_until("the rows", lambda: "event: current" in curl.output())
+        assert curl.output().count("event: put") == len(stock.rows)
 
 
 def test_one_principal_cannot_take_all_streams(node, stock):

@@ -28,7 +28,9 @@ final class ChangeSource: Sendable {
 ///
 /// A stream reads the topic itself until it has reached the `TopicTail`, and from then on gets its events from there. If the client
 /// falls behind, the stream returns to reading the topic, so a slow client holds little memory and loses nothing.
-final class ChangeStream {
+///
+/// `@unchecked Sendable`: confined to the event loop of its connection.
+final class ChangeStream: @unchecked Sendable {
   static let mediaType = "text/event-stream"
   /// The first bytes of a stream. Browsers would otherwise wait three seconds before they connect again.
   static let preamble = "retry: 1000\n\n"
@@ -40,7 +42,10 @@ final class ChangeStream {
 
   private let source: ChangeSource
   private let client: TablesClient
-  private let tail: TopicTail
+  private let topic: Topic
+  private let table: String
+  /// A tail ends unless it gets a subscriber at once, so it is requested only when the stream runs.
+  private lazy var tail = source.tails.tail(of: topic, table: table, source, on: loop)
   private let subscriber: TopicTail.Subscriber
   private let place: MemoryBudget.Reservation
   private let loop: EventLoop
@@ -49,10 +54,11 @@ final class ChangeStream {
   private var needsReset = false
   /// The end of the topic at the time of the request; nil once the client has reached it.
   private var initialEnd: Int64?
+  /// The time of the next heartbeat; nil until the preamble has been sent.
+  private var heartbeat: MonotonicInstant?
   private var generation: Int?
   private var position: String?
 
-  /// The caller runs the stream before it suspends.
   init(
     _ projection: VisibleProjection, _ parameters: [RowsRequest.Parameter], lastEventID: String?,
     _ source: ChangeSource,
@@ -101,7 +107,7 @@ final class ChangeStream {
 
     (self.source, client, self.loop) = (source, projection.client, loop)
     subscriber = TopicTail.Subscriber(filters, on: loop)
-    tail = source.tails.tail(of: topic, table: relation.name, source, on: loop)
+    (self.topic, table) = (topic, relation.name)
     let extent = topic.partitions[0].extent()
     initialEnd = extent.end.value
     sent = ChangeID(
@@ -115,29 +121,34 @@ final class ChangeStream {
   }
 
   /// Sends events until the client disconnects, loses its right, or the node stops.
-  func run(_ exchange: inout Exchange) async throws {
+  func run(_ response: ResponseWriter) async throws {
     tail.add(subscriber)
     defer { tail.remove(subscriber) }
-    try await exchange.start(
-      HTTPResponseHead(fields: ["Content-Type": Self.mediaType, "X-Accel-Buffering": "no"]))
-    if exchange.request.method == .head { return }
-    try await exchange.write(ByteBuffer(Self.preamble))
-    var heartbeat = loop.deadline(in: Self.heartbeatInterval)
-    while !exchange.isDraining && client.rights?.isRevoked != true {
+    while !response.isDraining && !isRevoked && !Task.isCancelled {
       if let failure = tail.failure { throw failure }
-      if !subscriber.isLive {
-        try await catchUp(&exchange)
-      } else if subscriber.hasPending {
-        try await send(subscriber.takePending(), &exchange)
-      } else if loop.now >= heartbeat {
-        heartbeat = loop.deadline(in: Self.heartbeatInterval)
-        try await exchange.write(progress())
-      } else {
-        if await subscriber.wakeup.wait(until: loop.deadline(in: Self.checkInterval)) == .cancelled { return }
-        continue
+      if !subscriber.isLive || subscriber.hasPending || loop.now >= heartbeat ?? loop.now {
+        // A task keeps the memory of its deepest call, so the one that lasts only waits.
+        try await loop.run { try await self.sendNext(response) }
+      } else if await subscriber.wakeup.wait(until: loop.deadline(in: Self.checkInterval)) == .cancelled {
+        return
       }
-      try await exchange.flush()
     }
+  }
+
+  private var isRevoked: Bool { client.rights?.isRevoked == true }
+
+  private func sendNext(_ response: ResponseWriter) async throws {
+    if heartbeat == nil {
+      try await response.write(ByteBuffer(Self.preamble))
+    } else if !subscriber.isLive {
+      try await catchUp(response)
+    } else if subscriber.hasPending {
+      try await send(subscriber.takePending(), response)
+    } else {
+      try await response.write(progress())
+    }
+    try await response.flush()
+    heartbeat = loop.deadline(in: Self.heartbeatInterval)
   }
 
   /// The event `current`, and later only an ID. That keeps proxies from closing the connection, and the ID of a client whose rows do
@@ -150,8 +161,8 @@ final class ChangeStream {
   }
 
   /// Sends some batches from the topic, or joins the tail.
-  private func catchUp(_ exchange: inout Exchange) async throws {
-    let (partition, now) = (tail.topic.partitions[0], loop.time.wall.seconds)
+  private func catchUp(_ response: ResponseWriter) async throws {
+    let (partition, now) = (topic.partitions[0], loop.time.wall.seconds)
     let extent = partition.extent()
     // Compaction may have removed deletions that the client has not seen.
     if needsReset
@@ -159,11 +170,11 @@ final class ChangeStream {
     {
       (sent.next, sent.time) = (extent.first.value, now)
       (needsReset, initialEnd, generation) = (false, extent.end.value, nil)
-      return try await exchange.write(ByteBuffer("id: start\nevent: reset\ndata: {}\n\n"))
+      return try await response.write(ByteBuffer("id: start\nevent: reset\ndata: {}\n\n"))
     }
     if sent.next >= max(tail.end.next, initialEnd ?? 0) {
       subscriber.isLive = true
-      if initialEnd != nil { try await exchange.write(progress()) }
+      if initialEnd != nil { try await response.write(progress()) }
       return
     }
     let memory = MemoryBudget.Reservation(source.memory, user: client.account)
@@ -173,7 +184,7 @@ final class ChangeStream {
     }
     // The tail has not yet looked for revocations that precede these records.
     if next > tail.end.next { try await source.confirm() }
-    try await send(events, &exchange)
+    try await send(events, response)
     sent.next = next
     await loop.yield()
   }
@@ -188,7 +199,7 @@ final class ChangeStream {
     var (events, bytes, next) = ([ChangeEvent](), 0, partition.extent().end.value)
     var subscription = try await partition.subscribe(from: .offset(LogOffset(sent.next)))
     while bytes < Self.readBytes, let batch = try await subscription.nextIfAny() {
-      events += try ChangeEvent.events(in: batch, from: sent, table: tail.table).filter {
+      events += try ChangeEvent.events(in: batch, from: sent, table: table).filter {
         $0.matches(subscriber.filters)
       }
       (bytes, next) = (bytes + batch.bytes.count, subscription.nextOffset.value)
@@ -197,17 +208,17 @@ final class ChangeStream {
     return (events, next)
   }
 
-  private func send(_ events: [ChangeEvent], _ exchange: inout Exchange) async throws {
+  private func send(_ events: [ChangeEvent], _ response: ResponseWriter) async throws {
     // A new declaration may have added topics that the client must not read.
-    if let denial = client.rights?.denial(of: .read, on: .topic(tail.topic.name.text)) {
+    if let denial = client.rights?.denial(of: .read, on: .topic(topic.name.text)) {
       throw TablesError(403, "forbidden", denial.description)
     }
     for event in events where event.id.next > sent.next {
       if let generation, generation != event.generation {
-        try await exchange.write(
+        try await response.write(
           ByteBuffer("event: generation\ndata: {\"generation\":\(event.generation)}\n\n"))
       }
-      try await exchange.write(event.text)
+      try await response.write(event.text)
       (sent.next, sent.time) = (event.id.next, max(sent.time, event.id.time))
       (generation, position) = (event.generation, event.position)
     }

@@ -77,6 +77,9 @@ public struct TablesError: Error, Sendable {
     ]
   }
 
+  /// The last event of a stream.
+  var event: String { "event: failure\ndata: \(json.text())\n\n" }
+
   var response: HTTPResponse {
     var response = HTTPResponse(status, contentType: "application/json", body: ByteBuffer(json.text() + "\n"))
     if isTemporary { response.fields.append("Retry-After", "1") }

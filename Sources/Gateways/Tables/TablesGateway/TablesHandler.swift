@@ -111,22 +111,22 @@ public final class TablesHandler: HTTPHandler {
       error.fields.append(exchange.fields)
       throw error
     }
-    let now = exchange.loop.now
-    if let cause = failure.cause, !exchange.isDraining, warnings.withLock({ $0.take(at: now) }) {
-      logger.warning(
-        "reading tables failed", ["path": .string(exchange.request.path), "cause": .error(cause)])
-    }
-    let event = "event: failure\ndata: \(failure.json.text())\n\n"
+    if !exchange.isDraining { log(failure, path: exchange.request.path, on: exchange.loop) }
     if exchange.status != nil {
-      guard exchange.route === routes[.changes] else { throw .internalFailure(error) }
-      try await exchange.write(ByteBuffer(event))
+      throw .internalFailure(error)
     } else if failure.isTemporary && exchange.request.fields["accept"] == ChangeStream.mediaType {
       // An EventSource connects again when a stream ends, but never after a status other than 200.
       try await exchange.respond(
-        HTTPResponse(contentType: ChangeStream.mediaType, body: ByteBuffer(ChangeStream.preamble + event)))
+        HTTPResponse(
+          contentType: ChangeStream.mediaType, body: ByteBuffer(ChangeStream.preamble + failure.event)))
     } else {
       try await exchange.respond(failure.response)
     }
+  }
+
+  private func log(_ failure: TablesError, path: String, on loop: EventLoop) {
+    guard let cause = failure.cause, warnings.withLock({ $0.take(at: loop.now) }) else { return }
+    logger.warning("reading tables failed", ["path": .string(path), "cause": .error(cause)])
   }
 
   // MARK: Routes
@@ -218,10 +218,19 @@ public final class TablesHandler: HTTPHandler {
       followed(projection, query, client), query.parameters,
       lastEventID: exchange.request.fields["last-event-id"], changes,
       on: exchange.loop)
-    exchange.releaseReceiveBuffer()
-    streams.increment()
-    defer { streams.decrement() }
-    try await stream.run(&exchange)
+    let head = HTTPResponseHead(fields: ["Content-Type": ChangeStream.mediaType, "X-Accel-Buffering": "no"])
+    let (path, loop) = (exchange.request.path, exchange.loop)
+    try await exchange.stream(head) { response throws(HTTPError) in
+      self.streams.increment()
+      defer { self.streams.decrement() }
+      do { try await stream.run(response) } catch {
+        if let error = error as? HTTPError { throw error }
+        if response.isDraining { return }
+        let failure = TablesError(error)
+        self.log(failure, path: path, on: loop)
+        try await response.write(ByteBuffer(failure.event))
+      }
+    }
   }
 
   private func followed(_ name: String, _ query: HTTPQuery, _ client: TablesClient) throws

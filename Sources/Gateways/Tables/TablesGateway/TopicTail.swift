@@ -50,8 +50,8 @@ final class TopicTail: @unchecked Sendable {
   private static let pendingBytesMaximum = 1 << 20
   private static let confirmationInterval = Duration.seconds(1)
 
-  let table: String
-  let topic: Topic
+  private let table: String
+  private let topic: Topic
   /// The live subscribers have been given all records before this place.
   private(set) var end: ChangeID
   /// The reason why it has stopped.
