@@ -24,7 +24,7 @@ struct QueriesFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws -> QueryService {
-    _ = try await scope.need(ProjectionsFeature.self)
+    _ = try await scope.need(ViewsFeature.self)
     if hasDeclarations { _ = try await scope.need(DeclaredFeature.self) }
     // A crash leaves the files of moments behind.
     let directory = scope.data / ".tmp-queries"
