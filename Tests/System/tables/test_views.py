@@ -155,6 +155,7 @@ def test_files_are_followed_through_renames_kills_and_a_rebuild(folder, store, s
         assert cat.items() >= {"name": "cat.jpg", "kind": "file", "size": 4, "file_id": file_id}.items()
         assert datetime.datetime.fromisoformat(cat["modified"]).tzinfo == datetime.UTC
         assert_documented("files.files", cat)
+        assert_documented("cluster.cluster_disks", rows(node, "cluster.cluster_disks")[0])
         for path in ("/", "/photos", r"/photos/\xff", r"/photos/\x5c786666", cat["path"], "/missing/below"):
             listed = sorted((row for row in found.values() if row["directory"] == path), key=lambda row: row["name"])
             assert fetch(node, "files/queries/list", path=path) == fetch(node, "files/tables/files", directory=path) == listed
@@ -267,7 +268,9 @@ def test_the_next_leader_continues_a_change_topic(folder):
     with Cluster(folder, settings=lambda node: publishing("cluster.storage_policies")).start() as cluster:
         first, copy = cluster.leader(), Copy("cluster.storage_policies")
         first.run("cluster", "policy", "set", "/before")
-        assert fetch(cluster.followers()[0], "cluster/tables/storage_policies") == copy.follow(first)
+        follower = cluster.followers()[0]
+        served = wait("its views", lambda: fetch(follower, "cluster/tables/storage_policies"), ignoring=OSError)
+        assert served == copy.follow(first)
         first.run("cluster", "policy", "set", "/during")
         first.kill()
         second = cluster.leader()
