@@ -42,15 +42,46 @@ def node(module_folder):
         yield node.start()
 
 
-def test_examples_have_no_warnings_and_pass_their_tests_on_both_stores(folder):
+@pytest.fixture(scope="module")
+def postgres(module_folder):
+    with Postgres(module_folder / "postgres", settings={"fsync": "off"}) as server:
+        yield server
+
+
+def test_examples_have_no_warnings_and_pass_their_tests_on_both_stores(postgres, folder):
     assert projections(folder, "check", *EXAMPLES.glob("*.sql")).stderr == ""
     assert list(folder.iterdir()) == []
-    with Postgres(folder / "postgres", settings={"fsync": "off"}) as postgres:
-        (folder / "url").write_text(postgres.address + "\n")
-        output = projections(EXAMPLES, "test", "--postgres", folder / "url").stdout
-        assert output.count("passed on SQLite and PostgreSQL") == 3
-        assert postgres.query("select nspname from pg_namespace where nspname like 'varve%'") == ""
-    assert "violates check constraint" in (folder / "postgres/postgres.log").read_text()
+    (folder / "url").write_text(postgres.address + "\n")
+    output = projections(EXAMPLES, "test", "--postgres", folder / "url").stdout
+    assert output.count("passed on SQLite and PostgreSQL") == 3
+    assert postgres.query("select nspname from pg_namespace where nspname like 'varve_test%'") == ""
+    assert "violates check constraint" in (postgres.folder / "postgres.log").read_text()
+
+
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+def test_examples_run_on_a_node(store, postgres, folder):
+    # A node with disks registers itself in the topic `cluster`.
+    settings = {"files.disks": {name: {"path": name} for name in "abc"}, "files.data_chunks": 2, "files.parity_chunks": 1}
+    if store == "postgres":
+        settings |= {"projections.store": store, "projections.postgres.connection": postgres.address}
+    node = Node(folder, settings).start()
+
+    def column(projection, table, name):
+        return [json.loads(line)[name] for line in node.run("query", projection, table, "--json").stdout.splitlines()]
+
+    node.run("log", "topic", "create", "telemetry", "--partitions", "8")
+    names = ["orders", "telemetry", "outages"]
+    node.run("projections", "apply", *(EXAMPLES / f"{name}.sql" for name in names))
+    append(node, "payments", [{"id": "p-1", "order": {"id": "o-1"}, "amount": 10}], "--header", "ce_type=PaymentReceived")
+    order = {"id": "o-1", "customer": {"name": "Anna"}, "total": 12.5, "lines": [{"sku": "tea"}]}
+    append(node, "orders", [order], "--header", "ce_type=OrderPlaced")
+    readings = [{"device": "d-1", "at": "2999-01-01T00:00:00Z", "readings": {"heat": heat}} for heat in (21.5, "hot", 22)]
+    append(node, "telemetry", readings, "--key", "d-1")
+    node.wait_until("the balance", lambda: column("orders", "balances", "open_cents") == [250])
+    node.wait_until("the average", lambda: column("telemetry", "averages", "average") == [21.75])
+    node.wait_until("the node's row", lambda: column("outages", "nodes", "removed") == [None])
+    for name in names:
+        node.run("replay", "--verify", "--projection", name)
 
 
 def test_a_failed_test_shows_both_sides_and_write_repairs_it(folder):
