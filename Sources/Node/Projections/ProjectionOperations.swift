@@ -83,7 +83,7 @@ package enum ProjectionOperations {
       let order = (shape.key.isEmpty ? shape.columns : shape.key).map(DynamicSQL.quoted).joined(
         separator: ", ")
       let found = try await reader.rows(
-        dynamic: "SELECT * FROM \(DynamicSQL.quoted(shape.name)) ORDER BY \(order) LIMIT ? OFFSET ?",
+        dynamic: "SELECT * FROM \(DynamicSQL.quoted(shape.name)) ORDER BY \(order) LIMIT ?1 OFFSET ?2",
         [.integer(Int64(limit)), .integer(Int64(skipped))])
       let items = found.rows.map { row in
         JSONValue.object(

@@ -133,7 +133,15 @@ final class TablesFollower {
 
   private static func read(_ reader: OrderedReader, _ decoder: HandlerDecoder) async throws -> Chunk {
     var chunk = Chunk()
-    while !chunk.decoded.isFull, let piece = try await reader.peek(mayWait: chunk.decoded.events.isEmpty) {
+    while !chunk.decoded.isFull {
+      let piece: OrderedReader.Piece?
+      do {
+        piece = try await reader.peek(mayWait: chunk.decoded.events.isEmpty)
+      } catch is DeclaredProjectionError where !chunk.decoded.events.isEmpty {
+        // The events before a loss are applied, and the next call meets it again.
+        break
+      }
+      guard let piece else { break }
       var next = piece.offsets.upperBound
       if let batch = piece.batch {
         try await decoder.prepare(for: piece.partition, at: piece.offsets.lowerBound, in: reader.log)
@@ -210,6 +218,7 @@ final class TablesFollower {
     let decoded = chunk.decoded
     var new = state
     let end = try await store.write(orThrow: { $0 as any Error }) { tables in
+      if store.isShared { try await requireKnownPositions(tables) }
       let end = try await runner.run(decoded, range, in: tables)
       try account(for: chunk, range.lowerBound..<end, in: &new, tables.writer)
       for publisher in publishers {
@@ -223,6 +232,16 @@ final class TablesFollower {
     counts?.record(decoded, range.lowerBound..<end)
     try generation?.recordCommit(new)
     return end
+  }
+
+  /// A database server may have lost commits, as in a restore, or completed one whose connection had failed.
+  private func requireKnownPositions(_ tables: Tables) async throws(DatabaseError) {
+    // The lock waits for such a commit.
+    try tables.writer.write("UPDATE varve_state SET name = name WHERE name = ?1", TablesState.Key.declaration)
+    guard try await tables.reader.positions() == state.positions else {
+      throw .conflict(
+        reason: "the tables are not at the position of the last commit, and continue from their own")
+    }
   }
 
   /// Writes the positions, the rejected events and the counts of types.

@@ -113,7 +113,7 @@ class Ledger:
 
 @pytest.fixture(scope="module")
 def postgres(module_folder):
-    with Postgres(module_folder / "postgres", settings={"fsync": "off"}) as server:
+    with Postgres(module_folder / "database", settings={"fsync": "off"}) as server:
         yield server
 
 
@@ -419,6 +419,17 @@ def test_kills_lose_and_repeat_nothing(request, store, folder, seed, long):
                 server.stop()
                 more()
                 server.start()
+
+
+def test_commits_that_postgres_has_lost_are_applied_again(request, postgres, folder):
+    with new_node(folder, store_settings(request, "postgres", "lost")).start() as node:
+        ledger = Ledger(node, "restored")
+        ledger.pay(1, 2)
+        ledger.apply()
+        postgres.query("set search_path = lost_restored_1; delete from accounts; update varve_positions set next_offset = 0")
+        ledger.pay(3)
+        ledger.rows(3)
+        ledger.verify()
 
 
 def test_a_build_continues_after_a_kill(folder):
