@@ -7,7 +7,7 @@ export PREFIX DESTDIR
 TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-cluster bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-volume build-times coverage schemas clean
+.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-cluster bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
@@ -111,6 +111,10 @@ bench-projections: ## measure the projection engine; ARGUMENTS='--dir DISK rebui
 bench-sync: ## measure the sync server
 	@scripts/setup
 	@scripts/bench bench-sync $(ARGUMENTS)
+
+bench-tables: ## measure a declared projection beside C, Python and Datasette; ARGUMENTS='--events 100000' shortens it
+	@scripts/setup
+	@scripts/bench bench-tables $(ARGUMENTS)
 
 bench-volume: ## measure the volume server beside SeaweedFS's; ARGUMENTS='read-1k --connections 64' selects a row
 	@scripts/setup

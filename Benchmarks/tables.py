@@ -1,0 +1,214 @@
+"""Measures a declared projection on SQLite: its build beside C and Python, the delay of a row, reads by key beside a static
+response and Datasette, and the memory of streams. Run it with `make bench-tables`."""
+
+import argparse
+import contextlib
+import http.client
+import itertools
+import json
+import pathlib
+import re
+import resource
+import socket
+import sqlite3
+import statistics
+import sys
+import tempfile
+import time
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+from System.harness import PATIENCE, Node, Process, free_port, get, run
+
+HERE = pathlib.Path(__file__).absolute().parent
+PARTS = ["build", "delay", "reads", "streams"]
+HOUR = 3600
+EVENTS_PER_TRANSACTION = 16_000
+SETTINGS = "pragma journal_mode = wal; pragma synchronous = normal; pragma cache_size = -32768; pragma wal_autocheckpoint = 4000;"
+TABLE = """create table orders (
+  id text not null, customer text not null, cents integer not null, status text not null, version integer not null,
+  primary key (id)
+) strict, without rowid;"""
+HANDLER = "-- @on * (id text, customer.name text as customer, total decimal(2) as cents, status text, version integer)"
+UPSERT = """insert into orders (id, customer, cents, status, version) values (:id, :customer, :cents, :status, :version)
+on conflict (id) do update set cents = excluded.cents, status = excluded.status, version = excluded.version;"""
+ROW = "/projections/orders/tables/orders/o-%08d"
+
+
+def event(number, keys):
+    """About 300 bytes, of which the table needs five fields. tables.c has the same values."""
+    key, cents = number % keys, number % 99991
+    return (
+        f'{{"id":"o-{key:08}","customer":{{"name":"customer {key % 1000}","email":"customer@example.com"}},'
+        f'"total":{cents // 100}.{cents % 100:02},"currency":"EUR","status":"placed","channel":"web",'
+        '"address":{"street":"12 Harbour Street","city":"Bergen","country":"NO"},'
+        f'"lines":[{{"sku":"a-1","quantity":2}},{{"sku":"b-2","quantity":1}}],"version":{number}}}'
+    )
+
+
+def report(name, value, comparison=""):
+    print(f"{name:44} {value:>14}  {comparison}", flush=True)
+
+
+def rows(path):
+    with contextlib.closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as tables:
+        yield from tables.execute("select * from orders order by id")
+
+
+class Benchmark:
+    def __init__(self, node, options):
+        self.node, self.options, self.port = node, options, free_port()
+        self.events, self.keys = options.events, max(1, options.events // 10)
+        self.link = node.data / "projections/orders/orders.sqlite"
+        self.kafka = {"bootstrap.servers": f"127.0.0.1:{free_port()}", "log_level": 0}
+        node.settings = {
+            "kafka.listen": self.kafka["bootstrap.servers"],
+            "access.anonymous_projections": {"*": "tables"},
+            "projections.http.listen": f"127.0.0.1:{self.port}",
+        }
+        for limit in ("streams_maximum", "connections.maximum", "connections.per_address_maximum"):
+            node.settings[f"projections.http.{limit}"] = 2 * options.streams + 1000
+        node.start().run("topic", "create", "orders")
+        self.produce("orders", range(self.events))
+        began = time.monotonic()
+        self.declare("orders")
+        get(self.port, f"{ROW % 0}?_after=orders-0@{self.events}&_wait=30s")
+        self.rate = self.events / (time.monotonic() - began)
+
+    def produce(self, topic, numbers):
+        producer = Producer(self.kafka | {"linger.ms": 50, "enable.idempotence": True})
+        for number in numbers:
+            producer.produce(topic, event(number, self.keys), partition=0)
+            if number % 50_000 == 0:
+                assert producer.flush(PATIENCE) == 0
+        assert producer.flush(PATIENCE) == 0
+
+    def declare(self, name, directive=""):
+        (self.node.folder / f"{name}.sql").write_text("\n".join([f"-- @from {name}", directive, TABLE, HANDLER, UPSERT]))
+        self.node.run("projections", "apply", f"{name}.sql", seconds=HOUR)
+
+    def restart(self, prefix=()):
+        self.node.stop()
+        self.node.start(prefix).wait_until("the tables", lambda: get(self.port, ROW % 0), ignoring=OSError)
+
+    def build(self):
+        report(f"build from {self.events:,} events", f"{self.rate:,.0f}/s")
+        for name, peer in [("C with the values ready", self.build_in_c), ("a Python consumer", self.build_in_python)]:
+            path = self.node.folder / f"{peer.__name__}.sqlite"
+            rate = self.events / peer(path)
+            assert all(ours == theirs for ours, theirs in itertools.zip_longest(rows(self.link), rows(path))), "the rows differ"
+            report(f"  {name}", f"{rate:,.0f}/s", f"Varve: {self.rate / rate:.2f}x")
+
+    def build_in_c(self, path):
+        program = self.node.folder / "peer"
+        run(["cc", "-O2", "-o", program, HERE / "tables.c", "-lsqlite3"])
+        sizes = map(str, [self.events, self.keys, EVENTS_PER_TRANSACTION])
+        return float(run([program, path, SETTINGS + TABLE, UPSERT, *sizes], seconds=HOUR).stdout)
+
+    def build_in_python(self, path):
+        """A well-tuned consumer: librdkafka, and transactions as large as Varve's."""
+        consumer = Consumer(self.kafka | {"group.id": "python", "enable.auto.commit": False, "fetch.queue.backoff.ms": 10})
+        with contextlib.closing(consumer), contextlib.closing(sqlite3.connect(path)) as tables:
+            tables.executescript(SETTINGS + TABLE)
+            began, remaining = time.monotonic(), self.events
+            consumer.assign([TopicPartition("orders", 0, 0)])
+            while remaining:
+                messages = consumer.consume(min(remaining, EVENTS_PER_TRANSACTION), PATIENCE)
+                assert messages, "the topic lacks events"
+                orders = (json.loads(message.value()) for message in messages)
+                values = ((o["id"], o["customer"]["name"], round(o["total"] * 100), o["status"], o["version"]) for o in orders)
+                with tables:
+                    tables.executemany(re.sub(r":\w+", "?", UPSERT), values)
+                remaining -= len(messages)
+            return time.monotonic() - began
+
+    def delay(self):
+        producer, client = Producer(self.kafka | {"linger.ms": 0}), http.client.HTTPConnection("127.0.0.1", self.port)
+        delays = []
+        for number in range(self.events, self.events + 100 * self.options.seconds):
+            producer.produce("orders", event(number, self.keys), partition=0, on_delivery=lambda *_: None)
+            assert producer.poll(PATIENCE) == 1
+            acknowledged = time.monotonic()
+            client.request("GET", f"{ROW % (number % self.keys)}?_after=orders-0@{number + 1}")
+            body = client.getresponse().read().decode()
+            delays.append((time.monotonic() - acknowledged) * 1000)
+            assert f'"version":{number}' in body, body
+        client.close()
+        p99 = statistics.quantiles(delays, n=100, method="inclusive")[-1]
+        report("acknowledgement to row over HTTP, median", f"{statistics.median(delays):.2f} ms", f"p99 {p99:.2f} ms")
+
+    def load(self, port, path):
+        """The median rate of three turns."""
+        command = ["taskset", "-c", "1", "wrk", "-t1", "-c32", f"-d{self.options.seconds}s", "--timeout=60s"]
+        command += ["-s", HERE / "tables.lua", f"http://127.0.0.1:{port}", "--", path, str(self.keys)]
+        outputs = [run(command).stdout for _ in range(3)]
+        assert not re.search("Non-2xx|Socket errors", "".join(outputs)), outputs
+        return statistics.median(float(re.search(r"Requests/sec:\s+(\S+)", output)[1]) for output in outputs)
+
+    def reads(self):
+        """Each server has one core, and wrk the other."""
+        pinned, port = ["taskset", "-c", "0"], free_port()
+        self.restart(pinned)
+        rate = self.load(self.port, ROW)
+        report("a row by its key", f"{rate:,.0f}/s")
+        static = self.load(self.node.admin_port, "/healthz")
+        report("  the node's static /healthz", f"{static:,.0f}/s", f"Varve: {rate / static:.2f}x")
+        server = Process([*pinned, sys.executable, "-m", "datasette", self.link, f"--port={port}"], self.node.folder / "peer.log")
+        try:
+            server.wait_until("Datasette to start", lambda: get(port, "/-/versions.json"), ignoring=OSError)
+            peer = self.load(port, "/orders/orders/o-%08d.json")
+        finally:
+            server.kill()
+        report("  Datasette", f"{peer:,.0f}/s", f"Varve: {rate / peer:.1f}x")
+
+    def streams(self):
+        def resident_kib():
+            return int(re.search(r"VmRSS:\s+(\d+)", pathlib.Path(f"/proc/{self.node.process.pid}/status").read_text())[1])
+
+        def read_until(stream, text):
+            received = b""
+            while text not in received:
+                part = stream.recv(4096)
+                assert part, received
+                received += part
+
+        def connect():
+            stream = stack.enter_context(socket.create_connection(("127.0.0.1", self.port), PATIENCE))
+            stream.sendall(b"GET /projections/live/changes?table=orders&_from=now HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            read_until(stream, b"event: current")
+            return stream
+
+        def deliver(number, streams):
+            self.produce("live", [number])
+            for stream in streams:
+                read_until(stream, b"event: put")
+
+        # Memory that earlier parts have freed would hide the growth.
+        self.restart()
+        self.node.run("topic", "create", "live")
+        self.declare("live", "-- @changes orders")
+        with contextlib.ExitStack() as stack:
+            deliver(0, [connect()])
+            before, count = resident_kib(), self.options.streams
+            deliver(1, [connect() for _ in range(count)])
+            report(f"memory of each of {count:,} streams", f"{(resident_kib() - before) / count:.1f} KiB")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("varve")
+    parser.add_argument("--only", choices=PARTS, action="append")
+    parser.add_argument("--dir", help="a directory on the disk to measure; ten million events need 4 GB")
+    parser.add_argument("--events", type=int, default=10_000_000)
+    parser.add_argument("--streams", type=int, default=10_000)
+    parser.add_argument("--seconds", type=int, default=5, help="the length of a turn of reads")
+    options = parser.parse_args()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder, Node(folder, program=options.varve) as node:
+        benchmark = Benchmark(node, options)
+        for part in PARTS:
+            if part in (options.only or PARTS):
+                getattr(benchmark, part)()
+
+
+main()
