@@ -68,7 +68,7 @@ class Benchmark:
         }
         for limit in ("streams_maximum", "connections.maximum", "connections.per_address_maximum"):
             node.settings[f"projections.http.{limit}"] = 2 * options.streams + 1000
-        node.start().run("topic", "create", "orders")
+        node.start().run("log", "topic", "create", "orders")
         self.produce("orders", range(self.events))
         began = time.monotonic()
         self.declare("orders")
@@ -185,7 +185,7 @@ class Benchmark:
 
         # Memory that earlier parts have freed would hide the growth.
         self.restart()
-        self.node.run("topic", "create", "live")
+        self.node.run("log", "topic", "create", "live")
         self.declare("live", "-- @changes orders")
         with contextlib.ExitStack() as stack:
             deliver(0, [connect()])

@@ -16,7 +16,7 @@ from ..harness.postgres import Postgres
 
 pytestmark = pytest.mark.xdist_group("direct-sql")
 
-POLICIES = "select path from storage_policies order by path"
+POLICIES = "select path from storage_policies where path <> '/' order by path"
 DECLARATION = """
 -- @from cluster protobuf
 create table paths (path text not null, mark {type} not null, primary key (path));
@@ -86,7 +86,8 @@ def results_during_swaps(node, read):
 
 def test_the_link_always_leads_to_whole_tables(folder):
     with Node(folder) as node:
-        set_policies(node.start(), "/a", "/b")
+        node.start().run("cluster", "init", "lake")
+        set_policies(node, "/a", "/b")
         declare(node, 1)
         results = results_during_swaps(node, lambda: read_link(node, "select mark from paths", "marked"))
         assert results - {(1, 1)} == {(2, 2), (3, 3)}
@@ -109,7 +110,7 @@ def test_sqlite_readers_of_a_follower_through_a_failover_and_a_rebuild(folder):
             cluster.leader().kill()
             on_leader(cluster, "cluster", "policy", "set", "/b")
             wait("the new row", lambda: column(kept, POLICIES) == ["/a", "/b"])
-            assert shown("storage_policies", "path") == ["/a", "/b"] and shown("varve_generation", "replaced_at") == [None]
+            assert shown("storage_policies", "path") == ["/", "/a", "/b"] and shown("varve_generation", "replaced_at") == [None]
 
             node.run("replay", "--projection=cluster")
             node.wait_for_lines("switched to rebuilt read model")
@@ -118,7 +119,7 @@ def test_sqlite_readers_of_a_follower_through_a_failover_and_a_rebuild(folder):
             node.run("projections", "drop", "cluster", "1")
             assert column(kept, POLICIES) == ["/a", "/b"] and column(kept, "select replaced_at > 0 from varve_generation") == [1]
         with datasette(node) as shown:
-            assert shown("storage_policies", "path") == ["/a", "/b", "/c"]
+            assert shown("storage_policies", "path") == ["/", "/a", "/b", "/c"]
         node.run("replay", "--projection=cluster", "--verify")
 
 
@@ -146,7 +147,8 @@ def wait_for_state(node, text):
 
 def test_views_are_replaced_as_a_whole_and_spare_those_of_readers(folder, postgres, reader):
     with Node(folder, settings(postgres, "one")) as node:
-        set_policies(node.start(), "/a", "/b")
+        node.start().run("cluster", "init", "lake")
+        set_policies(node, "/a", "/b")
         declare(node, 1)
         reader.execute("create view report as select mark from one_marked.marks")
         results = results_during_swaps(node, lambda: column(reader, "select mark from one_marked.paths"))
@@ -158,7 +160,7 @@ def test_views_are_replaced_as_a_whole_and_spare_those_of_readers(folder, postgr
             set_policies(node, "/c")
             wait("the old tables to go on", lambda: column(reader, "select mark from one_marked.paths") == [3, 3, 3])
             reader.execute("drop view report")
-        wait("the swap", lambda: column(reader, "select mark::text from one_marked.marks") == ["text"])
+        wait("the swap", lambda: reader.execute("select * from one_marked.marks", prepare=False).fetchall() == [("text",)])
 
         for statement in [
             "delete from one_marked.paths",
