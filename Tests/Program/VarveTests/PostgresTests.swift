@@ -28,7 +28,7 @@ import Testing
     let listed = try #require(try bench.must("projections", "list", "--json").objects().first)
     #expect(listed["position"] as? Int == 4 && listed["lag"] as? Int == 0)
     #expect(listed["generation"] as? Int == 1)
-    #expect(try bench.schemas() == ["", "_cluster_1"])
+    #expect(try bench.schemas() == ["", "_cluster", "_cluster_1"])
     #expect(!FileManager.default.fileExists(atPath: "\(bench.bench.data)/projections"))
   }
 
@@ -50,12 +50,12 @@ import Testing
     let replayed = try bench.must("replay")
     #expect(replayed.output.contains("rebuilt as generation 2"))
     #expect(replayed.output.contains("varve projections drop cluster 1"))
-    #expect(try bench.schemas() == ["", "_cluster_1", "_cluster_2"])
+    #expect(try bench.schemas() == ["", "_cluster", "_cluster_1", "_cluster_2"])
     #expect(try bench.must("cluster", "node", "list", "--json").output == before)
     let inUse = try bench.run("projections", "drop", "cluster", "2")
     #expect(inUse.code == 65 && inUse.errors.contains("is in use"))
     try bench.must("projections", "drop", "cluster", "1")
-    #expect(try bench.schemas() == ["", "_cluster_2"])
+    #expect(try bench.schemas() == ["", "_cluster", "_cluster_2"])
     let gone = try bench.run("projections", "drop", "cluster", "1")
     #expect(gone.code == 65 && gone.errors.contains("has no generation 1"))
     #expect(try bench.must("cluster", "node", "list", "--json").output == before)
@@ -69,13 +69,13 @@ import Testing
       "CREATE SCHEMA \(bench.schema)_cluster_verify; CREATE TABLE \(bench.schema)_cluster_verify.nodes (a INT)"
     )
     #expect(try bench.must("replay", "--verify").output.contains("cluster.nodes"))
-    #expect(try bench.schemas() == ["", "_cluster_1"])
+    #expect(try bench.schemas() == ["", "_cluster", "_cluster_1"])
     _ = try bench.server.psql("UPDATE \(bench.schema)_cluster_1.nodes SET name = 'gamma' WHERE name = 'beta'")
     let differs = try bench.run("replay", "--verify")
     #expect(differs.code == 65)
     #expect(differs.output.contains("first difference, in cluster.nodes"))
     #expect(differs.output.contains("name='gamma'") && differs.output.contains("name='beta'"))
-    #expect(try bench.schemas() == ["", "_cluster_1"])
+    #expect(try bench.schemas() == ["", "_cluster", "_cluster_1"])
   }
 
   @Test func onlyOneVerificationOfAProjectionRunsAtATime() throws {
@@ -102,7 +102,7 @@ import Testing
       "import sqlite3,sys; print(sqlite3.connect(sys.argv[1]).execute('SELECT name FROM nodes').fetchall())"
     let found = String(decoding: try InteropProgram.run("python3", ["-c", script, file]), as: UTF8.self)
     #expect(found == "[('alpha',)]\n")
-    #expect(try bench.schemas() == ["", "_cluster_1"])
+    #expect(try bench.schemas() == ["", "_cluster", "_cluster_1"])
   }
 
   // MARK: What is wrong
