@@ -96,6 +96,14 @@ extension Translator {
       throw node.error("the separator must be constant text, and a comma if the values are distinct")
     }
     let sql = call("\(operand.sql), \(separator.sql)", postgres: "string_agg")
+    if node.has("over") {
+      // In a window, SQLite takes a result that is empty so far for one without any value.
+      let joined: SQL = "coalesce(\(call("\(separator.sql) || \(operand.sql), ''")), '')"
+      let rest: SQL = "substr(\(joined), \(text.unicodeScalars.count + 1))"
+      return Value(
+        SQL(sqlite: "(CASE WHEN count(\(operand.sql))\(suffix) > 0 THEN \(rest) END)", postgres: sql), .text,
+        isNullable: true)
+    }
     return Value(isDistinct ? SQL(sqlite: call(operand.sql), postgres: sql) : sql, .text, isNullable: true)
   }
 

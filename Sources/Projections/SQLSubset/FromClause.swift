@@ -201,8 +201,14 @@ extension Translator {
       (value.inputs, value.weight) = ([value.sql], pair.0.weight + pair.1.weight)
       columns.append(NamedValue(name: name, value: value))
     }
+    // SQLite 3.40 returns no rows at all if a join to the left of a right or full join has a constant condition that is false.
+    let swaps = kind == "RIGHT" || kind == "FULL" && left.sources.count > 1
+    let (first, second) = swaps ? (right, left) : (left, right)
+    guard kind != "FULL" || first.sources.count == 1 else {
+      throw place.error("a full join of two joins is not supported", hint: "make one of them a subquery")
+    }
     return Joined(
-      sql: "\(left.sql) \(SQL(both: kind)) JOIN \(right.operand) ON \(on.sql)",
+      sql: "\(first.sql) \(SQL(both: kind == "RIGHT" ? "LEFT" : kind)) JOIN \(second.operand) ON \(on.sql)",
       sources: left.sources + right.sources,
       columns: columns + (left.columns + right.columns).filter { !shared.contains($0.name) },
       dependencies: left.dependencies + right.dependencies + dependencies)

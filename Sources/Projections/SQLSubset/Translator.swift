@@ -227,6 +227,9 @@ final class Translator {
     let values = try Value.unify(operands(node), at: node)
     let (left, rest) = (values[0].sql, values.dropFirst().map(\.sql))
     switch kind {
+    case "AEXPR_IN" where rest.count == 1:
+      // A list of one subquery would be read as the subquery itself, which differs if it has no row.
+      return try compare([values[0]], symbol, [values[1]], at: node)
     case "AEXPR_IN":
       return Value(condition: "\(left) \(symbol == "=" ? "IN" : "NOT IN") (\(rest))", of: values)
     case "AEXPR_BETWEEN", "AEXPR_NOT_BETWEEN":

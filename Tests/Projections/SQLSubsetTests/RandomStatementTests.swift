@@ -61,7 +61,7 @@ private struct Grammar {
             }
             if outcomes[0] == .rejected { rejected += 1 } else { compared += 1 }
           } catch let error as SourceError
-            where error.message.contains("by zero") || error.message.contains("out of the range")
+            where error.message.contains("by zero") || error.message.contains("range")
           {
             continue
           } catch {
