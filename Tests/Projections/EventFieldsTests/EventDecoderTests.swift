@@ -139,6 +139,7 @@ struct EventDecoderTests {
     ("r.* integer, _name, _index", #"{"r":{"":1,"__proto__":2,"":3}}"#, "2 '__proto__' 0; 3 '' 1"),
     ("_value[*].a integer", #"[{"a":1},{"a":2}]"#, "1; 2"),
     ("a integer, b.c text optional", #"{"a":"x","b":{"c":1},"a":2,"b":{}}"#, "2 NULL"),
+    ("a text, b text", #" { "a" : "" , "b" : ":" } "#, "'' ':'"),
     ("a text", "{}", "! a is missing"),
     (
       "a text optional, b text optional, c text default 'it''s', d decimal(1) default -2",

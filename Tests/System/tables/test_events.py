@@ -68,7 +68,7 @@ def test_a_definition_keeps_the_descriptors_that_it_was_applied_with(folder):
     (folder / "weights.sql").write_text(WEIGHTS)
     settings = {"projections.descriptors": [str(folder / "shop.pb")], "access.tokens": principals(client={"right": "append"})}
     with Node(folder, settings).start() as node:
-        node.run("topic", "create", "orders")
+        node.run("log", "topic", "create", "orders")
         place(b'id: 1 discount: 0 customer {name: "Anna"} at {seconds: 2 nanos: 5000000} weights {key: "tea" value: 0.5}')
         node.run("projections", "apply", "weights.sql")
         node.kill()
