@@ -102,8 +102,8 @@ def test_every_operation_refuses_those_without_its_right(node):
 
         if respond(None).status != 401:
             wrong.append(f"{operation.name} is open to anonymous clients")
-        # A job is stopped with the right of its own operation.
-        if operation.right in ("describe", "read") and operation.method != "GET" and operation.name != "jobs_stop":
+        # A job is stopped with the right of its own operation, and the SQL of a query may be too long for a URL.
+        if operation.right in ("describe", "read") and operation.method != "GET" and operation.name not in ("jobs_stop", "query"):
             wrong.append(f"{operation.name} is a change that needs no right to change")
         if operation.right not in ("describe", "read") and respond("reader").status != 403:
             wrong.append(f"{operation.name} is open to a token that may only read")
@@ -111,7 +111,7 @@ def test_every_operation_refuses_those_without_its_right(node):
             wrong.append(f"{operation.name} is open to a token that may only manage")
         # An operation that filters by the caller's topics shows nothing of this node.
         response = respond("shop")
-        if response.status not in (403, 404) and (response.json or {}).get("items") != []:
+        if response.status not in (403, 404) and [] not in map((response.json or {}).get, ("items", "rows")):
             wrong.append(f"{operation.name} is open to a token for other topics: {response.status}")
     assert not wrong, "\n".join(wrong)
     refused = objects(node.run("audit", "--json", "--limit", 1000))
