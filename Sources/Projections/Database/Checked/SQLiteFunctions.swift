@@ -10,7 +10,7 @@ enum SQLiteFunctions {
   static let overflow = "integer overflow"
 
   static func register(on handle: SQLiteHandle) throws(DatabaseError) {
-    // Where PostgreSQL reports an overflow, SQLite continues with a real or with infinity.
+    // SQLite continues with a real or with infinity where PostgreSQL reports an overflow.
     try register("varve_integer", 1, handle) { context, _, values in
       SQLiteFunctions.pass(values?[0], to: context, if: sqlite3_value_type(values?[0]) != SQLITE_FLOAT)
     }
