@@ -27,6 +27,7 @@ LOCAL = {
         *["bangumi serve", "bangumi worker canal", "bangumi worker timeline", "server", "worker canal", "worker timeline"],
     ],
     "describes the program, and needs no node": ["config schema", "man", "completions"],
+    "works on local files alone": ["projections test"],
     "needs the node stopped": ["log repair", "log migrate", "files recover"],
 }
 # The operations that no token may use, by the reason.
@@ -55,6 +56,7 @@ def examples(command, page):
     lines = re.findall(rf"(?:^ +|\| )varve {command}\b([^|<>&\n]*)", page.partition("\nExamples:")[2], re.MULTILINE)
     lines = [line.replace("02…", "02" * 33).replace("--output ", "--output new-") for line in lines]
     lines = [line for line in lines if command != "log dump" or "--file" not in line]
+    lines = [line.replace("shop", "new_shop") if command == "projections new" else line for line in lines]
     found = [shlex.split(re.sub(r" (--data|--node|--token-file|--tls-ca|--config|-c) \S+", "", line)) for line in lines]
     return [words for words in found if not LOCAL_OPTIONS & set(words)] or [[]]
 
@@ -84,6 +86,8 @@ def test_the_examples_of_every_command_turn_to_the_node_that_they_name(folder):
     export = node.run("log", "export", "jobs").stdout
     for name in ("holiday.mp4", "bangumi.sql", "jobs.jsonl"):
         (folder / name).write_text(export)
+    for name in ("orders.sql", "shop.sql"):
+        (folder / name).write_text((ROOT / "docs/examples/projections/orders.sql").read_text())
     wormfs.create(f"{folder}/data/chunks")
     wormfs.store(f"{folder}/data/chunks", "/file", b"content")
     wrong = []
