@@ -8,6 +8,7 @@ import FilesGateway
 import Namespace
 import Observability
 import Protobuf
+import Runtime
 
 /// Reads content on any node of a cluster. The leader checks each read and names its chunks, which then come straight from their
 /// holders. Only what is unflushed or damaged comes from the leader itself.
