@@ -78,6 +78,9 @@ struct ProjectionListCommand: DataCommand {
     if let offset = status.stoppedAt { return "stopped at offset \(offset): \(status.cause ?? "")" }
     if let reason = status.loss ?? status.cause { return "stopped: \(reason)" }
     if let reason = status.unpublished { return "views out of date: \(reason)" }
+    if let rate = status.declared?.eventsPerSecond, let left = status.declared?.secondsLeft {
+      return "building, \(rate) events/s, \(left < 120 ? "\(left) s" : "\(left / 60) min") left"
+    }
     if let declared = status.declared { return declared.building ? "building" : "ok" }
     if status.version == status.programVersion { return "ok" }
     return "outdated version \(status.version): `varve replay` builds version \(status.programVersion)"

@@ -35,6 +35,7 @@ struct DeclaredFeature: NodeFeature {
     settings.limits.statementTimeout = configuration.statementTimeout
     settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
     (settings.cacheBytes, settings.heldFor) = (configuration.cacheBytes, configuration.heldFor)
+    settings.snapshotInterval = configuration.snapshotInterval
     settings.stopsAtUnknownTypes = configuration.unknownTypes == .stop
     settings.compiledProjections = Set(try Features.projections.map(\.name))
     settings.reserved = node.reservedNames
@@ -47,6 +48,16 @@ struct DeclaredFeature: NodeFeature {
     // Until a follower has caught up, its tables could be ahead of its log, which would look like a loss.
     if !scope.mayLead && (scope.features.isLeading || scope.features.clusterStatus?.hasCaughtUp != true) {
       throw scope.standby
+    }
+    var settings = settings
+    if let transfer = try await scope.need(ProjectionsFeature.self).snapshots,
+      let relay = try await scope.features.running(RelayFeature.self)
+    {
+      settings.fetchSnapshot = { revision, check in
+        try await transfer.fetch(
+          revision.name, version: revision.number, of: revision.topics, for: engine, through: relay,
+          check: check)
+      }
     }
     let loop = try EventLoop.start(name: "declarations", pool: scope.loops.pool, time: scope.time)
     let catalogue = DeclaredCatalogue(

@@ -84,6 +84,8 @@ package enum DeclaredAPI {
     package var unhandled: [String: Int64] = [:]
     package var sizeBytes: Int?
     package var warnings: [String] = []
+    /// The mean speed of a running build, and the time that its lag takes at that speed.
+    package var eventsPerSecond, secondsLeft: Int?
   }
 }
 
@@ -229,6 +231,7 @@ package enum DeclaredOperations {
         }
         line.cause = status.failure.map { "\($0)" }
         if positions.isEmpty { lines.append(line) }
+        let first = lines.count
         for position in positions {
           var part = line
           (part.topic, part.partition, part.position) = (
@@ -244,6 +247,12 @@ package enum DeclaredOperations {
             (part.stoppedAt, part.cause) = (stop.offset.value, stop.cause)
           }
           lines.append(part)
+        }
+        guard let rate = status.eventsPerSecond else { continue }
+        let lag = lines[first...].reduce(0) { $0 + Double($1.lag) }
+        for index in first..<lines.count {
+          lines[index].declared?.eventsPerSecond = Int(exactly: rate.rounded(.up))
+          lines[index].declared?.secondsLeft = Int(exactly: (lag / rate).rounded(.up))
         }
       }
     }

@@ -24,6 +24,7 @@ package struct ProjectionsConfiguration: ConfigurationSection {
   var sizeBytesMaximum = WriteLimits().sizeBytesMaximum
   var cacheBytes = DeclaredSettings().cacheBytes
   var heldFor = DeclaredSettings().heldFor
+  var snapshotInterval = DeclaredSettings().snapshotInterval
   var unknownTypes = UnknownTypes.count
   var required: [String] = []
   package var descriptors: [String] = []
@@ -62,6 +63,9 @@ package struct ProjectionsConfiguration: ConfigurationSection {
     section.key(
       "held_for", \.heldFor, .duration(.seconds(1) ... .seconds(3650 * 86_400)),
       "Time for which a declared projection that has stopped keeps retention from deleting its next events.")
+    section.key(
+      "snapshot_interval", \.snapshotInterval, .duration(.seconds(1) ... .seconds(30 * 86_400)),
+      "Time between the snapshots of a declared projection whose topics have a retention limit.")
     section.key(
       "unknown_types", \.unknownTypes, .choice,
       "Treatment of events for which a declared projection has no handler. It takes effect when a declaration is applied."

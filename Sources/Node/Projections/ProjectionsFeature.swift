@@ -93,7 +93,7 @@ struct RecoveryAdvice: Sendable {
 package final class OpenProjections: Sendable {
   package let engine: ProjectionEngine
   private let leader: NodeAddress?
-  private let snapshots: SnapshotTransfer?
+  let snapshots: SnapshotTransfer?
   private let features: Features
   private let component: HealthComponent
   private let services = LockedValue<[ProjectionName: any Sendable]>([:])

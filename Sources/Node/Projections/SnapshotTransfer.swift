@@ -37,14 +37,22 @@ final class SnapshotTransfer: Sendable {
   /// Offers the snapshots of an engine to the other nodes; none after nil.
   func serve(_ engine: ProjectionEngine?) { served.withLock { $0 = engine } }
 
+  private func snapshot(for request: Request, in engine: ProjectionEngine) async throws -> Snapshot? {
+    guard let name = ProjectionName(request.projection) else { return nil }
+    guard let projection = try Features.projections.first(where: { $0.name == name }) else {
+      // The tables of a declared projection may serve a later revision too, which the receiver decides.
+      return try directory.snapshotList(of: name).last { $0.version <= Int(request.version) }
+    }
+    return projection.version == Int(request.version)
+      ? try await engine.snapshotBeyondGaps(of: projection) : nil
+  }
+
   private func send(to stream: PeerStream) async throws {
     guard
       let request = try await stream.receive(
         Request.self, bytesMaximum: 1024, until: stream.loop.deadline(in: Self.partTimeout)),
       let engine = served.withLock({ $0 }),
-      let projection = try Features.projections.first(where: { $0.name.text == request.projection }),
-      projection.version == Int(request.version),
-      let snapshot = try await engine.snapshotBeyondGaps(of: projection)
+      let snapshot = try await snapshot(for: request, in: engine)
     else { return }
     let (path, pool) = (directory.file(of: snapshot), context.loops.pool)
     // The open file stays readable if newer snapshots replace it.
@@ -75,10 +83,20 @@ final class SnapshotTransfer: Sendable {
     async throws
   {
     guard try await engine.needsSnapshot(of: projection) else { return }
-    let (name, status) = (projection.name, relay.replicator.status)
+    try await fetch(
+      projection.name, version: projection.version, of: [projection.topic], for: engine, through: relay)
+  }
+
+  /// Adds the first snapshot of another node that passes `check`.
+  func fetch(
+    _ name: ProjectionName, version: Int, of topics: [TopicName], for engine: ProjectionEngine,
+    through relay: Relay,
+    check: (FilePath) async throws -> Void = { _ in }
+  ) async throws {
+    let status = relay.replicator.status
     let others = status.leadership.roster.dataNodes.filter { $0.id != relay.replicator.id }
     var request = Request()
-    (request.projection, request.version) = (name.text, Int32(projection.version))
+    (request.projection, request.version) = (name.text, Int32(version))
     var causes: [String] = []
     // The other followers are tried too, because the leader may be a new node itself.
     for node in others.filter({ $0.id == status.activeLeader })
@@ -86,7 +104,7 @@ final class SnapshotTransfer: Sendable {
     {
       let logger = logger.with(["projection": .string(name.text), "node": .string(node.name)])
       do {
-        try await directory.addSnapshot(of: name, version: projection.version, at: context.time.wall) {
+        try await directory.addSnapshot(of: name, version: version, at: context.time.wall) {
           path in
           try await relay.withStream(to: node.id, protocol: Self.protocolName) { [self, request] stream in
             try await stream.send(request, until: stream.loop.deadline(in: Self.partTimeout))
@@ -94,6 +112,7 @@ final class SnapshotTransfer: Sendable {
           }
           // Tables that are ahead of this node's log would look like a loss of events.
           try await engine.log.segments?.passBarrier()
+          try await check(path)
         }
         return logger.info("snapshot fetched")
       } catch {
@@ -103,7 +122,7 @@ final class SnapshotTransfer: Sendable {
     }
     let details = causes.isEmpty ? "" : " (\(causes.joined(separator: "; ")))"
     throw ReplicationError(
-      "the log lacks events of \(projection.topic), and no other node has sent a snapshot that contains them\(details). "
+      "the log lacks events of \(topics.map(\.text).joined(separator: " or ")), and no other node has sent a snapshot that contains them\(details). "
         + "Start a node that has the tables, or give up those events with `varve replay --projection \(name) --accept-loss`"
     )
   }

@@ -1,13 +1,13 @@
 import Core
 import Database
 import Declarations
-import Log
+package import Log
 import Projections
 import Publishing
 import Runtime
 
 /// The extent to which a table's changes are in its topic. The last record of every append has it as a header.
-struct ChangeMark: Equatable, CustomStringConvertible {
+package struct ChangeMark: Equatable, CustomStringConvertible {
   /// An event's offset, and a number of its changes.
   struct Place: Comparable {
     let offset: Int64
@@ -29,7 +29,7 @@ struct ChangeMark: Equatable, CustomStringConvertible {
   }
 
   /// The mark after a record. Records of differences have only the position of the tables that were compared.
-  init(after record: Record) {
+  package init(after record: Record) {
     let parts = (record.header(Self.header) ?? ";" + (record.header("varve_at") ?? "")).split(
       separator: ";", omittingEmptySubsequences: false)
     stamp = String(parts[0])
@@ -44,7 +44,7 @@ struct ChangeMark: Equatable, CustomStringConvertible {
     }
   }
 
-  var description: String {
+  package var description: String {
     stamp + ";"
       + places.sorted { $0.key < $1.key }.map { "\($0.key)@\($0.value.offset)+\($0.value.count)" }.joined(
         separator: ",")

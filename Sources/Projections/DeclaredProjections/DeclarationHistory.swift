@@ -1,4 +1,4 @@
-import Core
+package import Core
 public import Declarations
 import EventFields
 public import Log
@@ -73,6 +73,10 @@ public struct Revision: Equatable, Sendable {
         acceptedEnds[PartitionID(topic, index)] = source.endOffsets[index]
       }
     }
+  }
+
+  package init(stored bytes: ByteBuffer) throws {
+    try self.init(ProjectionDeclared(serializedBytes: bytes.readable))
   }
 
   public func parse() throws -> Declaration {

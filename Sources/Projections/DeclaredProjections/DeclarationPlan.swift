@@ -74,11 +74,9 @@ public struct DeclarationPlan: Sendable {
       if topic.partitions.contains(where: { $0.extent().first > .zero }) {
         warnings.append("the first events of \(name) are deleted, so the tables begin with those that remain")
       }
-      if topic.settings.cleanup.deletes
-        && (topic.settings.retentionAge != nil || topic.settings.retentionBytes != nil)
-      {
+      if topic.settings.expiresEvents {
         warnings.append(
-          "\(name) has a retention limit: once it has deleted events, these tables cannot be rebuilt, nor built on a new node"
+          "\(name) has a retention limit: once it has deleted events, these tables cannot be rebuilt or verified"
         )
       }
     }

@@ -150,6 +150,7 @@ public final class DeclaredCatalogue: TablesCatalogue {
       try await log.deleteTopic(topic)
     }
     if entry.drop?.deletesTables == true, try await !models.generations(of: name).isEmpty {
+      try TablesSnapshots(of: name, context)?.removeAll()
       try await models.unpublish(name)
       try await models.clearCurrent(of: name)
       for generation in try await models.generations(of: name) { try await models.drop(generation) }

@@ -11,6 +11,10 @@ public struct DeclaredSettings: Sendable {
   public var cacheBytes = 256 << 20
   /// The time for which a projection that makes no progress holds back retention.
   public var heldFor = Duration.seconds(7 * 86_400)
+  /// The time between snapshots of tables whose events expire.
+  public var snapshotInterval = Duration.seconds(3600)
+  /// Nil outside a cluster.
+  public var fetchSnapshot: SnapshotFetch?
   /// It is stored with each declaration, so that all nodes and replays agree.
   public var stopsAtUnknownTypes = false
   public var compiledProjections: Set<ProjectionName> = []
@@ -72,8 +76,13 @@ final class DeclaredContext: Sendable {
 /// The metrics that declared projections have in addition to those of all projections.
 struct DeclaredMetrics: Sendable {
   fileprivate let rejected, unknown, changes: MetricFamily<Counter>
+  let statements: MetricFamily<Histogram>
 
   init(_ registry: MetricRegistry) {
+    statements = registry.histogram(
+      "varve_projection_statement_seconds",
+      help: "Time that the statements of a handler take, for a sample of its runs.",
+      labels: ["projection", "handler"], buckets: .exponential(.seconds, first: 1000, factor: 4, count: 12))
     rejected = registry.counter(
       "varve_projection_rejected_total",
       help: "Events that a declared projection has rejected and passed over.",

@@ -93,11 +93,16 @@ extension DeclaredProjection: PublishedTables {
       // The order of later events may not be decided yet.
       goal[partition] = min(offset.value, applied[partition, default: 0])
     }
+    let isCopy = try await snapshots?.copy(of: revision, upTo: goal, to: file) ?? false
     let loop = try context.startLoop("past-\(name)")
     var opened: Store?
     return try await withCleanup {
       let store = try await Store.openSQLite(file, on: loop)
       opened = store
+      // The copy has the view that names a generation.
+      if isCopy {
+        try await store.change { try await $0.replaceViews(try revision.parse().schema.relations) }
+      }
       let positions = try await replay(revision, into: store, to: goal, progress)
       return (try revision.parse().schema, positions.tokens)
     } cleanup: {
@@ -190,6 +195,8 @@ public struct DeclaredStatus: Sendable {
   public let isBuild: Bool
   public let failure: (any Error)?
   public let sizeBytes: Int?
+  /// The mean speed of a running build.
+  public fileprivate(set) var eventsPerSecond: Double?
 
   public init(
     _ generation: Generation?, _ state: TablesState?, isBuild: Bool, failure: (any Error)?,
@@ -216,6 +223,11 @@ extension DeclaredProjection {
         DeclaredStatus(
           current.build.tables?.generation, current.build.tables?.state, isBuild: true,
           failure: current.build.failure))
+      if let start = current.buildStart, let tables = current.build.tables, current.build.failure == nil {
+        let done = start.positions.distance(to: tables.state.positions)
+        let seconds = context.time.monotonic.since(start.time) / .seconds(1)
+        if done > 0 && seconds > 0 { statuses[statuses.count - 1].eventsPerSecond = Double(done) / seconds }
+      }
     }
     return statuses
   }
@@ -226,6 +238,7 @@ extension DeclaredProjection {
       if !state.holdsLog {
         return "it has made no progress for projections.held_for, and no longer holds back retention"
       }
+      if let failure = state.snapshots.failure { return "taking a snapshot failed: \(failure)" }
       return state.maintenance.failure.map { "sending dead letters or holding back retention failed: \($0)" }
     }
   }

@@ -7,8 +7,8 @@ public import Projections
 import Publishing
 import Runtime
 
-/// A running declared projection. One task applies events to the tables in use, a second brings the tables to the latest revision, and
-/// a third sends dead letters and holds back retention.
+/// A running declared projection. One task applies events to the tables in use, a second brings the tables to the latest revision,
+/// a third sends dead letters and holds back retention, and a fourth takes snapshots.
 public final class DeclaredProjection: Sendable {
   /// The tables in use, or those that are being built.
   struct Side {
@@ -22,6 +22,8 @@ public final class DeclaredProjection: Sendable {
     var live = Side()
     var build = Side()
     var maintenance = Side()
+    var snapshots = Side()
+    var buildStart: (time: MonotonicInstant, positions: Positions)?
     /// True once the first attempt to open the tables has ended.
     var hasOpened = false
     /// The revision with which the tables in use have last worked.
@@ -43,6 +45,8 @@ public final class DeclaredProjection: Sendable {
   let context: DeclaredContext
   let state: LockedValue<State>
   let sending = AsyncMutex()
+  /// Nil with PostgreSQL.
+  let snapshots: TablesSnapshots?
   private let counts: DeclaredCounts
   /// Its position counts the changes of `state` and the commits.
   private let notifier: PositionNotifier
@@ -52,9 +56,11 @@ public final class DeclaredProjection: Sendable {
   init(_ entry: DeclarationHistory.Entry, _ context: DeclaredContext) {
     (name, self.context, state) = (entry.latest.name, context, LockedValue(State(entry: entry)))
     counts = DeclaredCounts(of: name, context)
+    snapshots = TablesSnapshots(of: name, context)
     notifier = PositionNotifier(0, time: context.time)
     state.withLock {
       $0.maintenance.task = context.loop.spawn { [self] in await retry(\.maintenance, maintain) }
+      $0.snapshots.task = context.loop.spawn { [self] in await retry(\.snapshots, keepSnapshots) }
     }
     supervise()
   }
@@ -68,7 +74,7 @@ public final class DeclaredProjection: Sendable {
 
   func close() async {
     update { $0.isClosed = true }
-    for side in [\State.maintenance, \.build, \.live] { await endTask(side) }
+    for side in [\State.maintenance, \.snapshots, \.build, \.live] { await endTask(side) }
     notifier.close()
     for side in [\State.build, \.live] {
       await context.close(state.withLock { $0[keyPath: side].tables.take() })
@@ -115,7 +121,8 @@ public final class DeclaredProjection: Sendable {
       if previous.map({ "\($0)" }) != "\(error)" {
         counts.common.failures.increment()
         counts.logger.error(
-          side == \.maintenance ? "projection maintenance failed" : "projection stopped",
+          side == \.maintenance || side == \.snapshots
+            ? "projection maintenance failed" : "projection stopped",
           ["cause": .error(error)])
       }
       update { $0[keyPath: side].failure = error }
@@ -142,9 +149,14 @@ public final class DeclaredProjection: Sendable {
     if state.withLock({ $0[keyPath: side].failure != nil }) { update { $0[keyPath: side].failure = nil } }
   }
 
-  /// Has the tables in use rebuilt if an error shows them to be damaged.
+  /// Has the tables in use rebuilt if an error shows them to be damaged, or if only a snapshot can bring them up to the log.
   func noteDamage(_ error: any Error) {
-    guard error.showsDamage, state.withLock({ !exchange(&$0.isDamaged, with: true) }) else { return }
+    let isLeftBehind =
+      snapshots != nil && error is DeclaredProjectionError
+      && (live?.state).map { context.log.hasDeleted(from: $0.positions, of: $0.revision) } == true
+    guard error.showsDamage || isLeftBehind, state.withLock({ !exchange(&$0.isDamaged, with: true) }) else {
+      return
+    }
     counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
     supervise()
   }
@@ -265,7 +277,15 @@ public final class DeclaredProjection: Sendable {
 
   private func build(_ target: Revision) async throws {
     do {
+      update { $0.buildStart = nil }
       let tables = try await openBuild(of: target)
+      // A build publishes no changes, so tables from a snapshot have to be compared with their topics like any others.
+      try await tables.store.change {
+        for table in tables.declaration.schema.changes.keys {
+          try $0.writer.setState(TablesState.Key.changes(of: table), ByteBuffer())
+        }
+      }
+      update { $0.buildStart = (context.time.monotonic, tables.state.positions) }
       try await hold(tables.state.positions, onlyIfEarlier: true)
       do {
         while try await catchUp(tables, to: try target.ends(in: context.log)) > Self.swapDistance {}
@@ -287,13 +307,31 @@ public final class DeclaredProjection: Sendable {
   }
 
   private func openBuild(of target: Revision) async throws -> OpenGeneration {
-    if let open = state.withLock({ $0.build.tables }), open.state.revision == target { return open }
-    let generation =
-      if let unfinished = try await dropBuilds(keeping: target) { unfinished } else {
-        try await context.models.newGeneration(of: name, version: target.number)
+    var begun = state.withLock { $0.build.tables }
+    if begun?.state.revision != target {
+      begun = nil
+      if let unfinished = try await dropBuilds(keeping: target) {
+        begun = try await openBuild(unfinished, of: target)
       }
+    }
+    if let begun, !context.log.hasDeleted(from: begun.state.positions, of: target) { return begun }
+    if let restored = try await snapshots?.restore(target) {
+      await context.close(state.withLock { $0.build.tables.take() })
+      return try await openBuild(restored, of: target, isRestored: true)
+    }
+    if let begun { return begun }
+    return try await openBuild(
+      try await context.models.newGeneration(of: name, version: target.number), of: target)
+  }
+
+  private func openBuild(_ generation: Generation, of target: Revision, isRestored: Bool = false) async throws
+    -> OpenGeneration
+  {
     let tables = try await open(generation, creating: target)
     update { $0.build.tables = tables }
+    if isRestored && tables.state.revision != target {
+      _ = try await tables.adopt(target, try target.parse())
+    }
     guard tables.state.revision == target else {
       throw DatabaseError.damaged(target: "\(generation)", findings: ["it was built from another log"])
     }
@@ -332,6 +370,38 @@ public final class DeclaredProjection: Sendable {
 
   // MARK: Maintenance
 
+  private func keepSnapshots() async throws {
+    guard let snapshots else { return }
+    // Each attempt may fill the disk for a moment.
+    if state.withLock({ $0.snapshots.failure != nil }) {
+      try await context.time.sleep(for: context.settings.snapshotInterval / 10)
+    }
+    try await snapshots.readNewest()
+    var pause = Duration.zero
+    while true {
+      try await context.time.sleep(for: .seconds(1) + exchange(&pause, with: .zero))
+      guard let live, !state.withLock({ $0.isDamaged }) else { continue }
+      let began = context.time.monotonic
+      do {
+        // Copying takes a tenth of the time at most.
+        if try await snapshots.takeIfDue(of: live) { pause = context.time.monotonic.since(began) * 9 }
+      } catch {
+        guard live === self.live else { continue }
+        guard error.showsDamage else { throw error }
+        noteDamage(error)
+      }
+      clearFailure(\.snapshots)
+    }
+  }
+
+  /// The positions of the snapshot for which retention has to wait. Snapshots that fail must not keep it from freeing the disk.
+  private var snapshotHold: Positions? {
+    guard let revision = live?.state.revision, context.log.expiresEvents(of: revision),
+      state.withLock({ $0.snapshots.failure == nil })
+    else { return nil }
+    return snapshots?.base(of: revision)
+  }
+
   private func maintain() async throws {
     var (held, heldAt, movedAt) = (Positions(), context.time.monotonic, context.time.monotonic)
     var seen = Positions()
@@ -347,6 +417,11 @@ public final class DeclaredProjection: Sendable {
       let isDue = now.since(heldAt) >= Self.holdInterval
       if !holdsLog {
         try await context.log.release(try Self.consumer(of: name))
+      } else if let base = snapshotHold {
+        var behind = positions
+        for (partition, position) in positions { behind[partition] = min(position, base[partition] ?? 0) }
+        try await hold(behind, onlyIfEarlier: false)
+        if isDue { (held, heldAt) = (positions, now) }
       } else if isDue {
         var behind = positions
         for (partition, position) in positions { behind[partition] = min(position, held[partition] ?? 0) }
@@ -430,5 +505,5 @@ extension Error {
     }
   }
 
-  fileprivate var showsDamage: Bool { engineError.isDamageOfTables }
+  var showsDamage: Bool { engineError.isDamageOfTables }
 }

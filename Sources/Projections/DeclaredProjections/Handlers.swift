@@ -4,6 +4,8 @@ import Database
 import Declarations
 import EventFields
 public import Log
+import Observability
+import Projections
 import Runtime
 
 /// An event that does not match its signature, or that the tables have refused.
@@ -144,6 +146,23 @@ final class HandlerDecoder {
   }
 }
 
+/// Measures a sample of the runs of handlers.
+struct HandlerTimer {
+  fileprivate let histograms: [Histogram]
+  fileprivate let time: any TimeSource
+  private let meanGap: Int
+
+  init(_ declaration: Declaration, in store: Store, _ context: DeclaredContext) {
+    histograms = declaration.handlers.map { context.metrics.statements.with(declaration.name.text, $0.label) }
+    time = context.time
+    // In PostgreSQL a measurement empties the pipeline.
+    meanGap = store.isShared ? 2048 : 128
+  }
+
+  /// A fixed gap would always meet the same handler if events come in a cycle.
+  fileprivate func nextGap() -> Int { Int.random(in: 1..<2 * meanGap) }
+}
+
 /// The second half of applying events: it runs the statements of their handlers.
 final class HandlerRunner {
   /// A transaction ends early when its changes take this much memory.
@@ -155,6 +174,8 @@ final class HandlerRunner {
   /// The places of each statement's parameters among the values of a run.
   private var places: [[Int]] = []
   private var labels: [String] = []
+  var timer: HandlerTimer?
+  private var runsUntilSample = 1
 
   init(_ declaration: Declaration, observing relations: [Relation] = [], limits: WriteLimits = WriteLimits())
   {
@@ -178,11 +199,20 @@ final class HandlerRunner {
   {
     var next = range.lowerBound
     let (writer, statements, places) = (writer, statements, places)
+    var countdown = runsUntilSample
+    defer { runsUntilSample = countdown }
     try await writer.write(to: tables) { () throws(DatabaseError) in
       while next < range.upperBound && writer.changeBytes < Self.changeBytesMaximum {
         writer.beginEvent(next)
         for index in decoded.events[next].runs {
           let run = decoded.runs.runs[index]
+          var began: MonotonicInstant?
+          countdown -= 1
+          if countdown == 0, let timer {
+            countdown = timer.nextGap()
+            try await tables.flush()
+            began = timer.time.monotonic
+          }
           for statement in statements[run.handler] {
             try writer.run(statement) { parameters in
               for place in places[statement] {
@@ -190,6 +220,10 @@ final class HandlerRunner {
               }
             }
             if writer.isFull { try await tables.flushIfFull() }
+          }
+          if let began, let timer {
+            try await tables.flush()
+            timer.histograms[run.handler].observe(timer.time.monotonic.since(began))
           }
         }
         next += 1

@@ -74,6 +74,7 @@ final class TablesFollower {
     }
     runner = HandlerRunner(
       declaration, observing: publishers.map(\.relation), limits: context.settings.limits)
+    if generation != nil { runner.timer = HandlerTimer(declaration, in: store, context) }
     let reader = OrderedReader(
       state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
       orderOffset: state.orderOffset)

@@ -40,7 +40,7 @@ public struct TablesState: Sendable {
     var values = Dictionary(rows) { first, _ in first }
     guard let bytes = values.removeValue(forKey: Key.declaration) else { return nil }
     let revision: Revision
-    do { revision = try Revision(ProjectionDeclared(serializedBytes: bytes.readable)) } catch {
+    do { revision = try Revision(stored: bytes) } catch {
       throw .damaged(target: "varve_state", findings: ["\(error)"])
     }
     let types = try await tables.rows("SELECT type, unhandled FROM varve_types") {

@@ -20,7 +20,7 @@ let allTargets: [FuzzTarget] = [
   base64Fuzz,
   binlogFuzz,
   dumpFuzz,
-  declarationFuzz,
+  declarationFuzz, declaredRecordsFuzz,
   cborCodableFuzz,
   cborFuzz,
   chunkFileFuzz,

@@ -1,0 +1,197 @@
+import Core
+import Database
+import Declarations
+public import Disk
+import Log
+import Observability
+import Projections
+import Runtime
+
+/// Adds another node's snapshot to those of this node. `check` throws if a received file is of no use.
+public typealias SnapshotFetch =
+  @Sendable (Revision, _ check: @Sendable (FilePath) async throws -> Void) async throws -> Void
+
+/// The snapshots of a declared projection in SQLite. Each file contains its own revision and positions.
+final class TablesSnapshots: Sendable {
+  private static let policy = SnapshotPolicy()
+
+  private let name: ProjectionName
+  private let directory: ReadModelDirectory
+  private let context: DeclaredContext
+  private let logger: Logger
+  /// Only one file can be added at a time, and none may be deleted while it is copied.
+  private let access = AsyncMutex()
+  private let newest = LockedValue<(state: TablesState, milliseconds: Int64)?>(nil)
+
+  init?(of name: ProjectionName, _ context: DeclaredContext) {
+    guard let directory = context.models as? ReadModelDirectory else { return nil }
+    (self.name, self.directory, self.context) = (name, directory, context)
+    logger = context.logger.with(["projection": .string(name.text)])
+  }
+
+  // MARK: Taking
+
+  /// The positions from which tables would be computed again if they were lost.
+  func base(of revision: Revision) -> Positions {
+    newest.withLock { $0?.state.revision == revision ? $0?.state.positions : nil } ?? revision.start
+  }
+
+  func readNewest() async throws {
+    await access.lock()
+    defer { access.unlock() }
+    let found = try await find(checksPages: false) { _ in true }
+    newest.withLock { $0 = found.map { ($0.state, $0.snapshot.time) } }
+  }
+
+  private func isDue(_ state: TablesState) -> Bool {
+    let (base, log) = (base(of: state.revision), context.log)
+    let distance = base.distance(to: state.positions)
+    if distance == 0 { return false }
+    let taken = newest.withLock { $0?.state.revision == state.revision ? $0?.milliseconds : nil } ?? 0
+    let age = Duration.milliseconds(abs(context.time.wall.milliseconds - taken))
+    return log.hasDeleted(from: base, of: state.revision)
+      || distance >= Self.policy.everyEvents && age >= Self.policy.checkInterval
+      || age >= context.settings.snapshotInterval && log.expiresEvents(of: state.revision)
+  }
+
+  func takeIfDue(of tables: OpenGeneration) async throws -> Bool {
+    await access.lock()
+    defer { access.unlock() }
+    // The copy may be ahead of this state, but never behind it.
+    let state = tables.state
+    if state.loss != nil {
+      // Once the log has grown again, a snapshot with the lost events would look like a valid one.
+      try directory.setAsideSnapshots(before: tables.generation)
+      return false
+    }
+    guard isDue(state) else { return false }
+    try await directory.addSnapshot(of: name, version: state.revision.number, at: context.time.wall) { path in
+      try await tables.store.copy(to: path.string)
+    }
+    newest.withLock { $0 = (state, context.time.wall.milliseconds) }
+    _ = try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [self] in
+      try directory.prune(name, keep: Self.policy.keep)
+    }
+    logger.info("snapshot taken", ["tables": .describing(tables.generation)])
+    return true
+  }
+
+  func removeAll() throws {
+    guard let snapshot = try directory.snapshotList(of: name).first else { return }
+    try LocalFileSystem().removeTree(directory.file(of: snapshot).parent)
+  }
+
+  // MARK: Restoring
+
+  /// Returns a new generation that can adopt a revision and continue with the log; nil if no snapshot gives one.
+  func restore(_ target: Revision) async throws -> Generation? {
+    await access.lock()
+    defer { access.unlock() }
+    var found = try await find { try canContinue($0, as: target) }
+    if found == nil, let fetch = context.settings.fetchSnapshot,
+      context.log.hasDeleted(from: target.start, of: target)
+    {
+      try await fetch(target) { [self] path in
+        guard let state = try await state(in: path, checksPages: true), try canContinue(state, as: target)
+        else {
+          throw DeclaredProjectionError("its snapshot is too old")
+        }
+      }
+      found = try await find(checksPages: false) { try canContinue($0, as: target) }
+    }
+    guard let found else { return nil }
+    let generation = try directory.newGeneration(of: name, version: target.number)
+    try await copy(found.snapshot, to: directory.file(of: generation))
+    newest.withLock { $0 = (found.state, found.snapshot.time) }
+    logger.info("read model restored from snapshot")
+    return generation
+  }
+
+  /// Copies the newest snapshot that has no event beyond some positions; false if there is none.
+  func copy(of revision: Revision, upTo goal: Positions, to file: String) async throws -> Bool {
+    await access.lock()
+    defer { access.unlock() }
+    guard let found = try await find(where: { $0.revision == revision && goal.reaches($0.positions) }) else {
+      return false
+    }
+    try await copy(found.snapshot, to: FilePath(file))
+    return true
+  }
+
+  private func canContinue(_ state: TablesState, as target: Revision) throws -> Bool {
+    guard state.loss == nil, !context.log.hasDeleted(from: state.positions, of: target),
+      context.history.withLock({ $0.entries[name]?.revisions.contains(state.revision) == true })
+    else { return false }
+    if state.revision.number >= target.number { return state.revision == target }
+    let change = state.change(from: try state.revision.parse(), to: try target.parse(), of: target)
+    if case .rebuild = change { return false }
+    return true
+  }
+
+  private func find(checksPages: Bool = true, where isWanted: (TablesState) throws -> Bool) async throws
+    -> (snapshot: Snapshot, state: TablesState)?
+  {
+    for snapshot in try directory.snapshotList(of: name).reversed() {
+      let path = directory.file(of: snapshot)
+      do {
+        guard let found = try await state(in: path, checksPages: false), try isWanted(found) else { continue }
+        if checksPages { _ = try await state(in: path, checksPages: true) }
+        return (snapshot, found)
+      } catch let error where error.showsDamage {
+        logger.warning("snapshot is damaged", ["file": .string(path.string), "cause": .error(error)])
+      }
+    }
+    return nil
+  }
+
+  private func state(in path: FilePath, checksPages: Bool) async throws -> TablesState? {
+    // A reader leaves these files behind. They have no data, so a failure to remove them does no harm.
+    defer {
+      for suffix in ["-wal", "-shm"] { try? LocalFileSystem().remove(FilePath(path.string + suffix)) }
+    }
+    let store = try await ReadOnlyStore(sqlite: path.string, SQLiteSettings(), pool: context.loop.pool)
+    return try await withCleanup {
+      try await store.read { tables throws(DatabaseError) in
+        if checksPages { try tables.checkIntegrity() }
+        return try await TablesState.read(from: tables)
+      }
+    } cleanup: {
+      try await store.close()
+    }
+  }
+
+  private func copy(_ snapshot: Snapshot, to target: FilePath) async throws {
+    try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [directory] in
+      let files = LocalFileSystem()
+      let source = try files.open(directory.file(of: snapshot), .read)
+      let (copy, temporary) = try files.createTemporaryFile(in: target.parent, for: target.name)
+      do {
+        try source.copy(at: 0, length: try source.status().bytes, to: copy, at: 0)
+        try copy.sync()
+        try copy.close()
+      } catch {
+        try files.remove(temporary)
+        throw error
+      }
+      try files.renameDurably(temporary, to: target)
+    }
+  }
+}
+
+extension EventLog {
+  /// True if a partition that a revision reads now begins after its position.
+  func hasDeleted(from positions: Positions, of revision: Revision) -> Bool {
+    sources(of: revision).contains { $0.extent().first.value > positions[$0.id, default: 0] }
+  }
+
+  func expiresEvents(of revision: Revision) -> Bool {
+    sources(of: revision).contains { $0.settings.expiresEvents }
+  }
+
+  /// The projection itself reports a topic that is deleted or damaged.
+  private func sources(of revision: Revision) -> [Partition] { (try? revision.partitions(in: self)) ?? [] }
+}
+
+extension TopicSettings {
+  var expiresEvents: Bool { cleanup.deletes && (retentionAge != nil || retentionBytes != nil) }
+}
