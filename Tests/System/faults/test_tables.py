@@ -129,7 +129,9 @@ def test_damaged_tables_are_rebuilt_at_the_start_and_when_a_request_meets_them(f
 def test_tables_are_rebuilt_if_a_checkpoint_is_ahead_of_their_damaged_write_ahead_log(folder):
     with FilesNode.with_disks(folder, 3, CODING) as node:
         node.start()
-        paths = [node.store(f"/{number}", "content") for number in range(5)]
+        paths = [f"/{number}" for number in range(5)]
+        for path in paths:
+            node.store(path, "content")
         node.kill()
         tables = node.data / "projections/files/1-v1.sqlite"
         log = tables.with_suffix(".sqlite-wal")
