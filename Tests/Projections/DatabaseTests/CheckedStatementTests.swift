@@ -255,6 +255,15 @@ import Testing
     }
   }
 
+  @Test func postgresKeepsAHugeRowToItself() async throws {
+    try await withStore(.postgres) { store in
+      let query = CheckedStatement(Self.sql("SELECT repeat('a', 40000000)"), columns: [.init("a", .text)])
+      await #expect(throws: DatabaseError.exceeded(.memory(bytes: 32 << 20))) {
+        try await store.read { tables throws(DatabaseError) in try await tables.rows(query).count }
+      }
+    }
+  }
+
   @Test func sqliteLimitsTheMemoryOfAStatement() async throws {
     try await withStore(.sqlite) { store in
       let doubling = "WITH RECURSIVE t (s) AS (SELECT 'a' UNION ALL SELECT s || s FROM t"

@@ -120,7 +120,7 @@ extension PostgresConnection {
   ) async throws(DatabaseError) {
     try checkCancellation()
     try limitStatements(to: timeout)
-    try send(.checked(StatementText(query.sql.postgres)), parameters, isQuery: true)
+    try send(.checked(StatementText(query.postgresWithRowLimit)), parameters, isQuery: true)
     try limitStatements(to: nil)
     try sendSync()
     // The remaining rows may never end, and a request to cancel could hit a later statement of the same connection.
@@ -157,6 +157,24 @@ extension PostgresConnection {
     try throwFailure()
     if let rowFailure { throw rowFailure }
     return batch
+  }
+}
+
+extension CheckedStatement {
+  static let rowBytesMaximum = 32 << 20
+
+  /// The query, made to fail at a row that is too large. The server has to check that, because libpq buffers a row of any size.
+  fileprivate var postgresWithRowLimit: String {
+    let lengths = columns.indices.filter { [.text, .blob].contains(columns[$0].type) }.map {
+      "octet_length(c\($0))"
+    }
+    if lengths.isEmpty { return sql.postgres }
+    // OFFSET keeps the condition out of the query, and `repeat` is a way to raise "program limit exceeded".
+    return """
+      SELECT * FROM (SELECT * FROM (\(sql.postgres)) AS q (\(columns.indices.map { "c\($0)" }.joined(separator: ", "))) OFFSET 0) AS q
+      WHERE repeat('x', CASE WHEN 0::bigint + \(lengths.map { "coalesce(\($0), 0)" }.joined(separator: " + ")) > \(Self.rowBytesMaximum)
+        THEN \(Int32.max) ELSE 0 END) = ''
+      """
   }
 }
 

@@ -202,6 +202,7 @@ extension PostgresConnection {
       let cause: DatabaseError =
         switch PostgresErrorMapper.field(result, "C") {
         case "22003": .rejected(.overflow)
+        case "54000" where !entry.isCheckedWrite: .exceeded(.memory(bytes: CheckedStatement.rowBytesMaximum))
         case "57014": .exceeded(.time(checkedTimeout))
         default: error
         }
