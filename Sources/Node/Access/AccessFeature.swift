@@ -153,7 +153,7 @@ extension NodeConfiguration {
       BangumiConfiguration.timelineDeadLetterTopic,
     ])
     if let prefix = canal.debeziumPrefix { reserved.topicPrefixes = ["\(prefix)."] }
-    reserved.topicPrefixes.append(DeclarationHistory.orderTopicPrefix)
+    reserved.topicPrefixes.append(TopicName.orderPrefix)
     reserved.internalTopics.formUnion(KafkaBroker.internalTopics)
     reserved.consumerPrefixes = [
       "canal:", "bangumi:", "bridge:", "snapshot.", UnfinishedImport.consumerPrefix,

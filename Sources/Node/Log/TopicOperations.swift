@@ -102,7 +102,9 @@ package enum TopicOperations {
     let log = try await call.node.segments()
     guard try log.topic(name).settings.cleanup.compacts else {
       throw CommandFailure(
-        .data, "topic \(name) is not compacted", hint: "`varve log topic alter \(name) --cleanup compact`")
+        .data, "topic \(name) is not compacted",
+        hint: call.node.configuration.reservedNames.contains(topic: name.text)
+          ? nil : "`varve log topic alter \(name) --cleanup compact`")
     }
     return try await log.compact(name).partitions.map(LogAPI.Compaction.init)
   }

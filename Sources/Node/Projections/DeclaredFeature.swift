@@ -98,6 +98,7 @@ struct DeclaredFeature: NodeFeature {
       }
       if let warning = projection.warning { reasons.append("\(projection.name): \(warning)") }
     }
+    reasons += running.catalogue.losses.values.sorted()
     reasons += (running.folder?.errors ?? [:]).values.sorted()
     reasons += missing.sorted().map { "the required projection \($0) is not running" }
     let reason = reasons.joined(separator: "; ")

@@ -256,7 +256,9 @@ package enum DeclaredOperations {
         }
       }
     }
-    for (name, error) in fileErrors {
+    for (name, error) in fileErrors.merging(
+      running?.catalogue.losses ?? [:], uniquingKeysWith: { "\($1); \($0)" })
+    {
       lines.append(ProjectionAPI.Status(declared: name, DeclaredAPI.Details()))
       lines[lines.count - 1].cause = error
     }
@@ -281,27 +283,26 @@ package enum DeclaredOperations {
   static func skip(_ request: ProjectionAPI.Skip, _ call: NodeCall) async throws -> ProjectionAPI.Skipped {
     let projection = try await call.declared(request.projection)
     let catalogue = try await call.declaredCatalogue(forChange: true)
-    let failures = projection.statuses.compactMap { $0.state?.failure }
+    let possible = try await call.node.blocking {
+      try projection.statuses.compactMap { try $0.skipping(because: request.reason) }
+    }
     guard
-      let failure = failures.first(where: {
+      let decision = possible.first(where: {
         $0.offset.value == request.offset && $0.partition.index == request.partition ?? 0
       })
     else {
       let state =
-        failures.first.map { "it stopped at offset \($0.offset) of \($0.partition)" }
+        possible.first.map { "it stopped at offset \($0.offset) of \($0.partition)" }
         ?? "it has not stopped at an event"
       throw CommandFailure(
         .data,
         "\(projection.name) did not fail at offset \(request.offset) of partition \(request.partition ?? 0): \(state)"
       )
     }
-    try await call.node.log().record(
-      OperatorDecision(
-        projection: projection.name, partition: failure.partition, offset: failure.offset,
-        reason: request.reason, cause: failure.cause))
+    try await call.node.log().record(decision)
     try await catalogue.refresh()
     return ProjectionAPI.Skipped(
-      partition: failure.partition.description, isRunning: call.node.serving != nil)
+      partition: decision.partition.description, isRunning: call.node.serving != nil)
   }
 }
 

@@ -87,8 +87,17 @@ final class ChangePublisher {
     (self.relation, self.tables, self.log, revision) = (relation, tables, log, state.revision)
     filters = declaration.schema.changes[relation.name] ?? []
     name = try ChangeTopic.name(of: relation.name, in: revision.name)
-    stamp = (["\(revision.event.buildRevision)", String(declaration.rowsFingerprint.prefix(12))] + filters)
-      .joined(separator: ".")
+    // A repair of the topic changes the stamp, so that the rows that it has removed are published again.
+    var lost: Int64 = 0
+    if log.hasTopic(name) {
+      let partition = try log.partition(PartitionID(name, 0))
+      lost = try partition.repairedGaps().reduce(partition.extent().first.value) {
+        $0 + $1.upperBound.value - $1.lowerBound.value
+      }
+    }
+    stamp =
+      (["\(revision.event.buildRevision)", String(declaration.rowsFingerprint.prefix(12))] + filters)
+      .joined(separator: ".") + (lost > 0 ? "-\(lost)" : "")
     isOrderFree = declaration.isOrderFree
     hasStamp = state.values[TablesState.Key.changes(of: relation.name)] == stamp
   }

@@ -6,6 +6,7 @@ import Projections
 /// Copies rejected events to a topic, once each. `varve_rejects` is its queue, and the positions of a consumer say how far it is.
 struct DeadLetterSender {
   private static let (pageEvents, appendBytes) = (1000, 256 << 10)
+  private static let topicHeader = "varve_topic_id"
 
   let projection: ProjectionName
   let topic: TopicName
@@ -19,6 +20,8 @@ struct DeadLetterSender {
   ///
   /// - Parameter commitsAlways: true to store the positions even if nothing was sent, since they hold back retention.
   func sendNew(of tables: OpenGeneration, commitsAlways: Bool) async throws {
+    // The projection reports these losses itself.
+    guard tables.state.loss == nil, try tables.state.revision.deletedTopic(in: log) == nil else { return }
     let consumer = try Self.consumer(of: projection)
     func position(_ partition: PartitionID) -> LogOffset {
       log.position(of: consumer, in: partition)?.position ?? .zero
@@ -53,15 +56,17 @@ struct DeadLetterSender {
     unlessAfter checked: LogOffset
   ) async throws -> Int {
     var (count, sent) = (0, Set<ConsistencyToken>?.none)
-    for end in ends.tokens {
-      let source = try log.partition(end.partition)
+    // After a loss, other events may have the offsets of the rejected ones.
+    if let loss = tables.state.loss { throw DeclaredProjectionError(loss: loss, in: projection) }
+    for source in try tables.state.revision.partitions(in: log) {
+      guard let end = ends[source.id] else { continue }
       var next = max(start(source.id), source.extent().first)
       while true {
         let first = ConsistencyToken(source.id, next: next)
         let page = try await tables.store.read { tables throws(DatabaseError) in
           try await tables.rejectedEvents(
             from: first, limit: Self.pageEvents)
-        }.filter { $0.partition == source.id && $0.offset < end.next.value }
+        }.filter { $0.partition == source.id && $0.offset < end }
         guard let last = page.last else { break }
         if sent == nil { sent = try await letters(in: try await target(), from: checked) }
         let missing = page.filter { sent?.contains($0.position) == false }
@@ -75,6 +80,8 @@ struct DeadLetterSender {
   private func append(_ events: [RejectedEvent], of source: Partition) async throws -> Int {
     var (letters, bytes, count): ([Record], Int, Int) = ([], 0, 0)
     var records: ArraySlice<StoredRecord> = []
+    let (settings, sourceID) = (try await target().settings, try log.topic(source.id.topic).id.description)
+    let limit = min(settings.recordBytesMaximum, settings.batchBytesMaximum)
     for event in events {
       if records.last?.offset ?? -1 < event.offset {
         var subscription = try source.subscription(from: LogOffset(event.offset))
@@ -83,15 +90,16 @@ struct DeadLetterSender {
       records = records.drop { $0.offset < event.offset }
       // Compaction may have replaced the record with a newer one.
       guard let stored = records.first, stored.offset == event.offset else { continue }
-      var letter = DeadLetter(stored.record, cause: event.cause).record
+      var letter = DeadLetter(stored.record, cause: event.cause, recordBytesMaximum: limit).record
       letter.headers += [
         RecordHeader(key: "varve_projection", value: ByteBuffer(projection.text)),
         RecordHeader(key: "varve_at", value: ByteBuffer(event.position.description)),
+        RecordHeader(key: Self.topicHeader, value: ByteBuffer(sourceID)),
       ]
       letters.append(letter)
       count += 1
       bytes += letter.headers.reduce(letter.contentBytes) { $0 + $1.key.utf8.count + ($1.value?.count ?? 0) }
-      guard bytes >= Self.appendBytes else { continue }
+      guard bytes >= min(Self.appendBytes, settings.batchBytesMaximum / 4) else { continue }
       try await target().append(letters)
       (letters, bytes) = ([], 0)
     }
@@ -107,7 +115,10 @@ struct DeadLetterSender {
     var subscription = try partition.subscription(from: max(offset, partition.extent().first))
     while let batch = try await subscription.nextIfAny() {
       for stored in try batch.records() where stored.record.header("varve_projection") == projection.text {
-        if let position = stored.record.header("varve_at").flatMap({ ConsistencyToken($0) }) {
+        if let position = stored.record.header("varve_at").flatMap({ ConsistencyToken($0) }),
+          log.hasTopic(position.partition.topic),
+          try log.topic(position.partition.topic).id.description == stored.record.header(Self.topicHeader)
+        {
           found.insert(position)
         }
       }

@@ -27,6 +27,9 @@ extension Positions {
 public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible, Sendable {
   public let message: String
   public let hint: String?
+  private(set) var isLoss = false
+  /// The event that has exceeded a limit of time or memory, if that is the reason.
+  public internal(set) var event: ProjectionFailure?
 
   init(_ message: String, hint: String? = nil) { (self.message, self.hint) = (message, hint) }
 
@@ -35,6 +38,7 @@ public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible
       loss,
       hint:
         "`varve replay --projection \(projection) --accept-loss` builds tables from the events that remain")
+    isLoss = true
   }
 
   public var description: String { hint.map { "\(message); \($0)" } ?? message }
@@ -66,7 +70,7 @@ public struct Revision: Equatable, Sendable {
     else { throw DeclaredProjectionError("the stored declaration is malformed") }
     (self.event, self.name) = (event, name)
     topics = try event.sources.map { try TopicName($0.topic) }
-    orderTopic = try TopicName("\(DeclarationHistory.orderTopicPrefix)\(name).\(event.orderRevision)")
+    orderTopic = try TopicName("\(TopicName.orderPrefix)\(name).\(event.orderRevision)")
     for (topic, source) in zip(topics, event.sources) {
       for index in source.firstOffsets.indices {
         start[PartitionID(topic, index)] = source.firstOffsets[index]
@@ -91,14 +95,19 @@ public struct Revision: Equatable, Sendable {
     event.descriptorSets.isEmpty ? .builtIn : try EventSchemas(descriptorSets: event.descriptorSets)
   }
 
-  /// The partitions that it reads now. Throws if a topic was deleted, even if another one has its name.
+  func id(of topic: TopicName) -> String? { event.sources.first { $0.topic == topic.text }?.topicID }
+
+  /// One of its topics that was deleted, even if another one has its name now.
+  func deletedTopic(in log: EventLog) throws -> TopicName? {
+    try topics.first { try !log.hasTopic($0) || log.topic($0).id.description != id(of: $0) }
+  }
+
+  /// The partitions that it reads now. Throws if a topic was deleted.
   func partitions(in log: EventLog) throws -> [Partition] {
-    try zip(topics, event.sources).flatMap { topic, source in
-      guard log.hasTopic(topic), try log.topic(topic).id.description == source.topicID else {
-        throw DeclaredProjectionError(loss: "the topic \(topic) was deleted", in: name)
-      }
-      return try log.topic(topic).partitions.map { try log.partition($0.id) }
+    if let topic = try deletedTopic(in: log) {
+      throw DeclaredProjectionError(loss: "the topic \(topic) was deleted", in: name)
     }
+    return try topics.flatMap { try log.topic($0).partitions.map { try log.partition($0.id) } }
   }
 
   /// The offsets up to which its partitions can be applied: open transactions are waited for.
@@ -113,19 +122,21 @@ public struct DeclarationHistory: Sendable {
     /// The revisions since the projection was last created, oldest first.
     public fileprivate(set) var revisions: [Revision]
     fileprivate(set) var drop: ProjectionDropped?
+    /// The number of later records that a repair has removed. Any of them may have belonged to this projection.
+    fileprivate(set) var lostRecords = 0
 
     public var latest: Revision { revisions[revisions.count - 1] }
     public var isDropped: Bool { drop != nil }
   }
 
   public static let topicText = "varve.declarations"
-  public static let orderTopicPrefix = "varve.order."
   public static let consumerPrefix = "projection:"
 
   static var partition: PartitionID { get throws { PartitionID(try TopicName(topicText), 0) } }
 
   public private(set) var entries: [ProjectionName: Entry] = [:]
   private(set) var next = LogOffset.zero
+  private(set) var lostRecords = 0
 
   init() {}
 
@@ -136,6 +147,19 @@ public struct DeclarationHistory: Sendable {
     entries.values.filter { !$0.isDropped }.map(\.latest).sorted { $0.name < $1.name }
   }
 
+  /// The projections whose declarations a repair has removed. They are recognized by the positions that they have left.
+  func lostProjections(in log: EventLog) -> Set<ProjectionName> {
+    if lostRecords == 0 { return [] }
+    let names = log.consumers.map(\.name.text).filter { $0.hasPrefix(Self.consumerPrefix) }
+      .compactMap { ProjectionName(String($0.dropFirst(Self.consumerPrefix.count))) }
+    return Set(names).filter { entries[$0].map { $0.isDropped && $0.lostRecords > 0 } ?? true }
+  }
+
+  /// The number of a projection's next revision, which no lost one can have had.
+  func nextNumber(of name: ProjectionName) -> Int {
+    (entries[name].map { $0.latest.number + $0.lostRecords } ?? lostRecords) + 1
+  }
+
   /// Reads the events that were appended since the last call.
   mutating func update(from source: any EventSource) async throws {
     let partition = try Self.partition
@@ -144,6 +168,11 @@ public struct DeclarationHistory: Sendable {
     }
     var subscription = try await source.subscribe(to: partition, from: next)
     while let batch = try await subscription.nextIfAny() {
+      if let gap = batch.gap(from: next) {
+        let count = Int(gap.upperBound.value - gap.lowerBound.value)
+        lostRecords += count
+        for name in entries.keys { entries[name]?.lostRecords += count }
+      }
       for stored in try batch.records() where !batch.header.attributes.isControl {
         do { try apply(stored.record) } catch {
           throw DeclaredProjectionError("\(partition) offset \(stored.offset): \(error)")
@@ -160,10 +189,16 @@ public struct DeclarationHistory: Sendable {
       entries[revision.name] = Entry(revisions: earlier + [revision])
     } else if let event = try ProjectionDropped(record), let name = ProjectionName(event.projection) {
       entries[name]?.drop = event
+      entries[name]?.lostRecords = 0
     } else {
       throw DeclaredProjectionError("this release does not know the event")
     }
   }
+}
+
+extension Partition {
+  /// The offsets that repairs have removed. This reads a file.
+  func repairedGaps() throws -> [Range<LogOffset>] { try KnownGaps.load(directory).gaps.ranges }
 }
 
 extension Message {

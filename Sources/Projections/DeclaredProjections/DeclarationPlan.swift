@@ -43,8 +43,9 @@ public struct DeclarationPlan: Sendable {
     declaration.inputs.contains(where: \.isProtobuf) ? declaration.schemas.descriptorSets : []
   }
 
+  /// Blocks the thread while it reads files.
   init(
-    _ declaration: Declaration, _ options: Options, inUse: OpenGeneration.Commit?, _ context: DeclaredContext
+    _ declaration: Declaration, _ options: Options, running: DeclaredProjection?, _ context: DeclaredContext
   ) throws {
     let (history, log, name) = (context.history.withLock { $0 }, context.log, declaration.name)
     (self.declaration, self.options, previous) = (declaration, options, history.entries[name])
@@ -59,6 +60,9 @@ public struct DeclarationPlan: Sendable {
         "there are \(others.count) declared projections, which is the maximum", hint: "drop one")
     }
     try requireNoCycle(through: others)
+    let unpublished = (running?.schema.changes ?? [:]).keys.filter { declaration.schema.changes[$0] == nil }
+    try history.requireNoReader(
+      of: try unpublished.map { try ChangeTopic.name(of: $0, in: name) }, from: name)
     if let topic = declaration.errorPolicy.deadLetters { try context.requireWritable(topic) }
     for topic in missingTopics {
       if context.isWrittenByNode(topic) {
@@ -67,7 +71,19 @@ public struct DeclarationPlan: Sendable {
       }
       warnings.append("there is no topic \(topic) yet, so it is created with the default settings")
     }
-    if let previous, !previous.isDropped { try compare(with: previous.latest, inUse: inUse, context) }
+    if let previous, !previous.isDropped {
+      try compare(with: previous.latest, running, context)
+    } else if !options.acceptsLoss, let loss = try lossOfFormerTables(history, log) {
+      throw DeclaredProjectionError(
+        "new tables would replace those that \(name) had earlier, but \(loss)",
+        hint: "choose another name; or with --accept-loss, new tables are built from the events that remain")
+    }
+    let compacted = Set(log.topics.filter(\.settings.cleanup.compacts).map(\.name))
+    if action == .rebuild, !declaration.warnings(compactedTopics: compacted).isEmpty {
+      warnings.append(
+        "\(name) reads a compacted topic, so the new tables may lack the effects of removed events; the old generation is kept"
+      )
+    }
     for name in declaration.topics
     where log.hasTopic(name) && !keptSources.contains(where: { $0.topic == name.text }) {
       let topic = try log.topic(name)
@@ -83,13 +99,16 @@ public struct DeclarationPlan: Sendable {
   }
 
   private mutating func compare(
-    with latest: Revision, inUse: OpenGeneration.Commit?, _ context: DeclaredContext
+    with latest: Revision, _ running: DeclaredProjection?, _ context: DeclaredContext
   ) throws {
     keptSources = latest.event.sources.filter { declaration.topics.map(\.text).contains($0.topic) }
+    let inUse = running?.live?.commit
+    // Topics that the new file leaves out count too: after a mistyped name, there would be no way back.
     let loss =
-      try inUse?.state.loss ?? keptSources.lazy.compactMap { try Self.loss(in: $0, context.log) }.first
-    if options.acceptsLoss && (loss != nil || options.rebuilds) {
-      (action, reason, keptSources) = (.rebuild, loss ?? "a rebuild was requested", [])
+      try inUse.flatMap { try Self.loss(of: $0.state, context.log) } ?? Self.loss(of: latest, context.log)
+    let stop = running?.statuses.compactMap { $0.failure as? DeclaredProjectionError }.first(where: \.isLoss)
+    if options.acceptsLoss, let loss = loss ?? stop?.message {
+      (action, reason, keptSources) = (.rebuild, loss, [])
       return
     }
     if !options.rebuilds, latest.text.utf8.elementsEqual(declaration.text.utf8),
@@ -114,19 +133,41 @@ public struct DeclarationPlan: Sendable {
       hint: "the tables in use are kept; with --accept-loss, new ones are built from the events that remain")
   }
 
-  private static func loss(in source: ProjectionDeclared.Source, _ log: EventLog) throws -> String? {
-    let name = try TopicName(source.topic)
-    guard log.hasTopic(name), try log.topic(name).id.description == source.topicID else {
-      return "the topic \(name) was deleted"
+  // MARK: Reasons why tables cannot be computed again
+
+  private func lossOfFormerTables(_ history: DeclarationHistory, _ log: EventLog) throws -> String? {
+    if history.lostProjections(in: log).contains(declaration.name) {
+      let partitions = try declaration.topics.filter(log.hasTopic).flatMap { try log.topic($0).partitions }
+      return try partitions.compactMap { try Self.loss(in: $0) }.first
     }
-    for partition in try log.topic(name).partitions {
-      let (needed, first) = (
-        source.firstOffsets.dropFirst(partition.id.index).first ?? 0, partition.extent().first.value
-      )
-      if first > needed { return "the offsets \(needed) to \(first - 1) of \(partition.id) are deleted" }
-    }
-    return nil
+    guard let previous, previous.drop?.deletesTables == false else { return nil }
+    return try Self.loss(of: previous.latest, log)
   }
+
+  private static func loss(of tables: TablesState, _ log: EventLog) throws -> String? {
+    let order = tables.revision.orderTopic
+    if tables.orderOffset > 0 && !log.hasTopic(order) { return "the topic \(order) was deleted" }
+    return try tables.loss ?? loss(of: tables.revision, log)
+  }
+
+  private static func loss(of revision: Revision, _ log: EventLog) throws -> String? {
+    if let topic = try revision.deletedTopic(in: log) { return "the topic \(topic) was deleted" }
+    let topics = (revision.topics + [revision.orderTopic]).filter(log.hasTopic)
+    return try topics.flatMap { try log.topic($0).partitions }.compactMap {
+      try loss(in: $0, from: revision.start[$0.id] ?? 0, acceptedEnd: revision.acceptedEnds[$0.id] ?? 0)
+    }.first
+  }
+
+  private static func loss(in partition: Partition, from needed: Int64 = 0, acceptedEnd: Int64 = 0) throws
+    -> String?
+  {
+    let first = partition.extent().first.value
+    if first > needed { return "the offsets \(needed) to \(first - 1) of \(partition.id) are deleted" }
+    let gap = try partition.repairedGaps().first { $0.upperBound.value > acceptedEnd }
+    return gap.map { EventLoss.gap(partition.id, $0).description }
+  }
+
+  // MARK: The new revision
 
   /// A projection that reads its own changes or dead letters, even through others, could fill the disk from a single event.
   private func requireNoCycle(through others: [Revision]) throws {
@@ -152,7 +193,7 @@ public struct DeclarationPlan: Sendable {
     )
     (event.actor, event.timeMs) = (actor, context.time.wall.milliseconds)
     event.stopsAtUnknownTypes = context.settings.stopsAtUnknownTypes
-    event.revision = (previous?.latest.event.revision ?? 0) + 1
+    event.revision = Int32(clamping: context.history.withLock { $0.nextNumber(of: declaration.name) })
     event.sources = try declaration.topics.sorted().map { name in
       if let kept = keptSources.first(where: { $0.topic == name.text }) { return kept }
       let topic = try context.log.topic(name)
@@ -168,6 +209,15 @@ public struct DeclarationPlan: Sendable {
       if !options.rebuilds { event.buildRevision = before.buildRevision }
     }
     return try Revision(event)
+  }
+}
+
+extension DeclarationHistory {
+  /// The reader of a change topic that is no longer written would look healthy, with outdated rows.
+  func requireNoReader(of topics: [TopicName], from name: ProjectionName) throws {
+    guard let reader = declared.first(where: { $0.topics.contains(where: topics.contains) }) else { return }
+    throw DeclaredProjectionError(
+      "\(reader.name) reads the changes of \(name)", hint: "drop \(reader.name) first")
   }
 }
 

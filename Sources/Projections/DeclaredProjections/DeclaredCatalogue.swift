@@ -47,6 +47,13 @@ public final class DeclaredCatalogue: TablesCatalogue {
   }
   /// The error that keeps the node from following the declarations.
   public var failure: (any Error)? { state.withLock { $0.failure } }
+  /// A message for each projection whose declaration a repair has removed, by its name.
+  public var losses: [String: String] {
+    Dictionary(
+      uniqueKeysWithValues: history.lostProjections(in: context.log).map {
+        ($0.text, "a repair has removed the declaration of \($0); apply its file again")
+      })
+  }
   public var all: [any PublishedTables] { projections }
 
   public subscript(name: ProjectionName) -> DeclaredProjection? { state.withLock { $0.running[name] } }
@@ -113,14 +120,15 @@ public final class DeclaredCatalogue: TablesCatalogue {
           continue
         }
         state.withLock { $0.running[name] = nil }
-        await running.close()
+        await running.close(isDropped: entry.isDropped)
       }
       if context.settings.compiledProjections.contains(name) {
         if entry.isDropped { continue }
         throw DeclaredProjectionError(
           "this release has a projection \(name) of its own", hint: "drop the declared one")
       } else if entry.isDropped {
-        try await clear(entry)
+        // The tables may belong to a later declaration that was lost.
+        if entry.lostRecords == 0 { try await clear(entry) }
       } else {
         let started = DeclaredProjection(entry, context)
         state.withLock { $0.running[name] = started }
@@ -134,9 +142,7 @@ public final class DeclaredCatalogue: TablesCatalogue {
     guard state.withLock({ $0.decisionsEnd != end }) else { return }
     let decisions = Dictionary(
       grouping: try await OperatorDecision.all(in: context.log.events), by: \.projection)
-    context.skipped.withLock {
-      $0 = decisions.mapValues { Set($0.map { ConsistencyToken($0.partition, next: $0.offset) }) }
-    }
+    context.decisions.withLock { $0 = decisions }
     state.withLock { $0.decisionsEnd = end }
   }
 
@@ -165,7 +171,9 @@ public final class DeclaredCatalogue: TablesCatalogue {
     -> DeclarationPlan
   {
     try await refresh()
-    return try DeclarationPlan(declaration, options, inUse: self[declaration.name]?.live?.commit, context)
+    return try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [self] in
+      try DeclarationPlan(declaration, options, running: self[declaration.name], context)
+    }
   }
 
   /// Stores a declaration, unless the projection was changed since the plan was made. Its tables follow in the background.
@@ -216,10 +224,10 @@ public final class DeclaredCatalogue: TablesCatalogue {
     await changing.lock()
     defer { changing.unlock() }
     let topics = deletesTopics ? try await context.log.changeTopics(of: name).map(\.partition.id.topic) : []
-    if let reader = history.declared.first(where: { $0.topics.contains(where: topics.contains) }) {
-      throw DeclaredProjectionError(
-        "\(reader.name) reads the changes of \(name)", hint: "drop \(reader.name) first")
+    let published = try (self[name]?.schema.changes ?? [:]).keys.map {
+      try ChangeTopic.name(of: $0, in: name)
     }
+    try history.requireNoReader(of: topics + published, from: name)
     var event = ProjectionDropped()
     (event.projection, event.actor, event.deletesTables) = (name.text, actor, deletesTables)
     try await append(try event.record(of: name))
@@ -232,6 +240,10 @@ public final class DeclaredCatalogue: TablesCatalogue {
       throw DeclaredProjectionError("\(projection.name) has no tables yet")
     }
     try context.requireWritable(topic)
+    if tables.state.revision.topics.contains(topic) {
+      throw DeclaredProjectionError(
+        "\(projection.name) reads \(topic), and would reject the events again", hint: "choose another topic")
+    }
     await projection.sending.lock()
     defer { projection.sending.unlock() }
     return try await DeadLetterSender(projection: projection.name, topic: topic, log: context.log).sendAll(

@@ -1,3 +1,4 @@
+import Core
 public import Database
 public import Log
 import Observability
@@ -35,7 +36,7 @@ final class DeclaredContext: Sendable {
   /// Builds take turns, a transaction at a time, so that together they use one core for writing.
   let buildTurns = AsyncSemaphore(permits: 1)
   let history = LockedValue(DeclarationHistory())
-  let skipped = LockedValue<[ProjectionName: Set<ConsistencyToken>]>([:])
+  let decisions = LockedValue<[ProjectionName: [OperatorDecision]]>([:])
 
   init(
     _ settings: DeclaredSettings, log: EventLog, engine: ProjectionEngine, loop: EventLoop, logger: Logger,
@@ -53,7 +54,14 @@ final class DeclaredContext: Sendable {
 
   /// True if an operator has allowed a projection to pass an event.
   func skips(_ offset: LogOffset, of partition: PartitionID, in projection: ProjectionName) -> Bool {
-    skipped.withLock { $0[projection]?.contains(ConsistencyToken(partition, next: offset)) ?? false }
+    decisions(about: projection).contains { $0.offset == offset && $0.partition == partition }
+  }
+
+  /// The decisions about events that still exist, and not about those of a deleted topic of the same name.
+  func decisions(about projection: ProjectionName) -> [OperatorDecision] {
+    decisions.withLock { $0[projection] ?? [] }.filter {
+      $0.topicID == (try? log.topic($0.partition.topic))?.id.description
+    }
   }
 
   func startLoop(_ name: String) throws -> EventLoop {

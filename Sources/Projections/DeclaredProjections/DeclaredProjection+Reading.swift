@@ -133,7 +133,15 @@ extension DeclaredProjection: PublishedTables {
     let loop = try context.startLoop("verify-\(name)")
     return try await withCleanup {
       try await context.models.withScratch(of: name, on: loop) { replayed in
-        await Result<Verification, any Error> { try await compare(tables, with: replayed, progress) }
+        await Result<Verification, any Error> {
+          do { return try await compare(tables, with: replayed, progress) } catch let error
+            as DeclaredProjectionError where error.isLoss
+          {
+            throw DeclaredProjectionError(
+              "\(name) cannot be verified: \(error.message)",
+              hint: "keep a backup of its tables, since the log cannot rebuild them")
+          }
+        }
       }.get()
     } cleanup: {
       await loop.shutdown()
@@ -205,6 +213,18 @@ public struct DeclaredStatus: Sendable {
     (self.generation, self.state, self.isBuild, self.failure, self.sizeBytes) = (
       generation, state, isBuild, failure, sizeBytes
     )
+  }
+
+  /// The decision that would pass the event at which the tables have stopped; nil if there is no such event.
+  public func skipping(because reason: String) throws -> OperatorDecision? {
+    let costly = (failure as? DeclaredProjectionError)?.event
+    guard let revision = state?.revision, let stop = costly ?? state?.failure else { return nil }
+    var decision = OperatorDecision(
+      projection: revision.name, partition: stop.partition, offset: stop.offset, reason: reason,
+      cause: stop.cause)
+    decision.topicID = revision.id(of: stop.partition.topic) ?? ""
+    if costly != nil { decision.rowsFingerprint = try revision.parse().rowsFingerprint }
+    return decision
   }
 }
 

@@ -72,9 +72,16 @@ public final class DeclaredProjection: Sendable {
     }
   }
 
-  func close() async {
+  func close(isDropped: Bool = false) async {
     update { $0.isClosed = true }
     for side in [\State.maintenance, \.snapshots, \.build, \.live] { await endTask(side) }
+    if isDropped, let live {
+      do {
+        try await sendDeadLetters(of: live, holdsLog: state.withLock { $0.holdsLog }, commitsAlways: false)
+      } catch {
+        counts.logger.error("projection maintenance failed", ["cause": .error(error)])
+      }
+    }
     notifier.close()
     for side in [\State.build, \.live] {
       await context.close(state.withLock { $0[keyPath: side].tables.take() })
@@ -114,7 +121,7 @@ public final class DeclaredProjection: Sendable {
   private func retry(_ side: WritableKeyPath<State, Side>, _ work: () async throws -> Void) async {
     var backoff = Backoff(.milliseconds(20), upTo: .seconds(5))
     while !Task.isCancelled {
-      let began = context.time.monotonic
+      let (began, decisions) = (context.time.monotonic, context.decisions(about: name))
       guard case .failure(let error) = await Result<Void, any Error>({ try await work() }), !Task.isCancelled
       else { return }
       let previous = state.withLock { $0[keyPath: side].failure }
@@ -137,7 +144,11 @@ public final class DeclaredProjection: Sendable {
           // A statement that keeps running into its limit must not occupy a core.
           let wasted =
             previous != nil && error is DeclaredProjectionError ? context.time.monotonic.since(began) : .zero
-          try await context.time.sleep(for: max(backoff.next(), min(wasted * 10, .seconds(60))))
+          var pause = max(backoff.next(), min(wasted * 10, .seconds(60)))
+          while pause > .zero && context.decisions(about: name) == decisions {
+            try await context.time.sleep(for: min(pause, .milliseconds(100)))
+            pause -= .milliseconds(100)
+          }
         }
       } catch {
         return
@@ -181,6 +192,14 @@ public final class DeclaredProjection: Sendable {
     do {
       guard live == nil, let generation = try await context.models.current(of: name) else { return }
       let tables = try await open(generation)
+      if entry.lostRecords > 0 && tables.state.revision.number > entry.latest.number {
+        await context.close(tables)
+        throw DeclaredProjectionError(
+          "a repair has removed revision \(tables.state.revision.number), which the tables have",
+          hint:
+            "apply its file again, or return to revision \(entry.latest.number) with `varve replay --projection \(name)`"
+        )
+      }
       // The tables of a dropped projection of the same name are not continued.
       guard entry.revisions.contains(tables.state.revision) else { return await context.close(tables) }
       update { $0.live.tables = tables }

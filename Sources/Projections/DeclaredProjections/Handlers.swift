@@ -167,6 +167,8 @@ struct HandlerTimer {
 final class HandlerRunner {
   /// A transaction ends early when its changes take this much memory.
   private static let changeBytesMaximum = 16 << 20
+  /// It also ends after this time, since other builds wait for their turn.
+  private static let transactionTime = Duration.seconds(1)
 
   let writer: EventWriter
   /// The statements of each handler.
@@ -175,11 +177,17 @@ final class HandlerRunner {
   private var places: [[Int]] = []
   private var labels: [String] = []
   var timer: HandlerTimer?
+  /// With a clock, the timeout applies to all runs of an event together, and long transactions end early.
+  var clock: (any TimeSource)?
+  private let timeout: Duration
+  /// The place at which an event has run out of time between two statements.
+  private var overdue: (event: Int, statement: Int?)?
   private var runsUntilSample = 1
 
   init(_ declaration: Declaration, observing relations: [Relation] = [], limits: WriteLimits = WriteLimits())
   {
     writer = EventWriter(declaration.handlers.flatMap(\.statements), observing: relations, limits: limits)
+    timeout = limits.statementTimeout
     for handler in declaration.handlers {
       let names = handler.parameterNames
       statements.append(places.count..<places.count + handler.statements.count)
@@ -191,7 +199,8 @@ final class HandlerRunner {
   }
 
   /// The handler in which `run` has failed.
-  var failedHandler: String? { writer.failedStatement.map { labels[$0] } }
+  var failedHandler: String? { (overdue?.statement ?? writer.failedStatement).map { labels[$0] } }
+  var failedEvent: Int? { overdue?.event ?? writer.failedEvent }
 
   /// Applies a range of events, or a prefix of it, and returns the index of the next one.
   func run(_ decoded: DecodedEvents, _ range: Range<Int>, in tables: Tables) async throws(DatabaseError)
@@ -201,11 +210,19 @@ final class HandlerRunner {
     let (writer, statements, places) = (writer, statements, places)
     var countdown = runsUntilSample
     defer { runsUntilSample = countdown }
+    overdue = nil
+    let end = clock?.monotonic.advanced(by: Self.transactionTime)
     try await writer.write(to: tables) { () throws(DatabaseError) in
       while next < range.upperBound && writer.changeBytes < Self.changeBytesMaximum {
         writer.beginEvent(next)
-        for index in decoded.events[next].runs {
+        let runs = decoded.events[next].runs
+        let deadline = runs.count > 1 ? clock?.monotonic.advanced(by: timeout) : nil
+        for index in runs {
           let run = decoded.runs.runs[index]
+          if let deadline, let clock, clock.monotonic > deadline {
+            overdue = (next, statements[run.handler].first)
+            throw .exceeded(.time(timeout))
+          }
           var began: MonotonicInstant?
           countdown -= 1
           if countdown == 0, let timer {
@@ -227,6 +244,7 @@ final class HandlerRunner {
           }
         }
         next += 1
+        if runs.count > 1 || next.isMultiple(of: 8), let end, let clock, clock.monotonic > end { break }
       }
     }
     return next

@@ -74,6 +74,7 @@ final class TablesFollower {
     }
     runner = HandlerRunner(
       declaration, observing: publishers.map(\.relation), limits: context.settings.limits)
+    runner.clock = context.time
     if generation != nil { runner.timer = HandlerTimer(declaration, in: store, context) }
     let reader = OrderedReader(
       state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
@@ -99,9 +100,8 @@ final class TablesFollower {
       beforeWaiting()
       return try await watch.wait(on: store.loop, atMost: Self.lookupInterval)
     }
-    try await turns?.acquire()
-    defer { turns?.release() }
-    try await apply(&chunk)
+    rejectCostlyEvents(in: &chunk.decoded)
+    try await apply(&chunk, taking: turns)
     await store.loop.yield()
   }
 
@@ -172,17 +172,37 @@ final class TablesFollower {
 
   // MARK: Writing
 
+  /// An event that was skipped at a limit is not tried again, or the speed of the machine would decide what a replay contains.
+  private func rejectCostlyEvents(in decoded: inout DecodedEvents) {
+    for decision in context.decisions(about: declaration.name)
+    where decision.rowsFingerprint == declaration.rowsFingerprint {
+      let index = decoded.events.firstIndex {
+        $0.offset == decision.offset.value && decoded.partitions[$0.partition] == decision.partition
+      }
+      guard let index else { continue }
+      decoded.events[index].runs = 0..<0
+      decoded.faults[index] = .init(kind: "limit", cause: decision.cause)
+    }
+  }
+
   /// There is no savepoint for each event. When the tables refuse one, the transaction is repeated up to it.
-  private func apply(_ chunk: inout Chunk) async throws {
+  private func apply(_ chunk: inout Chunk, taking turns: AsyncSemaphore?) async throws {
     let count = chunk.decoded.events.count
     var range = 0..<count
     repeat {
+      try await turns?.acquire()
+      defer { turns?.release() }
       let stop = firstStop(in: chunk.decoded, range)
       if let stop, stop.index == range.lowerBound { throw try await self.stop(at: stop.event) }
       do {
         range = try await commit(chunk, range.lowerBound..<(stop?.index ?? range.upperBound))..<count
       } catch DatabaseError.exceeded(let limit) {
-        throw try await explain(limit)
+        if case .size = limit { throw try await explain(limit) }
+        guard let index = runner.failedEvent, range.contains(index) else { throw try await explain(limit) }
+        if index == range.lowerBound {
+          throw try await explain(limit, at: chunk.decoded.rejected(index, because: limit.description))
+        }
+        range = range.lowerBound..<index
       } catch {
         range = try range.lowerBound..<runner.reject(after: error, in: &chunk.decoded) + 1
       }
@@ -289,6 +309,21 @@ final class TablesFollower {
     try generation?.recordCommit(state)
     try await reconcileChanges()
     return failure
+  }
+
+  private func explain(_ limit: ExceededLimit, at event: RejectedEvent) async throws
+    -> DeclaredProjectionError
+  {
+    let general = try await explain(limit)
+    let skip =
+      "varve projections skip \(declaration.name) --partition \(event.partition.index) --offset \(event.offset) --reason TEXT"
+    var error = DeclaredProjectionError(
+      "\(event.partition) offset \(event.offset): \(general.message)",
+      hint: general.hint.map { "\($0); or pass this event with `\(skip)`" })
+    error.event = ProjectionFailure(
+      partition: event.partition, offset: LogOffset(event.offset), cause: event.cause,
+      time: context.time.wall.milliseconds)
+    return error
   }
 
   private func explain(_ limit: ExceededLimit) async throws -> DeclaredProjectionError {

@@ -14,16 +14,18 @@ public struct DeadLetter: Error, CustomStringConvertible, Sendable {
 
   public var description: String { cause }
 
-  public init(_ message: Record, cause: String) {
+  /// - Parameter recordBytesMaximum: the limit of the letter's topic, if it is known.
+  public init(_ message: Record, cause: String, recordBytesMaximum: Int = .max) {
+    let bytesMaximum = min(Self.bytesMaximum, recordBytesMaximum / 2)
     self.cause = String(decoding: cause.utf8.prefix(Self.causeBytesMaximum), as: UTF8.self)
     // The message's own time may be so old that retention would remove the letter at once.
     var record = Record(key: message.key, value: message.value, headers: message.headers)
     let bytes = message.headers.reduce(message.contentBytes) {
       $0 + $1.key.utf8.count + ($1.value?.count ?? 0) + Self.headerOverheadBytes
     }
-    if bytes > Self.bytesMaximum {
+    if bytes > bytesMaximum {
       func shortened(_ part: ByteBuffer) -> ByteBuffer {
-        part.slice(from: 0, count: min(part.count, Self.bytesMaximum / 2))
+        part.slice(from: 0, count: min(part.count, bytesMaximum / 2))
       }
       record = Record(
         key: message.key.map(shortened), value: message.value.map(shortened),

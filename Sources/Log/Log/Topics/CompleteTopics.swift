@@ -19,14 +19,27 @@ extension TopicSettings {
   }
 }
 
+extension TopicName {
+  /// The beginning of the names of the topics with a declared projection's order of events. They are complete topics too.
+  public static let orderPrefix = "varve.order."
+}
+
 extension EventLog {
-  /// Refuses settings with which tables could not be computed from a complete topic.
+  /// Refuses settings with which tables could not be computed from a complete topic, or from a change topic.
   ///
   /// - Parameter old: the settings so far. Their number of partitions cannot be taken back.
   func checkCompleteness(of name: TopicName, _ settings: TopicSettings, old: TopicSettings? = nil)
     throws(LogError)
   {
-    guard configuration.completeTopics.contains(name.text) else { return }
+    if let old, old.changeSources != nil, name.text.hasPrefix(TopicName.changesPrefix),
+      settings.cleanup != .compact || settings.partitions != old.partitions
+    {
+      throw .invalidSetting(
+        topic: name.text, key: settings.cleanup != .compact ? "cleanup" : "partitions",
+        reason: "a change topic keeps the latest record of every row, in one partition")
+    }
+    guard configuration.completeTopics.contains(name.text) || name.text.hasPrefix(TopicName.orderPrefix)
+    else { return }
     let obstacles = settings.obstaclesToReplay
     if let obstacle = obstacles.first(where: {
       $0.key != "partitions" || settings.partitions != old?.partitions

@@ -36,6 +36,12 @@ public struct Varve_Projections_V1_EventSkipped: Protobuf.Message {
   /// The error that the projection had reported.
   public var cause: String = ""
 
+  /// The ID of the topic. Only declared projections have it, since their topics can be deleted and created again.
+  public var topicID: String = ""
+
+  /// Set if the event has exceeded a limit of time or memory. Declarations with this fingerprint reject it without trying.
+  public var rowsFingerprint: String = ""
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.projections.v1.EventSkipped", [
@@ -45,5 +51,7 @@ public struct Varve_Projections_V1_EventSkipped: Protobuf.Message {
     .plain(4, .int64, MemoryLayout<Self>.offset(of: \.offset)),
     .plain(5, .string, MemoryLayout<Self>.offset(of: \.reason)),
     .plain(6, .string, MemoryLayout<Self>.offset(of: \.cause)),
+    .plain(7, .string, MemoryLayout<Self>.offset(of: \.topicID)),
+    .plain(8, .string, MemoryLayout<Self>.offset(of: \.rowsFingerprint)),
   ])
 }

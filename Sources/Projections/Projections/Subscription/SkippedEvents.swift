@@ -26,6 +26,10 @@ public struct OperatorDecision: Hashable, Sendable {
   public var reason: String
   /// The projection's error at the event.
   public var cause: String
+  /// Empty unless the projection is a declared one.
+  public var topicID = ""
+  /// Set if the event has exceeded a limit of time or memory. Declarations with this fingerprint reject it without trying.
+  public var rowsFingerprint = ""
 
   public init(
     projection: ProjectionName, partition: PartitionID, offset: LogOffset, reason: String, cause: String
@@ -55,6 +59,7 @@ public struct OperatorDecision: Hashable, Sendable {
     event.offset = offset.value
     event.reason = reason
     event.cause = cause
+    (event.topicID, event.rowsFingerprint) = (topicID, rowsFingerprint)
     do {
       return try EncodedCommand.record(ByteBuffer(projection.text), event)
     } catch {
@@ -67,6 +72,7 @@ public struct OperatorDecision: Hashable, Sendable {
     self.init(
       projection: projection, partition: PartitionID(try TopicName(event.topic), Int(event.partition)),
       offset: LogOffset(event.offset), reason: event.reason, cause: event.cause)
+    (topicID, rowsFingerprint) = (event.topicID, event.rowsFingerprint)
   }
 
   /// All decisions in a log, in their order.
