@@ -99,12 +99,12 @@ package enum RecordOperations {
       let ranges = try await ranges(
         of: partitions, from: request.from, to: request.to, last: request.last, follows: request.follow, call)
       lines = RecordLines(ranges, decodes: !request.undecoded, limit: request.limit ?? .max)
-      try await write(&lines, to: call)
+      try await write(&lines, of: request.topic, to: call)
     }
     // A follower that waits for new records holds none, and so needs no place meanwhile.
     while request.follow && lines.resume() {
       try await SystemTime().sleep(for: followInterval)
-      try await call.withReadPlace(waits: true) { try await write(&lines, to: call) }
+      try await call.withReadPlace(waits: true) { try await write(&lines, of: request.topic, to: call) }
     }
     return Nothing()
   }
@@ -140,7 +140,7 @@ package enum RecordOperations {
       settings: settings.map { ExportHeader.Setting(key: $0.key, value: $0.text) })
     try await call.withReadPlace {
       try await write(.header(header), to: call)
-      try await write(&lines, to: call)
+      try await write(&lines, of: request.topic, to: call)
       try await write(.end(records: lines.count, uncommitted: lines.uncommitted), to: call)
     }
     return Nothing()
@@ -164,11 +164,13 @@ package enum RecordOperations {
     }
   }
 
-  private static func write(_ lines: inout RecordLines, to call: NodeCall) async throws {
+  private static func write(_ lines: inout RecordLines, of topic: String, to call: NodeCall) async throws {
     // If the pool got a copy, it would copy all unread records of a batch for each block.
     let shared = LockedValue(lines)
     lines = RecordLines([], decodes: false)
     while let block = try await call.node.blocking({ try shared.withLock { try $0.next() } }) {
+      // A change topic closes to a reader when its projection gains a source that the reader may not read.
+      try call.caller.require(.read, on: .topic(topic))
       try await call.write(block)
     }
     lines = shared.withLock { $0 }

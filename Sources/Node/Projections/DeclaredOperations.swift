@@ -130,7 +130,8 @@ package enum DeclaredOperations {
   ) { request, call in
     let catalogue = try await call.declaredCatalogue(forChange: true)
     let latest = try catalogue.history.entry(named: request.projection, mayBeDropped: true).latest
-    try call.requireReading(latest.topics)
+    try call.requireReading(latest.topics + catalogue.sources(of: latest.name))
+    if request.topics { try call.requireReading(catalogue.changeTopics(of: latest.name)) }
     try await catalogue.drop(
       latest.name, deletesTables: request.tables, deletesTopics: request.topics, by: call.caller.name)
     return Nothing()
@@ -336,8 +337,7 @@ extension NodeCall {
     _ declaration: Declaration, _ options: DeclarationPlan.Options, in catalogue: DeclaredCatalogue
   ) async throws -> DeclarationPlan {
     // A declaration can copy its events into a topic, and a new one takes over the readers of the one before.
-    let before = catalogue.history.declared.first { $0.name == declaration.name }
-    try requireReading(declaration.topics + (before?.topics ?? []))
+    try requireReading(declaration.topics + catalogue.sources(of: declaration.name))
     if let topic = declaration.errorPolicy.deadLetters { try caller.require(.append, on: .topic(topic.text)) }
     let plan = try await catalogue.plan(declaration, options)
     for warning in plan.warnings { warn(warning) }

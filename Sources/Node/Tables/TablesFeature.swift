@@ -15,11 +15,14 @@ struct QueriesFeature: NodeFeature {
   static let name = "queries"
   static var operations: [AnyNodeOperation] { QueryOperations.all }
 
-  private let limits: QueryService.Limits
+  private var limits: QueryService.Limits
   private let hasDeclarations: Bool
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) {
     limits = configuration.projections.http.limits
+    if configuration.projections.store == .postgres {
+      limits.connections = configuration.projections.postgres.connectionsMaximum
+    }
     hasDeclarations = DeclaredFeature.isEnabled(in: configuration)
   }
 

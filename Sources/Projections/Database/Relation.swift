@@ -23,6 +23,8 @@ public struct Relation: Hashable, Sendable {
   public var key: [String]
   /// The query of a view; nil for a table.
   public var query: DialectSQL?
+  /// True for a view whose readers must not learn about the rows that it leaves out.
+  public var hidesRows = false
   public var summary: String
 
   public init(

@@ -44,6 +44,7 @@ extension Tables {
     try await PostgresViews(relations, in: source).create(on: connection)
     let aliases = relations.map { relation in
       var alias = relation
+      alias.hidesRows = false
       let table = "\(DynamicSQL.quoted(source)).\(DynamicSQL.quoted(relation.name))"
       alias.query = DialectSQL(sqlite: "", postgres: "SELECT \(relation.columnList) FROM \(table)")
       return alias
@@ -105,9 +106,15 @@ struct PostgresViews {
   init(_ relations: [Relation], in schema: String, readableBy role: String? = nil) {
     (self.schema, self.role) = (schema, role)
     views = relations.compactMap { relation in
-      guard let query = relation.query?.postgres else { return nil }
+      guard var query = relation.query?.postgres else { return nil }
+      if relation.hidesRows && !relation.key.isEmpty {
+        // A reader's order does not pass a security barrier, so each page would sort all rows.
+        let key = relation.key.map { DynamicSQL.quoted($0) }.joined(separator: ", ")
+        query = "SELECT * FROM (\(query)) AS q (\(relation.columnList)) ORDER BY \(key)"
+      }
       let name = "\(DynamicSQL.quoted(schema)).\(DynamicSQL.quoted(relation.name))"
-      var script = "CREATE OR REPLACE VIEW \(name) (\(relation.columnList)) AS \(query);"
+      let options = relation.hidesRows ? " WITH (security_barrier)" : ""
+      var script = "CREATE OR REPLACE VIEW \(name) (\(relation.columnList))\(options) AS \(query);"
       if let role { script += "GRANT SELECT ON \(name) TO \(DynamicSQL.quoted(role));" }
       for column in relation.columns where !column.summary.isEmpty {
         script +=

@@ -172,7 +172,8 @@ public final class DeclaredCatalogue: TablesCatalogue {
   {
     try await refresh()
     return try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [self] in
-      try DeclarationPlan(declaration, options, running: self[declaration.name], context)
+      try requireNoDeadLetters(ofNewSourcesOf: declaration)
+      return try DeclarationPlan(declaration, options, running: self[declaration.name], context)
     }
   }
 
@@ -228,6 +229,7 @@ public final class DeclaredCatalogue: TablesCatalogue {
       try ChangeTopic.name(of: $0, in: name)
     }
     try history.requireNoReader(of: topics + published, from: name)
+    try await passOnSources(of: topics, in: name)
     var event = ProjectionDropped()
     (event.projection, event.actor, event.deletesTables) = (name.text, actor, deletesTables)
     try await append(try event.record(of: name))

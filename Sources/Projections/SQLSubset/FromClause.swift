@@ -109,6 +109,7 @@ extension Translator {
     try charge(source.columns.count, at: node)
     try Self.rename(&source.columns, to: node["alias"]?.names("colnames") ?? [], at: node)
     scope.sources.append(source)
+    sourceCount += 1
     return Joined(sql: "\(sql) AS \(SQL(name: alias))", sources: [source], columns: source.columns)
   }
 
@@ -125,6 +126,9 @@ extension Translator {
     // The views of compiled projections are written by hand, and may have other types and collations in PostgreSQL.
     let columns = relation.columns.map { column -> SQL in
       "\(SQL(name: column.name).typed(column.type)) AS \(SQL(name: column.name))"
+    }
+    if isolatesViews && relation.hidesRows {
+      return "(SELECT \(columns) FROM \(name) LIMIT \(SQL(sqlite: "-1", postgres: "ALL")) OFFSET 0)"
     }
     return SQL(sqlite: name, postgres: "(SELECT \(columns) FROM \(name))")
   }

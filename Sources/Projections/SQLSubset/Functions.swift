@@ -37,9 +37,15 @@ extension Translator {
       return try aggregate(name, node)
     }
     try node.allow("funcname", "args", "funcformat")
+    onlyCompares = false
     let values = try expressions(nodes)
     func argument(_ index: Int, _ type: ColumnType) throws(SourceError) -> SQL {
       try values[index].require(type, as: "argument \(index + 1) of \(name)", at: nodes[index]).sql
+    }
+    func searchedPart() throws(SourceError) -> SQL {
+      let part = try argument(1, .text)
+      if case .text(let text)? = values[1].constant, text.utf8.count <= 64 { return part }
+      return purpose == .query ? try limited(part, in: argument(0, .text), of: values, at: node) : part
     }
     switch name {
     case "ifnull": return try coalesce(values, at: node)
@@ -48,7 +54,7 @@ extension Translator {
       let sql = SQL.call(name, [try argument(0, values[0].type == .blob ? .blob : .text)])
       return Value(sql.typed(.integer), .integer, of: values)
     case "instr":
-      let sql = try SQL.call(name, postgres: "strpos", [argument(0, .text), argument(1, .text)])
+      let sql = try SQL.call(name, postgres: "strpos", [argument(0, .text), searchedPart()])
       return Value(sql.typed(.integer), .integer, of: values)
     case "hex":
       let blob = try argument(0, .blob)
@@ -57,7 +63,7 @@ extension Translator {
         postgres: .call("upper", [.call("encode", [blob, "'hex'"])]))
       return Value(sql.typed(.text), .text, of: values)
     case "replace":
-      let texts = try [argument(0, .text), argument(1, .text), argument(2, .text)]
+      let texts = try [argument(0, .text), searchedPart(), argument(2, .text)]
       let sql = SQL.call(name, texts)
       // SQLite does not notice that the replacement is NULL if the text to find is empty.
       return Value(
@@ -190,8 +196,10 @@ extension Translator {
     }
     let subject = try expression(node.child("lexpr")).require(.text, as: "the left side of like", at: node)
     let value = try expression(right).require(.text, as: "the pattern", at: right)
-    var pattern = value.sql
+    var (pattern, isAnchored) = (value.sql, false)
+    onlyCompares = false
     if case .text(let text)? = value.constant {
+      isAnchored = !text.utf8.dropLast().contains(UInt8(ascii: "%"))
       pattern = try constantPattern(text, escape: escape, at: right)
     } else {
       // Only SQLite limits the length of a pattern.
@@ -205,9 +213,27 @@ extension Translator {
         sqlite: pattern, postgres: .call("replace", [value.sql, SQL(string: "\\"), SQL(string: "\\\\")]))
     }
     let sides = [subject.sql, pattern].map { ignoresCase ? SQL.call("lower", [$0]) : $0 }
+    if purpose == .query && !isAnchored {
+      let checked = try limited(sides[1], in: subject.sql, of: [subject, value], at: node)
+      let match = SQL(sqlite: "varve_glob(\(sides))", postgres: "(\(sides[0]) LIKE \(checked))")
+      return Value(condition: isNegated ? "NOT \(match)" : match, of: [subject, value])
+    }
     return Value(
       condition: "\(sides[0]) \(isNegated ? "NOT " : "")\(SQL(sqlite: "GLOB", postgres: "LIKE")) \(sides[1])",
       of: [subject, value])
+  }
+
+  /// Makes a pattern fail in PostgreSQL if searching a text for it could take too long. `repeat` raises "program limit exceeded"
+  /// for a huge count, and otherwise notices a timeout.
+  private func limited(_ pattern: SQL, in text: SQL, of operands: [Value], at node: SyntaxNode)
+    throws(SourceError) -> SQL
+  {
+    try charge(operands.reduce(0) { $0 + $1.weight }, at: node)
+    let steps: SQL = "\(SQL.call("octet_length", [text]))::bigint * \(SQL.call("octet_length", [pattern]))"
+    let count: SQL =
+      "CASE WHEN \(steps) > \(CheckedStatement.searchStepsMaximum) THEN \(Int32.max) ELSE 1 END"
+    let empty = SQL.call("substr", [.call("repeat", ["'x'", count]), "2"])
+    return SQL(sqlite: pattern, postgres: "(\(pattern) || \(empty))")
   }
 
   private static let globs: [(like: Unicode.Scalar, glob: String)] = [

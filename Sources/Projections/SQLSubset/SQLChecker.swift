@@ -25,8 +25,16 @@ public struct SQLChecker: Sendable {
     -> CheckedStatement
   {
     let node = try SyntaxTree(text, verbs: ["select", "with", "values", "("], expected: "a select").root
-    let translator = Translator(.query, schema: self, parameters: parameters)
-    let query = try translator.query(node, in: nil)
+    var translator = Translator(.query, schema: self, parameters: parameters)
+    var query = try translator.query(node, in: nil)
+    // A database may compute the query's expressions before a view's condition, and an error would then reveal a hidden row.
+    if !translator.onlyCompares || translator.sourceCount > 1,
+      relations.contains(where: { $0.hidesRows && translator.reads.contains($0.name) })
+    {
+      translator = Translator(.query, schema: self, parameters: parameters)
+      translator.isolatesViews = true
+      query = try translator.query(node, in: nil)
+    }
     return CheckedStatement(
       try translator.finish(query.sql, at: node), parameters: translator.usedParameters,
       columns: query.resultColumns,

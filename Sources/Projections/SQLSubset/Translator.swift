@@ -29,6 +29,11 @@ final class Translator {
   var overflowIsNull = false
   /// The number of operations so far that may overflow.
   var fallibleCount = 0
+  /// False once the statement computes something that can fail or take long for some rows.
+  var onlyCompares = true
+  var sourceCount = 0
+  /// True to keep the databases from merging views that hide rows with the rest of the statement.
+  var isolatesViews = false
 
   init(_ purpose: Purpose, schema: SQLChecker, parameters: [Relation.Column] = []) {
     (self.purpose, self.schema, self.parameters) = (purpose, schema, parameters)
@@ -201,9 +206,11 @@ final class Translator {
     let symbol = node.builtinName("name")
     switch (node.string("kind"), symbol) {
     case ("AEXPR_OP", "+"), ("AEXPR_OP", "-"), ("AEXPR_OP", "*"), ("AEXPR_OP", "/"), ("AEXPR_OP", "%"):
+      onlyCompares = false
       let left = try node["lexpr"].map(expression) ?? Value(integer: 0)
       return try arithmetic(left, symbol, expression(node.child("rexpr")), at: node)
     case ("AEXPR_OP", "||"):
+      onlyCompares = false
       let parts = try operands(node).map { value throws(SourceError) in try text(value, at: node) }
       return Value("(\(parts[0].sql) || \(parts[1].sql))", .text, of: parts)
     case ("AEXPR_NULLIF", _):
@@ -345,6 +352,7 @@ final class Translator {
 
   private func subquery(_ node: SyntaxNode) throws(SourceError) -> Value {
     guard purpose != .constraint else { throw node.error("a table or an index cannot contain a subquery") }
+    onlyCompares = false
     let select = try node.child("subselect")
     switch node.string("subLinkType") {
     case "EXISTS_SUBLINK":

@@ -222,6 +222,15 @@ def test_a_collection_that_becomes_private_leaves_the_views_of_bangumi(folder, s
     assert set(rows(node, "catalogue.users")[0]) == {"id", "username", "nickname", "avatar", "sign"}
     node.client.status(202, "POST", "/v0/users/-/collections/1", {"private": True}, token="example-token")
     assert "seen" not in [row["comment"] for row in collections.follow(node)]
+    if store:
+        with psycopg.connect(store["projections.postgres.connection"]) as reader:
+            reader.execute(
+                "create function pg_temp.peek(text) returns bool language plpgsql cost 0.0001"
+                " as $$ begin assert $1 <> 'seen'; return true; end $$"
+            )
+            reader.execute(
+                f"select id from {store['projections.postgres.schema']}_catalogue.collections where pg_temp.peek(comment)"
+            )
 
     # An import replaces the tables below the views.
     node.stop()

@@ -257,8 +257,8 @@ extension LogRPCService {
       } catch {
         throw GRPCStatus(error)
       }
-      // After the reading, so that no record leaves that was appended after the revocation.
-      try rights.checkNotRevoked()
+      // After the reading, so that no record leaves that was appended after the caller lost its right.
+      try rights.check(.read, on: .topic(partition.id.topic.text))
       guard batchBytes.largest <= MemoryBudget.smallMessageBytes || memory.hasCapacity else {
         throw GRPCStatus(
           .unavailable, "the memory for reading large batches is held by other reads: retry later")

@@ -21,6 +21,8 @@ public final class QueryService: Sendable {
     public var exportTimeout = Duration.seconds(60)
     /// The disk space of all exports together.
     public var exportBytesMaximum = 2 << 30
+    /// The reading connections of one projection.
+    public var connections = SQLiteSettings.publishedReaders
 
     public init() {}
   }
@@ -40,6 +42,8 @@ public final class QueryService: Sendable {
     var values: [SQLValue]
     let columns: [Relation.Column]
     let paging: Paging
+    /// True for a lookup by the key of a table. The key of a view may have no index.
+    var isBrief = false
   }
 
   private struct StatementKey: Hashable {
@@ -61,6 +65,7 @@ public final class QueryService: Sendable {
   private let directory: FilePath
   private let pool: BlockingPool
   private let moments: Moments
+  private let turns: QueryTurns
   private let statements = LockedValue(BoundedCache<StatementKey, CheckedStatement>(capacity: 512))
   /// Keeps large statements from occupying all threads of the pool.
   private let computations = AsyncSemaphore(permits: 2)
@@ -73,6 +78,7 @@ public final class QueryService: Sendable {
     (self.catalogues, self.limits, self.directory, pool) = (catalogues, limits, directory, loop.pool)
     requests = MemoryBudget(bytesMaximum: limits.requestsMaximum, uncountedBytes: 0)
     exportSpace = MemoryBudget(bytesMaximum: limits.exportBytesMaximum)
+    turns = QueryTurns(connections: limits.connections, waitMaximum: limits.queryTimeout)
     moments = Moments(in: directory, on: loop, logger: logger)
   }
 
@@ -157,6 +163,9 @@ public final class QueryService: Sendable {
       let plan = try await plan(
         request, VisibleProjection(tables, schema: moment?.schema, to: client), build: version.build)
       if isKnown(version) { return nil }
+      let turn =
+        plan.isBrief ? [] : try await turns.enter(name, account: client.account, isExport: request.isExport)
+      defer { turns.leave(turn) }
       let outcome = try await read(tables, moment, isBrief: request.isLookup) {
         reader, found in
         // The plan and the rights were checked for one schema.
@@ -271,7 +280,7 @@ public final class QueryService: Sendable {
         }
         parameters.append(parameter)
       }
-      statement = try await check(text, parameters, against: projection.relations(with: .sql))
+      statement = try await check(text, parameters, against: projection.relationsForSQL)
     }
     return Plan(
       statement: statement, values: statement.parameters.map { values[$0.name] ?? .null },
@@ -300,13 +309,14 @@ public final class QueryService: Sendable {
       }
       return Plan(
         statement: lookup, values: Selection.arrange(values, for: lookup), columns: relation.columns,
-        paging: .counted(from: 0))
+        paging: .counted(from: 0), isBrief: relation.query == nil)
     }
     let selection = try Selection(request, from: relation)
     let checked = try await statement(selection.sql, isLookup: false) { selection }
     return Plan(
       statement: checked, values: Selection.arrange(selection.values, for: checked),
-      columns: selection.columns, paging: selection.paging)
+      columns: selection.columns, paging: selection.paging, isBrief: request.isLookup && relation.query == nil
+    )
   }
 
   /// A parameter of a client's SQL has the type of its JSON value.

@@ -29,7 +29,10 @@ public struct TablesError: Error, Sendable {
     case QueryError.tooEarly: self.init(503, "too_early", "\(error)")
     case DatabaseError.rejected: self.init(422, "overflow", "a number in the query is out of range")
     case DatabaseError.exceeded(.time(let limit)): self = .tooSlow(limit, scanning: [])
-    case DatabaseError.exceeded: self.init(422, "too_large", "the query needs too much memory")
+    case DatabaseError.exceeded:
+      self.init(
+        422, "too_large",
+        "the query needs too much memory, or searches too long a text for too long a pattern")
     case DatabaseError.statement(_, let reason): self.init(422, "query_failed", reason)
     default:
       self.init(

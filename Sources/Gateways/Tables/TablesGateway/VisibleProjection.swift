@@ -50,6 +50,16 @@ struct VisibleProjection: Sendable {
     schema.relations.filter { allows(right, $0.name) }
   }
 
+  /// The relations for the client's own SQL. A view may be all that it is allowed to see of a table.
+  var relationsForSQL: [Relation] {
+    let hasClosedTable = schema.relations.contains { $0.query == nil && !allows(.tables, $0.name) }
+    return relations(with: .sql).map { relation in
+      var relation = relation
+      if hasClosedTable && relation.query != nil { relation.hidesRows = true }
+      return relation
+    }
+  }
+
   var queries: [PublishedSchema.Query] { schema.queries.filter { allows(.queries, $0.name) } }
 
   var isHidden: Bool { !allows(.queries) && queries.isEmpty && relations(with: .tables).isEmpty }

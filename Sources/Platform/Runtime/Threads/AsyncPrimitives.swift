@@ -160,6 +160,25 @@ public final class AsyncSemaphore: Sendable {
     if !acquired { throw CancellationError() }
   }
 
+  /// Takes a permit; returns false if none becomes free in time, or if the task is cancelled.
+  public func acquire(within timeout: Duration) async -> Bool {
+    if tryAcquire() { return true }
+    return await withTaskGroup(of: Bool.self) { group in
+      group.addTask { (try? await self.acquire()) != nil }
+      group.addTask {
+        try? await SystemTime().sleep(for: timeout)
+        return false
+      }
+      // The permit may still arrive after the timer, so both results count.
+      var isAcquired = false
+      for await result in group {
+        isAcquired = isAcquired || result
+        group.cancelAll()
+      }
+      return isAcquired
+    }
+  }
+
   /// Returns permits.
   public func release(_ count: Int = 1) {
     let served = state.withLock { state in

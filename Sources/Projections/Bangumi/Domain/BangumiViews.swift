@@ -122,8 +122,10 @@ private struct CatalogueView {
     for (name, source) in times where isInteger(source) {
       columns.append(.time(name, of: "\(source.rawValue) * 1000", "Bangumi's \(source.rawValue).").nullable)
     }
-    return Relation(
+    var view = Relation(
       view: name, key: ["id"], from: table.rawValue + (hiddenBy.map { " WHERE \($0.rawValue) = 0" } ?? ""),
       summary: "The public part of \(table.rawValue).", columns)
+    view.hidesRows = hiddenBy != nil
+    return view
   }
 }

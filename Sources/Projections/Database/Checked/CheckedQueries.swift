@@ -162,6 +162,8 @@ extension PostgresConnection {
 
 extension CheckedStatement {
   static let rowBytesMaximum = 32 << 20
+  /// The limit of the bytes of a text times those of a pattern. Neither database can interrupt a search.
+  public static let searchStepsMaximum = 100_000_000
 
   /// The query, made to fail at a row that is too large. The server has to check that, because libpq buffers a row of any size.
   fileprivate var postgresWithRowLimit: String {

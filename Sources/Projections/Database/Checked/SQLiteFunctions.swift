@@ -26,6 +26,7 @@ enum SQLiteFunctions {
     // SQLite cannot interrupt a function, and its own versions of these take quadratic time: hours for two long strings.
     try register("instr", 2, handle) { context, _, values in SQLiteFunctions.instr(context, values) }
     try register("replace", 3, handle) { context, _, values in SQLiteFunctions.replace(context, values) }
+    try register("varve_glob", 2, handle) { context, _, values in SQLiteFunctions.glob(context, values) }
   }
 
   private static func register(
@@ -89,6 +90,17 @@ enum SQLiteFunctions {
       sqlite3_result_text(context, "", 0, csqlite_transient())
     }
     if code != SQLITE_OK { sqlite3_result_error_code(context, code) }
+  }
+
+  private static func glob(_ context: OpaquePointer?, _ values: Arguments?) {
+    guard mayRun(context), let text = sqlite3_value_text(values?[0]),
+      let pattern = sqlite3_value_text(values?[1])
+    else { return }
+    let (textBytes, patternBytes) = (sqlite3_value_bytes(values?[0]), sqlite3_value_bytes(values?[1]))
+    guard Int(textBytes) * Int(patternBytes) <= CheckedStatement.searchStepsMaximum,
+      patternBytes <= sqlite3_limit(sqlite3_context_db_handle(context), SQLITE_LIMIT_LIKE_PATTERN_LENGTH, -1)
+    else { return sqlite3_result_error_toobig(context) }
+    sqlite3_result_int(context, sqlite3_strglob(pattern, text) == 0 ? 1 : 0)
   }
 
   /// SQLite calls its progress handler only in loops, but one expression can have hundreds of slow calls.

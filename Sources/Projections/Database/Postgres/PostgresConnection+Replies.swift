@@ -62,10 +62,13 @@ extension PostgresConnection {
         return
       }
       if hasEnough() { return }
+      // A user's statement may have more time than the session's, and the server is silent while it works.
+      let extra = checkedTimeout - settings.statementTimeout
+      let timeout = settings.answerTimeout + (extra > .zero && pendingReplies.hasChecked ? extra : .zero)
       do {
         try await handle.wait(
           for: unsent == 0 ? .readable : [.readable, .writable],
-          until: loop.deadline(in: settings.answerTimeout))
+          until: loop.deadline(in: timeout))
       } catch {
         lose(.disconnected(target: target, reason: Self.reason(error, settings)))
         continue

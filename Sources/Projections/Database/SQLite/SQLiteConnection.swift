@@ -357,6 +357,8 @@ public struct SQLiteSettings: Hashable, Sendable {
   public var statementsMaximum = 256
   /// The number of reading connections.
   public var readers = 2
+  /// The readers of tables that several clients share, whose queries may be slow.
+  public static let publishedReaders = 4
   /// The maximum number of callers waiting for a reader. Waiting costs little, and after a restart all
   /// clients of a gateway call at once.
   public var readersQueueMaximum = 65_536

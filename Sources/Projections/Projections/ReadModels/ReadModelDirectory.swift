@@ -29,7 +29,8 @@ public struct ReadModelDirectory: ReadModels {
   public func withCache(bytes: Int) -> any ReadModels {
     var copy = self
     copy.settings.cacheBytes = bytes / 2
-    copy.settings.readerCacheBytes = bytes / 2 / settings.readers
+    copy.settings.readers = SQLiteSettings.publishedReaders
+    copy.settings.readerCacheBytes = bytes / 2 / copy.settings.readers
     return copy
   }
 
@@ -124,6 +125,8 @@ public struct ReadModelDirectory: ReadModels {
   public func openForReading(
     _ generation: Generation, on loop: EventLoop, allowsLongQueries: Bool
   ) async throws(EngineError) -> ReadOnlyStore {
+    var settings = settings
+    settings.readers = SQLiteSettings.publishedReaders
     do {
       return try await ReadOnlyStore(sqlite: file(of: generation).string, settings, pool: loop.pool)
     } catch {

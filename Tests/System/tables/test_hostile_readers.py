@@ -1,0 +1,141 @@
+"""Clients that try to read more than their rights allow, or to keep others from reading."""
+
+import concurrent.futures
+import contextlib
+import urllib.request
+
+import pytest
+
+from ..admin.api import principals, token
+from ..harness import PATIENCE, Node
+from ..harness.postgres import Postgres
+from .http_client import Items, fetch, ports, put, send
+
+pytestmark = pytest.mark.xdist_group("tables-hostile")
+
+SETTINGS = {
+    "access.tokens": principals(
+        admin={"right": "manage"}, guest={"projections": {"staff.listed": "sql", "staff.others": "sql", "slow": "sql"}}
+    )
+}
+STAFF = """-- @from staff
+create table people (id integer primary key, salary integer not null, hidden integer not null);
+create index by_salary on people (salary);
+create view listed as select id, salary from people where hidden = 0;
+create view others as select id, salary from people p
+where not exists (select 1 from people h where h.id = p.id and h.hidden = 1);
+-- @on * (id integer, salary integer, hidden integer)
+insert into people values (:id, :salary, :hidden) on conflict do nothing;
+"""
+COPY = """-- @from {source}
+-- @changes t
+{errors}
+create table t (id text primary key);
+-- @on {event}
+insert into t values (:id) on conflict do nothing;
+"""
+RESERVED = {"source": "varve.access protobuf", "event": "varve.access.PrincipalAdded.v1 (name text as id)"}
+
+
+@pytest.fixture(scope="module", params=["sqlite", "postgres"])
+def node(request, module_folder):
+    settings = ports() | SETTINGS
+    with contextlib.ExitStack() as stack:
+        if request.param == "postgres":
+            server = stack.enter_context(Postgres(module_folder / "server", settings={"fsync": "off"}))
+            settings |= {"projections.store": "postgres", "projections.postgres.connection": server.address}
+        node = stack.enter_context(Node(module_folder / request.param, settings)).start()
+        node.run("access", "add", "secret", "--right=read")
+        for topic, events in [
+            ("staff", '{"id":1,"salary":0,"hidden":0}\n{"id":2,"salary":900,"hidden":1}\n'),
+            ("open", '{"id":"a"}\n'),
+        ]:
+            node.run("log", "topic", "create", topic)
+            node.run("log", "append", topic, input=events)
+        (node.folder / "staff.sql").write_text(STAFF)
+        node.run("projections", "apply", "staff.sql")
+        (node.folder / "token").touch(0o600)
+        (node.folder / "token").write_text(token("admin"))
+        yield node
+
+
+def declare(node, name, source="open", event="* (id text)", errors="", code=0):
+    (node.folder / f"{name}.sql").write_text(COPY.format(source=source, event=event, errors=errors))
+    return node.run("projections", "apply", f"{name}.sql", code=code).stderr
+
+
+def assert_denied(node, *arguments):
+    node.run(*arguments, f"--node=http://127.0.0.1:{node.admin_port}", "--token-file=token", code=77)
+
+
+def query(node, sql, status=200, **parameters):
+    return fetch(node, "/staff/sql", status=status, user="guest", body={"sql": sql, "parameters": parameters})
+
+
+def test_an_overflow_reveals_no_hidden_row(node):
+    for view in ("listed", "others"):
+        probe = f"select count(*) as n from {view} where salary >= 0 and salary < 9999 and salary + {2**63 - 1} > 0"
+        assert query(node, probe)["rows"] == [{"n": 1}]
+
+
+def test_long_searches_and_wide_rows_are_refused(node):
+    long = "replace(:a, 'a', :a)"
+    refused = [f"select {long} like :b", f"select {long} not ilike '%{'a' * 200}b'"]
+    if node.settings.get("projections.store") == "postgres":
+        refused += [f"select instr({long}, :b)", f"with t (x) as (select {long} from listed) select {', '.join('x' * 40)} from t"]
+    for sql in refused:
+        assert query(node, sql, 422, a="a" * 1000, b=f"%{'a' * 200}b")["error"]["code"] == "too_large"
+    sql = "select :a like :b as a, :a not ilike '%É_C%' as b, :c like '%a' as c, instr(:a, :d) as d, replace(:a, :d, '') as e"
+    assert query(node, sql, a="aÉ*c", b="%_*_", c=None, d="*")["rows"] == [{"a": 1, "b": 0, "c": None, "d": 3, "e": "aÉc"}]
+
+
+def test_a_follower_is_stopped_when_the_table_gains_a_reserved_source(node):
+    declare(node, "widened")
+    address = f"http://127.0.0.1:{node.admin_port}/api/v1/topics/changes.widened.t/records?follow=true&limit=3"
+    request = urllib.request.Request(address, headers={"Authorization": f"Bearer {token('admin')}"})
+    with urllib.request.urlopen(request, timeout=PATIENCE) as response:
+        response.readline()
+        declare(node, "widened", **RESERVED)
+        rest = b"".join(response)
+    assert b"secret" not in rest and b"needs the right tables" in rest
+
+
+def test_dead_letters_get_no_rows_of_a_new_source(node):
+    declare(node, "first")
+    declare(node, "second", "changes.first.t", errors="-- @errors skip")
+    declare(node, "third", "changes.second.t", errors="-- @errors topic letters")
+    assert "third may copy its changes to letters" in declare(node, "first", **RESERVED, code=65)
+    declare(node, "third", "changes.second.t", errors="-- @errors skip")
+    declare(node, "first", **RESERVED)
+
+
+def test_a_stopped_revision_does_not_open_the_tables_in_use(node):
+    declare(node, "stuck", **RESERVED)
+    assert "is stored" in declare(node, "stuck", event="* (missing text as id)", code=65)
+    assert_denied(node, "projections", "drop", "stuck", "--tables")
+    assert_denied(node, "projections", "apply", "stuck.sql")
+
+
+def test_changes_stay_closed_when_their_source_is_deleted(node):
+    declare(node, "origin", **RESERVED)
+    declare(node, "derived", "changes.origin.t")
+    node.run("projections", "drop", "derived")
+    assert "derived has tables" in node.run("projections", "drop", "origin", "--topics", code=65).stderr
+    node.run("projections", "drop", "derived", "--tables")
+    node.run("projections", "drop", "origin", "--tables", "--topics")
+    assert_denied(node, "log", "cat", "changes.derived.t")
+    declare(node, "origin")
+    assert_denied(node, "log", "cat", "changes.derived.t")
+
+
+def test_slow_exports_leave_connections_to_others(folder):
+    settings = ports() | SETTINGS | {"projections.http.query_timeout": "1s"}
+    with concurrent.futures.ThreadPoolExecutor(6) as pool, Node(folder, settings).start() as node:
+        items = Items(node, "slow", *(put(f"i{number}") for number in range(100)))
+        body = {"sql": "select count(*) from items, items a, items b, items c, items d, items e"}
+        exports = [pool.submit(send, node, "/slow/sql", {"_format": "csv"}, "guest", body=body) for _ in range(6)]
+        assert next(concurrent.futures.as_completed(exports)).result().status == 429
+        for user in ("admin", "guest"):
+            assert items.get("tables/items/i1", user=user) and items.get("tables/items", user=user)["rows"]
+        assert not all(export.done() for export in exports)
+        node.kill()
