@@ -10,7 +10,7 @@ import threading
 import urllib.request
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 from ..admin.api import principals, token
@@ -98,7 +98,7 @@ class Ledger:
     def records(self, topic):
         settings = {"group.id": "test", "enable.partition.eof": True, "enable.auto.commit": False, "fetch.wait.max.ms": 10}
         with contextlib.closing(Consumer(self.kafka | settings)) as consumer:
-            consumer.assign([TopicPartition(topic, 0, 0)])
+            consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
             return list(itertools.takewhile(lambda record: not record.error(), iter(lambda: consumer.poll(PATIENCE), None)))
 
     def changes(self, table="accounts"):

@@ -1,0 +1,209 @@
+"""Declared projections under strain: retention, lost tables, a full disk, competing requests and broken neighbours."""
+
+import re
+import shutil
+import sqlite3
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
+
+from ..faults.test_topics import fill_disk
+from ..harness import Cluster, free_port, run, wait
+from .test_declared import ACCOUNTS, OPEN, Ledger, new_node
+
+pytestmark = pytest.mark.xdist_group("declared-faults")
+
+
+def damage(path):
+    with open(path, "r+b") as file:
+        file.seek(1000)
+        file.write(b"damage")
+
+
+def snapshots(ledger):
+    return sorted((ledger.node.data / "projections" / ledger.name / "snapshots").glob("*.sqlite*"))
+
+
+def test_retention_waits_for_the_tables_and_for_their_snapshot(folder):
+    with new_node(folder).start() as node:
+        # With the escapes of JSON, each event fills a segment.
+        ledger, account = Ledger(node, "held"), "é" * 500
+
+        def remaining():
+            node.run("log", "retention", "held")
+            return [record.offset() for record in ledger.records("held")]
+
+        ledger.apply("changes accounts")
+        node.run("log", "topic", "alter", "held", "--segment-bytes=4KiB")
+        for value in (1, 2, -1, 3, 4, 5):
+            ledger.pay(value, account=account)
+        ledger.stopped()
+        node.run("log", "topic", "alter", "held", "--retention-age=1s")
+        wait("the expiry of the applied events", lambda: remaining()[0] >= 2)
+        ledger.skip(2)
+        expected = ledger.rows(5)
+        node.stop()
+        damage(node.data / "projections/held/held.sqlite")
+        node.start()
+        assert remaining() == [2, 3, 4, 5] and ledger.rows(5) == expected
+        ledger.pay(6, account=account)
+        ledger.rows(6)
+        assert [row["n"] for _, row in ledger.changes()] == [1, 2, 3, 4, 5, 6]
+
+        node.run("replay", "--projection", "held", "--as-of", "4", "--output", "past.sqlite")
+        assert sqlite3.connect(folder / "past.sqlite").execute("select n, digest from accounts").fetchall() == [(3, 1026)]
+        node.run("projections", "drop", "held", "--tables")
+        assert not snapshots(ledger)
+
+
+def test_an_older_snapshot_replaces_a_damaged_one_but_serves_no_rebuild(folder):
+    with new_node(folder, {"projections.snapshot_interval": "1s"}).start() as node:
+        ledger = Ledger(node, "older")
+        node.run("log", "topic", "alter", "older", "--retention-age=1d")
+        ledger.pay(1, 2)
+        ledger.apply()
+        wait("a snapshot", lambda: snapshots(ledger))
+        ledger.administer(AdminClient.delete_records, TopicPartition("older", 0, 2))
+        ledger.pay(3)
+        assert ledger.apply(sql=ACCOUNTS + "create index by_n on accounts (n);") == "update"
+        wait("a snapshot of the new revision", lambda: "v2" in snapshots(ledger)[-1].name)
+        ledger.pay(4)
+        wait("another one", lambda: sum("v2" in path.name for path in snapshots(ledger)) == 2)
+        node.stop()
+        damage(snapshots(ledger)[-1])
+        damage(node.data / "projections/older/older.sqlite")
+        node.start()
+        assert ledger.rows(4)["a"]["digest"] == 1026 * 31 + 4 and node.lines("snapshot is damaged")
+        node.run("replay", "--projection", "older", "--accept-loss")
+        assert ledger.rows()["a"]["n"] == 2
+
+
+def test_nodes_fetch_the_tables_whose_events_are_deleted(folder):
+    with Cluster(folder, 2, lambda node: OPEN | {"kafka.listen": f"{node.host}:{free_port()}"}) as cluster:
+        cluster.start()
+        leader = cluster.leader()
+        ledger = Ledger(leader, "fetched", partitions=2)
+        ledger.pay(1, 2)
+        ledger.pay(3, partition=1)
+        ledger.apply()
+        ledger.administer(AdminClient.delete_records, TopicPartition("fetched", 0, 2))
+        leader.wait_for_lines("snapshot taken", projection="fetched")
+        ledger.pay(4, partition=1)
+        ledger.pay(5)
+        expected = ledger.rows(5)
+        cluster.new_node()
+        ledger.node = third = cluster["n3"]
+        cluster.join(third)
+        third.launch()
+        third.wait_for_lines("snapshot fetched", projection="fetched")
+        assert ledger.rows(5) == expected
+
+        # Its tables and its own snapshot are now left behind the log.
+        cluster.settle()
+        third.stop()
+        ledger.node = leader
+        ledger.pay(6, 7)
+        expected = ledger.rows(7)
+        ledger.administer(AdminClient.delete_records, TopicPartition("fetched", 0, 5))
+        wait("the next snapshot", lambda: len(snapshots(ledger)) == 2)
+        third.launch()
+        ledger.node = third
+        assert ledger.rows(7) == expected
+
+
+def test_a_snapshot_adopts_a_later_revision(folder):
+    with new_node(folder).start() as node:
+        ledger, tables = Ledger(node, "later"), node.data / "projections/later"
+        ledger.pay(1, 2)
+        ledger.apply()
+        ledger.administer(AdminClient.delete_records, TopicPartition("later", 0, 2))
+        node.wait_for_lines("snapshot taken")
+        shutil.copytree(tables / "snapshots", folder / "kept/snapshots")
+        ledger.apply("errors skip")
+        ledger.pay(-1, 3)
+        node.stop()
+        shutil.rmtree(tables)
+        (folder / "kept").rename(tables)
+        node.start()
+        assert ledger.rows(3)["a"]["digest"] == 1026
+
+
+@pytest.mark.needs("root")
+def test_a_full_disk_rejects_no_event(folder):
+    with new_node(folder).start() as node:
+        ledger, disk = Ledger(node, "full"), node.data / "projections/full"
+        disk.mkdir(parents=True)
+        run(["mount", "-t", "tmpfs", "-o", "size=16m,mode=700", "tmpfs", disk])
+        ledger.pay(1)
+        ledger.apply("errors skip", "changes accounts")
+        fill_disk(disk / "filler")
+        for number in range(9):
+            ledger.pay(1, account=f"{number:1000}")
+        assert ledger.stopped("disk is full")["declared"]["rejected"] == 0
+        (disk / "filler").unlink()
+        assert sorted(ledger.rows(10).items()) == sorted(ledger.changes())
+        ledger.verify()
+
+
+def test_concurrent_applies_are_stored_in_turn_or_refused(folder):
+    with new_node(folder).start() as node:
+        ledger = Ledger(node, "raced")
+        ledger.pay(1, 0)
+
+        def apply(factor):
+            file = folder / str(factor) / "raced.sql"
+            file.parent.mkdir()
+            file.write_text(ledger.text(sql=ACCOUNTS.replace("31", str(factor))))
+            result = node.run("projections", "apply", file, code=None)
+            assert result.returncode == 0 or "is running already" in result.stderr
+            return None if result.returncode else factor
+
+        with ThreadPoolExecutor(8) as pool:
+            accepted = list(filter(None, pool.map(apply, range(41, 49))))
+        history = ledger.lines("projections", "show", "raced", "--history")
+        stored = [int(re.search(r"digest \* (\d+)", line["text"])[1]) for line in history]
+        assert sorted(stored) == accepted and [line["revision"] for line in history] == list(range(1, len(stored) + 1))
+        assert history[-1]["in_use"] and ledger.rows()["a"]["digest"] == stored[-1]
+        ledger.verify()
+
+
+def test_a_slow_build_shows_its_speed_and_its_handler(folder):
+    sql = """
+create table t (k integer not null, primary key (k));
+-- @on Paid (v integer)
+insert into t (k) values (:v % 500) on conflict (k) do nothing;
+-- @on Joined (v integer)
+insert into t (k) select -count(*) from t a, t b, t c, t d, t e;
+"""
+    with ThreadPoolExecutor(1) as pool, new_node(folder, {"projections.statement_timeout": "1m"}).start() as node:
+        ledger = Ledger(node, "slow")
+        # The first transaction commits, and the second never ends.
+        ledger.pay(*range(17000))
+        ledger.pay(0, kind="Joined")
+        pool.submit(ledger.apply, sql=sql)
+        wait("the speed", lambda: re.search(r"building, \d+ events/s, \d+ s left", node.run("projections", "list").stdout))
+        counts = {name: value for name, value in node.metrics().items() if "projection_statement_seconds_count" in name}
+        assert [60 < value < 600 for name, value in counts.items() if 'handler="Paid"' in name] == [True]
+        node.kill()
+
+
+@pytest.mark.long
+def test_a_hundred_broken_projections_leave_the_node_ready_and_can_be_repaired(folder):
+    with new_node(folder).start() as node:
+        ledger = Ledger(node, "broken")
+        ledger.pay(1, -1, 2)
+        ledger.apply(code=65)
+        for number in range(1, 101):
+            (folder / f"p{number}.sql").write_text(ledger.text())
+            error = node.run("projections", "apply", f"p{number}.sql", code=65).stderr
+            assert ("offset 1" if number < 100 else "the maximum") in error
+        node.kill()
+        node.start()
+        wait("all stops", lambda: node.run("projections", "list").stdout.count("stopped at offset 1") == 100)
+        assert node.is_ready()
+        ledger.apply("errors skip")
+        ledger.pay(3)
+        ledger.rows(3)
+        node.stop()
