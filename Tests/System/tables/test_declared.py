@@ -281,10 +281,10 @@ def test_declarations_that_are_refused(node):
     first.apply("changes accounts")
     second.apply("from changes.ping.accounts", "changes accounts")
     assert "ping -> pong -> ping" in first.apply("from changes.pong.accounts", "changes accounts", code=65)
-    assert "is reserved" in first.apply("errors topic varve.access", code=65)
+    assert "is reserved" in first.apply("changes accounts", "errors topic varve.access", code=65)
     assert "pong reads the changes" in node.run("projections", "drop", "ping", "--topics", code=65).stderr
     node.run("log", "topic", "create", "changes.ping.latest")
-    assert "changes.ping.latest exists" in first.apply("changes latest", code=65)
+    assert "changes.ping.latest exists" in first.apply("changes accounts", "changes latest", code=65)
 
     (node.folder / "token").touch(0o600)
     (node.folder / "token").write_text(token("manager"))
