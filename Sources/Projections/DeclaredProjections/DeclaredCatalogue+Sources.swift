@@ -1,7 +1,6 @@
 import Declarations
 public import Log
 public import Projections
-import Publishing
 
 /// Rights on tables and change topics follow from their sources, so rows must never outlive or escape the record of those.
 extension DeclaredCatalogue {
@@ -18,23 +17,26 @@ extension DeclaredCatalogue {
     }.map(\.name)
   }
 
-  /// Dead letters go to an ordinary topic, and their declarer was checked only against the sources of that time.
-  func requireNoDeadLetters(ofNewSourcesOf declaration: Declaration) throws {
-    let sources = Set(declaration.topics.map(\.text))
-    let widened = try declaration.schema.changes.keys.map {
-      try ChangeTopic.name(of: $0, in: declaration.name).text
-    }
-    .filter { !sources.isSubset(of: context.log.changeSources(of: $0) ?? []) }
-    if widened.isEmpty { return }
-    for latest in history.declared where latest.name != declaration.name {
-      for reader in [latest, self[latest.name]?.live?.state.revision ?? latest] {
-        guard !origins(of: reader.topics).isDisjoint(with: widened),
-          let letters = try reader.parse().errorPolicy.deadLetters
-        else { continue }
-        throw DeclaredProjectionError(
-          "\(declaration.name) cannot read a new topic while \(reader.name) may copy its changes to \(letters)",
-          hint: "apply \(reader.name) without `@errors topic` first, and restore the line afterwards")
+  /// Grants on a name, and the projections that read its changes, were checked against its sources at that time. So a name never gains
+  /// a reserved source, not even after a drop.
+  func requireNoNewReservedSource(in declaration: Declaration) throws {
+    let (name, log) = (declaration.name, context.log)
+    // A real change topic could take the place of such a topic later.
+    for topic in declaration.topics where log.hasTopic(topic) && log.changeSources(of: topic.text) == nil {
+      guard topic.text.hasPrefix(TopicName.changesPrefix), topic.text.split(separator: ".").count > 2 else {
+        continue
       }
+      throw DeclaredProjectionError(
+        "\(topic) is named like the changes of a table, but is not",
+        hint: "copy its events to a topic with another name")
+    }
+    guard let latest = history.entries[name]?.latest else { return }
+    let gained = origins(of: declaration.topics).subtracting(
+      origins(of: latest.topics + (self[name]?.topics ?? [])))
+    if let topic = gained.sorted().first(where: context.settings.reserved.contains(topic:)) {
+      throw DeclaredProjectionError(
+        "\(name) cannot begin to read the reserved topic \(topic), because its readers would get that data too",
+        hint: "give the file a new name")
     }
   }
 

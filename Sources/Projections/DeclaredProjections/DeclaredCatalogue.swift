@@ -172,7 +172,7 @@ public final class DeclaredCatalogue: TablesCatalogue {
   {
     try await refresh()
     return try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [self] in
-      try requireNoDeadLetters(ofNewSourcesOf: declaration)
+      try requireNoNewReservedSource(in: declaration)
       return try DeclarationPlan(declaration, options, running: self[declaration.name], context)
     }
   }

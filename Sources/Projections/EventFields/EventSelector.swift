@@ -289,6 +289,11 @@ extension DirectiveScanner {
         throw SourceError(
           at: start, "null and * cannot be in a list of types", hint: "write a separate @on null or @on *")
       }
+      if take("(") {
+        throw SourceError(
+          at: start, "expected the name of an event type",
+          hint: "@on * takes events of any type, and those without one")
+      }
       let type = try name(of: "an event type")
       guard (1...EventSelector.typeBytesMaximum).contains(type.utf8.count) else {
         throw SourceError(

@@ -15,7 +15,9 @@ pytestmark = pytest.mark.xdist_group("tables-hostile")
 
 SETTINGS = {
     "access.tokens": principals(
-        admin={"right": "manage"}, guest={"projections": {"staff.listed": "sql", "staff.others": "sql", "slow": "sql"}}
+        admin={"right": "manage"},
+        narrow={"right": "read", "topics": ["open"]},
+        guest={"projections": {"staff.listed": "sql", "staff.others": "sql", "slow": "sql"}},
     )
 }
 STAFF = """-- @from staff
@@ -82,31 +84,34 @@ def test_long_searches_and_wide_rows_are_refused(node):
     long = "replace(:a, 'a', :a)"
     refused = [f"select {long} like :b", f"select {long} not ilike '%{'a' * 200}b'"]
     if node.settings.get("projections.store") == "postgres":
-        refused += [f"select instr({long}, :b)", f"with t (x) as (select {long} from listed) select {', '.join('x' * 40)} from t"]
+        refused += [f"select instr({long}, :b)"]
+    refused += [f"with t (x) as (select {long} from listed) select {', '.join('x' * 40)} from t"]
     for sql in refused:
         assert query(node, sql, 422, a="a" * 1000, b=f"%{'a' * 200}b")["error"]["code"] == "too_large"
     sql = "select :a like :b as a, :a not ilike '%É_C%' as b, :c like '%a' as c, instr(:a, :d) as d, replace(:a, :d, '') as e"
     assert query(node, sql, a="aÉ*c", b="%_*_", c=None, d="*")["rows"] == [{"a": 1, "b": 0, "c": None, "d": 3, "e": "aÉc"}]
 
 
-def test_a_follower_is_stopped_when_the_table_gains_a_reserved_source(node):
+def test_a_follower_is_stopped_when_the_table_gains_a_source_that_it_may_not_read(node):
     declare(node, "widened")
     address = f"http://127.0.0.1:{node.admin_port}/api/v1/topics/changes.widened.t/records?follow=true&limit=3"
-    request = urllib.request.Request(address, headers={"Authorization": f"Bearer {token('admin')}"})
+    request = urllib.request.Request(address, headers={"Authorization": f"Bearer {token('narrow')}"})
     with urllib.request.urlopen(request, timeout=PATIENCE) as response:
         response.readline()
-        declare(node, "widened", **RESERVED)
+        declare(node, "widened", "staff", "* (salary text as id)")
         rest = b"".join(response)
-    assert b"secret" not in rest and b"needs the right tables" in rest
+    assert b'"900' not in rest and b"needs the right tables" in rest
 
 
-def test_dead_letters_get_no_rows_of_a_new_source(node):
+def test_a_name_never_gains_a_reserved_source(node):
     declare(node, "first")
-    declare(node, "second", "changes.first.t", errors="-- @errors skip")
-    declare(node, "third", "changes.second.t", errors="-- @errors topic letters")
-    assert "third may copy its changes to letters" in declare(node, "first", **RESERVED, code=65)
-    declare(node, "third", "changes.second.t", errors="-- @errors skip")
-    declare(node, "first", **RESERVED)
+    declare(node, "closed", **RESERVED)
+    for source in (RESERVED, {"source": "changes.closed.t"}):
+        assert "reserved topic varve.access" in declare(node, "first", **source, code=65)
+    node.run("projections", "drop", "first", "--tables", "--topics")
+    assert "a new name" in declare(node, "first", **RESERVED, code=65)
+    node.run("log", "topic", "create", "changes.files.files")
+    assert "is named like" in declare(node, "early", "changes.files.files", code=65)
 
 
 def test_a_stopped_revision_does_not_open_the_tables_in_use(node):

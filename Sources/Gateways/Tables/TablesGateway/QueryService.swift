@@ -220,8 +220,8 @@ public final class QueryService: Sendable {
     var (file, held, failure): (ExportFile?, MemoryBudget.Reservation?, (any Error)?)
     let timeout = request.isExport ? limits.exportTimeout : limits.queryTimeout
     try await reader.stream(plan.statement, plan.values, timeout: timeout) { rows in
-      let wantsMore = encoder.append(rows)
       do {
+        let wantsMore = try encoder.append(rows)
         if request.isExport && encoder.output.count >= ExportFile.blockBytes {
           if file == nil {
             file = try await ExportFile(
@@ -236,10 +236,11 @@ public final class QueryService: Sendable {
             throw TablesError.outOfMemory
           }
         }
+        return wantsMore
       } catch {
         failure = error
+        return false
       }
-      return wantsMore && failure == nil
     }
     if let failure { throw failure }
     let positions = version.positions.map(\.description)

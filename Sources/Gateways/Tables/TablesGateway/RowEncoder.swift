@@ -56,7 +56,7 @@ struct RowEncoder {
   }
 
   /// Returns false if the page was full before the last of the rows.
-  mutating func append(_ rows: [[SQLValue]]) -> Bool {
+  mutating func append(_ rows: [[SQLValue]]) throws(TablesError) -> Bool {
     for row in rows {
       if skipped < paging.skipped {
         skipped += 1
@@ -67,6 +67,12 @@ struct RowEncoder {
       {
         next = paging.cursor(after: last, count: count)
         return false
+      }
+      // Escaping can make a row six times as long, before the caller can count it.
+      guard row.reduce(0, { $0 + $1.contentBytes }) <= Self.pageBytesMaximum else {
+        throw TablesError(
+          422, "too_large", "a row has more than \(Self.pageBytesMaximum >> 20) MiB",
+          hint: "select fewer columns")
       }
       if request.format == .csv { appendLine(row) } else { appendObject(row) }
       (last, count) = (row, count + 1)
@@ -127,6 +133,14 @@ struct RowEncoder {
 }
 
 extension SQLValue {
+  fileprivate var contentBytes: Int {
+    switch self {
+    case .text(let text): text.utf8.count
+    case .bytes(let bytes): bytes.count
+    case .null, .integer, .real: 0
+    }
+  }
+
   /// The form in filters, cursors and CSV; nil for NULL.
   var plainText: String? {
     switch self {
