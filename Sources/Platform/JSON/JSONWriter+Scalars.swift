@@ -117,7 +117,8 @@ extension JSONWriter {
     var index = start
     while index < count {
       // Capacity for this escape, all the bytes after it if they are plain, the slack and the quote.
-      ensure(count - index + 16)
+      // Without a surplus, a long string would be moved again for each escape.
+      if limit - cursor < count - index + 16 { ensure(2 * (count - index + 16)) }
       put(escapeOf: (source + index).load(as: UInt8.self))
       index += 1
       index += putPlain(source + index, count: count - index)

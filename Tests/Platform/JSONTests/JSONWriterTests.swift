@@ -100,7 +100,7 @@ private func written(
   }
 
   @Test func escapesLongRuns() {
-    for length in [1, 7, 8, 63, 64, 65, 1000, 70_000] {
+    for length in [1, 7, 8, 63, 64, 65, 1000, 5_000_000] {
       let text = String(repeating: "\u{1}", count: length)
       #expect(written { $0.string(text) } == "\"" + String(repeating: "\\u0001", count: length) + "\"")
       let mixed = String(repeating: "abcdefg\n", count: length / 8)
