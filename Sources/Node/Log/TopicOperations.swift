@@ -4,6 +4,8 @@ import Configuration
 import HTTP
 import KafkaGateway
 import Log
+import Projections
+import Publishing
 
 /// The operations on the topics and consumers of the event log.
 package enum TopicOperations {
@@ -77,6 +79,7 @@ package enum TopicOperations {
   ) { request, call in
     let name = try TopicName(request.topic)
     try call.node.requireStopped(toChange: name)
+    try call.node.requireNoPublisher(of: name)
     try await call.node.logWriter().deleteTopic(name)
     return Nothing()
   }
@@ -212,6 +215,19 @@ extension TopicChange {
 }
 
 extension OperatedNode {
+  /// Throws if a running node publishes the changes of a table to the topic.
+  fileprivate func requireNoPublisher(of topic: TopicName) throws {
+    guard let serving, topic.text.hasPrefix(TopicName.changesPrefix) else { return }
+    for tables in serving.context.provided((any TablesCatalogue).self).flatMap({ $0.all }) {
+      for table in tables.schema.changes.keys where try ChangeTopic.name(of: table, in: tables.name) == topic
+      {
+        throw CommandFailure(
+          .data, "\(tables.name) publishes the changes of \(table) to the topic \(topic)",
+          hint: "first remove the table from `@changes` or from projections.changes, or stop the node")
+      }
+    }
+  }
+
   /// Throws if a running node may be using the topic for itself.
   func requireStopped(toChange topic: TopicName) throws {
     guard serving != nil, configuration.reservedNames.isWrittenByNode(topic) else { return }

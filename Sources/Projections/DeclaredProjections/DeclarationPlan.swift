@@ -36,7 +36,9 @@ public struct DeclarationPlan: Sendable {
   let declaration: Declaration
   let options: Options
   let previous: DeclarationHistory.Entry?
-  /// The sources of the previous revision that are read from the same offsets as before.
+  /// The revision that is continued: the latest, or the one in use if the file returns to its topics.
+  private var base: Revision?
+  /// The sources of that revision that are read from the same offsets as before.
   private var keptSources: [ProjectionDeclared.Source] = []
 
   private var descriptorSets: [ByteBuffer] {
@@ -101,11 +103,19 @@ public struct DeclarationPlan: Sendable {
   private mutating func compare(
     with latest: Revision, _ running: DeclaredProjection?, _ context: DeclaredContext
   ) throws {
-    keptSources = latest.event.sources.filter { declaration.topics.map(\.text).contains($0.topic) }
     let inUse = running?.live?.commit
+    var base = latest
+    if let tables = inUse?.state, Set(tables.revision.topics) == Set(declaration.topics), tables.loss == nil,
+      try tables.revision.deletedTopic(in: context.log) == nil
+    {
+      let hasStopped = running?.state.withLock { $0.build.failure != nil } == true
+      if hasStopped || tables.revision.orderTopic != latest.orderTopic { base = tables.revision }
+    }
+    self.base = base
+    keptSources = base.event.sources.filter { declaration.topics.map(\.text).contains($0.topic) }
     // Topics that the new file leaves out count too: after a mistyped name, there would be no way back.
     let loss =
-      try inUse.flatMap { try Self.loss(of: $0.state, context.log) } ?? Self.loss(of: latest, context.log)
+      try inUse.flatMap { try Self.loss(of: $0.state, context.log) } ?? Self.loss(of: base, context.log)
     let stop = running?.statuses.compactMap { $0.failure as? DeclaredProjectionError }.first(where: \.isLoss)
     if options.acceptsLoss, let loss = loss ?? stop?.message {
       (action, reason, keptSources) = (.rebuild, loss, [])
@@ -204,7 +214,7 @@ public struct DeclarationPlan: Sendable {
       return source
     }
     (event.orderRevision, event.buildRevision) = (event.revision, event.revision)
-    if let before = previous?.latest.event, before.sources == keptSources, event.sources == keptSources {
+    if let before = base?.event, before.sources == keptSources, event.sources == keptSources {
       event.orderRevision = before.orderRevision
       if !options.rebuilds { event.buildRevision = before.buildRevision }
     }
@@ -222,7 +232,7 @@ extension DeclarationHistory {
 }
 
 extension DeclaredContext {
-  fileprivate func isWrittenByNode(_ topic: TopicName) -> Bool {
+  func isWrittenByNode(_ topic: TopicName) -> Bool {
     settings.reserved.contains(topic: topic.text) || settings.reserved.internalTopics.contains(topic.text)
       || topic.text.hasPrefix(TopicName.changesPrefix)
   }

@@ -28,6 +28,8 @@ public final class DeclaredProjection: Sendable {
     var hasOpened = false
     /// The revision with which the tables in use have last worked.
     var runningRevision = 0
+    /// The revisions whose builds this process has seen stop.
+    var stoppedRevisions: Set<Int> = []
     var isDamaged = false
     var isClosed = false
     var holdsLog = true
@@ -174,7 +176,7 @@ public final class DeclaredProjection: Sendable {
 
   // MARK: The tables in use
 
-  private func open(_ generation: Generation, creating revision: Revision? = nil) async throws
+  func open(_ generation: Generation, creating revision: Revision? = nil) async throws
     -> OpenGeneration
   {
     let tables = try await OpenGeneration(generation, creating: revision, context) { [weak self] in
@@ -229,14 +231,14 @@ public final class DeclaredProjection: Sendable {
   }
 
   /// Runs `body` while no events are applied to the tables in use. Queries go on.
-  private func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
+  func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
     await endTask(\.live)
     update { $0.live.failure = nil }
     defer { resume() }
     return try await body()
   }
 
-  private func publish(_ tables: OpenGeneration) async throws {
+  func publish(_ tables: OpenGeneration) async throws {
     try await context.models.publish(
       tables.generation, tables.declaration.schema.relations, in: tables.store, at: context.time.wall)
   }
@@ -296,26 +298,22 @@ public final class DeclaredProjection: Sendable {
 
   private func build(_ target: Revision) async throws {
     do {
-      update { $0.buildStart = nil }
-      let tables = try await openBuild(of: target)
-      // A build publishes no changes, so tables from a snapshot have to be compared with their topics like any others.
-      try await tables.store.change {
-        for table in tables.declaration.schema.changes.keys {
-          try $0.writer.setState(TablesState.Key.changes(of: table), ByteBuffer())
-        }
+      update {
+        $0.buildStart = nil
+        $0.stoppedRevisions.remove(target.number)
       }
-      update { $0.buildStart = (context.time.monotonic, tables.state.positions) }
-      try await hold(tables.state.positions, onlyIfEarlier: true)
+      let tables: OpenGeneration
       do {
-        while try await catchUp(tables, to: try target.ends(in: context.log)) > Self.swapDistance {}
-      } catch let failure as ProjectionFailure {
-        // Tables that have stopped at an event are used if there are no better ones.
-        if let old = live?.state,
-          old.failure == nil || old.revision.topics != target.topics
-            || !tables.state.positions.reaches(old.positions)
-        {
-          throw failure
-        }
+        let opened = try await openBuild(of: target)
+        update { $0.buildStart = (context.time.monotonic, opened.state.positions) }
+        try await fill(opened)
+        tables = opened
+      } catch let error where !error.showsDamage && !Task.isCancelled {
+        if try await fallBack(from: target, after: error) { return try await build(target) }
+        guard error is ProjectionFailure, let stopped = state.withLock({ $0.build.tables }),
+          hasNothingBetter(than: stopped)
+        else { throw error }
+        tables = stopped
       }
       try await swap(to: tables)
     } catch let error where error.showsDamage {
@@ -323,6 +321,21 @@ public final class DeclaredProjection: Sendable {
       if let damaged = try await dropBuilds(keeping: target) { try await context.models.drop(damaged) }
       throw error
     }
+  }
+
+  /// Brings new tables close enough to the end of the log for a swap.
+  func fill(_ tables: OpenGeneration) async throws {
+    try await tables.clearChangeStamps()
+    try await hold(tables.state.positions, onlyIfEarlier: true)
+    while try await catchUp(tables, to: try tables.state.revision.ends(in: context.log)) > Self.swapDistance {
+    }
+  }
+
+  /// Tables that have stopped at an event are used if there are no better ones.
+  func hasNothingBetter(than stopped: OpenGeneration) -> Bool {
+    guard let old = live?.state else { return true }
+    return old.failure != nil && old.revision.topics == stopped.state.revision.topics
+      && stopped.state.positions.reaches(old.positions)
   }
 
   private func openBuild(of target: Revision) async throws -> OpenGeneration {
@@ -370,7 +383,7 @@ public final class DeclaredProjection: Sendable {
     }
   }
 
-  private func swap(to tables: OpenGeneration) async throws {
+  func swap(to tables: OpenGeneration) async throws {
     let old = live
     try await paused {
       // Readers have seen the old positions, which must not go back.

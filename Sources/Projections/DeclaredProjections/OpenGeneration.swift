@@ -73,7 +73,13 @@ final class OpenGeneration: Sendable {
       var version = commit.version
       // SQLite has taken its snapshot by now. Unless a commit has begun meanwhile, its position is known without a query.
       if self.store.isShared || isOutdated || commit !== before {
-        version.positions = try await tables.positions().tokens
+        let positions = try await tables.positions()
+        if self.store.isShared && !positions.reaches(before.state.positions) {
+          throw .cannotOpen(
+            target: "the tables of \(self.generation.projection)",
+            reason: "the database has lost commits, which are being applied again")
+        }
+        version.positions = positions.tokens
       }
       return try await body(tables, commit.declaration.schema, version)
     }
@@ -102,6 +108,15 @@ final class OpenGeneration: Sendable {
     }
     try recordCommit(try await store.state())
     return true
+  }
+
+  /// A build publishes no changes, so tables from a snapshot have to be compared with their topics like any others.
+  func clearChangeStamps() async throws {
+    try await store.change {
+      for table in self.declaration.schema.changes.keys {
+        try $0.writer.setState(TablesState.Key.changes(of: table), ByteBuffer())
+      }
+    }
   }
 
   /// Notes it in the tables if the log ends before them. This has to precede new appends, which would hide the loss.

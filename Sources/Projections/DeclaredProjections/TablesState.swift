@@ -69,6 +69,10 @@ public struct TablesState: Sendable {
       from: old, seenTypes: types[Self.otherTypes] == nil ? Set(types.keys) : nil, rejected: rejected)
     if case .rebuild = change { return change }
     if target.event.buildRevision > revision.number { return .rebuild(reason: "a rebuild was requested") }
+    // This node may have finished a build that the leader has given up.
+    if target.event.buildRevision < revision.event.buildRevision {
+      return .rebuild(reason: "the revision of these tables was given up")
+    }
     if target.event.stopsAtUnknownTypes && !revision.event.stopsAtUnknownTypes {
       return .rebuild(reason: "unknown types stop the projection now")
     }

@@ -429,6 +429,9 @@ def test_commits_that_postgres_has_lost_are_applied_again(request, postgres, fol
         postgres.query("set search_path = lost_restored_1; delete from accounts; update varve_positions set next_offset = 0")
         ledger.pay(3)
         ledger.rows(3)
+        # The loss is also noticed without a new event.
+        postgres.query("set search_path = lost_restored_1; delete from accounts; update varve_positions set next_offset = 0")
+        ledger.rows(3)
         ledger.verify()
 
 

@@ -130,6 +130,44 @@ def test_a_snapshot_adopts_a_later_revision(folder):
         assert ledger.rows(3)["a"]["digest"] == 1026
 
 
+def test_lost_tables_return_to_the_revision_that_was_in_use(folder):
+    with new_node(folder).start() as node:
+        ledgers = replayed, restored, strict = [Ledger(node, name) for name in ("replayed", "restored", "strict")]
+        for ledger in ledgers:
+            ledger.pay(1, 2)
+            ledger.apply("errors skip")
+        for ledger, limit in [(replayed, 0), (replayed, 2), (restored, 0)]:
+            ledger.apply(sql=ACCOUNTS.replace("v >= 0", f"v < {limit}"), code=65)
+        # This revision stops only after its swap.
+        strict.apply(sql=ACCOUNTS.replace("31", "37"))
+        strict.pay(-1)
+        restored.administer(AdminClient.delete_records, TopicPartition("restored", 0, 1))
+        node.wait_for_lines("snapshot taken", projection="restored")
+        node.stop()
+        damage(node.data / "projections/restored/restored.sqlite")
+        for ledger in (replayed, strict):
+            shutil.rmtree(node.data / "projections" / ledger.name)
+        node.start()
+        assert [ledger.rows(2)["a"]["digest"] for ledger in ledgers] == [33, 33, 39]
+        replayed.stopped()
+
+
+def test_a_follower_builds_the_revision_that_it_missed_before_a_stopped_one(folder):
+    with Cluster(folder, settings=lambda node: OPEN | {"kafka.listen": f"{node.host}:{free_port()}"}) as cluster:
+        cluster.start()
+        ledger, follower = Ledger(cluster.leader(), "missed"), cluster.followers()[0]
+        ledger.pay(1, 2)
+        ledger.apply()
+        follower.wait_for_lines("switched to rebuilt read model", projection="missed")
+        follower.stop()
+        ledger.apply(sql=ACCOUNTS.replace("31", "37"))
+        ledger.apply(sql=ACCOUNTS.replace("v >= 0", "v < 0"), code=65)
+        expected = ledger.rows()
+        follower.launch()
+        ledger.node = follower
+        wait("the second revision", lambda: ledger.rows() == expected)
+
+
 @pytest.mark.needs("root")
 def test_a_full_disk_rejects_no_event(folder):
     with new_node(folder).start() as node:

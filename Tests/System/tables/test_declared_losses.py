@@ -33,6 +33,17 @@ def test_tables_that_cannot_be_rebuilt_are_replaced_only_with_consent(node):
     assert ledger.rows()["a"]["n"] == 1
 
 
+def test_the_earlier_file_returns_to_the_tables_in_use(node):
+    ledger, failing = Ledger(node, "undone"), ACCOUNTS.replace("v >= 0", "v < 0")
+    ledger.pay(1, 2, 3)
+    ledger.apply()
+    assert "offset 0" in ledger.apply("from added", sql=failing, code=65)
+    assert ledger.apply() == "update"
+    ledger.administer(AdminClient.delete_records, TopicPartition("undone", 0, 2))
+    assert "offset 2" in ledger.apply(sql=failing, options=["--accept-loss"], code=65)
+    assert ledger.apply() == "update" and ledger.rows()["a"]["n"] == 3
+
+
 def test_the_order_and_the_changes_are_protected(node):
     ledger = Ledger(node, "ordered", partitions=2)
     ledger.pay(1)
@@ -49,6 +60,7 @@ def test_the_order_and_the_changes_are_protected(node):
         "changes.ordered.accounts --partitions 2",
     ]:
         assert "in one partition" in node.run("log", "topic", "alter", *change.split(), code=64).stderr
+    assert "publishes the changes" in node.run("log", "topic", "delete", "changes.ordered.accounts", "--yes", code=65).stderr
 
     Ledger(node, "reader").apply("from changes.ordered.accounts")
     assert "reader reads the changes" in ledger.apply(code=65)
