@@ -29,7 +29,7 @@ enum Optimization: String {
 /// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
 let testable: Set = [
   "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Cluster", "Commands", "Crypto", "Database",
-  "FileService",
+  "DeclaredProjections", "FileService",
   "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "LibP2P", "Log",
   "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Projections", "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket",
