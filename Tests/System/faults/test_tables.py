@@ -144,7 +144,7 @@ def test_tables_are_rebuilt_if_a_checkpoint_is_ahead_of_their_damaged_write_ahea
         node.start()
         node.wait_for_lines("rebuilding damaged read model")
         assert node.paths() == paths
-        node.verify_replay()
+        node.run("replay", "--verify", "--projection=files")
 
 
 def test_a_node_starts_without_postgresql_and_opens_its_domains_when_it_is_there(folder):
