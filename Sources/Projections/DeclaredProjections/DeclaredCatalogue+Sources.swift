@@ -40,6 +40,15 @@ extension DeclaredCatalogue {
     }
   }
 
+  /// Dead letters go to an ordinary topic, which a right on all topics opens.
+  func requireNoReservedSource(ofLettersFrom topics: [TopicName]) throws {
+    guard let topic = origins(of: topics).sorted().first(where: context.settings.reserved.contains(topic:))
+    else { return }
+    throw DeclaredProjectionError(
+      "dead letters would copy data of the reserved topic \(topic) to an ordinary one",
+      hint: "use `@errors skip`; `varve projections rejects` lists the offsets")
+  }
+
   /// Prepares the deletion of change topics: those that were computed from them inherit their sources.
   func passOnSources(of deleted: [TopicName], in name: ProjectionName) async throws {
     if let reader = history.entries.keys.sorted().first(where: {

@@ -173,6 +173,9 @@ public final class DeclaredCatalogue: TablesCatalogue {
     try await refresh()
     return try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [self] in
       try requireNoNewReservedSource(in: declaration)
+      if declaration.errorPolicy.deadLetters != nil {
+        try requireNoReservedSource(ofLettersFrom: declaration.topics)
+      }
       return try DeclarationPlan(declaration, options, running: self[declaration.name], context)
     }
   }
@@ -242,6 +245,7 @@ public final class DeclaredCatalogue: TablesCatalogue {
       throw DeclaredProjectionError("\(projection.name) has no tables yet")
     }
     try context.requireWritable(topic)
+    try requireNoReservedSource(ofLettersFrom: tables.state.revision.topics)
     if tables.state.revision.topics.contains(topic) {
       throw DeclaredProjectionError(
         "\(projection.name) reads \(topic), and would reject the events again", hint: "choose another topic")

@@ -90,6 +90,10 @@ extension Translator {
         guard case .text(let characters)? = values[1].constant, characters.utf8.count <= 64 else {
           throw nodes[1].error("the characters to trim must be constant text of at most 64 bytes")
         }
+        // Our `replace` checks the deadline, so a query with many such calls ends after one of them.
+        if purpose == .query {
+          arguments[0] = SQL(sqlite: .call("replace", [arguments[0], "''", "''"]), postgres: arguments[0])
+        }
         arguments.append(values[1].sql)
       }
       return Value(.call(name, postgres: name == "trim" ? "btrim" : name, arguments), .text, of: values)
