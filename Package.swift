@@ -379,7 +379,7 @@ let programs: [Target] = [
       "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "EventFields", "FileService",
       "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "JSON",
       "KafkaBridge", "Log", "LogClient", "Mount", "Namespace", "Node", "Observability", "Projections",
-      "Protobuf", "RecordStreams", "Runtime", "TLS", "Volumes",
+      "Protobuf", "Publishing", "RecordStreams", "Runtime", "TLS", "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
