@@ -85,6 +85,11 @@ def fetch(node, resource, **parameters):
     return json.loads(get(port, f"/projections/{resource}?{query}"))["rows"]
 
 
+def fetch_new(node, resource):
+    """The port learns of a new view within a second."""
+    return node.wait_until(resource, lambda: fetch(node, resource), ignoring=OSError)
+
+
 def assert_documented(view, row):
     text = (ROOT / "docs/reference/views.md").read_text().partition(f"### `{view}`")[2].partition("\n#")[0]
     assert set(row) <= set(re.findall(r"`(\w+)`", text)), view
@@ -258,7 +263,8 @@ def test_mirrored_tables_are_followed_through_changes_of_their_columns(folder, s
     ]:
         mysql.sql(statement, database="shop")
         orders.follow(node, until=expected.__eq__)
-    assert orders.follow(node) == fetch(node, "canal/tables/orders") == expected
+    assert orders.follow(node) == expected
+    node.wait_until("the new column", lambda: fetch_new(node, "canal/tables/orders") == expected)
     for statement, count in [
         ("INSERT INTO notes VALUES ('a'), ('a')", 2),
         ("DELETE FROM notes LIMIT 1", 1),
