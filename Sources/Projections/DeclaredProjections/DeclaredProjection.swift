@@ -428,7 +428,7 @@ public final class DeclaredProjection: Sendable {
 
   /// The positions of the snapshot for which retention has to wait. Snapshots that fail must not keep it from freeing the disk.
   private var snapshotHold: Positions? {
-    guard let revision = live?.state.revision, context.log.expiresEvents(of: revision),
+    guard let revision = live?.state.revision, context.log.removesEvents(of: revision),
       state.withLock({ $0.snapshots.failure == nil })
     else { return nil }
     return snapshots?.base(of: revision)
@@ -445,7 +445,10 @@ public final class DeclaredProjection: Sendable {
       let positions = open.reduce(Positions()) { $0.merging($1.state.positions, uniquingKeysWith: min) }
       let hasMoved = exchange(&seen, with: positions) != positions
       if hasMoved || state.withLock({ $0.live.failure == nil && $0.build.failure == nil }) { movedAt = now }
-      let holdsLog = now.since(movedAt) < context.settings.heldFor
+      // Unlike events that retention has deleted, a tombstone that compaction has removed would never be missed.
+      let holdsLog =
+        now.since(movedAt) < context.settings.heldFor
+        || open.contains { context.log.compactsEvents(of: $0.state.revision) }
       let isDue = now.since(heldAt) >= Self.holdInterval
       if !holdsLog {
         try await context.log.release(try Self.consumer(of: name))

@@ -51,7 +51,7 @@ final class TablesSnapshots: Sendable {
     let age = Duration.milliseconds(abs(context.time.wall.milliseconds - taken))
     return log.hasDeleted(from: base, of: state.revision)
       || distance >= Self.policy.everyEvents && age >= Self.policy.checkInterval
-      || age >= context.settings.snapshotInterval && log.expiresEvents(of: state.revision)
+      || age >= context.settings.snapshotInterval && log.removesEvents(of: state.revision)
   }
 
   func takeIfDue(of tables: OpenGeneration) async throws -> Bool {
@@ -187,8 +187,12 @@ extension EventLog {
     sources(of: revision).contains { $0.extent().first.value > positions[$0.id, default: 0] }
   }
 
-  func expiresEvents(of revision: Revision) -> Bool {
-    sources(of: revision).contains { $0.settings.expiresEvents }
+  func removesEvents(of revision: Revision) -> Bool {
+    compactsEvents(of: revision) || sources(of: revision).contains { $0.settings.expiresEvents }
+  }
+
+  func compactsEvents(of revision: Revision) -> Bool {
+    sources(of: revision).contains { $0.settings.cleanup.compacts }
   }
 
   /// The projection itself reports a topic that is deleted or damaged.

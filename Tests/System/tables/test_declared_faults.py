@@ -10,7 +10,7 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from ..faults.test_topics import fill_disk
-from ..harness import Cluster, free_port, run, wait
+from ..harness import PATIENCE, Cluster, free_port, run, wait
 from .test_declared import ACCOUNTS, OPEN, Ledger, new_node
 
 pytestmark = pytest.mark.xdist_group("declared-faults")
@@ -56,6 +56,25 @@ def test_retention_waits_for_the_tables_and_for_their_snapshot(folder):
         assert sqlite3.connect(folder / "past.sqlite").execute("select n, digest from accounts").fetchall() == [(3, 1026)]
         node.run("projections", "drop", "held", "--tables")
         assert not snapshots(ledger)
+
+
+def test_tombstones_are_kept_for_a_snapshot_and_for_a_stopped_projection(folder):
+    with new_node(folder, {"projections.held_for": "1s", "projections.snapshot_interval": "1s"}).start() as node:
+        compacted, plain = Ledger(node, "compacted"), Ledger(node, "plain")
+        node.run("log", "topic", "alter", "compacted", "--cleanup=compact")
+        for ledger in (compacted, plain):
+            ledger.apply()
+            for value in (1, -1):
+                ledger.producer.produce(ledger.name, f'{{"id": "a", "v": {value}}}', key="a", headers={"ce_type": "Paid"})
+            ledger.producer.flush(PATIENCE)
+            ledger.stopped()
+
+        def consumers():
+            return node.run("log", "consumers", "list").stdout
+
+        wait("a snapshot", lambda: snapshots(compacted))
+        wait("the release of the other position", lambda: "projection:plain" not in consumers())
+        assert "projection:compacted" in consumers()
 
 
 def test_an_older_snapshot_replaces_a_damaged_one_but_serves_no_rebuild(folder):
