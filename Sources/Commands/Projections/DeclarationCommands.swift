@@ -21,7 +21,7 @@ struct ProjectionNewCommand: DataCommand {
       It examines the last \(NodeSession.sampledEvents) events, and writes NAME.sql with a table and a handler for each \
       event type. An existing file is never replaced.
       """,
-    examples: [CommandExample("varve projections new shop --from orders", "Write shop.sql.")],
+    examples: [CommandExample("varve projections new shop --topic orders", "Write shop.sql.")],
     exitCodes: ExitCodes.projections)
 
   var options = DeclarationOptions()
@@ -32,8 +32,9 @@ struct ProjectionNewCommand: DataCommand {
     arguments.group(\.options)
     arguments.argument("NAME", \.name, .projection, "Name of the projection.")
     arguments.requiredOption(
-      "from", \.source, .string(bytes: 1...2000).placeholder("TOPIC"),
+      "topic", \.source, .string(bytes: 1...2000).placeholder("TOPIC"),
       "Topic to read. Its format is guessed unless it follows as in @from: 'orders typed by field kind'.")
+    arguments.formerName("--from", of: "--topic")
   }
 
   func execute(_ console: Console) async throws {

@@ -81,7 +81,7 @@ struct ProjectionRejectsCommand: DataCommand {
       "It shows their positions and the causes, but none of their values. `varve log cat` prints the events.",
     examples: [
       CommandExample("varve projections rejects orders", "List the rejected events."),
-      CommandExample("varve projections rejects orders --to orders.rejected", "Copy them to a topic."),
+      CommandExample("varve projections rejects orders --topic orders.rejected", "Copy them to a topic."),
     ],
     exitCodes: ExitCodes.projections)
 
@@ -94,8 +94,9 @@ struct ProjectionRejectsCommand: DataCommand {
     arguments.group(\.options)
     arguments.argument("NAME", \.name, .projection, "Name of the projection.")
     arguments.option(
-      "to", \.topic, .string(bytes: 1...249).placeholder("TOPIC"),
+      "topic", \.topic, .string(bytes: 1...249).placeholder("TOPIC"),
       "Copy them to this topic, unless it has them.")
+    arguments.formerName("--to", of: "--topic")
     arguments.option(
       "limit", short: "l", \.limit, .integer(1...1_000_000), "Maximum number of events to list.")
   }

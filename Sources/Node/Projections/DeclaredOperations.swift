@@ -182,7 +182,7 @@ package enum DeclaredOperations {
   }
 
   package static let sendRejects = NodeOperation(
-    "projections rejects --to", .post, "/projections/{projection}/rejects", right: .manage,
+    "projections rejects --topic", .post, "/projections/{projection}/rejects", right: .manage,
     "Copy the rejected events of a declared projection to a topic.",
     example: DeclaredAPI.Send(projection: "shop", to: "orders.rejected"), kind: .job
   ) { request, call in

@@ -147,21 +147,21 @@ def test_new_writes_a_file_that_takes_all_events(node):
     placed = {"type": "OrderPlaced", "id": "o-1", "user": {"firstName": "Anna"}, "total": 12.5}
     events = [placed | {"lines": [{"sku": "tea"}, {"sku": "cup"}]}, placed | {"lines": [{"sku": "pot"}]}, placed | {"id": "o-2"}]
     append(node, "mixed", [*events, {"type": "page.viewed", "order": 1}, {"type": "page.viewed", "order": None}])
-    node.run("projections", "new", "mixed", "--from", "mixed")
+    node.run("projections", "new", "mixed", "--topic", "mixed")
     tried = node.run("projections", "try", "mixed.sql")
     assert tried.stderr == "" and tried.stdout.startswith("5 events, 0 rejected\n\n")
     assert [row[:3] for row in rows(tried.stdout, "order_placed")] == [["o-1", "Anna", "1250"], ["o-2", "Anna", "1250"]]
     assert rows(tried.stdout, "order_placed_lines") == [["o-1", "0", "pot"]]
     assert [row[2] for row in rows(tried.stdout, "page_viewed")] == ["1", "NULL"]
-    assert "exists already" in node.run("projections", "new", "mixed", "--from", "mixed", code=65).stderr
+    assert "exists already" in node.run("projections", "new", "mixed", "--topic", "mixed", code=65).stderr
 
 
 def test_new_follows_the_keys_of_a_compacted_topic(node):
     node.run("log", "topic", "create", "users", "--cleanup", "compact")
-    assert "no events" in node.run("projections", "new", "users", "--from", "users", code=65).stderr
+    assert "no events" in node.run("projections", "new", "users", "--topic", "users", code=65).stderr
     node.run("log", "append", "users", "--key-separator", "=", input='anna={"age": 1}\nben={"age": 2}\nanna={"age": 3}\n')
     node.run("log", "append", "users", "--key", "ben", "--tombstone")
-    node.run("projections", "new", "users", "--from", "users")
+    node.run("projections", "new", "users", "--topic", "users")
     tried = node.run("projections", "try", "users.sql")
     assert tried.stderr == "" and [row[:2] for row in rows(tried.stdout, "users")] == [["anna", "3"]]
 

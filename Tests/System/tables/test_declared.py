@@ -222,7 +222,7 @@ def test_dead_letters_are_sent_for_new_events_and_on_request(node):
     node.run("replay", "--projection", ledger.name)
     ledger.pay(-5)
     ledger.letters(2)
-    node.run("projections", "rejects", ledger.name, "--to", "letters.rejected")
+    node.run("projections", "rejects", ledger.name, "--topic", "letters.rejected")
     assert [json.loads(letter.value())["v"] for letter in ledger.letters(5)] == [-4, -5, -1, -2, -3]
 
 

@@ -74,14 +74,14 @@ def test_skips_and_letters_do_not_pass_to_another_topic_of_the_same_name(node):
     ledger.apply(code=65)
     ledger.skip(0)
     ledger.apply(policy)
-    node.run("projections", "rejects", "reused", "--to", "reused.rejected")
+    node.run("projections", "rejects", "reused", "--topic", "reused.rejected")
     ledger.administer(AdminClient.delete_topics, "reused")
     ledger = Ledger(node, "reused")
     ledger.pay(-2)
-    assert "was deleted" in node.run("projections", "rejects", "reused", "--to", "other", code=65).stderr
+    assert "was deleted" in node.run("projections", "rejects", "reused", "--topic", "other", code=65).stderr
     assert "offset 0" in ledger.apply(options=["--accept-loss"], code=65)
     ledger.apply(policy, options=["--accept-loss"])
-    node.run("projections", "rejects", "reused", "--to", "reused.rejected")
+    node.run("projections", "rejects", "reused", "--topic", "reused.rejected")
     assert [json.loads(letter.value())["v"] for letter in ledger.letters(2)] == [-1, -2]
 
 
@@ -89,7 +89,7 @@ def test_letters_fit_their_topic_and_are_sent_before_a_drop(node):
     ledger = Ledger(node, "dropped")
     node.run("log", "topic", "create", "dropped.rejected", "--record-bytes-maximum", "4KiB")
     ledger.apply("errors topic dropped.rejected")
-    assert "dropped reads" in node.run("projections", "rejects", "dropped", "--to", "dropped", code=65).stderr
+    assert "dropped reads" in node.run("projections", "rejects", "dropped", "--topic", "dropped", code=65).stderr
     ledger.pay("x" * 9000, -1, 1)
     ledger.rows(1)
     node.run("projections", "drop", "dropped", "--tables")

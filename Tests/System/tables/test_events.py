@@ -97,7 +97,7 @@ def test_captured_rows_have_their_column_names_wherever_reading_begins(folder):
     with CaptureNode(folder / "node", mysql, ["shop.*"], settings).start_streaming() as node:
         (node.folder / "prices.sql").write_text(blocks("docs/reference/signatures.md", "sql")[-1][1])
         assert "123456789012345678" in node.run("projections", "try", "prices.sql").stdout
-        node.run("projections", "new", "draft", "--from", "canal")
+        node.run("projections", "new", "draft", "--topic", "canal")
         assert "after.price decimal(2)" in (node.folder / "draft.sql").read_text()
         node.run("projections", "apply", "prices.sql")
 

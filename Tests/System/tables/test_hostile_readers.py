@@ -118,7 +118,7 @@ def test_dead_letters_copy_no_reserved_data(node):
     assert "would copy" in declare(node, "sealed", **RESERVED, errors="-- @errors topic letters", code=65)
     declare(node, "sealed", **RESERVED)
     assert "would copy" in declare(node, "behind", "changes.sealed.t", errors="-- @errors topic letters", code=65)
-    assert "would copy" in node.run("projections", "rejects", "sealed", "--to=letters", code=65).stderr
+    assert "would copy" in node.run("projections", "rejects", "sealed", "--topic=letters", code=65).stderr
 
 
 def test_a_stopped_revision_does_not_open_the_tables_in_use(node):
