@@ -47,7 +47,7 @@ struct ProjectionNewCommand: DataCommand {
     try await options.with(console) { session, schemas in
       var input: EventInput
       do throws(SourceError) { input = try EventInput(parsing: source, schemas: schemas) } catch {
-        throw CommandFailure(.usage, "--from: \(error.message)", hint: error.hint)
+        throw CommandFailure(.usage, "--topic: \(error.message)", hint: error.hint)
       }
       let topic = try await session.describe(input.topic)
       var records = try await session.sample(topic, as: input)
