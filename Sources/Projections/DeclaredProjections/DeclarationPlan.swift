@@ -39,7 +39,7 @@ public struct DeclarationPlan: Sendable {
   /// The revision that is continued: the latest, or the one in use if the file returns to its topics.
   private var base: Revision?
   /// The sources of that revision that are read from the same offsets as before.
-  private var keptSources: [ProjectionDeclared.Source] = []
+  private var keptSources: [Varve_Declarations_V1_Source] = []
 
   private var descriptorSets: [ByteBuffer] {
     declaration.inputs.contains(where: \.isProtobuf) ? declaration.schemas.descriptorSets : []
@@ -208,7 +208,7 @@ public struct DeclarationPlan: Sendable {
       if let kept = keptSources.first(where: { $0.topic == name.text }) { return kept }
       let topic = try context.log.topic(name)
       let extents = try topic.partitions.map { try context.log.partition($0.id).extent() }
-      var source = ProjectionDeclared.Source()
+      var source = Varve_Declarations_V1_Source()
       (source.topic, source.topicID) = (name.text, topic.id.description)
       (source.firstOffsets, source.endOffsets) = (extents.map(\.first.value), extents.map(\.end.value))
       return source

@@ -179,7 +179,7 @@ final class OrderedReader {
     }
     var event = EventsOrdered()
     event.steps = new.map { partition, end in
-      var step = EventsOrdered.Step()
+      var step = Varve_Declarations_V1_Step()
       step.source = UInt32(revision.topics.prefix { $0 != partition.topic }.count)
       (step.partition, step.endOffset) = (UInt32(partition.index), end)
       return step

@@ -27,7 +27,7 @@ import Testing
   }
 
   @Test func malformedDeclarationsAreRefused() throws {
-    var (valid, source) = (ProjectionDeclared(), ProjectionDeclared.Source())
+    var (valid, source) = (ProjectionDeclared(), Varve_Declarations_V1_Source())
     (source.topic, source.firstOffsets, source.endOffsets) = ("orders", [3], [5])
     (valid.projection, valid.revision, valid.orderRevision, valid.sources) = ("shop", 2, 1, [source])
     #expect(try Revision(valid).orderTopic.text == "varve.order.shop.1")

@@ -29,7 +29,7 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   /// The revision that began the order of events. It is part of the name of the order's topic.
   var orderRevision: Int32 = 0
 
-  var sources: [Varve_Declarations_V1_ProjectionDeclared.Source] = []
+  var sources: [Varve_Declarations_V1_Source] = []
 
   /// The FileDescriptorSets of the user's protobuf events.
   var descriptorSets: [ByteBuffer] = []
@@ -39,30 +39,6 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
 
   init() {}
 
-  /// A topic that the projection reads, as it was when the projection began to read it.
-  struct Source: Protobuf.Message {
-    var unknownFields = Protobuf.UnknownStorage()
-
-    var topic: String = ""
-
-    var topicID: String = ""
-
-    /// The first offset that is applied, for each partition. Partitions that are added later begin at 0.
-    var firstOffsets: [Int64] = []
-
-    /// The end of each partition. Events that a repair has removed before it are given up.
-    var endOffsets: [Int64] = []
-
-    init() {}
-
-    static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.ProjectionDeclared.Source", [
-      .plain(1, .string, MemoryLayout<Self>.offset(of: \.topic)),
-      .plain(2, .string, MemoryLayout<Self>.offset(of: \.topicID)),
-      .packed(3, .int64, MemoryLayout<Self>.offset(of: \.firstOffsets)),
-      .packed(4, .int64, MemoryLayout<Self>.offset(of: \.endOffsets)),
-    ])
-  }
-
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.ProjectionDeclared", [
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
     .plain(2, .int32, MemoryLayout<Self>.offset(of: \.revision)),
@@ -71,7 +47,7 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .plain(5, .int64, MemoryLayout<Self>.offset(of: \.timeMs)),
     .plain(6, .int32, MemoryLayout<Self>.offset(of: \.buildRevision)),
     .plain(7, .int32, MemoryLayout<Self>.offset(of: \.orderRevision)),
-    .repeated(8, Varve_Declarations_V1_ProjectionDeclared.Source.self, MemoryLayout<Self>.offset(of: \.sources)),
+    .repeated(8, Varve_Declarations_V1_Source.self, MemoryLayout<Self>.offset(of: \.sources)),
     .repeated(9, .bytes, MemoryLayout<Self>.offset(of: \.descriptorSets)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.stopsAtUnknownTypes)),
   ])
@@ -101,31 +77,55 @@ struct Varve_Declarations_V1_ProjectionDropped: Protobuf.Message {
 struct Varve_Declarations_V1_EventsOrdered: Protobuf.Message {
   var unknownFields = Protobuf.UnknownStorage()
 
-  var steps: [Varve_Declarations_V1_EventsOrdered.Step] = []
+  var steps: [Varve_Declarations_V1_Step] = []
 
   init() {}
 
-  /// The events of a partition from the end of its previous step up to an offset.
-  struct Step: Protobuf.Message {
-    var unknownFields = Protobuf.UnknownStorage()
-
-    /// An index into ProjectionDeclared.sources.
-    var source: UInt32 = 0
-
-    var partition: UInt32 = 0
-
-    var endOffset: Int64 = 0
-
-    init() {}
-
-    static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.EventsOrdered.Step", [
-      .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.source)),
-      .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.partition)),
-      .plain(3, .int64, MemoryLayout<Self>.offset(of: \.endOffset)),
-    ])
-  }
-
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.EventsOrdered", [
-    .repeated(1, Varve_Declarations_V1_EventsOrdered.Step.self, MemoryLayout<Self>.offset(of: \.steps)),
+    .repeated(1, Varve_Declarations_V1_Step.self, MemoryLayout<Self>.offset(of: \.steps)),
+  ])
+}
+
+/// A topic that the projection reads, as it was when the projection began to read it.
+struct Varve_Declarations_V1_Source: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  var topic: String = ""
+
+  var topicID: String = ""
+
+  /// The first offset that is applied, for each partition. Partitions that are added later begin at 0.
+  var firstOffsets: [Int64] = []
+
+  /// The end of each partition. Events that a repair has removed before it are given up.
+  var endOffsets: [Int64] = []
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.Source", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.topic)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.topicID)),
+    .packed(3, .int64, MemoryLayout<Self>.offset(of: \.firstOffsets)),
+    .packed(4, .int64, MemoryLayout<Self>.offset(of: \.endOffsets)),
+  ])
+}
+
+/// The events of a partition from the end of its previous step up to an offset.
+struct Varve_Declarations_V1_Step: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  /// An index into ProjectionDeclared.sources.
+  var source: UInt32 = 0
+
+  var partition: UInt32 = 0
+
+  var endOffset: Int64 = 0
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.Step", [
+    .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.source)),
+    .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.partition)),
+    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.endOffset)),
   ])
 }
