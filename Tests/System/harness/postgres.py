@@ -32,7 +32,9 @@ class Postgres:
         if os.geteuid() == 0:
             self.account = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--pdeathsig=keep"]
             shutil.chown(self.data, "postgres", "postgres")
-        self.run("initdb", f"--pgdata={self.data}", "--username=varve", "--auth=trust", "--encoding=UTF8", "--locale=C", *initdb)
+        options = [f"--pgdata={self.data}", "--username=varve", "--auth=trust", "--encoding=UTF8", "--locale=C", *initdb]
+        # Its thousand files take minutes on a mount whose leaders are being killed.
+        self.run("initdb", *options, seconds=4 * PATIENCE)
 
     def __enter__(self):
         return self.start()
