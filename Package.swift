@@ -373,6 +373,12 @@ let node: [Target] = [
 
 let programs: [Target] = [
   library(
+    "WebConsole", .off,
+    [
+      "AdminGateway", "CommandLine", "Core", "HTTP", "HTTPServer", "JSON", "Log", "Node", "Observability",
+      "Runtime",
+    ]),
+  library(
     "Commands", .off,
     [
       "AdminGateway", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database",
@@ -383,7 +389,7 @@ let programs: [Target] = [
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
-    name: "varve", dependencies: ["Commands"], swiftSettings: settings("varve", .off),
+    name: "varve", dependencies: ["Commands", "WebConsole"], swiftSettings: settings("varve", .off),
     linkerSettings: [.unsafeFlags(["-static-stdlib"], .when(configuration: .release))]),
   .executableTarget(
     name: "protoc-gen-varve", dependencies: ["Core", "Protobuf"],
