@@ -111,7 +111,8 @@ final class Relay: Sendable {
       var options = ListeningSocket.Options()
       options.mode = port.server.socketMode
       let server = try SocketServer(
-        listeningAt: port.server.addresses, on: loops, options: options, limits: port.server.connections
+        listeningAt: port.server.addresses, on: loops, name: port.server.name, options: options,
+        limits: port.server.connections
       ) { await self.relay($0, to: port.server.name) }
       state.withLock { $0.ports[port.server.name] = server }
       for address in server.addresses {

@@ -120,6 +120,8 @@ public final class GRPCCall: Sendable {
   public let peer: SocketAddress?
   /// nil for calls that do not come over a network.
   public let connection: HTTPServerConnection?
+  /// The record of the connection for operators.
+  public var accepted: AcceptedConnection? { connection?.accepted }
   /// The task of the handler is cancelled at the deadline; nil for none.
   public let deadline: MonotonicInstant?
   public let loop: EventLoop

@@ -44,6 +44,14 @@ public struct Exchange: ~Copyable {
   /// The event loop of the connection.
   public var loop: EventLoop { httpStream.loop }
 
+  /// The record of the connection for operators.
+  public var accepted: AcceptedConnection? { httpStream.accepted }
+
+  /// Shows operators that the connection belongs to a user, with the request's `User-Agent`.
+  public func identify(user: String?) {
+    accepted?.identify(user: user, software: request.fields["user-agent"])
+  }
+
   /// True while the server shuts down. Long-running responses should then end.
   public var isDraining: Bool { httpStream.isDraining }
 

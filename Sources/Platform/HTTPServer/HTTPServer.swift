@@ -57,7 +57,8 @@ public final class HTTPServer: Sendable {
     var options = ListeningSocket.Options()
     options.mode = configuration.socketMode
     server = try SocketServer(
-      listeningAt: configuration.addresses, on: group, options: options, limits: configuration.connections
+      listeningAt: configuration.addresses, on: group, name: configuration.name, options: options,
+      limits: configuration.connections
     ) { connection in
       connection.activity.markIdle()
       guard let tls = context.configuration.tls else {

@@ -12,11 +12,14 @@ public final class HTTPServerConnection: Sendable {
   public let peer: SocketAddress?
   /// The result of the TLS handshake; nil without TLS.
   public let security: TLSInfo?
+  public let accepted: AcceptedConnection?
   private let state: LockedValue<State>
 
   init(_ transport: borrowing Transport) {
     peer = transport.peerAddress
     security = transport.security
+    accepted = transport.activity.accepted
+    if let user = security?.preSharedKeyIdentity { accepted?.identify(user: user) }
     state = LockedValue(State(abortHandle: transport.breaker))
   }
 

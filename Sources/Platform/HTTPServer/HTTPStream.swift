@@ -35,6 +35,13 @@ enum HTTPStream {
     }
   }
 
+  var accepted: AcceptedConnection? {
+    switch self {
+    case .http1(let httpStream): httpStream.pointee.activity.accepted
+    case .http2(let httpStream): httpStream.connection.client.accepted
+    }
+  }
+
   var isDraining: Bool {
     switch self {
     case .http1(let httpStream): httpStream.pointee.transport.isDraining

@@ -37,7 +37,7 @@ public final class KafkaServer: Sendable {
   ) throws(NetworkError) {
     let shared = ConnectionDependencies(configuration, broker, metrics: metrics, logger: logger)
     server = try SocketServer(
-      listeningAt: configuration.addresses, on: group, limits: configuration.connections
+      listeningAt: configuration.addresses, on: group, name: "kafka", limits: configuration.connections
     ) { connection in
       connection.activity.markIdle()
       guard let tls = configuration.tls else {

@@ -45,6 +45,7 @@ public struct LogRPCService: Sendable {
     _ call: GRPCCall, _ operation: LogOperation, on resource: LogResource
   ) async throws(GRPCStatus) -> (log: EventLog, rights: LogAccess.Rights) {
     let rights = try configuration.access.rights(of: call)
+    call.accepted?.identify(user: rights.name)
     try rights.check(operation, on: resource)
     guard let log = source() else { throw GRPCStatus(.unavailable, "the log is not open") }
     // An append shows by its commit that this node still leads its cluster. A follower has passed the barrier before it has looked up

@@ -66,6 +66,7 @@ public final class TablesHandler: HTTPHandler {
     // A browser's EventSource cannot set header fields.
     let client = try await client(
       exchange.request.fields["authorization"], or: path.route == .changes ? query["_token"] : nil)
+    exchange.identify(user: client.name)
 
     let source: RowsRequest.Source
     switch path.route {

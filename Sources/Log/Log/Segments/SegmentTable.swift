@@ -151,6 +151,8 @@ final class SegmentTable: BatchSource {
     return latest
   }
 
+  var latestActiveTimestamp: Int64? { state.withLock { $0.active }?.latestTimestamp }
+
   private func latestTimestamp(of segment: ReadableSegment) throws(LogError) -> Int64? {
     if let active = segment.activeIndex { return active.latestTimestamp }
     return try LogError.wrapFileErrors { () throws(FileError) in

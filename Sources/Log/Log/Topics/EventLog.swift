@@ -177,6 +177,8 @@ public final class EventLog: Sendable {
     state.withLock { $0.topics.values.sorted { $0.name < $1.name } }
   }
 
+  public var topicCount: Int { state.withLock { $0.topics.count } }
+
   public func hasTopic(_ name: TopicName) -> Bool { state.withLock { $0.topics[name] != nil } }
 
   public func topic(_ name: TopicName) throws(LogError) -> Topic {

@@ -117,6 +117,8 @@ struct EventLogCatalogue: Sendable {
       .sorted { ($0.name.text, $0.partition) < ($1.name.text, $1.partition) }
   }
 
+  var consumerCount: Int { Set(positions.values.lazy.compactMap { $0.value?.name }).count }
+
   func consumer(_ name: ConsumerName, _ partition: PartitionID) -> ConsumerPosition? {
     positions[ConsumerKey(name: name, partition: partition)]?.value
   }

@@ -62,6 +62,11 @@ public final class LoggingPipeline: Sendable {
     }
   }
 
+  /// The modules that have a logger, sorted by name.
+  public var modules: [String] { state.withLock { $0.channels.keys.sorted() } }
+
+  public var recent: RecentLines { core.queue.recent }
+
   /// Waits until all queued lines are written.
   ///
   /// - Returns: false on timeout. It blocks the calling thread: never call it on an event loop.

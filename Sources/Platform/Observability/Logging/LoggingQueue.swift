@@ -42,6 +42,7 @@ final class LoggingQueue: @unchecked Sendable {
     var hasEnded = false
   }
 
+  let recent = RecentLines()
   private let limits: LoggingLimits
   private let sink: any LoggingSink
   /// Renders the line that reports dropped and lost lines.
@@ -193,7 +194,9 @@ final class LoggingQueue: @unchecked Sendable {
     // True when the sink last accepted part of a line: then a newline precedes the next one.
     var isTorn = false
     while let (buffer, count, queued) = takeBuffer() {
-      write(UnsafeRawBufferPointer(start: buffers[buffer], count: count), buffer: buffer, &isTorn)
+      let lines = UnsafeRawBufferPointer(start: buffers[buffer], count: count)
+      recent.append(lines, last: Int(queued))
+      write(lines, buffer: buffer, &isTorn)
       clinux_crash_lines_set_end(crashLines, Int32(buffer), 0)
       clinux_crash_lines_set_begin(crashLines, Int32(buffer), 0)
       reportLosses(&isTorn)

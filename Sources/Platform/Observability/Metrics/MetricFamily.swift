@@ -57,13 +57,27 @@ public final class MetricFamily<Series: AnyObject & Sendable>: Sendable {
 extension MetricFamily: ExposedFamily {
   var overflowCount: UInt64 { overflow.value }
 
+  var readings: [MetricReading] {
+    allSeries.map { labels, series in
+      switch series {
+      case let counter as Counter: MetricReading(labels: labels, value: Double(counter.value))
+      case let gauge as Gauge: MetricReading(labels: labels, value: Double(gauge.value))
+      default: MetricReading(labels: labels, value: 0, histogram: (series as? Histogram)?.snapshot)
+      }
+    }
+  }
+
   func expose(to writer: inout ExpositionWriter) {
+    let all = allSeries.sorted { $0.labels.lexicographicallyPrecedes($1.labels) }
+    for (labels, series) in all { write(series, labels, &writer) }
+  }
+
+  private var allSeries: [(labels: [String], series: Series)] {
     var all = series.withLock { $0.map { (labels: $0.key, series: $0.value) } }
     if overflow.value > 0 {
       all.append((Array(repeating: MetricLimits.overflowLabel, count: description.labels.count), other))
     }
-    all.sort { $0.labels.lexicographicallyPrecedes($1.labels) }
-    for (labels, series) in all { write(series, labels, &writer) }
+    return all
   }
 }
 
@@ -80,6 +94,7 @@ final class CallbackMetric: ExposedFamily {
   }
 
   var overflowCount: UInt64 { 0 }
+  var readings: [MetricReading] { read().map { MetricReading(labels: $0.labels, value: $0.value) } }
 
   func expose(to writer: inout ExpositionWriter) {
     let samples = read().sorted { $0.labels.lexicographicallyPrecedes($1.labels) }
@@ -92,7 +107,16 @@ protocol ExposedFamily: AnyObject, Sendable {
   var description: MetricDescription { get }
   /// The number of lookups that mapped to the overflow series.
   var overflowCount: UInt64 { get }
+  var readings: [MetricReading] { get }
   func expose(to writer: inout ExpositionWriter)
+}
+
+/// The current value of one series.
+public struct MetricReading: Sendable {
+  public let labels: [String]
+  /// 0 for a histogram.
+  public let value: Double
+  public var histogram: HistogramSnapshot?
 }
 
 /// Limits of metric families.

@@ -137,6 +137,13 @@ public final class MetricRegistry: Sendable {
     buffer = writer.output
   }
 
+  /// Scrapes some families for the process's own use. Those that are not registered are left out.
+  public func read(_ names: Set<String>) -> [String: [MetricReading]] {
+    let (hooks, families) = state.withLock { ($0.hooks, $0.families.filter { names.contains($0.key) }) }
+    for hook in hooks { hook() }
+    return families.mapValues(\.readings)
+  }
+
   // MARK: Registration
 
   private func register<Series>(

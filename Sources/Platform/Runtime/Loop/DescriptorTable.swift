@@ -77,6 +77,7 @@ struct DescriptorSlot {
   var armed = UInt64.max
   /// The limit of the server that accepted the connection.
   var connectionLimit: ConnectionLimit?
+  var accepted: AcceptedConnection?
   /// Nil while the connection is busy: see `ConnectionActivity`.
   var idleSince: MonotonicInstant?
 }
@@ -133,6 +134,7 @@ struct DescriptorTable {
     slot.pointee.received = ByteBuffer()
     slot.pointee.unsent = nil
     slot.pointee.connectionLimit = nil
+    slot.pointee.accepted = nil
   }
 
   private mutating func grow(to newCount: Int) {

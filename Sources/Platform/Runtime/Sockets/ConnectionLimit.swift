@@ -110,6 +110,9 @@ public struct ConnectionActivity: Sendable {
 
   public func markBusy() { slot.pointee.idleSince = nil }
 
+  /// Nil unless a named server has accepted the connection.
+  public var accepted: AcceptedConnection? { slot.pointee.accepted }
+
   private var slot: UnsafeMutablePointer<DescriptorSlot> {
     assert(loop.isCurrent, "a socket is used on its loop")
     return loop.core.pointee.descriptors[descriptor]

@@ -55,6 +55,7 @@ public final class SocketServer: Sendable {
 
   let group: EventLoopGroup
   let state = LockedValue(State())
+  private let name: String?
   private let limits: Limits
   private let permits: ConnectionLimit
   private let handler: Handler
@@ -63,8 +64,10 @@ public final class SocketServer: Sendable {
   ///
   /// An IP address gets one socket per loop, and the kernel spreads connections over them. For a Unix socket
   /// the first loop accepts and distributes the connections round-robin.
+  ///
+  /// - Parameter name: lists the connections under this name in `EventLoopGroup.acceptedConnections`.
   public init(
-    listeningAt addresses: [SocketAddress], on group: EventLoopGroup,
+    listeningAt addresses: [SocketAddress], on group: EventLoopGroup, name: String? = nil,
     options: ListeningSocket.Options = .init(), limits: Limits = Limits(), handler: @escaping Handler
   ) throws(NetworkError) {
     precondition(
@@ -77,6 +80,7 @@ public final class SocketServer: Sendable {
     }
     self.addresses = sockets.map { $0[0].address }
     self.group = group
+    self.name = name
     self.limits = limits
     self.handler = handler
     permits =
@@ -199,6 +203,12 @@ public final class SocketServer: Sendable {
     return hasStarted
   }
 
+  private func record(_ descriptor: Int32, from peer: SocketAddress, on loop: EventLoop) {
+    guard let name else { return }
+    let accepted = AcceptedConnection(server: name, peer: peer, on: loop)
+    loop.core.pointee.descriptors[descriptor].pointee.accepted = accepted
+  }
+
   private func handle(
     _ descriptor: Int32, _ peer: SocketAddress, isRelayed: Bool, _ number: UInt64, on loop: EventLoop
   ) async {
@@ -206,6 +216,7 @@ public final class SocketServer: Sendable {
       let connection = try Connection(adopting: descriptor, on: loop, origin: isRelayed ? peer : nil)
       let stream = connection.reader.stream
       loop.core.pointee.descriptors[descriptor].pointee.connectionLimit = permits
+      record(descriptor, from: peer, on: loop)
       let isDraining = state.withLock { state in
         state.connections[number]?.descriptor = (descriptor, stream.generation)
         return state.isDraining

@@ -168,6 +168,7 @@ struct KafkaConnection {
           requests.isHandling = true
           let response = await handle(entry.frame)
           requests.isHandling = false
+          activity.accepted?.identify(user: session.rights.name, software: session.clientID)
           withExtendedLifetime(entry) {}
           guard let response, try await send(response, &writer) else { return }
           if session.authentication.hasFailed { return }

@@ -244,9 +244,9 @@ extension ConnectionHub {
     var handshake = ServerHandshake()
     handshake.subprotocols = Frame.subprotocols
     handshake.requiresSubprotocol = true
-    let loop = exchange.loop
+    let (loop, accepted) = (exchange.loop, exchange.accepted)
     try await exchange.upgradeToWebSocket(handshake, configuration: webSocket) { connection in
-      await SyncConnection(connection.socket, remote, on: loop, of: self).serve(&connection)
+      await SyncConnection(connection.socket, remote, accepted, on: loop, of: self).serve(&connection)
     }
   }
 }

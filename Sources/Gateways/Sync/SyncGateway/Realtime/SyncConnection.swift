@@ -37,6 +37,7 @@ public final class SyncConnection: @unchecked Sendable {
   let hub: ConnectionHub
   let remote: RemoteKind
   let socket: WebSocket
+  private let accepted: AcceptedConnection?
   let handle: SubscriptionIndex<SyncConnection>.Handle
   var machine: ConnectionStateMachine
   var authenticatedIdentity: Identity?
@@ -59,9 +60,13 @@ public final class SyncConnection: @unchecked Sendable {
   /// Signalled when the backlog has capacity again.
   private var capacity: AsyncCondition?
 
-  @inline(never) init(_ socket: WebSocket, _ remote: RemoteKind, on loop: EventLoop, of hub: ConnectionHub) {
+  @inline(never) init(
+    _ socket: WebSocket, _ remote: RemoteKind, _ accepted: AcceptedConnection?, on loop: EventLoop,
+    of hub: ConnectionHub
+  ) {
     self.socket = socket
     self.remote = remote
+    self.accepted = accepted
     self.loop = loop
     self.hub = hub
     id = hub.newID()
@@ -281,6 +286,7 @@ extension SyncConnection {
     guard hub.mailboxes.withLock({ $0.add(self, to: mailbox) }) else { return false }
     self.mailbox = mailbox
     authenticatedIdentity = identity
+    accepted?.identify(user: identity.user, software: identity.client)
     let user = "\(identity.issuer)\0\(identity.user)"
     responseMemory = MemoryBudget.Reservation(hub.sendBudget, user: user)
     pendingMemory = MemoryBudget.Reservation(hub.receiveBudget, user: user)
@@ -353,6 +359,7 @@ extension SyncConnection {
       }
     }
     for space in added { hub.broker.subscribe(self, to: space) }
+    accepted?.setSubscriptions(count)
     return added.sorted()
   }
 
@@ -361,6 +368,7 @@ extension SyncConnection {
     if isDetached { return }
     grants[space] = nil
     hub.clearPresence(of: self, in: space)
+    defer { accepted?.setSubscriptions(hub.broker.subscriptions(of: self)) }
     guard hub.broker.unsubscribe(self, from: space), case .peer(let domain, _) = remote else { return }
     hub.quotas.withLock { $0.unsubscribe(domain, spaces: 1) }
   }
