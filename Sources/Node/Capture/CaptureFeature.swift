@@ -114,6 +114,7 @@ struct CaptureFeature: NodeFeature {
     let named = current.prefix(Self.namedFailuresMaximum).map(\.description).joined(separator: "; ")
     return switch state.phase {
     case .streaming: current.isEmpty ? .ready : .degraded(reason: "\(named); see `varve canal status`")
+    case .paused: .degraded(reason: "an operator has paused it")
     case .connecting: .notReady(reason: "connecting to the source")
     case .snapshot(let table, let rows, let estimate):
       .notReady(reason: "reading \(table): \(rows) of about \(estimate) rows")

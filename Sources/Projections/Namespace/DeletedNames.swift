@@ -10,7 +10,7 @@ public struct DeletedName: Hashable, Sendable {
   /// The directory's time of modification before the deletion, if it is known.
   var directoryModified: Timestamp?
   /// True if it has been restored, in this place or in another.
-  var isRestored: Bool
+  public var isRestored: Bool
   public var file: FileAttributes
 
   init(_ row: inout SQLRow) throws(DatabaseError) {
@@ -42,6 +42,27 @@ extension NamespaceQueries {
     ) { row throws(DatabaseError) in try DeletedName(&row) }
     return names.filter { !FileName.isUpload($0.name, of: $0.file.fileID) }
       .sorted { ($0.deleted, $0.file.inode) < ($1.deleted, $1.file.inode) }
+  }
+
+  /// Returns the names that were deleted from directories which still exist, the newest first. A deleted tree is thus one name.
+  ///
+  /// - Parameter last: the time and the inode of the last name that the caller has.
+  public func deletions(before last: (time: Timestamp, inode: InodeNumber)?, maximum: Int)
+    async throws(DatabaseError) -> [DeletedName]
+  {
+    let staging = try await lookUp(FileName.staging, in: .root)?.attributes.inode ?? InodeNumber(0)
+    return try await tables.rows(
+      """
+      SELECT d.directory, d.name, d.deleted_ns, d.directory_modified_ns, d.is_restored,
+        i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
+        i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder,
+        i.stripe_bytes, i.access_acl, i.default_acl, i.has_capabilities
+      FROM deleted_names d CROSS JOIN inodes p CROSS JOIN inodes i
+      WHERE d.deleted_ns <= ?1 AND (d.deleted_ns < ?1 OR d.inode < ?2) AND d.is_restored = 0 AND d.directory <> ?3
+        AND p.inode = d.directory AND p.links > 0 AND i.inode = d.inode
+      ORDER BY d.deleted_ns DESC, d.inode DESC LIMIT ?4
+      """, last?.time.nanoseconds ?? Int64.max, last?.inode ?? InodeNumber(0), staging, maximum
+    ) { row throws(DatabaseError) in try DeletedName(&row) }
   }
 
   /// Returns the time of the newest deletion in a directory that has expired.

@@ -165,3 +165,39 @@ extension SyncQueries {
     }
   }
 }
+
+/// The amounts in a space, without what was deleted.
+public struct SpaceTotals: Sendable {
+  public let records, recordBytes, files, fileBytes: Int
+}
+
+/// Numbers for operators.
+extension SyncQueries {
+  public func spaceCount() async throws(DatabaseError) -> Int {
+    try await tables.first("SELECT COUNT(*) FROM spaces") { row throws(DatabaseError) in
+      try row.take(Int.self)
+    } ?? 0
+  }
+
+  /// Returns nil if the space has more than `rowsMaximum` records or files, each of which would have to be read.
+  public func totals(of space: SpaceID, rowsMaximum: Int) async throws(DatabaseError) -> SpaceTotals? {
+    func measure(_ sql: StaticString) async throws(DatabaseError) -> (rows: Int, count: Int, bytes: Int) {
+      try await tables.first(sql, space.uuid, rowsMaximum + 1) { row throws(DatabaseError) in
+        (try row.take(Int.self), try row.take(Int.self), try row.take(Int.self))
+      } ?? (0, 0, 0)
+    }
+    let records = try await measure(
+      """
+      SELECT COUNT(*), COUNT(size), CAST(coalesce(SUM(size), 0) AS INTEGER)
+      FROM (SELECT length(content) AS size FROM records WHERE space_id = ?1 LIMIT ?2) AS sizes
+      """)
+    let files = try await measure(
+      """
+      SELECT COUNT(*), COUNT(wrapped_key), CAST(coalesce(SUM(size), 0) AS INTEGER)
+      FROM (SELECT wrapped_key, size FROM files WHERE space_id = ?1 LIMIT ?2) AS sizes
+      """)
+    if max(records.rows, files.rows) > rowsMaximum { return nil }
+    return SpaceTotals(
+      records: records.count, recordBytes: records.bytes, files: files.count, fileBytes: files.bytes)
+  }
+}

@@ -61,7 +61,7 @@ public final class CanalWorker: BangumiWorker {
 
   public init(
     _ services: Services, reading source: Source, metrics: MetricRegistry, health: HealthComponent,
-    logger: Logger, time: any TimeSource
+    logger: Logger, time: any TimeSource, isPaused: @escaping @Sendable () -> Bool = { false }
   ) {
     self.services = services
     self.source = source
@@ -70,7 +70,8 @@ public final class CanalWorker: BangumiWorker {
     members = MemberUpdater(
       database: services.database, redis: services.redis, images: services.images, time: time)
     consumer = Consumer(
-      "processing messages", reading: source.changes, deadLetters: services.deadLetters,
+      "processing messages", reading: source.changes.pausing(time: time, while: isPaused),
+      deadLetters: services.deadLetters,
       processed: metrics.counter(
         "varve_canal_worker_changes_total", help: "Changes that the worker canal has processed."),
       rejected: metrics.counter(

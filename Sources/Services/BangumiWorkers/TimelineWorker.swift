@@ -48,13 +48,15 @@ public final class TimelineWorker: BangumiWorker {
 
   public init(
     _ store: Store, deadLetters: any DeadLetterStore, reading source: Source, metrics: MetricRegistry,
-    health: HealthComponent, logger: Logger, time: any TimeSource
+    health: HealthComponent, logger: Logger, time: any TimeSource,
+    isPaused: @escaping @Sendable () -> Bool = { false }
   ) {
     self.store = store
     name = source.consumer
     self.logger = logger
     consumer = Consumer(
-      "processing messages", reading: source.input, deadLetters: deadLetters,
+      "processing messages", reading: source.input.pausing(time: time, while: isPaused),
+      deadLetters: deadLetters,
       processed: metrics.counter(
         "varve_timeline_worker_actions_total", help: "Messages that the worker timeline has processed."),
       rejected: metrics.counter(

@@ -9,6 +9,7 @@ public final class CaptureProgress: Sendable {
     /// Reads tables: the table, its rows so far, and the server's estimate of their number.
     case snapshot(table: String, rows: Int, estimate: Int)
     case streaming
+    case paused
     case failed(String)
   }
 

@@ -88,6 +88,7 @@ final class CaptureSession {
     self.time = time
     server = try await SourceServer(source.mysql, on: loop)
     writer = ChangeWriter(partition, from: captured.next, on: loop)
+    writer.isPaused = configuration.isPaused
     snapshots = captured.position?.snapshots ?? []
     failures = captured.position?.failures ?? []
     requestsOffset = captured.next.value

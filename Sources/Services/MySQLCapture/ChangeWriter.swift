@@ -38,6 +38,8 @@ final class ChangeWriter {
   private var images = ByteSink(capacity: 64 << 10)
   /// The number of appended rows.
   private(set) var rows = 0
+  /// A pause ends the session. The events that were not flushed are read again by the next one.
+  var isPaused: @Sendable () -> Bool = { false }
 
   init(_ partition: Partition, from next: LogOffset, on loop: EventLoop) {
     self.partition = partition
@@ -192,6 +194,7 @@ final class ChangeWriter {
 
   /// Appends the events so far, and the position after them. Waits only if too many batches are not durable yet.
   func flush(_ position: Varve_Canal_V1_PositionReached, at time: Int64) async throws(CaptureError) {
+    if isPaused() { try await checkInterrupted() }
     try append(position, at: time)
     let batch = batch.finish()
     while appends.count >= Self.appendsMaximum { try await finishFirst() }
@@ -248,9 +251,9 @@ final class ChangeWriter {
     }
   }
 
-  /// Checks whether others have appended events, such as a request for a snapshot.
+  /// Checks whether others have appended events, such as a request for a snapshot, or have paused the capture.
   func checkInterrupted() async throws(CaptureError) {
     try await awaitDurable()
-    if partition.nextOffset != next { throw .interrupted }
+    if partition.nextOffset != next || isPaused() { throw .interrupted }
   }
 }

@@ -47,6 +47,7 @@ final class DebeziumSession {
     self.logger = logger
     self.time = time
     writer = ChangeWriter(partition, from: captured.next, on: loop)
+    writer.isPaused = configuration.isPaused
     requestsOffset = captured.next.value
     acceptsLoss = !captured.requests.isEmpty
     for position in captured.position?.topics ?? [] {

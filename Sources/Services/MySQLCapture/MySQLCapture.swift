@@ -45,6 +45,8 @@ public struct MySQLCapture: Sendable {
     public var tables: TableSelection
     /// True if the read model has the tables with their rows.
     public var isMirrored = true
+    /// While this returns true, the capture is disconnected from its source.
+    public var isPaused: @Sendable () -> Bool = { false }
 
     public init(_ source: Source, tables: TableSelection) {
       self.source = source
@@ -91,6 +93,7 @@ public struct MySQLCapture: Sendable {
     while !Task.isCancelled {
       let rows = progress.state.rows
       do {
+        try await awaitResumption()
         let captured = try await captured()
         if let refusal = OwnRowsError(captured) { throw CaptureError.ownRows(refusal) }
         switch configuration.source {
@@ -121,5 +124,12 @@ public struct MySQLCapture: Sendable {
       }
       do { try await time.sleep(for: backoff.next()) } catch { return }
     }
+  }
+
+  private func awaitResumption() async throws {
+    guard configuration.isPaused() else { return }
+    progress.update { $0.phase = .paused }
+    while configuration.isPaused() { try await time.sleep(for: .milliseconds(250)) }
+    progress.update { $0.phase = .connecting }
   }
 }

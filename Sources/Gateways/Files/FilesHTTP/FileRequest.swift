@@ -32,7 +32,12 @@ struct FileRequest: Sendable {
   var files: any WebDAVOperations { server.files }
   /// A new, empty reservation for the content that this request reads.
   func contentMemory() -> MemoryBudget.Reservation { .init(server.contentMemory, user: user.name) }
-  var caller: Caller { user.caller }
+
+  var caller: Caller {
+    var caller = user.caller
+    caller.needsCheck = server.configuration.checksPermissions
+    return caller
+  }
 
   /// The value of Depth; nil for infinity, which is the default.
   func depth(allowing allowed: [Int]) throws(HTTPError) -> Int? {

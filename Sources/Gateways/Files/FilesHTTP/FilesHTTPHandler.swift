@@ -16,6 +16,7 @@ public final class FilesHTTPHandler: HTTPHandler {
     public var fileBytesMaximum: UInt64
     /// The time after its last change at which an unfinished upload is removed.
     public var uploadsKept: Duration
+    var checksPermissions = true
 
     public init(fileBytesMaximum: UInt64, uploadsKept: Duration) {
       self.fileBytesMaximum = fileBytesMaximum
@@ -86,7 +87,10 @@ public final class FilesHTTPHandler: HTTPHandler {
     if user.role == .readonly && (Self.changingMethods.contains(method) || request.path.isStaging) {
       throw HTTPError.forbidden("the user may only read")
     }
-    if request.path.isStaging { return try await request.continueUpload(&exchange) }
+    if request.path.isStaging {
+      let length = exchange.bodyLength
+      return try await request.continueUpload(length) { try await exchange.nextChunk() }
+    }
     switch method {
     case "GET", "HEAD": try await request.get(&exchange)
     case "PROPFIND": try await request.findProperties(&exchange)

@@ -71,6 +71,12 @@ public struct FileUser: Equatable, Sendable {
     (user, group, groups) = (files.user, files.group, files.groups)
   }
 
+  /// A user within the node, whose key nobody knows.
+  public init(name: String, actingAs caller: Caller) {
+    (self.name, key) = (name, SecretBytes(randomCount: Limit.keyBytes.lowerBound))
+    (user, group, groups) = (caller.user, caller.group, caller.groups)
+  }
+
   /// Parses the content of a file. Without `uid`, an admin is root and others are nobody (65534); without `gid`, the group
   /// has the number of the user.
   public init(name: String, parsing content: ByteBuffer) throws(ParsingError) {

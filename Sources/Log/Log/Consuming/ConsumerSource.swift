@@ -40,6 +40,31 @@ extension ConsumerSource {
   ) -> any ConsumerSource<Decoded> {
     DecodingSource(source: self, decode: decode)
   }
+
+  /// The same source, which holds its messages back while `isPaused` returns true. Batches that it has passed on are still processed.
+  public func pausing(
+    time: any TimeSource, while isPaused: @escaping @Sendable () -> Bool
+  ) -> any ConsumerSource<Element> {
+    PausingSource(source: self, time: time, isPaused: isPaused)
+  }
+}
+
+private struct PausingSource<Source: ConsumerSource>: ConsumerSource {
+  let source: Source
+  let time: any TimeSource
+  let isPaused: @Sendable () -> Bool
+
+  func read(_ send: (ConsumerBatch<Source.Element>) async throws -> Void) async throws {
+    try await source.read { batch in
+      while isPaused() {
+        var notice = ConsumerBatch<Source.Element>.idle
+        notice.obstacle = "an operator has paused it"
+        try await send(notice)
+        try await time.sleep(for: .milliseconds(250))
+      }
+      try await send(batch)
+    }
+  }
 }
 
 private struct DecodingSource<Source: ConsumerSource, Element: Sendable>: ConsumerSource {

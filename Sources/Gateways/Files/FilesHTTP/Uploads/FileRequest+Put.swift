@@ -22,7 +22,9 @@ extension FileRequest {
       if case .exactly(let count) = exchange.bodyLength {
         try await files.checkSpace(forUploadOf: UInt64(count), to: file.handle)
       }
-      try await receive(&exchange, at: 0, end: maximum) { bytes, offset in
+      try await receive(at: 0, end: maximum) {
+        try await exchange.nextChunk()
+      } write: { bytes, offset in
         try await files.write(bytes, to: file.handle, at: offset)
       }
     } then: { staged, inode in
@@ -55,13 +57,13 @@ extension FileRequest {
 
   /// Passes the body to `write` in batches with their offsets, also what arrived before an error.
   func receive(
-    _ exchange: inout Exchange, at start: UInt64, end: UInt64,
-    _ write: (ByteBuffer, UInt64) async throws -> Void
+    at start: UInt64, end: UInt64, from next: () async throws -> ByteBuffer?,
+    write: (ByteBuffer, UInt64) async throws -> Void
   ) async throws {
     var (offset, batch) = (start, ByteBuffer())
     while true {
       let piece: ByteBuffer?
-      do { piece = try await exchange.nextChunk() } catch {
+      do { piece = try await next() } catch {
         try await write(batch, offset)
         throw error
       }

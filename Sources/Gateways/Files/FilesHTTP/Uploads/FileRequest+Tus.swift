@@ -97,7 +97,9 @@ extension FileRequest {
   }
 
   /// A request to the URL of an upload.
-  func continueUpload(_ exchange: inout Exchange) async throws -> HTTPResponse {
+  func continueUpload(_ bodyLength: HTTPBodyLength, body: () async throws -> ByteBuffer?) async throws
+    -> HTTPResponse
+  {
     guard path.names.count == 2, let id = UUID(path.name.lossyText), let directory = try await staging.find()
     else { throw HTTPError.forbidden("the name is reserved for uploads") }
     try checkTusVersion()
@@ -105,7 +107,7 @@ extension FileRequest {
     switch head.fields["x-http-method-override"] ?? head.method.name {
     case "HEAD": return try await progress(of: staged, status: 200)
     case "PATCH":
-      try await append(to: staged, &exchange)
+      try await append(to: staged, bodyLength, body)
       return try await progress(of: staged, status: 204)
     case "DELETE":
       try await withState(of: staged) { _ in try await staging.remove(staged) }
@@ -152,14 +154,15 @@ extension FileRequest {
 
   /// The mutex is not held while the body is awaited, so that a dead connection does not keep its client from resuming.
   /// Instead each batch is appended only if the content still ends where it begins.
-  private func append(to staged: StagedFile, _ exchange: inout Exchange) async throws {
+  private func append(
+    to staged: StagedFile, _ bodyLength: HTTPBodyLength, _ body: () async throws -> ByteBuffer?
+  ) async throws {
     guard head.fields["content-type"].flatMap({ MediaType($0) })?.essence == "application/offset+octet-stream"
     else {
       throw HTTPError(415, code: "unsupported_media_type", "the body must be application/offset+octet-stream")
     }
     let start = try number("Upload-Offset")
     let mismatch = HTTPError(409, code: "offset_mismatch", "Upload-Offset is not the end of the upload")
-    let bodyLength = exchange.bodyLength
     let (length, file) = try await withState(of: staged) { state -> (UInt64, OpenedFile?) in
       let length = state.upload.length
       if state.content?.size ?? length != start { throw mismatch }
@@ -170,7 +173,7 @@ extension FileRequest {
     }
     guard let file else { return }
     try await files.closing(file) {
-      try await receive(&exchange, at: start, end: length) { bytes, offset in
+      try await receive(at: start, end: length, from: body) { bytes, offset in
         if bytes.isEmpty { return }
         try await withState(of: staged) { state in
           if state.content?.size != offset { throw mismatch }
