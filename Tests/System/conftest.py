@@ -15,11 +15,12 @@ from .harness.process import kill_processes
 
 # Otherwise pytest shows the values of a failed `assert` only in files that are named test_*.
 pytest.register_assert_rewrite(
+    f"{__package__}.clients",
     *(
         f"{__package__}.{path.parent.name}"
         for path in Path(__file__).parent.glob("*/__init__.py")
         if path.parent.name != "harness"
-    )
+    ),
 )
 
 LONG_TIMEOUT_SECONDS = 3600

@@ -58,6 +58,12 @@ import VolumeProtocol
         "benchmark", "-master=\(master.address)", "-n=200", "-c=4", "-replication=001", "-deletePercent=50",
         "-list=\(folder.path("list"))",
       ])
+    // The benchmark writes to the first server of each volume, which may be the same for all.
+    for server in servers {
+      let id = try #require(master.get("/dir/assign?replication=001").firstMatch(of: /"fid":"([^"]+)"/)?.1)
+      _ = try InteropProgram.run(
+        "curl", ["-fs", "-F", "file=x;filename=x", "http://\(server.address)/\(id)"])
+    }
     for server in servers { #expect(server.get("/1,ff00000000").contains("404 Not Found")) }
     // The response follows after all volumes were vacuumed.
     _ = master.get("/vol/vacuum?garbageThreshold=0.0001")

@@ -105,6 +105,8 @@ class User:
         return sign(Issuer.key, {"alg": "ES256", "kid": "key-1"}, claims | changes)
 
     def gives(self, other, command, space, proofs=(), seconds=300):
+        # A UCAN is invalid if it outlasts its proof, which may be from the second before.
+        ends = [json.loads(base64.urlsafe_b64decode(proof.split(".")[1] + "=="))["exp"] for proof in proofs]
         return sign(
             self.key,
             {"alg": "ES256", "typ": "JWT"},
@@ -114,7 +116,7 @@ class User:
                 "cmd": command,
                 "with": f"space:{space}",
                 "nonce": os.urandom(8).hex(),
-                "exp": int(time.time()) + seconds,
+                "exp": min([int(time.time()) + seconds, *ends]),
                 "prf": list(proofs),
             },
         )
