@@ -346,7 +346,7 @@ let gateways: [Target] = [
       "Observability", "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
     ]),
   library(
-    "TablesGateway", in: "Gateways/Tables", .size,
+    "TablesGateway", in: "Gateways/Tables", .speed,
     [
       "Core", "Database", "Disk", "EventFields", "HTTP", "HTTPServer", "JSON", "Log", "Observability",
       "Projections", "Publishing", "Runtime", "SQLSubset",

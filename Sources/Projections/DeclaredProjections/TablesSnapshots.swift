@@ -165,18 +165,7 @@ final class TablesSnapshots: Sendable {
 
   private func copy(_ snapshot: Snapshot, to target: FilePath) async throws {
     try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [directory] in
-      let files = LocalFileSystem()
-      let source = try files.open(directory.file(of: snapshot), .read)
-      let (copy, temporary) = try files.createTemporaryFile(in: target.parent, for: target.name)
-      do {
-        try source.copy(at: 0, length: try source.status().bytes, to: copy, at: 0)
-        try copy.sync()
-        try copy.close()
-      } catch {
-        try files.remove(temporary)
-        throw error
-      }
-      try files.renameDurably(temporary, to: target)
+      try directory.copy(snapshot, to: target)
     }
   }
 }

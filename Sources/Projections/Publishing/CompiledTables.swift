@@ -153,14 +153,16 @@ private final class CompiledTables: PublishedTables {
       throw EngineError.unknown(kind: "projection", name: name.text)
     }
     let loop = try EventLoop.start(name: "past-\(name)", pool: pool)
-    let outcome = await Result<(PublishedSchema, [ConsistencyToken]), any Error> {
+    return try await withCleanup {
       let store = try await Store.openSQLite(file, on: loop)
-      let built = await Result<_, any Error> { try await replay(projection, into: store) }
-      try await store.close()
-      return try built.get()
+      return try await withCleanup {
+        try await replay(projection, into: store)
+      } cleanup: {
+        try await store.close()
+      }
+    } cleanup: {
+      await loop.shutdown()
     }
-    await loop.shutdown()
-    return try outcome.get()
   }
 }
 

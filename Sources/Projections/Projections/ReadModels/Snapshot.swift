@@ -119,18 +119,23 @@ extension ReadModelDirectory: SnapshotStore {
         $0.version == generation.version
       })
     else { return false }
-    try EngineError.wrapFileErrors { () throws(FileError) in
-      let source = try files.open(file(of: snapshot), .read)
-      let bytes = try source.status().bytes
-      let target = file(of: generation)
-      let (copy, temporary) = try files.createTemporaryFile(in: target.parent, for: target.name)
-      try source.copy(at: 0, length: bytes, to: copy, at: 0)
+    try EngineError.wrapFileErrors { () throws(FileError) in try copy(snapshot, to: file(of: generation)) }
+    return true
+  }
+
+  /// Copies a snapshot to a file, which appears only when it is complete.
+  package func copy(_ snapshot: Snapshot, to target: FilePath) throws(FileError) {
+    let source = try files.open(file(of: snapshot), .read)
+    let (copy, temporary) = try files.createTemporaryFile(in: target.parent, for: target.name)
+    do {
+      try source.copy(at: 0, length: try source.status().bytes, to: copy, at: 0)
       try copy.sync()
       try copy.close()
-      try source.close()
-      try files.renameDurably(temporary, to: target)
+    } catch {
+      try files.remove(temporary)
+      throw error
     }
-    return true
+    try files.renameDurably(temporary, to: target)
   }
 
   public func setAsideSnapshots(before generation: Generation) throws(EngineError) {
