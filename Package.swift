@@ -32,8 +32,8 @@ let testable: Set = [
   "DeclaredProjections", "FileService",
   "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "LibP2P", "Log",
   "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Projections", "Protobuf",
-  "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket",
-  "websocket-probe",
+  "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebConsole",
+  "WebSocket", "websocket-probe",
 ]
 
 /// The compiler settings of a target.
@@ -372,11 +372,12 @@ let node: [Target] = [
 ]
 
 let programs: [Target] = [
+  .target(name: "WebConsoleAssets", exclude: ["Files"]),
   library(
     "WebConsole", .off,
     [
-      "AdminGateway", "CommandLine", "Core", "HTTP", "HTTPServer", "JSON", "Log", "Node", "Observability",
-      "Runtime",
+      "AdminGateway", "CommandLine", "Core", "Crypto", "HTTP", "HTTPServer", "JSON", "Log", "Node",
+      "Observability", "Runtime", "WebConsoleAssets",
     ]),
   library(
     "Commands", .off,

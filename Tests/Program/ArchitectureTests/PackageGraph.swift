@@ -27,7 +27,7 @@ struct PackageTarget {
     case "Services": .services
     case "Gateways": .gateways
     case "Node": .node
-    case "Commands": .commands
+    case "Commands", "WebConsole", "WebConsoleAssets": .commands
     default: .executables
     }
   }

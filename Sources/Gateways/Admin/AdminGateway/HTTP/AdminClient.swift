@@ -73,33 +73,14 @@ public final class AdminClient: Sendable {
   }
 
   private func request(_ route: OperationRoute, _ request: JSONValue) throws -> HTTPClientRequest {
-    func escaped(_ value: JSONValue) -> String { PercentEncoding.encode(value.string ?? value.text()) }
-    var members = JSONObject(request.object?.members.filter { $0.value != .null } ?? [])
-    var target = base + OperationRoute.prefix
-    for segment in route.path.split(separator: "/") {
-      let name = String(segment.dropFirst().dropLast())
-      guard segment.hasPrefix("{"), let value = members[name] else {
-        target += "/\(segment)"
-        continue
-      }
-      guard !["", ".", ".."].contains(value.string) else {
-        throw CommandFailure(.usage, "\(value.text()) is not a valid \(name)")
-      }
-      target += "/\(escaped(value))"
-      members[name] = nil
-    }
+    let (target, json) = try route.request(with: request)
     var (fields, body) = (HTTPFields(), HTTPRequestBody.none)
     if let token { fields.append("Authorization", "Bearer \(token)") }
-    if route.hasJSONBody {
+    if let json {
       fields.append("Content-Type", "application/json")
-      body = .bytes(ByteBuffer(JSONValue.object(members).text()))
-    } else {
-      let query = members.members.flatMap { member in
-        (member.value.array ?? [member.value]).map { "\(member.key)=\(escaped($0))" }
-      }
-      if !query.isEmpty { target += "?" + query.joined(separator: "&") }
+      body = .bytes(ByteBuffer(json.text()))
     }
-    return try HTTPClientRequest(route.method, target, fields: fields, body: body)
+    return try HTTPClientRequest(route.method, base + target, fields: fields, body: body)
   }
 
   /// Sends a request whose body comes from `input`. That may block, so it runs in the caller's task and not on the loop.
@@ -161,5 +142,31 @@ public final class AdminClient: Sendable {
     }
     lines.truncate(to: start)
     return problem
+  }
+}
+
+extension OperationRoute {
+  /// Distributes the members of a request over the path, the query and the body.
+  public func request(with request: JSONValue) throws -> (target: String, body: JSONValue?) {
+    func escaped(_ value: JSONValue) -> String { PercentEncoding.encode(value.string ?? value.text()) }
+    var members = JSONObject(request.object?.members.filter { $0.value != .null } ?? [])
+    var target = Self.prefix
+    for segment in path.split(separator: "/") {
+      let name = String(segment.dropFirst().dropLast())
+      guard segment.hasPrefix("{"), let value = members[name] else {
+        target += "/\(segment)"
+        continue
+      }
+      guard !["", ".", ".."].contains(value.string) else {
+        throw CommandFailure(.usage, "\(value.text()) is not a valid \(name)")
+      }
+      target += "/\(escaped(value))"
+      members[name] = nil
+    }
+    if hasJSONBody { return (target, .object(members)) }
+    let query = members.members.flatMap { member in
+      (member.value.array ?? [member.value]).map { "\(member.key)=\(escaped($0))" }
+    }
+    return (query.isEmpty ? target : target + "?" + query.joined(separator: "&"), nil)
   }
 }

@@ -1,0 +1,26 @@
+// Compiles the folder Files into the program. The style sheets are served as one, in this order.
+
+#include "assets.h"
+
+#pragma clang diagnostic ignored "-Wc23-extensions"
+
+static const struct console_asset assets[] = {
+  {"console.css", (const unsigned char[]){
+#embed "Files/console.css" suffix(, 0)
+  }},
+  {"icons.svg", (const unsigned char[]){
+#embed "Files/icons.svg" suffix(, 0)
+  }},
+  {"console.js", (const unsigned char[]){
+#embed "Files/console.js" suffix(, 0)
+  }},
+  {"dialog.js", (const unsigned char[]){
+#embed "Files/dialog.js" suffix(, 0)
+  }},
+  {"live.js", (const unsigned char[]){
+#embed "Files/live.js" suffix(, 0)
+  }},
+  {0, 0},
+};
+
+const struct console_asset *console_assets(void) { return assets; }
