@@ -282,7 +282,9 @@ let services: [Target] = [
   library(
     "MySQLCapture", in: "Services", .speed,
     ["Capture", "Core", "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Runtime"]),
-  library("RecordStreams", in: "Services", .speed, ["Capture", "CommandLine", "Core", "Log", "Runtime"]),
+  library(
+    "RecordStreams", in: "Services", .speed,
+    ["Capture", "CommandLine", "Core", "JSON", "Log", "Protobuf", "Runtime"]),
 ]
 
 let gateways: [Target] = [

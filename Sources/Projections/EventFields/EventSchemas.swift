@@ -2,7 +2,7 @@ public import Core
 import Crypto
 import Database
 import JSON
-import Log
+public import Log
 public import Protobuf
 
 /// The protobuf types that a projection can read: Varve's own events, and those of the user's descriptor sets.
@@ -28,6 +28,8 @@ public struct EventSchemas: Sendable {
       ))
     descriptorSets.append(descriptorSet)
   }
+
+  public var payloads: EventPayloads { EventPayloads(sets: sets.map(\.types)).withDefaultValues }
 
   var digests: [String] { sets.compactMap(\.digest) }
 

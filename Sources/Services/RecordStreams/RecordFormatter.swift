@@ -1,5 +1,6 @@
 package import CommandLine
 package import Core
+import JSON
 package import Log
 import Runtime
 
@@ -10,7 +11,7 @@ package struct RecordFormatter: Sendable {
   }
 
   let kind: Kind
-  private let payloads: EventPayloads
+  let payloads: EventPayloads
   private let json: RecordJSON
 
   package init(_ kind: Kind, payloads: EventPayloads) {
@@ -77,6 +78,41 @@ package struct RecordFormatter: Sendable {
   }
 }
 
+/// Converts the JSON lines of records to CSV (RFC 4180).
+package enum RecordCSV {
+  package static let heading = "partition,offset,time,key,value,headers\r\n"
+  /// The lines come from the log, whose limits bound them.
+  private static let limits = JSONLimits(
+    documentBytesMaximum: .max, depthMaximum: 256, stringBytesMaximum: .max, valuesMaximum: .max)
+
+  package static func rows(of lines: ByteBuffer) throws -> ByteBuffer {
+    var (lines, rows) = (lines, ByteBuffer())
+    while let line = lines.takeLine() {
+      let record = try JSONValue(parsing: line.readable, limits: limits, duplicateKeys: .keepEvery)
+      func text(_ name: String) -> String {
+        if let encoded = record["\(name)_base64"]?.string { return "base64:\(encoded)" }
+        return record[name].flatMap { $0 == .null ? nil : $0.string ?? $0.text() } ?? ""
+      }
+      let time = record["timestamp"]?.number?.int64.map(RecordFormatter.time) ?? ""
+      rows.append("\(text("partition")),\(text("offset")),\(time)")
+      for cell in [text("key"), text(record["event"] == nil ? "value" : "event"), text("headers")] {
+        rows.append(",\"")
+        // A spreadsheet would run such a cell as a formula.
+        if let first = cell.utf8.first, "=+-@\t\r".utf8.contains(first), JSONNumber(cell) == nil {
+          rows.append("'")
+        }
+        for byte in cell.utf8 {
+          if byte == UInt8(ascii: "\"") { rows.append(byte) }
+          rows.append(byte)
+        }
+        rows.append("\"")
+      }
+      rows.append("\r\n")
+    }
+    return rows
+  }
+}
+
 /// Prints records in blocks, from several threads, up to a limit.
 package final class RecordOutput: Sendable {
   private struct State: Sendable {
@@ -89,12 +125,17 @@ package final class RecordOutput: Sendable {
   private let console: Console
   private let formatter: RecordFormatter
   private let filter: RecordFilter
+  private let query: RecordQuery?
   private let state: LockedValue<State>
 
-  package init(_ console: Console, formatter: RecordFormatter, filter: RecordFilter, limit: Int?) {
+  package init(
+    _ console: Console, formatter: RecordFormatter, filter: RecordFilter, query: RecordQuery? = nil,
+    limit: Int?
+  ) {
     self.console = console
     self.formatter = formatter
     self.filter = filter
+    self.query = query
     var state = State(remaining: limit)
     // Programs that split columns do not want the header.
     if formatter.kind == .line, console.outputTraits.isTerminal {
@@ -123,6 +164,7 @@ package final class RecordOutput: Sendable {
   /// Prints the record if it matches the filter; returns false at the limit.
   package func take(_ record: StoredRecord, _ partition: PartitionID) throws(CommandLineError) -> Bool {
     if !filter.matches(record.record) { return true }
+    if let query, !query.matches(record.record, formatter.payloads.withDefaultValues) { return true }
     return try state.withLock { state throws(CommandLineError) in
       if state.remaining == 0 { return false }
       formatter.append(record, of: partition, to: &state.buffer)

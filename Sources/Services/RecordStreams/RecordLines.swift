@@ -35,6 +35,8 @@ package struct RecordLines: Sendable {
   /// The offset up to which earlier batches have been searched for the descriptions of captured tables.
   private var searched: LogOffset?
   private var failure: LogError?
+  /// Selects the records, with the types by which it decodes them.
+  package var search: (query: RecordQuery, payloads: EventPayloads)?
   package private(set) var count = 0
   /// The number of records that were left out, because their transaction is aborted or open.
   package private(set) var uncommitted = 0
@@ -49,7 +51,7 @@ package struct RecordLines: Sendable {
 
   /// Returns the next lines, or nil when all records that exist now have been read. It blocks.
   ///
-  /// An error is thrown only after all lines before it have been returned.
+  /// With a search, a block may be empty, so that the caller can stop. An error is thrown only after all lines before it have been returned.
   package mutating func next() throws(LogError) -> ByteBuffer? {
     if let failure { throw failure }
     var lines = ByteBuffer()
@@ -57,17 +59,24 @@ package struct RecordLines: Sendable {
       if lines.isEmpty { throw error }
       failure = error
     }
-    return lines.isEmpty ? nil : lines
+    return lines.isEmpty && (unread.isEmpty || count >= limit) ? nil : lines
   }
 
   private mutating func fill(_ lines: inout ByteBuffer) throws(LogError) {
-    while lines.count < Self.blockBytes, count < limit, var range = unread.first {
+    var skippedBytes = 0
+    while lines.count < Self.blockBytes, skippedBytes < 16 * Self.blockBytes, count < limit,
+      var range = unread.first
+    {
       let id = range.partition.id
       if reader == nil {
         reader = RecordReader(
           try range.partition.reader(from: range.start), of: id, ends: range.ends, snapshot: range.snapshot)
       }
       if let record = try reader?.next() {
+        if let search, !search.query.matches(record.record, search.payloads) {
+          skippedBytes += record.record.contentBytes + MemoryLayout<StoredRecord>.stride
+          continue
+        }
         let isCaptured = decodes && CaptureTopic(rawValue: id.topic.text) != nil
         let change = isCaptured ? try change(of: record, in: range.partition) : nil
         json.append(record, partition: id.index, topic: decodes ? id.topic : nil, change: change, to: &lines)

@@ -393,6 +393,27 @@ extension Partition {
   /// The size of all segments.
   public var storedBytes: Int { table.segments.reduce(0) { $0 + $1.bytes } }
 
+  public var segmentCount: Int { table.segments.count }
+
+  /// The latest timestamp in the active segment, or in the others while that is empty. It may block.
+  public func newestTimestamp() throws(LogError) -> Int64? {
+    if let latest = table.latestActiveTimestamp { return latest }
+    return try table.latestTimestamp()
+  }
+
+  /// The segments that retention would delete now with these settings if no consumer needed them, oldest first. It blocks.
+  public func expiredSegments(under settings: TopicSettings) throws(LogError) -> [(end: Int64, bytes: Int)] {
+    guard settings.cleanup.deletes else { return [] }
+    var segments: [AgedSegment] = []
+    for info in table.segments {
+      guard let segment = table.segment(of: info.base) else { continue }
+      let latest = settings.retentionAge == nil ? nil : try table.latestTimestamp(of: segment)
+      segments.append(AgedSegment(info: info, latest: latest))
+    }
+    let plan = RetentionPlan(segments, settings, now: shared.time.wall.milliseconds, lowestPosition: nil)
+    return zip(plan.expired, segments.dropFirst()).map { ($1.info.base, $0.bytes) }
+  }
+
   /// The offset of the next append. Earlier records may not be durable yet.
   public var nextOffset: LogOffset { queue.withLock { LogOffset($0.nextOffset) } }
 

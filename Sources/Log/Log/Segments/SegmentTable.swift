@@ -153,7 +153,7 @@ final class SegmentTable: BatchSource {
 
   var latestActiveTimestamp: Int64? { state.withLock { $0.active }?.latestTimestamp }
 
-  private func latestTimestamp(of segment: ReadableSegment) throws(LogError) -> Int64? {
+  func latestTimestamp(of segment: ReadableSegment) throws(LogError) -> Int64? {
     if let active = segment.activeIndex { return active.latestTimestamp }
     return try LogError.wrapFileErrors { () throws(FileError) in
       try SegmentIndexReader(directory: directory, base: segment.base).latestTimestamp()

@@ -111,10 +111,20 @@ public struct EventPayloads: Sendable {
 
   /// In order of precedence.
   private let sets: [ProtobufDescriptors]
+  private var includesDefaultValues = false
 
   /// Events of the types in `descriptors` and in the catalogue.
   public init(_ descriptors: ProtobufDescriptors? = nil) {
     sets = (descriptors.map { [$0] } ?? []) + [EventCatalogue.descriptors]
+  }
+
+  public init(sets: [ProtobufDescriptors]) { self.sets = sets }
+
+  /// Also decodes the fields that have their default values, so that a search for `count = 0` finds them.
+  public var withDefaultValues: EventPayloads {
+    var payloads = self
+    payloads.includesDefaultValues = true
+    return payloads
   }
 
   public func payload(of record: Record) -> Payload {
@@ -124,6 +134,7 @@ public struct EventPayloads: Sendable {
     do throws(ProtobufDynamicError) {
       var options = ProtobufDynamicJSONOptions()
       options.listsUnknownFields = true
+      options.includeDefaultValues = includesDefaultValues
       options.preserveProtoFieldNames = true
       return .event(
         type,

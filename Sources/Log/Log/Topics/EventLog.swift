@@ -174,10 +174,12 @@ public final class EventLog: Sendable {
 
   /// All topics except the internal one, sorted by name.
   public var topics: [Topic] {
-    state.withLock { $0.topics.values.sorted { $0.name < $1.name } }
+    unsortedTopics.sorted { $0.name < $1.name }
   }
 
   public var topicCount: Int { state.withLock { $0.topics.count } }
+
+  public var unsortedTopics: [Topic] { Array(state.withLock { $0.topics }.values) }
 
   public func hasTopic(_ name: TopicName) -> Bool { state.withLock { $0.topics[name] != nil } }
 
@@ -191,7 +193,7 @@ public final class EventLog: Sendable {
 
   /// The topic with a name, which is created if it is missing.
   public func topic(_ name: TopicName, creating settings: TopicSettings) async throws(LogError) -> Topic {
-    if let topic = topics.first(where: { $0.name == name }) { return topic }
+    if let topic = state.withLock({ $0.topics[name] }) { return topic }
     do throws(LogError) {
       return try await createTopic(name, settings)
     } catch .topicExists {

@@ -33,6 +33,9 @@ public struct ConcurrencyLimit: Sendable {
     ConcurrencyLimit(name: name, sharedPlaces: nil) { _ in refusal }
   }
 
+  /// A slice of a search keeps a thread of the pool busy. It is short, so it need not wait behind the reads of slow clients.
+  public static let searches = ConcurrencyLimit(name: "searches", sharedPlaces: 4, refusal: reads.refusal)
+
   /// A read holds a whole decompressed batch for as long as its client is slow, and the size of that is not known beforehand, so
   /// reads are limited by their number.
   static let reads = ConcurrencyLimit(name: "reads", sharedPlaces: AdminAPI.readsMaximum) { caller in

@@ -62,18 +62,33 @@ struct ListSelection {
   var isFiltered: Bool { !conditions.isEmpty }
 
   /// Returns the place of an item; nil if the filter leaves it out.
-  func place(of item: some Encodable, key: String) throws -> Place? {
-    guard isFiltered || isOrdered else { return Place(value: .null, key: key) }
-    let members = try JSONValue(encoding: item)
-    for condition in conditions
-    where !Self.holds(Self.member(condition.member, of: members), condition.comparison, condition.operand) {
-      return nil
+  ///
+  /// - Parameter known: returns the members for which the item need not be made and encoded.
+  func place<Item: Encodable>(
+    of item: @autoclosure () throws -> Item, key: String, known: (String) -> JSONValue? = { _ in nil }
+  ) throws -> Place? {
+    var encoded: JSONValue?
+    func member(_ name: String) throws -> JSONValue {
+      if let value = known(name) { return value }
+      let members = try encoded ?? JSONValue(encoding: item())
+      encoded = members
+      return Self.member(name, of: members)
     }
-    guard let value = order.map({ Self.member($0.member, of: members) }), value != .null else {
-      return Place(value: .null, key: key)
+    for condition in conditions {
+      guard Self.holds(try member(condition.member), condition.comparison, condition.operand) else {
+        return nil
+      }
     }
-    let text = String(Self.text(of: value).prefix(Self.orderedCharactersMaximum))
-    return Place(value: value.number == nil ? .string(text) : value, key: key)
+    guard let order else { return Place(value: .null, key: key) }
+    let value = try member(order.member)
+    switch value {
+    case .null, .number: return Place(value: value, key: key)
+    case .string(let text) where text.utf8.count <= Self.orderedCharactersMaximum:
+      return Place(value: value, key: key)
+    default:
+      return Place(
+        value: .string(String(Self.text(of: value).prefix(Self.orderedCharactersMaximum))), key: key)
+    }
   }
 
   func precedes(_ left: Place, _ right: Place) -> Bool {
@@ -128,6 +143,7 @@ struct ListSelection {
     switch (left, right) {
     case (.null, .null): return 0
     case (.number(let left), .number(let right)):
+      if let left = left.int64, let right = right.int64 { return sign(left, right) }
       if let left = Int128(left.text), let right = Int128(right.text) { return sign(left, right) }
       return sign(Double(left.text) ?? 0, Double(right.text) ?? 0)
     case (.null, _): return -1

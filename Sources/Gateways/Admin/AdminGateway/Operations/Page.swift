@@ -1,5 +1,6 @@
 import CommandLine
 import Core
+public import JSON
 
 /// The request for a page of a list.
 public protocol PageRequest: Codable, Sendable {
@@ -62,17 +63,42 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
   /// Cuts a page from a whole list, sorted by the request's order and then by a unique key. The cursor is the place of an item, so
   /// items that come and go between two requests do not shift the others.
   public init(_ all: [Item], _ request: some PageRequest, sortedBy key: (Item) -> String) throws {
+    try self.init(of: all, request, sortedBy: key, member: { _, _ in nil }, item: { $0 })
+  }
+
+  /// The same for a long list, of which only the page's items are made.
+  ///
+  /// - Parameter member: returns a member of an item without making it, for the filter and the order; nil if it cannot.
+  public init<Source>(
+    of all: [Source], _ request: some PageRequest, sortedBy key: (Source) -> String,
+    member: (Source, String) -> JSONValue?, item: (Source) throws -> Item
+  ) throws {
     let selection = try ListSelection(request, members: Self.itemMembers)
     let (limit, last) = (try request.checkedLimit(), try request.lastKey().map(selection.place(ofCursor:)))
-    let selected = try all.compactMap { item in
-      try selection.place(of: item, key: key(item)).map { (place: $0, item: item) }
+    var first: [(place: ListSelection.Place, index: Int)] = []
+    var bound: ListSelection.Place?
+    var total = 0
+    func trim() {
+      first = Array(first.sorted { selection.precedes($0.place, $1.place) }.prefix(limit + 1))
+      if first.count > limit { bound = first[limit].place }
     }
-    let rest = selected.filter { entry in last.map { selection.precedes($0, entry.place) } ?? true }
-      .sorted { selection.precedes($0.place, $1.place) }
+    for step in all.indices {
+      // Steps of a large prime scatter the items, so that most are dropped after one comparison even if they come in reverse.
+      let index = step * 2_654_435_761 % all.count
+      let source = all[index]
+      guard
+        let place = try selection.place(of: try item(source), key: key(source), known: { member(source, $0) })
+      else { continue }
+      total += 1
+      if let bound, selection.precedes(bound, place) { continue }
+      if let last, !selection.precedes(last, place) { continue }
+      first.append((place, index))
+      if first.count > 2 * limit { trim() }
+    }
+    trim()
     self.init(
-      items: rest.prefix(limit).map(\.item),
-      lastKey: rest.count > limit ? selection.cursor(after: rest[limit - 1].place) : nil,
-      total: selected.count)
+      items: try first.prefix(limit).map { try item(all[$0.index]) },
+      lastKey: first.count > limit ? selection.cursor(after: first[limit - 1].place) : nil, total: total)
   }
 
   /// A page of a list that is too long to be read whole. The filter applies to the items that were read for the page, so that a request

@@ -52,13 +52,13 @@ public enum ConsumerList {
         groups = state.groups.mapValues { ($0.state.rawValue, $0.members.count) }
         for (id, group) in state.consumerGroups { groups[id] = (group.stateName, group.members.count) }
       }
-    } else if let topic = log.topics.first(where: { $0.name.text == GroupStorage.topicName }) {
+    } else if let topic = log.unsortedTopics.first(where: { $0.name.text == GroupStorage.topicName }) {
       for partition in topic.partitions {
         var subscription = try await partition.subscribe(from: .beginning, options: readerOptions)
         while let batch = try await subscription.nextIfAny() { try offsets.replay(batch) }
       }
     }
-    let topics = log.topics.map { TopicDescription(name: $0.name, id: $0.id, settings: $0.settings) }
+    let topics = log.unsortedTopics.map { TopicDescription(name: $0.name, id: $0.id, settings: $0.settings) }
     return list(log.consumers, offsets, groups, topics) { id, _ in try log.partition(id).extent() }
   }
 
@@ -112,6 +112,58 @@ public enum ConsumerList {
       }
     }
     return list
+  }
+}
+
+/// A client in a consumer group.
+public struct GroupMember: Codable, Sendable {
+  public let id: String
+  public let client: String
+  public let address: String
+}
+
+/// The reason why an operator's change of a consumer group was refused.
+public enum GroupRefusal: Error {
+  case hasMembers
+  /// The coordinator has not loaded the groups, or could not store the change.
+  case unavailable(String)
+}
+
+/// An operator's access to consumer groups, under the rules that Kafka's admin clients are subject to.
+extension KafkaBroker {
+  public func members(ofGroup id: String) -> [GroupMember] {
+    let (classic, consumer) = groups.state.withLock { ($0.groups[id], $0.consumerGroups[id]) }
+    let members =
+      consumer?.members.map { GroupMember(id: $0, client: $1.clientID, address: $1.clientHost) }
+      ?? classic?.members.map { GroupMember(id: $0, client: $1.clientID, address: $1.clientHost) }
+    return (members ?? []).sorted { $0.id < $1.id }
+  }
+
+  public func setOffsets(_ offsets: [PartitionID: Int64], ofGroup id: String) async throws {
+    let commits = try offsets.map { partition, offset in
+      var value = OffsetCommitValue()
+      (value.offset, value.leaderEpoch, value.commitTimestamp) = (offset, -1, time.wall.milliseconds)
+      value.topicID = try log.topic(partition.topic).id
+      return GroupCoordinator.Commit(
+        partition: TopicPartition(topic: partition.topic.text, partition: Int32(partition.index)),
+        value: value)
+    }
+    try await changeEmptyGroup(id) {
+      await groups.commit(commits, of: id, user: authenticator.access.owners.owner(of: .group(id)))
+    }
+  }
+
+  public func deleteGroup(_ id: String) async throws {
+    try await changeEmptyGroup(id) { await groups.delete(id) }
+  }
+
+  private func changeEmptyGroup(_ id: String, _ change: () async -> KafkaError) async throws {
+    guard hasCoordinators else { throw GroupRefusal.unavailable("the groups are still being loaded") }
+    if let failure = groups.failure { throw failure }
+    guard members(ofGroup: id).isEmpty else { throw GroupRefusal.hasMembers }
+    let error = await change()
+    if error == .nonEmptyGroup { throw GroupRefusal.hasMembers }
+    if error != .none { throw GroupRefusal.unavailable("\(error)") }
   }
 }
 
