@@ -65,7 +65,7 @@ public final class SocketServer: Sendable {
   /// An IP address gets one socket per loop, and the kernel spreads connections over them. For a Unix socket
   /// the first loop accepts and distributes the connections round-robin.
   ///
-  /// - Parameter name: lists the connections under this name in `EventLoopGroup.acceptedConnections`.
+  /// - Parameter name: lists the connections under this name in `EventLoopGroup.acceptedConnections`, unless it is the admin port.
   public init(
     listeningAt addresses: [SocketAddress], on group: EventLoopGroup, name: String? = nil,
     options: ListeningSocket.Options = .init(), limits: Limits = Limits(), handler: @escaping Handler
@@ -80,7 +80,7 @@ public final class SocketServer: Sendable {
     }
     self.addresses = sockets.map { $0[0].address }
     self.group = group
-    self.name = name
+    self.name = limits.isAdmin ? nil : name
     self.limits = limits
     self.handler = handler
     permits =
