@@ -7,7 +7,7 @@ export PREFIX DESTDIR
 TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-cluster bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times coverage schemas clean
+.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-cluster bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
@@ -123,6 +123,10 @@ bench-volume: ## measure the volume server beside SeaweedFS's; ARGUMENTS='read-1
 build-times: ## measure the compiler's CPU time for each module, in a cold build
 	@scripts/setup --run-only
 	@scripts/build-times
+
+console-pictures: varve ## take the pictures of the console for the documentation; ALL=FOLDER takes every page in every look
+	@scripts/setup
+	@cd Tests && ../.venv/bin/python -m System.console.pictures $(abspath $(ALL))
 
 coverage: ## print the line coverage of each target
 	@scripts/setup

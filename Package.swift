@@ -575,7 +575,7 @@ let suites: [Target] = [
     "VarveTests", in: "Program",
     [
       "CommandLine", "Commands", "Configuration", "Core", "Disk", "DomainTestKit", "HTTP", "Identity", "Log",
-      "Node", "Observability", "Projections", "Runtime", "Sync", "SyncGateway", "TestKit",
+      "Node", "Observability", "Projections", "Runtime", "Sync", "SyncGateway", "TestKit", "WebConsole",
     ]),
   tests(
     "VolumeGatewayTests", in: "Gateways",
@@ -667,7 +667,8 @@ let suites: [Target] = [
     "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture", "Namespace",
     "Needles", "Node", "Observability",
     "Projections", "Protobuf", "Publishing", "Redis", "Runtime", "S3", "SimulatedDisk", "SQLSubset", "Sync",
-    "SyncGateway", "SyncProtocol", "TablesGateway", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
+    "SyncGateway", "SyncProtocol", "TablesGateway", "TestKit", "TLS", "VolumeGateway", "WebConsole",
+    "WebSocket", "XML",
   ]),
 ]
 

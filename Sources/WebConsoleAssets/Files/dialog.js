@@ -20,7 +20,10 @@ dialog.addEventListener("close", () => {
 });
 dialog.addEventListener("cancel", () => pending?.abort());
 
-/** Opens the dialog, or replaces its contents. @param {Node[]} contents which begin with an `h2` */
+/**
+ * Opens the dialog, or replaces its contents.
+ * @param {Node[]} contents which begin with an `h2`
+ */
 export function show(...contents) {
   dialog.replaceChildren(...contents);
   dialog.setAttribute("aria-label", dialog.querySelector("h2")?.textContent ?? "");
@@ -44,7 +47,10 @@ function closeButton(label) {
   return element("div", "row", button);
 }
 
-/** Shows a message above the open form, which keeps what was typed. @param {string} tone @param {string} text */
+/**
+ * Shows a message above the open form, which keeps what was typed.
+ * @param {string} tone @param {string} text
+ */
 function report(tone, text) {
   const notice = element("div", `notice ${tone} transient`, element("div", "", text));
   notice.setAttribute("role", "alert");
@@ -60,7 +66,10 @@ async function request(url, body, signal) {
   return { response, page: html.startsWith("<main") ? fragment(html, url) : null };
 }
 
-/** Gets or submits a form, and shows the outcome. @param {Element} source @param {string} url @param {URLSearchParams} [body] */
+/**
+ * Gets or submits a form, and shows the outcome.
+ * @param {Element} source @param {string} url @param {URLSearchParams} [body]
+ */
 async function load(source, url, body) {
   if (source.hasAttribute("aria-busy")) return;
   pending?.abort();
@@ -92,7 +101,10 @@ async function load(source, url, body) {
 /** @param {HTMLFormElement} form */
 const fields = (form) => new URLSearchParams(/** @type {any} */ (new FormData(form)));
 
-/** A field named `action` would hide the property. @param {HTMLFormElement} form */
+/**
+ * A field named `action` would hide the property.
+ * @param {HTMLFormElement} form
+ */
 const target = (form) => new URL(form.getAttribute("action") ?? "", location.href).href;
 
 /** @param {HTMLFormElement} form */
@@ -102,7 +114,10 @@ function checkConfirmation(form) {
   form.querySelector("[data-submit]")?.toggleAttribute("disabled", isWrong);
 }
 
-/** Updates the command and the request that do the same as the form, if they are visible. @param {HTMLFormElement} form */
+/**
+ * Updates the command and the request that do the same as the form, if they are visible.
+ * @param {HTMLFormElement} form
+ */
 async function describe(form) {
   const shown = form.querySelector("[data-equivalents][open] > div");
   if (!shown) return;

@@ -5,22 +5,34 @@ const root = new URL("../../", import.meta.url);
 const TIMEOUT_MS = 30_000;
 const PARKED_MS = 5000;
 
-/** The URL of a path within the console. @param {string} path */
+/**
+ * The URL of a path within the console.
+ * @param {string} path
+ */
 export const address = (path) => new URL(path, root);
 
-/** Like `fetch`, with the session's token. @param {URL | string} url @param {RequestInit} init */
+/**
+ * Like `fetch`, with the session's token.
+ * @param {URL | string} url @param {RequestInit} init
+ */
 export function send(url, init = {}) {
   const headers = new Headers(init.headers);
   headers.set("X-Varve-CSRF", document.body.dataset.csrf ?? "");
   return fetch(url, { ...init, headers });
 }
 
-/** Preferences are cookies, so that the server can send a page in its theme. @param {string} name */
+/**
+ * Preferences are cookies, so that the server can send a page in its theme.
+ * @param {string} name
+ */
 export const preference = (name) => document.cookie.match(`(?:^|; )varve-${name}=(\\w*)`)?.[1] ?? "";
 
 export const keysEnabled = () => preference("keys") !== "off";
 
-/** Has screen readers speak a text. @param {string} text */
+/**
+ * Has screen readers speak a text.
+ * @param {string} text
+ */
 export function announce(text) {
   document.getElementById("announcer")?.replaceChildren(text);
 }
@@ -61,7 +73,10 @@ export function fragment(html, base) {
 /** @type {Intl.DateTimeFormat | undefined} */
 let zones;
 
-/** Writes times in the chosen zone. @param {ParentNode} parent */
+/**
+ * Writes times in the chosen zone.
+ * @param {ParentNode} parent
+ */
 export function showTimes(parent) {
   const isLocal = preference("zone") === "local";
   for (const time of parent.querySelectorAll("time")) {
@@ -78,7 +93,10 @@ export function showTimes(parent) {
   }
 }
 
-/** Nodes with the same key are patched instead of replaced. @param {Node} node */
+/**
+ * Nodes with the same key are patched instead of replaced.
+ * @param {Node} node
+ */
 function key(node) {
   return node instanceof Element ? `${node.nodeName} ${node.getAttribute("id")} ${node.classList[0]}` : node.nodeName;
 }
@@ -166,7 +184,10 @@ let refreshedAt = Date.now();
 let refreshes = 0;
 let isLeaving = false;
 
-/** Goes to another page, which no refresh may interrupt. @param {URL} url */
+/**
+ * Goes to another page, which no refresh may interrupt.
+ * @param {URL} url
+ */
 export function leave(url) {
   isLeaving = true;
   location.assign(url);

@@ -29,6 +29,7 @@ let allTargets: [FuzzTarget] = [
   commandLineFuzz,
   configurationEnvironmentFuzz,
   configurationFuzz,
+  consoleMarkupFuzz,
   contentDecodingFuzz,
   cookiesFuzz,
   debeziumChangeFuzz,

@@ -3,6 +3,7 @@
 import dataclasses
 import http.client
 import http.cookies
+import re
 import urllib.parse
 from html.parser import HTMLParser
 
@@ -119,3 +120,24 @@ class Client:
         """Opens the form of an action as a button with these parameters does, and submits it."""
         __tracebackhide__ = True
         return self.submit(self.get(f"/actions/{action}?{urllib.parse.urlencode(parameters or {})}"), fields, status)
+
+    def crawl(self):
+        """Yields one page of each kind that can be reached from the menu, including tabs and the forms of actions."""
+
+        def kind(address):
+            parts = urllib.parse.urlsplit(address.removeprefix(self.base))
+            path, query = parts.path.split("/")[1:], dict(urllib.parse.parse_qsl(parts.query))
+            return parts.path if path[0] == "actions" else (path[0], len(path), query.get("tab"), "path" in query)
+
+        menu = re.search("<nav aria-label='Pages'>.*?</nav>", self.get("/").html)[0]
+        queue, seen = [f"{self.base}/{path}" for path in re.findall(r"<a href='\./(.*?)'", menu)], set()
+        for address in queue:
+            assert address.startswith(f"{self.base}/"), f"a link leads out of the console: {address}"
+            if kind(address) not in seen:
+                seen.add(kind(address))
+                response = self.get(address, status=None)
+                if response.headers.get_content_type() == "text/html":
+                    queue += response.links
+                    yield response
+                else:
+                    response.expect(200)
