@@ -10,6 +10,7 @@ struct Banner {
   let listeners: [ListenerStatus]
   /// The command that starts this program, as `ProgramLocation.command` returns it.
   let program: String
+  var consoleURL: String?
 
   func text(for console: Console) -> String {
     var rows = [("data", "\(data)\(isNew ? " (new)" : "")")]
@@ -28,7 +29,7 @@ struct Banner {
       \(commands.map { "  \($0)" }.joined(separator: "\n"))
 
       Stop with Ctrl-C.
-
+      \(consoleURL.map { "\nconsole  \($0)\n" } ?? "")
       """
   }
 

@@ -50,6 +50,7 @@ struct NodeRun {
     let data = try openDataDirectory(configuration)
     let features = try Features(of: configuration)
     features.context.provide(started)
+    if let pages = Varve.consolePages.withLock({ $0 }) { features.context.provide(pages) }
     features.context.logger("node").info(
       "starting",
       [
@@ -72,7 +73,8 @@ struct NodeRun {
       let listeners = features.listeners
       let banner = Banner(
         data: data, isNew: isNew, listeners: listeners,
-        program: ProgramLocation.command(environment: console.environment))
+        program: ProgramLocation.command(environment: console.environment),
+        consoleURL: features.context.provided(ConsoleGate.self).first?.url)
       let sync = listeners.first { $0.name == "sync" }?.addresses ?? []
       do {
         try console.write(notice?(console, sync) ?? banner.text(for: console))

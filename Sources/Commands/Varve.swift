@@ -1,13 +1,17 @@
 import CommandLine
 import Configuration
 import Glibc
-import Node
+package import Node
 import Observability
 import Runtime
 
 /// The program `varve` and the list of its commands.
 package enum Varve {
-  package static func main() async {
+  /// The program hands in the console's pages, so that a change of a page does not recompile the commands.
+  static let consolePages = LockedValue<ConsoleGate.Pages?>(nil)
+
+  package static func main(console: ConsoleGate.Pages? = nil) async {
+    consolePages.withLock { $0 = console }
     // Block signals before any thread starts, because threads inherit the signal mask.
     ProcessSignals.block()
     DescriptorBudget.raiseProcessLimit()
@@ -57,6 +61,7 @@ package enum Varve {
       .command(MountCommand.self),
       SyncCommands.node,
       AccessCommands.node,
+      ConsoleCommands.node,
       JobCommands.node,
       .command(AuditCommand.self),
       .group(

@@ -15,7 +15,7 @@ import Runtime
 /// The principals and the access rules that all ports share. At its start it warns of ports that are open to the network.
 package struct AccessFeature: NodeFeature {
   package static let name = "access"
-  package static var operations: [AnyNodeOperation] { AccessOperations.all }
+  package static var operations: [AnyNodeOperation] { AccessOperations.all + SessionOperations.all }
   package static var projections: [any Projection] { get throws { [try AccessDomain()] } }
 
   private static let keyFilesInterval = Duration.seconds(1)
@@ -53,6 +53,7 @@ package struct AccessFeature: NodeFeature {
     }
     guard scope.isServing else { return principals }
     scope.spawn { await principals.follow() }
+    try await scope.context.provided(ConsoleGate.self).first?.sessions.start(scope)
     // A follower does not read the owners.
     scope.health.state = scope.hasLeaderSteps ? .ready : health
     scope.reportHealth { scope.hasLeaderSteps ? .ready : health }
@@ -149,7 +150,8 @@ extension NodeConfiguration {
   package var reservedNames: ReservedNames {
     var reserved = ReservedNames()
     reserved.topics = Features.completeTopics.union([
-      ResourceOwners.topicName, AuditTopic.text, BangumiConfiguration.canalDeadLetterTopic,
+      ResourceOwners.topicName, AuditTopic.text, SessionStore.topicText,
+      BangumiConfiguration.canalDeadLetterTopic,
       BangumiConfiguration.timelineDeadLetterTopic,
     ])
     if let prefix = canal.debeziumPrefix { reserved.topicPrefixes = ["\(prefix)."] }

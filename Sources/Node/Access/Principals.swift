@@ -142,9 +142,11 @@ package final class Principals: Sendable {
   }
 
   /// Returns the rules for checking a token. An unknown one may just have been added by another node, so the log is asked first.
-  func rules(for token: String) async -> LogAccess {
+  func rules(for token: String) async -> LogAccess { await rules { $0.rights(ofToken: token) != nil } }
+
+  func rules(knowing isKnown: (LogAccess) -> Bool) async -> LogAccess {
     guard features.configuration?.logPlace != .ownLog || !features.isLeading,
-      rules.rights(ofToken: token) == nil,
+      !isKnown(rules),
       // Strangers can send tokens too, and must not keep the connection to the log busy.
       !isLookingUp.withLock({ exchange(&$0, with: true) })
     else { return rules }

@@ -21,6 +21,7 @@ struct AdminFeature: NodeFeature {
         .configuration, "admin.listen has no address", hint: "a Unix socket is possible: unix:/run/varve.sock"
       )
     }
+    try configuration.console.check(proxies: configuration.admin.proxies)
     http = try context.server(configuration.admin, key: "admin")
   }
 
@@ -36,9 +37,13 @@ struct AdminFeature: NodeFeature {
     }
     let node = OperatedNode(configuration, on: scope.loops.loops[0], serving: features)
     let api = AdminAPI(for: node, logger: scope.logger, health: scope.health)
+    let gate = ConsoleGate(node, api, features, certificates: http.tls)
+    scope.provide(gate)
     func responder(_ authentication: APIResponder.Authentication) -> APIResponder {
-      APIResponder(api, authentication, time: scope.time, logger: scope.logger) {
-        Features.all.flatMap { $0.operations }.map { $0.bound(to: node) }
+      APIResponder(
+        api, authentication, time: scope.time, logger: scope.logger, console: gate.isEnabled ? gate : nil
+      ) {
+        Features.all.flatMap { $0.operations }.map(gate.operations.bind)
       }
     }
     let closeSocket = CommandSocket(in: scope.data).serve(responder(.owner), scope)

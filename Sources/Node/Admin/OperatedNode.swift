@@ -108,16 +108,17 @@ package final class OperatedNode: Sendable {
   /// Stops what a command has started, and releases the lock.
   package func close() async throws { try await locked.withLock { $0.take() }?.close() }
 
-  /// Throws if a principal may have been revoked without this node of a cluster knowing it, as when it has stopped copying the log.
+  /// Throws if a principal or session may have been revoked without this node of a cluster knowing it, as when it has stopped copying the log.
   /// Descriptions are exempt, because they are needed most while there is no leader.
   func confirm(_ caller: AdminGateway.Caller, for route: OperationRoute) async throws {
-    guard let serving, serving.isInCluster, route.right != .describe, let rights = caller.rights,
-      rights.principal?.source == .log
-    else { return }
+    guard let serving, serving.isInCluster, route.right != .describe else { return }
+    let active = caller.session as? ActiveSession
+    guard caller.rights?.principal?.source == .log || active?.session.grant.isBearer == true else { return }
     let log = try await log()
     try await log.passBarrierWaitingForLeader(time: loop.time)
     try await serving.running(AccessFeature.self).catchUp(with: log)
-    if rights.isRevoked { throw CommandFailure(.permission, "the access of \(caller.name) has been revoked") }
+    try await active?.store.catchUp()
+    if caller.isRevoked { throw CommandFailure(.permission, "the access of \(caller.name) has been revoked") }
   }
 
   // MARK: Audit

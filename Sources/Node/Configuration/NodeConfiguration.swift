@@ -23,6 +23,7 @@ package struct NodeConfiguration: ConfigurationSection {
   package var projections = ProjectionsConfiguration()
   package var runtime = RuntimeConfiguration()
   package var admin = ListenerConfiguration.admin
+  package var console = ConsoleConfiguration()
   package var grpc = ListenerConfiguration.grpc
   package var kafka = KafkaConfiguration()
   package var bridges: [EntryName: BridgeConfiguration] = [:]
@@ -57,6 +58,7 @@ package struct NodeConfiguration: ConfigurationSection {
       "admin", \.admin,
       "The admin port: the admin API, which needs a token, and health, metrics and version, which do not. Keep it on a private address."
     )
+    section.section("console", \.console, "The console: pages for a browser, on the admin port.")
     section.section(
       "grpc", \.grpc,
       "The gRPC port: the event log for other processes, health, reflection. Disabled unless an address is set."

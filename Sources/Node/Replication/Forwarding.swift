@@ -93,30 +93,14 @@ final class Forwarding<Request: Codable & Sendable, Response: Codable & Sendable
       let response = try await handler(request, EventLoop.current ?? context.loops.next())
       return response.map { .executed($0) } ?? .notLeader
     }
-    guard let relay else { return .notLeader }
-    let status = relay.replicator.status
-    guard let leader = status.activeLeader, leader == status.leadership.leader.node,
-      leader != relay.replicator.id
-    else { return .notLeader }
+    guard let relay, let leader = relay.otherLeader else { return .notLeader }
     let message = try ForwardedMessage.encode(request)
-    return try await withThrowingTaskGroup(of: Envelope.self) { group in
-      group.addTask { [name, sent] in
-        try await relay.withStream(to: leader, protocol: name) { stream in
-          try await stream.send(message)
-          isSent.withLock { $0 = true }
-          sent.increment()
-          stream.finishWriting()
-          return try ForwardedMessage.decode(Envelope.self, from: try await stream.receiveToEnd())
-        }
-      }
-      // The connection to a leader that hangs stays open for longer than the election takes.
-      group.addTask {
-        for await status in relay.replicator.statuses where status.leadership.leader.node != leader { break }
-        throw Task.isCancelled
-          ? NetworkError.cancelled as any Error : ReplicationError("another node has taken over")
-      }
-      defer { group.cancelAll() }
-      return try await group.next() ?? .notLeader
+    return try await relay.withStream(toLeader: leader, protocol: name) { [sent] stream in
+      try await stream.send(message)
+      isSent.withLock { $0 = true }
+      sent.increment()
+      stream.finishWriting()
+      return try ForwardedMessage.decode(Envelope.self, from: try await stream.receiveToEnd())
     }
   }
 
@@ -146,6 +130,34 @@ final class Forwarding<Request: Codable & Sendable, Response: Codable & Sendable
     let deadline = min(deadline, context.time.monotonic.advanced(by: Self.drainMaximum))
     while state.withLock({ $0.openRequests > 0 }) && context.time.monotonic < deadline {
       do { try await context.time.sleep(for: .milliseconds(1)) } catch { return }
+    }
+  }
+}
+
+extension Relay {
+  /// The leader, if it is another node and this one is in contact with it.
+  var otherLeader: PeerID? {
+    let status = replicator.status
+    let leader = status.leadership.leader.node
+    return status.activeLeader == leader && leader != replicator.id ? leader : nil
+  }
+
+  /// Like `withStream`, but fails when another node takes over. The connection to a leader that hangs stays open for longer than the
+  /// election takes.
+  func withStream<Output: Sendable>(
+    toLeader leader: PeerID, protocol name: String,
+    _ body: @escaping @Sendable (PeerStream) async throws -> Output
+  ) async throws -> Output {
+    try await withThrowingTaskGroup(of: Output.self) { group in
+      group.addTask { try await self.withStream(to: leader, protocol: name, body) }
+      group.addTask { [replicator] in
+        for await status in replicator.statuses where status.leadership.leader.node != leader { break }
+        throw Task.isCancelled
+          ? NetworkError.cancelled as any Error : ReplicationError("another node has taken over")
+      }
+      defer { group.cancelAll() }
+      guard let output = try await group.next() else { preconditionFailure("the group has tasks") }
+      return output
     }
   }
 }

@@ -29,20 +29,22 @@ public final class APIResponder: HTTPHandler {
   private let api: AdminAPI
   let operations: @Sendable () -> [BoundOperation]
   private let authentication: Authentication
+  let console: (any AdminConsole)?
   private let time: any TimeSource
-  private let logger: Logger
+  private let tokens: TokenCheck
   private let router = LockedValue<Router?>(nil)
-  private let signIns = LockedValue(FailureLimit<IPAddress?>(perMinute: 10))
 
   /// - Parameter operations: called for the first request, so that the routes cost nothing when a node starts.
   public init(
     _ api: AdminAPI, _ authentication: Authentication, time: any TimeSource, logger: Logger,
+    console: (any AdminConsole)? = nil,
     operations: @escaping @Sendable () -> [BoundOperation]
   ) {
     self.api = api
+    self.console = console
     self.authentication = authentication
     self.time = time
-    self.logger = logger
+    tokens = console?.tokens ?? TokenCheck(time: time, logger: logger)
     self.operations = operations
   }
 
@@ -92,8 +94,7 @@ public final class APIResponder: HTTPHandler {
   private func perform(
     _ operation: BoundOperation, _ exchange: inout Exchange, _ context: RouteContext
   ) async throws -> HTTPResponse? {
-    var origin = RequestOrigin(
-      try await caller(exchange.request, from: exchange.clientAddress), id: exchange.id.description)
+    var origin = RequestOrigin(try await caller(of: &exchange), id: exchange.id.description)
     origin.position = exchange.request.fields["x-varve-position"]
     origin.idempotencyKey = exchange.request.fields["idempotency-key"]
     guard (1...128).contains(origin.idempotencyKey?.utf8.count ?? 1) else {
@@ -109,16 +110,17 @@ public final class APIResponder: HTTPHandler {
     return try await drive(call, &exchange)
   }
 
-  private func caller(_ request: HTTPRequestHead, from address: IPAddress?) async throws -> Caller {
+  private func caller(of exchange: inout Exchange) async throws -> Caller {
     guard case .tokens(let source, let rules) = authentication else { return .owner(at: "socket") }
-    // Browsers add no bearer token by themselves, so other sites have none. This is the second barrier.
-    let isOwnOrigin = request.fields["origin"].map { $0.hasSuffix("://\(request.authority ?? "")") } ?? true
-    guard isOwnOrigin, ["same-origin", "none"].contains(request.fields["sec-fetch-site"] ?? "none") else {
+    let request = exchange.request
+    // Other sites have neither a bearer token nor the CSRF token of a session. This is the second barrier.
+    if request.isFromOtherSite {
       throw CommandFailure(
         .permission, "the admin API takes no requests from pages of other sites", reason: "cross_site")
     }
     let words = request.fields["authorization"]?.split(separator: " ", maxSplits: 1) ?? []
     guard words.count == 2, words[0].lowercased() == "bearer" else {
+      if let caller = try await console?.caller(of: &exchange) { return caller }
       throw CommandFailure(
         .permission, "the admin API needs a token",
         hint: "\(source); name its file with --token-file, or send it as a bearer token",
@@ -126,31 +128,7 @@ public final class APIResponder: HTTPHandler {
     }
     // The principals of the log are not known yet.
     if api.isStarting { throw CommandFailure.nodeIsStarting }
-    // The reason for missing rules may name paths and servers, and the client has not proved anything yet.
-    guard var access = try? await rules(String(words[1])) else {
-      throw CommandFailure(
-        .temporary, "the node cannot check tokens at present",
-        hint: "`varve status` on its machine shows the reason")
-    }
-    // A token must not gain the permission that other ports give to everybody.
-    access.anonymous = .none
-    access.anonymousProjections = ProjectionGrants()
-    access.servesNodes = false
-    let name = address.map { "\($0)" } ?? "proxy"
-    let rights = try signIns.withLock { signIns in
-      // A valid token is refused as well, or the limit would not slow down guessing.
-      if signIns.isBlocked(address?.clientNetwork, at: time.monotonic) {
-        throw CommandFailure(
-          .temporary, "too many requests from \(name) had an unknown token", hint: "try again in a minute",
-          reason: "too_many_requests")
-      }
-      let rights = access.rights(ofToken: String(words[1]))
-      if rights == nil { signIns.recordFailure(address?.clientNetwork, at: time.monotonic) }
-      return rights
-    }
-    if let rights { return Caller(rights, address: name) }
-    logger.info("sign-in refused", ["client": .string(name)])
-    throw CommandFailure(.permission, "the token is not known", reason: "unauthenticated")
+    return try await tokens.caller(with: String(words[1]), from: exchange.clientAddress, rules: rules)
   }
 
   /// The members of a request, from its path, its query and its body.
@@ -268,12 +246,5 @@ public final class APIResponder: HTTPHandler {
 
   private static func line(_ value: some Encodable) -> ByteBuffer {
     do { return ByteBuffer(try JSONValue(encoding: value).text() + "\n") } catch { unsupported() }
-  }
-}
-
-extension IPAddress {
-  /// One client of IPv6 usually has a whole network of 64 bits.
-  fileprivate var clientNetwork: IPAddress {
-    if case .v6(let high, _, _) = self { .v6(high, 0, scope: 0) } else { self }
   }
 }

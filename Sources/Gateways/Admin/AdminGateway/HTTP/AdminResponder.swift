@@ -36,7 +36,7 @@ public struct CertificateReport: Sendable {
 
 /// The admin port: the API under `/api`, and the pages `/`, `/healthz`, `/readyz`, `/metrics`, `/version` and `/openapi.json`.
 ///
-/// The pages are read-only, and need no authentication.
+/// The pages are read-only, and need no authentication. On a node, all other paths belong to the console.
 public struct AdminResponder: HTTPHandler {
   private let router: Router
   private let api: @Sendable () -> APIResponder?
@@ -70,26 +70,33 @@ public struct AdminResponder: HTTPHandler {
   }
 
   public func respond(to exchange: inout Exchange) async throws(HTTPError) {
-    // A website could have its own name resolve to 127.0.0.1, and its scripts would then read the responses (DNS rebinding).
-    if isLocal, exchange.peer?.ip != nil, let authority = exchange.request.authority,
-      Self.hasForeignName(authority)
+    let api = api()
+    if let console = api?.console, Self.isForConsole(exchange.request) {
+      return try await console.respond(to: &exchange)
+    }
+    if isLocal, exchange.peer?.ip != nil, let host = exchange.request.hostName,
+      api?.console?.isOwn(host: host) != true
     {
       throw HTTPError(
         403, code: "foreign_host",
         "an admin port on the loopback interface must be called localhost or by its address")
     }
-    if exchange.request.path.hasPrefix("/api/"), let api = api() {
+    if exchange.request.path.hasPrefix("/api/"), let api {
       return try await api.respond(to: &exchange)
     }
     if exchange.bodyLength != .none { _ = try await exchange.collect(limit: 0) }
     try await router.respond(to: &exchange)
   }
 
-  /// True unless the host is `localhost` or an IP address.
-  private static func hasForeignName(_ authority: String) -> Bool {
-    let host =
-      authority.hasPrefix("[") ? authority.dropFirst().prefix { $0 != "]" } : authority.prefix { $0 != ":" }
-    return host.lowercased() != "localhost" && IPAddress(host) == nil
+  private static func isForConsole(_ request: HTTPRequestHead) -> Bool {
+    let (path, fields) = (request.path, request.fields)
+    if path == "/" {
+      // Programs that watch the start page keep getting the plain one.
+      return fields.contains("cookie") || fields.contains("sec-fetch-site") || fields.contains("referer")
+        || fields["accept"]?.hasPrefix("text/html") == true
+    }
+    return !path.hasPrefix("/api/")
+      && !["/healthz", "/readyz", "/metrics", "/version", "/openapi.json"].contains(path)
   }
 }
 

@@ -81,7 +81,7 @@ public final class AdminAPI: Sendable {
 
   // MARK: Life cycle
 
-  var isStarting: Bool { state.withLock { $0.phase == .starting } }
+  public var isStarting: Bool { state.withLock { $0.phase == .starting } }
 
   /// Admits the operations that need the node's services.
   public func open() { state.withLock { if $0.phase == .starting { $0.phase = .running } } }
@@ -101,7 +101,8 @@ public final class AdminAPI: Sendable {
   /// Runs an operation for a caller in this process. Throws a `Problem`, or the error of `input` or `output`.
   public func perform(
     _ operation: BoundOperation, _ request: JSONValue, from origin: RequestOrigin,
-    input: () async throws -> ByteBuffer? = { nil }, output: (ByteBuffer) async throws -> Void = { _ in }
+    input: () async throws -> ByteBuffer? = { nil }, output: (ByteBuffer) async throws -> Void = { _ in },
+    whenIdle: () async throws -> Void = {}
   ) async throws -> OperationOutcome {
     let call = await begin(operation, request, from: origin)
     defer { call.abandon() }
@@ -116,7 +117,7 @@ public final class AdminAPI: Sendable {
         try await output(block)
         await call.reply()
       case .awaitsSending: await call.reply()
-      case .tick: break
+      case .tick: try await whenIdle()
       case .ended(let result): return try result.get()
       }
     }
@@ -316,14 +317,31 @@ public final class AdminAPI: Sendable {
     "the audit cannot be written: \(describe(error)?.messages.first ?? "\(error)")"
   }
 
+  /// Audits a sign-in or a sign-out. These do not depend on the audit, since operators must be able to look at a node with a full disk.
+  public func record(
+    _ outcome: AuditEntry.Outcome, of action: String, subject: String, from origin: RequestOrigin
+  ) async {
+    let isRecorded = state.withLock {
+      $0.phase == .running && (outcome != .refused || $0.refusals.take(at: time.monotonic))
+    }
+    if isRecorded { _ = await record(outcome, code: nil, operation: action, subject: subject, origin) }
+  }
+
   /// Records an entry. If that fails, it logs the entry and returns the error.
   private func record(_ outcome: AuditEntry.Outcome, code: String? = nil, of call: RunningCall) async -> (
     any Error
   )? {
-    let caller = call.origin.caller
+    if call.state.withLock({ $0.isAuditedByLeader }) { return nil }
+    return await record(outcome, code: code, operation: call.route.name, subject: call.subject, call.origin)
+  }
+
+  private func record(
+    _ outcome: AuditEntry.Outcome, code: String?, operation: String, subject: String, _ origin: RequestOrigin
+  ) async -> (any Error)? {
+    let caller = origin.caller
     let entry = AuditEntry(
-      time: time.wall, requestID: call.origin.id, actor: caller.name, right: caller.permissionName,
-      address: caller.address, operation: call.route.name, subject: call.subject, outcome: outcome, code: code
+      time: time.wall, requestID: origin.id, actor: caller.name, right: caller.permissionName,
+      address: caller.address, operation: operation, subject: subject, outcome: outcome, code: code
     )
     do {
       try await loop.runUncancelled { [audit] in try await audit(entry) }

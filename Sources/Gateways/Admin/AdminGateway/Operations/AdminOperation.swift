@@ -1,5 +1,5 @@
 public import HTTP
-import JSON
+public import JSON
 
 /// An operation of the admin API. This one declaration stands behind a route, its description in `/openapi.json`, and a command.
 ///
@@ -70,6 +70,21 @@ public struct BoundOperation: Sendable {
   let responseType: any (Decodable & Sendable).Type
   /// Decodes a request, and returns the work for it.
   let prepare: @Sendable (JSONValue) throws -> Work
+
+  /// Returns the operation with `body` around its work. It gets the request, and returns the response.
+  public func wrapped(
+    in body:
+      @escaping @Sendable (JSONValue, OperationCall<Void>, _ work: @Sendable () async throws -> JSONValue)
+      async throws -> JSONValue
+  ) -> BoundOperation {
+    BoundOperation(route: route, example: example, requestType: requestType, responseType: responseType) {
+      request in
+      let work = try prepare(request)
+      return { call in
+        try await body(request, OperationCall(node: (), running: call)) { try await work(call) }
+      }
+    }
+  }
 }
 
 /// The part of an operation that does not depend on its types.

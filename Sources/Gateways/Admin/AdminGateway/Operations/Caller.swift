@@ -29,14 +29,22 @@ public enum OperationRight: String, Sendable {
   }
 }
 
+/// A sign-in to the console, which may end while its principal still exists.
+public protocol CallerSession: Sendable {
+  var hasEnded: Bool { get }
+}
+
 /// The client of an operation.
 public struct Caller: Sendable {
   /// Nil for the owner of the data directory, who may do everything.
   public let rights: LogAccess.Rights?
   /// An IP address, `socket`, or `command` for a command that has found no running node.
   public let address: String
+  /// Nil unless the caller uses the console.
+  public let session: (any CallerSession)?
 
-  public init(_ rights: LogAccess.Rights?, address: String) {
+  public init(_ rights: LogAccess.Rights?, address: String, session: (any CallerSession)? = nil) {
+    self.session = session
     self.rights = rights
     self.address = address
   }
@@ -44,6 +52,8 @@ public struct Caller: Sendable {
   public static func owner(at address: String) -> Caller { Caller(nil, address: address) }
 
   public var name: String { rights.map { $0.name ?? "" } ?? OperationRight.owner.rawValue }
+
+  public var isRevoked: Bool { rights?.isRevoked == true || session?.hasEnded == true }
 
   /// Distinguishes principals. The name is not enough, since another principal can have it after a revocation.
   var identity: [String] {
@@ -59,7 +69,7 @@ public struct Caller: Sendable {
   }
 
   /// The caller's permission, for the audit.
-  var permissionName: String {
+  public var permissionName: String {
     rights.map { ($0.principal?.permission ?? .none).rawValue } ?? OperationRight.owner.rawValue
   }
 
@@ -78,6 +88,11 @@ public struct Caller: Sendable {
     if let denial = rights?.denial(of: operation, on: resource) {
       throw CommandFailure(denial.reason == .ownersUnknown ? .temporary : .permission, "\(denial)")
     }
+  }
+
+  public func allows(_ route: OperationRoute, topic: String?) -> Bool {
+    // The error is only the reason for the refusal.
+    (try? requireRight(to: route, topic: topic)) != nil
   }
 
   /// Throws the reason if the caller may not use a route.

@@ -89,7 +89,7 @@ public final class JobTable: Sendable {
       {
         return false
       }
-      return (try? caller.requireRight(to: call.route, topic: call.topic)) != nil
+      return caller.allows(call.route, topic: call.topic)
     }
   }
 

@@ -12,6 +12,16 @@ public struct OperationCall<Host: Sendable>: Sendable {
 
   public var caller: Caller { running.origin.caller }
   public var jobs: JobTable { running.jobs }
+  public var origin: RequestOrigin { running.origin }
+
+  /// The reason why the work was cancelled.
+  public var cancellation: CommandFailure? { running.cancellation }
+
+  /// True once the work has read or written lines, so that it cannot begin again.
+  public var hasUsedStream: Bool { running.state.withLock { $0.hasUsedStream } }
+
+  /// Leaves the outcome out of the audit, because the node that does the work records it.
+  public func leaveAuditToLeader() { running.state.withLock { $0.isAuditedByLeader = true } }
 
   /// The position that a read must reflect, from `X-Varve-Position`.
   public var requestedPosition: String? { running.origin.position }
@@ -134,6 +144,8 @@ final class RunningCall: Sendable {
     var position: String?
     var warnings: [String] = []
     var commands = 0
+    var hasUsedStream = false
+    var isAuditedByLeader = false
     /// Covers the lines of a request with an idempotency key, as far as they have been read.
     var lines = SHA256()
     var step: JobStep?
@@ -190,6 +202,7 @@ final class RunningCall: Sendable {
     await mutex.lock()
     defer { mutex.unlock() }
     try checkGoesOn()
+    state.withLock { $0.hasUsedStream = true }
     sink.yield(event)
     guard let reply = await replies.receive() else { throw CancellationError() }
     // A client can delay its lines for as long as it likes.
@@ -213,7 +226,7 @@ final class RunningCall: Sendable {
   }
 
   private func cancelIfRevoked() {
-    guard origin.caller.rights?.isRevoked == true else { return }
+    guard origin.caller.isRevoked else { return }
     cancel(CommandFailure(.permission, "the access of \(origin.caller.name) has been revoked"))
   }
 

@@ -1,0 +1,92 @@
+import CommandLine
+public import HTTP
+public import HTTPServer
+public import Log
+public import Observability
+public import Runtime
+
+/// The console, as the admin port sees it. It responds to the requests for its pages.
+public protocol AdminConsole: HTTPHandler {
+  /// The API uses it too, so that both have one limit on guesses.
+  var tokens: TokenCheck { get }
+
+  /// True if browsers may reach the port under this host name.
+  func isOwn(host: String) -> Bool
+
+  /// The signed-in user behind a request to the API that has no bearer token.
+  func caller(of exchange: inout Exchange) async throws -> Caller?
+}
+
+/// Finds the principals of tokens, and limits the guesses of each address.
+public final class TokenCheck: Sendable {
+  private let time: any TimeSource
+  private let logger: Logger
+  private let signIns = LockedValue(FailureLimit<IPAddress?>(perMinute: 10))
+
+  public init(time: any TimeSource, logger: Logger) {
+    self.time = time
+    self.logger = logger
+  }
+
+  public func caller(
+    with token: String, from address: IPAddress?, rules: @Sendable (_ token: String) async throws -> LogAccess
+  ) async throws -> Caller {
+    // The reason for missing rules may name paths and servers, and the client has not proved anything yet.
+    guard let access = try? await rules(token).onAdminPort else {
+      throw CommandFailure(
+        .temporary, "the node cannot check tokens at present",
+        hint: "`varve status` on its machine shows the reason")
+    }
+    let name = address.map { "\($0)" } ?? "proxy"
+    let rights = try signIns.withLock { signIns in
+      // A valid token is refused as well, or the limit would not slow down guessing.
+      if signIns.isBlocked(address?.clientNetwork, at: time.monotonic) {
+        throw CommandFailure(
+          .temporary, "too many requests from \(name) had an unknown token", hint: "try again in a minute",
+          reason: "too_many_requests")
+      }
+      let rights = access.rights(ofToken: token)
+      if rights == nil { signIns.recordFailure(address?.clientNetwork, at: time.monotonic) }
+      return rights
+    }
+    if let rights { return Caller(rights, address: name) }
+    logger.info("sign-in refused", ["client": .string(name)])
+    throw CommandFailure(.permission, "the token is not known", reason: "unauthenticated")
+  }
+}
+
+extension LogAccess {
+  /// The rules of the admin port. A token must not gain the permission that other ports give to everybody.
+  public var onAdminPort: LogAccess {
+    var access = self
+    access.anonymous = .none
+    access.anonymousProjections = ProjectionGrants()
+    access.servesNodes = false
+    return access
+  }
+}
+
+extension HTTPRequestHead {
+  /// True if a browser says that a page of another origin has caused the request.
+  public var isFromOtherSite: Bool {
+    let isOwnOrigin = fields["origin"].map { $0.hasSuffix("://\(authority ?? "")") } ?? true
+    return !isOwnOrigin || !["same-origin", "none"].contains(fields["sec-fetch-site"] ?? "none")
+  }
+
+  /// The host in lower case; nil for `localhost` and IP addresses.
+  ///
+  /// A website can have its own name resolve to the node's address, and its scripts then read the responses (DNS rebinding).
+  public var hostName: String? {
+    guard let authority = authority?.lowercased() else { return nil }
+    let host =
+      authority.hasPrefix("[") ? authority.dropFirst().prefix { $0 != "]" } : authority.prefix { $0 != ":" }
+    return host == "localhost" || IPAddress(host) != nil ? nil : String(host)
+  }
+}
+
+extension IPAddress {
+  /// One client of IPv6 usually has a whole network of 64 bits.
+  fileprivate var clientNetwork: IPAddress {
+    if case .v6(let high, _, _) = self { .v6(high, 0, scope: 0) } else { self }
+  }
+}

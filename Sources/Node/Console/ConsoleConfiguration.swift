@@ -1,0 +1,59 @@
+import CommandLine
+package import Configuration
+import HTTP
+import Log
+
+/// The permission that a link or a proxy's user gets, on all topics.
+package enum ConsoleRight: String, CaseIterable, Codable, Sendable {
+  case read, append, manage, node
+
+  var permission: LogAccess.Permission { LogAccess.Permission(rawValue: rawValue) ?? .none }
+}
+
+package struct ConsoleConfiguration: ConfigurationSection {
+  package var isEnabled = true
+  package var hasLocalSignIn = true
+  package var hosts: [String] = []
+  package var identityField: String?
+  package var rights: [String: ConsoleRight] = [:]
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key(
+      "enabled", \.isEnabled, .bool,
+      "Serve the console. Without it, the start page only shows the node's health.")
+    section.key(
+      "local_sign_in", \.hasLocalSignIn, .bool,
+      "Sign in browsers that run on this machine as the node's own user. Turn it off if that user also runs a tunnel to the admin port."
+    )
+    section.list(
+      "hosts", \.hosts, of: .string(bytes: 1...253), count: 0...100,
+      "Host names under which browsers reach the console, without ports. IP addresses, localhost and the names in the port's certificate need no entry."
+    )
+    section.key(
+      "identity_field", \.identityField, .string(bytes: 1...100),
+      "Header in which a proxy names the user that it has signed in, such as X-Forwarded-User. It is accepted only from admin.proxies.trusted."
+    )
+    section.map(
+      "rights", \.rights, of: .choice, count: 0...1000,
+      "Rights of the users in identity_field, as in `{anna: manage, '*': read}`; `*` stands for all others.")
+  }
+
+  func check(proxies: ProxyConfiguration) throws {
+    guard let identityField else { return }
+    guard HTTPFieldName(identityField) != nil else {
+      throw CommandFailure(.configuration, "console.identity_field is not the name of a header")
+    }
+    if proxies.trusted.isEmpty || rights.isEmpty {
+      throw CommandFailure(
+        .configuration, "console.identity_field needs admin.proxies.trusted and console.rights",
+        hint: "name the proxy's address in the first, and the users with their rights in the second")
+    }
+  }
+
+  /// Compares bytes, as the issuers of names do.
+  func right(ofUser name: String) -> ConsoleRight? {
+    rights.first { $0.key.utf8.elementsEqual(name.utf8) }?.value ?? rights["*"]
+  }
+}

@@ -1,0 +1,397 @@
+package import AdminGateway
+import CommandLine
+import Core
+import Crypto
+import Glibc
+package import HTTP
+package import HTTPServer
+import Log
+import LogReplication
+import Observability
+package import Runtime
+import TLS
+
+/// The node's side of the console: it signs browsers in, and hands their requests to the pages. docs/guides/console/signing-in.md
+/// has the rules.
+package final class ConsoleGate: AdminConsole {
+  package typealias Pages = @Sendable (ConsoleGate) -> any HTTPHandler
+
+  /// The number of sessions that one principal may begin in a day. They stay in memory for a month.
+  private static let dailySessionsMaximum = 500
+  /// The time for which the kernel's word on a connection is reused.
+  private static let ownerCheckInterval = Duration.seconds(10)
+
+  package let node: OperatedNode
+  package let context: NodeContext
+  package let tokens: TokenCheck
+  let api: AdminAPI
+  let sessions: SessionStore
+  let operations: OperationForwarding
+  private let features: Features
+  private let certificates: TLSServerContext?
+  private let logger: Logger
+  private let makePages: Pages?
+  private let pages = LockedValue<(any HTTPHandler)?>(nil)
+  private let knownKey = LockedValue<ConsoleKey?>(nil)
+  private let loadingKey = AsyncMutex()
+  private let ownerChecks = LockedValue(BoundedCache<SocketAddress, MonotonicInstant>(capacity: 512))
+  /// Keeps other users of the machine from filling the blocking pool with checks.
+  private let checkingOwner = AsyncMutex()
+
+  init(_ node: OperatedNode, _ api: AdminAPI, _ features: Features, certificates: TLSServerContext?) {
+    (self.node, self.api, self.features, self.certificates) = (node, api, features, certificates)
+    context = features.context
+    logger = context.logger("admin")
+    tokens = TokenCheck(time: context.time, logger: logger)
+    sessions = SessionStore(features, logger: logger)
+    operations = OperationForwarding(node, features)
+    makePages = node.configuration.console.isEnabled ? context.provided(Pages.self).first : nil
+  }
+
+  var isEnabled: Bool { makePages != nil }
+  var now: Int64 { context.time.wall.seconds }
+  private var configuration: ConsoleConfiguration { node.configuration.console }
+  private var listener: ListenerStatus? {
+    context.provided(ListenerStatus.self).first { $0.name == AdminFeature.name }
+  }
+
+  /// The address of the start page; nil if the console is off, or has only a Unix socket.
+  package var url: String? {
+    guard isEnabled, var listener, let address = listener.addresses.first(where: { $0.ip != nil }),
+      let port = address.port
+    else { return nil }
+    listener.addresses = [
+      address.isWildcard ? .ip(address.ip == .anyV6 ? .loopbackV6 : .loopbackV4, port: port) : address
+    ]
+    return listener.locations.first
+  }
+
+  /// The key is read at its first use, so a node whose console nobody opens has no such file.
+  func key() async -> ConsoleKey {
+    await loadingKey.lock()
+    defer { loadingKey.unlock() }
+    if let key = knownKey.withLock({ $0 }) { return key }
+    var key = ConsoleKey(SecretBytes(randomCount: ConsoleKey.byteCount))
+    do {
+      key = try await node.loop.runUncancelled { [node] in
+        try await node.blocking { try ConsoleKey(of: node.configuration) }
+      }
+    } catch {
+      logger.warning("console key not available, so sessions end with this process", ["cause": .error(error)])
+    }
+    knownKey.withLock { [key] in $0 = key }
+    return key
+  }
+
+  // MARK: The admin port
+
+  package func respond(to exchange: inout Exchange) async throws(HTTPError) {
+    try requireOwnHost(exchange.request)
+    let handler = pages.withLock { pages in
+      pages = pages ?? makePages?(self)
+      return pages
+    }
+    guard let handler else { preconditionFailure("the port has no console that is off") }
+    try await handler.respond(to: &exchange)
+  }
+
+  package func isOwn(host: String) -> Bool {
+    let names =
+      configuration.hosts.map { $0.lowercased() } + (certificates?.certificates.flatMap(\.names) ?? [])
+    return names.contains(host) || names.contains("*\(host.drop { $0 != "." })")
+  }
+
+  private func requireOwnHost(_ request: HTTPRequestHead) throws(HTTPError) {
+    guard let host = request.hostName, !isOwn(host: host) else { return }
+    throw HTTPError(
+      421, code: "unknown_host",
+      "the console is not known under this name; if it is the node's, add to the configuration: console.hosts: [\(host.prefix(253))]"
+    )
+  }
+
+  package func caller(of exchange: inout Exchange) async throws -> AdminGateway.Caller? {
+    guard let visitor = try await knownVisitor(of: &exchange) else { return nil }
+    try requireOwnHost(exchange.request)
+    if ![.get, .head].contains(exchange.request.method) {
+      try visitor.requireOwnPage(exchange.request, token: nil)
+    }
+    return visitor.caller
+  }
+
+  /// True if the network can overhear the cookie.
+  package func isInsecure(_ exchange: borrowing Exchange) -> Bool {
+    let address = exchange.clientAddress
+    return exchange.scheme != .https && address?.isLoopback == false
+  }
+
+  // MARK: Visitors
+
+  /// The user behind a request for a page; nil if the browser has to sign in.
+  package func visitor(of exchange: inout Exchange) async throws -> Visitor? {
+    if let visitor = try await knownVisitor(of: &exchange) { return visitor }
+    // A page that is still open and refreshes itself must not undo a sign-out.
+    let isNavigation = exchange.request.fields["sec-fetch-mode"] ?? "navigate" == "navigate"
+    guard isNavigation, !exchange.request.isFromOtherSite,
+      await offersLocalSignIn(exchange.request, from: exchange.peer)
+    else { return nil }
+    return try await begin(.local, &exchange)
+  }
+
+  private func knownVisitor(of exchange: inout Exchange) async throws -> Visitor? {
+    if let grant = proxyGrant(exchange.request, from: exchange.peer) {
+      return try await visitor(
+        of: Session(id: grant.actor, grant: grant, address: exchange.clientName, startedAt: now, usedAt: now))
+    }
+    guard exchange.request.fields.contains("cookie") else { return nil }
+    let key = await key()
+    guard let cookie = try HTTPCookies(exchange.request.fields)[key.cookieName],
+      var session = key.verify(cookie, as: Session.self, for: .cookie), session.isOpen(at: now)
+    else { return nil }
+    if session.grant.isBearer {
+      try await requireCurrentSessions()
+    } else {
+      // A browser sends the cookie to all ports of a host, so another user's server may have received it.
+      guard await isStillOwner(exchange.request, from: exchange.peer) else { return nil }
+      // The owner could sign in again anyway, and needs the console most while the log cannot be read.
+      try? await sessions.catchUp()
+    }
+    let due = now - Session.renewalSeconds
+    let isCookieDue = session.usedAt <= due
+    (session.usedAt, session.address) = (now, exchange.clientName)
+    guard let visitor = try await visitor(of: session), !visitor.hasEnded else { return nil }
+    if isCookieDue { try await setCookie(session, &exchange) }
+    if canRecord && sessions[session.id]?.usedAt ?? 0 <= due {
+      sessions.remember(session)
+      node.loop.spawn { [self] in await recordUse(of: visitor.session) }
+    }
+    return visitor
+  }
+
+  private func requireCurrentSessions() async throws {
+    if api.isStarting { throw CommandFailure.nodeIsStarting }
+    do { try await sessions.catchUp() } catch {
+      logger.warning("reading sessions failed", ["cause": .error(error)])
+      throw CommandFailure(
+        .temporary, "the node cannot check sessions, because it cannot read \(SessionStore.topicText)",
+        hint: "`varve status` on its machine shows the reason")
+    }
+  }
+
+  private func visitor(of session: Session) async throws -> Visitor? {
+    guard let caller = try await caller(of: session) else { return nil }
+    return Visitor(
+      caller: caller, csrfToken: await key().code(of: session.id, for: .csrf), session: session, gate: self)
+  }
+
+  /// Returns nil if the principal behind the session has been revoked or changed.
+  func caller(of session: Session) async throws -> AdminGateway.Caller? {
+    let grant = session.grant
+    var entry: PrincipalTable.Entry?
+    if let name = grant.principal {
+      entry = try await principal(named: name)
+      guard let entry, await key().fingerprint(of: entry.principal) == grant.fingerprint else { return nil }
+    }
+    let active = ActiveSession(session: session, store: sessions, principal: entry)
+    if let right = grant.right {
+      var principal = Principal(right.permission, name: grant.actor)
+      (principal.groups, principal.transactionalIDs) = (
+        entry?.principal.groups, entry?.principal.transactionalIDs
+      )
+      if right == .node {
+        principal.projections = ProjectionGrants(["*": .sql])
+        if entry == nil { principal.files = Principal.Files(.manage, user: geteuid(), group: getegid()) }
+      }
+      // It has a table of its own, since the other ports must not know it.
+      let table = PrincipalTable()
+      table.replace(.configuration, with: [principal])
+      entry = table.clients.first
+    }
+    return entry.map { AdminGateway.Caller(rules.rights(of: $0), address: session.address, session: active) }
+  }
+
+  private var rules: LogAccess {
+    if let principals = features.started(AccessFeature.self) { return principals.rules.onAdminPort }
+    var rules = LogAccess().onAdminPort
+    rules.reserved = node.configuration.reservedNames
+    return rules
+  }
+
+  private func principal(named name: String) async throws -> PrincipalTable.Entry? {
+    @Sendable func entry(in rules: LogAccess) -> PrincipalTable.Entry? {
+      rules.principals.clients.first { $0.principal.name == name }
+    }
+    return entry(in: try await features.running(AccessFeature.self).rules { entry(in: $0) != nil })
+  }
+
+  private func proxyGrant(_ request: HTTPRequestHead, from peer: SocketAddress?) -> SessionGrant? {
+    guard let field = configuration.identityField.flatMap({ HTTPFieldName($0) }), isTrustedProxy(peer) else {
+      return nil
+    }
+    // With two values, the proxy has added its own to the client's.
+    let names = request.fields.values(of: field)
+    guard names.count == 1, (1...256).contains(names[0].utf8.count),
+      let right = configuration.right(ofUser: names[0])
+    else { return nil }
+    return SessionGrant(method: .proxy, actor: "proxy:\(names[0])", right: right)
+  }
+
+  private func isTrustedProxy(_ peer: SocketAddress?) -> Bool {
+    guard let ip = peer?.ip else { return false }
+    return node.configuration.admin.proxies.trusted.contains { $0.contains(ip) }
+  }
+
+  // MARK: The node's own user
+
+  /// True if a browser of the node's own user has sent the request. Other programs do not send `Sec-Fetch-Site`, so one that can be
+  /// made to fetch an address is not signed in.
+  package func offersLocalSignIn(_ request: HTTPRequestHead, from peer: SocketAddress?) async -> Bool {
+    guard let peer, request.fields.contains("sec-fetch-site"), isDirect(request, from: peer) else {
+      return false
+    }
+    return await isOwner(peer, excludingServers: true)
+  }
+
+  private func isStillOwner(_ request: HTTPRequestHead, from peer: SocketAddress?) async -> Bool {
+    guard let peer, isDirect(request, from: peer) else { return false }
+    if let checked = ownerChecks.withLock({ $0[peer] }),
+      context.time.monotonic.since(checked) < Self.ownerCheckInterval
+    {
+      return true
+    }
+    return await isOwner(peer, excludingServers: false)
+  }
+
+  private func isDirect(_ request: HTTPRequestHead, from peer: SocketAddress) -> Bool {
+    guard configuration.hasLocalSignIn, peer.ip?.isLoopback == true, !isTrustedProxy(peer) else {
+      return false
+    }
+    let isForwarded = request.fields.pairs.contains { field in
+      let name = field.name.lowercased()
+      return name.hasPrefix("x-forwarded-")
+        || ["forwarded", "via", "x-real-ip", "cf-connecting-ip"].contains(name)
+    }
+    // By default nginx adds none of these and replaces the host, but it speaks HTTP/1.0.
+    return !isForwarded && request.hostName == nil && request.version != .http10
+  }
+
+  private func isOwner(_ peer: SocketAddress, excludingServers: Bool) async -> Bool {
+    await checkingOwner.lock()
+    defer { checkingOwner.unlock() }
+    let listeners = listener?.addresses ?? []
+    // The pool fails only if the request is cancelled, or the node stops.
+    let isOwner = try? await node.blocking {
+      guard let socket = LocalUser.socket(of: peer, connectedTo: listeners) else { return false }
+      return !excludingServers || !LocalUser.isOfServer(socket)
+    }
+    ownerChecks.withLock { $0[peer] = isOwner == true ? context.time.monotonic : nil }
+    return isOwner == true
+  }
+
+  // MARK: Signing in and out
+
+  /// Begins a session for a token, or for the secret of a link.
+  package func signIn(with secret: String, _ exchange: inout Exchange) async throws {
+    if exchange.request.isFromOtherSite { throw CommandFailure.otherSite }
+    if api.isStarting { throw CommandFailure.nodeIsStarting }
+    do {
+      let grant = try await grant(of: secret, from: exchange.clientAddress)
+      try await requireCurrentSessions()
+      _ = try await begin(grant, &exchange)
+    } catch let failure as CommandFailure where failure.reason == "unauthenticated" {
+      let stranger = AdminGateway.Caller(LogAccess().anonymousRights, address: exchange.clientName)
+      await api.record(
+        .refused, of: "console sign-in", subject: "",
+        from: RequestOrigin(stranger, id: exchange.id.description))
+      throw failure
+    }
+  }
+
+  package func signOut(_ visitor: Visitor, _ exchange: inout Exchange) async throws {
+    guard visitor.canSignOut else {
+      throw CommandFailure(.usage, "a proxy has signed you in, so sign out there")
+    }
+    try await setCookie(nil, &exchange)
+    try await sessions.end(visitor.session)
+    await api.record(
+      .succeeded, of: "console sign-out", subject: visitor.sessionID,
+      from: RequestOrigin(visitor.caller, id: exchange.id.description))
+  }
+
+  private func grant(of secret: String, from address: IPAddress?) async throws -> SessionGrant {
+    let key = await key()
+    if let link = key.verify(secret, as: SignInLink.self, for: .link) {
+      guard now <= link.expiresAt else { throw Self.refusal("the link has expired") }
+      return link.grant
+    }
+    let caller = try await tokens.caller(with: secret, from: address) { [features] in
+      try await features.running(AccessFeature.self).rules(for: $0)
+    }
+    return SessionGrant(
+      method: .token, actor: caller.name, principal: caller.name,
+      fingerprint: caller.rights?.principal.map(key.fingerprint))
+  }
+
+  private func begin(_ grant: SessionGrant, _ exchange: inout Exchange) async throws -> Visitor {
+    let session = Session(grant: grant, address: exchange.clientName, startedAt: now, usedAt: now)
+    guard let visitor = try await visitor(of: session) else {
+      throw Self.refusal("the access behind this sign-in has been revoked")
+    }
+    if let name = grant.principal {
+      let recent = sessions.all.count {
+        $0.grant.principal == name && $0.startedAt > session.startedAt - 86_400
+      }
+      guard recent < Self.dailySessionsMaximum else {
+        throw CommandFailure(
+          .temporary, "\(name) has signed in \(recent) times within a day",
+          hint: "programs should send their token to the admin API",
+          reason: "too_many_requests")
+      }
+    }
+    if grant.method == .link {
+      guard try await sessions.save(session) else { throw Self.refusal("the link has been used already") }
+    } else if canRecord {
+      sessions.remember(session)
+      await recordUse(of: session)
+    }
+    try await setCookie(session, &exchange)
+    logger.info(
+      "signed in",
+      ["actor": .string(grant.actor), "session": .string(session.id), "client": .string(session.address)])
+    let maker = grant.method == .link ? grant.principal.map { " of \($0)" } : nil
+    await api.record(
+      .succeeded, of: "console sign-in", subject: "\(session.id) \(grant.method.rawValue)\(maker ?? "")",
+      from: RequestOrigin(visitor.caller, id: exchange.id.description))
+    return visitor
+  }
+
+  private static func refusal(_ message: String) -> CommandFailure {
+    CommandFailure(
+      .permission, message, hint: "`varve console link` makes a new link", reason: "unauthenticated")
+  }
+
+  /// False if a record would keep the browser waiting in vain.
+  private var canRecord: Bool {
+    !api.isStarting && (features.isLeading || features.started(RelayFeature.self)??.otherLeader != nil)
+  }
+
+  private func recordUse(of session: Session) async {
+    // The store logs the error. The cookie is valid without the record, and its next renewal tries again.
+    _ = try? await sessions.save(session)
+  }
+
+  /// - Parameter session: nil deletes the cookie.
+  private func setCookie(_ session: Session?, _ exchange: inout Exchange) async throws {
+    let key = await key()
+    let value = try session.map { try key.sign($0, for: .cookie) } ?? ""
+    let (age, secure) = (
+      session == nil ? 0 : Session.idleSeconds, exchange.scheme == .https ? "; Secure" : ""
+    )
+    exchange.fields.set(
+      "Set-Cookie", "\(key.cookieName)=\(value); Path=/; Max-Age=\(age); HttpOnly; SameSite=Lax\(secure)")
+  }
+}
+
+extension Exchange {
+  /// The client's address for the audit. Only a proxy connects to a Unix socket.
+  fileprivate var clientName: String { clientAddress?.description ?? "proxy" }
+}

@@ -1,0 +1,131 @@
+import AdminGateway
+import CommandLine
+import Core
+package import Crypto
+import Disk
+import JSON
+import Log
+import Runtime
+
+package enum SignInMethod: String, Codable, CaseIterable, Sendable {
+  case local, link, token, proxy
+}
+
+/// The reason why a browser has rights. Each request checks that it still holds.
+package struct SessionGrant: Codable, Equatable, Sendable {
+  let method: SignInMethod
+  /// The name in the audit. That of a link or of a proxy's user has a colon, so no principal can have it.
+  let actor: String
+  /// Nil for a token, which has the rights of its principal.
+  var right: ConsoleRight?
+  /// The principal whose token was entered, or which has made the link.
+  var principal: String?
+  /// Changes with the token or the permission of that principal.
+  var fingerprint: String?
+
+  static let local = SessionGrant(method: .local, actor: OperationRight.owner.rawValue, right: .node)
+
+  /// True if the cookie alone proves the grant. Otherwise the kernel or a proxy vouches for each request.
+  var isBearer: Bool { method == .link || method == .token }
+}
+
+/// A browser's sign-in: the content of its cookie, and of a record in the topic of sessions. Times are seconds since 1970.
+package struct Session: Codable, Equatable, Sendable {
+  static let idleSeconds: Int64 = 12 * 3600
+  static let lifeSeconds: Int64 = 30 * 86_400
+  /// The interval at which the use of a session is noted.
+  static let renewalSeconds: Int64 = 600
+
+  var id = Session.newID()
+  let grant: SessionGrant
+  var address: String
+  let startedAt: Int64
+  var usedAt: Int64
+  var hasEnded = false
+
+  static func newID() -> String { Hex.encode(SecureRandom.bytes(count: 8).readable) }
+
+  func isOpen(at now: Int64) -> Bool {
+    !hasEnded && usedAt > now - Self.idleSeconds && startedAt > now - Self.lifeSeconds
+  }
+}
+
+/// The content of a sign-in link. The grant's actor is unique, and so identifies the link.
+struct SignInLink: Codable {
+  let grant: SessionGrant
+  let expiresAt: Int64
+}
+
+/// The key that signs cookies and links. All nodes of a cluster have the same.
+package struct ConsoleKey: Sendable {
+  static let fileName = "console.key"
+  static let byteCount = 32
+  private static let signedBytesMaximum = 2048
+
+  /// Keeps a signature that was made for one use from being valid for another.
+  package enum Purpose: String {
+    case cookie, link, csrf, principal, name
+  }
+
+  private let secret: SecretBytes
+
+  package init(_ secret: SecretBytes) { self.secret = secret }
+
+  /// Reads the key, and creates it if it is missing. It blocks.
+  init(of configuration: NodeConfiguration) throws {
+    if configuration.isInCluster {
+      secret = try ClusterDirectory(in: configuration.dataPath).sharedKey(for: "console")
+      return
+    }
+    let (files, path) = (LocalFileSystem(), configuration.dataPath / Self.fileName)
+    if try !files.exists(path) {
+      try files.replace(atomically: path, with: SecureRandom.bytes(count: Self.byteCount))
+    }
+    let bytes = try files.contents(of: path, bytesMaximum: Self.byteCount)
+    guard bytes.count == Self.byteCount, [UInt8](bytes).contains(where: { $0 != 0 }) else {
+      throw CommandFailure(.data, "\(path) is damaged; delete it, and restart the node")
+    }
+    secret = SecretBytes(copying: bytes.readable)
+  }
+
+  /// Cookies do not distinguish ports, so two nodes on one host need different names.
+  var cookieName: String { "varve_\(code(of: "", for: .name).prefix(8))" }
+
+  package func code(of text: String, for purpose: Purpose) -> String {
+    HMAC<SHA256>.code(of: ByteBuffer("\(purpose.rawValue) \(text)").readable, key: secret).description
+  }
+
+  func fingerprint(of principal: Principal) -> String {
+    let parts =
+      [principal.digest?.description ?? "", principal.permission.rawValue] + (principal.topics ?? ["*"])
+    return String(code(of: parts.joined(separator: " "), for: .principal).prefix(32))
+  }
+
+  package func sign(_ value: some Encodable, for purpose: Purpose) throws -> String {
+    let text = Base64.url.encode(ByteBuffer(try JSONValue(encoding: value).text()).readable)
+    return "\(text).\(code(of: text, for: purpose))"
+  }
+
+  /// Returns nil unless `sign` has made the text. Nothing is parsed before the signature has been checked.
+  package func verify<Value: Decodable>(_ signed: String, as type: Value.Type, for purpose: Purpose) -> Value?
+  {
+    guard signed.utf8.count <= Self.signedBytesMaximum else { return nil }
+    let text = String(signed.prefix { $0 != "." })
+    guard SecretBytes(utf8: signed) == SecretBytes(utf8: "\(text).\(code(of: text, for: purpose))") else {
+      return nil
+    }
+    // Another release may have signed it. The user then signs in again.
+    guard let json = try? Base64.url.decode(text) else { return nil }
+    return try? JSONValue(parsing: json.readable).decoded(as: type)
+  }
+}
+
+/// The session behind a caller. Its streams end with it.
+struct ActiveSession: CallerSession {
+  let session: Session
+  let store: SessionStore
+  /// The principal of the grant.
+  let principal: PrincipalTable.Entry?
+
+  var hasEnded: Bool { principal?.isRevoked == true || store[session.id]?.hasEnded == true }
+}

@@ -1,0 +1,72 @@
+package import AdminGateway
+import CommandLine
+package import Core
+import Crypto
+package import HTTP
+package import HTTPServer
+package import JSON
+
+/// The signed-in user behind a request to the console.
+package struct Visitor: Sendable {
+  package let caller: AdminGateway.Caller
+  /// Proves that a request comes from a page that this session has loaded.
+  package let csrfToken: String
+  let session: Session
+  let gate: ConsoleGate
+
+  package var name: String { caller.name }
+  package var right: String { caller.permissionName }
+  package var sessionID: String { session.id }
+  /// False for the user of a proxy, who signs out there.
+  package var canSignOut: Bool { session.grant.method != .proxy }
+  package var hasEnded: Bool { caller.isRevoked }
+
+  package func allows(_ route: OperationRoute, topic: String? = nil) -> Bool {
+    caller.allows(route, topic: topic)
+  }
+
+  /// Throws unless a change comes from one of the console's own pages.
+  ///
+  /// - Parameter token: the token in a form; nil for that in the header.
+  package func requireOwnPage(_ exchange: borrowing Exchange, token: String?) throws {
+    try requireOwnPage(exchange.request, token: token)
+  }
+
+  package func requireOwnPage(_ request: HTTPRequestHead, token: String?) throws {
+    if request.isFromOtherSite || !request.fields.contains("origin") { throw CommandFailure.otherSite }
+    guard let token = token ?? request.fields["x-varve-csrf"],
+      SecretBytes(utf8: token) == SecretBytes(utf8: csrfToken)
+    else {
+      throw CommandFailure(
+        .permission, "the request does not have the token of this session",
+        hint: "reload the page, and try again", reason: "cross_site")
+    }
+  }
+
+  /// Runs an operation as the API would. Throws a `Problem`, or the error of `input` or `output`.
+  package func perform(
+    _ operation: AnyNodeOperation, _ request: JSONValue, requestID: String, idempotencyKey: String? = nil,
+    position: String? = nil,
+    input: () async throws -> ByteBuffer? = { nil }, output: (ByteBuffer) async throws -> Void = { _ in }
+  ) async throws -> OperationOutcome {
+    if hasEnded { throw Problem(.sessionHasEnded, requestID: requestID) }
+    guard (1...128).contains(idempotencyKey?.utf8.count ?? 1) else {
+      throw Problem(CommandFailure(.usage, "the key of a form has 1 to 128 bytes"), requestID: requestID)
+    }
+    var origin = RequestOrigin(caller, id: requestID)
+    (origin.idempotencyKey, origin.position) = (idempotencyKey, position)
+    return try await gate.api.perform(
+      gate.operations.bind(operation), request, from: origin, input: input, output: output)
+  }
+}
+
+extension CommandFailure {
+  static let otherSite = CommandFailure(
+    .permission, "the console takes no requests from pages of other sites",
+    hint:
+      "a proxy must pass on the header Host with its port, in nginx with `proxy_set_header Host $http_host`",
+    reason: "cross_site")
+
+  static let sessionHasEnded = CommandFailure(
+    .permission, "the session has ended", hint: "sign in again", reason: "unauthenticated")
+}
