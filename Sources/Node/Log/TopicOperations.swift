@@ -1,6 +1,7 @@
 package import AdminGateway
 import CommandLine
 import Configuration
+import DeclaredProjections
 import HTTP
 import KafkaGateway
 import Log
@@ -80,6 +81,7 @@ package enum TopicOperations {
     let name = try TopicName(request.topic)
     try call.node.requireStopped(toChange: name)
     try call.node.requireNoPublisher(of: name)
+    try await call.node.passOnSources(of: name)
     try await call.node.logWriter().deleteTopic(name)
     return Nothing()
   }
@@ -226,6 +228,17 @@ extension OperatedNode {
           hint: "first remove the table from `@changes` or from projections.changes, or stop the node")
       }
     }
+  }
+
+  /// The rights on everything that was computed from a change topic depend on its sources.
+  fileprivate func passOnSources(of topic: TopicName) async throws {
+    guard topic.text.hasPrefix(TopicName.changesPrefix), DeclaredFeature.isEnabled(in: configuration) else {
+      return
+    }
+    let log = try await log()
+    if log.changeSources(of: topic.text) == nil { return }
+    let history = try await DeclarationHistory(in: log.events)
+    try await history.passOnSources(of: [topic], in: log) { history.sources(of: $0) }
   }
 
   /// Throws if a running node may be using the topic for itself.

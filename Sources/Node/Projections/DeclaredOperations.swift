@@ -276,9 +276,11 @@ package enum DeclaredOperations {
     let plan = try await call.plan(
       declaration, .init(rebuilds: true, acceptsLoss: request.acceptLoss), in: catalogue)
     let built = try await call.carryOut(plan, in: catalogue)
+    let isKept = built.generation == replaced
     return ProjectionAPI.Built(
-      projection: request.projection, done: "rebuilt as generation \(built.generation?.number ?? 0)",
-      offsets: built.state?.tokens.offsets ?? 0, replaced: replaced?.number)
+      projection: request.projection,
+      done: "\(isKept ? "continues" : "rebuilt") as generation \(built.generation?.number ?? 0)",
+      offsets: built.state?.tokens.offsets ?? 0, replaced: isKept ? nil : replaced?.number)
   }
 
   static func skip(_ request: ProjectionAPI.Skip, _ call: NodeCall) async throws -> ProjectionAPI.Skipped {

@@ -37,7 +37,8 @@ public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible
     self.init(
       loss,
       hint:
-        "`varve replay --projection \(projection) --accept-loss` builds tables from the events that remain")
+        "`varve replay --projection \(projection) --accept-loss` continues without them; if that takes new tables, "
+        + "these also lack the events that retention has deleted")
     isLoss = true
   }
 
@@ -65,17 +66,15 @@ public struct Revision: Equatable, Sendable {
       event.sources.allSatisfy({
         (1...PartitionID.partitionsMaximum).contains($0.firstOffsets.count)
           && $0.firstOffsets.allSatisfy { $0 >= 0 }
-          && $0.endOffsets.count == $0.firstOffsets.count
+          && ($0.firstOffsets.count...PartitionID.partitionsMaximum).contains($0.endOffsets.count)
       })
     else { throw DeclaredProjectionError("the stored declaration is malformed") }
     (self.event, self.name) = (event, name)
     topics = try event.sources.map { try TopicName($0.topic) }
     orderTopic = try TopicName("\(TopicName.orderPrefix)\(name).\(event.orderRevision)")
     for (topic, source) in zip(topics, event.sources) {
-      for index in source.firstOffsets.indices {
-        start[PartitionID(topic, index)] = source.firstOffsets[index]
-        acceptedEnds[PartitionID(topic, index)] = source.endOffsets[index]
-      }
+      for (index, offset) in source.firstOffsets.enumerated() { start[PartitionID(topic, index)] = offset }
+      for (index, end) in source.endOffsets.enumerated() { acceptedEnds[PartitionID(topic, index)] = end }
     }
   }
 
@@ -153,6 +152,12 @@ public struct DeclarationHistory: Sendable {
     let names = log.consumers.map(\.name.text).filter { $0.hasPrefix(Self.consumerPrefix) }
       .compactMap { ProjectionName(String($0.dropFirst(Self.consumerPrefix.count))) }
     return Set(names).filter { entries[$0].map { $0.isDropped && $0.lostRecords > 0 } ?? true }
+  }
+
+  /// True if a repair seems to have removed the drop of a projection, since its position is gone.
+  func hasLostDrop(of name: ProjectionName, in log: EventLog) -> Bool {
+    guard let entry = entries[name], !entry.isDropped, entry.lostRecords > 0 else { return false }
+    return !log.consumers.contains { $0.name.text == Self.consumerPrefix + name.text }
   }
 
   /// The number of a projection's next revision, which no lost one can have had.

@@ -1,4 +1,5 @@
 import Core
+import Database
 import Declarations
 import EventFields
 public import Log
@@ -40,14 +41,21 @@ public struct DeclarationPlan: Sendable {
   private var base: Revision?
   /// The sources of that revision that are read from the same offsets as before.
   private var keptSources: [Varve_Declarations_V1_Source] = []
+  /// The gaps that the tables in use are to pass, by their ends.
+  private var passedGaps: Positions = [:]
+  /// A revision that a repair has removed, and that is stored again as it was.
+  private var restored: Revision?
 
   private var descriptorSets: [ByteBuffer] {
     declaration.inputs.contains(where: \.isProtobuf) ? declaration.schemas.descriptorSets : []
   }
 
   /// Blocks the thread while it reads files.
+  ///
+  /// - Parameter lost: the revision of the projection's tables, if the log no longer has it.
   init(
-    _ declaration: Declaration, _ options: Options, running: DeclaredProjection?, _ context: DeclaredContext
+    _ declaration: Declaration, _ options: Options, running: DeclaredProjection?, lost: Revision?,
+    _ context: DeclaredContext
   ) throws {
     let (history, log, name) = (context.history.withLock { $0 }, context.log, declaration.name)
     (self.declaration, self.options, previous) = (declaration, options, history.entries[name])
@@ -66,6 +74,13 @@ public struct DeclarationPlan: Sendable {
     try history.requireNoReader(
       of: try unpublished.map { try ChangeTopic.name(of: $0, in: name) }, from: name)
     if let topic = declaration.errorPolicy.deadLetters { try context.requireWritable(topic) }
+    for view in declaration.schema.relations where view.query != nil {
+      let topic = "\(TopicName.changesPrefix)\(name).\(view.name)"
+      if log.changeSources(of: topic) == nil { continue }
+      throw DeclaredProjectionError(
+        "a right on the view \(view.name) would open \(topic), which has the rows of a table of that name",
+        hint: "choose another name for the view, or delete that topic first")
+    }
     for topic in missingTopics {
       if context.isWrittenByNode(topic) {
         throw DeclaredProjectionError(
@@ -73,12 +88,16 @@ public struct DeclarationPlan: Sendable {
       }
       warnings.append("there is no topic \(topic) yet, so it is created with the default settings")
     }
-    if let previous, !previous.isDropped {
+    if let lost, !options.rebuilds, lost.text.utf8.elementsEqual(declaration.text.utf8) {
+      (action, restored, keptSources) = (.update, lost, lost.event.sources)
+    } else if let previous, !previous.isDropped {
       try compare(with: previous.latest, running, context)
     } else if !options.acceptsLoss, let loss = try lossOfFormerTables(history, log) {
       throw DeclaredProjectionError(
         "new tables would replace those that \(name) had earlier, but \(loss)",
-        hint: "choose another name; or with --accept-loss, new tables are built from the events that remain")
+        hint:
+          "apply the former file unchanged if a repair has removed it, or choose another name; with --accept-loss, new tables are built from the events that remain"
+      )
     }
     let compacted = Set(log.topics.filter(\.settings.cleanup.compacts).map(\.name))
     if action == .rebuild, !declaration.warnings(compactedTopics: compacted).isEmpty {
@@ -117,11 +136,20 @@ public struct DeclarationPlan: Sendable {
     let loss =
       try inUse.flatMap { try Self.loss(of: $0.state, context.log) } ?? Self.loss(of: base, context.log)
     let stop = running?.statuses.compactMap { $0.failure as? DeclaredProjectionError }.first(where: \.isLoss)
+    if options.acceptsLoss, let inUse, inUse.state.revision == base, base.text == declaration.text {
+      passedGaps = try Self.gapsToPass(by: inUse.state, context.log)
+      if !passedGaps.isEmpty {
+        warnings.append(
+          "the log cannot rebuild the tables in use, so they are kept and pass over the lost events")
+        action = .update
+        return
+      }
+    }
     if options.acceptsLoss, let loss = loss ?? stop?.message {
       (action, reason, keptSources) = (.rebuild, loss, [])
       return
     }
-    if !options.rebuilds, latest.text.utf8.elementsEqual(declaration.text.utf8),
+    if !options.rebuilds, running != nil, latest.text.utf8.elementsEqual(declaration.text.utf8),
       latest.event.descriptorSets == descriptorSets,
       latest.event.stopsAtUnknownTypes == context.settings.stopsAtUnknownTypes
     {
@@ -144,6 +172,20 @@ public struct DeclarationPlan: Sendable {
   }
 
   // MARK: Reasons why tables cannot be computed again
+
+  /// The ends of the gaps ahead of tables, if new tables would lack more events than these.
+  private static func gapsToPass(by tables: TablesState, _ log: EventLog) throws -> Positions {
+    let revision = tables.revision
+    guard tables.loss == nil, !log.hasDeleted(from: tables.positions, of: revision),
+      log.hasDeleted(from: revision.start, of: revision) || log.compactsEvents(of: revision)
+    else { return [:] }
+    var ends: Positions = [:]
+    for partition in try revision.partitions(in: log) {
+      let passed = max(tables.positions[partition.id] ?? 0, revision.acceptedEnds[partition.id] ?? 0)
+      ends[partition.id] = try partition.repairedGaps().map(\.upperBound.value).last { $0 > passed }
+    }
+    return ends
+  }
 
   private func lossOfFormerTables(_ history: DeclarationHistory, _ log: EventLog) throws -> String? {
     if history.lostProjections(in: log).contains(declaration.name) {
@@ -197,12 +239,14 @@ public struct DeclarationPlan: Sendable {
 
   /// The event for the log. The topics must exist.
   func revision(by actor: String, _ context: DeclaredContext) throws -> Revision {
+    if let restored { return restored }
     var event = ProjectionDeclared()
     (event.projection, event.text, event.descriptorSets) = (
       declaration.name.text, declaration.text, descriptorSets
     )
     (event.actor, event.timeMs) = (actor, context.time.wall.milliseconds)
     event.stopsAtUnknownTypes = context.settings.stopsAtUnknownTypes
+    event.reservedPrefixes = context.settings.reserved.topicPrefixes
     event.revision = Int32(clamping: context.history.withLock { $0.nextNumber(of: declaration.name) })
     event.sources = try declaration.topics.sorted().map { name in
       if let kept = keptSources.first(where: { $0.topic == name.text }) { return kept }
@@ -216,7 +260,16 @@ public struct DeclarationPlan: Sendable {
     (event.orderRevision, event.buildRevision) = (event.revision, event.revision)
     if let before = base?.event, before.sources == keptSources, event.sources == keptSources {
       event.orderRevision = before.orderRevision
-      if !options.rebuilds { event.buildRevision = before.buildRevision }
+      if !options.rebuilds || !passedGaps.isEmpty { event.buildRevision = before.buildRevision }
+    }
+    for (partition, end) in passedGaps {
+      for index in event.sources.indices where event.sources[index].topic == partition.topic.text {
+        // The partition may have been added later.
+        while event.sources[index].endOffsets.count <= partition.index {
+          event.sources[index].endOffsets.append(0)
+        }
+        event.sources[index].endOffsets[partition.index] = end
+      }
     }
     return try Revision(event)
   }
@@ -235,6 +288,19 @@ extension DeclaredContext {
   func isWrittenByNode(_ topic: TopicName) -> Bool {
     settings.reserved.contains(topic: topic.text) || settings.reserved.internalTopics.contains(topic.text)
       || topic.text.hasPrefix(TopicName.changesPrefix)
+  }
+
+  /// True if the configuration has reserved a topic after a revision was applied, so that its author needed no right on it.
+  func isReserved(_ topic: String, since revision: Revision) -> Bool {
+    settings.reserved.topicPrefixes.contains(where: topic.hasPrefix)
+      && !revision.event.reservedPrefixes.contains(where: topic.hasPrefix)
+  }
+
+  func requireReadableSources(of revision: Revision) throws {
+    guard let topic = revision.topics.first(where: { isReserved($0.text, since: revision) }) else { return }
+    throw DeclaredProjectionError(
+      "the topic \(topic) was reserved for the node after \(revision.name) was declared",
+      hint: "drop \(revision.name); to read the topic, apply its file under a new name")
   }
 
   func requireWritable(_ deadLetters: TopicName) throws {

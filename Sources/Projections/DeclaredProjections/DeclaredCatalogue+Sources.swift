@@ -6,9 +6,7 @@ public import Projections
 extension DeclaredCatalogue {
   /// The topics from which a projection may have rows: in the tables in use, in a build, or in tables that a drop has kept.
   public func sources(of name: ProjectionName) -> [TopicName] {
-    guard let entry = history.entries[name], entry.drop?.deletesTables != true else { return [] }
-    guard let inUse = self[name]?.live?.state.revision else { return entry.revisions.flatMap(\.topics) }
-    return inUse.topics + entry.latest.topics
+    history.sources(of: name, inUse: self[name]?.live?.state.revision)
   }
 
   public func changeTopics(of name: ProjectionName) -> [TopicName] {
@@ -31,8 +29,10 @@ extension DeclaredCatalogue {
         hint: "copy its events to a topic with another name")
     }
     guard let latest = history.entries[name]?.latest else { return }
-    let gained = origins(of: declaration.topics).subtracting(
-      origins(of: latest.topics + (self[name]?.topics ?? [])))
+    let known = origins(of: latest.topics + (self[name]?.topics ?? []))
+    let gained = origins(of: declaration.topics).filter {
+      !known.contains($0) || context.isReserved($0, since: latest)
+    }
     if let topic = gained.sorted().first(where: context.settings.reserved.contains(topic:)) {
       throw DeclaredProjectionError(
         "\(name) cannot begin to read the reserved topic \(topic), because its readers would get that data too",
@@ -49,22 +49,8 @@ extension DeclaredCatalogue {
       hint: "use `@errors skip`; `varve projections rejects` lists the offsets")
   }
 
-  /// Prepares the deletion of change topics: those that were computed from them inherit their sources.
   func passOnSources(of deleted: [TopicName], in name: ProjectionName) async throws {
-    if let reader = history.entries.keys.sorted().first(where: {
-      $0 != name && sources(of: $0).contains(where: deleted.contains)
-    }) {
-      throw DeclaredProjectionError(
-        "\(reader) has tables that were computed from the changes of \(name)",
-        hint: "drop \(reader) with --tables first")
-    }
-    let (log, names) = (context.log, Set(deleted.map(\.text)))
-    let inherited = Set(names.flatMap { log.changeSources(of: $0) ?? [] })
-    for topic in log.topics where !names.isDisjoint(with: topic.settings.changeSources ?? []) {
-      _ = try await log.alterTopic(topic.name) {
-        $0.changeSources = inherited.union($0.changeSources ?? []).subtracting(names).sorted()
-      }
-    }
+    try await history.passOnSources(of: deleted, in: context.log) { $0 == name ? [] : sources(of: $0) }
   }
 
   /// The topics with all from which they were computed.
@@ -74,5 +60,31 @@ extension DeclaredCatalogue {
       if found.insert(topic).inserted { pending += context.log.changeSources(of: topic) ?? [] }
     }
     return found
+  }
+}
+
+extension DeclarationHistory {
+  /// - Parameter inUse: nil if the tables may be those of any revision.
+  public func sources(of name: ProjectionName, inUse: Revision? = nil) -> [TopicName] {
+    guard let entry = entries[name], entry.drop?.deletesTables != true else { return [] }
+    return inUse.map { $0.topics + entry.latest.topics } ?? entry.revisions.flatMap(\.topics)
+  }
+
+  /// Prepares the deletion of change topics: those that were computed from them inherit their sources.
+  public func passOnSources(
+    of deleted: [TopicName], in log: EventLog, sources: (ProjectionName) -> [TopicName]
+  ) async throws {
+    for reader in entries.keys.sorted() {
+      guard let topic = sources(reader).first(where: deleted.contains) else { continue }
+      throw DeclaredProjectionError(
+        "\(reader) has tables that were computed from \(topic)", hint: "drop \(reader) with --tables first")
+    }
+    let names = Set(deleted.map(\.text))
+    let inherited = Set(names.flatMap { log.changeSources(of: $0) ?? [] })
+    for topic in log.topics where !names.isDisjoint(with: topic.settings.changeSources ?? []) {
+      _ = try await log.alterTopic(topic.name) {
+        $0.changeSources = inherited.union($0.changeSources ?? []).subtracting(names).sorted()
+      }
+    }
   }
 }

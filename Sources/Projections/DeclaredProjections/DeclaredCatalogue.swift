@@ -47,12 +47,17 @@ public final class DeclaredCatalogue: TablesCatalogue {
   }
   /// The error that keeps the node from following the declarations.
   public var failure: (any Error)? { state.withLock { $0.failure } }
-  /// A message for each projection whose declaration a repair has removed, by its name.
+  /// A message for each projection whose declaration or drop a repair has removed, by its name.
   public var losses: [String: String] {
-    Dictionary(
-      uniqueKeysWithValues: history.lostProjections(in: context.log).map {
-        ($0.text, "a repair has removed the declaration of \($0); apply its file again")
-      })
+    var messages: [String: String] = [:]
+    for name in history.lostProjections(in: context.log) {
+      messages[name.text] = "a repair has removed the declaration of \(name); apply its file again"
+    }
+    for name in history.entries.keys where self[name] == nil && history.hasLostDrop(of: name, in: context.log)
+    {
+      messages[name.text] = "a repair may have removed the drop of \(name); drop it again, or apply its file"
+    }
+    return messages
   }
   public var all: [any PublishedTables] { projections }
 
@@ -129,7 +134,7 @@ public final class DeclaredCatalogue: TablesCatalogue {
       } else if entry.isDropped {
         // The tables may belong to a later declaration that was lost.
         if entry.lostRecords == 0 { try await clear(entry) }
-      } else {
+      } else if !history.hasLostDrop(of: name, in: context.log) {
         let started = DeclaredProjection(entry, context)
         state.withLock { $0.running[name] = started }
       }
@@ -171,12 +176,35 @@ public final class DeclaredCatalogue: TablesCatalogue {
     -> DeclarationPlan
   {
     try await refresh()
+    let lost = try await lostRevision(of: declaration.name)
     return try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [self] in
       try requireNoNewReservedSource(in: declaration)
       if declaration.errorPolicy.deadLetters != nil {
         try requireNoReservedSource(ofLettersFrom: declaration.topics)
       }
-      return try DeclarationPlan(declaration, options, running: self[declaration.name], context)
+      return try DeclarationPlan(declaration, options, running: self[declaration.name], lost: lost, context)
+    }
+  }
+
+  /// The revision that the tables of a projection have, if a repair has removed it from the log.
+  private func lostRevision(of name: ProjectionName) async throws -> Revision? {
+    let (entry, models) = (history.entries[name], context.models)
+    guard entry?.lostRecords ?? history.lostRecords > 0, self[name]?.live == nil,
+      !context.settings.compiledProjections.contains(name)
+    else { return nil }
+    do {
+      guard let generation = try await models.current(of: name) else { return nil }
+      let store = try await models.openForReading(generation, on: context.loop, allowsLongQueries: false)
+      let revision = try await withCleanup {
+        try await store.read { tables throws(DatabaseError) in
+          try await TablesState.read(from: tables)?.revision
+        }
+      } cleanup: {
+        try await store.close()
+      }
+      return revision?.number ?? 0 > entry?.latest.number ?? 0 ? revision : nil
+    } catch let error where error.showsDamage {
+      return nil
     }
   }
 

@@ -488,6 +488,8 @@ public final class DeclaredProjection: Sendable {
     let (consumer, commit) = (try DeadLetterSender.consumer(of: name), tables.commit)
     let topic = holdsLog ? commit.declaration.errorPolicy.deadLetters : nil
     if let topic {
+      // The configuration or the topic may have changed since the declaration was checked.
+      try context.requireWritable(topic)
       try await DeadLetterSender(projection: name, topic: topic, log: context.log).sendNew(
         of: tables, commitsAlways: commitsAlways)
     }

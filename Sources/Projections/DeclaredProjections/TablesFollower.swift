@@ -63,6 +63,7 @@ final class TablesFollower {
     _ context: DeclaredContext
   ) throws {
     if let loss = state.loss { throw DeclaredProjectionError(loss: loss, in: state.revision.name) }
+    try context.requireReadableSources(of: state.revision)
     (self.store, self.state, self.generation, self.counts, self.context) = (
       store, state, generation, counts, context
     )

@@ -117,6 +117,38 @@ def test_an_event_that_exceeds_a_limit_can_be_skipped(node, name, signature, sel
     ledger.verify()
 
 
+def lose_batches(node, topic, *texts):
+    """Damages the batches that contain one of the texts, and repairs the topic."""
+    for segment in (node.data / f"log/{topic}-0").glob("*.log"):
+        for text in texts:
+            segment.write_bytes(segment.read_bytes().replace(text, b"?" * len(text)))
+    node.run("log", "repair", topic, "--yes")
+
+
+def test_a_repair_neither_costs_tables_that_cannot_be_rebuilt_nor_undoes_a_drop(folder):
+    with new_node(folder).start() as node:
+        gap, vanished, ended = (Ledger(node, name) for name in ("gap", "vanished", "ended"))
+        for name, ledger in {"gap": gap, "vanished": vanished}.items():
+            ledger.pay(1, 2, 3)
+            ledger.apply(sql=ACCOUNTS.replace("@on Paid", "@on *"))
+            ledger.administer(AdminClient.delete_records, TopicPartition(name, 0, 2))
+        ended.apply()
+        node.run("projections", "drop", "ended", "--tables")
+        node.stop()
+        for account in ("damaged", "a"):
+            node.run("log", "append", "gap", input=json.dumps({"id": account, "v": 1}))
+        lose_batches(node, "gap", b"damaged")
+        lose_batches(node, "varve.declarations", b"vanished", b"ProjectionDropped")
+        node.start()
+        gap.stopped("--accept-loss")
+        node.run("replay", "--projection", "gap", "--accept-loss")
+        assert gap.rows()["a"]["n"] == 4
+        vanished.apply(sql=ACCOUNTS.replace("@on Paid", "@on *"))
+        assert vanished.rows()["a"]["n"] == 3
+        ended.stopped("removed the drop")
+        node.run("projections", "drop", "ended")
+
+
 def test_repairs_of_changes_and_declarations(folder):
     with new_node(folder).start() as node:
         vanished, published, revised = (Ledger(node, name) for name in ("vanished", "published", "revised"))
@@ -131,10 +163,7 @@ def test_repairs_of_changes_and_declarations(folder):
             published.rows(count)
         node.stop()
         for topic, texts in {"changes.published.accounts": [b"second"], "varve.declarations": [b"vanished", b"* 7777"]}.items():
-            [segment] = (node.data / f"log/{topic}-0").glob("*.log")
-            for text in texts:
-                segment.write_bytes(segment.read_bytes().replace(text, b"?" * len(text)))
-            node.run("log", "repair", topic, "--yes")
+            lose_batches(node, topic, *texts)
         node.start()
         published.pay(1, producer=Producer(published.kafka))
         rows = published.rows(4)

@@ -140,6 +140,36 @@ def test_changes_stay_closed_when_their_source_is_deleted(node):
     assert_denied(node, "log", "cat", "changes.derived.t")
 
 
+def test_deleting_a_change_topic_as_a_topic_keeps_its_descendants_closed(node):
+    declare(node, "parent", **RESERVED)
+    declare(node, "child", "changes.parent.t")
+    for name in ("child", "parent"):
+        node.run("projections", "drop", name)
+    deletion = ("log", "topic", "delete", "changes.parent.t", "--yes")
+    assert "child has tables" in node.run(*deletion, code=65).stderr
+    node.run("projections", "drop", "child", "--tables")
+    node.run(*deletion)
+    assert_denied(node, "log", "cat", "changes.child.t")
+
+
+def test_a_view_does_not_inherit_the_changes_of_a_table(node):
+    declare(node, "renamed")
+    (node.folder / "renamed.sql").write_text(STAFF.replace("view listed", "view t"))
+    assert "would open changes.renamed.t" in node.run("projections", "apply", "renamed.sql", code=65).stderr
+
+
+def test_a_topic_that_is_reserved_later_is_closed_to_earlier_declarations(folder):
+    with Node(folder).start() as node:
+        declare(node, "reader", "dbz.shop.members")
+        declare(node, "writer", errors="-- @errors topic dbz.shop.orders")
+        node.stop()
+        node.settings["canal.debezium_prefix"] = "dbz"
+        node.start()
+        node.wait_for_lines("projection stopped", cause="dbz.shop.members was reserved")
+        node.wait_for_lines("projection maintenance failed", cause="dbz.shop.orders is reserved")
+        assert "a new name" in declare(node, "reader", "dbz.shop.members", code=65)
+
+
 def test_slow_exports_leave_connections_to_others(folder):
     settings = ports() | SETTINGS | {"projections.http.query_timeout": "1s"}
     with concurrent.futures.ThreadPoolExecutor(6) as pool, Node(folder, settings).start() as node:

@@ -37,6 +37,9 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   /// True if an event of an unknown type stops the projection.
   var stopsAtUnknownTypes: Bool = false
 
+  /// The beginnings of the names of reserved topics at that time, which depend on the configuration.
+  var reservedPrefixes: [String] = []
+
   init() {}
 
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.ProjectionDeclared", [
@@ -50,6 +53,7 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .repeated(8, Varve_Declarations_V1_Source.self, MemoryLayout<Self>.offset(of: \.sources)),
     .repeated(9, .bytes, MemoryLayout<Self>.offset(of: \.descriptorSets)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.stopsAtUnknownTypes)),
+    .repeated(11, .string, MemoryLayout<Self>.offset(of: \.reservedPrefixes)),
   ])
 }
 
