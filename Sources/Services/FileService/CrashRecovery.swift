@@ -1,4 +1,5 @@
 import Chunks
+import Cluster
 import Core
 import Database
 import Disk
@@ -195,14 +196,17 @@ struct CrashRecovery {
     service.chunks.includeInNextSync(location)
     await service.chunks.dropCache(of: location)
     let damage: [ChunkDamage]
-    do { damage = try await self.damage(of: location, in: inode) } catch {
+    let givenUp: Set<DiskNumber>
+    do {
+      damage = try await self.damage(of: location, in: inode)
+      givenUp = try await retiredDisks(among: damage.compactMap(\.disk))
+    } catch {
       service.logger.error(
         "examining a stripe failed", ["inode": .describing(inode), "cause": .error(error)])
       return .unknown
     }
     let id = StripeID(inode: inode, index: stripe.index)
     // Nobody waits for a disk that was given up. That it or an empty one lacks a chunk is no sign of a tear.
-    let givenUp = Set(damage.compactMap(\.disk)).subtracting(service.chunks.disks.map(\.number))
     let gone = damage.filter { !$0.mayBeIntact || $0.disk.map(givenUp.contains) == true }
     let excused = replacedDisks.union(givenUp)
     let hasTornChunk = gone.contains { $0.disk.map { !excused.contains($0) } ?? false }
@@ -217,6 +221,19 @@ struct CrashRecovery {
     if damage.count > stripe.parityChunks { return .unknown }
     if !gone.isEmpty { service.repairs.queue.add(id) }
     return .readable
+  }
+
+  /// The disks that an operator has given up. Any other disk that the chunk store lacks may still have its chunks.
+  private func retiredDisks(among disks: [DiskNumber]) async throws(FileOperationError) -> Set<DiskNumber> {
+    let absent = Set(disks).subtracting(service.chunks.disks.map(\.number))
+    guard !absent.isEmpty, let cluster = service.cluster else { return [] }
+    let all = try await cluster.query { queries throws(DatabaseError) in
+      try await queries.disks(includingRetired: true)
+    }
+    let lineage = DiskLineage(all, numbered: try await service.namespace.numberedDisks())
+    return absent.filter { number in
+      FileDisks.areRetired(all.filter { lineage.number(of: $0) == number.rawValue })
+    }
   }
 
   /// Chunks that are merely on other disks than the log says must not pass for torn: an operator may have swapped two disks, or a

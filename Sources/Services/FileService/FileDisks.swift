@@ -161,8 +161,38 @@ package struct FileDisks {
     try await cluster.read { tables throws(DatabaseError) in try await ClusterQueries(tables).summary() }
   }
 
+  /// The members that the markers of the disks name. Without such a marker, those whose disks the file system has used.
+  private func owners() async throws -> [ClusterNode] {
+    let members = try await cluster.query { queries throws(DatabaseError) in try await queries.nodes() }
+    let disks = try await cluster.query { queries throws(DatabaseError) in
+      try await queries.disks(includingRetired: true)
+    }
+    let lineage = DiskLineage(disks, numbered: try await namespace.numberedDisks())
+    let used = Set(disks.filter { lineage.number(of: $0) != nil }.map(\.node))
+    let users = members.filter { used.contains($0.id) }
+    // With one member there is no need to wait for a disk that hangs.
+    if members.count == 1 && !users.isEmpty { return users }
+    var marked: Set<String> = []
+    for path in configuration.paths.values {
+      // The chunk store reports a marker that cannot be read.
+      let marker = try await readUnlessStalled { try? DiskMarker(at: path, in: LocalFileSystem()) }
+      if let id = marker??.nodeID { marked.insert(id) }
+    }
+    let named = members.filter { marked.contains("\($0.id.uuid)") }
+    return named.isEmpty ? users : named
+  }
+
   private func node() async throws -> NodeID {
     let (name, isNamed) = (configuration.node ?? Self.hostName, configuration.node != nil)
+    let owners = try await owners()
+    if let owner = owners.first(where: { $0.name == name }) { return owner.id }
+    if let owner = owners.first {
+      if !isNamed && owners.count == 1 { return owner.id }
+      // A second node would get new disks, while the stripes refer to those of the first.
+      throw CommandFailure(
+        .configuration, "the disks belong to the node \(owner.name), but this node is named \(name)",
+        hint: "a node cannot be renamed: set files.node to \(owner.name), and run this again")
+    }
     let known = try await cluster.read { tables throws(DatabaseError) -> NodeID? in
       let queries = ClusterQueries(tables)
       if let member = try await queries.member(named: name) { return member }
@@ -179,7 +209,7 @@ package struct FileDisks {
     return id
   }
 
-  private static func areRetired(_ disks: [ClusterDisk]) -> Bool {
+  static func areRetired(_ disks: [ClusterDisk]) -> Bool {
     !disks.isEmpty && disks.allSatisfy { $0.state == .retired }
   }
 

@@ -172,9 +172,15 @@ package struct FileLogCopies {
           hint: "mount all disks; if those that are missing are lost, --force recovers from the chunks alone")
       }
       if !hasCopy || marker.diskID == name { continue }
+      let advice =
+        "if disks are swapped, mount each at its own path; if they were renamed, give them the names that they had"
+      // The marker is plausible if the disk that it names is not at its own path, which may have no marker at all.
+      let isMisplaced = paths[marker.diskID].map {
+        (try? DiskMarker(at: $0, in: files))?.diskID != marker.diskID
+      }
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(path) is the disk \(marker.diskID)",
-        hint: "give the disks the names that they had; if they have them, the marker is damaged: \(renewal)")
+        hint: isMisplaced == true ? advice : "\(advice); only if neither, the marker is damaged: \(renewal)")
     }
     if hasCopy || isForced || formerHolders.isEmpty { return }
     throw CommandFailure(
