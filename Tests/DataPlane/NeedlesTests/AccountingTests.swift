@@ -210,6 +210,10 @@ import Testing
     #expect(await refusal(volume).contains("write and delete needle 2 again"))
     _ = try await volume.write(needle(2, 1))
     _ = try await volume.delete(2)
+    // The files would be the same if needle 3 had been deleted, and the row were damaged.
+    #expect(await refusal(volume).contains("the tombstone of needle 3"))
+    _ = try await volume.delete(3)
+    _ = try await volume.write(needle(3, 20))
     #expect(try await volume.compact()?.copied == 4)
   }
 

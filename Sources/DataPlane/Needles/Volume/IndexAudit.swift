@@ -61,9 +61,9 @@ struct IndexAudit {
             "write and delete needle \(row.id) again if it was meant to be deleted; only if not, \(Self.rebuild)"
           )
         }
-        // If the row has deleted nothing, its own ID is the damaged one.
+        // Either ID may be the damaged one, whatever has happened to the row's needle since.
         if let header, header.size == 0, header.id != row.id,
-          let lost = lostDeletion(of: header.id, at: row.offset, needles), try !hasEarlierWrite(row)
+          let lost = lostDeletion(of: header.id, at: row.offset, needles)
         {
           return lost
         }
@@ -88,14 +88,6 @@ struct IndexAudit {
     return fault(
       "the tombstone of needle \(id) at \(offset) has no row",
       "delete that needle again; if it should exist, read it first and write it back afterwards")
-  }
-
-  private func hasEarlierWrite(_ deletion: IndexEntry) throws(FileError) -> Bool {
-    var rows = IndexIterator(content.index, bytes: indexBytes, width: width)
-    while let row = try rows.next(), row != deletion {
-      if row.id == deletion.id, row.isLive { return true }
-    }
-    return false
   }
 
   /// Finds out whether a live row or its record is damaged.

@@ -108,10 +108,12 @@ struct VolumeCheck {
     if lastValid == nil, candidates.count == Self.candidatesMaximum { return try run() }
 
     var recordsEnd = lastValid.map { end(of: $0) } ?? content.superblock.firstRecordOffset
-    try blank(indexBytes) { rowIndex, row in
-      if row.offset == 0 || row == lastValid { return torn.contains(rowIndex) }
-      return row.offset >= lastValid?.offset ?? 0 || end(of: row) > recordsEnd || torn.contains(rowIndex)
+    let isOutside = { [lastValid, recordsEnd] (row: IndexEntry) -> Bool in
+      if row.offset == 0 || row == lastValid { return false }
+      return row.offset >= lastValid?.offset ?? 0 || end(of: row) > recordsEnd
     }
+    try restoreRows(indexBytes, torn: torn, recordsEnd: recordsEnd, where: isOutside)
+    try blank(indexBytes) { rowIndex, row in isOutside(row) || torn.contains(rowIndex) }
     var rows = ByteBuffer()
     var scan = RecordScan(content.data, version: version, from: recordsEnd, to: dataBytes)
     while let found = try scan.next() {
@@ -124,6 +126,45 @@ struct VolumeCheck {
     try content.index.write(rows, at: indexBytes)
     try content.data.truncate(to: recordsEnd)
     return try VolumeCheck(content, dataBytes: recordsEnd, parts).run()
+  }
+
+  /// Corrects the offset or the size of rows that point outside the data although their record is intact. This
+  /// reads all data, but not after a crash, which leaves such rows only at the end of the index.
+  private func restoreRows(
+    _ indexBytes: Int, torn: [Int], recordsEnd: Int, where isOutside: (IndexEntry) -> Bool
+  ) throws(FileError) {
+    var outside: [(index: Int, row: IndexEntry)] = []
+    var lastInside = 0
+    try forEachRow(indexBytes) { index, row throws(FileError) in
+      if row.offset == 0 || torn.contains(index) { return }
+      if isOutside(row) { outside.append((index, row)) } else { lastInside = index }
+    }
+    outside.removeAll { $0.index > lastInside }
+    if outside.isEmpty { return }
+
+    // The intact records of these needles that no other row refers to.
+    var records: [NeedleID: [IndexEntry]] = [:]
+    for (_, row) in outside { records[row.id] = [] }
+    var scan = RecordScan(
+      content.data, version: version, from: content.superblock.firstRecordOffset, to: recordsEnd)
+    while let found = try scan.next() {
+      if found.isIntact { records[found.row.id]?.append(found.row) }
+    }
+    try forEachRow(indexBytes) { _, row throws(FileError) in
+      if !isOutside(row) { records[row.id]?.removeAll { $0.offset == row.offset } }
+    }
+    for (index, row) in outside {
+      let candidates = records[row.id] ?? []
+      var corrected = row
+      if let record = candidates.first(where: { $0.isLive && $0.offset == row.offset }) {
+        corrected.size = record.size
+      } else if let record = candidates.last(where: { max($0.size, 0) == max(row.size, 0) }) {
+        corrected.offset = record.offset
+      }
+      var bytes = ByteBuffer()
+      corrected.append(to: &bytes, width: parts.offsetWidth)
+      if corrected != row { try content.index.write(bytes, at: index * bytes.count) }
+    }
   }
 
   /// Writes the row's size into the header of its record, if nothing else is wrong with the record. No crash
