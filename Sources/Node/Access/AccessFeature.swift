@@ -55,8 +55,11 @@ package struct AccessFeature: NodeFeature {
     scope.spawn { await principals.follow() }
     try await scope.context.provided(ConsoleGate.self).first?.sessions.start(scope)
     // A follower does not read the owners.
-    scope.health.state = scope.hasLeaderSteps ? .ready : health
-    scope.reportHealth { scope.hasLeaderSteps ? .ready : health }
+    let current: @Sendable () -> HealthState = {
+      max(scope.hasLeaderSteps ? .ready : health, principals.keyHealth)
+    }
+    scope.health.state = current()
+    scope.reportHealth(current)
     for exposure in configuration.exposures(hasTokens: !rules.principals.clients.isEmpty) {
       scope.logger.warning(
         exposure.message, ["address": .describing(exposure.address), "setting": .string(exposure.setting)])

@@ -20,6 +20,7 @@ package final class Principals: Sendable {
   private typealias Loaded = (principals: [StoredPrincipal], end: LogOffset, changes: EventFeed<AccessEvent>?)
 
   static let keyFileName = "access.key"
+  private static let keyAdvice = "restore that file and restart the node, or revoke them and add them again"
   private static let retryInterval = Duration.seconds(1)
   /// The interval at which a node of a cluster looks for the topic, which another node may create.
   private static let topicInterval = Duration.milliseconds(100)
@@ -337,15 +338,27 @@ package final class Principals: Sendable {
     rules.principals.replace(.log, with: rules.principals.all.filter { $0.source == .log && $0.name != name })
   }
 
+  /// Degraded while principals are locked out for lack of their key.
+  var keyHealth: HealthState {
+    let names = locked.withLock { $0 }
+    guard needsKey, let first = names.min() else { return .ready }
+    return .degraded(
+      reason:
+        "the principal \(first) (\(names.count) in all) cannot use SCRAM or files, because \(keyPath) is missing, "
+        + "damaged or replaced: \(Self.keyAdvice)")
+  }
+
+  /// Only a node with its own log serves the ports that need the key.
+  private var needsKey: Bool { features.configuration?.logPlace == .ownLog }
+
   private func warn(ofLocked names: Set<String>) {
     let new = names.subtracting(locked.withLock { exchange(&$0, with: names) })
-    // Only a node with its own log serves the ports that need the key.
-    guard !new.isEmpty, features.configuration?.logPlace == .ownLog else { return }
+    guard !new.isEmpty, needsKey else { return }
     logger.warning(
       "principals cannot use SCRAM or files, because their access key is missing",
       [
         "principals": .string(new.sorted().joined(separator: " ")), "path": .describing(keyPath),
-        "hint": .string("restore that file and restart the node, or revoke them and add them again"),
+        "hint": .string(Self.keyAdvice),
       ])
   }
 
