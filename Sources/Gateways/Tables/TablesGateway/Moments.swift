@@ -60,11 +60,11 @@ final class Moments: Sendable {
   {
     switch end {
     case .time(let time) where time > loop.time.wall.milliseconds:
-      throw TablesError.invalid("_as_of is in the future")
+      throw TablesError.invalid("the moment is in the future")
     case .positions(let positions):
       if let other = positions.keys.first(where: { !projection.topics.contains($0.topic) }) {
         throw TablesError.invalid(
-          "_as_of names the topic \(other.topic), which \(projection.name) does not read")
+          "the moment names the topic \(other.topic), which \(projection.name) does not read")
       }
     default: break
     }

@@ -98,7 +98,10 @@ extension Operation {
   fileprivate func filtering(_ table: Relation) -> Operation {
     var operation = parameter("_select", in: .query, .string(), "Columns, separated by commas.")
       .parameter(
-        "_order", in: .query, .string(), "Columns, separated by commas; `-name` sorts in descending order.")
+        "_order", in: .query, .string(), "Columns, separated by commas; `-name` sorts in descending order."
+      )
+      .parameter(
+        "_since", in: .query, .string(), "A past time, or positions. Only the rows that differ are returned.")
     for column in table.columns {
       for suffix in [column.name.hasPrefix("_") ? ".eq" : "", ".ne", ".lt", ".lte", ".gt", ".gte"] {
         operation = operation.parameter(column.name + suffix, in: .query, .value(column.type))

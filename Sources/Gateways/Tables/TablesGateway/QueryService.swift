@@ -55,6 +55,8 @@ public final class QueryService: Sendable {
 
   /// The number of times that a request is planned, if the schema keeps changing before its query begins.
   private static let attemptsMaximum = 3
+  /// The time after which a page of differences ends even if it is not full.
+  private static let comparisonTime = Duration.seconds(1)
 
   let limits: Limits
   /// The memory of responses and of streams that catch up.
@@ -64,6 +66,7 @@ public final class QueryService: Sendable {
   private let catalogues: [any TablesCatalogue]
   private let directory: FilePath
   private let pool: BlockingPool
+  private let time: any TimeSource
   private let moments: Moments
   private let turns: QueryTurns
   private let statements = LockedValue(BoundedCache<StatementKey, CheckedStatement>(capacity: 512))
@@ -76,6 +79,7 @@ public final class QueryService: Sendable {
     logger: Logger
   ) {
     (self.catalogues, self.limits, self.directory, pool) = (catalogues, limits, directory, loop.pool)
+    time = loop.time
     requests = MemoryBudget(bytesMaximum: limits.requestsMaximum, uncountedBytes: 0)
     exportSpace = MemoryBudget(bytesMaximum: limits.exportBytesMaximum)
     turns = QueryTurns(connections: limits.connections, waitMaximum: limits.queryTimeout)
@@ -146,6 +150,9 @@ public final class QueryService: Sendable {
     async throws -> Rows?
   {
     let tables = try projection(name, for: client)
+    if let since = request.since {
+      return try await differences(request, since: since, of: tables, for: client)
+    }
     if !request.after.isEmpty || request.moment != nil {
       try VisibleProjection(tables, to: client).requireRight(to: request)
     }
@@ -180,7 +187,67 @@ public final class QueryService: Sendable {
       }
       if let rows = try outcome.get() { return rows }
     }
-    throw TablesError(503, "unavailable", "the schema of \(name) is changing", hint: "try again")
+    throw TablesError.schemaIsChanging(name)
+  }
+
+  /// Compares a table with its state at a past moment, until a page is full or the time for one has passed.
+  private func differences(
+    _ request: RowsRequest, since: ReplayEnd, of tables: any PublishedTables, for client: TablesClient
+  ) async throws -> Rows {
+    try VisibleProjection(tables, to: client).requireRight(to: request)
+    let current = try await tables.version(atLeast: request.after, timeout: request.wait)
+    let earlier = try await moments.tables(of: tables, current, asOf: since, wait: request.wait)
+    var later: Moments.Tables?
+    if let end = request.moment {
+      later = try await moments.tables(of: tables, current, asOf: end, wait: request.wait)
+    }
+    let place = MemoryBudget.Reservation(requests, user: client.account)
+    guard place.tryResize(to: 1) else { throw TablesError.busy("too many queries are running") }
+    defer { place.resize(to: 0) }
+    let turn = try await turns.enter(tables.name.text, account: client.account, isExport: false)
+    defer { turns.leave(turn) }
+    let held = MemoryBudget.Reservation(memory, user: client.account)
+    guard held.tryResize(to: 3 * RowDifferences.Run.bytesMaximum) else { throw TablesError.outOfMemory }
+
+    func run(of moment: Moments.Tables?, from cursor: String?) async throws -> (Plan, RowDifferences.Run) {
+      var part = request
+      (part.cursor, part.limit) = (cursor, RowDifferences.Run.rowsMaximum)
+      let build = (moment?.version ?? current).build
+      let plan = try await plan(
+        part, VisibleProjection(tables, schema: moment?.schema, to: client), build: build)
+      return try await read(tables, moment, isBrief: false) { reader, found in
+        guard found.build == build else { throw TablesError.schemaIsChanging(tables.name.text) }
+        var run = RowDifferences.Run()
+        try await reader.stream(plan.statement, plan.values, timeout: self.limits.queryTimeout) {
+          run.append($0)
+        }
+        return (plan, run)
+      }.get()
+    }
+    let deadline = time.monotonic.advanced(by: Self.comparisonTime)
+    var page: RowDifferences?
+    while true {
+      let (oldPlan, old) = try await run(of: earlier, from: page?.next ?? request.cursor)
+      let (plan, new) = try await run(of: later, from: page?.next ?? request.cursor)
+      guard oldPlan.statement.columns == plan.statement.columns, oldPlan.paging == plan.paging else {
+        throw TablesError.invalid(
+          "the table has other columns at the two moments", hint: "name the common ones in _select")
+      }
+      let merged = try await compute { [page] in
+        var merged = try page ?? RowDifferences(request, columns: plan.columns, paging: plan.paging)
+        try merged.merge(old, new)
+        return merged
+      }
+      page = merged
+      if merged.next != nil && !merged.isFull && time.monotonic < deadline { continue }
+      let version = later?.version ?? current
+      let positions = version.positions.map(\.description)
+      let encoder = merged.finished(at: positions)
+      guard held.tryResize(to: encoder.output.count) else { throw TablesError.outOfMemory }
+      return Rows(
+        version: version, positions: positions, count: encoder.count, file: nil, bytes: encoder.output,
+        memory: held)
+    }
   }
 
   /// Runs `body` on a snapshot of the tables in use, or of a moment.

@@ -44,7 +44,7 @@ struct RowEncoder {
   private let paging: Paging
   private var skipped = 0
   private var last: [SQLValue] = []
-  private var next: String?
+  var next: String?
 
   init(_ request: RowsRequest, columns: [Relation.Column], paging: Paging) {
     (self.request, self.columns, self.paging) = (request, columns, paging)
@@ -133,7 +133,7 @@ struct RowEncoder {
 }
 
 extension SQLValue {
-  fileprivate var contentBytes: Int {
+  var contentBytes: Int {
     switch self {
     case .text(let text): text.utf8.count
     case .bytes(let bytes): bytes.count

@@ -21,7 +21,7 @@ public struct RowsRequest: Sendable {
   static let pageRowsMaximum = 10_000
   private static let waitMaximum = Duration.seconds(30)
   private static let options = [
-    "_select", "_order", "_limit", "_cursor", "_after", "_wait", "_as_of", "_format", "_integers",
+    "_select", "_order", "_limit", "_cursor", "_after", "_wait", "_as_of", "_since", "_format", "_integers",
   ]
 
   let source: Source
@@ -29,11 +29,13 @@ public struct RowsRequest: Sendable {
   private(set) var arguments: [Parameter] = []
   private(set) var columns: [String] = []
   private(set) var order: [String] = []
-  private(set) var limit: Int?
-  private(set) var cursor: String?
+  var limit: Int?
+  var cursor: String?
   private(set) var after: [ConsistencyToken] = []
   private(set) var wait = Duration.seconds(2)
   private(set) var moment: ReplayEnd?
+  /// The moment with which the table is compared.
+  private(set) var since: ReplayEnd?
   private(set) var format: RowFormat
   private(set) var quotesIntegers = false
 
@@ -53,6 +55,11 @@ public struct RowsRequest: Sendable {
     case .sql where !arguments.isEmpty: throw .invalid("the parameters of SQL belong in the body")
     case .query, .sql:
       guard columns.isEmpty, order.isEmpty else { throw .invalid("_select and _order apply only to tables") }
+    }
+    if since != nil {
+      guard case .table = source, order.isEmpty, !isExport else {
+        throw .invalid("_since applies only to JSON pages of a table, in the order of its key")
+      }
     }
     if !isExport, let limit, limit > Self.pageRowsMaximum {
       throw .invalid(
@@ -88,20 +95,25 @@ public struct RowsRequest: Sendable {
     case "_integers":
       guard value == "text" || value == "number" else { throw .invalid("_integers must be number or text") }
       quotesIntegers = value == "text"
-    case "_as_of" where value.contains("@"):
-      let positions = try Self.positions(value, name)
-      after += positions
-      moment = .positions(Dictionary(positions.map { ($0.partition, $0.next) }, uniquingKeysWith: max))
-    case "_as_of":
-      guard case .integer(let time)? = try? FieldType.time.value(of: value) else {
-        throw .invalid("_as_of must be a time such as 2026-12-01T00:00Z, or a position such as orders-0@12")
-      }
-      moment = .time(time)
+    case "_as_of": moment = try readMoment(value, name)
+    case "_since": since = try readMoment(value, name)
     case "_caller": throw .invalid("_caller is the name of the token, and cannot be set")
     case "_token":
       throw .invalid("_token applies only to streams of changes", hint: "send Authorization: Bearer TOKEN")
     default: throw .unknown("option", name, among: Self.options, status: 400)
     }
+  }
+
+  private mutating func readMoment(_ text: String, _ name: String) throws(TablesError) -> ReplayEnd {
+    if text.contains("@") {
+      let positions = try Self.positions(text, name)
+      after += positions
+      return .positions(Dictionary(positions.map { ($0.partition, $0.next) }, uniquingKeysWith: max))
+    }
+    guard case .integer(let time)? = try? FieldType.time.value(of: text) else {
+      throw .invalid("\(name) must be a time such as 2026-12-01T00:00Z, or a position such as orders-0@12")
+    }
+    return .time(time)
   }
 
   private static func positions(_ text: String, _ name: String) throws(TablesError) -> [ConsistencyToken] {

@@ -162,7 +162,7 @@ public struct Selection: Sendable {
 /// The way in which a page finds its first row.
 ///
 /// A cursor is a checksum and a JSON array in base64. It needs no signature, because its values are only compared like filters.
-enum Paging: Sendable {
+enum Paging: Equatable, Sendable {
   /// By the values that the previous row has in these columns of the query. A cursor is valid only in the same scope.
   case keyed(columns: [Int], scope: String)
   /// By the number of previous rows, for results without a key.

@@ -60,6 +60,10 @@ public struct TablesError: Error, Sendable {
     TablesError(429, "too_many_requests", message, hint: "try again later")
   }
 
+  static func schemaIsChanging(_ projection: String) -> TablesError {
+    TablesError(503, "unavailable", "the schema of \(projection) is changing", hint: "try again")
+  }
+
   static let outOfMemory = busy("unfinished responses have used up the client's share of memory")
 
   static func tooSlow(_ limit: Duration, scanning tables: [String]) -> TablesError {
