@@ -5,7 +5,10 @@ import Node
 /// The routes and actions of one folder of Pages/. docs/internals/console.md shows how to add one.
 struct Section: Sendable {
   static let all: [Section] = [
-    Assets.section
+    AccessPage.section,
+    AuditPage.section,
+    SignInPage.section,
+    Assets.section,
   ]
 
   let entry: MenuEntry?

@@ -139,11 +139,9 @@ extension HTTPRequestHead {
 }
 
 extension Exchange {
-  private static var formBytesMaximum: Int { 1 << 20 }
-
   /// Reads the fields of a posted form.
-  mutating func form() async throws -> HTTPQuery {
-    try await collect(limit: Self.formBytesMaximum).withReadableBytes { try HTTPQuery($0) }
+  mutating func form(bytesMaximum: Int = 1 << 20) async throws -> HTTPQuery {
+    try await collect(limit: bytesMaximum).withReadableBytes { try HTTPQuery($0) }
   }
 
   /// Sends a page. It is not compressed, because its size could then reveal the session's token (BREACH).

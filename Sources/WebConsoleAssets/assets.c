@@ -17,6 +17,9 @@ static const struct console_asset assets[] = {
   {"dialog.js", (const unsigned char[]){
 #embed "Files/dialog.js" suffix(, 0)
   }},
+  {"sign-in.js", (const unsigned char[]){
+#embed "Files/sign-in.js" suffix(, 0)
+  }},
   {"live.js", (const unsigned char[]){
 #embed "Files/live.js" suffix(, 0)
   }},

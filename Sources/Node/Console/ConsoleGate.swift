@@ -306,7 +306,10 @@ package final class ConsoleGate: AdminConsole {
     }
   }
 
-  package func signOut(_ visitor: Visitor, _ exchange: inout Exchange) async throws {
+  /// - Parameter token: the session's token from the form.
+  package func signOut(_ exchange: inout Exchange, token: String?) async throws {
+    guard let visitor = try await knownVisitor(of: &exchange) else { return }
+    try visitor.requireOwnPage(exchange.request, token: token)
     guard visitor.canSignOut else {
       throw CommandFailure(.usage, "a proxy has signed you in, so sign out there")
     }

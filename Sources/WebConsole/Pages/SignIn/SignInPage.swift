@@ -1,0 +1,77 @@
+import AdminGateway
+import CommandLine
+import HTTP
+import HTTPServer
+import Node
+import Observability
+
+/// The page for those who are not signed in, and signing out.
+enum SignInPage {
+  static let section = Section(
+    nil,
+    routes: [
+      .open(.get, "/sign-in") { gate, exchange in try await show(gate, &exchange, problem: nil) },
+      .open(.post, "/sign-in", signIn), .open(.post, "/sign-out", signOut),
+    ])
+
+  /// Anybody can send this form, and the longest token fits even if all of it is percent-encoded.
+  private static let formBytesMaximum = 16 << 10
+
+  private static func next(_ request: HTTPRequestHead) throws -> Link {
+    try request.queryParameters()["next"].flatMap { Link(target: $0) } ?? Link()
+  }
+
+  private static func show(_ gate: ConsoleGate, _ exchange: inout Exchange, problem: Problem?) async throws {
+    let next = try next(exchange.request)
+    let isOwner = await gate.offersLocalSignIn(exchange.request, from: exchange.peer)
+    var view = View("Sign in", summary: "This is the console of a Varve node.")
+    view.scripts = ["sign-in"]
+    if let problem {
+      view.status = HTTPStatus(problem.status)
+      if problem.status == 429 { exchange.fields.append("Retry-After", "60") }
+      if problem.status == 401 { exchange.fields.append("WWW-Authenticate", "Bearer") }
+    }
+    if isOwner {
+      let button = Markup.button("Continue as the owner", to: next, style: .primary)
+      view.body += """
+        <div class='card stack'><p>This browser runs as the same user as the node, so it needs no token.</p>\
+        \(Markup.buttons([button]))</div>
+        """
+    }
+    var field = Field.secret(
+      "token", "Token or sign-in link", help: "A token from `varve access add` or `access.tokens`.")
+    field.isRequired = true
+    view.body += """
+      <form id='sign-in' class='card stack' method='post' action='\(Link("sign-in").with("next", next.target))'>\
+      \(field.markup(nil, form: "sign-in", error: problem?.failure.description))\
+      <div class='row'><button class='button \(isOwner ? "" : "primary")'>Sign in</button></div></form>
+      """
+    if !isOwner {
+      view.body += """
+        <div class='card stack'><p>If you have no token, run this on the node's machine and open the link that it prints:</p>\
+        \(Markup.block("varve console link"))</div>
+        """
+    }
+    try await exchange.respond(view, gate, visitor: nil)
+  }
+
+  private static func signIn(_ gate: ConsoleGate, _ exchange: inout Exchange) async throws {
+    let next = try next(exchange.request)
+    let text = try await exchange.form(bytesMaximum: formBytesMaximum)["token"] ?? ""
+    // Without script, the whole link is pasted.
+    let parts = text.split(separator: "#" as Character, maxSplits: 1)
+    let isLink = parts.count == 2 && parts[0].hasSuffix("sign-in")
+    do {
+      try await gate.signIn(with: isLink ? String(parts[1]) : text, &exchange)
+    } catch let failure as CommandFailure {
+      return try await show(gate, &exchange, problem: Problem(failure, requestID: exchange.id.description))
+    }
+    throw Redirect(next)
+  }
+
+  private static func signOut(_ gate: ConsoleGate, _ exchange: inout Exchange) async throws {
+    let token = try await exchange.form(bytesMaximum: formBytesMaximum)["csrf"]
+    try await gate.signOut(&exchange, token: token)
+    throw Redirect(Link("sign-in"), message: "You are signed out.")
+  }
+}
