@@ -48,7 +48,9 @@ package struct WebConsole: HTTPHandler {
     } catch {
       guard error.status == 404, exchange.status == nil else { throw error }
       var view = View("No such page", summary: "The console has no page at this address.")
-      view.body = .buttons([.button("Go to the overview", to: Link(), style: .primary)])
+      view.body = .buttons([
+        .button("Go to the overview", to: Link(), style: .primary), .button("Health", to: Link("healthz")),
+      ])
       view.status = 404
       try await exchange.respond(view, gate, visitor: nil)
     }

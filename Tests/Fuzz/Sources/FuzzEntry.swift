@@ -42,6 +42,7 @@ let allTargets: [FuzzTarget] = [
   fileUserFuzz,
   filesHTTPFieldsFuzz,
   forwardedMessageFuzz,
+  signInFuzz,
   hexFuzz,
   http1ChunkedFuzz,
   http1RequestFuzz,
