@@ -378,8 +378,9 @@ let programs: [Target] = [
   library(
     "WebConsole", .off,
     [
-      "AdminGateway", "CommandLine", "Core", "Crypto", "HTTP", "HTTPServer", "JSON", "Log", "Node",
-      "Observability", "Runtime", "WebConsoleAssets",
+      "AdminGateway", "CommandLine", "Configuration", "Core", "Crypto", "HTTP", "HTTPServer", "JSON",
+      "KafkaGateway", "Log", "Node",
+      "Observability", "RecordStreams", "Runtime", "WebConsoleAssets",
     ]),
   library(
     "Commands", .off,
@@ -575,7 +576,8 @@ let suites: [Target] = [
     "VarveTests", in: "Program",
     [
       "CommandLine", "Commands", "Configuration", "Core", "Disk", "DomainTestKit", "HTTP", "Identity", "Log",
-      "Node", "Observability", "Projections", "Runtime", "Sync", "SyncGateway", "TestKit", "WebConsole",
+      "Node", "Observability", "Projections", "RecordStreams", "Runtime", "Sync", "SyncGateway", "TestKit",
+      "WebConsole",
     ]),
   tests(
     "VolumeGatewayTests", in: "Gateways",
@@ -666,7 +668,8 @@ let suites: [Target] = [
     "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
     "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture", "Namespace",
     "Needles", "Node", "Observability",
-    "Projections", "Protobuf", "Publishing", "Redis", "Runtime", "S3", "SimulatedDisk", "SQLSubset", "Sync",
+    "Projections", "Protobuf", "Publishing", "RecordStreams", "Redis", "Runtime", "S3", "SimulatedDisk",
+    "SQLSubset", "Sync",
     "SyncGateway", "SyncProtocol", "TablesGateway", "TestKit", "TLS", "VolumeGateway", "WebConsole",
     "WebSocket", "XML",
   ]),

@@ -8,6 +8,8 @@ struct Section: Sendable {
     AccessPage.section,
     AuditPage.section,
     SignInPage.section,
+    TopicsPage.section,
+    ConsumersPage.section,
     Assets.section,
   ]
 

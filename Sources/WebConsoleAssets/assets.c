@@ -23,6 +23,12 @@ static const struct console_asset assets[] = {
   {"live.js", (const unsigned char[]){
 #embed "Files/live.js" suffix(, 0)
   }},
+  {"records.css", (const unsigned char[]){
+#embed "Files/records.css" suffix(, 0)
+  }},
+  {"tail.js", (const unsigned char[]){
+#embed "Files/tail.js" suffix(, 0)
+  }},
   {0, 0},
 };
 

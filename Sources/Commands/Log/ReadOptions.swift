@@ -19,6 +19,7 @@ struct ReadOptions: ArgumentGroup {
   var keyPrefix: String?
   var headers: [HeaderField] = []
   var event: EventTypeName?
+  var search: RecordQuery?
   var isJSON = false
   var isValueOnly = false
   var isRaw = false
@@ -38,6 +39,8 @@ struct ReadOptions: ArgumentGroup {
     arguments.option(
       "event", short: "e", \.event, .eventType,
       "Print only events of this type, such as varve.log.TopicSet.v1.")
+    arguments.option(
+      "search", \.search, .search, "Print only records that match a search, as in the console.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per record.")
     arguments.flag("value-only", \.isValueOnly, "Print only the values, one per line, without tombstones.")
     arguments.flag("raw", \.isRaw, "Print the bytes of the values without separators.")
@@ -55,7 +58,7 @@ struct ReadOptions: ArgumentGroup {
   private static let descriptorBytesMaximum = 64 << 20
 
   func output(_ console: Console) throws -> RecordOutput {
-    RecordOutput(console, formatter: try formatter(), filter: filter, limit: limit)
+    RecordOutput(console, formatter: try formatter(), filter: filter, query: search, limit: limit)
   }
 
   private func formatter() throws -> RecordFormatter {
@@ -100,6 +103,19 @@ extension ValueFormat where Value == EventTypeName {
         }
       },
       write: \.description)
+  }
+}
+
+extension ValueFormat where Value == RecordQuery {
+  static var search: ValueFormat {
+    ValueFormat(
+      name: "search", accepted: "words and terms such as key:anna or total>10", placeholder: "TERMS",
+      read: { text throws(ValueFormatError) in
+        do throws(RecordQuery.Mistake) { return try RecordQuery(parsing: text) } catch {
+          throw .malformed("has a mistake \(error)")
+        }
+      },
+      write: \.text)
   }
 }
 

@@ -238,6 +238,8 @@ package enum LogAPI {
     /// Without `from`, the number of offsets before the end of each partition to begin at.
     package var last: Int?
     package var limit: Int?
+    /// A search that the records must match.
+    package var filter: String?
     package var follow = false
     /// Shows events as the bytes that are stored.
     package var undecoded = false

@@ -8,7 +8,10 @@ import Runtime
 /// partitions.
 package struct LogFeature: NodeFeature {
   package static let name = "log"
-  package static var operations: [AnyNodeOperation] { TopicOperations.all + RecordOperations.all }
+  package static var operations: [AnyNodeOperation] {
+    TopicOperations.all + RecordOperations.all + SearchOperations.all + UsageOperations.all
+      + ConsumerOperations.all
+  }
 
   private var configuration: EventLog.Configuration
   private let topics: [TopicName: TopicChange]

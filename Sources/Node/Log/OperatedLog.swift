@@ -50,9 +50,11 @@ extension OperatedNode {
   /// Returns the topics and consumers. Without a running node that takes no lock.
   func logCatalog() async throws -> any LogCatalog {
     if case .remote(let log) = separateLog { return log }
-    guard let serving else { return try segmentFiles() }
-    return LocalLog(log: try await segments(), broker: serving.started(KafkaFeature.self) ?? nil)
+    if serving == nil { return try segmentFiles() }
+    return LocalLog(log: try await segments(), broker: broker)
   }
+
+  var broker: KafkaBroker? { serving?.started(KafkaFeature.self) ?? nil }
 
   /// Returns the files of one or all partitions of a topic, or without a topic those of the whole log.
   func inspectors(of topic: String?, partition: Int?) async throws -> [PartitionInspector] {

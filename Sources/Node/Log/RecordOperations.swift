@@ -3,6 +3,7 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import EventFields
 import HTTP
 import JSON
 import Log
@@ -25,21 +26,7 @@ package enum RecordOperations {
     example: LogAPI.Append(topic: "jobs"), kind: .readsLines, audit: .never, bodyBytesMaximum: 64 << 20
   ) { request, call in
     let name = try TopicName(request.topic)
-    if case .remote = call.node.separateLog {
-      // The other node checks this itself.
-    } else if call.node.configuration.reservedNames.isWrittenByNode(name) {
-      throw CommandFailure(
-        .usage, "only the node writes the topic \(name): a record that is not one of its events would stop it"
-      )
-    }
-    let log = try await call.node.logWriter()
-    if call.node.startedLog?.changeSources(of: name.text) != nil {
-      throw CommandFailure(.usage, "only the node writes the topic \(name), which has the changes of a table")
-    }
-    let partitions = try await log.partitionCount(of: name)
-    if let index = request.partition, !(0..<partitions).contains(index) {
-      throw LogError.unknownPartition(try PartitionID(name, requested: index))
-    }
+    let (log, partitions) = try await writer(of: name, partition: request.partition, call)
     let memory = call.reserveMemory()
     defer { memory.release() }
     let records = try await records(of: call, in: memory)
@@ -59,6 +46,28 @@ package enum RecordOperations {
         .init(partition: index, firstOffset: receipt.first.value, nextOffset: receipt.next.value))
     }
     return appended
+  }
+
+  /// Returns the log and the number of the topic's partitions. Throws if clients may not append to it.
+  static func writer(of name: TopicName, partition: Int?, _ call: NodeCall) async throws -> (
+    any LogWriter, Int
+  ) {
+    if case .remote = call.node.separateLog {
+      // The other node checks this itself.
+    } else if call.node.configuration.reservedNames.isWrittenByNode(name) {
+      throw CommandFailure(
+        .usage, "only the node writes the topic \(name): a record that is not one of its events would stop it"
+      )
+    }
+    let log = try await call.node.logWriter()
+    if call.node.startedLog?.changeSources(of: name.text) != nil {
+      throw CommandFailure(.usage, "only the node writes the topic \(name), which has the changes of a table")
+    }
+    let partitions = try await log.partitionCount(of: name)
+    if let index = partition, !(0..<partitions).contains(index) {
+      throw LogError.unknownPartition(try PartitionID(name, requested: index))
+    }
+    return (log, partitions)
   }
 
   private static func records(of call: NodeCall, in memory: RequestMemory) async throws -> [Record] {
@@ -99,6 +108,11 @@ package enum RecordOperations {
       let ranges = try await ranges(
         of: partitions, from: request.from, to: request.to, last: request.last, follows: request.follow, call)
       lines = RecordLines(ranges, decodes: !request.undecoded, limit: request.limit ?? .max)
+      if let filter = request.filter {
+        lines.search = try await call.node.blocking { [node = call.node] in
+          (try RecordQuery(filter: filter), try node.configuration.projections.eventSchemas().payloads)
+        }
+      }
       try await write(&lines, of: request.topic, to: call)
     }
     // A follower that waits for new records holds none, and so needs no place meanwhile.
@@ -169,6 +183,7 @@ package enum RecordOperations {
     let shared = LockedValue(lines)
     lines = RecordLines([], decodes: false)
     while let block = try await call.node.blocking({ try shared.withLock { try $0.next() } }) {
+      try Task.checkCancellation()
       // A change topic closes to a reader when its projection gains a source that the reader may not read.
       try call.caller.require(.read, on: .topic(topic))
       try await call.write(block)

@@ -242,6 +242,27 @@ extension TopicChange {
     return visitor.texts
   }
 
+  package var textsByKey: [String: String] {
+    Dictionary(uniqueKeysWithValues: texts.map { ($0.key, $0.text) })
+  }
+
+  /// All settings, with their meanings and the values that they accept.
+  package static var descriptions: [(key: String, meaning: String, accepted: String)] {
+    struct Visitor: TopicSettingVisitor {
+      var descriptions: [(key: String, meaning: String, accepted: String)] = []
+
+      mutating func visit<Value: Sendable>(
+        _ name: String, _ field: FieldPath<TopicChange, Value?>, _ format: ValueFormat<Value>,
+        _ meaning: String
+      ) {
+        descriptions.append((name, meaning, format.accepted))
+      }
+    }
+    var visitor = Visitor()
+    visit(&visitor)
+    return visitor.descriptions
+  }
+
   /// Parses the result of `texts`; unknown keys are ignored.
   package init(texts: [String: String]) throws(ValueFormatError) {
     struct Visitor: TopicSettingVisitor {

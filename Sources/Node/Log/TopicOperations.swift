@@ -168,7 +168,7 @@ package enum TopicOperations {
   }
 
   /// Throws if a position decides what the node does next. That of a bridge only holds back retention.
-  private static func requireForeign(_ consumer: ConsumerName) throws {
+  static func requireForeign(_ consumer: ConsumerName) throws {
     let consequence: String
     if consumer.text.hasPrefix("snapshot.") {
       consequence = "retention may delete the events that follow its snapshot"
@@ -184,9 +184,12 @@ package enum TopicOperations {
       hint: "if the service that it belongs to is off for good, add --force")
   }
 
-  /// The consumers that the caller may see.
   private static func consumers(_ call: NodeCall) async throws -> [LogAPI.Consumer] {
-    let visible = try await call.node.logCatalog().consumerStates().filter { state in
+    try await visibleConsumers(call).map(LogAPI.Consumer.init)
+  }
+
+  static func visibleConsumers(_ call: NodeCall) async throws -> [ConsumerState] {
+    try await call.node.logCatalog().consumerStates().filter { state in
       let topic = state.partition?.topic.text
       guard state.kind == ConsumerState.groupKind else {
         return call.caller.allows(.describe, on: .position(consumer: state.name, topic: topic ?? ""))
@@ -194,7 +197,6 @@ package enum TopicOperations {
       return call.caller.allows(.describe, on: .group(state.name))
         && topic.map { call.caller.allows(.describe, on: .topic($0)) } ?? true
     }
-    return visible.map(LogAPI.Consumer.init)
   }
 }
 

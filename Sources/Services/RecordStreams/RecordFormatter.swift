@@ -83,7 +83,8 @@ package enum RecordCSV {
   package static let heading = "partition,offset,time,key,value,headers\r\n"
   /// The lines come from the log, whose limits bound them.
   private static let limits = JSONLimits(
-    documentBytesMaximum: .max, depthMaximum: 256, stringBytesMaximum: .max, valuesMaximum: .max)
+    documentBytesMaximum: .max, depthMaximum: JSONLimits.deepestPossible, stringBytesMaximum: .max,
+    valuesMaximum: .max)
 
   package static func rows(of lines: ByteBuffer) throws -> ByteBuffer {
     var (lines, rows) = (lines, ByteBuffer())

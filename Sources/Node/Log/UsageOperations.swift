@@ -1,0 +1,197 @@
+package import AdminGateway
+import CommandLine
+import Configuration
+import Core
+import HTTP
+import JSON
+import Log
+import Runtime
+
+/// The operations that report the size, activity and state of topics.
+package enum UsageOperations {
+  static let all: [AnyNodeOperation] = [topics, partitions, expiry]
+
+  package struct TopicUsage: Codable, Sendable {
+    package let topic: String
+    /// True if only the node appends to it.
+    package let isSystem: Bool
+    package let partitions: Int
+    /// Counts offsets, of which compaction and transactions leave some without a record.
+    package let records: Int
+    package let bytes: Int
+    /// Over the last minute, by the timestamps of the records.
+    package let recordsPerSecond: Double
+    package let newestTimestamp: Int64?
+    /// The number of partitions that have a problem.
+    package let problems: Int
+    package let settings: [String: String]
+
+    fileprivate init(_ topic: [Partition], _ reserved: ReservedNames) {
+      let usage = topic.map(PartitionUsage.init)
+      (self.topic, isSystem) = (topic[0].id.topic.text, reserved.isSystem(topic[0].id.topic))
+      (partitions, records, bytes) = (topic.count, topic.records, topic.bytes)
+      recordsPerSecond = usage.reduce(0) { $0 + $1.recordsPerSecond }
+      newestTimestamp = usage.compactMap(\.newestTimestamp).max()
+      problems = usage.count { $0.problem != nil }
+      settings = TopicChange(topic[0].settings).textsByKey
+    }
+  }
+
+  package struct PartitionUsage: Codable, Sendable {
+    package let partition: Int
+    package let firstOffset, endOffset: Int64
+    package let segments, bytes: Int
+    /// The records that have been accepted, but are not durable yet.
+    package let queued: Int64
+    package let leaderEpoch: Int32?
+    package private(set) var recordsPerSecond = 0.0
+    package private(set) var newestTimestamp: Int64?
+    /// `open`, `damaged`, `stopped` or `read-only`.
+    package private(set) var state = "open"
+    package fileprivate(set) var problem: String?
+
+    fileprivate init(_ stored: Partition) {
+      let extent = stored.extent()
+      (partition, firstOffset, endOffset) = (stored.id.index, extent.first.value, extent.end.value)
+      (segments, bytes, leaderEpoch) = (stored.segmentCount, stored.storedBytes, stored.leaderEpoch)
+      queued = max(0, stored.nextOffset.value - endOffset)
+      do {
+        if extent.count > 0 { newestTimestamp = try stored.newestTimestamp() }
+        if let newestTimestamp, newestTimestamp > SystemTime().wall.milliseconds - 60_000 {
+          recordsPerSecond =
+            Double(max(0, endOffset - (try stored.nearestOffset(to: .ago(.seconds(60)))))) / 60
+        }
+      } catch {
+        problem = "\(error)"
+      }
+      switch stored.status {
+      case .open: break
+      case .stopped(let error): (state, problem) = ("stopped", error.description)
+      case .readOnly(let error): (state, problem) = ("read-only", error.description)
+      }
+      if let damage = stored.damage { (state, problem) = ("damaged", damage.description) }
+    }
+  }
+
+  /// A page of a list that can be limited to one topic.
+  package struct Request: PageRequest {
+    let topic: String?
+    package var limit: Int?
+    package var cursor, filter, order: String?
+
+    package init(topic: String? = nil) { self.topic = topic }
+  }
+
+  package static let topics = NodeOperation(
+    "log topic usage", .get, "/log/usage", right: .describe, scope: .checkedByWork,
+    "List the topics with their sizes and rates.", example: Request()
+  ) { request, call in
+    if let topic = request.topic { try call.caller.require(.describe, on: .topic(topic)) }
+    let (log, reserved) = (try await call.node.segments(), call.node.configuration.reservedNames)
+    return try await call.node.blocking { [caller = call.caller] in
+      let all =
+        try request.topic.map { [try log.partitions(of: $0)] } ?? log.unsortedTopics.map { $0.partitions } + [
+          [log.topicList]
+        ]
+      let visible = all.filter { caller.allows(.describe, on: .topic($0[0].id.topic.text)) }
+      // The topics of users come first.
+      return try Page(of: visible, request) { topic in
+        (reserved.isSystem(topic[0].id.topic) ? "~" : "") + topic[0].id.topic.text
+      } member: { topic, name in
+        switch name {
+        case "topic": .string(topic[0].id.topic.text)
+        case "bytes": .integer(topic.bytes)
+        case "records": .integer(topic.records)
+        case "partitions": .integer(topic.count)
+        case "is_system": .bool(reserved.isSystem(topic[0].id.topic))
+        default: nil
+        }
+      } item: {
+        TopicUsage($0, reserved)
+      }
+    }
+  }
+
+  package static let partitions = NodeOperation(
+    "log topic partitions", .get, "/topics/{topic}/partitions", right: .describe,
+    "List the partitions of a topic with their sizes and states.", example: Request(topic: "jobs")
+  ) { request, call in
+    let log = try await call.node.segments()
+    let partitions = try log.partitions(of: request.topic ?? "")
+    return try await call.node.blocking {
+      try Page(of: partitions, request, sortedBy: { "\(1_000_000 + $0.id.index)" }, member: { _, _ in nil }) {
+        var usage = PartitionUsage($0)
+        // The right to describe a topic does not cover the paths of the node's machine.
+        usage.problem = usage.problem?.replacing("\(log.path)/", with: "")
+        return usage
+      }
+    }
+  }
+
+  // MARK: Retention
+
+  package struct ExpiryRequest: Codable, Sendable {
+    let topic: String
+    /// Values to assume instead of the topic's settings.
+    package var cleanup, retentionAge, retentionBytes: String?
+
+    package init(topic: String) { self.topic = topic }
+  }
+
+  package struct Expiry: Codable, Sendable {
+    package var records = 0
+    package var bytes = 0
+    /// Further bytes that have expired, but that consumers have not processed.
+    package var bytesHeldBack = 0
+  }
+
+  package static let expiry = NodeOperation(
+    "log retention preview", .get, "/topics/{topic}/retention", right: .describe,
+    "Count what retention would delete now, with the topic's settings or with others.",
+    example: ExpiryRequest(topic: "jobs")
+  ) { request, call in
+    let texts = [
+      "cleanup": request.cleanup, "retention_age": request.retentionAge,
+      "retention_bytes": request.retentionBytes,
+    ]
+    let change: TopicChange
+    do throws(ValueFormatError) { change = try TopicChange(texts: texts.compactMapValues { $0 }) } catch {
+      throw CommandFailure(.usage, "a setting \(error.phrase)")
+    }
+    let log = try await call.node.segments()
+    return try await call.node.blocking {
+      let lowest = Dictionary(log.consumers.map { ($0.partition, $0.position.value) }, uniquingKeysWith: min)
+      var expiry = Expiry()
+      for partition in try log.partitions(of: request.topic) {
+        var (settings, first) = (partition.settings, partition.extent().first.value)
+        change.apply(to: &settings)
+        for segment in try partition.expiredSegments(under: settings) where segment.end > first {
+          if segment.end > lowest[partition.id] ?? .max {
+            expiry.bytesHeldBack += segment.bytes
+          } else {
+            expiry.records = expiry.records.addingOffsets(Int(segment.end - first))
+            expiry.bytes += segment.bytes
+            first = segment.end
+          }
+        }
+      }
+      return expiry
+    }
+  }
+}
+
+extension [Partition] {
+  fileprivate var records: Int {
+    count == 1 ? self[0].extent().count : reduce(0) { $0.addingOffsets($1.extent().count) }
+  }
+  fileprivate var bytes: Int { count == 1 ? self[0].storedBytes : reduce(0) { $0 + $1.storedBytes } }
+}
+
+extension Int {
+  /// Adds two numbers of offsets. Gaps can make each as large as an offset, so the sum saturates.
+  func addingOffsets(_ other: Int) -> Int { Swift.min(self, .max - other) + other }
+}
+
+extension ReservedNames {
+  fileprivate func isSystem(_ topic: TopicName) -> Bool { topic.isInternal || isWrittenByNode(topic) }
+}
