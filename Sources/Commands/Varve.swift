@@ -63,6 +63,7 @@ package enum Varve {
       AccessCommands.node,
       ConsoleCommands.node,
       JobCommands.node,
+      ScrubCommands.node,
       .command(AuditCommand.self),
       .group(
         "config", "Show the configuration and its keys.",

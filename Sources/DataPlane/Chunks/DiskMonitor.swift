@@ -115,9 +115,9 @@ public struct DiskInfo: Hashable, Sendable {
 
   var usableInodes: UInt64? { availableInodes.map { $0 - min($0, Self.reservedInodes) } }
 
-  func usableBytes(of bytes: UInt64) -> UInt64 { bytes - min(bytes, configuration.minFreeBytes) }
+  public func usableBytes(of bytes: UInt64) -> UInt64 { bytes - min(bytes, configuration.minFreeBytes) }
 
-  func sharesFileSystem(with other: DiskInfo) -> Bool {
+  public func sharesFileSystem(with other: DiskInfo) -> Bool {
     number == other.number || device != nil && device == other.device && node == other.node
   }
 

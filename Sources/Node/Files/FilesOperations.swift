@@ -15,10 +15,11 @@ import Runtime
 
 /// The operations on the file system as a whole.
 package enum FilesOperations {
-  static let all: [AnyNodeOperation] = [
-    endpoint, health, statistics, listDisks, addDisk, retireDisk, verify, repair, listDeleted, restoreFile,
-    restoreTree,
-  ]
+  static let all: [AnyNodeOperation] =
+    [
+      endpoint, health, statistics, listDisks, addDisk, retireDisk, verify, repair, listDeleted, restoreFile,
+      restoreTree,
+    ] + StripeOperations.all + ScrubOperations.all
 
   /// The number of findings in the result of a job, which stays in memory after its end.
   private static let findingsMaximum = 1000

@@ -82,7 +82,9 @@ package struct LogFeature: NodeFeature {
     }
     try await scope.whenLeading { try await applyTopics(in: log, logger) }
     if scrub.rate > 0 {
-      scope.run { await LogScrubber.run(log, bytesPerSecond: scrub.rate, interval: scrub.interval) }
+      let control = ScrubControl(bytesPerSecond: scrub.rate, time: scope.time)
+      scope.context.provide(control)
+      scope.run { await LogScrubber.run(log, control: control, interval: scrub.interval) }
     }
     scope.health.state = Self.health(of: log)
     let watchdog = WriteWatchdog(log)

@@ -166,7 +166,7 @@ final class ClusterControl: Sendable {
     }
     guard let change = request.change else {
       response.lacksEtcdData = try await etcd?.hasData() == false
-      response.setup = setup
+      (response.setup, response.release) = (setup, VarveVersion.text)
       response.movesBlobs = blobs?.isMoving == true
       response.unmovedBlobs = blobs?.nodesWithUnmovedBlobs ?? []
       let files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service) }

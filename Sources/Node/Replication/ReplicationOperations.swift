@@ -1,4 +1,5 @@
 package import AdminGateway
+import Cluster
 import CommandLine
 import Core
 import Etcd
@@ -142,6 +143,10 @@ package enum ReplicationAPI {
       package let obstacle: String?
       /// The first partition of its log in which it has found damage. It may be in the in-sync set all the same.
       package let damagedPartition: String?
+      /// The version of its program; nil if it has not responded, and empty if it is too old to say.
+      package let release: String?
+      /// Its ID in the tables of the cluster, unless it was a member before it had a key.
+      package let id: String?
     }
 
     package struct Member: Codable, Sendable {
@@ -236,7 +241,8 @@ extension ClusterControl {
           connected: up.contains(node),
           lag: report?.lags.first { $0.node == node.id.description }.map { Int($0.records) },
           obstacle: reports[node.name].flatMap { leader == nil || $0.obstacle.isEmpty ? nil : $0.obstacle },
-          damagedPartition: damaged[node.name])
+          damagedPartition: damaged[node.name], release: reports[node.name]?.release,
+          id: node.id.memberID.description)
       },
       etcdMembers: members.sorted { $0.name < $1.name }.map {
         ReplicationAPI.Status.Member(name: $0.name, voter: !$0.isLearner, responds: responding.contains($0))

@@ -7,7 +7,7 @@ import Volumes
 
 /// The operations on a volume map: that in the directory of a volume server, or one that was imported into a node.
 package enum VolumeOperations {
-  static let all: [AnyNodeOperation] = [listVolumes, listShards, forget]
+  static let all: [AnyNodeOperation] = [listVolumes, listShards, listCoded, forget]
 
   package struct Selection: PageRequest {
     let server: String?
@@ -69,6 +69,35 @@ package enum VolumeOperations {
     }
   }
 
+  /// The shards of one encoding of a volume on all servers.
+  package struct CodedVolume: Codable, Sendable {
+    package struct Shard: Codable, Sendable {
+      package let shard: Int
+      /// Those that have it mounted.
+      package let servers: [String]
+    }
+
+    package let volume: UInt32
+    package let collection: String
+    package let dataShards, cutAtNs: Int
+    /// Negative if the volume cannot be read.
+    package let spareShards: Int
+    package let shards: [Shard]
+
+    fileprivate init(_ places: [MappedShards]) {
+      let about = places[0].description
+      (volume, collection, dataShards, cutAtNs) = (
+        about.id.rawValue, about.collection, about.dataShards, about.cutAt
+      )
+      shards = (0..<min(about.dataShards + about.parityShards, ShardNumbers.countMaximum)).map { number in
+        Shard(
+          shard: number,
+          servers: places.filter { $0.description.mounted.contains(ShardNumbers([number])) }.map(\.server))
+      }
+      spareShards = shards.count { !$0.servers.isEmpty } - about.dataShards
+    }
+  }
+
   package struct Server: Codable, Sendable {
     let server: String
 
@@ -103,6 +132,22 @@ package enum VolumeOperations {
     return try Page(found.filter { request.server ?? $0.server == $0.server }.map(Shards.init), request) {
       key($0.server, $0.volume, $0.directory)
     }
+  }
+
+  package static let listCoded = NodeOperation(
+    "volumes list coded", .get, "/coded-volumes", right: .describe,
+    "List the erasure-coded volumes with the servers of each shard.", example: Selection()
+  ) { (request, call) -> Page<CodedVolume> in
+    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedShards] in
+      let map = VolumeMapQueries(tables)
+      if let volume = request.volume { return try await map.shards(of: VolumeNumber(rawValue: volume)) }
+      return try await map.shards()
+    }
+    // Shards that are left from an earlier encoding cannot stand in for those of a later one.
+    let encodings = Dictionary(grouping: found) { [Int($0.description.id.rawValue), $0.description.cutAt] }
+      .values
+    let selected = encodings.filter { places in places.contains { request.server ?? $0.server == $0.server } }
+    return try Page(selected.map(CodedVolume.init), request) { key("", $0.volume, String($0.cutAtNs)) }
   }
 
   package static let forget = NodeOperation(

@@ -28,6 +28,46 @@ extension NamespaceQueries {
     }
   }
 
+  /// Returns the stripes whose `disks` are one of `placements`, in the order of inodes.
+  public func stripes(after last: StripeID, placedOn placements: [[UInt32]], maximum: Int)
+    async throws(DatabaseError) -> [ListedStripe]
+  {
+    let lists = placements.map { $0.map(\.description).joined(separator: ",") }.joined(separator: ";")
+    return try await tables.rows(
+      """
+      SELECT i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
+        i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder, i.stripe_bytes,
+        i.access_acl, i.default_acl, i.has_capabilities,
+        s.stripe, s.version, s.content_bytes, s.chunk_bytes, s.data_chunks, s.parity_chunks, s.checksum, s.disks,
+        s.format, s.policy_data_chunks
+      FROM stripes s JOIN inodes i ON i.inode = s.inode
+      WHERE (s.inode, s.stripe) > (?1, ?2) AND instr(CAST(?3 AS TEXT), ';' || s.disks || ';') > 0
+      ORDER BY s.inode, s.stripe LIMIT ?4
+      """, last.inode, Int64(clamping: last.index), ";\(lists);", maximum
+    ) { row throws(DatabaseError) in ListedStripe(file: try StoredInode(&row), stripe: try FileStripe(&row)) }
+  }
+
+  public func stripeCount(after last: StripeID) async throws(DatabaseError) -> Int {
+    try await tables.first(
+      "SELECT COUNT(*) FROM stripes WHERE (inode, stripe) > (?1, ?2)", last.inode, Int64(clamping: last.index)
+    ) { row throws(DatabaseError) in try row.take(Int.self) } ?? 0
+  }
+
+  /// Counts the names at and below an inode, up to `maximum`, and the content in the stripes of their files.
+  public func usage(below top: InodeNumber, maximum: Int) async throws(DatabaseError) -> (
+    names: Int, bytes: Int
+  ) {
+    try await tables.first(
+      """
+      WITH RECURSIVE below (inode) AS (
+        SELECT inode FROM inodes WHERE inode = ?1
+        UNION ALL SELECT e.inode FROM below b JOIN entries e ON e.directory = b.inode)
+      SELECT COUNT(*), CAST(coalesce(SUM(i.stored_bytes), 0) AS INTEGER)
+      FROM (SELECT inode FROM below LIMIT ?2) n JOIN inodes i ON i.inode = n.inode
+      """, top, maximum
+    ) { row throws(DatabaseError) in (try row.take(Int.self), try row.take(Int.self)) } ?? (0, 0)
+  }
+
   /// Returns runs of stripes that begin at evenly spaced inodes, so that old and new files are among them.
   public func sampleOfStripes(places: Int, stripesEach: Int) async throws(DatabaseError) -> [ListedStripe] {
     // Inodes are counted, since their numbers have wide gaps after a crash.

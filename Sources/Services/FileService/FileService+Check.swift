@@ -118,6 +118,14 @@ extension FileService {
   func issues(
     of listed: ListedStripe, _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
   ) async throws(FileOperationError) -> [FileIssue] {
+    let issues = try await examine(listed, depth, repairs: repairs, replacesOffline: replacesOffline)
+    self.repairs.findings.withLock { $0.record(issues, of: listed.id, listed.stripe, depth, at: time.wall) }
+    return issues
+  }
+
+  private func examine(
+    _ listed: ListedStripe, _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
+  ) async throws(FileOperationError) -> [FileIssue] {
     let stripe = listed.stripe
     var (damage, unreadable) = ([ChunkDamage](), String?.none)
     do {

@@ -4,7 +4,7 @@ public import Core
 import Database
 import Disk
 import FileInterface
-import Log
+public import Log
 public import Namespace
 public import Observability
 public import Projections
@@ -79,6 +79,8 @@ public final class FileService: Sendable {
   let checkpointer: Checkpointer
   let logCopies: LogCopies?
   let repairs = RepairState()
+  /// Of the passes that read all chunks. Its rate also limits the moving of chunks.
+  public let scrub: ScrubControl
   let counters = FileCounters()
   /// The bytes in the buffers of all files.
   let buffered = Atomic(0)
@@ -112,6 +114,7 @@ public final class FileService: Sendable {
     self.logCopies = logCopies
     self.group = group
     self.time = time
+    scrub = ScrubControl(bytesPerSecond: configuration.scrub.bytesPerSecond, time: time)
     self.logger = logger
     state = LockedValue(State(policies: StoragePolicies(standard: configuration.coding)))
     content = ContentCache(bytesMaximum: configuration.cachedBytesMaximum)

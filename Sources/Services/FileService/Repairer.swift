@@ -17,6 +17,7 @@ final class RepairState: Sendable {
   /// Nil unless a `Rebuilder` is at work.
   let progress = LockedValue<RepairProgress?>(nil)
   let redundancy = LockedValue(RedundancyMonitor.State())
+  let findings = LockedValue(StripeFindings())
   /// Held while `redundancy` is computed.
   let refreshing = AsyncMutex()
   /// Held while the stripes in doubt are checked.
@@ -153,7 +154,10 @@ struct Repairer: Sendable {
     }
     guard let repaired else { return [] }
     let missing = try await service.damage(of: repaired, .quick)
-    if missing.isEmpty { service.counters.repairedStripes.add(1, ordering: .relaxed) }
+    if missing.isEmpty {
+      service.counters.repairedStripes.add(1, ordering: .relaxed)
+      state.findings.withLock { $0.recordRepair(of: id) }
+    }
     return missing
   }
 

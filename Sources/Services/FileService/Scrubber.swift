@@ -3,6 +3,7 @@ import Core
 import Database
 import Disk
 import FileInterface
+import Log
 public import Namespace
 import Observability
 import Runtime
@@ -103,6 +104,11 @@ public struct Scrubber: Sendable {
       guard .milliseconds(time.wall.milliseconds - cursor.began) >= policy.interval else { return }
       cursor.began = time.wall.milliseconds
     }
+    let start = cursor.last
+    let total = try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.stripeCount(after: start)
+    }
+    service.scrub.beginPass(total: total)
     var stored = time.monotonic
     var pass = Pass(last: cursor.last, isWhole: cursor.last == .start)
     try await advance(&pass, .deep) { last throws(FileOperationError) in
@@ -116,6 +122,7 @@ public struct Scrubber: Sendable {
     try await collectOrphans()
     cursor.last = .start
     _ = try await service.submit(.recordScrub(cursor))
+    service.scrub.endPass()
   }
 
   private func collectOrphans() async throws(FileOperationError) {
@@ -152,6 +159,8 @@ public struct Scrubber: Sendable {
     while case let batch = try await service.batch(after: pass.last), let end = batch.last {
       if stripes >= stripesMaximum && pass.repaired == repairedBefore { return }
       stripes += batch.count
+      // Quick passes go on during a pause, since they repair what a returning disk lacks.
+      if depth == .deep { _ = await service.scrub.waitWhilePaused() }
       if Task.isCancelled { throw FileOperationError(.interrupted) }
       var bytes = 0
       for listed in batch {
@@ -170,6 +179,7 @@ public struct Scrubber: Sendable {
         }
       }
       service.counters.scrubbedBytes.add(bytes, ordering: .relaxed)
+      if depth == .deep { service.scrub.advance(by: batch.count, bytes: bytes) }
       pass.last = end.id
       await pause(stripes: batch.count, bytes: bytes)
       try await reached(pass.last)
@@ -189,12 +199,13 @@ public struct Scrubber: Sendable {
     }
   }
 
-  /// Waits for as long as the work may take at the policy's rates, and longer while clients keep the disks busy.
+  /// Waits for as long as the work may take at the current rates, and longer while clients keep the disks busy.
   func pause(stripes: Int, bytes: Int) async {
-    let seconds = max(
-      Double(stripes) / Double(policy.stripesPerSecond), Double(bytes) / Double(policy.bytesPerSecond))
+    let seconds = Double(stripes) / Double(policy.stripesPerSecond)
     var turns = 10
-    while await service.pause(.seconds(seconds)), service.chunks.isBusy, turns > 0 { turns -= 1 }
+    while await service.scrub.pace(bytes: bytes, secondsMinimum: seconds), service.chunks.isBusy, turns > 0 {
+      turns -= 1
+    }
   }
 
   private func logFailure(_ work: () async throws(FileOperationError) -> Void) async {

@@ -208,7 +208,8 @@ def test_a_volume_server_serves_its_map_only_to_its_token(folder):
     server.start(*flags, "-id=new")
     wait("the report", lambda: servers() == ["new", "old"])
     served = operations(port)
-    assert {operation.name for operation in served} == {"volumes_list", "volumes_list_shards", "volumes_forget", "audit"}
+    lists = {"volumes_list", "volumes_list_shards", "volumes_list_coded"}
+    assert {operation.name for operation in served} == lists | {"volumes_forget", "audit"}
     for operation in served:
         for name in (None, "unknown"):
             assert send(port, operation.method, operation.target(operation.example), name).status == 401

@@ -15,11 +15,15 @@ public struct LogScrubber: Sendable {
     let base: Int64
     var next: LogOffset
     let end: LogOffset
+
+    /// An estimate. It is limited because imported offsets may have gaps of any size.
+    var records: Int { Int(min(end.value - next.value, 1 << 32)) }
   }
 
   private let log: EventLog
   /// The rest of the pass, which is taken from the end.
   private var sections: [Section] = []
+  private var recordsOfLastStep = 0
 
   /// The limit of one step, after which the maintenance thread is free for other work.
   private static let stepBytesMaximum = 1 << 20
@@ -42,18 +46,26 @@ public struct LogScrubber: Sendable {
   /// Scrubs until the task is cancelled or the log is closed.
   ///
   /// - Parameter interval: the time from the beginning of one pass to that of the next.
-  public static func run(_ log: EventLog, bytesPerSecond: Int, interval: Duration) async {
+  public static func run(_ log: EventLog, control: ScrubControl, interval: Duration) async {
     let time = log.shared.time
     // A node has more urgent reading to do right after its start.
     let job = PeriodicJob(
       "log-scrub", every: interval, after: log.configuration.maintenanceInterval, includesRun: true,
       time: time)
     await job.run(logger: log.shared.logger) {
+      guard await control.waitWhilePaused() else { throw CancellationError() }
       var (pass, total) = (LogScrubber(log), 0)
-      while let bytes = try await pass.step(bytesMaximum: min(bytesPerSecond, stepBytesMaximum)) {
+      control.beginPass(total: pass.sections.reduce(0) { $0 + $1.records })
+      while let bytes = try await pass.step(
+        bytesMaximum: min(control.status.bytesPerSecond, stepBytesMaximum))
+      {
         total += bytes
-        try await time.sleep(for: .seconds(max(bytes, blockBytes)) / bytesPerSecond)
+        control.advance(by: pass.recordsOfLastStep, bytes: bytes)
+        guard await control.pace(bytes: max(bytes, blockBytes)), await control.waitWhilePaused() else {
+          throw CancellationError()
+        }
       }
+      control.endPass()
       log.shared.metrics.scrubPasses.increment()
       log.shared.logger.info(
         "scrub finished",
@@ -78,6 +90,7 @@ public struct LogScrubber: Sendable {
       }
     }
     guard let result else { throw CancellationError() }
+    recordsOfLastStep = section.records - (result.rest?.records ?? 0)
     if let rest = result.rest { sections.append(rest) }
     shared.metrics.scrubbedBytes.increment(by: UInt64(result.bytes))
     return result.bytes

@@ -332,6 +332,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// True if the in-sync set names the node with a log that it no longer has.
   var hasLostLog: Bool = false
 
+  /// The version of the node's program.
+  var release: String = ""
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -369,6 +372,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(14, .string, MemoryLayout<Self>.offset(of: \.tablesFailure)),
     .repeated(15, .string, MemoryLayout<Self>.offset(of: \.unmovedBlobs)),
     .plain(16, .bool, MemoryLayout<Self>.offset(of: \.hasLostLog)),
+    .plain(17, .string, MemoryLayout<Self>.offset(of: \.release)),
   ])
 }
 

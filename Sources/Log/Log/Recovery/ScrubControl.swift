@@ -1,0 +1,80 @@
+public import Runtime
+
+/// The pace and the progress of a scrubber, which an operator can change and watch while it runs.
+public final class ScrubControl: Sendable {
+  public struct Pass: Sendable {
+    public let began: Timestamp
+    /// Nil while it is running.
+    public fileprivate(set) var ended: Timestamp?
+    /// The records or stripes that were to be read at its beginning.
+    public let total: Int
+    public fileprivate(set) var done = 0
+    public fileprivate(set) var bytes = 0
+  }
+
+  public struct Status: Sendable {
+    public fileprivate(set) var bytesPerSecond: Int
+    public fileprivate(set) var isPaused = false
+    /// The latest pass of this process.
+    public fileprivate(set) var pass: Pass?
+  }
+
+  /// The longest time until a scrubber notices a change.
+  private static let reactionSeconds = 1.0
+
+  private let state: LockedValue<Status>
+  private let time: any TimeSource
+
+  public init(bytesPerSecond: Int, time: any TimeSource) {
+    precondition(bytesPerSecond > 0)
+    (state, self.time) = (LockedValue(Status(bytesPerSecond: bytesPerSecond)), time)
+  }
+
+  public var status: Status { state.withLock { $0 } }
+
+  /// Arguments that are nil change nothing.
+  public func change(bytesPerSecond: Int? = nil, isPaused: Bool? = nil) {
+    precondition(bytesPerSecond ?? 1 > 0)
+    state.withLock { status in
+      status.bytesPerSecond = bytesPerSecond ?? status.bytesPerSecond
+      status.isPaused = isPaused ?? status.isPaused
+    }
+  }
+
+  // MARK: For the scrubber
+
+  public func beginPass(total: Int) { state.withLock { $0.pass = Pass(began: time.wall, total: total) } }
+
+  public func advance(by count: Int, bytes: Int) {
+    state.withLock { status in
+      status.pass?.done += count
+      status.pass?.bytes += bytes
+    }
+  }
+
+  public func endPass() { state.withLock { $0.pass?.ended = time.wall } }
+
+  /// Waits for as long as reading `bytes` may take. Returns false if the task was cancelled.
+  public func pace(bytes: Int, secondsMinimum: Double = 0) async -> Bool {
+    var waited = 0.0
+    while true {
+      let left = max(secondsMinimum, Double(bytes) / Double(status.bytesPerSecond)) - waited
+      if left <= Self.reactionSeconds { return await sleep(seconds: max(left, 0)) }
+      guard await sleep(seconds: Self.reactionSeconds) else { return false }
+      waited += Self.reactionSeconds
+    }
+  }
+
+  /// Returns false if the task was cancelled.
+  public func waitWhilePaused() async -> Bool {
+    while status.isPaused {
+      guard await sleep(seconds: Self.reactionSeconds) else { return false }
+    }
+    return !Task.isCancelled
+  }
+
+  private func sleep(seconds: Double) async -> Bool {
+    do { try await time.sleep(for: .seconds(seconds)) } catch { return false }
+    return !Task.isCancelled
+  }
+}
