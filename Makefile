@@ -7,7 +7,7 @@ export PREFIX DESTDIR
 TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-cluster bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
+.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
@@ -87,6 +87,10 @@ bench-catalogue: ## measure Bangumi's API beside nginx, MySQL and a Python serve
 bench-cluster: ## measure failover and durable writes of three nodes beside one; ARGUMENTS='--faults 3' shortens it
 	@scripts/setup
 	@scripts/bench bench-cluster $(ARGUMENTS)
+
+bench-console: ## measure the console in a browser; ARGUMENTS='--topics 1000 --seconds 5' shortens it
+	@scripts/setup
+	@scripts/bench bench-console $(ARGUMENTS)
 
 bench-files: ## measure a mounted file system beside ext4, libfuse and SeaweedFS; ARGUMENTS='--short write' selects a row
 	@scripts/setup

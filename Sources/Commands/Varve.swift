@@ -64,6 +64,9 @@ package enum Varve {
       ConsoleCommands.node,
       JobCommands.node,
       ScrubCommands.node,
+      MonitoringCommands.connections,
+      MonitoringCommands.logging,
+      MonitoringCommands.alerts,
       .command(AuditCommand.self),
       .group(
         "config", "Show the configuration and its keys.",

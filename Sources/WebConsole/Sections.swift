@@ -10,6 +10,8 @@ struct Section: Sendable {
     SignInPage.section,
     TopicsPage.section,
     ConsumersPage.section,
+    OverviewPage.section, ConnectionsPage.section, ChartsPage.section, LogsPage.section,
+    ConfigurationPage.section,
     Assets.section,
   ]
 

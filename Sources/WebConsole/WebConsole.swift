@@ -102,6 +102,7 @@ private struct RouteResponder {
       guard exchange.status == nil,
         let problem = Problem(describing: error, requestID: exchange.id.description)
       else { throw error }
+      problem.log(route.pattern, to: gate.context.logger("admin"))
       var view = View(problem, entry: entry, health: gate.context.health.report)
       if route.method != .get { view.refreshSeconds = nil }
       try await exchange.respond(view, gate, visitor: visitor, entry: entry)

@@ -8,6 +8,9 @@ static const struct console_asset assets[] = {
   {"console.css", (const unsigned char[]){
 #embed "Files/console.css" suffix(, 0)
   }},
+  {"monitoring.css", (const unsigned char[]){
+#embed "Files/monitoring.css" suffix(, 0)
+  }},
   {"icons.svg", (const unsigned char[]){
 #embed "Files/icons.svg" suffix(, 0)
   }},

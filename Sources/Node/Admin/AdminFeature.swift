@@ -11,7 +11,7 @@ import Runtime
 struct AdminFeature: NodeFeature {
   static let name = "admin"
   static let listener: ListenerStatus? = ListenerStatus("admin")
-  static var operations: [AnyNodeOperation] { NodeOperations.all }
+  static var operations: [AnyNodeOperation] { NodeOperations.all + MonitoringOperations.all }
 
   private let http: HTTPServer.Configuration
 
@@ -36,6 +36,7 @@ struct AdminFeature: NodeFeature {
       return nil
     }
     let node = OperatedNode(configuration, on: scope.loops.loops[0], serving: features)
+    try Monitor.start(for: node, scope)
     let api = AdminAPI(for: node, logger: scope.logger, health: scope.health)
     let gate = ConsoleGate(node, api, features, certificates: http.tls)
     scope.provide(gate)

@@ -2,7 +2,7 @@ package import AdminGateway
 import CommandLine
 import Configuration
 import HTTP
-import JSON
+package import JSON
 import Log
 import Observability
 package import Runtime
@@ -10,20 +10,21 @@ package import Runtime
 /// The operations on the node itself: its state, its configuration, its jobs and its audit.
 package enum NodeOperations {
   static let all: [AnyNodeOperation] = [
-    overview, attention, configuration, configurationSources, listJobs, showJob, stopJob, listPeriodicJobs,
+    overview, attention, configuration, configurationSources, reloadCertificates, listJobs, showJob, stopJob,
+    listPeriodicJobs,
     audit,
   ]
 
   package static let overview = NodeOperation(
     "status", .get, "/overview", right: .describe, "Show the node with its services and their addresses.",
     example: Nothing(), isAlwaysAvailable: true
-  ) { _, call in try await NodeOverview(call) }
+  ) { _, call in try await NodeOverview(call.node, jobs: call.jobs) }
 
   package static let attention = NodeOperation(
     "attention", .get, "/attention", right: .describe, "List what needs an operator, the worst first.",
     example: ListRequest(), isAlwaysAvailable: true
   ) { request, call in
-    try Page(try await NodeOverview(call).attention, request) {
+    try Page(try await NodeOverview(call.node).attention, request) {
       "\($0.severity == .error ? 0 : 1) \($0.subject)"
     }
   }
@@ -42,15 +43,23 @@ package enum NodeOperations {
   }
 
   package struct ConfigurationReport: Codable, Sendable {
-    struct Entry: Codable {
-      let key: String
-      let value: JSONValue
-      let source: String
-      let `default`: JSONValue
-      let meaning: String
+    package struct Entry: Codable, Sendable {
+      package let key: String
+      package let value: JSONValue
+      package let source: String
+      package let `default`: JSONValue
+      package let meaning: String
     }
 
-    let entries: [Entry]
+    package struct Certificate: Codable, Sendable {
+      package let listener, subject: String
+      package let notAfter: Timestamp
+      /// The reason why the current files are not in use.
+      package let failure: String?
+    }
+
+    package let entries: [Entry]
+    package let certificates: [Certificate]
     package let document: String?
   }
 
@@ -69,7 +78,28 @@ package enum NodeOperations {
         meaning: entry.description.meaning)
     }
     let document = request.format.map { $0 == .text ? loaded.text : $0 == .yaml ? loaded.yaml : loaded.json }
-    return ConfigurationReport(entries: entries, document: document)
+    let certificates = try call.node.requireRunning().context.provided(ListenerTLS.self).flatMap(\.report).map
+    {
+      ConfigurationReport.Certificate(
+        listener: $0.listener, subject: $0.subject, notAfter: $0.notAfter, failure: $0.failure)
+    }
+    return ConfigurationReport(entries: entries, certificates: certificates, document: document)
+  }
+
+  package static let reloadCertificates = NodeOperation(
+    "certificates reload", .post, "/certificates/reload", right: .manage,
+    "Read the certificates and keys of all listeners again, as SIGHUP does.", example: Nothing(),
+    audit: .attempted
+  ) { _, call in
+    var failures: [String] = []
+    for listener in try call.node.requireRunning().context.provided(ListenerTLS.self) {
+      do { try await call.node.blocking { try listener.reload() } } catch {
+        failures.append("\(listener.name): \(error)")
+      }
+    }
+    if failures.isEmpty { return Nothing() }
+    throw CommandFailure(
+      .configuration, failures.joined(separator: "; "), hint: "the earlier certificates stay in use")
   }
 
   package static let configurationSources = NodeOperation(

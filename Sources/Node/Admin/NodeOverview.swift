@@ -34,15 +34,23 @@ package struct NodeOverview: Codable, Sendable {
 
     package let severity: Severity
     package let subject, text, remedy: String
+    /// True if all nodes of a cluster find the same.
+    package var concernsCluster = false
   }
 
-  private static let certificateNotice = 14 * 86_400 as Int64
+  package static let certificateNotice = 14 * 86_400 as Int64
+  private static let spaceNotice = 7 * 86_400 as Int64
 
+  /// The name in the cluster, or else that of the machine.
+  package let name: String?
   package let version: String
   package let startedAt: Timestamp
   package let ready: Bool
   package let data: String
   package let totalBytes, freeBytes: UInt64
+  /// The rate at which the free space shrinks, and the time at which it ends; nil unless that is within a year.
+  package private(set) var growthBytesPerDay: Int?
+  package private(set) var fullAt: Timestamp?
   /// The setting that says where the events of the domains are.
   package let log: String
   /// Nil until the log is open.
@@ -56,20 +64,27 @@ package struct NodeOverview: Codable, Sendable {
   package let services: [Service]
   package private(set) var attention: [Finding] = []
 
-  init(_ call: NodeCall) async throws {
-    let (node, features) = (call.node, try call.node.requireRunning())
+  init(_ node: OperatedNode, jobs: JobTable? = nil) async throws {
+    let features = try node.requireRunning()
+    name = features.nodeName
     let (context, path) = (features.context, node.dataPath)
     let space = try await node.blocking { try LocalFileSystem().space(at: path) }
     let (report, engine) = (context.health.report, features.started(ProjectionsFeature.self)?.engine)
     (version, startedAt, ready) = (VarveVersion.text, node.startedAt, report.isReady)
     (data, totalBytes, freeBytes) = (path.string, space.totalBytes, space.availableBytes)
-    (log, topics) = (node.configuration.logPlace.setting, features.started(LogFeature.self)?.topics.count)
+    (log, topics) = (node.configuration.logPlace.setting, features.started(LogFeature.self)?.topicCount)
     tables = engine?.readModels.location
     lagMaximum = engine.map { $0.statuses.map { Int64($0.backlog) }.max() ?? 0 }
-    runningJobs = call.jobs.all(for: .owner(at: "")).count { $0.state == .running }
+    runningJobs = jobs?.all(for: .owner(at: "")).count { $0.state == .running } ?? 0
     lostStripes = features.started(FilesFeature.self).map { RedundancyMonitor($0.service).lostStripes }
     services = Self.services(of: features, report, node.configuration)
+    if let growth = try node.monitor().dailyGrowth, Double(freeBytes) < growth * 365 {
+      growthBytesPerDay = Int(growth)
+      fullAt = Timestamp(
+        seconds: context.time.wall.seconds + Int64(Double(freeBytes) / growth * 86_400), nanoseconds: 0)
+    }
     attention = findings(
+      unreachable: features.unreachableNodes,
       certificates: context.provided(ListenerTLS.self).flatMap(\.report), at: context.time.wall)
     for found in node.startedLog?.consumers.compactMap(UnfinishedImport.init) ?? [] {
       attention.append(
@@ -101,10 +116,17 @@ package struct NodeOverview: Codable, Sendable {
     }
   }
 
-  private func findings(certificates: [CertificateReport], at now: Timestamp) -> [Finding] {
+  private func findings(unreachable: [String], certificates: [CertificateReport], at now: Timestamp)
+    -> [Finding]
+  {
     var findings: [Finding] = []
-    func add(_ severity: Finding.Severity, _ subject: String, _ text: String, remedy: String) {
-      findings.append(Finding(severity: severity, subject: subject, text: text, remedy: remedy))
+    func add(
+      _ severity: Finding.Severity, _ subject: String, _ text: String, remedy: String,
+      concernsCluster: Bool = false
+    ) {
+      findings.append(
+        Finding(
+          severity: severity, subject: subject, text: text, remedy: remedy, concernsCluster: concernsCluster))
     }
     if let lostStripes, lostStripes > 0 {
       add(
@@ -112,6 +134,12 @@ package struct NodeOverview: Codable, Sendable {
         remedy:
           "bring back the disks that `varve files disk list` shows as offline; `varve files verify` names the files"
       )
+    }
+    for name in unreachable {
+      add(
+        .warning, "node \(name)", "there is no connection to it",
+        remedy: "start it or repair its network; if it is lost, remove it from the cluster and add another",
+        concernsCluster: true)
     }
     for service in services {
       guard let reason = service.reason else { continue }
@@ -121,12 +149,20 @@ package struct NodeOverview: Codable, Sendable {
         case .degraded: "the rest of the service works; repair what the message names"
         default: "remove the cause that the message names, and the node goes on"
         }
-      add(service.state == .degraded ? .warning : .error, service.name, reason, remedy: remedy)
-    }
-    if freeBytes < totalBytes / 20 && freeBytes < 20 << 30 {
       add(
-        freeBytes < 16 << 20 ? .error : .warning, "data directory",
-        "only \(ByteSize(bytes: Int(freeBytes)).approximate) are free",
+        service.state == .degraded ? .warning : .error, service.name, reason, remedy: remedy,
+        concernsCluster: reason.hasPrefix(ReplicationFeature.notInSync))
+    }
+    let secondsLeft = fullAt.map { $0.seconds - now.seconds } ?? .max
+    if secondsLeft < Self.spaceNotice || (freeBytes < totalBytes / 20 && freeBytes < 20 << 30) {
+      var text = "only \(ByteSize(bytes: Int(clamping: freeBytes)).approximate) are free"
+      if let growthBytesPerDay {
+        let hours = Int(secondsLeft / 3600) + 1
+        let left = hours < 48 ? hours.counted("hour") : ((hours + 12) / 24).counted("day")
+        text += ", which last about \(left) at \(ByteSize(bytes: growthBytesPerDay).approximate) a day"
+      }
+      add(
+        freeBytes < 16 << 20 || secondsLeft < 4 * 3600 ? .error : .warning, "data directory", text,
         remedy: "enlarge the disk, or shorten the retention of topics; `varve log stat` shows their sizes")
     }
     for (index, certificate) in certificates.enumerated() {

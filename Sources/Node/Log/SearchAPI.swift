@@ -31,6 +31,15 @@ package enum SearchAPI {
     package let firstOffset: Int64
   }
 
+  package struct Latest: Codable, Sendable {
+    package struct Item: Codable, Sendable {
+      package let topic: String
+      package let record: RecordPreview
+    }
+
+    package let items: [Item]
+  }
+
   package struct Address: Codable, Sendable {
     package let topic: String
     package let partition: Int

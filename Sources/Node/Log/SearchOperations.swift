@@ -11,7 +11,7 @@ import Runtime
 
 /// The operations with which people find, look at and write single records.
 package enum SearchOperations {
-  static let all: [AnyNodeOperation] = [search, record, value, appendEvent]
+  static let all: [AnyNodeOperation] = [search, latest, record, value, appendEvent]
 
   private static let matchesMaximum = 500
   private static let sliceDuration = Duration.milliseconds(200)
@@ -83,6 +83,51 @@ package enum SearchOperations {
       throw CommandFailure(.usage, "\(member) is not a cursor from a search of these partitions")
     }
     return offsets + repeatElement(0, count: count - offsets.count)
+  }
+
+  // MARK: All topics
+
+  private static let latestCount = 10
+
+  package static let latest = NodeOperation(
+    "log latest", .get, "/latest-records", right: .read,
+    "Show previews of the ten newest records of all topics, apart from the audit and the sessions.",
+    example: Nothing()
+  ) { _, call in
+    let monitor = try call.node.monitor()
+    let active = try await monitor.totals().log?.active ?? []
+    monitor.latestRecords.withLock { $0 = $0.filter { active.contains($0.key) } }
+    var items: [SearchAPI.Latest.Item] = []
+    for topic in active {
+      let name = topic.name.text
+      guard name != AuditTopic.text, name != SessionStore.topicText,
+        call.caller.allows(.read, on: .topic(name))
+      else { continue }
+      if items.count == latestCount && topic.timestamp <= items[latestCount - 1].record.timestamp { break }
+      if monitor.latestRecords.withLock({ $0[topic] }) == nil {
+        do {
+          let records = try await newest(of: name, call)
+          monitor.latestRecords.withLock { $0[topic] = records }
+        } catch let error as LogError {
+          call.warn("the topic \(name) is left out: \(error)")
+        }
+      }
+      let records = monitor.latestRecords.withLock { $0[topic] } ?? []
+      items += records.map { SearchAPI.Latest.Item(topic: name, record: $0) }
+      items = Array(items.sorted { $0.record.timestamp > $1.record.timestamp }.prefix(latestCount))
+    }
+    return SearchAPI.Latest(items: items)
+  }
+
+  private static func newest(of topic: String, _ call: NodeCall) async throws -> [RecordPreview] {
+    let partitions = try await call.node.log().partitions(of: topic)
+    return try await call.reading { [node = call.node] in
+      var search = RecordSearch(
+        partitions.map { ($0, 0..<$0.lastStableOffset.value) },
+        payloads: try node.configuration.projections.eventSchemas().payloads, isForward: false)
+      let deadline = SystemTime().monotonic.advanced(by: sliceDuration / 20)
+      return try search.run(limit: latestCount) { SystemTime().monotonic > deadline }
+    }
   }
 
   // MARK: One record

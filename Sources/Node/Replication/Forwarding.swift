@@ -196,8 +196,8 @@ package enum ForwardedMessage {
 }
 
 extension PeerStream {
-  func receiveToEnd() async throws(PeerError) -> ByteBuffer {
-    while try await receive() > 0 {
+  func receiveToEnd(until deadline: MonotonicInstant = .never) async throws(PeerError) -> ByteBuffer {
+    while try await receive(until: deadline) > 0 {
       guard input.count <= ForwardedMessage.bytesMaximum else {
         throw .messageTooLarge(bytesMaximum: ForwardedMessage.bytesMaximum)
       }

@@ -13,6 +13,7 @@ package import Runtime
 package struct ReplicationFeature: NodeFeature {
   package static let name = "replication"
   package static var operations: [AnyNodeOperation] { ReplicationOperations.all }
+  static let notInSync = "not in sync"
   private static let membersInterval = Duration.milliseconds(500)
   private static let progressInterval = Duration.seconds(5)
 
@@ -141,7 +142,7 @@ package struct ReplicationFeature: NodeFeature {
     var reasons = [etcdFailure, status.storeFailure.map { "etcd is unavailable: \($0)" }].compactMap(\.self)
     if inSync.count < min(dataNodes.count, Leadership.inSyncMaximum) {
       let behind = dataNodes.filter { !inSync.contains($0.id) }.map(\.name)
-      reasons.append("not in sync: \(behind.joined(separator: ", "))")
+      reasons.append("\(notInSync): \(behind.joined(separator: ", "))")
     }
     return reasons.isEmpty ? .ready : .degraded(reason: reasons.joined(separator: "; "))
   }

@@ -156,6 +156,7 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
       }
     } catch {
       guard let problem = Problem(describing: error, requestID: request.id) else { throw error }
+      problem.log(request.head.path, to: request.logger)
       view.status = HTTPStatus(problem.status)
       fieldError = locate(error, problem)
       if fieldError == nil { notice = .problem(problem) }

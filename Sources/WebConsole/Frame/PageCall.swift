@@ -27,6 +27,7 @@ struct PageCall: Sendable {
   /// The scheme and host by which the browser has reached the node.
   let origin: String
   let time: any TimeSource
+  let logger: Logger
   var posted: HTTPQuery?
   private let path: [String: String]
   private let query: HTTPQuery
@@ -37,6 +38,7 @@ struct PageCall: Sendable {
     let head = exchange.request
     (self.visitor, self.head, self.path) = (visitor, head, path)
     (id, time) = (exchange.id.description, gate.context.time)
+    logger = gate.context.logger("admin")
     (link, query) = (try head.link(), try head.queryParameters())
     origin = "\(exchange.scheme.rawValue)://\(head.authority ?? "localhost")"
     let isRead = head.method == .get || head.method == .head
@@ -158,8 +160,12 @@ struct PageCall: Sendable {
 
   /// The problem to show for any error.
   func problem(_ error: any Error) -> Problem {
-    Problem(describing: error, requestID: id)
+    let problem =
+      Problem(describing: error, requestID: id)
       ?? Problem(CommandFailure(.internalError, "unexpected: \(error)"), requestID: id)
+    // A page that refreshes would log the same line again and again.
+    if !isRefresh { problem.log(head.path, to: logger) }
+    return problem
   }
 
   /// A part of a page that shows its own error, so that the other parts remain.

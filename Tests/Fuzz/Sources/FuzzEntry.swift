@@ -85,6 +85,7 @@ let allTargets: [FuzzTarget] = [
   timelineActionFuzz,
   codeTablesFuzz,
   uuidFuzz,
+  samplesFuzz,
   telemetryFuzz,
   shardChecksumsFuzz,
   sharedCredentialsFuzz,

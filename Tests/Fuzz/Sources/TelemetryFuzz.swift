@@ -1,4 +1,5 @@
 import Core
+import Node
 import Observability
 import Runtime
 import TestKit
@@ -25,8 +26,23 @@ let telemetryFuzz = FuzzTarget(name: "telemetry") { bytes in
   case 3:
     labels(text)
   default:
+    _ = LoggedLine(parsing: Array(rest)[...])
     lines(text)
   }
+}
+
+/// The file in which a node keeps the samples for its charts.
+let samplesFuzz = FuzzTarget(name: "samples") { bytes in
+  var buffer = ByteBuffer()
+  buffer.append(bytes)
+  guard var samples = try? Samples(decoding: buffer) else { return }
+  samples.append(Series.all.map { _ in 1 }, at: 7000)
+  precondition(samples.dailyGrowth(at: 7000)?.isFinite ?? true)
+  for series in Series.all {
+    let values = samples.values(of: series.name, from: 0, step: 1200, count: 144)
+    precondition(values.allSatisfy { $0.map { $0 >= 0 && $0.isFinite } ?? true })
+  }
+  precondition((try? Samples(decoding: samples.encoded())) != nil)
 }
 
 /// A label value stays inside its quotes: one line for the sample, whatever the value.
@@ -57,5 +73,7 @@ private func lines(_ text: String) {
       precondition(scalar.value != 0x2028 && scalar.value != 0x2029 && scalar.value != 0x202e)
     }
     precondition(sink.lines[0].hasSuffix(format == .json ? ",\"last\":1}" : " last=1"))
+    let kept = pipeline.recent.find(RecentLines.Filter(), limit: 2)
+    precondition(kept.count == 1 && kept[0].line.module == "fuzz" && kept[0].line.fields.last?.key == "last")
   }
 }

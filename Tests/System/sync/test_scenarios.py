@@ -1,11 +1,14 @@
 """Daily use of the sync server. After each scenario, no user was logged out and the log replays to the same tables."""
 
+import asyncio
 import base64
 import json
 import resource
 import shutil
 import time
 import uuid
+
+import pytest
 
 from ..clients.sync_client_peer import ask
 from ..harness import get
@@ -212,3 +215,18 @@ async def test_all_clients_sync_again_after_the_server_was_killed(world, long):
     await eventually("all clients to sync again", lambda: len(synced) == count)
     print(f"{count} clients synced again after {time.monotonic() - began:.1f} s")
     assert {tuple(link.close_codes) for link in world.links} == {(1006,)}
+
+
+@pytest.mark.long
+async def test_a_device_is_listed_and_returns_after_an_operator_closes_its_connection(world):
+    server = world.start()
+    phone, laptop = await world.household("anna", "anna")
+    listed = [json.loads(line) for line in server.run("connections", "list", "--json").stdout.splitlines()]
+    users = [connection["user"] for connection in listed if connection["subscriptions"]]
+    assert len(users) == 2 and users[0] == users[1]
+    assert "closed 2 connections" in server.run("connections", "close", "--user", users[0]).stdout
+    await asyncio.to_thread(
+        server.wait_until, "new connections", lambda: server.run("connections", "list").stdout.count(users[0]) == 2
+    )
+    phone.write("milk")
+    await laptop.has("milk")

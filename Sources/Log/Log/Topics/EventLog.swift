@@ -27,6 +27,8 @@ public final class EventLog: Sendable {
     public var topicDefaults = TopicSettings()
     /// True for a log with the file `replica`, which a node of a cluster opens.
     public var isReplicated = false
+    /// Called before each partition is opened and recovered, with its number from 1 and the total.
+    public var onOpening: @Sendable (_ number: Int, _ total: Int) -> Void = { _, _ in }
     /// False opens only the internal topic, in order to repair it.
     var opensTopics = true
 
@@ -119,7 +121,8 @@ public final class EventLog: Sendable {
       configuration, replica.map(ReplicaState.init), files: files, pool: pool, time: time, logger: logger,
       registry: registry)
     do throws(LogError) {
-      let opener = EventLogOpener(path: configuration.path, shared: shared)
+      let opener = EventLogOpener(
+        path: configuration.path, shared: shared, onOpening: configuration.onOpening)
       metadata = try opener.openMetadata()
       var initial = State(catalogue: try opener.replay(metadata))
       var interrupted: [TopicEntry] = []

@@ -7,6 +7,7 @@ import Runtime
 struct EventLogOpener {
   let path: FilePath
   let shared: EventLogDependencies
+  var onOpening: @Sendable (_ number: Int, _ total: Int) -> Void = { _, _ in }
 
   static let metadataSettings: TopicSettings = {
     var settings = TopicSettings()
@@ -62,9 +63,13 @@ struct EventLogOpener {
     cleanUp(survey)
     let replaced = Set(survey.deleted.filter { !$0.isSetAside }.map(\.partition))
     var topics: [(entry: TopicEntry, topic: Topic)] = []
+    var number = 0
+    let total = survey.topics.reduce(0) { $0 + $1.settings.partitions }
     for entry in survey.topics {
       var partitions: [Partition] = []
       for id in entry.partitions {
+        number += 1
+        onOpening(number, total)
         if replaced.contains(id) { try directories.create(id, topicID: entry.id, catalogue) }
         partitions.append(try open(id, settings: entry.settings, isRequired: false))
       }

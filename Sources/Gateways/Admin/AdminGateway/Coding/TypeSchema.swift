@@ -31,12 +31,20 @@ private final class Probe: Decoder, SingleValueDecodingContainer {
   /// Nil for a struct.
   private var found: OpenAPISchema?
   private var optionalMembers: Set<String> = []
+  /// True for an optional element of an array.
+  private var isNullable = false
 
-  var schema: OpenAPISchema { found ?? TypeSchema.object(members) }
+  var schema: OpenAPISchema {
+    let schema = found ?? TypeSchema.object(members)
+    return isNullable ? schema.nullable : schema
+  }
   var codingPath: [any CodingKey] { [] }
   var userInfo: [CodingUserInfoKey: Any] { [:] }
 
-  func decodeNil() -> Bool { false }
+  func decodeNil() -> Bool {
+    isNullable = true
+    return false
+  }
 
   func decode<T: Decodable>(_ type: T.Type) throws -> T {
     guard let (schema, sample) = leaf(type) else { return try T(from: self) }

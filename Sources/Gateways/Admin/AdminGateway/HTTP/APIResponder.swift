@@ -31,6 +31,7 @@ public final class APIResponder: HTTPHandler {
   private let authentication: Authentication
   let console: (any AdminConsole)?
   private let time: any TimeSource
+  private let logger: Logger
   private let tokens: TokenCheck
   private let router = LockedValue<Router?>(nil)
 
@@ -44,6 +45,7 @@ public final class APIResponder: HTTPHandler {
     self.console = console
     self.authentication = authentication
     self.time = time
+    self.logger = logger
     tokens = console?.tokens ?? TokenCheck(time: time, logger: logger)
     self.operations = operations
   }
@@ -87,7 +89,9 @@ public final class APIResponder: HTTPHandler {
     do {
       return try await perform(operation, &exchange, context)
     } catch let failure as CommandFailure {
-      return Self.response(Problem(failure, requestID: exchange.id.description))
+      let problem = Problem(failure, requestID: exchange.id.description)
+      problem.log(operation.route.name, to: logger)
+      return Self.response(problem)
     }
   }
 
@@ -192,6 +196,7 @@ public final class APIResponder: HTTPHandler {
         if isIdle { try await Self.send(ByteBuffer(" "), of: call, &exchange) }
         isIdle = true
       case .ended(.failure(let problem)):
+        problem.log(call.route.name, to: logger)
         if exchange.status == nil { return Self.response(problem) }
         try await Self.send(Self.line(["problem": problem]), of: call, &exchange)
         return nil

@@ -1,5 +1,6 @@
 public import CommandLine
 import HTTP
+public import Observability
 
 /// The error of an operation, as problem details (RFC 9457). A command prints the same from it wherever the operation has run.
 public struct Problem: Error, Codable, Equatable, Sendable {
@@ -21,6 +22,16 @@ public struct Problem: Error, Codable, Equatable, Sendable {
     "too_many_requests": 429,
     "no_space": 507,
   ]
+
+  /// Writes the line to which the request's ID leads. Only the detail of a fault is logged, since that of a refusal may quote the
+  /// request. Clients that are unknown or throttled cannot fill the log.
+  public func log(_ request: String, to logger: Logger) {
+    var fields: LoggingFields = ["request": .string(request), "status": .int(status), "code": .string(code)]
+    if status >= 500 { fields.append("detail", .string(detail)) }
+    fields.append("request_id", .string(requestID))
+    logger.log(
+      status == 401 || status == 429 || code == "starting" ? .debug : .info, "request not served", fields)
+  }
 
   public init(_ failure: CommandFailure, requestID: String) {
     let (status, code): (HTTPStatus, String) =

@@ -1,0 +1,229 @@
+import Core
+import Disk
+import LibP2P
+import Log
+import LogReplication
+import Observability
+import Projections
+import RecordStreams
+import Runtime
+
+/// The part of a running node that watches the node itself. It takes samples, sends alerts, and reports to the other nodes.
+final class Monitor: Sendable {
+  private typealias Readings = (metrics: [String: [MetricReading]], time: MonotonicInstant)
+
+  /// The numbers whose cost grows with the log. All callers share them for a moment.
+  struct Totals {
+    let log: LogSummary?
+    let files: NodeActivity.Files?
+    let recordsPerSecond: Double
+    fileprivate let appended: [MetricReading]
+    fileprivate let time, expiry: MonotonicInstant
+  }
+
+  /// The response to another node of the cluster.
+  struct Report: Codable {
+    let findings: [NodeOverview.Finding]
+    let files: NodeActivity.Files?
+  }
+
+  private struct State {
+    var samples = Samples()
+    var unsaved = 0
+    var readings: Readings?
+    var freeBytes, dailyGrowth: Double?
+    var totals: Totals?
+    var levelsReset: (task: Task<Void, Never>, time: Timestamp)?
+  }
+
+  private static let protocolName = "/varve/monitor/1"
+  private static let unsavedMaximum = 60
+
+  let webhook: Webhook?
+  /// The newest records of the active topics. They are read again only when a topic has changed.
+  let latestRecords = LockedValue<[LogSummary.ActiveTopic: [RecordPreview]]>([:])
+  private let node: OperatedNode
+  private let features: Features
+  private let logger: Logger
+  private let state = LockedValue(State())
+
+  private var context: NodeContext { features.context }
+  private var samplesPath: FilePath { context.data / "samples" }
+
+  static func start(for node: OperatedNode, _ scope: FeatureScope) throws {
+    let monitor = try Monitor(node, scope)
+    scope.context.provide(monitor)
+    scope.context.provide(PeerProtocol(name: protocolName) { try await monitor.respond(on: $0) })
+    scope.metrics.gauge("varve_data_free_bytes", help: "Free space of the data directory's file system.") {
+      monitor.state.withLock { $0.freeBytes }
+    }
+    scope.onStop { _ in await monitor.save() }
+    let job = PeriodicJob(
+      "samples", every: .seconds(Samples.fineStep), after: .zero, includesRun: true, time: scope.time)
+    scope.spawn {
+      await monitor.load()
+      await job.run(logger: monitor.logger) { try await node.blocking { try monitor.sample() } }
+    }
+  }
+
+  private init(_ node: OperatedNode, _ scope: FeatureScope) throws {
+    (self.node, features, logger) = (node, scope.features, scope.logger)
+    webhook = try Webhook(for: node, scope)
+  }
+
+  // MARK: Samples
+
+  var samples: Samples { state.withLock { $0.samples } }
+  var dailyGrowth: Double? { state.withLock { $0.dailyGrowth } }
+
+  private func sample() throws {
+    let space = try LocalFileSystem().space(at: context.data)
+    state.withLock { $0.freeBytes = Double(space.availableBytes) }
+    let now: Readings = (context.metrics.read(Set(Series.all.map(\.metric))), context.time.monotonic)
+    guard let before = state.withLock({ exchange(&$0.readings, with: now) }) else { return }
+    let (seconds, time) = (now.time.since(before.time) / .seconds(1), Int(context.time.wall.seconds))
+    let values = Series.all.map {
+      $0.value(now.metrics[$0.metric] ?? [], after: before.metrics[$0.metric] ?? [], seconds: seconds)
+    }
+    let unsaved = state.withLock { state in
+      state.samples.append(values, at: time)
+      state.dailyGrowth = state.samples.dailyGrowth(at: time)
+      state.unsaved += 1
+      return state.unsaved
+    }
+    if unsaved >= Self.unsavedMaximum { try write() }
+  }
+
+  private func load() async {
+    var samples = Samples()
+    do {
+      samples = try await node.blocking { [samplesPath] in
+        let files = LocalFileSystem()
+        guard try files.exists(samplesPath) else { return Samples() }
+        return try Samples(
+          decoding: try files.contents(of: samplesPath, bytesMaximum: Samples.fileBytesMaximum))
+      }
+    } catch {
+      if !Task.isCancelled { logger.info("earlier samples discarded", ["cause": .error(error)]) }
+    }
+    let time = Int(node.startedAt.seconds)
+    samples.recordStart(at: time)
+    state.withLock { ($0.samples, $0.dailyGrowth) = (samples, samples.dailyGrowth(at: time)) }
+  }
+
+  private func save() async {
+    guard state.withLock({ $0.unsaved > 0 }) else { return }
+    do { try await node.blocking { try self.write() } } catch {
+      logger.warning("saving samples failed", ["cause": .error(error)])
+    }
+  }
+
+  /// The file is not synced, because a stop must not wait for charts. One that a crash has torn is discarded.
+  private func write() throws {
+    state.withLock { $0.unsaved = 0 }
+    let bytes = try samples.encoded()
+    let file = try LocalFileSystem().open(samplesPath, [.write, .create, .truncate])
+    try file.write(bytes.readable, at: 0)
+    try file.close()
+  }
+
+  // MARK: Totals
+
+  func totals() async throws -> Totals {
+    if let last = state.withLock({ $0.totals }), context.time.monotonic < last.expiry { return last }
+    return try await node.blocking { self.count() }
+  }
+
+  private func count() -> Totals {
+    let (appends, disks, content) = (
+      Series.appends.metric, "varve_files_disk_online", "varve_files_stripe_bytes"
+    )
+    let (last, sampled) = state.withLock { ($0.totals, $0.readings) }
+    let metrics = context.metrics.read([appends, disks, content])
+    let now = context.time.monotonic
+    let summary = node.startedLog.map { LogSummary(of: $0, activeMaximum: 32) }
+    // The pause keeps the counting of a very large log below half a percent of a core.
+    let pause = min(max(context.time.monotonic.since(now) * 200, .seconds(1)), .seconds(10))
+
+    var before = (readings: sampled?.metrics[appends] ?? [], time: sampled?.time ?? now)
+    if let last, now.since(last.time) < .seconds(Samples.fineStep) { before = (last.appended, last.time) }
+    let appended = metrics[appends] ?? []
+    let rate = Series.appends.value(
+      appended, after: before.readings, seconds: max(1, now.since(before.time) / .seconds(1)))
+    let files = metrics[disks].map { disks in
+      NodeActivity.Files(
+        bytes: (metrics[content] ?? []).reduce(0) { $0 + Int($1.value) }, disks: disks.count,
+        disksOnline: disks.count { $0.value > 0 })
+    }
+    let totals = Totals(
+      log: summary, files: files, recordsPerSecond: rate ?? 0, appended: appended, time: now,
+      expiry: now.advanced(by: pause))
+    state.withLock { $0.totals = totals }
+    return totals
+  }
+
+  // MARK: Other nodes
+
+  private func respond(on stream: PeerStream) async throws {
+    let findings = try await NodeOverview(node).attention.filter { !$0.concernsCluster }
+    try await stream.send(
+      try ForwardedMessage.encode(Report(findings: findings, files: try await totals().files)))
+  }
+
+  /// Returns the reports of the connected data nodes by their names. A node that does not respond in time is left out.
+  func reportsOfOthers() async -> [String: Report] {
+    guard let relay = features.started(RelayFeature.self) ?? nil else { return [:] }
+    let status = relay.replicator.status
+    return await withTaskGroup(of: (String, Report?).self) { group in
+      for other in status.leadership.roster.dataNodes where status.connected.contains(other.id) {
+        group.addTask { [logger] in
+          do {
+            let message = try await relay.withStream(
+              to: other.id, protocol: Self.protocolName, within: .seconds(1)
+            ) {
+              try await $0.receiveToEnd(until: $0.loop.deadline(in: .seconds(1)))
+            }
+            return (other.name, try ForwardedMessage.decode(Report.self, from: message))
+          } catch {
+            logger.debug("requesting a report failed", ["node": .string(other.name), "cause": .error(error)])
+            return (other.name, nil)
+          }
+        }
+      }
+      var reports: [String: Report] = [:]
+      for await (name, report) in group { reports[name] = report }
+      return reports
+    }
+  }
+
+  // MARK: Log levels
+
+  /// The time at which the configured levels return; nil while they apply.
+  var levelsResetAt: Timestamp? { state.withLock { $0.levelsReset?.time } }
+
+  /// - Parameter levels: nil for those of the configuration.
+  func setLevels(_ levels: LogLevels?, forSeconds seconds: Int) {
+    let (logs, time, configured) = (context.logs, context.time, node.configuration.log.level)
+    state.withLock { state in
+      state.levelsReset.take()?.task.cancel()
+      logs.levels = levels ?? configured
+      if levels == nil { return }
+      let task = node.loop.spawn {
+        do { try await time.sleep(for: .seconds(seconds)) } catch { return }
+        self.state.withLock { if !Task.isCancelled { (logs.levels, $0.levelsReset) = (configured, nil) } }
+      }
+      state.levelsReset = (
+        task, Timestamp(nanoseconds: time.wall.nanoseconds + Int64(seconds) * 1_000_000_000)
+      )
+    }
+  }
+}
+
+extension OperatedNode {
+  func monitor() throws -> Monitor {
+    guard let monitor = try requireRunning().context.provided(Monitor.self).first else {
+      preconditionFailure("the monitor starts before the admin port opens")
+    }
+    return monitor
+  }
+}

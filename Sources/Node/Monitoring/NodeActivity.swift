@@ -1,0 +1,68 @@
+import DeclaredProjections
+import Disk
+import LibP2P
+import Log
+import LogReplication
+import Projections
+import Runtime
+
+/// The numbers of a running node, and what the other nodes of its cluster report.
+package struct NodeActivity: Codable, Sendable {
+  package struct Files: Codable, Sendable {
+    /// The content of all readable stripes.
+    package let bytes: Int
+    package let disks, disksOnline: Int
+  }
+
+  package struct Cluster: Codable, Sendable {
+    package let name: String
+    package let leader: String?
+    package let nodes, nodesReachable: Int
+    /// The findings of the other data nodes that have responded, by their names.
+    package let attention: [String: [NodeOverview.Finding]]
+  }
+
+  /// These three are nil until the log is open.
+  package let records: Int64?
+  package let logBytes, consumers: Int?
+  package let recordsPerSecond: Double
+  package let projections: Int
+  package let connections: Int
+  package let files: Files?
+  package let cluster: Cluster?
+
+  init(_ node: OperatedNode) async throws {
+    let (features, monitor) = (try node.requireRunning(), try node.monitor())
+    let (totals, reports) = (try await monitor.totals(), await monitor.reportsOfOthers())
+    (records, logBytes, consumers) = (totals.log?.records, totals.log?.bytes, totals.log?.consumers)
+    recordsPerSecond = totals.recordsPerSecond
+    let compiled = features.started(ProjectionsFeature.self)?.engine.statuses.map(\.projection) ?? []
+    let declared = features.started(DeclaredFeature.self)?.catalogue.projections.map(\.name) ?? []
+    projections = Set(compiled + declared).count
+    connections = features.context.loops.clientConnections.statistics.open
+    files = totals.files ?? reports.values.compactMap(\.files).first
+    cluster = features.clusterStatus.map { status in
+      let roster = status.leadership.roster
+      return Cluster(
+        name: roster.name, leader: status.activeLeader.map { roster.name(of: $0) }, nodes: roster.nodes.count,
+        nodesReachable: roster.nodes.count - features.unreachableNodes.count,
+        attention: reports.mapValues(\.findings))
+    }
+  }
+}
+
+extension Features {
+  /// The node's name in its cluster, or else that of its machine.
+  var nodeName: String {
+    started(ReplicationFeature.self)??.node.name ?? LockHolder.current(time: context.time).host
+  }
+
+  /// The names of the nodes of the cluster to which this one has no connection.
+  var unreachableNodes: [String] {
+    guard let replicator = started(ReplicationFeature.self)??.replicator else { return [] }
+    let status = replicator.status
+    return status.leadership.roster.nodes.filter {
+      $0.id != replicator.id && !status.connected.contains($0.id)
+    }.map(\.name)
+  }
+}
