@@ -207,6 +207,7 @@ def test_secrets_are_in_no_file_and_need_the_key(folder):
     key.unlink()
     shutil.rmtree(node.data / "projections/access")
     node.start().wait_for_lines("their access key is missing", principals="anna")
+    assert "anna (1 in all) cannot use SCRAM or files" in node.run("status", code=None).stdout
     assert node.produces("anna", "PLAIN") and not node.produces("anna", "SCRAM-SHA-512")
     assert node.status("anna", "GET", "/letter") == 401
     node.stop()

@@ -620,6 +620,36 @@ def test_a_vacuum_notices_a_deletion_whose_row_is_damaged(folder, offset, mask):
     server.call("VacuumVolumeCompact", volume)
 
 
+def test_a_deletion_is_not_lost_to_the_id_of_a_needle_that_is_written_later(folder):
+    server, volume = Server(folder), message((1, 1))
+    server.put(THEIRS, b"old")
+    server.put(THIRD, b"gone")
+    server.ask("DELETE", THIRD)
+    server.put(THEIRS, b"new")
+    server.call("VolumeUnmount", volume)
+    flip_bits(folder / "1.idx", 2 * 16 + 7, 1)
+    server.call("VolumeMount", volume)
+    for method in ("VacuumVolumeCompact", "VolumeEcShardsGenerate"):
+        with pytest.raises(grpc.RpcError, match="tombstone of needle 3"):
+            server.call(method, volume)
+    assert server.ask("DELETE", THIRD)[0] == 202
+    server.call("VacuumVolumeCompact", volume)
+
+
+def test_a_repair_corrects_rows_that_point_beyond_the_data(folder):
+    server, volume, index = Server(folder), message((1, 1)), folder / "1.idx"
+    for fid, content in ((MINE, b"old"), (MINE, b"new"), (THEIRS, b"last")):
+        server.put(fid, content)
+    intact = index.read_bytes()
+    # The offsets of both versions, and a size.
+    for position in (8, 16 + 8, 16 + 13):
+        server.call("VolumeUnmount", volume)
+        flip_bits(index, position, 1)
+        server.call("VolumeMount", volume)
+        server.call("VolumeMarkWritable", volume)
+        assert server.ask("GET", MINE) == (200, b"new") and index.read_bytes() == intact
+
+
 def test_a_query_that_would_occupy_a_thread_is_refused(folder):
     server = Server(folder)
     server.put(MINE, json.dumps({"a": "a" * MIB}))

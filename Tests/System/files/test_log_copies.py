@@ -518,3 +518,49 @@ def test_the_advice_of_recover_leads_past_a_damaged_marker(folder, damage):
     node.files("recover")
     node.files("repair")
     assert "no issues" in node.files("verify", "--deep") and node.retrieve("/file") == content
+
+
+def test_another_name_for_the_node_is_refused_and_leaves_no_trace(folder):
+    node = FilesNode.with_disks(folder, 3, SETTINGS | {"files.node": "nas"})
+    node.store("/file", "content")
+    node.settings["files.node"] = "other"
+    move(folder, "{}", "away-{}", "d0", "d1", "d2")
+    assert "set files.node to nas" in node.files("list", code=BAD_CONFIGURATION)
+    assert "other" not in node.command("cluster", "node", "list").stdout
+    move(folder, "away-{}", "{}", "d0", "d1")
+    lose(folder, "data")
+    assert "set files.node to nas" in node.files("recover", code=BAD_CONFIGURATION)
+    assert not (folder / "d2").exists()
+    del node.settings["files.node"]
+    node.files("recover")
+    assert node.retrieve("/file") == b"content" and len(node.objects("disk", "list")) == 3
+
+
+def test_recover_does_not_blame_the_markers_of_swapped_disks(folder):
+    node = FilesNode.with_disks(folder, 3, SETTINGS)
+    node.store("/file", "content")
+    lose(folder, "data")
+    for old, new in (("d0", "swap"), ("d1", "d0"), ("swap", "d1")):
+        os.rename(folder / old, folder / new)
+    advice = node.files("recover", code=BAD_CONFIGURATION)
+    assert "mount each at its own path" in advice and "delete" not in advice
+
+
+def test_writes_on_disks_that_the_node_has_forgotten_do_not_pass_for_torn(folder, mount):
+    with FilesNode.with_disks(folder, 1, SETTINGS | NO_CHECKPOINTS) as node:
+        node.files("list")
+        shutil.copytree(node.data / "log/cluster-0", folder / "backup")
+        added = {name: {"path": name, "min_free": 0} for name in ("d1", "d2")}
+        for name in added:
+            node.files("disk", "add", name, name, "--min-free=0")
+        node.start()
+        content = randbytes(STRIPE)
+        write(mount / "file", content)
+        node.kill()
+        lose(folder, "data/log/cluster-0", "data/projections/cluster")
+        os.rename(folder / "backup", node.data / "log/cluster-0")
+        lose(folder, *folder.glob("d?/log-copy"))
+        assert node.start().lines("a write may be torn")
+        node.stop()
+        node.settings["files.disks"] |= added
+        assert node.retrieve("/file") == content
