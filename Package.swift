@@ -378,9 +378,9 @@ let programs: [Target] = [
   library(
     "WebConsole", .off,
     [
-      "AdminGateway", "CommandLine", "Configuration", "Core", "Crypto", "HTTP", "HTTPServer", "JSON",
-      "KafkaGateway", "Log", "Node",
-      "Observability", "RecordStreams", "Runtime", "WebConsoleAssets",
+      "AdminGateway", "CommandLine", "Configuration", "Core", "Crypto", "Declarations", "DeclaredProjections",
+      "HTTP", "HTTPServer", "JSON", "KafkaGateway", "Log", "Node", "Observability", "Projections",
+      "RecordStreams", "Runtime", "WebConsoleAssets",
     ]),
   library(
     "Commands", .off,

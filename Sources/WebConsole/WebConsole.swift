@@ -5,6 +5,7 @@ package import HTTP
 package import HTTPServer
 package import Node
 import Observability
+import Runtime
 
 /// The console: the pages of the admin port. docs/internals/console.md describes how it works.
 package struct WebConsole: HTTPHandler {
@@ -91,10 +92,13 @@ private struct RouteResponder {
           try request.verify(token: request.posted?["csrf"], exchange)
         }
         // Pages are not optimized, so they must not hold up the other connections of a loop.
-        let view = try await withTaskExecutorPreference(globalConcurrentExecutor) { [request] in
-          try await handler(request)
+        let view = await withTaskExecutorPreference(globalConcurrentExecutor) { [request] in
+          await Result<View, any Error> { try await handler(request) }
         }
-        try await exchange.respond(view, gate, visitor: visitor, entry: entry)
+        for (name, value) in request.changedPreferences {
+          exchange.setCookie("varve-\(name)", value, seconds: 365 * 86_400)
+        }
+        try await exchange.respond(view.get(), gate, visitor: visitor, entry: entry)
       }
     } catch let redirect as Redirect {
       try await exchange.respond(redirect)
@@ -173,8 +177,8 @@ extension Exchange {
     try await respond(HTTPResponse(status, fields: ["Location": request.root + redirect.link.target]))
   }
 
-  private mutating func setCookie(_ name: String, _ value: String?) {
-    let attributes = "Max-Age=\(value == nil ? 0 : 300); Path=/; HttpOnly; SameSite=Strict"
+  fileprivate mutating func setCookie(_ name: String, _ value: String?, seconds: Int = 300) {
+    let attributes = "Max-Age=\(value == nil ? 0 : seconds); Path=/; HttpOnly; SameSite=Strict"
     fields.append("Set-Cookie", "\(name)=\(PercentEncoding.encode(value ?? "")); \(attributes)")
   }
 

@@ -17,6 +17,9 @@ static const struct console_asset assets[] = {
   {"console.js", (const unsigned char[]){
 #embed "Files/console.js" suffix(, 0)
   }},
+  {"tables.css", (const unsigned char[]){
+#embed "Files/tables.css" suffix(, 0)
+  }},
   {"dialog.js", (const unsigned char[]){
 #embed "Files/dialog.js" suffix(, 0)
   }},

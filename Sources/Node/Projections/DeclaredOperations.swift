@@ -15,7 +15,7 @@ package enum DeclaredAPI {
     let projection: String
     let text: String
     /// Only reports what would be done.
-    let plan: Bool
+    package var plan: Bool
     let acceptLoss: Bool
 
     package init(projection: String, text: String, plan: Bool, acceptLoss: Bool) {

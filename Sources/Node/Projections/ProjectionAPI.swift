@@ -24,6 +24,8 @@ package enum ProjectionAPI {
     package var partition = 0
     package var position: Int64 = 0
     package var lag = 0
+    /// The time for which the oldest missing event has been waiting, if a running node knows it.
+    package var lagMs: Int?
     package var stoppedAt: Int64?
     package var cause: String?
     package var loss: String?

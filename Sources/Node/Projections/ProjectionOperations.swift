@@ -29,7 +29,7 @@ package enum ProjectionOperations {
   ) { request, call in
     let engine = call.node.serving?.started(ProjectionsFeature.self)?.engine
     let running = engine?.statuses ?? []
-    let statuses = try await StoredProjections.with(call, awaitsNode: false) { stored in
+    var statuses = try await StoredProjections.with(call, awaitsNode: false) { stored in
       var statuses: [ProjectionAPI.Status] = []
       for projection in try Features.projections {
         guard let generation = try await stored.models.current(of: projection.name),
@@ -44,6 +44,14 @@ package enum ProjectionOperations {
         }
       }
       return try await statuses + DeclaredOperations.statuses(call, stored)
+    }
+    var delays: [String: Duration] = [:]
+    for status in running + (engine?.declaredStatuses.withLock { $0 }?() ?? []) {
+      delays["\(status.projection) \(status.partition)"] = status.lag?.time
+    }
+    for (index, line) in statuses.enumerated() where line.lag > 0 && line.declared?.building != true {
+      let delay = delays["\(line.projection) \(line.topic)-\(line.partition)"]
+      statuses[index].lagMs = delay.map { Int($0 / .milliseconds(1)) }
     }
     return try Page(statuses, request) {
       "\($0.projection) \($0.declared?.building == true) \($0.topic) \(1_000_000 + $0.partition)"

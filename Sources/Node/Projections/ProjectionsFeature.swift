@@ -11,7 +11,9 @@ import Runtime
 /// itself: each feature opens its own.
 package struct ProjectionsFeature: NodeFeature {
   package static let name = "projections"
-  package static var operations: [AnyNodeOperation] { ProjectionOperations.all + VolumeOperations.all }
+  package static var operations: [AnyNodeOperation] {
+    ProjectionOperations.all + HistoryOperations.all + VolumeOperations.all
+  }
   private static let maintenanceInterval = Duration.seconds(1)
 
   private let configuration: NodeConfiguration

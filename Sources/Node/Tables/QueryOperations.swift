@@ -7,9 +7,9 @@ import Projections
 import Publishing
 import TablesGateway
 
-/// The operation behind `varve query`.
+/// The operations on published tables.
 package enum QueryOperations {
-  static let all: [AnyNodeOperation] = [query]
+  static let all: [AnyNodeOperation] = [query, schema]
 
   package struct Request: Codable, Sendable {
     /// Without it, the response lists the projections.
@@ -35,11 +35,34 @@ package enum QueryOperations {
     "Read a page of a published table, of a declared query, or of one select.", example: Request(),
     audit: .never
   ) { request, call -> Response in
-    let service = try await call.node.requireRunning().running(QueriesFeature.self)
-    do { return try await respond(to: request, from: service, for: call.tablesClient) } catch {
-      throw error as? CommandFailure
-        ?? CommandFailure(TablesError(error), showsCause: call.caller.rights == nil)
+    try await call.withQueries { try await respond(to: request, from: $0, for: $1) }
+  }
+
+  package struct Schema: Codable, Sendable {
+    /// A column, or a parameter of a query.
+    package struct Column: Codable, Sendable {
+      package let name, type: String
+      package let summary: String?
+      package let nullable, required: Bool?
     }
+
+    /// A table, a view or a query.
+    package struct Source: Codable, Sendable {
+      package let name: String
+      package let summary: String?
+      package let key: [String]
+      package let columns, parameters: [Column]
+    }
+
+    package let tables, queries: [Source]
+  }
+
+  package static let schema = NodeOperation(
+    "query schema", .get, "/projections/{projection}/schema", right: .read, scope: .checkedByWork,
+    "Describe the published tables and queries of a projection.",
+    example: ProjectionAPI.Name(projection: "cluster")
+  ) { request, call in
+    try await call.withQueries { try $0.describe(request.projection, to: $1) }.decoded(as: Schema.self)
   }
 
   private static func respond(to request: Request, from service: QueryService, for client: TablesClient)
@@ -91,6 +114,15 @@ package enum QueryOperations {
 
 extension NodeCall {
   fileprivate var tablesClient: TablesClient { TablesClient(caller.rights, name: caller.name) }
+
+  /// Runs `body` with the node's queries and the caller as their client, and translates its errors.
+  func withQueries<Output>(_ body: (QueryService, TablesClient) async throws -> Output) async throws -> Output
+  {
+    let service = try await node.requireRunning().running(QueriesFeature.self)
+    do { return try await body(service, tablesClient) } catch {
+      throw error as? CommandFailure ?? CommandFailure(TablesError(error), showsCause: caller.rights == nil)
+    }
+  }
 
   /// The caller's rights on projections, including those that follow from the topics that it may read.
   var effectiveProjectionGrants: ProjectionGrants {

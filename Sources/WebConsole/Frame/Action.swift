@@ -315,7 +315,7 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
 }
 
 /// Command lines for a POSIX shell.
-private enum ShellCommand {
+enum ShellCommand {
   static func varve(
     _ template: String, fields: [Field], values: [String: String], parameter: (String) -> String?
   ) -> String {
@@ -350,7 +350,7 @@ private enum ShellCommand {
     return parts.joined(separator: " \\\n  ")
   }
 
-  private static func quoted(_ word: String) -> String {
+  static func quoted(_ word: String) -> String {
     if word.utf8.allSatisfy({ HTTPByte.isUnreserved($0) || "/:,@+".utf8.contains($0) }) { return word }
     return "'\(word.unicodeScalars.map { $0 == "'" ? #"'\''"# : String($0) }.joined())'"
   }

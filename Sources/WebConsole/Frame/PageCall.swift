@@ -17,6 +17,7 @@ struct PageCall: Sendable {
     var formKey: String?
     var changes = 0
     var warnings: [String] = []
+    var preferences: [String: String] = [:]
   }
 
   let visitor: Visitor
@@ -76,6 +77,15 @@ struct PageCall: Sendable {
     guard let number = Int(text) else { throw FieldError(name, "\(name) must be a whole number") }
     return number
   }
+
+  // MARK: Preferences
+
+  /// A value that the browser keeps in a cookie.
+  func preference(_ name: String) -> String? { changedPreferences[name] ?? head.cookie("varve-\(name)") }
+
+  func setPreference(_ name: String, _ value: String) { state.withLock { $0.preferences[name] = value } }
+
+  var changedPreferences: [String: String] { state.withLock { $0.preferences } }
 
   // MARK: Forms
 

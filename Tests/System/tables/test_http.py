@@ -188,6 +188,33 @@ def test_positions_tags_and_moments(node):
     wait("old moments to be removed", lambda: len(list((node.data / ".tmp-queries").iterdir())) == 4)
 
 
+def test_since_returns_the_rows_that_differ_between_two_moments(node):
+    def changes(parameters):
+        return [(row["_change"], row["id"], row["amount"]) for row in items.pages("tables/items", parameters | since)]
+
+    items = Items(node, "compared", *(put(id, amount=1) for id in "bcdez"))
+    since = {"_since": items.position}
+    assert changes({}) == []
+    items.produce(put("a"), removed("b"), put("c", amount=1), put("d", amount=2), put("é"), put("x"), removed("x"))
+    expected = [("inserted", "a", None), ("deleted", "b", 1), ("before", "d", 1), ("after", "d", 2), ("inserted", "é", None)]
+    assert changes({}) == changes({"_limit": 1}) == expected
+    assert changes({"_as_of": "compared-0@7"}) == expected[:2]
+    assert changes({"id": "d"}) == expected[2:4]
+    for path, options in [("tables/amounts", {}), ("tables/items/a", {}), ("tables/items", {"_order": "amount"})]:
+        items.get(path, since | options, status=400)
+    items.get("tables/items", since, user="items", status=403)
+
+
+@pytest.mark.long
+def test_since_compares_a_long_table_in_parts(node):
+    items = Items(node, "lengthy", *(put(f"{number:05}") for number in range(25_000)))
+    since = {"_since": items.position, "_limit": 10_000}
+    deleted = [f"{number:05}" for number in (0, *range(9_999, 20_001), 24_999)]
+    items.produce(*map(removed, deleted), put("last"))
+    changes = [(row["_change"], row["id"]) for row in items.pages("tables/items", since)]
+    assert changes == [("deleted", id) for id in deleted] + [("inserted", "last")]
+
+
 def test_rights(node, stock):
     requests = [
         ("/stock/queries/on_shelf", {"shelf": "a"}, None, "admin reader b"),

@@ -1,0 +1,233 @@
+import AdminGateway
+import CommandLine
+import JSON
+import Node
+import Runtime
+
+enum JobsPage {
+  static let section = Section(
+    .jobs, routes: [.page("/jobs", list), .page("/jobs/{id}", show)], actions: [stop])
+
+  /// The jobs that can be run again, each with the parameter of its form that takes the job's subject.
+  private static let repeatable: [(action: Action, subject: String?)] = [
+    (ProjectionActions.verify, "projection"), (ProjectionActions.rebuild, "projection"),
+    (ProjectionActions.sendRejects, "projection"), (TopicActions.compact, "topic"),
+    (TopicActions.applyRetention, "topic"),
+  ]
+
+  private static func list(_ request: PageCall) async throws -> View {
+    let audit = Markup.link("audit", to: Link("audit"))
+    var view = View(
+      "Jobs",
+      summary:
+        "Long operations continue after you leave their page. This node remembers its last \(JobTable.endedMaximum); the \(audit) has older changes."
+    )
+    view.refreshSeconds = 2
+    view.body = request.tabs([("jobs", "Started by users"), ("periodic", "Periodic")])
+    view.body += request["tab"] == "periodic" ? try await periodic(request) : try await jobs(request)
+    return view
+  }
+
+  private static func jobs(_ request: PageCall) async throws -> Markup {
+    var query = ListRequest()
+    query.order = "-started_at"
+    let page = try await request.call(NodeOperations.listJobs, request.list(query))
+    var table = Table<Job>("Jobs")
+    table.column("Job", order: "operation") { .link(.text($0.title), to: Link("jobs", $0.id)) }
+    table.column("State", style: .wide, order: "state") { job in
+      "\(Markup.progress(job)) <small>\(job.problem.map { String($0.detail.prefix(200)) })</small>"
+    }
+    table.column("Started", order: "started_at") { "\($0.startedAt)" }
+    table.column("By", order: "actor") { .text($0.actor) }
+    table.column("Duration", style: .number) { "\(duration: $0.duration(now: request.now))" }
+    table.column("Actions", style: .actions) { button(for: $0, request, style: .small) }
+    table.empty = .empty(
+      "No jobs", "Rebuilds, verifications, scrubs and repairs appear here with their progress.",
+      action: .button("Choose a projection to verify", to: Link("projections")))
+    return table.markup(page, request)
+  }
+
+  private static func periodic(_ request: PageCall) async throws -> Markup {
+    let page = try await request.call(NodeOperations.listPeriodicJobs, request.list(ListRequest()))
+    var table = Table<NodeOperations.PeriodicJobReport>("Periodic jobs")
+    table.column("Name", order: "name") { .text($0.name) }
+    table.column("Interval", style: .number, order: "interval_ms") {
+      "\(duration: .milliseconds($0.intervalMs))"
+    }
+    table.column("Runs", style: .number, order: "runs") { "\(number: $0.runs)" }
+    table.column("Failures", style: .number, order: "failures") { "\(number: $0.failures)" }
+    table.column("Last run", order: "last_run_at") { "\(time: $0.lastRunAt)" }
+    table.column("Took (ms)", style: .number, order: "last_duration_ms") { "\(number: $0.lastDurationMs)" }
+    table.column("Last error", style: .wide) { "\(time: $0.lastErrorAt) \($0.lastError)" }
+    return table.markup(page, request)
+  }
+
+  private static func button(for job: Job, _ request: PageCall, style: ButtonStyle) -> Markup {
+    if job.state == .running { return request.button(stop, ["id": job.id], style: style) }
+    guard let (action, subject) = repeatable.first(where: { $0.action.route.name == job.operation }) else {
+      return ""
+    }
+    return request.button(action, subject.map { [$0: job.subject] } ?? [:], label: "Repeat", style: style)
+  }
+
+  private static func show(_ request: PageCall) async throws -> View {
+    // A short job then appears with its result, instead of jumping to it a moment later.
+    let job = try await request.job(request.required("id"), waitMs: 200)
+    let took: Markup =
+      "\(job.state == .running ? "running for" : "ended after") \(duration: job.duration(now: request.now))"
+    var view = View(job.title, summary: "Started by \(job.actor) at \(job.startedAt), \(took).")
+    view.state = .state(of: job)
+    view.actions = [button(for: job, request, style: .plain)]
+    if job.projectionVerb != nil {
+      view.actions.append(.button("Open the tables", to: Link("projections", job.subject)))
+    }
+    if job.state == .running {
+      view.refreshSeconds = 1
+      view.body += .panel("Progress", .progress(job), note: "The job continues if you leave this page.")
+    }
+    if let problem = job.problem { view.body += .problem(problem) }
+    for warning in job.warnings { view.body += .notice(.warning, "\(prose: warning)") }
+    if let verification = try VerificationResult(job) {
+      view.state = verification.state
+      view.body += verification.markup
+      if job.subject == SampleData.projection {
+        Tour.complete(.verify, request)
+        view.body = await Tour.hint(request) + view.body
+      }
+    } else if let result = job.result {
+      if try job.hasFoundDamage() {
+        view.state = .state(.bad, "damage found")
+        view.actions.append(.button("Go to Integrity", to: Link("integrity"), style: .primary))
+      }
+      let report = JobReport.markup(result, name: "Result")
+      view.body += .when(!report.isEmpty, .panel("Result", report))
+    }
+    view.body += .details("Do the same from a shell", .block("varve jobs wait \(job.id)"))
+    return view
+  }
+
+  private static let stop = Action("stop-job", "Stop", NodeOperations.stopJob) { request, form in
+    let job = try await request.job(request.required("id"))
+    form.title = "Stop the job"
+    form.text =
+      "<p><strong>\(job.title)</strong> ends as soon as it can do so safely. What it has done is not undone.</p>"
+    if [ProjectionOperations.rebuild.route.name, DeclaredOperations.apply.route.name].contains(job.operation)
+    {
+      form.text +=
+        try Features.hasProjection(named: job.subject)
+        ? "<p>The tables in use stay as they are.</p>"
+        : "<p>The new revision is in the log, so its build continues without this job until another declaration replaces it.</p>"
+    }
+    form.fields = [.hidden("id")]
+    form.isDestructive = true
+    form.command = "jobs stop {id}"
+    form.done = { Done($0.state == .running ? "The job is stopping." : "The job has ended.") }
+  }
+}
+
+/// Shows the result of any operation: objects as facts, and lists of objects as tables.
+private enum JobReport {
+  private static let rowsMaximum = 100
+
+  static func markup(_ value: JSONValue, name: String) -> Markup {
+    if let items = value.array, items.first?.object != nil { return table(items, name: name) }
+    guard value.object != nil else { return cell(value, name: name) }
+    var (facts, lists) = ([(String, Markup)](), Markup())
+    for member in flattened(value) where member.value != .null && member.value.array?.isEmpty != true {
+      if let items = member.value.array, items.first?.object != nil {
+        lists += "<h3>\(label(member.key))</h3>\(table(items, name: label(member.key)))"
+      } else {
+        facts.append((label(member.key), cell(member.value, name: member.key)))
+      }
+    }
+    return .when(!facts.isEmpty, .facts(facts)) + lists
+  }
+
+  private static func table(_ items: [JSONValue], name: String) -> Markup {
+    let rows = items.prefix(rowsMaximum).map { JSONObject(flattened($0)) }
+    var table = Table<JSONObject>(name)
+    for member in rows.first?.members ?? [] {
+      table.column(label(member.key), style: member.value.number == nil ? .text : .number) {
+        cell($0[member.key] ?? .null, name: member.key)
+      }
+    }
+    let note: Markup =
+      "<p>These are the first \(rows.count) of \(number: items.count). The command below prints all.</p>"
+    return .when(rows.count < items.count, note) + table.markup(rows)
+  }
+
+  /// The members of an object and of the objects in it.
+  private static func flattened(_ value: JSONValue, prefix: String = "") -> [JSONObject.Member] {
+    (value.object?.members ?? []).flatMap { member in
+      if member.value.object == nil {
+        return [JSONObject.Member(key: prefix + member.key, value: member.value)]
+      }
+      return flattened(member.value, prefix: member.key == "summary" ? prefix : "\(prefix)\(member.key)_")
+    }
+  }
+
+  private static func cell(_ value: JSONValue, name: String) -> Markup {
+    if let flag = value.bool { return flag ? "yes" : "no" }
+    if value == .null || value.array?.isEmpty == true { return "<span class='muted'>–</span>" }
+    if let number = value.number.flatMap({ Int($0.text) }) {
+      return name.contains("bytes") ? "\(bytes: number)" : "\(number: number)"
+    }
+    let text = (value.array ?? [value]).map { ($0["text"] ?? $0).string ?? $0.text() }.joined(separator: "; ")
+    return .text(text.count > 1000 ? text.prefix(1000) + "…" : text)
+  }
+
+  static func label(_ name: String) -> String {
+    name.prefix(1).uppercased() + name.dropFirst().replacing("_", with: " ")
+  }
+}
+
+extension Job {
+  /// The console's word for an operation on a projection, whose command has another name.
+  fileprivate var projectionVerb: String? {
+    switch operation {
+    case ProjectionOperations.verify.route.name: "Verify"
+    case ProjectionOperations.rebuild.route.name: "Rebuild"
+    case DeclaredOperations.apply.route.name: "Declare"
+    case DeclaredOperations.sendRejects.route.name: "Copy the rejected events of"
+    default: nil
+    }
+  }
+
+  fileprivate var title: String {
+    (projectionVerb ?? JobReport.label(operation)) + (subject.isEmpty ? "" : " \(subject)")
+  }
+
+  fileprivate func duration(now: Timestamp) -> Duration {
+    .milliseconds((endedAt ?? now).milliseconds - startedAt.milliseconds)
+  }
+
+  /// A check that has run to its end has succeeded, whatever it has found.
+  fileprivate func hasFoundDamage() throws -> Bool {
+    guard let result else { return false }
+    switch operation {
+    case FilesOperations.verify.route.name, FilesOperations.repair.route.name:
+      let summary = try result.decoded(as: FilesAPI.CheckResult.self).summary
+      return summary.lostStripes > 0 || summary.issues > summary.repaired
+    case RecordOperations.verify.route.name:
+      return try result.decoded(as: [LogAPI.Verification].self).contains(where: \.summary.damaged)
+    default: return false
+    }
+  }
+}
+
+extension PageCall {
+  func job(_ id: String, waitMs: UInt32? = nil) async throws -> Job {
+    try await call(NodeOperations.showJob, NodeOperations.JobQuery(id: id, waitMs: waitMs))
+  }
+
+  /// Runs a job that is known to be short, and returns its result.
+  @discardableResult
+  func finish<Request, Response>(_ operation: NodeOperation<Request, Response>, _ request: Request)
+    async throws -> Response
+  {
+    var job = try await start(operation, request)
+    while job.state == .running { job = try await self.job(job.id, waitMs: 1000) }
+    if let problem = job.problem { throw problem }
+    return try (job.result ?? .null).decoded(as: Response.self)
+  }
+}

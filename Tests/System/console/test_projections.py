@@ -1,0 +1,275 @@
+"""Projections with their rows, their past and their jobs, and the tour."""
+
+import contextlib
+import datetime
+import re
+import sqlite3
+import urllib.parse
+
+import pytest
+from playwright.sync_api import expect
+
+from ..admin.api import token
+from ..harness import Node, wait
+from ..harness.clock import Clock
+from ..tables.http_client import ITEMS, put, removed
+from .client import Client, url
+from .data import append
+
+LARGEST = 2**63 - 1
+HOSTILE = "'\"><img src=x onerror=alert(1)>"
+
+
+def until(client, path, condition):
+    return wait(f"the page {path}", lambda: condition(page := client.get(path)) and page)
+
+
+def ended(client, job):
+    return until(client, job.url, lambda page: "ended after" in page.text)
+
+
+def link(page, part):
+    return next(address for address in page.links if part in address)
+
+
+class Shelf:
+    """A projection that is declared in the console, on a topic of the same name."""
+
+    def __init__(self, node, name, *events, partitions=1):
+        self.node, self.name, self.client, self.path = node, name, Client(node), f"/projections/{name}"
+        node.run("log", "topic", "create", name, "--partitions", partitions)
+        if events:
+            append(node, name, events)
+        plan = self.client.act("declare-projection", projection=name, text=ITEMS.format(topic=name, amount=":amount"))
+        assert "will be created" in plan.text
+        assert "succeeded" in ended(self.client, self.client.submit(plan)).text
+
+    def open(self, address):
+        return until(self.client, address, lambda page: "Please wait" not in page.text and "too_early" not in page.text)
+
+    def get(self, **query):
+        return self.open(f"{self.path}?{urllib.parse.urlencode(query)}")
+
+    def run(self, action):
+        return ended(self.client, self.client.act(action, {"projection": self.name}))
+
+
+@pytest.fixture(scope="module")
+def shelf(full_node):
+    events = [put(f"i{number:03}", amount=number) for number in range(120)]
+    return Shelf(full_node, "shelf", *events, put("i005", amount=LARGEST, note=HOSTILE + "x" * 300), removed("i006"))
+
+
+def test_rows_are_filtered_sorted_and_paged(shelf):
+    first = shelf.get(column="amount", comparison="gte", value=10, order="-amount")
+    second = shelf.open(link(first, "cursor="))
+    assert [int(row[2]) for row in first.rows + second.rows] == [LARGEST, *range(119, 9, -1)]
+    assert first.rows[0][3].startswith(HOSTILE) and first.rows[0][3].endswith("…") and "<img src=x" not in first.html
+    assert HOSTILE + "x" * 300 in shelf.open(link(first, "row=")).text
+    assert "is not such a value" in shelf.get(column="amount", comparison="eq", value="many").text
+    assert shelf.get(table="on_shelf", **{"where.shelf": "a"}).rows[0] == ["i000"]
+
+
+def test_sql_reads_the_present_or_the_past_and_changes_nothing(shelf):
+    count = "select count(*) as n from items"
+    refusal = shelf.get(tab="sql", sql="delete from items")
+    assert "line 1, column 1" in refusal.text and "delete from items" in refusal.text
+    assert shelf.get(tab="sql", sql=count).rows == [["119"]]
+    assert shelf.get(tab="sql", sql=count, as_of="shelf-0@3").rows == [["3"]]
+
+
+def test_a_record_leads_to_the_tables_after_it_and_to_what_it_changed(shelf):
+    readers = shelf.open(link(shelf.open("/topics/shelf/0/120"), "projections?after="))
+    past = shelf.open(link(readers, "as_of="))
+    assert "just after the event shelf 0:120" in past.text and past.rows[6][1] == "i006"
+    assert not [address for address in past.links if "/actions/" in address]
+    changes = shelf.open(link(readers, "tab=changes"))
+    assert [row[:4] for row in changes.rows] == [["updated", "a", "i005", f"5 → {LARGEST}"]]
+    assert "Unchanged: pairs" in changes.text
+
+
+def test_two_moments_are_compared(shelf):
+    changes = shelf.get(tab="changes", table="items", since="shelf-0@119")
+    assert [(row[0], row[2]) for row in changes.rows] == [("updated", "i005"), ("deleted", "i006"), ("inserted", "i119")]
+
+
+def test_moments_that_do_not_exist_are_explained(shelf):
+    for moment, message in {
+        "tuesday": "must be a time",
+        "2200-01-01": "in the future",
+        f"shelf-0@{LARGEST}": "has no event at offset",
+        "orders-0@1": "that reads orders",
+    }.items():
+        assert message in shelf.get(as_of=moment).text
+
+
+def test_a_reader_sees_rows_but_no_private_tables_and_no_actions(full_node, shelf):
+    reader = Client(full_node)
+    reader.submit(reader.get("/sign-in"), {"token": token("reader")})
+    page = reader.get(shelf.path)
+    assert page.rows and "Rebuild needs manage" in page.text
+    private = reader.get("/projections/files?tab=changes&since=1h")
+    assert "lacks the right" in private.text and not private.rows
+
+
+def test_a_stopped_projection_names_its_event_and_is_skipped_with_a_reason(full_node):
+    stuck = Shelf(full_node, "stuck", put("a"))
+    client, status = stuck.client, f"{stuck.path}?tab=status"
+    append(full_node, "stuck", [put("b", amount="many"), put("c")])
+    page = until(client, status, lambda page: "has stopped at the event stuck 0:1" in page.text)
+    assert "amount" in page.text and "Edit the declaration" in page.text
+    until(client, status, lambda page: ["stuck-0", "1", "3", "2"] in page.rows)
+    form = client.get(link(page, "skip-event"))
+    assert "required" in client.submit(form, status=400).text
+    client.submit(form, {"reason": "a typing error"})
+    until(client, status, lambda page: ["stuck-0", "3", "3", "0"] in page.rows)
+    assert [row[0] for row in stuck.get(tab="rejects").rows] == ["stuck 0:1"]
+    assert re.search("projections skip.*stuck 1", full_node.run("audit").stdout)
+
+
+def test_the_tour_is_done_with_the_keyboard_alone(node, page):
+    def press(name):
+        control = page.locator("main .button", has_text=name)
+        expect(control).to_be_visible()
+        page.wait_for_load_state()
+        wait(f"Tab to reach {name}", lambda: page.keyboard.press("Tab") or control.evaluate("c => c.matches(':focus-visible')"))
+        page.keyboard.press("Enter")
+        return control
+
+    page.goto(url(node))
+    press("Start the tour")
+    expect(page.locator("#done")).to_contain_text("sample data")
+    order = press("Place an order")
+    expect(page.get_by_label("Customer")).to_be_focused()
+    page.keyboard.press("Escape")
+    expect(order).to_be_focused()
+    page.keyboard.press("Enter")
+    expect(page.get_by_label("Customer")).to_be_focused()
+    page.keyboard.press("Enter")
+    expect(page.locator("#done")).to_contain_text("Your order")
+    press("See what changed")
+    expect(page.get_by_role("row", name="inserted")).to_contain_text("Ada")
+    press("Go back a week")
+    expect(page.locator("tbody tr")).to_have_count(14)
+    press("Replay and compare")
+    expect(page.locator("#page-state")).to_have_text("equal")
+
+    page.goto(url(node))
+    expect(page.locator(".tour [data-done]")).to_have_count(5)
+    press("Remove the sample data")
+    page.get_by_role("button", name="Remove", exact=True).press("Enter")
+    expect(page.locator("#done")).to_contain_text("removed")
+    assert "sample" not in node.run("log", "topic", "list").stdout
+
+
+@pytest.mark.long
+def test_a_live_record_of_the_sample_data_is_two_clicks_away(node, page):
+    page.goto(url(node))
+    page.get_by_role("button", name="Start the tour").click()
+    expect(page.locator("#done")).to_be_visible()
+    page.get_by_role("link", name="Sample events").click()
+    expect(page.locator("h1")).to_have_text("sample.orders")
+    Client(node).act("place-order", customer="Grace")
+    expect(page.locator("tbody tr").first).to_contain_text("Grace")
+    page.goto(url(node))
+    page.get_by_role("button", name="Hide the tour").click()
+    page.get_by_role("button", name="Take the tour").click()
+    expect(page.locator(".tour [data-done]")).to_have_count(2)
+
+
+@pytest.mark.long
+def test_the_sample_can_be_made_again_but_leaves_a_users_projection_alone(node):
+    client = Client(node)
+    for _ in range(2):
+        client.act("create-sample")
+        assert len(client.get("/projections/sample").rows) == 40
+        client.act("remove-sample")
+    own = Shelf(node, "sample", put("mine"))
+    assert "exists already" in client.act("create-sample", status=409).text
+    assert not client.get("/actions/remove-sample").forms and own.get().rows[0][1] == "mine"
+
+
+@pytest.mark.long
+def test_rows_and_positions_follow_the_events(node, page):
+    live = Shelf(node, "live", put("first"))
+    page.goto(url(node, live.path))
+    append(node, "live", [put("second")])
+    expect(page.get_by_role("link", name="second")).to_be_visible()
+    page.get_by_role("link", name="Status").click()
+    cells = page.get_by_role("row", name="live-0").get_by_role("cell")
+    expect(cells).to_have_text(["live-0", "2", "2", "0"])
+    append(node, "live", [put("third")])
+    expect(cells).to_have_text(["live-0", "3", "3", "0"])
+
+
+@pytest.mark.long
+def test_the_moment_of_an_event_has_the_older_events_of_other_partitions(node):
+    spread = Shelf(node, "spread", partitions=2)
+    for id, partition in zip("abc", (0, 1, 0), strict=True):
+        node.run("log", "append", "spread", "--partition", partition, input=f'{{"type":"Put","id":"{id}","shelf":"a"}}\n')
+    assert [row[1] for row in spread.get(as_of="spread-1@1").rows] == ["a", "b"]
+    assert [row[2] for row in spread.get(as_of="spread-1@1", tab="changes", table="items").rows] == ["b"]
+
+
+@pytest.mark.long
+def test_the_cluster_of_an_earlier_time_lacks_a_later_node_and_expires(folder):
+    clock = Clock(folder)
+    clock.control()
+    with Node(folder).start(env=clock.environment) as node:
+        client, path = Client(node), "/projections/cluster?table=cluster_nodes"
+        node.run("cluster", "init", "lake")
+        node.run("cluster", "node", "join", "alpha", "--address=10.0.0.1:7000")
+        between = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d+%H:%M:%S.%f")
+        node.run("cluster", "node", "join", "beta", "--address=10.0.0.2:7000")
+        until(client, path, lambda page: "beta" in page.text)
+        past = until(client, f"{path}&as_of={between}", lambda page: page.rows)
+        assert "alpha" in past.text and "beta" not in past.text and f"as of {between[:10]}" in past.text
+        moments = node.data / ".tmp-queries"
+        assert list(moments.iterdir())
+        clock.advance(3700)
+        wait("the moment to be removed", lambda: client.get("/jobs") and not list(moments.iterdir()))
+
+
+@pytest.mark.long
+def test_verify_names_a_changed_row_and_a_rebuild_corrects_it(node):
+    checked = Shelf(node, "checked", put("a", amount=1), put("b", amount=2))
+    _, result, rows, _, digest, replayed = checked.run("verify-projection").rows[0]
+    assert (result, rows, digest) == ("equal", "2", replayed)
+    node.stop()
+    with contextlib.closing(sqlite3.connect(next(node.data.glob("projections/checked/*-v*.sqlite")))) as tables, tables:
+        tables.execute("update items set amount = 99 where id = 'b'")
+    checked.client = client = Client(node.start())
+    different = checked.run("verify-projection")
+    assert "items differs" in different.text and "id='b' amount=99" in different.text
+    assert "different" in client.get("/projections").rows[0][-1]
+    assert "rebuilt as generation 2" in checked.run("rebuild-projection").text
+    assert "are equal" in ended(client, client.submit(client.get(link(different, "verify-projection")))).text
+    client.submit(client.get(link(checked.get(tab="status"), "drop-generation")))
+    assert not list(node.data.glob("projections/checked/1-v*"))
+
+
+@pytest.mark.long
+def test_a_rebuild_shows_its_progress_while_queries_go_on_and_its_job_can_be_stopped(node):
+    large = Shelf(node, "large", *(put(f"{number:06}") for number in range(600_000)))
+    client = large.client
+    job = client.act("rebuild-projection", {"projection": "large"})
+    listed = until(client, "/jobs", lambda page: "of 600,000 events" in page.rows[0][1])
+    rows = large.get()
+    assert "are being built" in rows.text and len(rows.rows) == 100
+    client.submit(client.get(link(listed, "stop-job")))
+    assert "stopped by owner" in ended(client, job).text and large.get().rows == rows.rows
+    until(client, f"{large.path}?tab=status", lambda page: ["2", "in use"] in [row[:2] for row in page.rows])
+
+
+@pytest.mark.long
+def test_a_declaration_is_edited_after_a_preview_and_dropped_by_its_name(node):
+    edited = Shelf(node, "edited", put("a", amount=1))
+    client = edited.client
+    form = client.get(link(edited.get(tab="declaration"), "declare-projection"))
+    assert ":price" in client.submit(form, {"text": ITEMS.format(topic="edited", amount=":price")}, status=422).text
+    plan = client.submit(form, {"text": ITEMS.format(topic="edited", amount=":amount + 1")})
+    assert "will be rebuilt" in plan.text and edited.get().rows[0][2] == "1"
+    ended(client, client.submit(plan))
+    assert edited.get().rows[0][2] == "2"
+    client.act("drop-projection", {"projection": "edited"}, _confirmation="edited")
+    client.get(edited.path, status=404)
