@@ -218,9 +218,9 @@ def test_the_cluster_of_an_earlier_time_lacks_a_later_node_and_expires(folder):
     with Node(folder).start(env=clock.environment) as node:
         client, path = Client(node), "/projections/cluster?table=cluster_nodes"
         node.run("cluster", "init", "lake")
-        node.run("cluster", "node", "join", "alpha", "--address=10.0.0.1:7000")
+        node.run("cluster", "node", "join", "alpha", "--address=/dns4/alpha/tcp/4001")
         between = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d+%H:%M:%S.%f")
-        node.run("cluster", "node", "join", "beta", "--address=10.0.0.2:7000")
+        node.run("cluster", "node", "join", "beta", "--address=/dns4/beta/tcp/4001")
         until(client, path, lambda page: "beta" in page.text)
         past = until(client, f"{path}&as_of={between}", lambda page: page.rows)
         assert "alpha" in past.text and "beta" not in past.text and f"as of {between[:10]}" in past.text

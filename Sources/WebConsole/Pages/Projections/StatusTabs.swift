@@ -76,7 +76,7 @@ enum StatusTabs {
         .tile("Rejected", "\(number: declared.rejected)", note: "events without effect", link: link))
     }
     let storage = await request.part {
-      try await storage(of: projection, verification: verification, request)
+      try await Self.storage(of: projection, verification: verification, request)
     }
     return .tiles(tiles) + .columns([partitions(of: projection) + unhandled(by: projection), storage])
   }
