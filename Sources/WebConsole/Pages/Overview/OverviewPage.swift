@@ -29,6 +29,7 @@ enum OverviewPage {
     view.state = node.ready ? .state(.good, "ready") : .state(.bad, "not ready")
     view.refreshSeconds = 2
     view.body += attention(node, others: activity.cluster?.attention ?? [:])
+    await Tour.add(to: &view, request)
     view.body += try await tiles(node, activity, request)
     view.body += .panel(
       "Latest events", await request.part { try await events(request) },
