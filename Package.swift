@@ -379,8 +379,8 @@ let programs: [Target] = [
     "WebConsole", .off,
     [
       "AdminGateway", "CommandLine", "Configuration", "Core", "Crypto", "Declarations", "DeclaredProjections",
-      "HTTP", "HTTPServer", "JSON", "KafkaGateway", "Log", "Node", "Observability", "Projections",
-      "RecordStreams", "Runtime", "WebConsoleAssets",
+      "FileService", "HTTP", "HTTPServer", "JSON", "KafkaGateway", "Log", "Node", "Observability",
+      "Projections", "RecordStreams", "Runtime", "WebConsoleAssets",
     ]),
   library(
     "Commands", .off,

@@ -7,7 +7,12 @@ struct Section: Sendable {
   static let all: [Section] = [
     AccessPage.section,
     AuditPage.section,
+    ClusterPage.section,
+    IntegrityPage.section,
+    PoliciesPage.section,
     SignInPage.section,
+    StripesPage.section,
+    VolumesPage.section,
     TopicsPage.section,
     ProjectionsPage.section,
     JobsPage.section,

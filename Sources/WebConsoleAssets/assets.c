@@ -11,6 +11,9 @@ static const struct console_asset assets[] = {
   {"monitoring.css", (const unsigned char[]){
 #embed "Files/monitoring.css" suffix(, 0)
   }},
+  {"cluster.css", (const unsigned char[]){
+#embed "Files/cluster.css" suffix(, 0)
+  }},
   {"icons.svg", (const unsigned char[]){
 #embed "Files/icons.svg" suffix(, 0)
   }},

@@ -44,6 +44,8 @@ struct Form<Request, Response> {
   var isDestructive = false
   /// The reason why the action is not possible now.
   var refusal: Markup?
+  /// Replaces the fields if the task has to be done outside the console.
+  var instructions: Markup?
   /// Asks again if the `value` of a field has changed since the form was shown.
   var detectsChanges = false
   /// By default, the request is decoded from the fields.
@@ -144,9 +146,9 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
   }
 
   mutating func respond() async throws -> View {
-    if let refusal = form.refusal {
+    if let substitute = form.refusal.map({ .notice(.warning, $0) }) ?? form.instructions {
       if request.posted != nil { view.status = 409 }
-      return report(form.text + .notice(.warning, refusal))
+      return report(form.text + substitute)
     }
     var (done, notice): (Done?, Markup?)
     do {

@@ -38,7 +38,7 @@ class VolumeServer:
     def __init__(self, folder, command, master, *flags):
         self.folder, self.port = Path(folder), free_port()
         self.address, self.disk = f"127.0.0.1:{self.port}", self.folder / "volumes"
-        self.disk.mkdir(parents=True)
+        self.disk.mkdir(parents=True, exist_ok=True)
         flags = ["-ip=127.0.0.1", f"-port={self.port}", f"-port.grpc={self.port + 10_000}", "-dir=volumes", *flags]
         if command[0] != WEED:
             flags.append("-index.offsetBytes=5")

@@ -1,0 +1,281 @@
+import AdminGateway
+import CommandLine
+import Core
+import FileService
+import Node
+
+/// The changes of nodes and disks. Those that move or give up data show their consequences first.
+enum ClusterActions {
+  static let all = [
+    create, recordNode, setFailureDomain, transfer, drain, reactivate, remove, addDisk, replaceDisk,
+    retireDisk,
+  ]
+
+  static func buttons(
+    for member: ClusterState.Member, in cluster: ClusterState, _ request: PageCall, style: ButtonStyle
+  )
+    -> [Markup]
+  {
+    let parameters = ["node": member.name]
+    var buttons: [Markup] = []
+    if member.isUnreachable {
+      buttons.append(
+        .button("Replace", to: Link("cluster", "join").with("replace", member.name), style: style))
+    } else if cluster.isInSync(member) && !cluster.leads(member) {
+      buttons.append(request.button(transfer, parameters, style: style))
+    }
+    if member.isDraining {
+      buttons.append(request.submitButton(reactivate, ["node": member.recordedName], style: style))
+    } else if cluster.members.count > 1 && member.peer?.witness != true {
+      buttons.append(request.button(drain, parameters, style: style))
+    }
+    return buttons + (cluster.members.count > 1 ? [request.button(remove, parameters, style: style)] : [])
+  }
+
+  // MARK: Nodes
+
+  static let create = Action("create-cluster", "Create the cluster", ClusterOperations.create) { _, form in
+    form.fields = [.text("name", "Name", placeholder: "lake", isRequired: true)]
+    form.command = "cluster init {name}"
+    form.done = { _ in Done("The cluster has been created.") }
+  }
+
+  private static let failureDomainHelp = "A label for nodes that may fail together, such as a rack."
+
+  static let recordNode = Action("record-node", "Record a node", ClusterOperations.joinNode) {
+    request, form in
+    form.text =
+      "<p>This adds a member to the cluster's tables. It starts nothing, and the node gets no data.</p>"
+    form.fields = [
+      .text("name", "Name", isRequired: true),
+      .text("address", "Address", placeholder: "/ip4/10.0.0.2/tcp/4001", isRequired: true),
+      .text("failure_domain", "Failure domain", help: failureDomainHelp),
+    ]
+    form.command = "cluster node join {name} --address={address} --failure-domain={failure_domain}"
+    form.request = {
+      ClusterAPI.Joining(
+        name: try request.required("name"), addresses: [try request.required("address")],
+        failureDomain: request["failure_domain"])
+    }
+    form.done = { _ in Done("The node has been recorded.", at: Link("cluster")) }
+  }
+
+  static let setFailureDomain = Action(
+    "set-failure-domain", "Set the failure domain", ClusterOperations.updateNode
+  ) {
+    request, form in
+    let member = try await ClusterState(request).member(of: request)
+    form.text =
+      "<p>Stripes are spread so that they survive the loss of a whole domain. A change may move chunks.</p>"
+    form.fields = [
+      .hidden("node", value: member.recordedName),
+      .text(
+        "failure_domain", "Failure domain of \(member.name)", value: member.record?.failureDomain,
+        help: failureDomainHelp),
+    ]
+    (form.command, form.detectsChanges) = (
+      "cluster node update {node} --failure-domain={failure_domain}", true
+    )
+    form.request = {
+      let domain = request.field("failure_domain") ?? member.record?.failureDomain
+      return ClusterAPI.NodeUpdate(node: member.recordedName, failureDomain: domain)
+    }
+    form.done = { _ in Done("The failure domain has been set.", at: member.link) }
+  }
+
+  static let transfer = Action("transfer-leadership", "Make leader", ReplicationOperations.transfer) {
+    request, form in
+    let node = try request.required("node")
+    form.title = "Make \(node) the leader"
+    form.text = """
+      <p>The leader finishes its open requests, stops its jobs, and restarts as a follower. Writes pause for a few seconds, and \
+      nothing that was acknowledged is lost.</p>
+      """
+    (form.fields, form.command) = ([.hidden("node")], "cluster transfer {node}")
+    // The next page might be requested from the node that is restarting.
+    form.done = { _ in Done(showing: .notice(.busy, "The leadership is passing to \(node).")) }
+  }
+
+  static let drain = Action("drain-node", "Drain", ClusterOperations.drainNode) { request, form in
+    let cluster = try await ClusterState(request)
+    let member = try await cluster.member(of: request)
+    form.title = "Drain \(member.name)"
+    form.text =
+      "<p>A draining node gets no new chunks, and its chunks move to the others. You can reactivate it at any time.</p>"
+    form.text += await request.part {
+      try await departure(of: member, in: cluster, request).map { moves($0, from: member.recordedName) }
+        ?? "<p>Nothing will move.</p>"
+    }
+    form.fields = [.hidden("node", value: member.recordedName), .text("reason", "Reason")]
+    form.command = "cluster node drain {node} --reason={reason}"
+    form.done = { _ in Done("\(member.name) is draining.", at: member.link) }
+  }
+
+  static let reactivate = Action("reactivate-node", "Reactivate", ClusterOperations.reactivateNode) {
+    request, form in
+    let node = try request.required("node")
+    (form.title, form.fields, form.command) = (
+      "Reactivate \(node)", [.hidden("node")], "cluster node reactivate {node}"
+    )
+    form.done = { _ in Done("\(node) is active again.") }
+  }
+
+  static let remove = Action("remove-node", "Remove", ClusterOperations.removeNode) { request, form in
+    let (name, cluster) = (try request.required("node"), try await ClusterState(request))
+    (form.title, form.confirmation) = ("Remove \(name)", name)
+    form.text =
+      "<p>The node leaves the cluster for good, and its disks are retired. It can return only as a new node.</p>"
+    form.fields = [
+      .hidden("node"), .text("reason", "Reason"),
+      .checkbox(
+        "force", "Force the removal",
+        help: "Remove it although it has not been drained, even if files are lost."),
+    ]
+    form.command = "cluster node remove {node} --reason={reason} --force={force}"
+    form.done = { _ in
+      Done(
+        "\(name) has been removed. Wipe its data directory, which still has the cluster's keys.",
+        at: Link("cluster"))
+    }
+    // The operation refuses an unknown node, and recognizes a form that is sent twice.
+    guard let member = cluster[name] else { return }
+    if cluster.members.count == 1 {
+      form.refusal = "The last member of a cluster cannot be removed."
+    } else if cluster.leads(member) {
+      form.refusal = "\(name) is the leader. Make another node the leader first."
+    } else if cluster.replication?.node == member.name {
+      form.refusal = "A node cannot remove itself. Open the console of another node."
+    } else {
+      if member.peer != nil && cluster.replication?.nodes.count == 3 {
+        form.text += .notice(
+          .warning,
+          "Two nodes will remain. Unless etcd runs on other machines, the loss of either can then stop all writes."
+        )
+      }
+      form.text += await request.part {
+        try await departure(of: member, in: cluster, request).map { losses($0, at: member.recordedName) }
+          ?? ""
+      }
+    }
+  }
+
+  // MARK: Disks
+
+  static let addDisk = Action("add-disk", "Add a disk", ClusterOperations.addDisk) { request, form in
+    let cluster = try await ClusterState(request)
+    let member = try await cluster.member(of: request)
+    form.title = "Add a disk to \(member.name)"
+    if cluster.replication != nil {
+      form.instructions = """
+        <p>Mount the disk, add it to the configuration of \(member.name), and restart that node. Chunks then spread to the disk by \
+        themselves.</p>\(Markup.block("files:\n  disks:\n    NAME: {path: /srv/NAME/chunks}"))
+        """
+    } else if cluster.hasFiles {
+      form.instructions = try await diskCommand("NAME PATH", request)
+    }
+    form.text = .when(
+      form.instructions == nil,
+      "<p>This adds the disk to the cluster's tables. Only disks in <code>files.disks</code> get chunks.</p>")
+    form.fields = [
+      .hidden("node", value: member.recordedName), .text("disk.name", "Name", isRequired: true),
+      .text("disk.path", "Path", placeholder: "/srv/main", isRequired: true),
+    ]
+    form.command = "cluster disk add {node} {disk.name} {disk.path}"
+    form.done = { _ in Done("The disk has been added.", at: member.link) }
+  }
+
+  static let replaceDisk = Action("replace-disk", "Replace", ClusterOperations.addDisk) { request, form in
+    let (name, cluster) = (try request.required("disk"), try await ClusterState(request))
+    guard let disk = try await cluster.member(of: request).disks.first(where: { $0.name == name }) else {
+      throw CommandFailure.notFound("the node has no disk \(name)", hint: "its page lists its disks")
+    }
+    let place = cluster.place(of: disk)
+    form.title = "Replace the disk \(place)"
+    form.text = await request.part { losses(try await departure(of: place, request), at: place) }
+    form.instructions = try await diskCommand(
+      "\(ShellCommand.quoted(place)) \(ShellCommand.quoted(disk.path))",
+      isOnLeader: cluster.replication != nil, request)
+  }
+
+  /// Only the owner of the data directory may make a node write to a path of its machine.
+  private static func diskCommand(_ arguments: String, isOnLeader: Bool = false, _ request: PageCall)
+    async throws -> Markup
+  {
+    let data = isOnLeader ? "DIRECTORY" : try await request.call(NodeOperations.overview, Nothing()).data
+    return """
+      <p>Mount the empty disk, and run this command on the machine of \(isOnLeader ? "the leader" : "this node"). The disk then gets \
+      its chunks in the background.</p>\(Markup.block("varve files disk add \(arguments) --data \(ShellCommand.quoted(data))"))
+      """
+  }
+
+  static let retireDisk = Action("retire-disk", "Retire", FilesOperations.retireDisk) { request, form in
+    let name = try request.required("name")
+    (form.title, form.confirmation) = ("Retire the disk \(name)", name)
+    form.text = "<p>Its chunks move to the other disks, and then it is no longer used.</p>"
+    form.text += await request.part {
+      let departure = try await departure(of: name, request)
+      return moves(departure, from: name)
+        + .when(!departure.fits || departure.lostStripes > 0, losses(departure, at: name))
+    }
+    form.fields = [.hidden("name"), .checkbox("force", "Give up the chunks that cannot be moved")]
+    form.command = "files disk retire {name} --force={force}"
+  }
+
+  // MARK: Consequences
+
+  /// Returns nil if the node has no chunks that a drain would move.
+  static func departure(
+    of member: ClusterState.Member, in cluster: ClusterState, _ request: PageCall, isExact: Bool = true
+  )
+    async throws -> StripeSurvey.Departure?
+  {
+    if let problem = cluster.problem { throw problem }
+    guard cluster.hasFiles, cluster.replication != nil, !member.disks.isEmpty else { return nil }
+    return try await departure(of: member.recordedName, request, isExact: isExact)
+  }
+
+  private static func departure(of place: String, _ request: PageCall, isExact: Bool = true) async throws
+    -> StripeSurvey.Departure
+  {
+    try await request.call(StripeOperations.departure, StripeAPI.Place(place: place, exact: isExact))
+  }
+
+  private static func stripes(_ count: Int, at place: String) -> Markup {
+    .link(.text(count.counted("stripe")), to: Link("stripes").with("disk", place).with("health", "all"))
+  }
+
+  static func moves(_ departure: StripeSurvey.Departure, from place: String) -> Markup {
+    if departure.stripes == 0 { return .notice(.good, "\(place) has no chunks, so nothing will move.") }
+    let facts = Markup.facts([
+      ("To move", "\(bytes: departure.bytes) in \(stripes(departure.stripes, at: place))"),
+      ("Space needed", "about \(bytes: departure.neededBytes)"),
+      ("Free on the other disks", "\(bytes: departure.freeBytes)"),
+    ])
+    guard departure.fits else {
+      let reason =
+        departure.stuckStripes == 0
+        ? "too full" : "too few or too full for \(departure.stuckStripes.counted("stripe"))"
+      return facts
+        + .notice(
+          .bad, "<strong>It does not fit.</strong> The other disks are \(reason). Add a disk or a node first."
+        )
+    }
+    let narrowed: Markup =
+      "\(departure.narrowedStripes.counted("stripe")) will get fewer data chunks and the same parity, which takes more space."
+    return facts
+      + .notice(.good, "<strong>It fits.</strong> " + .when(departure.narrowedStripes > 0, narrowed))
+  }
+
+  private static func losses(_ departure: StripeSurvey.Departure, at place: String) -> Markup {
+    if departure.stripes == 0 { return .notice(.good, "\(place) has no chunks.") }
+    let held: Markup = "\(place) has chunks of \(stripes(departure.stripes, at: place)). Without them,"
+    if departure.lostStripes > 0 {
+      return .notice(.bad, "\(held) <strong>\(number: departure.lostStripes) cannot be read</strong>.")
+    }
+    if departure.endangeredStripes == 0 { return .notice(.info, "\(held) each can still lose another disk.") }
+    return .notice(
+      .warning,
+      "\(held) all can be read, but \(number: departure.endangeredStripes) can lose no further disk until they are rebuilt."
+    )
+  }
+}

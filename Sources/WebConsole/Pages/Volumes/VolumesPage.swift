@@ -1,0 +1,146 @@
+import AdminGateway
+import CommandLine
+import Core
+import Node
+
+/// The volume map. It only records what volume servers report; their master changes the volumes.
+enum VolumesPage {
+  static let section = Section(
+    .volumes, routes: [.page("/volumes", list), .page("/volumes/{volume}", show)], actions: [forget])
+
+  private static func list(_ request: PageCall) async throws -> View {
+    var view = View(
+      "Volumes",
+      summary: "The volumes of SeaweedFS and their servers, as of the last import of the servers' events.")
+    view.body = request.tabs([("plain", "Volumes"), ("coded", "Erasure-coded")])
+    do {
+      view.body +=
+        request["tab"] == "coded" ? try await codedVolumes(request) : try await plainVolumes(request)
+    } catch let problem as Problem where problem.code == "refused" {
+      let commands = Markup.block(
+        "varve log export volumes --data DIRECTORY | varve log import --create\nvarve replay --projection volumes"
+      )
+      view.body = .empty(
+        "No volume map",
+        """
+        <div class='prose'><p>A volume server records its volumes as events if it runs with <code>-eventLog=DIRECTORY</code>. \
+        Import those of each server into this node to see them here.</p>\(commands)</div>
+        """)
+    }
+    return view
+  }
+
+  private static func link(_ volume: UInt32) -> Markup {
+    .link("\(volume)", to: Link("volumes", String(volume)))
+  }
+
+  private static func plainVolumes(_ request: PageCall) async throws -> Markup {
+    var selection = VolumeOperations.Selection()
+    selection.order = "volume"
+    let page = try await request.call(
+      VolumeOperations.listVolumes, request.list(selection, searching: "collection"))
+    return copiesTable().markup(page, request)
+  }
+
+  private static func copiesTable() -> Table<VolumeOperations.Volume> {
+    var table = Table<VolumeOperations.Volume>("Volumes")
+    (table.search, table.empty) = (
+      "Filter by collection", .empty("No volumes", "No server has reported one.")
+    )
+    table.column("Volume", order: "volume") { link($0.volume) }
+    table.column("Collection", order: "collection") { .text($0.collection) }
+    table.column("Server", order: "server") { .text($0.server) }
+    table.column("State", order: "state") { volume in
+      if let faults = volume.faults, faults > 0 { return .state(.bad, faults.counted("error")) }
+      guard volume.state == "sealed" else {
+        return .state(volume.state == "writable" ? .good : .off, volume.state)
+      }
+      return .state(.info, "read-only") + " <small>\(volume.seals.joined(separator: ", "))</small>"
+    }
+    table.column("Replication") { .code($0.replication) }
+    table.column("Needles", style: .number, order: "needles") { "\(number: $0.needles)" }
+    table.column("Size", style: .number, order: "data_bytes") { "\(bytes: $0.dataBytes)" }
+    table.column("Deleted", style: .number, order: "deleted_bytes") { "\(bytes: $0.deletedBytes)" }
+    return table
+  }
+
+  private static func codedVolumes(_ request: PageCall) async throws -> Markup {
+    let page = try await request.call(
+      VolumeOperations.listCoded, request.list(VolumeOperations.Selection(), searching: "collection"))
+    var table = Table<VolumeOperations.CodedVolume>("Erasure-coded volumes")
+    table.search = "Filter by collection"
+    table.empty = .empty(
+      "No erasure-coded volumes", "<code>ec.encode</code> in <code>weed shell</code> encodes full volumes.")
+    table.column("Volume", order: "volume") { link($0.volume) }
+    table.column("Collection", order: "collection") { .text($0.collection) }
+    table.column("State", order: "spare_shards", cell: state)
+    table.column("Shards", style: .wide, cell: shards)
+    return table.markup(page, request) + .when(!page.items.isEmpty, ChunkRow.legend)
+  }
+
+  private static func state(of volume: VolumeOperations.CodedVolume) -> Markup {
+    let missing = volume.shards.count(where: \.servers.isEmpty)
+    if missing == 0 { return .state(.good, "whole") }
+    let isReadable = volume.spareShards >= 0
+    return .state(
+      isReadable ? .warning : .bad,
+      "\(isReadable ? "readable" : "unreadable"), \(missing.counted("shard")) missing")
+  }
+
+  private static func shards(of volume: VolumeOperations.CodedVolume) -> Markup {
+    let cells = volume.shards.map { ChunkRow.Cell(label: String($0.shard), isAvailable: !$0.servers.isEmpty) }
+    return ChunkRow(cells: cells, dataCount: volume.dataShards).markup
+  }
+
+  private static func show(_ request: PageCall) async throws -> View {
+    guard let number = UInt32(try request.required("volume")) else {
+      throw FieldError("volume", "a volume is named by its number")
+    }
+    let selection = VolumeOperations.Selection(volume: number)
+    let copies = try await request.allItems(VolumeOperations.listVolumes, selection)
+    let encodings = try await request.allItems(VolumeOperations.listCoded, selection)
+    if copies.isEmpty && encodings.isEmpty {
+      throw CommandFailure.notFound("the map has no volume \(number)", hint: "it may have been deleted")
+    }
+    var view = View(
+      "Volume \(number)", summary: "Its copies and shards, as their servers have last reported them.")
+    var commands: [(String, Markup)] = []
+    if !copies.isEmpty {
+      var table = copiesTable()
+      table.column("", style: .actions) { request.button(forget, ["server": $0.server], style: .small) }
+      view.body += .panel("Copies", table.markup(copies))
+      commands = [
+        ("Make it read-only", .block("volume.mark -node HOST:PORT -volumeId \(number) -readonly")),
+        ("Free deleted space", .block("volume.vacuum -volumeId \(number)")),
+      ]
+    }
+    if let volume = encodings.last {
+      var table = Table<VolumeOperations.Shards>("Shards")
+      table.column("Server") { .text($0.server) }
+      table.column("Directory", style: .code) { .text($0.directory) }
+      table.column("Shards") { .text($0.shards.map(String.init).joined(separator: ", ")) }
+      table.column("Not mounted") { .text($0.unmountedShards.map(String.init).joined(separator: ", ")) }
+      table.column("", style: .actions) { request.button(forget, ["server": $0.server], style: .small) }
+      let places = try await request.allItems(VolumeOperations.listShards, selection)
+      view.state = state(of: volume)
+      view.body += .panel(
+        "Shards", encodings.map(shards).joined() + table.markup(places),
+        note: "Any \(volume.dataShards) of the \(volume.shards.count) are enough to read it.")
+      commands.append(("Rebuild missing shards", .block("ec.rebuild -apply")))
+    }
+    view.body += .panel(
+      "Maintenance", .facts(commands),
+      note: "The master manages volumes. Run these in <code>weed shell</code>, after <code>lock</code>.")
+    return view
+  }
+
+  private static let forget = Action("forget-volume-server", "Forget the server", VolumeOperations.forget) {
+    request, form in
+    let server = try request.required("server")
+    (form.title, form.isDestructive) = ("Forget \(server)", true)
+    form.text =
+      "<p>This removes a server that is out of service from the map, with all its volumes and shards. No data is deleted.</p>"
+    (form.fields, form.command) = ([.hidden("server")], "volumes forget {server}")
+    form.done = { _ in Done("\(server) is no longer in the map.", at: Link("volumes")) }
+  }
+}
