@@ -110,7 +110,8 @@ enum JobCommands {
       "A command that starts a job waits for it. If that command is killed, the job goes on in the node.",
     [
       .command(JobListCommand.self), .command(JobWaitCommand.self), .command(JobStopCommand.self),
-      .command(PeriodicJobsCommand.self),
+      .command(PeriodicJobsCommand.self), .command(WorkerListCommand.self), .command(WorkerPauseCommand.self),
+      .command(WorkerResumeCommand.self),
     ])
 
   /// Waits for the end of a job, and prints it.

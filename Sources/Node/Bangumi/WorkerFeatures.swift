@@ -60,7 +60,7 @@ struct CanalWorkerFeature: NodeFeature {
     services.rebuildsSearch = configuration.rebuildsSearch
     let worker = CanalWorker(
       services, reading: input, metrics: scope.metrics, health: scope.health, logger: scope.logger,
-      time: scope.time)
+      time: scope.time, isPaused: try Worker.canal.pauseCheck(in: scope))
     scope.run(worker, on: loop)
   }
 }
@@ -110,7 +110,8 @@ struct TimelineWorkerFeature: NodeFeature {
     }
     let worker = TimelineWorker(
       store, deadLetters: deadLetters, reading: input,
-      metrics: scope.metrics, health: scope.health, logger: scope.logger, time: scope.time)
+      metrics: scope.metrics, health: scope.health, logger: scope.logger, time: scope.time,
+      isPaused: try Worker.timeline.pauseCheck(in: scope))
     scope.run(worker, on: loop)
   }
 }

@@ -9,7 +9,7 @@ import Runtime
 /// Change data capture from a MySQL or MariaDB server.
 struct CaptureFeature: NodeFeature {
   static let name = "canal"
-  static var operations: [AnyNodeOperation] { CaptureOperations.all }
+  static var operations: [AnyNodeOperation] { CaptureOperations.all + WorkerOperations.all }
   static var projections: [any Projection] {
     get throws { try CaptureTopic.allCases.map { try CaptureProjection($0) } }
   }
@@ -48,7 +48,8 @@ struct CaptureFeature: NodeFeature {
     try scope.requireLeadership()
     let (projection, logger) = (readModel.projection, scope.logger)
     let topic = try log.topic(projection.topic)
-    guard let settings = try configuration.capture(log: topic.id, logger: logger) else { return progress }
+    guard var settings = try configuration.capture(log: topic.id, logger: logger) else { return progress }
+    settings.isPaused = try Worker.capture.pauseCheck(in: scope)
     let partition = topic.partitions[0]
     // An error of the topic does not end the node. The capture meets it too, reports it, and tries again.
     if let captured = try? await CapturedTables.current(readModel, partition),

@@ -23,9 +23,9 @@ package enum CaptureOperations {
     }
 
     package struct FailedTable: Codable, Sendable {
-      let table: String
+      package let table: String
       let stage: String
-      let cause: String
+      package let cause: String
       package let remedy: String
       package let text: String
     }

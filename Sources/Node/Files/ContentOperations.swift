@@ -1,6 +1,7 @@
 package import AdminGateway
 import CommandLine
 import Core
+import Crypto
 import Database
 import Disk
 import FileInterface
@@ -15,9 +16,9 @@ import Runtime
 
 /// The operations on the names and contents of files. They pass over the files' permissions, so all need the right for private data.
 package enum ContentOperations {
-  static let all: [AnyNodeOperation] = [list, size, retrieve, store, delete, changeOwner]
+  static let all: [AnyNodeOperation] = [list, size, retrieve, digest, archive, store, delete, changeOwner]
 
-  private static let pageMaximum = 1000
+  fileprivate static let pageMaximum = 1000
   private static let example = FilesAPI.FileName(file: "/videos/holiday.mp4")
 
   package static let list = NodeOperation(
@@ -70,21 +71,47 @@ package enum ContentOperations {
   }
 
   package static let retrieve = NodeOperation(
-    "files retrieve", .get, "/files/content", right: .node, "Get the content of a file.", example: example,
-    kind: .writesLines
+    "files retrieve", .get, "/files/content", right: .node, "Get the content of a file, or a range of it.",
+    example: FilesAPI.FileRange(file: example.file), kind: .writesLines
   ) { (request, call) -> Nothing in
     try await call.withFiles(about: request.file) { files in
-      let client = files.client
-      let file = try await client.open(try await files.inode(of: request.file), .read, as: .administrator)
-      try await withCleanup {
-        for offset in stride(from: 0, to: UInt64.max, by: ContentLines.blockBytes) {
-          let block = try await client.read(file.handle, at: offset, count: ContentLines.blockBytes)
-          try await call.write(ContentLines.encode(block))
-          if block.count < ContentLines.blockBytes { break }
-        }
-      } cleanup: {
-        try await call.node.loop.runUncancelled { try await client.close(file.handle) }
+      let inode = try await files.inode(of: request.file)
+      try await files.read(
+        inode, from: request.offset ?? 0, length: request.length ?? .max, on: call.node.loop
+      ) {
+        try await call.write(ContentLines.encode($0))
       }
+      return Nothing()
+    }
+  }
+
+  package static let digest = NodeOperation(
+    "files digest", .post, "/files/digest", right: .node, "Read a file, and compute its SHA-256.",
+    example: example,
+    kind: .job, audit: .never, subject: ["file"]
+  ) { (request, call) -> FilesAPI.FileDigest in
+    try await call.withFiles(about: request.file) { files in
+      let file = try await files.client.attributes(of: try await files.inode(of: request.file))
+      let progress = call.progress(ProgressState("reading", unit: .bytes, total: Int(clamping: file.size)))
+      var hash = SHA256()
+      try await files.read(file.inode, on: call.node.loop) { block in
+        hash.update(block)
+        progress.advance(by: block.count)
+      }
+      return FilesAPI.FileDigest(sha256: "\(hash.finalize())")
+    }
+  }
+
+  package static let archive = NodeOperation(
+    "files archive", .get, "/files/archive", right: .node, "Get a directory as a tar archive.",
+    example: TreeAPI.Path("/videos"), kind: .writesLines
+  ) { (request, call) -> Nothing in
+    try await call.withFiles(about: request.path) { files in
+      let writer = TarWriter(files: files, loop: call.node.loop) {
+        try await call.write(ContentLines.encode($0))
+      }
+      let name = try PathResolver.names(of: request.path).last ?? ByteBuffer("files")
+      try await writer.write(try await files.attributes(at: request.path), as: name)
       return Nothing()
     }
   }
@@ -141,14 +168,7 @@ package enum ContentOperations {
       }
       try await visit(try await client.attributes(of: try await files.inode(of: request.file)))
       while let directory = directories.popLast() {
-        var page: [FileInterface.DirectoryEntry] = []
-        repeat {
-          page = try await client.entries(
-            of: directory, after: page.last?.cookie ?? 0, maximum: pageMaximum, as: .administrator)
-          for entry in page where directory != .root || entry.name != FileName.staging {
-            try await visit(entry.attributes)
-          }
-        } while !page.isEmpty
+        try await files.forEachEntry(of: directory) { try await visit($0.attributes) }
       }
       return FilesAPI.ChangedFiles(changed: count)
     }
@@ -156,7 +176,44 @@ package enum ContentOperations {
 }
 
 extension FilesFeature.Running {
-  fileprivate var paths: PathResolver { PathResolver(files: client, caller: .administrator) }
+  var paths: PathResolver { PathResolver(files: client, caller: .administrator) }
+
+  /// Leaves out the directory of unfinished uploads.
+  func forEachEntry(of directory: InodeNumber, _ body: (FileInterface.DirectoryEntry) async throws -> Void)
+    async throws
+  {
+    var page: [FileInterface.DirectoryEntry] = []
+    repeat {
+      page = try await client.entries(
+        of: directory, after: page.last?.cookie ?? 0, maximum: ContentOperations.pageMaximum,
+        as: .administrator)
+      for entry in page where directory != .root || entry.name != FileName.staging { try await body(entry) }
+    } while !page.isEmpty
+  }
+
+  /// Passes the content of a file to `body` in blocks, and returns their size, which is less than `length` if the file ends before.
+  @discardableResult
+  func read(
+    _ inode: InodeNumber, from start: UInt64 = 0, length: UInt64 = .max, on loop: EventLoop,
+    _ body: (ByteBuffer) async throws -> Void
+  ) async throws -> UInt64 {
+    let client = client
+    let file = try await client.open(inode, .read, as: .administrator)
+    return try await withCleanup {
+      var done: UInt64 = 0
+      while done < length && start <= file.attributes.size {
+        try Task.checkCancellation()
+        let count = min(ContentLines.blockBytes, Int(clamping: length - done))
+        let block = try await client.read(file.handle, at: start + done, count: count)
+        try await body(block)
+        done += UInt64(block.count)
+        if block.count < count { break }
+      }
+      return done
+    } cleanup: {
+      try await loop.runUncancelled { try await client.close(file.handle) }
+    }
+  }
 
   /// - Parameter file: a path, which begins with a slash, or an id.
   fileprivate func inode(of file: String) async throws -> InodeNumber {

@@ -34,6 +34,19 @@ package enum FilesAPI {
     package init(file: String) { self.file = file }
   }
 
+  package struct FileRange: Codable, Sendable {
+    /// A path or an id.
+    let file: String
+    /// Null for the beginning, and for all that follows.
+    package var offset, length: UInt64?
+
+    package init(file: String) { self.file = file }
+  }
+
+  package struct FileDigest: Codable, Sendable {
+    package let sha256: String
+  }
+
   package struct FileSize: Codable, Sendable {
     package let size: UInt64
   }

@@ -6,6 +6,7 @@ import Database
 import Disk
 import FileInterface
 package import FileService
+import FilesHTTP
 import Log
 import LogReplication
 import Namespace
@@ -18,10 +19,13 @@ package struct FilesFeature: NodeFeature {
   package struct Running: Sendable {
     package let service: FileService
     package let administrator: FileAdministrator
+    let uploads: ResumableUploads
   }
 
   package static let name = "files"
-  package static var operations: [AnyNodeOperation] { FilesOperations.all + ContentOperations.all }
+  package static var operations: [AnyNodeOperation] {
+    FilesOperations.all + ContentOperations.all + TreeOperations.all + UploadOperations.all
+  }
   package static var projections: [any Projection] { get throws { [try NamespaceDomain()] } }
 
   package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
@@ -99,7 +103,20 @@ package struct FilesFeature: NodeFeature {
     }
     service.addMetrics(to: scope.metrics)
     logger.info("file system open", ["disks": .int(chunks.disks.count)])
-    return Running(service: service, administrator: administrator)
+    return Running(service: service, administrator: administrator, uploads: openUploads(to: service, scope))
+  }
+
+  private func openUploads(to service: FileService, _ scope: FeatureScope) -> ResumableUploads {
+    var random = SystemRandomNumberGenerator()
+    let uploads = ResumableUploads(
+      configuration.uploads, files: service.connect(as: UUID(version4: &random)), owner: .process,
+      time: scope.time,
+      logger: scope.logger)
+    // Otherwise the HTTP port has this job.
+    if scope.isServing && configuration.http.addresses.isEmpty {
+      scope.every(configuration.uploadExpiryInterval, "upload-expiry") { await uploads.removeExpired() }
+    }
+    return uploads
   }
 
   private struct Storage {

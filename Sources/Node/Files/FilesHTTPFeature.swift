@@ -18,8 +18,6 @@ struct FilesHTTPFeature: NodeFeature {
     configuration.files.http.addresses.isEmpty ? "files.http.listen" : nil
   }
 
-  private static let expiryIntervalMaximum = Duration.seconds(600)
-
   private let configuration: FilesConfiguration
   private let http: HTTPServer.Configuration
 
@@ -39,17 +37,25 @@ struct FilesHTTPFeature: NodeFeature {
     var random = SystemRandomNumberGenerator()
     let client = service.connect(as: UUID(version4: &random))
     scope.onStop { _ in await client.disconnect() }
-    let settings = FilesHTTPHandler.Configuration(
-      fileBytesMaximum: UInt64(configuration.fileBytesMaximum), uploadsKept: configuration.uploadsKept)
-    let handler = FilesHTTPHandler(settings, files: client, time: scope.time, logger: scope.logger) {
+    let handler = FilesHTTPHandler(
+      configuration.uploads, files: client, time: scope.time, logger: scope.logger
+    ) {
       principals.user($0)
     }
-    scope.every(min(settings.uploadsKept, Self.expiryIntervalMaximum), "upload-expiry", after: .zero) {
+    scope.every(configuration.uploadExpiryInterval, "upload-expiry", after: .zero) {
       await handler.removeExpiredUploads()
     }
     // The file system needs the rest of the time to store what was written.
     try await scope.listen(http, as: Self.listener, share: 0.45, handler: handler)
   }
+}
+
+extension FilesConfiguration {
+  var uploads: FilesHTTPHandler.Configuration {
+    FilesHTTPHandler.Configuration(fileBytesMaximum: UInt64(fileBytesMaximum), uploadsKept: uploadsKept)
+  }
+
+  var uploadExpiryInterval: Duration { min(uploadsKept, .seconds(600)) }
 }
 
 extension ListenerConfiguration {

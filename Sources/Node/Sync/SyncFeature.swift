@@ -17,7 +17,7 @@ import TLS
 struct SyncFeature: NodeFeature {
   static let name = "sync"
   static let listener: ListenerStatus? = ListenerStatus("sync")
-  static var operations: [AnyNodeOperation] { SyncOperations.all }
+  static var operations: [AnyNodeOperation] { SyncOperations.all + SyncStatusOperations.all }
   static var projections: [any Projection] { get throws { [try SyncDomain()] } }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {

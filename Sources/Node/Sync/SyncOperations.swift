@@ -75,10 +75,7 @@ package enum SyncOperations {
     "sync home", .put, "/sync/spaces/{space}/home", right: .node, "Set the home server of a space.",
     example: Home(space: "6b1f0c2e-2f0f-4b6c-9d58-0a7c52d6b7a1", server: "sync.example.com")
   ) { (request, call) -> Nothing in
-    let id: SpaceID
-    do { id = try SpaceID(parsing: request.space) } catch {
-      throw CommandFailure(.usage, "the id of the space is invalid: \(error)")
-    }
+    let id = try spaceID(request.space)
     if let server = request.server, PeerAddress(server) == nil {
       throw CommandFailure(.usage, "the home server is neither a domain nor a URL")
     }
@@ -92,6 +89,12 @@ package enum SyncOperations {
     }
     try await call.spaces.submit(.setHomeServer(id, request.server), call)
     return Nothing()
+  }
+
+  static func spaceID(_ text: String) throws -> SpaceID {
+    do { return try SpaceID(parsing: text) } catch {
+      throw CommandFailure(.usage, "the id of the space is invalid: \(error)")
+    }
   }
 
   private static func rootKey(_ text: String) throws -> FixedBytes<33> {
@@ -325,7 +328,7 @@ package enum SyncOperations {
 }
 
 extension NodeCall {
-  fileprivate var spaces: DomainAccess<SyncDomain> {
+  var spaces: DomainAccess<SyncDomain> {
     get async throws {
       // Only the feature knows whether other nodes write to the topic too, so nobody else opens it in a running node.
       if let features = node.serving { _ = try await features.running(SyncFeature.self) }
