@@ -48,14 +48,14 @@ enum CataloguePage {
     if services.contains(where: { $0.name == "catalogue-tables" && $0.state == .off }) {
       return .facts(facts + [("Tables", "in the MySQL server")])
     }
-    let tables = try await request.call(ProjectionOperations.tables, members: ["projection": "bangumi"])
-    let link = Link("projections", "bangumi")
+    let tables = try await request.call(ProjectionOperations.tables, members: ["projection": "catalogue"])
+    let link = Link("projections", "catalogue")
     let tiles = countedTables.map { name, table -> Markup in
       let rows = tables.first { $0.table == table }?.rows
       return .tile(name, "\(number: rows)", note: .text(table), link: link)
     }
     return .tiles(tiles)
-      + .facts(facts + [("Tables", .link("\(tables.count) in the projection bangumi", to: link))])
+      + .facts(facts + [("Tables", .link("\(tables.count) in the projection catalogue", to: link))])
   }
 
   // MARK: Workers

@@ -121,7 +121,7 @@ enum FilesPage {
 
   private static func history(of file: TreeAPI.Entry, _ request: PageCall) async throws -> Markup {
     var search = SearchAPI.Request(topic: "files")
-    (search.filter, search.limit) = ("key:\(file.inode) -type:varve.files.v1.Accessed", 6)
+    (search.filter, search.limit) = ("key:\(file.inode) -type:varve.files.Accessed.v1", 6)
     let found = try await request.call(SearchOperations.search, search)
     var table = Table<RecordPreview>("Events of this file")
     table.empty = .empty("No recent events", "Search the whole topic for the older ones.")
