@@ -19,7 +19,8 @@ const backlog = element("strong", "");
 choose.parentElement?.append(backlog);
 
 /** @typedef {{file: File, name: string, replaces?: boolean}} Item */
-/** The first one is being sent. @type {Item[]} */
+// The first one is being sent.
+/** @type {Item[]} */
 const queue = [];
 
 /**
@@ -76,13 +77,15 @@ class Row {
   }
 }
 
-/** Sends a file, and throws the problem if another attempt would not help. @param {Item} item @param {Row} row @param {AbortSignal} cancelled */
+// Sends a file, and throws the problem if another attempt would not help.
+/** @param {Item} item @param {Row} row @param {AbortSignal} cancelled */
 async function transfer({ file, name, replaces = false }, row, cancelled) {
   const path = `${folder}/${name}`;
   // With this, a file that is chosen again after a reload continues too.
   const key = `varve-upload ${file.size} ${file.lastModified} ${replaces} ${path}`;
   let upload = sessionStorage.getItem(key);
-  /** Null while only the node knows it. @type {number | null} */
+  // Null while only the node knows it.
+  /** @type {number | null} */
   let offset = null;
   let pieceBytes = PIECE_BYTES_MINIMUM;
   let failures = 0;
@@ -146,7 +149,8 @@ async function enqueue(added) {
   await refresh();
 }
 
-/** Uploads a dropped file, or a folder with its contents. @param {FileSystemEntry} entry */
+// Uploads a dropped file, or a folder with its contents.
+/** @param {FileSystemEntry} entry */
 async function addTree(entry) {
   const name = entry.fullPath.slice(1);
   try {

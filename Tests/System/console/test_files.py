@@ -231,6 +231,7 @@ def test_a_gibibyte_continues_after_the_node_was_killed(page, folder):
 @pytest.mark.long
 def test_an_upload_through_a_follower_outlasts_the_leader(folder):
     with FilesCluster(folder).start() as cluster:
+        cluster.wait_for_disks()
         leader, files, content = cluster.leader(), Files(cluster.followers()[0]), random.randbytes(3 << 20)
         files.create("/shared")
         upload = files.send("POST", "/api/v1/files/uploads", {"path": "/shared/a", "size": len(content)})["upload"]
@@ -262,8 +263,8 @@ def test_a_file_shows_its_events_and_the_disk_that_it_lacks(folder):
 
 @pytest.mark.long
 def test_a_folder_in_postgres_is_sorted_and_searched_alike(folder):
-    with Postgres(folder / "postgres").start() as postgres:
-        store = {"projections.store": "postgres", "projections.postgres.url": postgres.url}
+    with Postgres(folder / "postgres") as postgres:
+        store = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
         with FilesNode.with_disks(folder / "node", 3, POLICY | store).start() as node:
             check_orders_and_search(Files(node))
 

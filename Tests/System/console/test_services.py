@@ -59,14 +59,11 @@ def test_the_binlog_position_moves_unless_the_capture_is_paused(folder):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("store", ["sqlite", "postgres"])
-def test_a_space_shows_its_numbers_but_not_its_contents(folder, store):
-    world, settings = World(folder, {}), {"projections.store": store}
-    if store == "postgres":
-        settings["projections.postgres.url"] = Postgres(folder / "postgres").start().url
+def test_a_space_shows_its_numbers_but_not_its_contents(folder):
+    world = World(folder, {})
 
     async def scenario():
-        world.start(settings)
+        world.start()
         anna, ben = await world.household("anna", "ben")
         space = await share(anna, ben)
         for text in ("milk", "bread"):
@@ -82,14 +79,17 @@ def test_a_space_shows_its_numbers_but_not_its_contents(folder, store):
         pool.submit(asyncio.run, world.run(scenario())).result()
 
 
-def test_a_space_gets_a_trusted_server_as_its_home(folder):
+@pytest.mark.parametrize("store", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+def test_a_space_gets_a_trusted_server_as_its_home(folder, store):
     space, key = "6b1f0c2e-2f0f-4b6c-9d58-0a7c52d6b7a1", "036b17d1f2e12c4247f8bce6e563a440f277037d812deb33a0f4a13945d898c296"
     settings = {
         "sync.http.listen": f"127.0.0.1:{free_port()}",
         "sync.trial_accounts": True,
         "sync.federation.keys": ["https://peer.example/.well-known/jwks.json#one=11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"],
     }
-    with Node(folder, settings).start() as node:
+    if store == "postgres":
+        settings |= {"projections.store": store, "projections.postgres.connection": Postgres(folder / store).start().address}
+    with Node(folder / "node", settings).start() as node:
         client = Client(node)
         node.run("sync", "home", space, "--root-key", key)
         assert client.get("/sync?tab=servers").rows[0][:2] == ["peer.example", "#one"]
