@@ -23,6 +23,12 @@ static const struct console_asset assets[] = {
   {"tables.css", (const unsigned char[]){
 #embed "Files/tables.css" suffix(, 0)
   }},
+  {"files.css", (const unsigned char[]){
+#embed "Files/files.css" suffix(, 0)
+  }},
+  {"upload.js", (const unsigned char[]){
+#embed "Files/upload.js" suffix(, 0)
+  }},
   {"dialog.js", (const unsigned char[]){
 #embed "Files/dialog.js" suffix(, 0)
   }},

@@ -1,4 +1,4 @@
-package import AdminGateway
+import AdminGateway
 import CommandLine
 import Core
 import FileInterface
