@@ -145,8 +145,9 @@ package enum WorkerOperations {
     let consumer = try ConsumerName(worker.consumer)
     func unread(_ topic: String) throws -> Int64 {
       let partitions: [Partition]
-      do { partitions = try log.topic(try TopicName(topic)).partitions } catch LogError.unknownTopic {
-        return 0
+      do { partitions = try log.topic(try TopicName(topic)).partitions } catch {
+        if case .unknownTopic = error { return 0 }
+        throw error
       }
       return partitions.reduce(0) { sum, partition in
         let (extent, position) = (

@@ -1,6 +1,7 @@
 import AdminGateway
 import Core
 import Node
+import RecordStreams
 import Runtime
 
 /// The file browser. The path is in the query, because proxies rewrite some names in the path of a URL.
