@@ -61,7 +61,8 @@ package enum SyncStatusOperations {
           Space(space, try await queries.totals(of: space.id, rowsMaximum: countedMaximum.list / found.count))
         )
       }
-      return (items, found.count > limit, try await queries.spaceCount())
+      let total = try await queries.spaceCount()
+      return (items, found.count > limit, total)
     }
     return try Page(part: items, request, lastKey: hasMore ? items.last?.space : nil, total: total)
   }
