@@ -19,6 +19,7 @@ def start_full_node(folder):
     settings = {
         "access.tokens": principals(reader={"right": "read"}, manager={"right": "manage"}),
         "files.disks": {name: {"path": f"{folder}/disks/{name}"} for name in "abc"},
+        "files.listen": "127.0.0.1:0",
         "files.data_chunks": 2,
         "files.parity_chunks": 1,
         "projections.folder": folder / "projections.d",
