@@ -187,7 +187,8 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
       if !isPreviewed { return nil }
     }
     guard isConfirmed else { throw FieldError("_confirmation", "Type the name exactly as it is shown.") }
-    request.beginChanges(key: request.field("_key").map { "\($0.unicodeScalars.prefix(13))-\(fingerprint)" })
+    request.beginChanges(
+      key: request.field("_key").map { "\(String($0.unicodeScalars.prefix(13)))-\(fingerprint)" })
     if let perform = form.perform { return try await perform(typed) }
     if operation.route.kind == .job {
       let job = try await request.start(operation, typed)
