@@ -159,7 +159,8 @@ def test_events_are_appended_as_json_and_by_their_fields(console, full_node):
 def test_the_topics_of_the_node_are_only_read(console, topic):
     page = console.get(f"/topics/{topic}")
     assert page.rows and "append-record" not in page.html
-    assert console.act("append-record", {"topic": topic}, status=None, value="x").status in (400, 403, 422)
+    refusal = change(console, f"/topics/{topic}/events", '{"value": "x"}', "application/json")
+    assert refusal.status in (400, 403, 422) and topic in json.loads(refusal.body)["detail"]
 
 
 def test_markup_in_a_record_is_text(console, full_node):
@@ -268,7 +269,7 @@ def test_following_outlasts_a_restart_and_a_hidden_page(folder, page):
         page.evaluate("value => { Object.defineProperty(document, 'hidden', {value, configurable: true}) }", is_hidden)
         page.evaluate("() => document.dispatchEvent(new Event('visibilitychange'))")
 
-    with Node(folder, {"admin.listen": f"127.0.0.1:{free_port()}"}).start() as node:
+    with Node(folder).start() as node:
         create(node, "lasting")
         page.goto(url(node, "/topics/lasting"))
         append(node, "lasting", "ab")
