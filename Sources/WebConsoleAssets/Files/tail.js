@@ -107,5 +107,10 @@ function follow(url) {
   update();
 }
 
+rows?.addEventListener("click", ({ target }) => {
+  if (!(target instanceof Element) || target.closest("a") || !getSelection()?.isCollapsed) return;
+  target.closest("tr")?.querySelector("a")?.click();
+});
+
 if (tail?.dataset.matches) search(tail.dataset.matches);
 else if (tail?.dataset.follow) follow(tail.dataset.follow);

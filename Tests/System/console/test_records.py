@@ -10,7 +10,8 @@ import shlex
 import urllib.parse
 
 import pytest
-from confluent_kafka import Consumer
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
+from confluent_kafka.admin import AdminClient
 from playwright.sync_api import expect
 
 from ..harness import PATIENCE, Node, free_port, wait
@@ -65,11 +66,11 @@ def test_a_topic_is_created_as_its_command_would(console, full_node):
     refused = console.act("create-topic", status=400, topic="no spaces", partitions="3")
     assert re.search("name='topic'[^>]*aria-invalid", refused.html)
     assert refused.forms[-1].fields["partitions"] == "3"
-    assert ["by-form", "3"] in [row[:2] for row in console.submit(refused, {"topic": "by-form"}).rows]
+    assert ["twin-by-form", "3"] in [row[:2] for row in console.submit(refused, {"topic": "twin-by-form"}).rows]
 
-    described = console.submit(refused, {"topic": "by-command", "_describe": "true"})
+    described = console.submit(refused, {"topic": "twin-by-command", "_describe": "true"})
     full_node.run(*shlex.split(re.search("varve (log topic .*?) Copy", described.text)[1]))
-    first, second = console.get("/topics?q=by-").rows
+    first, second = console.get("/topics?q=twin-by-").rows
     assert first[1:] == second[1:]
 
 
@@ -261,6 +262,8 @@ def test_a_followed_topic_is_paused_and_resumed_in_order(full_node, page):
     page.get_by_role("button", name="Resume (100 new)").click()
     expect(shown(page)).to_have_text([str(n) for n in range(100, -1, -1)])
     expect(page.locator("#announcer")).to_have_text("Following")
+    shown(page).first.click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Record 0:100")
 
 
 @pytest.mark.long
@@ -356,3 +359,18 @@ def test_a_group_is_changed_only_without_members(folder):
         assert value == b"c"
         wait("the member to leave", lambda: "no members" in console.get("/consumers").text)
         assert not link(console.act("delete-group", group, _confirmation=group["consumer"]), "kind=group")
+
+
+@pytest.mark.long
+def test_ten_thousand_groups_are_ordered_by_their_lag(folder):
+    address = f"127.0.0.1:{free_port()}"
+    with Node(folder, {"kafka.listen": address}).start() as node:
+        create(node, "sales")
+        append(node, "sales", range(10_000))
+        admin = AdminClient({"bootstrap.servers": address})
+        for n in range(10_000):
+            offsets = ConsumerGroupTopicPartitions(f"g{n}", [TopicPartition("sales", 0, n)])
+            admin.alter_consumer_group_offsets([offsets])[f"g{n}"].result(PATIENCE)
+        page = Client(node).get("/topics/sales?tab=consumers&order=-lag")
+        assert [row[0] for row in page.rows] == [f"g{n}" for n in range(100)]
+        assert "100 of 10,000" in page.text

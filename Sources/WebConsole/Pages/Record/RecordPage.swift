@@ -58,7 +58,7 @@ enum RecordPage {
       let same = list.with("q", filter)
       let earlier = Markup.link("earlier", to: same.with("to", String(address.offset)))
       let later = Markup.link("later", to: same.with("from", String(address.offset + 1)))
-      key += " <small>Show \(earlier) or \(later) records with this key</small>"
+      key += "<br><small>Show \(earlier) or \(later) records with this key</small>"
     }
     var facts: [(String, Markup)] = [("Key", key), ("Time", .recordTime(record.timestamp, isPrecise: true))]
     facts += record.headers.map { ("Header", .code("\($0.name)=\($0.value ?? "(null)")")) }
@@ -143,7 +143,7 @@ enum RecordPage {
   private static func fields(_ fields: [SearchAPI.Field]) -> Markup {
     var table = Table<SearchAPI.Field>("Fields")
     table.column("Field") { "<span class='mono depth-\(min($0.depth, 4))'>\($0.name)</span>" }
-    table.column("Value", style: .wide) { "<span class='mono'>\($0.value)</span>" }
+    table.column("Value") { "<span class='mono'>\($0.value)</span>" }
     table.column("Type") { "<span class='muted'>\($0.type)</span>" }
     if fields.contains(where: { $0.description != nil }) {
       table.column("Description", style: .wide) { "\(prose: $0.description ?? "")" }

@@ -19,10 +19,12 @@ enum AppendForm {
     let members = model.flatMap(members(of:))
     // The ID and the time of a CloudEvent belong to the model alone.
     let headers = model?.headers.filter { ![EventPayloads.typeHeader, "ce_id", "ce_time"].contains($0.name) }
+    // A binary or very long key is shown in a form that would be another key.
+    let key = model?.keyFilter?.hasPrefix("key:\"") == true ? model?.key : nil
 
     form.fields = [
       .text(
-        "key", "Key", help: "Records with the same key go to the same partition.", placeholder: model?.key)
+        "key", "Key", value: key, help: "Records with the same key go to the same partition.")
     ]
     if let members {
       form.fields += members.enumerated().map { field($0, $1, in: model) }

@@ -74,7 +74,7 @@ struct RecordList {
     if topic.partitions > 1 {
       fields.append(.number("partition", "Partition", placeholder: needsPartition ? "0" : "all"))
     }
-    var body = request.filters(fields)
+    var body = request.filters(fields) + .details("How to search", help)
     do {
       _ = try RecordQuery(parsing: request["q"] ?? "")
       var list = try RecordList(request)
@@ -99,7 +99,7 @@ struct RecordList {
       body += .problem(request.problem(error))
     }
     view.scripts = ["tail"]
-    view.body += "<div class='records stack'>\(body)</div>" + .details("How to search", help)
+    view.body += "<div class='records stack'>\(body)</div>"
   }
 
   private static let help = Markup.facts([

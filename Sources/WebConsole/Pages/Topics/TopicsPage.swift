@@ -31,7 +31,7 @@ enum TopicsPage {
     var table = Table<Usage>("Topics")
     table.search = "Filter by name"
     table.column("Name", order: "topic") {
-      "<span><a href='\(Link("topics", $0.topic))'>\($0.topic)</a> \(marks(of: $0))</span>"
+      "<a href='\(Link("topics", $0.topic))'>\($0.topic)</a> \(marks(of: $0))"
     }
     table.column("Partitions", style: .number, order: "partitions") { "\(number: $0.partitions)" }
     table.column("Records", style: .number, order: "records") { "\(number: $0.records)" }
