@@ -53,8 +53,10 @@ extension Markup {
 
   private static func sparkline(_ values: [Double]) -> Markup {
     guard let top = values.max() else { return "" }
+    // The tile keeps its height, so that nothing moves when the first values arrive.
+    guard top > 0 else { return "<svg aria-hidden='true'></svg>" }
     let points = values.enumerated().map { index, value -> Markup in
-      let height: Double = top > 0 ? 20 - 19 * value / top : 20
+      let height: Double = 20 - 19 * value / top
       return "\(index),\(height) "
     }
     let width = values.count - 1

@@ -120,6 +120,7 @@ struct Layout {
         links += "<a href='\(item.link)'\(mark)>\(Markup.icon(item.rawValue))\(item.label)</a>"
       }
     }
+    let right = visitor.caller.seesPrivateData ? "has full access" : "may \(visitor.right)"
     let signOut: Markup = """
       <form method='post' action='\(Link("sign-out"))'>\(visitor.tokenField)\
       <button class='button small'>Sign out</button></form>
@@ -127,7 +128,7 @@ struct Layout {
     return """
       <button class='button' popovertarget='menu'>Menu</button>\
       <div id='menu' popover><nav aria-label='Pages'>\(links)</nav><div class='visitor'>\
-      <p><strong>\(visitor.name)</strong> <small>permission \(visitor.right)</small></p><div class='row'>\
+      <p><strong>\(visitor.name)</strong> <small>\(right)</small></p><div class='row'>\
       <button class='button small needs-script' data-preferences>Preferences</button>\
       \(Markup.when(visitor.canSignOut, signOut))</div></div></div>
       """

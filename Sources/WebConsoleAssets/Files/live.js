@@ -98,6 +98,11 @@ export function showTimes(parent) {
  * @param {Node} node
  */
 function key(node) {
+  if (node instanceof HTMLTableRowElement) {
+    // When rows come and go, a focused button must not turn into that of another row.
+    const subject = node.querySelector("a, form");
+    return `TR ${subject?.getAttribute("href") ?? subject?.getAttribute("action")}`;
+  }
   return node instanceof Element ? `${node.nodeName} ${node.getAttribute("id")} ${node.classList[0]}` : node.nodeName;
 }
 
@@ -262,10 +267,20 @@ export function listen(url, handlers, lastId = "") {
     const target = new URL(url, location.href);
     if (lastId) target.searchParams.set("last_event_id", lastId);
     source = new EventSource(target);
-    source.onopen = () => succeeded(connect);
+    // During a failover, streams open and end at once.
+    source.onopen = () => (timer = setTimeout(succeeded, 500, connect));
     // Browsers give up after an error page, which is what a proxy sends during a restart.
-    source.onerror = () => pause(failed(connect, Date.now()));
-    source.addEventListener("parked", () => pause(PARKED_MS));
+    source.onerror = async () => {
+      const wasRefused = source?.readyState === EventSource.CLOSED;
+      pause(failed(connect, Date.now()));
+      // An EventSource hides the status, and the session may have ended. If this fails too, the next attempt repeats it.
+      const probe = { method: "HEAD", headers: { "X-Varve-Script": "stream" } };
+      if (wasRefused && (await fetch(target, probe).catch(() => null))?.status === 204) location.reload();
+    };
+    source.addEventListener("parked", () => {
+      succeeded(connect);
+      pause(PARKED_MS);
+    });
     source.addEventListener("signed-out", () => location.reload());
     for (const name of new Set(["end", "problem", ...Object.keys(handlers)])) {
       source.addEventListener(name, (event) => {

@@ -31,7 +31,7 @@ def start_full_node(folder):
     node.run("log", "topic", "create", "votes")
     node.start().wait_until("the node to be ready", node.is_ready)
 
-    cities = ["Graz", "Lund", "Turku", "Zürich"]
+    cities = ["Graz", "Lund", "Turku", "Bern"]
     append(node, "orders", ({"order": n, "city": choices.choice(cities), "total": choices.randrange(5, 400)} for n in range(240)))
     append(node, "votes", ({"choice": choices.choice(["tea", "coffee", "cocoa"])} for _ in range(60)))
     node.run("log", "consumers", "commit", "billing", "orders", "beginning", "--partition=0")
