@@ -8,7 +8,7 @@ package import HTTPServer
 import Log
 import LogReplication
 import Observability
-package import Runtime
+import Runtime
 import TLS
 
 /// The node's side of the console: it signs browsers in, and hands their requests to the pages. docs/guides/console/signing-in.md
@@ -18,8 +18,6 @@ package final class ConsoleGate: AdminConsole {
 
   /// The number of sessions that one principal may begin in a day. They stay in memory for a month.
   private static let dailySessionsMaximum = 500
-  /// The time for which the kernel's word on a connection is reused.
-  private static let ownerCheckInterval = Duration.seconds(10)
 
   package let node: OperatedNode
   package let context: NodeContext
@@ -34,7 +32,8 @@ package final class ConsoleGate: AdminConsole {
   private let pages = LockedValue<(any HTTPHandler)?>(nil)
   private let knownKey = LockedValue<ConsoleKey?>(nil)
   private let loadingKey = AsyncMutex()
-  private let ownerChecks = LockedValue(BoundedCache<SocketAddress, MonotonicInstant>(capacity: 512))
+  /// The connections that are known to be the owner's. The address alone is not enough, since another user may bind it later.
+  private let ownerConnections = LockedValue(BoundedCache<SocketAddress, AcceptedConnection>(capacity: 512))
   /// Keeps other users of the machine from filling the blocking pool with checks.
   private let checkingOwner = AsyncMutex()
 
@@ -132,7 +131,7 @@ package final class ConsoleGate: AdminConsole {
     // A page that is still open and refreshes itself must not undo a sign-out.
     let isNavigation = exchange.request.fields["sec-fetch-mode"] ?? "navigate" == "navigate"
     guard isNavigation, !exchange.request.isFromOtherSite,
-      await offersLocalSignIn(exchange.request, from: exchange.peer)
+      await offersLocalSignIn(&exchange)
     else { return nil }
     return try await begin(.local, &exchange)
   }
@@ -151,7 +150,7 @@ package final class ConsoleGate: AdminConsole {
       try await requireCurrentSessions()
     } else {
       // A browser sends the cookie to all ports of a host, so another user's server may have received it.
-      guard await isStillOwner(exchange.request, from: exchange.peer) else { return nil }
+      guard await isOwner(&exchange, isSigningIn: false) else { return nil }
       // The owner could sign in again anyway, and needs the console most while the log cannot be read.
       try? await sessions.catchUp()
     }
@@ -244,21 +243,9 @@ package final class ConsoleGate: AdminConsole {
 
   /// True if a browser of the node's own user has sent the request. Other programs do not send `Sec-Fetch-Site`, so one that can be
   /// made to fetch an address is not signed in.
-  package func offersLocalSignIn(_ request: HTTPRequestHead, from peer: SocketAddress?) async -> Bool {
-    guard let peer, request.fields.contains("sec-fetch-site"), isDirect(request, from: peer) else {
-      return false
-    }
-    return await isOwner(peer, excludingServers: true)
-  }
-
-  private func isStillOwner(_ request: HTTPRequestHead, from peer: SocketAddress?) async -> Bool {
-    guard let peer, isDirect(request, from: peer) else { return false }
-    if let checked = ownerChecks.withLock({ $0[peer] }),
-      context.time.monotonic.since(checked) < Self.ownerCheckInterval
-    {
-      return true
-    }
-    return await isOwner(peer, excludingServers: false)
+  package func offersLocalSignIn(_ exchange: inout Exchange) async -> Bool {
+    guard exchange.request.fields.contains("sec-fetch-site") else { return false }
+    return await isOwner(&exchange, isSigningIn: true)
   }
 
   private func isDirect(_ request: HTTPRequestHead, from peer: SocketAddress) -> Bool {
@@ -274,16 +261,19 @@ package final class ConsoleGate: AdminConsole {
     return !isForwarded && request.hostName == nil && request.version != .http10
   }
 
-  private func isOwner(_ peer: SocketAddress, excludingServers: Bool) async -> Bool {
+  private func isOwner(_ exchange: inout Exchange, isSigningIn: Bool) async -> Bool {
+    guard let peer = exchange.peer, isDirect(exchange.request, from: peer) else { return false }
+    let connection = exchange.accepted
+    if !isSigningIn, let known = ownerConnections.withLock({ $0[peer] }), known === connection { return true }
     await checkingOwner.lock()
     defer { checkingOwner.unlock() }
     let listeners = listener?.addresses ?? []
     // The pool fails only if the request is cancelled, or the node stops.
     let isOwner = try? await node.blocking {
       guard let socket = LocalUser.socket(of: peer, connectedTo: listeners) else { return false }
-      return !excludingServers || !LocalUser.isOfServer(socket)
+      return !isSigningIn || !LocalUser.isOfServer(socket)
     }
-    ownerChecks.withLock { $0[peer] = isOwner == true ? context.time.monotonic : nil }
+    if isOwner == true { ownerConnections.withLock { $0[peer] = connection } }
     return isOwner == true
   }
 

@@ -4,6 +4,8 @@ import base64
 import json
 import random
 import re
+import socket
+import struct
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -17,6 +19,7 @@ from ..harness.nginx import start_nginx
 from .client import Client, url
 
 TOKENS = {"access.tokens": principals(reader={"right": "read"}, manager={"right": "manage"})}
+AS_OTHER_USER = ["setpriv", "--reuid=4711", "--regid=4711", "--clear-groups"]
 AS_BROWSER = ["-H", "Sec-Fetch-Site: none"]
 
 
@@ -76,13 +79,24 @@ def test_the_printed_address_signs_the_owner_in_and_a_link_signs_a_guest_in(fold
 @pytest.mark.needs("root")
 def test_another_user_is_refused_even_with_the_cookie_of_the_owner(node):
     cookie = re.search(r"varve_\w+=[^;]+", curl(url(node, "/access"), *AS_BROWSER)[1])[0]
-    other = ["setpriv", "--reuid=4711", "--regid=4711", "--clear-groups"]
     for options in ([], ["--cookie", cookie]):
-        options = [*AS_BROWSER, "--interface", "127.0.0.9", *options]
-        assert curl(url(node, "/access"), *options, prefix=other)[0] == 303
-        assert curl(url(node, f"{PREFIX}/overview"), *options, prefix=other)[0] == 401
+        options = [*AS_BROWSER, *options]
+        assert curl(url(node, "/access"), *options, prefix=AS_OTHER_USER)[0] == 303
+        assert curl(url(node, f"{PREFIX}/overview"), *options, prefix=AS_OTHER_USER)[0] == 401
     assert curl(url(node, f"{PREFIX}/overview"), *options)[0] == 200
     assert curl(url(node, f"{PREFIX}/configuration/sources"), *options)[0] == 403
+
+
+@pytest.mark.long
+@pytest.mark.needs("root")
+def test_another_user_gains_nothing_from_a_port_that_the_owner_has_just_used(node):
+    with socket.create_connection(("127.0.0.1", node.admin_port), source_address=("127.0.0.9", 0)) as owner:
+        # A reset frees the port at once.
+        owner.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        owner.sendall(b"GET /access HTTP/1.1\r\nHost: localhost\r\nSec-Fetch-Site: none\r\n\r\n")
+        cookie = re.search(rb"varve_\w+=[^;]+", owner.recv(4096))[0].decode()
+        options = ["--cookie", cookie, "--interface", "127.0.0.9", "--local-port", owner.getsockname()[1]]
+    assert curl(url(node, f"{PREFIX}/overview"), *options, prefix=AS_OTHER_USER)[0] == 401
 
 
 def test_proxies_programs_and_other_sites_are_not_taken_for_the_owner(full_node):

@@ -23,7 +23,7 @@ enum SignInPage {
 
   private static func show(_ gate: ConsoleGate, _ exchange: inout Exchange, problem: Problem?) async throws {
     let next = try next(exchange.request)
-    let isOwner = await gate.offersLocalSignIn(exchange.request, from: exchange.peer)
+    let isOwner = await gate.offersLocalSignIn(&exchange)
     var view = View("Sign in", summary: "This is the console of a Varve node.")
     view.scripts = ["sign-in"]
     if let problem {
