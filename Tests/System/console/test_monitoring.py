@@ -53,7 +53,7 @@ def leave_samples_of_a_filling_disk(node, days_left):
 
 def test_events_arrive_on_the_overview(node, page):
     page.goto(url(node))
-    expect(page.get_by_role("listitem").filter(has_text="Encrypted records")).to_contain_text("set sync.listen")
+    expect(page.get_by_role("listitem").filter(has_text="Encrypted records")).to_contain_text("set sync.http.listen")
     node.run("log", "topic", "create", "arrivals")
     append(node, "arrivals", ["<b>first</b>"])
     page.get_by_role("row").filter(has_text="<b>first</b>").get_by_role("link").first.click()
