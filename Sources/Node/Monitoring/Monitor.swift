@@ -17,6 +17,7 @@ final class Monitor: Sendable {
     let log: LogSummary?
     let files: NodeActivity.Files?
     let recordsPerSecond: Double
+    let lag: Int
     fileprivate let appended: [MetricReading]
     fileprivate let time, expiry: MonotonicInstant
   }
@@ -139,7 +140,7 @@ final class Monitor: Sendable {
       Series.appends.metric, "varve_files_disk_online", "varve_files_stripe_bytes"
     )
     let (last, sampled) = state.withLock { ($0.totals, $0.readings) }
-    let metrics = context.metrics.read([appends, disks, content])
+    let metrics = context.metrics.read([appends, disks, content, Series.projectionLag.metric])
     let now = context.time.monotonic
     let summary = node.startedLog.map { LogSummary(of: $0, activeMaximum: 32) }
     // The pause keeps the counting of a very large log below half a percent of a core.
@@ -155,8 +156,10 @@ final class Monitor: Sendable {
         bytes: (metrics[content] ?? []).reduce(0) { $0 + Int($1.value) }, disks: disks.count,
         disksOnline: disks.count { $0.value > 0 })
     }
+    let lag = metrics[Series.projectionLag.metric]?.map(\.value).max() ?? 0
     let totals = Totals(
-      log: summary, files: files, recordsPerSecond: rate ?? 0, appended: appended, time: now,
+      log: summary, files: files, recordsPerSecond: rate ?? 0, lag: Int(exactly: max(0, lag)) ?? .max,
+      appended: appended, time: now,
       expiry: now.advanced(by: pause))
     state.withLock { $0.totals = totals }
     return totals

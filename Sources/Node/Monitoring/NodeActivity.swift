@@ -27,6 +27,8 @@ package struct NodeActivity: Codable, Sendable {
   package let logBytes, consumers: Int?
   package let recordsPerSecond: Double
   package let projections: Int
+  /// The events that the slowest projection lacks.
+  package let projectionLag: Int
   package let connections: Int
   package let files: Files?
   package let cluster: Cluster?
@@ -35,7 +37,7 @@ package struct NodeActivity: Codable, Sendable {
     let (features, monitor) = (try node.requireRunning(), try node.monitor())
     let (totals, reports) = (try await monitor.totals(), await monitor.reportsOfOthers())
     (records, logBytes, consumers) = (totals.log?.records, totals.log?.bytes, totals.log?.consumers)
-    recordsPerSecond = totals.recordsPerSecond
+    (recordsPerSecond, projectionLag) = (totals.recordsPerSecond, totals.lag)
     let compiled = features.started(ProjectionsFeature.self)?.engine.statuses.map(\.projection) ?? []
     let declared = features.started(DeclaredFeature.self)?.catalogue.projections.map(\.name) ?? []
     projections = Set(compiled + declared).count

@@ -19,6 +19,7 @@ package struct Series: Sendable {
   }
 
   static let appends = Series("appends", "varve_log_records_in_total")
+  static let projectionLag = Series("projection_lag", "varve_projection_lag_events", .maximum)
   static let freeBytes = Series("free_bytes", "varve_data_free_bytes", .sum)
 
   package static let all: [Series] = [
@@ -30,7 +31,7 @@ package struct Series: Sendable {
     Series("sync_p99", "varve_log_sync_seconds", .quantile(0.99)),
     Series("bytes_in", "varve_log_bytes_in_total"),
     Series("bytes_out", "varve_log_bytes_out_total"),
-    Series("projection_lag", "varve_projection_lag_events", .maximum),
+    projectionLag,
     Series("follower_lag", "varve_cluster_follower_lag", .maximum),
     Series("requests_2xx", "varve_http_requests_total", .rate(status: "2xx")),
     Series("requests_4xx", "varve_http_requests_total", .rate(status: "4xx")),

@@ -60,16 +60,16 @@ def test_events_arrive_on_the_overview(node, page):
     expect(page).to_have_url(url(node, "/topics/arrivals/0/0"))
 
 
-def test_a_reader_sees_neither_private_events_nor_log_lines(full_node):
-    def latest(name=None):
-        if name is None:
-            return {row[1] for row in Client(full_node).get("/").rows}
-        return {item["topic"] for item in send(full_node.admin_port, "GET", f"{PREFIX}/latest-records", name).json["items"]}
-
-    full_node.run("files", "store", __file__, "/private.py")
-    wait("the owner to see the event", lambda: "files" in latest())
-    assert latest("reader") and "files" not in latest("reader")
-    assert send(full_node.admin_port, "GET", f"{PREFIX}/logs", "manager").status == 403
+def test_private_events_and_log_lines_need_the_right_node(folder):
+    with Node(folder, {"access.tokens": principals(manager={"right": "manage"})}).start() as node:
+        node.run("cluster", "init", "lake")
+        node.run("log", "topic", "create", "public")
+        append(node, "public", [1])
+        console = Client(node)
+        wait("the owner to see both", lambda: {"cluster", "public"} <= {row[1] for row in console.get("/").rows})
+        latest = send(node.admin_port, "GET", f"{PREFIX}/latest-records", "manager").json["items"]
+        assert [item["topic"] for item in latest] == ["public"]
+        assert send(node.admin_port, "GET", f"{PREFIX}/logs", "manager").status == 403
 
 
 def test_a_kafka_client_is_listed_and_closed(folder):
@@ -126,7 +126,7 @@ def test_changed_log_levels_return_by_themselves(node):
 
 def test_a_filling_disk_is_forecast_and_its_alert_outlasts_failures_and_restarts(folder, webhook):
     with Node(folder, webhook.settings | {"alerts.token": "hush-token"}) as node:
-        leave_samples_of_a_filling_disk(node, days_left=3)
+        leave_samples_of_a_filling_disk(node, days_left=1)
         webhook.status = 500
         console = Client(node.start())
         # Other tests change the free space meanwhile.

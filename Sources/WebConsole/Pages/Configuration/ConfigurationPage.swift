@@ -42,7 +42,11 @@ enum ConfigurationPage {
 
   private static var keys: Table<Report.Entry> {
     func text(_ value: JSONValue) -> Markup {
-      value == .null ? "<span class='muted'>not set</span>" : .code(value.string ?? value.text())
+      let lines = Self.lines(of: value, at: [])
+      return lines.isEmpty
+        ? "<span class='muted'>not set</span>"
+        : lines.prefix(200).map(Markup.code).joined(separator: "<br>")
+          + Markup.when(lines.count > 200, "<br>…")
     }
     var table = Table<Report.Entry>("Configuration keys")
     table.search = "Filter by key"
@@ -57,6 +61,17 @@ enum ConfigurationPage {
       "Keys are set in a YAML file, by environment variables, or with <code>--set</code>.",
       action: .button("Show all keys", to: Link("configuration").with("tab", "all")))
     return table
+  }
+
+  /// One line for each value within a list or map, after its path.
+  private static func lines(of value: JSONValue, at path: [String]) -> [String] {
+    if let object = value.object {
+      return object.members.flatMap { lines(of: $0.value, at: path + [$0.key]) }
+    }
+    if let array = value.array { return array.flatMap { lines(of: $0, at: path) } }
+    if value == .null { return [] }
+    let text = value.string ?? value.text()
+    return [path.isEmpty ? text : "\(path.joined(separator: ".")): \(text)"]
   }
 
   private static func certificates(_ certificates: [Report.Certificate], now: Timestamp) -> Markup {

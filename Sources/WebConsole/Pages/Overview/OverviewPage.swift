@@ -79,23 +79,24 @@ enum OverviewPage {
     -> Markup
   {
     let query = MonitoringOperations.SeriesQuery(
-      names: ["appends", "projection_lag", "connections"], spanSeconds: 300, stepSeconds: 10)
+      names: ["appends", "bytes_in", "projection_lag", "connections"], spanSeconds: 300, stepSeconds: 10)
     let series = try await request.call(MonitoringOperations.series, query).series
     func trend(_ name: String) -> [Double] {
       // The current step may not have its sample yet.
       series.first { $0.name == name }?.values.dropLast().map { $0 ?? 0 } ?? []
     }
-    let lag = Int(node.lagMaximum ?? 0)
+    let lag = activity.projectionLag
     var tiles: [Markup] = [
       .tile(
         "Records per second", "\(rate: activity.recordsPerSecond)", note: "appended to the log",
         link: Link("charts"), trend: trend("appends")),
       .tile(
         "Topics", "\(number: node.topics)",
-        note: "\(number: activity.records) records in \(bytes: activity.logBytes)", link: Link("topics")),
+        note: "\(number: activity.records) records in \(bytes: activity.logBytes)", link: Link("topics"),
+        trend: trend("bytes_in")),
       .tile(
         "Projections", "\(number: activity.projections)",
-        note: .text(lag == 0 ? "tables made of events" : "\(lag.counted("event")) behind"),
+        note: .text(lag == 0 ? "all tables are up to date" : "\(lag.counted("event")) behind"),
         link: Link("projections"), trend: trend("projection_lag")),
       .tile(
         "Connections", "\(number: activity.connections)", note: "to this node", link: Link("connections"),
@@ -129,7 +130,11 @@ enum OverviewPage {
         "\(time: time)", to: Link("topics", item.topic, "\(item.record.partition)", "\(item.record.offset)"))
     }
     table.column("Topic") { .link(.text($0.topic), to: Link("topics", $0.topic)) }
-    table.column("Type") { "\($0.record.type)" }
+    table.column("Type") { item in
+      // The package of one of the node's own events only repeats the topic.
+      let (type, prefix) = (item.record.type ?? "", "varve.\(item.topic).")
+      return .text(type.hasPrefix(prefix) ? String(type.dropFirst(prefix.count)) : type)
+    }
     table.column("Key", style: .code) { "\($0.record.key)" }
     table.column("Value", style: .code) { $0.record.value.map(Markup.text) ?? .tag("tombstone") }
     table.empty = .empty("No events yet", "Each record that is appended to a topic appears here.")
