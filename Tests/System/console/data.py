@@ -7,6 +7,7 @@ import shutil
 from ..admin.api import principals
 from ..harness import ROOT, Node
 
+PATIENT_TABLES = {"projections.http.query_timeout": "10m", "projections.statement_timeout": "10m"}
 FILES = {"/photos/2026/lake.jpg": 310_000, "/photos/2026/core-sample.jpg": 120_000, "/reports/annual.pdf": 48_000}
 
 
@@ -22,6 +23,7 @@ def start_full_node(folder):
         "files.listen": "127.0.0.1:0",
         "files.data_chunks": 2,
         "files.parity_chunks": 1,
+        **PATIENT_TABLES,
         "projections.folder": folder / "projections.d",
     }
     node, choices = Node(folder, settings), random.Random(1)

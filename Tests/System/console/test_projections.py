@@ -12,12 +12,19 @@ from playwright.sync_api import expect
 from ..admin.api import token
 from ..harness import Node, wait
 from ..harness.clock import Clock
+from ..harness.cluster import Cluster
 from ..tables.http_client import ITEMS, put, removed
 from .client import Client, url
-from .data import append
+from .data import PATIENT_TABLES, append
 
 LARGEST = 2**63 - 1
 HOSTILE = "'\"><img src=x onerror=alert(1)>"
+
+
+@pytest.fixture
+def node(folder):
+    with Node(folder, PATIENT_TABLES).start() as node:
+        yield node
 
 
 def until(client, path, condition):
@@ -45,7 +52,7 @@ class Shelf:
         assert "succeeded" in ended(self.client, self.client.submit(plan)).text
 
     def open(self, address):
-        return until(self.client, address, lambda page: "Please wait" not in page.text and "too_early" not in page.text)
+        return until(self.client, address, lambda page: not re.search("Please wait|too_early|too_slow", page.text))
 
     def get(self, **query):
         return self.open(f"{self.path}?{urllib.parse.urlencode(query)}")
@@ -54,7 +61,7 @@ class Shelf:
         return ended(self.client, self.client.act(action, {"projection": self.name}))
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="package")
 def shelf(full_node):
     events = [put(f"i{number:03}", amount=number) for number in range(120)]
     return Shelf(full_node, "shelf", *events, put("i005", amount=LARGEST, note=HOSTILE + "x" * 300), removed("i006"))
@@ -106,8 +113,8 @@ def test_moments_that_do_not_exist_are_explained(shelf):
 def test_a_reader_sees_rows_but_no_private_tables_and_no_actions(full_node, shelf):
     reader = Client(full_node)
     reader.submit(reader.get("/sign-in"), {"token": token("reader")})
-    page = reader.get(shelf.path)
-    assert page.rows and "Rebuild needs manage" in page.text
+    page = until(reader, shelf.path, lambda page: page.rows)
+    assert "Rebuild needs manage" in page.text
     private = reader.get("/projections/files?tab=changes&since=1h")
     assert "lacks the right" in private.text and not private.rows
 
@@ -150,7 +157,7 @@ def test_the_tour_is_done_with_the_keyboard_alone(node, page):
     press("See what changed")
     expect(page.get_by_role("row", name="inserted")).to_contain_text("Ada")
     press("Go back a week")
-    expect(page.locator("tbody tr")).to_have_count(14)
+    expect(page.locator("tbody tr")).to_have_count(13)
     press("Replay and compare")
     expect(page.locator("#page-state")).to_have_text("equal")
 
@@ -236,8 +243,13 @@ def test_verify_names_a_changed_row_and_a_rebuild_corrects_it(node):
     _, result, rows, _, digest, replayed = checked.run("verify-projection").rows[0]
     assert (result, rows, digest) == ("equal", "2", replayed)
     node.stop()
-    with contextlib.closing(sqlite3.connect(next(node.data.glob("projections/checked/*-v*.sqlite")))) as tables, tables:
-        tables.execute("update items set amount = 99 where id = 'b'")
+    file = next(node.data.glob("projections/checked/*-v*.sqlite"))
+    # A change in place would fail the checksums of the pages, which a new file does not have.
+    with contextlib.closing(sqlite3.connect(file)) as tables:
+        dump = "\n".join(tables.iterdump())
+    file.unlink()
+    with contextlib.closing(sqlite3.connect(file)) as tables:
+        tables.executescript(f"{dump} update items set amount = 99 where id = 'b'")
     checked.client = client = Client(node.start())
     different = checked.run("verify-projection")
     assert "items differs" in different.text and "id='b' amount=99" in different.text
@@ -273,3 +285,17 @@ def test_a_declaration_is_edited_after_a_preview_and_dropped_by_its_name(node):
     assert edited.get().rows[0][2] == "2"
     client.act("drop-projection", {"projection": "edited"}, _confirmation="edited")
     client.get(edited.path, status=404)
+
+
+@pytest.mark.long
+def test_the_tour_works_on_a_follower(folder):
+    with Cluster(folder).start() as cluster:
+        client = Client(cluster.followers()[0])
+        client.act("create-sample")
+        until(client, "/", lambda page: "Place an order" in page.text)
+        client.act("place-order")
+        overview = until(client, "/", lambda page: "See what changed" in page.text)
+        assert "Ada" in until(client, link(overview, "tab=changes"), lambda page: page.rows).rows[0]
+        assert "are equal" in ended(client, client.act("verify-projection", {"projection": "sample"})).text
+        assert "generation 2" in ended(client, client.act("rebuild-projection", {"projection": "sample"})).text
+        assert "removed" in client.act("remove-sample").text

@@ -9,10 +9,10 @@ enum JobsPage {
     .jobs, routes: [.page("/jobs", list), .page("/jobs/{id}", show)], actions: [stop])
 
   /// The jobs that can be run again, each with the parameter of its form that takes the job's subject.
-  private static let repeatable: [(action: Action, subject: String?)] = [
+  private static let repeatable: [(action: Action, subject: String)] = [
     (ProjectionActions.verify, "projection"), (ProjectionActions.rebuild, "projection"),
     (ProjectionActions.sendRejects, "projection"), (TopicActions.compact, "topic"),
-    (TopicActions.applyRetention, "topic"),
+    (TopicActions.applyRetention, "topic"), (IntegrityPage.check, "file"), (IntegrityPage.repair, "file"),
   ]
 
   private static func list(_ request: PageCall) async throws -> View {
@@ -35,11 +35,12 @@ enum JobsPage {
     var table = Table<Job>("Jobs")
     table.column("Job", order: "operation") { .link(.text($0.title), to: Link("jobs", $0.id)) }
     table.column("State", style: .wide, order: "state") { job in
-      "\(Markup.progress(job)) <small>\(job.problem.map { String($0.detail.prefix(200)) })</small>"
+      if job.state == .succeeded && job.isCheck { return .state(.info, "has a result") }
+      return "\(Markup.progress(job)) <small>\(job.problem.map { String($0.detail.prefix(200)) })</small>"
     }
     table.column("Started", order: "started_at") { "\($0.startedAt)" }
     table.column("By", order: "actor") { .text($0.actor) }
-    table.column("Duration", style: .number) { "\(duration: $0.duration(now: request.now))" }
+    table.column("Duration", style: .number) { $0.duration(now: request.now) }
     table.column("Actions", style: .actions) { button(for: $0, request, style: .small) }
     table.empty = .empty(
       "No jobs", "Rebuilds, verifications, scrubs and repairs appear here with their progress.",
@@ -67,14 +68,14 @@ enum JobsPage {
     guard let (action, subject) = repeatable.first(where: { $0.action.route.name == job.operation }) else {
       return ""
     }
-    return request.button(action, subject.map { [$0: job.subject] } ?? [:], label: "Repeat", style: style)
+    return request.button(action, [subject: job.subject], label: "Repeat", style: style)
   }
 
   private static func show(_ request: PageCall) async throws -> View {
     // A short job then appears with its result, instead of jumping to it a moment later.
     let job = try await request.job(request.required("id"), waitMs: 200)
     let took: Markup =
-      "\(job.state == .running ? "running for" : "ended after") \(duration: job.duration(now: request.now))"
+      "\(job.state == .running ? "running for" : "ended after") \(job.duration(now: request.now))"
     var view = View(job.title, summary: "Started by \(job.actor) at \(job.startedAt), \(took).")
     view.state = .state(of: job)
     view.actions = [button(for: job, request, style: .plain)]
@@ -94,6 +95,8 @@ enum JobsPage {
         Tour.complete(.verify, request)
         view.body = await Tour.hint(request) + view.body
       }
+    } else if job.operation == ProjectionOperations.rebuild.route.name, let result = job.result {
+      view.body += rebuilt(try result.decoded(as: ProjectionAPI.Built.self))
     } else if let result = job.result {
       if try job.hasFoundDamage() {
         view.state = .state(.bad, "damage found")
@@ -104,6 +107,15 @@ enum JobsPage {
     }
     view.body += .details("Do the same from a shell", .block("varve jobs wait \(job.id)"))
     return view
+  }
+
+  private static func rebuilt(_ built: ProjectionAPI.Built) -> Markup {
+    var text: Markup = "The tables were \(built.done), from \(number: built.offsets) events."
+    if let old = built.replaced {
+      let status = Link("projections", built.projection).with("tab", "status")
+      text += " Generation \(old) has been kept, and you can <a href='\(status)'>delete it</a>."
+    }
+    return .notice(.good, text)
   }
 
   private static let stop = Action("stop-job", "Stop", NodeOperations.stopJob) { request, form in
@@ -197,11 +209,16 @@ extension Job {
     (projectionVerb ?? JobReport.label(operation)) + (subject.isEmpty ? "" : " \(subject)")
   }
 
-  fileprivate func duration(now: Timestamp) -> Duration {
-    .milliseconds((endedAt ?? now).milliseconds - startedAt.milliseconds)
+  fileprivate func duration(now: Timestamp) -> Markup {
+    let milliseconds = max(0, (endedAt ?? now).milliseconds - startedAt.milliseconds)
+    return milliseconds < 1000 ? "\(milliseconds) ms" : "\(duration: .milliseconds(milliseconds))"
   }
 
   /// A check that has run to its end has succeeded, whatever it has found.
+  fileprivate var isCheck: Bool {
+    operation.hasSuffix("verify") || operation == FilesOperations.repair.route.name
+  }
+
   fileprivate func hasFoundDamage() throws -> Bool {
     guard let result else { return false }
     switch operation {

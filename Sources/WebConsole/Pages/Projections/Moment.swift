@@ -50,7 +50,8 @@ struct Moment {
       if position.next.value > 1 { buttons.append(step("Previous event", by: -1)) }
       if !moment.isLast { buttons.append(step("Next event", by: 1)) }
     }
-    buttons.append(.button("Back to the present", to: link.with("as_of", nil), style: .small))
+    buttons.append(
+      .button("Back to the present", to: link.with("as_of", nil).with("tab", nil), style: .small))
     return
       "<div class='row spread'><p>These are the tables as of <strong>\(label)</strong>.</p>\(Markup.buttons(buttons))</div>"
   }

@@ -66,7 +66,8 @@ struct TableBrowser {
         Tour.complete(request["tab"] == "changes" ? .watch : .travel, request)
       }
     } catch let problem as Problem {
-      isLive = problem.status == 503 || side.isEmpty
+      isLive = false
+      if problem.status == 503 || side.isEmpty { view.refreshSeconds = 2 }
       if problem.code == "building" {
         main += .notice(
           .busy, "Please wait: \(problem.detail). \(Markup.link("Check again", to: request.link))")
@@ -85,9 +86,7 @@ struct TableBrowser {
       ? main : "<div class='browser'><div class='stack'>\(side)</div><div class='stack'>\(main)</div></div>"
     // A page that is left open must not keep the node busy with a slow query.
     let pause = Int(request.time.monotonic.since(start) / .milliseconds(50))
-    if isLive {
-      view.refreshSeconds = request["as_of"] ?? request["since"] == nil ? min(max(2, pause), 30) : 2
-    }
+    if isLive { view.refreshSeconds = min(max(2, pause), 60) }
   }
 
   private static let noTables = Markup.empty(
@@ -133,7 +132,12 @@ struct TableBrowser {
     let isChanges = request["tab"] == "changes"
     let fields: [Field] =
       isChanges
-      ? [.text("since", "From"), .text("as_of", "To", help: help, placeholder: "now")]
+      ? [
+        .text(
+          "since", "From",
+          placeholder: request["as_of"]?.contains("@") == true ? "just before the event" : nil),
+        .text("as_of", "To", help: help, placeholder: "now"),
+      ]
       : [.text("as_of", "As of", help: help, placeholder: "now")]
     let kept = link.parameterNames.filter { name in !fields.contains { $0.name == name } }
     let ages = Self.ages.map { Markup.link("\($0.1) ago", to: link.with(fields[0].name, $0.0)) }
@@ -246,14 +250,19 @@ struct TableBrowser {
   private func addSQL(to body: inout Markup, _ schema: QueryOperations.Schema, at moment: Moment?)
     async throws
   {
-    let example = (request["table"] ?? schema.tables.first?.name).map { "select * from \"\($0)\" limit 10" }
+    let source = schema.tables.first { $0.name == request["table"] } ?? schema.tables.first
+    let example = source.map { "select * from \"\($0.name)\" limit 10" }
     body += request.filters(
       [.lines("sql", "One select statement", value: example, isRequired: true)], submit: "Run",
       keeping: ["tab", "as_of"])
     guard let sql = request["sql"] else { return }
     var query = query(nil, [], at: moment)
     query.sql = sql.replacing("\r\n", with: "\n")
-    let page = try await page(of: query, cellsPerRow: 1)
+    var page = try await page(of: query, cellsPerRow: 1)
+    // Only the result shows how wide its rows are.
+    if let width = page.rows.first?.object?.members.count, width * page.rows.count > 2 * Self.cellsMaximum {
+      page = try await self.page(of: query, cellsPerRow: width)
+    }
     var table = Table<JSONValue>("Result")
     // Two columns may have the same name.
     for (index, member) in (page.rows.first?.object?.members ?? []).enumerated() {
@@ -277,7 +286,8 @@ struct TableBrowser {
         "Choose an earlier moment to see which rows were inserted, updated and deleted since."
       return body += "<div class='card'>\(Markup.empty("Compare two moments", text, action: hour))</div>"
     }
-    if let table = try chosen(from: schema.tables) {
+    let tables = schema.tables.filter { !$0.key.isEmpty }
+    if let table = tables.first(where: { $0.name == request["table"] }) {
       body += filterBar(table)
       let query = query(
         table, filters.map { ($0.name, Optional($0.value)) } + [("_since", since)], at: moment)
@@ -288,7 +298,7 @@ struct TableBrowser {
         page.next == nil ? "These rows are the same at both moments." : "The next page may have some.")
       return body += rows.markup(RowChange.all(in: page.rows), next: page.next, request) + command(for: query)
     }
-    let tables = schema.tables.filter { !$0.key.isEmpty }
+
     var unchanged: [String] = []
     for table in tables.prefix(Self.comparedMaximum) {
       let query = query(table, [("_since", since), ("_limit", "10")], at: moment)
@@ -315,12 +325,15 @@ struct TableBrowser {
 private struct RowChange {
   let row: JSONValue
   /// The earlier version of an updated row.
-  let before: JSONValue?
+  var before: JSONValue?
 
   static func all(in rows: [JSONValue]) -> [RowChange] {
     zip([JSONValue.null] + rows, rows).compactMap { previous, row in
-      let kind = row["_change"]?.string
-      return kind == "before" ? nil : RowChange(row: row, before: kind == "after" ? previous : nil)
+      switch row["_change"]?.string {
+      case "before": nil
+      case "after": RowChange(row: row, before: previous)
+      default: RowChange(row: row)
+      }
     }
   }
 

@@ -51,15 +51,17 @@ enum SampleData {
 
     """
 
-  /// The position of the sample's tables; nil if there are none. A user's own projection of the same name does not count.
+  /// The position after the sample's last event; nil if there is no sample. It reads no table, because that would make the
+  /// overview wait while a cluster has no leader.
   static func position(_ request: PageCall) async throws -> ConsistencyToken? {
     guard try await request.publishedProjections().contains(projection) else { return nil }
-    var query = QueryOperations.Request()
-    (query.projection, query.sql) = (projection, "select 1")
-    let positions = try await request.call(QueryOperations.query, query).position.compactMap {
-      ConsistencyToken($0)
+    do {
+      let usage = try await request.call(UsageOperations.partitions, UsageOperations.Request(topic: topic))
+      return usage.items.first.flatMap { ConsistencyToken("\(topic)-0@\($0.endOffset)") }
+    } catch let problem as Problem where problem.code == "not_found" {
+      // The projection of that name is a user's own.
+      return nil
     }
-    return positions.first { $0.partition.topic.text == topic }
   }
 
   static func create(_ request: PageCall) async throws {

@@ -102,7 +102,9 @@ enum Tour {
       let events = Markup.button("Sample events", to: Link("topics", SampleData.topic), style: .small)
       actions = [events, request.button(removeSample, style: .small)] + actions
     }
-    view.body += .panel("Varve in one minute", "<ol class='tour'>\(items)</ol>", actions: actions)
+    let panel = Markup.panel("Varve in one minute", "<ol class='tour'>\(items)</ol>", actions: actions)
+    // With an ID, it keeps the focus when another panel appears above it.
+    view.body += "<div id='tour'>\(panel)</div>"
   }
 
   /// The next step, for the pages to which the tour leads.
