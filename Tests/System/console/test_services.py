@@ -44,7 +44,7 @@ def test_the_binlog_position_moves_unless_the_capture_is_paused(folder):
             return re.findall(r"Binlog position (\S+)", client.get("/catalogue").text)
 
         def changes():
-            return node.run("log", "cat", "canal", "--json").stdout.count("RowChanged")
+            return sum("RowChanged" in line for line in node.run("log", "cat", "canal", "--json").stdout.splitlines())
 
         first = node.wait_until("a position", position)
         mysql.sql("INSERT INTO shop.orders VALUES (1)")
