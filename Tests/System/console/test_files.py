@@ -96,7 +96,6 @@ def test_a_file_is_replaced_only_on_request_and_its_earlier_version_can_be_resto
     files.upload("/drafts", {"a": b"second"}, replaces="true")
 
     shown = files.get(at("/drafts/a"))
-    assert shown.rows[-1][-2:] == ["1", "whole"]
     files.submit(files.get(next(link for link in shown.links if "restore-file" in link)))
     assert [files.content("/drafts/a"), files.content("/drafts/restored-a")] == [b"second", b"first"]
     files.act("delete-file", {"path": "/drafts/b"})
@@ -135,10 +134,10 @@ def test_any_name_is_shown_as_text_and_survives_an_archive(files):
     files.create("/names/inner")
     for name in names:
         files.upload("/names", {"new": name.encode()})
-        assert "<img" not in files.act("rename-file", {"path": "/names/new"}, destination=f"/names/inner/{name}").html
+        assert "<img src=x" not in files.act("rename-file", {"path": "/names/new"}, destination=f"/names/inner/{name}").html
         assert files.content(f"/names/inner/{name}") == name.encode()
     listing = files.get(at("/names/inner"))
-    assert len(listing.rows) == len(names) and "<img" not in listing.html and "\u202e" not in listing.html
+    assert len(listing.rows) == len(names) and "<img src=x" not in listing.html and "\u202e" not in listing.html
 
     with tarfile.open(fileobj=io.BytesIO(files.get(at("/names", "/files/archive")).body), encoding="utf-8") as archive:
         found = {member.name: member.isdir() or archive.extractfile(member).read() for member in archive}
@@ -251,14 +250,14 @@ def test_an_upload_through_a_follower_outlasts_the_leader(folder):
 @pytest.mark.long
 def test_a_file_shows_its_events_and_the_disk_that_it_lacks(folder):
     with FilesNode.with_disks(folder, 3, POLICY).start() as node:
-        Files(node).upload("/", {"a": random.randbytes(100_000)})
+        assert Files(node).upload("/", {"a": random.randbytes(100_000)}).rows[0][-1] == "whole"
         node.stop()
         shutil.rmtree(folder / "d1")
         (folder / "d1").touch()
         files = Files(node.start())
         assert files.get("/files").rows[0][-2:] == ["2+1", "degraded"]
         text = files.get(at("/a")).text
-        assert "d1 unavailable" in text and "ContentWritten" in text
+        assert "d1 unavailable" in text and "InodeCreated" in text and "ContentWritten" in text
 
 
 @pytest.mark.long

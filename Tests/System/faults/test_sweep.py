@@ -141,6 +141,23 @@ def test_admin_api(folder, long, seed):
         node.run("replay", "--verify")
 
 
+@pytest.mark.long
+def test_admin_api_of_files(folder, seed):
+    def is_selected(operation):
+        words = ("archive", "deletions", "digest", "directory", "layout", "rename", "retrieve", "show", "upload")
+        return operation.name.startswith(tuple(f"files_{word}" for word in words))
+
+    settings = {
+        "access.tokens": principals(sweeper={"right": "node"}),
+        "files.listen": "127.0.0.1:0",
+        "files.disks": {name: {"path": name, "min_free": 0} for name in "abcdef"},
+    }
+    with AdministeredNode(folder, settings).start() as node:
+        (folder / "video").write_bytes(bytes(5000))
+        node.run("files", "store", "video", "/videos/holiday.mp4")
+        sweep(node, lambda: Admin(node.admin_port, "sweeper", is_selected), 0, seed)
+
+
 class SweptVolumeServer:
     def __init__(self, folder):
         flags = ["-max=1000", "-volume.allowUntrustedRemoteEndpoints"]

@@ -19,7 +19,7 @@ enum FilesPage {
     var view = View(path.names.last ?? "Files", summary: summary)
     let purpose: Markup =
       "The file system keeps files on your disks, and serves them through mounts, WebDAV and this page."
-    if !request.isRefresh, let off = try await request.offState(service: "files", purpose) {
+    if let off = try await request.offState(service: "files", purpose) {
       view.body = off
       return view
     }
@@ -66,6 +66,10 @@ enum FilesPage {
     table.column("Health") { $0.health.map(state) ?? .when($0.policy != nil, .state(.off, "not examined")) }
     view.body += FileTransfers.form(for: path, request)
     view.body += table.markup(page.items, next: page.next, total: page.total, request)
+    if !path.isRoot {
+      let deleted = Markup.link("Restore deleted files", to: Link("files").with("tab", "deleted"))
+      view.body += "<p>\(deleted)</p>"
+    }
     view.actions = [
       request.button(FileActions.createFolder, path.parameters),
       .button("Download as tar", to: Link("files", "archive").with("path", path.text)),
@@ -122,7 +126,7 @@ enum FilesPage {
 
   private static func history(of file: TreeAPI.Entry, _ request: PageCall) async throws -> Markup {
     var search = SearchAPI.Request(topic: "files")
-    (search.filter, search.limit) = ("key:\(file.inode) -type:varve.files.Accessed.v1", 6)
+    (search.filter, search.limit) = ("inode = \(file.inode) -type:varve.files.Accessed.v1", 6)
     let found = try await request.call(SearchOperations.search, search)
     var table = Table<RecordPreview>("Events of this file")
     table.empty = .empty("No recent events", "Search the whole topic for the older ones.")

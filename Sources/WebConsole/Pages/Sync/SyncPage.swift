@@ -21,7 +21,7 @@ enum SyncPage {
       "Sync", summary: "Apps keep their encrypted data in spaces, which this server syncs between devices.")
     let purpose: Markup =
       "The sync server stores the end-to-end encrypted data of local-first apps. <code>varve sync try</code> starts one with trial accounts."
-    if !request.isRefresh, let off = try await request.offState(service: "sync", purpose) {
+    if let off = try await request.offState(service: "sync", purpose) {
       view.body = off
       return view
     }
