@@ -109,8 +109,8 @@ def test_all_connections_of_a_user_are_closed_together(folder):
 def test_the_id_of_a_failed_request_leads_to_its_log_lines(full_node):
     console = Client(full_node)
     [link] = [link for link in console.get("/topics/never-created", status=404).links if "request_id=" in link]
-    [row] = wait("the line", lambda: console.get(link).rows)
-    assert "code=not_found" in row[3]
+    wait("the line", lambda: "code=not_found" in console.get(link).text)
+    assert all(row[3].endswith(link.rpartition("=")[2]) for row in console.get(link).rows)
     request = send(full_node.admin_port, "GET", f"{PREFIX}/audit", "reader").json["request_id"]
     wait("the line", lambda: "code=forbidden" in full_node.run("logging", "show", "--text", request).stdout)
 
