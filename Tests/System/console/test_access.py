@@ -67,8 +67,11 @@ def test_the_printed_address_signs_the_owner_in_and_a_link_signs_a_guest_in(fold
     server = Process([VARVE, "serve", "--set=admin.listen=127.0.0.1:0", "--set=log.level=error"], folder / "log", cwd=folder)
     page.goto(server.wait_until("the banner", lambda: re.search(r"\nconsole  (\S+)\n$", server.output()))[1])
     expect(page.locator(".visitor")).to_contain_text("owner")
+    # A page that refreshes itself could notice the end of the session before the form's response arrives.
+    page.goto(page.url + "actions/make-link")
     page.get_by_role("button", name="Sign out").click()
     expect(page.get_by_text("You are signed out")).to_be_visible()
+    page.goto("about:blank")
     page.goto(run([VARVE, "console", "link", "--right=read"], cwd=folder).stdout.strip(), wait_until="commit")
     expect(page.locator(".visitor")).to_contain_text("link:")
     assert "#" not in page.url
