@@ -29,7 +29,7 @@ enum ClusterActions {
     } else if cluster.members.count > 1 && member.peer?.witness != true {
       buttons.append(request.button(drain, parameters, style: style))
     }
-    return buttons + (cluster.members.count > 1 ? [request.button(remove, parameters, style: style)] : [])
+    return buttons + [request.button(cluster.members.count > 1 ? remove : addDisk, parameters, style: style)]
   }
 
   // MARK: Nodes
@@ -134,7 +134,7 @@ enum ClusterActions {
     form.command = "cluster node remove {node} --reason={reason} --force={force}"
     form.done = { _ in
       Done(
-        "\(name) has been removed. Wipe its data directory, which still has the cluster's keys.",
+        "\(name) has been removed. Keep its disks until all stripes are whole. Then wipe its data directory, which has the cluster's keys.",
         at: Link("cluster"))
     }
     // The operation refuses an unknown node, and recognizes a form that is sent twice.

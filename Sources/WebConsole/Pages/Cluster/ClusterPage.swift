@@ -43,12 +43,11 @@ enum ClusterPage {
       view.body += .tiles(tiles(of: replication) + [tile(ofDisksIn: cluster)])
     } else {
       view.state = .state(.off, "not replicated")
-      view.actions.append(request.button(ClusterActions.recordNode))
     }
     view.body += nodes(of: cluster, request)
     view.body += warnings(of: cluster).map { Markup.notice(.warning, $0) }.joined()
     if let problem = cluster.problem {
-      view.body += .notice(.off, "The disks cannot be shown now: \(prose: problem.detail).")
+      view.body += .notice(.off, "The disks cannot be shown: \(prose: problem.detail).")
     }
     view.body += await survival(of: cluster, request)
     // More disks are listed only on the pages of their nodes.

@@ -14,7 +14,8 @@ struct ClusterPicture {
   }
 
   private func card(_ member: ClusterState.Member) -> Markup {
-    let labels = [member.address, member.record?.failureDomain, member.release].compactMap {
+    let release = member.release.map { "Varve \($0)" }
+    let labels = [member.address, member.record?.failureDomain, release].compactMap {
       $0 == "" ? nil : $0
     }
     let here = Markup.when(member.name == cluster.replication?.node, .tag("this node"))

@@ -1,4 +1,5 @@
 import AdminGateway
+import CommandLine
 import Node
 
 /// A cluster as this node sees it: who replicates the log now, and what the tables record about nodes and disks.
@@ -18,7 +19,7 @@ struct ClusterState {
     var recordedName: String { record?.name ?? name }
 
     var release: String? {
-      if let reported = peer?.release { return reported.isEmpty ? "an older release" : reported }
+      if let reported = peer?.release { return reported.isEmpty ? "(older)" : reported }
       return record?.release == "" ? nil : record?.release
     }
   }
@@ -35,8 +36,10 @@ struct ClusterState {
     hasFiles = try await request.filesOffState() == nil
     var records: [ClusterAPI.Node] = []
     do {
-      // A witness has no tables.
-      if replication?.role != "witness" {
+      if replication?.role == "witness" {
+        problem = request.problem(
+          CommandFailure(.unavailable, "a witness has no tables; open the console of another node"))
+      } else {
         records = try await request.allItems(ClusterOperations.listNodes, ClusterAPI.NodeFilter())
       }
     } catch let problem as Problem where replication != nil {

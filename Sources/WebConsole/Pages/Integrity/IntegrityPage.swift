@@ -9,7 +9,6 @@ enum IntegrityPage {
   static let section = Section(
     .integrity, routes: [.page("/integrity", show)], actions: [check, repair, checkLog, pause, pace])
 
-  private static let checksShown = 5
   private static let checkNames = [
     FilesOperations.verify.route.name: "Check of files", FilesOperations.repair.route.name: "Repair of files",
     RecordOperations.verify.route.name: "Check of the log",
@@ -21,7 +20,7 @@ enum IntegrityPage {
       summary:
         "Scrubbers read all stored data in the background, so that damage is found while it can still be repaired."
     )
-    view.refreshSeconds = 2
+    view.refreshSeconds = 3
     let off = try await request.filesOffState()
     let log = await request.part { try await scrubber(.log, request) }
     let files = if let off { off } else { await request.part { try await scrubber(.files, request) } }
@@ -82,7 +81,8 @@ enum IntegrityPage {
     let jobs = try await request.allItems(NodeOperations.listJobs, ListRequest()).filter {
       checkNames[$0.operation] != nil
     }
-    for listed in jobs.sorted(by: { $0.startedAt > $1.startedAt }).prefix(checksShown) {
+    for listed in jobs.sorted(by: { $0.startedAt > $1.startedAt }) {
+      if rows.contains(where: { $0.job.operation == listed.operation }) { continue }
       let job = try await request.call(NodeOperations.showJob, NodeOperations.JobQuery(id: listed.id))
       rows.append((job, try outcome(of: job)))
     }
@@ -112,7 +112,7 @@ enum IntegrityPage {
   static func findingsTable(_ request: PageCall) -> Table<StripeAPI.Finding> {
     var table = Table<StripeAPI.Finding>("Findings")
     table.empty = .empty(
-      "No findings", "No scrub or check has found a damaged stripe since the file system started.")
+      "No findings", "The scrubs and checks since the file system started have left nothing to repair.")
     table.column("Place", style: .wide) { finding in
       let issue = finding.issue
       let name: Markup = "\(issue.path.isEmpty ? "a deleted file" : issue.path), stripe \(issue.stripe)"
@@ -125,7 +125,11 @@ enum IntegrityPage {
     }
     table.column("Cause", style: .wide) { finding in
       let advice: Markup = ". Bring back the disks that are offline, or restore the file from a backup."
-      return .text(finding.issue.description) + .when(finding.issue.severity == "Critical", advice)
+      // The internal number of a disk could be mistaken for its name, which the page of the stripe has.
+      var cause = finding.issue.description
+      let chunk = "chunk \(finding.issue.chunk)"
+      if cause.hasPrefix("\(chunk) on disk ") { cause = chunk + String(cause.drop { $0 != ":" }) }
+      return .text(cause) + .when(finding.issue.severity == "Critical", advice)
     }
     table.column("Found") { "\($0.foundAt)" }
     table.column("", style: .actions) { finding in

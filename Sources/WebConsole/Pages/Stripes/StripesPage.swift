@@ -57,8 +57,8 @@ enum StripesPage {
       view.body += .notice(
         .warning,
         """
-        The node waits for a disk that is offline, since it may return with its chunks. If it will not, \
-        <a href='\(Link("cluster"))'>replace or retire the disk</a>. A repair writes the missing chunks to spare disks at once.
+        Missing chunks are rebuilt by themselves, except those of a disk that is offline and may return. If it will not, \
+        <a href='\(Link("cluster"))'>replace or retire it</a>.
         """)
     }
     view.body += activity(redundancy)

@@ -24,7 +24,7 @@ enum VolumesPage {
         "No volume map",
         """
         <div class='prose'><p>A volume server records its volumes as events if it runs with <code>-eventLog=DIRECTORY</code>. \
-        Import those of each server into this node to see them here.</p>\(commands)</div>
+        To see them here, stop this node and import those of each server.</p>\(commands)</div>
         """)
     }
     return view
