@@ -85,7 +85,8 @@ def test_retention_is_counted_before_it_changes_and_waits_for_consumers(console,
     assert "Last changed by owner" in console.get("/topics/expiring?tab=settings").text
     assert "holds back 68" in console.get("/topics/expiring?tab=consumers").text
 
-    full_node.run("log", "retention", "expiring")
+    console.act("apply-retention", {"topic": "expiring"})
+    wait("retention", lambda: console.get("/topics/expiring/0/1", status=None).status == 404)
     assert link(search(console, "expiring", {"from": 1}), "from=2")
     assert "still stored is 2" in console.get("/topics/expiring/0/1", status=404).text
 
@@ -97,9 +98,9 @@ def test_retention_is_counted_before_it_changes_and_waits_for_consumers(console,
 
 
 def test_the_second_of_two_editors_sees_both_values(console, full_node):
-    create(full_node, "edited")
-    form = console.get("/actions/change-topic?topic=edited&setting=compression")
-    full_node.run("log", "topic", "alter", "edited", "--compression=lz4")
+    create(full_node, "contested")
+    form = console.get("/actions/change-topic?topic=contested&setting=compression")
+    full_node.run("log", "topic", "alter", "contested", "--compression=lz4")
     assert console.submit(form, {"compression": "zstd"}, status=409).rows == [["compression", "lz4", "zstd"]]
 
 
@@ -221,6 +222,16 @@ def test_the_slices_of_a_search_have_each_match_once(console, full_node, cursor)
 
 
 @pytest.mark.long
+def test_no_parameter_of_a_page_causes_a_server_error(console):
+    pages = ["/topics/orders?", "/topics/orders/export?", "/topics/orders/matches?", "/actions/append-record?topic=orders&"]
+    for value in [-1, LARGEST, -LARGEST - 1, f"{LARGEST}.0_0_{LARGEST}", "9999-12-31T23:59:59Z", "99999d", "%22%E4%B8%AD%5C"]:
+        names = ["q", "from", "to", "partition", "offset", "cursor", "last_event_id"]
+        paths = [f"{page}{name}={value}" for page in pages for name in names]
+        for path in [*paths, f"/topics/orders/0/{value}", f"/topics/orders/{value}/0/value"]:
+            assert console.get(path, status=None).status < 500, path
+
+
+@pytest.mark.long
 def test_large_records_are_previewed_and_downloaded_whole(node):
     console, value = Client(node), random.Random(1).randbytes(20_000_000)
     create(node, "large", *(f"--{limit}-bytes-maximum=32MiB" for limit in ("record", "batch", "queue")))
@@ -233,10 +244,14 @@ def test_large_records_are_previewed_and_downloaded_whole(node):
 
 
 @pytest.mark.long
-def test_a_long_search_is_stopped_and_continued(node, page):
+def test_a_long_search_is_stopped_and_continued(node, folder, page):
     create(node, "haystack")
     append(node, "haystack", ['{"n": 1}'])
-    node.run("log", "append", "haystack", input='{"n": 0, "tags": ["hay"]}\n' * 10_000_000)
+    (folder / "hay").write_text('{"n": 0}\n' * 10_000_000)
+    node.stop()
+    with open(folder / "hay") as hay:
+        node.run("log", "append", "haystack", "--batch=10000", stdin=hay, seconds=5 * PATIENCE)
+    node.start()
     page.goto(url(node, "/topics/haystack?q=n>0"))
     expect(page.get_by_label("Progress of the search")).to_be_visible()
     page.get_by_role("button", name="Stop").click()
@@ -244,7 +259,7 @@ def test_a_long_search_is_stopped_and_continued(node, page):
     progress = page.locator("#tail").get_attribute("data-progress")
     with page.expect_request(f"**/matches?*last_event_id={progress}"):
         page.get_by_role("button", name="Continue").click()
-    expect(shown(page)).to_have_text(['{"n": 1}'])
+    expect(shown(page)).to_have_text(['{"n": 1}'], timeout=5 * PATIENCE * 1000)
     expect(page.locator("#tail-state")).to_have_text("Following")
 
 
