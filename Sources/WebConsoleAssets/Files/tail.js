@@ -51,8 +51,8 @@ function search(url) {
 
 /** @param {string} url */
 function follow(url) {
-  /** The rows that have arrived and are not shown yet, newest first. @type {string[]} */
-  let held = [];
+  /** The rows that have arrived and are not shown yet, newest first. */
+  let held = /** @type {string[]} */ ([]);
   let count = 0;
   let hasGap = false;
   let isPaused = false;

@@ -130,6 +130,7 @@ enum EventComments {
     varve.declarations.v1.ProjectionDeclared.order_revision The revision that began the order of events. It is part of the name of the order's topic.
     varve.declarations.v1.ProjectionDeclared.descriptor_sets The FileDescriptorSets of the user's protobuf events.
     varve.declarations.v1.ProjectionDeclared.stops_at_unknown_types True if an event of an unknown type stops the projection.
+    varve.declarations.v1.ProjectionDeclared.reserved_prefixes The beginnings of the names of reserved topics at that time, which depend on the configuration.
     varve.declarations.v1.ProjectionDropped A projection was ended. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped.deletes_tables True if every node deletes its tables.
     varve.declarations.v1.EventsOrdered The next events of a projection that reads several partitions. Stored in the topic varve.order.NAME.REVISION.
