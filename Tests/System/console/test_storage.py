@@ -78,7 +78,7 @@ def test_nodes_disks_and_policies_are_recorded_as_events_and_audited(node):
 
     events = set(re.findall(r"varve\.cluster\.(\w+)", node.run("log", "cat", "cluster", "--json").stdout))
     assert events >= {"NodeJoined", "DiskAdded", "PolicySet", "PolicyRemoved", "NodeDraining", "NodeRemoved"}
-    audited = {json.loads(line)["operation"] for line in node.run("audit", "--json").stdout.splitlines()}
+    audited = {json.loads(line)["operation"] for line in node.run("audit", "--json", "--limit=100").stdout.splitlines()}
     assert audited >= {"cluster node join", "cluster disk add", "cluster policy set", "cluster node remove"}
 
 
@@ -100,6 +100,7 @@ def test_a_check_finds_a_flipped_bit_and_is_clean_after_the_repair(folder):
 
         assert outcome(client, "check-files").startswith("1 found, 0 repaired")
         assert client.get("/integrity").rows[-1][:2] == ["/<i>.bin, stripe 0", "major"]
+        assert re.match(r"chunk \d: corrupt", client.get("/integrity").rows[-1][2])
         assert [row[2] for row in client.get(f"/stripes/{file}/0").rows if row[3] == "damaged"] == ["d1"]
         assert outcome(client, "repair-files", {"file": file}).startswith("1 found, 1 repaired")
         assert outcome(client, "check-files").startswith("clean")

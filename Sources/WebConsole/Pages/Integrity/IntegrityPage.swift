@@ -128,7 +128,8 @@ enum IntegrityPage {
       // The internal number of a disk could be mistaken for its name, which the page of the stripe has.
       var cause = finding.issue.description
       let chunk = "chunk \(finding.issue.chunk)"
-      if cause.hasPrefix("\(chunk) on disk ") { cause = chunk + String(cause.drop { $0 != ":" }) }
+      let place = "\(chunk) on disk "
+      if cause.hasPrefix(place) { cause = chunk + String(cause.dropFirst(place.count).drop { $0.isNumber }) }
       return .text(cause) + .when(finding.issue.severity == "Critical", advice)
     }
     table.column("Found") { "\($0.foundAt)" }
