@@ -15,6 +15,7 @@ from confluent_kafka.admin import AdminClient
 from playwright.sync_api import expect
 
 from ..harness import PATIENCE, Node, free_port, wait
+from ..harness.cluster import Cluster
 from .client import Client, url
 
 LARGEST = 9223372036854775807
@@ -300,6 +301,22 @@ def test_following_outlasts_a_restart_and_a_hidden_page(folder, page):
         append(node, "lasting", "de")
         hide(False)
         expect(shown(page)).to_have_text(list("edcba"))
+
+
+@pytest.mark.long
+def test_a_follower_appends_and_follows_through_a_failover(folder, page):
+    with Cluster(folder).start() as cluster:
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        console = Client(follower)
+        console.act("create-topic", topic="shared")
+        wait("the topic", lambda: console.get("/topics/shared", status=None).status == 200)
+        page.goto(url(follower, "/topics/shared"))
+        console.act("append-record", {"topic": "shared"}, value="before")
+        leader.kill()
+        cluster.leader()
+        form = console.get("/actions/append-record?topic=shared")
+        wait("an append", lambda: console.submit(form, {"value": "after"}, status=None).status == 200)
+        expect(shown(page)).to_have_text(["after", "before"])
 
 
 @pytest.mark.long
