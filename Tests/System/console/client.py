@@ -127,7 +127,9 @@ class Client:
         def kind(address):
             parts = urllib.parse.urlsplit(address.removeprefix(self.base))
             path, query = parts.path.split("/")[1:], dict(urllib.parse.parse_qsl(parts.query))
-            return parts.path if path[0] == "actions" else (path[0], len(path), query.get("tab"), "path" in query)
+            # A user's topic has more actions than one of the node, and a file has another page than a folder.
+            variant = "orders" in path, query.get("path", "").count("/")
+            return parts.path if path[0] == "actions" else (path[0], len(path), query.get("tab"), variant)
 
         menu = re.search("<nav aria-label='Pages'>.*?</nav>", self.get("/").html)[0]
         queue, seen = [f"{self.base}/{path}" for path in re.findall(r"<a href='\./(.*?)'", menu)], set()

@@ -1,5 +1,7 @@
 """`make console-pictures`: the pictures for the documentation or, given a folder, every page in every look."""
 
+import json
+import random
 import re
 import sys
 import tempfile
@@ -9,6 +11,18 @@ from ..harness import ROOT, Node
 from .browser import NARROW, WIDE, chromium, open_page
 from .client import Client, url
 from .data import start_full_node
+
+
+def take_overview(page, node):
+    choices = random.Random(1)
+    # The tiles show the trends of the last minutes.
+    for count in [choices.randrange(100, 900) for _ in range(60)] + [1] * 6:
+        page.wait_for_timeout(2000 if count > 1 else 0)
+        order = {"city": choices.choice(["Graz", "Lund", "Turku"]), "total": choices.randrange(5, 400)}
+        kind, key = choices.choice(["OrderPlaced", "OrderPaid", "OrderShipped"]), f"order-{choices.randrange(1000, 9999)}"
+        node.run("log", "append", "orders", f"--key={key}", f"--header=ce_type={kind}", input=f"{json.dumps(order)}\n" * count)
+    page.goto(url(node))
+    page.screenshot(path=ROOT / "docs/guides/console/overview.png")
 
 
 def take_all(page, node, folder):
@@ -34,8 +48,7 @@ def main(target=None):
             with Node(Path(folder, "empty")).start() as empty:
                 take_all(page, empty, Path(target, "empty"))
         else:
-            page.goto(url(node))
-            page.screenshot(path=ROOT / "docs/guides/console/overview.png")
+            take_overview(page, node)
 
 
 if __name__ == "__main__":

@@ -86,12 +86,15 @@ def test_pages_are_accessible_in_both_themes_and_at_320_pixels(request, which, p
     node, axe, findings = request.getfixturevalue(which), Axe(), []
     # axe would otherwise fetch the style sheet, and leave out the rule that WCAG 2.2 has added.
     options = {"resultTypes": ["violations"], "preload": False, "rules": {"target-size": {"enabled": True}}}
+    # Further rows are like the first ones, and would take most of the time.
+    check = "async options => (await axe.run({exclude: ['tbody tr:nth-child(n+9)']}, options)).violations"
     for address in [found.url for found in Client(node).crawl()] + [url(node, "/sign-in"), url(node, "/topics/missing")]:
         page.goto(address)
+        page.evaluate(axe.axe_script)
         for theme, size in ("light", WIDE), ("dark", {"width": 320, "height": 640}):
             page.emulate_media(color_scheme=theme)
             page.set_viewport_size(size)
-            for violation in axe.run(page, options=options).response["violations"]:
+            for violation in page.evaluate(check, options):
                 findings.append(f"{address}, {theme}: {violation['id']} in {violation['nodes'][0]['html'][:200]}")
             if page.evaluate("() => document.documentElement.scrollWidth > innerWidth"):
                 findings.append(f"{address} scrolls sideways at {size['width']} pixels")
