@@ -79,7 +79,7 @@ def page_sizes(node, browser):
             page.goto(url(node, path))
             sizes.append((page.evaluate("performance.getEntriesByType('navigation')[0].encodedBodySize"), path))
             elements.append((page.evaluate("document.querySelectorAll('*').length"), path))
-    report(f"largest HTML, compressed: {max(sizes)[1]}", max(sizes)[0] / 1024, 30, "KiB")
+    report(f"largest HTML, as sent: {max(sizes)[1]}", max(sizes)[0] / 1024, 30, "KiB")
     report(f"most elements: {max(elements)[1]}", max(elements)[0], 3000)
 
 
