@@ -42,12 +42,12 @@ def link(page, part):
 class Shelf:
     """A projection that is declared in the console, on a topic of the same name."""
 
-    def __init__(self, node, name, *events, partitions=1):
+    def __init__(self, node, name, *events, partitions=1, amount=":amount"):
         self.node, self.name, self.client, self.path = node, name, Client(node), f"/projections/{name}"
         node.run("log", "topic", "create", name, "--partitions", partitions)
         if events:
             append(node, name, events)
-        plan = self.client.act("declare-projection", projection=name, text=ITEMS.format(topic=name, amount=":amount"))
+        plan = self.client.act("declare-projection", projection=name, text=ITEMS.format(topic=name, amount=amount))
         assert "will be created" in plan.text
         assert "succeeded" in ended(self.client, self.client.submit(plan)).text
 
@@ -219,22 +219,29 @@ def test_the_moment_of_an_event_has_the_older_events_of_other_partitions(node):
 
 
 @pytest.mark.long
-def test_the_cluster_of_an_earlier_time_lacks_a_later_node_and_expires(folder):
+def test_the_cluster_of_an_earlier_time_lacks_a_later_node(node):
+    client, path = Client(node), "/projections/cluster?table=cluster_nodes"
+    node.run("cluster", "init", "lake")
+    node.run("cluster", "node", "join", "alpha", "--address=/dns4/alpha/tcp/4001")
+    until(client, path, lambda page: "alpha" in page.text)
+    between = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d+%H:%M:%S.%f")
+    node.run("cluster", "node", "join", "beta", "--address=/dns4/beta/tcp/4001")
+    until(client, path, lambda page: "beta" in page.text)
+    past = until(client, f"{path}&as_of={between}", lambda page: page.rows)
+    assert "alpha" in past.text and "beta" not in past.text and f"as of {between[:10]}" in past.text
+
+
+@pytest.mark.long
+def test_the_tables_of_a_moment_are_removed_after_an_hour(folder):
     clock = Clock(folder)
     clock.control()
     with Node(folder).start(env=clock.environment) as node:
-        client, path = Client(node), "/projections/cluster?table=cluster_nodes"
-        node.run("cluster", "init", "lake")
-        node.run("cluster", "node", "join", "alpha", "--address=/dns4/alpha/tcp/4001")
-        between = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d+%H:%M:%S.%f")
-        node.run("cluster", "node", "join", "beta", "--address=/dns4/beta/tcp/4001")
-        until(client, path, lambda page: "beta" in page.text)
-        past = until(client, f"{path}&as_of={between}", lambda page: page.rows)
-        assert "alpha" in past.text and "beta" not in past.text and f"as of {between[:10]}" in past.text
+        query = ["query", "cluster", "cluster_nodes", "_as_of=2001-01-01T00:00Z", "_wait=0s"]
+        wait("the moment", lambda: node.run(*query, code=None).returncode == 0)
         moments = node.data / ".tmp-queries"
         assert list(moments.iterdir())
         clock.advance(3700)
-        wait("the moment to be removed", lambda: client.get("/jobs") and not list(moments.iterdir()))
+        wait("the moment to be removed", lambda: not list(moments.iterdir()))
 
 
 @pytest.mark.long
@@ -262,10 +269,12 @@ def test_verify_names_a_changed_row_and_a_rebuild_corrects_it(node):
 
 @pytest.mark.long
 def test_a_rebuild_shows_its_progress_while_queries_go_on_and_its_job_can_be_stopped(node):
-    large = Shelf(node, "large", *(put(f"{number:06}") for number in range(600_000)))
+    # Each event reads all earlier rows, so that a build takes seconds.
+    slow = "(select count(*) from pairs where id || 'x' <> :id)"
+    large = Shelf(node, "large", *(put(f"{number:04}") for number in range(9000)), amount=slow)
     client = large.client
     job = client.act("rebuild-projection", {"projection": "large"})
-    listed = until(client, "/jobs", lambda page: "of 600,000 events" in page.rows[0][1])
+    listed = until(client, "/jobs", lambda page: "of 9,000 events" in page.rows[0][1])
     rows = large.get()
     assert "are being built" in rows.text and len(rows.rows) == 100
     client.submit(client.get(link(listed, "stop-job")))
