@@ -40,4 +40,6 @@ def start_full_node(folder):
     for path, size in FILES.items():
         (folder / "file").write_bytes(choices.randbytes(size))
         node.run("files", "store", "file", path)
+    total = ["query", "poll", "--sql", "select sum(votes) as total from results"]
+    node.wait_until("the votes to be counted", lambda: "60" in node.run(*total, code=None).stdout)
     return node
