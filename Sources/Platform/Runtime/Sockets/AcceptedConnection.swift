@@ -44,9 +44,12 @@ public final class AcceptedConnection: Sendable {
   private let server: String
   private let peer: SocketAddress
   private let openedAt: Timestamp
+  /// False on the admin port, where operators would see and close their own connections.
+  fileprivate let isListed: Bool
   private let state: LockedValue<State>
 
-  init(server: String, peer: SocketAddress, on loop: EventLoop) {
+  init(server: String, peer: SocketAddress, isListed: Bool, on loop: EventLoop) {
+    self.isListed = isListed
     (self.server, self.peer, openedAt) = (server, peer, loop.time.wall)
     state = LockedValue(State(measuredAt: loop.now))
   }
@@ -115,7 +118,9 @@ extension EventLoopGroup {
         var selected: [AcceptedConnection.Status] = []
         for descriptor in 0..<Int32(loop.core.pointee.descriptors.count) {
           if descriptor % 256 == 255 { await loop.yield() }
-          guard let connection = loop.core.pointee.descriptors[descriptor].pointee.accepted else { continue }
+          guard let connection = loop.core.pointee.descriptors[descriptor].pointee.accepted,
+            connection.isListed
+          else { continue }
           let status = connection.status(of: descriptor, at: loop.now)
           if body(status, descriptor) { selected.append(status) }
         }

@@ -80,7 +80,7 @@ public final class SocketServer: Sendable {
     }
     self.addresses = sockets.map { $0[0].address }
     self.group = group
-    self.name = limits.isAdmin ? nil : name
+    self.name = name
     self.limits = limits
     self.handler = handler
     permits =
@@ -205,7 +205,7 @@ public final class SocketServer: Sendable {
 
   private func record(_ descriptor: Int32, from peer: SocketAddress, on loop: EventLoop) {
     guard let name else { return }
-    let accepted = AcceptedConnection(server: name, peer: peer, on: loop)
+    let accepted = AcceptedConnection(server: name, peer: peer, isListed: !limits.isAdmin, on: loop)
     loop.core.pointee.descriptors[descriptor].pointee.accepted = accepted
   }
 
