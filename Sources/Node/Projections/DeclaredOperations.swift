@@ -145,6 +145,7 @@ package enum DeclaredOperations {
     let revisions = try await StoredProjections.with(call) { stored in
       let entry = try await DeclarationHistory(in: stored.log).entry(
         named: request.projection, mayBeDropped: true)
+      try call.requireReading(entry.revisions.flatMap(\.topics))
       let inUse = entry.isDropped ? nil : await stored.status(of: entry.latest.name).state?.revision
       return entry.revisions.map {
         DeclaredAPI.StoredRevision(
@@ -194,6 +195,15 @@ package enum DeclaredOperations {
   }
 
   // MARK: Their part of the operations on all projections
+
+  /// An old generation may be the only copy of rows from any topic that the projection has read.
+  static func requireRightOnOldTables(of name: ProjectionName, in log: any EventSource, _ call: NodeCall)
+    async throws
+  {
+    if try call.caller.seesPrivateData || Features.hasProjection(named: name.text) { return }
+    let entry = try await DeclarationHistory(in: log).entry(named: name.text, mayBeDropped: true)
+    try call.requireReading(entry.allTopics.sorted())
+  }
 
   /// Runs a query on the tables in use. It takes no lock.
   static func read<Output: Sendable>(
@@ -286,6 +296,7 @@ package enum DeclaredOperations {
   static func skip(_ request: ProjectionAPI.Skip, _ call: NodeCall) async throws -> ProjectionAPI.Skipped {
     let projection = try await call.declared(request.projection)
     let catalogue = try await call.declaredCatalogue(forChange: true)
+    try call.requireReading(catalogue.sources(of: projection.name))
     let possible = try await call.node.blocking {
       try projection.statuses.compactMap { try $0.skipping(because: request.reason) }
     }
@@ -342,6 +353,7 @@ extension NodeCall {
     try requireReading(declaration.topics + catalogue.sources(of: declaration.name))
     if let topic = declaration.errorPolicy.deadLetters { try caller.require(.append, on: .topic(topic.text)) }
     let plan = try await catalogue.plan(declaration, options)
+    try requireReading(plan.lostTopics)
     for warning in plan.warnings { warn(warning) }
     return plan
   }

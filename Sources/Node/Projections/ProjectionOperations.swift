@@ -349,6 +349,7 @@ package enum ProjectionOperations {
         throw CommandFailure(
           .data, "\(selected) is being built", hint: "applying another declaration ends the build")
       }
+      try await DeclaredOperations.requireRightOnOldTables(of: name, in: stored.log, call)
       try await stored.models.drop(selected)
       return ProjectionAPI.Dropped(tables: selected.description)
     }

@@ -25,6 +25,8 @@ public struct Relation: Hashable, Sendable {
   public var query: DialectSQL?
   /// True for a view whose readers must not learn about the rows that it leaves out.
   public var hidesRows = false
+  /// True for a declared view with expressions that can fail, as by an overflow.
+  public var canFail = false
   public var summary: String
 
   public init(

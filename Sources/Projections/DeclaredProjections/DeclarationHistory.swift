@@ -120,6 +120,8 @@ public struct DeclarationHistory: Sendable {
   public struct Entry: Equatable, Sendable {
     /// The revisions since the projection was last created, oldest first.
     public fileprivate(set) var revisions: [Revision]
+    /// The sources of all revisions, including those before a drop, whose tables may have been kept.
+    public fileprivate(set) var allTopics: Set<TopicName>
     fileprivate(set) var drop: ProjectionDropped?
     /// The number of later records that a repair has removed. Any of them may have belonged to this projection.
     fileprivate(set) var lostRecords = 0
@@ -191,7 +193,8 @@ public struct DeclarationHistory: Sendable {
     if let event = try ProjectionDeclared(record) {
       let revision = try Revision(event)
       let earlier = entries[revision.name].flatMap { $0.isDropped ? nil : $0.revisions } ?? []
-      entries[revision.name] = Entry(revisions: earlier + [revision])
+      let topics = Set(revision.topics).union(entries[revision.name]?.allTopics ?? [])
+      entries[revision.name] = Entry(revisions: earlier + [revision], allTopics: topics)
     } else if let event = try ProjectionDropped(record), let name = ProjectionName(event.projection) {
       entries[name]?.drop = event
       entries[name]?.lostRecords = 0

@@ -33,6 +33,8 @@ public struct DeclarationPlan: Sendable {
   public private(set) var warnings: [String] = []
   /// The topics that it reads, and that have to be created.
   public let missingTopics: [TopicName]
+  /// The sources of the projection's tables, if the log has lost their revision.
+  public let lostTopics: [TopicName]
 
   let declaration: Declaration
   let options: Options
@@ -59,6 +61,7 @@ public struct DeclarationPlan: Sendable {
   ) throws {
     let (history, log, name) = (context.history.withLock { $0 }, context.log, declaration.name)
     (self.declaration, self.options, previous) = (declaration, options, history.entries[name])
+    lostTopics = lost?.topics ?? []
     missingTopics = declaration.topics.filter { !log.hasTopic($0) }
     if context.settings.compiledProjections.contains(name) {
       throw DeclaredProjectionError(
@@ -77,6 +80,12 @@ public struct DeclarationPlan: Sendable {
     for view in declaration.schema.relations where view.query != nil {
       let topic = "\(TopicName.changesPrefix)\(name).\(view.name)"
       if log.changeSources(of: topic) == nil { continue }
+      // A build that has stopped leaves an empty topic.
+      if running?.schema.changes[view.name] == nil,
+        try log.topic(TopicName(topic)).partitions[0].nextOffset == .zero
+      {
+        continue
+      }
       throw DeclaredProjectionError(
         "a right on the view \(view.name) would open \(topic), which has the rows of a table of that name",
         hint: "choose another name for the view, or delete that topic first")

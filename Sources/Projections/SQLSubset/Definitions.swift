@@ -168,9 +168,11 @@ extension SQLChecker {
       key.removeAll { $0 == index }
     }
     if key.contains(where: { columns[$0].isNullable }) { key = [] }
-    let view = Relation(
+    var view = Relation(
       name, columns: columns, key: key.map { columns[$0].name },
       query: try translator.finish(query.sql, at: node))
+    view.canFail =
+      !translator.onlyCompares || relations.contains { $0.canFail && translator.reads.contains($0.name) }
     relations.append(view)
     weights[name] = (translator.weight, query.values.map(\.weight))
     return .view(view, reads: translator.reads)

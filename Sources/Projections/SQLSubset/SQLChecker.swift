@@ -28,9 +28,10 @@ public struct SQLChecker: Sendable {
     var translator = Translator(.query, schema: self, parameters: parameters)
     var query = try translator.query(node, in: nil)
     // A database may compute the query's expressions before a view's condition, and an error would then reveal a hidden row.
-    if !translator.onlyCompares || translator.sourceCount > 1,
-      relations.contains(where: { $0.hidesRows && translator.reads.contains($0.name) })
-    {
+    let canFail = !translator.onlyCompares || translator.sourceCount > 1
+    if relations.contains(where: {
+      $0.hidesRows && (canFail || $0.canFail) && translator.reads.contains($0.name)
+    }) {
       translator = Translator(.query, schema: self, parameters: parameters)
       translator.isolatesViews = true
       query = try translator.query(node, in: nil)

@@ -17,7 +17,7 @@ SETTINGS = {
     "access.tokens": principals(
         admin={"right": "manage"},
         narrow={"right": "read", "topics": ["open"]},
-        guest={"projections": {"staff.listed": "sql", "staff.others": "sql", "slow": "sql"}},
+        guest={"projections": {"staff.listed": "sql", "staff.others": "sql", "staff.raised": "tables", "slow": "sql"}},
     )
 }
 STAFF = """-- @from staff
@@ -26,6 +26,7 @@ create index by_salary on people (salary);
 create view listed as select id, salary from people where hidden = 0;
 create view others as select id, salary from people p
 where not exists (select 1 from people h where h.id = p.id and h.hidden = 1);
+create view raised as select id, salary, salary + 9223372036854775807 as total from others;
 -- @on * (id integer, salary integer, hidden integer)
 insert into people values (:id, :salary, :hidden) on conflict do nothing;
 """
@@ -78,6 +79,20 @@ def test_an_overflow_reveals_no_hidden_row(node):
     for view in ("listed", "others"):
         probe = f"select count(*) as n from {view} where salary >= 0 and salary < 9999 and salary + {2**63 - 1} > 0"
         assert query(node, probe)["rows"] == [{"n": 1}]
+    assert fetch(node, "/staff/tables/raised", {"salary.gt": 899, "total.gt": 0}, user="guest")["rows"] == []
+
+
+def test_a_website_cannot_point_its_name_at_the_port(node):
+    host = {"Host": "evil.example"}
+    assert fetch(node, "", status=403, user=None, headers=host)["error"]["code"] == "foreign_host"
+    assert fetch(node, "", headers=host)["projections"]
+
+
+def test_decisions_about_tables_need_the_right_on_their_sources(node):
+    declare(node, "private", **RESERVED)
+    node.run("replay", "--projection", "private")
+    for command in ("drop private 1", "skip private --offset=0 --reason=x", "show private --history"):
+        assert_denied(node, "projections", *command.split())
 
 
 def test_long_searches_and_wide_rows_are_refused(node):

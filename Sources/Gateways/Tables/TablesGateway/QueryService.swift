@@ -50,7 +50,7 @@ public final class QueryService: Sendable {
     let projection, build: String
     /// The SQL of a selection, or the name of the table for a plain lookup by key.
     let text: String
-    let isLookup: Bool
+    let isLookup, hidesRows: Bool
   }
 
   /// The number of times that a request is planned, if the schema keeps changing before its query begins.
@@ -362,7 +362,8 @@ public final class QueryService: Sendable {
     func statement(_ text: String, isLookup: Bool, _ selection: () throws -> Selection) async throws
       -> CheckedStatement
     {
-      let key = StatementKey(projection: projection, build: build, text: text, isLookup: isLookup)
+      let key = StatementKey(
+        projection: projection, build: build, text: text, isLookup: isLookup, hidesRows: relation.hidesRows)
       if let known = statements.withLock({ $0[key] }) { return known }
       let selection = try selection()
       let checked = try await check(selection.sql, selection.parameters, against: [relation])

@@ -50,14 +50,17 @@ struct VisibleProjection: Sendable {
     schema.relations.filter { allows(right, $0.name) }
   }
 
-  /// The relations for the client's own SQL. A view may be all that it is allowed to see of a table.
-  var relationsForSQL: [Relation] {
-    let hasClosedTable = schema.relations.contains { $0.query == nil && !allows(.tables, $0.name) }
-    return relations(with: .sql).map { relation in
-      var relation = relation
-      if hasClosedTable && relation.query != nil { relation.hidesRows = true }
-      return relation
+  var relationsForSQL: [Relation] { relations(with: .sql).map(guarded) }
+
+  /// A view may be all that the client is allowed to see of a table.
+  private func guarded(_ relation: Relation) -> Relation {
+    var relation = relation
+    if relation.query != nil,
+      schema.relations.contains(where: { $0.query == nil && !allows(.tables, $0.name) })
+    {
+      relation.hidesRows = true
     }
+    return relation
   }
 
   var queries: [PublishedSchema.Query] { schema.queries.filter { allows(.queries, $0.name) } }
@@ -69,7 +72,7 @@ struct VisibleProjection: Sendable {
     guard let relation = schema.relations.first(where: { $0.name == table }) else {
       throw .unknown("table", table, among: relations(with: .tables).map(\.name))
     }
-    return relation
+    return guarded(relation)
   }
 
   func query(_ name: String) throws(TablesError) -> PublishedSchema.Query {

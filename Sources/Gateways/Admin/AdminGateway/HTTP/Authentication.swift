@@ -72,16 +72,6 @@ extension HTTPRequestHead {
     let isOwnOrigin = fields["origin"].map { $0.hasSuffix("://\(authority ?? "")") } ?? true
     return !isOwnOrigin || !["same-origin", "none"].contains(fields["sec-fetch-site"] ?? "none")
   }
-
-  /// The host in lower case; nil for `localhost` and IP addresses.
-  ///
-  /// A website can have its own name resolve to the node's address, and its scripts then read the responses (DNS rebinding).
-  public var hostName: String? {
-    guard let authority = authority?.lowercased() else { return nil }
-    let host =
-      authority.hasPrefix("[") ? authority.dropFirst().prefix { $0 != "]" } : authority.prefix { $0 != ":" }
-    return host == "localhost" || IPAddress(host) != nil ? nil : String(host)
-  }
 }
 
 extension IPAddress {
