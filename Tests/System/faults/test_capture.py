@@ -7,7 +7,7 @@ import sqlite3
 import pytest
 
 from ..capture.node import CaptureNode
-from ..harness import ROOT, Node, free_port, get
+from ..harness import ROOT, Node, free_port, get, wait_until
 from ..harness.mysql import MARIADB, MYSQL_RELEASES, MySQL
 from ..harness.postgres import Postgres
 
@@ -305,9 +305,20 @@ def test_statements_that_change_rows_without_events_make_the_node_read_tables_ag
         shop.expect("SELECT v FROM t ORDER BY v", values.replace(" ", "\n"))
 
 
-def test_prepared_transactions_outlast_snapshots_and_restarts(shop):
+def test_prepared_transactions_outlast_snapshots_and_restarts(shop, server):
     def prepare(name, statement):
-        shop.sql(f"XA START '{name}'", statement, f"XA END '{name}'", f"XA PREPARE '{name}'")
+        with server.connect("shop") as connection, connection.cursor() as cursor:
+            for text in (f"XA START '{name}'", statement, f"XA END '{name}'", f"XA PREPARE '{name}'"):
+                cursor.execute(text)
+        # Another session can finish the transaction only when the server and InnoDB have both let go of this one.
+        number = connection.thread_id()
+        wait_until(
+            lambda: (
+                not server.sql(f"SELECT 1 FROM information_schema.processlist WHERE id = {number}")
+                and f" thread id {number}," not in server.sql("SHOW ENGINE INNODB STATUS")[0][2]
+            ),
+            "the end of the session",
+        )
 
     def finish(statement, rows):
         shop.sql(statement)
