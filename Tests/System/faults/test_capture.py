@@ -7,7 +7,7 @@ import sqlite3
 import pytest
 
 from ..capture.node import CaptureNode
-from ..harness import ROOT, Node, free_port, get, wait_until
+from ..harness import ROOT, Node, free_port, get, wait
 from ..harness.mysql import MARIADB, MYSQL_RELEASES, MySQL
 from ..harness.postgres import Postgres
 
@@ -312,12 +312,12 @@ def test_prepared_transactions_outlast_snapshots_and_restarts(shop, server):
                 cursor.execute(text)
         # Another session can finish the transaction only when the server and InnoDB have both let go of this one.
         number = connection.thread_id()
-        wait_until(
+        wait(
+            "the end of the session",
             lambda: (
                 not server.sql(f"SELECT 1 FROM information_schema.processlist WHERE id = {number}")
                 and f" thread id {number}," not in server.sql("SHOW ENGINE INNODB STATUS")[0][2]
             ),
-            "the end of the session",
         )
 
     def finish(statement, rows):
