@@ -54,6 +54,13 @@ package enum SessionOperations {
     guard (1...linkSecondsMaximum).contains(seconds) else {
       throw CommandFailure(.usage, "valid_seconds must be from 1 to \(linkSecondsMaximum)")
     }
+    let active = call.caller.session as? ActiveSession
+    // Nothing could end such a link together with the access of its maker.
+    if let method = active?.session.grant.method, method == .link || method == .proxy {
+      throw CommandFailure(
+        .permission, "a user whom a \(method.rawValue) has signed in cannot make links",
+        hint: "sign in with a token, or run `varve console link` on the node's machine")
+    }
     let own: ConsoleRight = call.caller.seesPrivateData ? .node : .manage
     let right = request.right ?? own
     guard right.permission <= own.permission else {
@@ -62,10 +69,7 @@ package enum SessionOperations {
     }
     let key = await gate.key()
     var grant = SessionGrant(method: .link, actor: "link:\(Session.newID().prefix(12))", right: right)
-    let principal =
-      if let active = call.caller.session as? ActiveSession { active.principal?.principal } else {
-        call.caller.rights?.principal
-      }
+    let principal = if let active { active.principal?.principal } else { call.caller.rights?.principal }
     (grant.principal, grant.fingerprint) = (principal?.name, principal.map(key.fingerprint))
     let link = SignInLink(grant: grant, expiresAt: gate.now + seconds)
     let path = "sign-in#\(try key.sign(link, for: .link))"
@@ -98,11 +102,15 @@ package enum SessionOperations {
     "console end", .delete, "/sessions/{id}", right: .manage, "End a session of the console, on all nodes.",
     example: Name(id: "5d41402abc4b2a76"), audit: .attempted
   ) { request, call in
-    let sessions = try call.console.sessions
+    let gate = try call.console
+    let sessions = gate.sessions
     try await sessions.catchUp()
     guard let session = sessions[request.id] else {
       throw CommandFailure.notFound(
         "there is no session \(request.id.prefix(64))", hint: "`varve console sessions` lists them")
+    }
+    if !call.caller.seesPrivateData, try await gate.caller(of: session)?.seesPrivateData == true {
+      throw CommandFailure(.permission, "\(call.caller.name) cannot end a session that has the right node")
     }
     try await sessions.end(session)
     return request

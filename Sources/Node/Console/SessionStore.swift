@@ -20,6 +20,8 @@ final class SessionStore: Sendable {
   private let logger: Logger
   private let forwarding: Forwarding<Session, Bool>?
   private let sessions = LockedValue<[String: Session]>([:])
+  /// The sessions that have ended on this node while the log took no appends.
+  private let unrecordedEnds = LockedValue<[String: Session]>([:])
   /// The offset of the next record; nil until the console is first used.
   private let position = LockedValue<LogOffset?>(nil)
   /// Keeps two browsers from using one link at the same time.
@@ -31,6 +33,9 @@ final class SessionStore: Sendable {
   }
 
   func start(_ scope: FeatureScope) async throws {
+    scope.every(.seconds(5), "ends of sessions") { [self] in
+      for session in unrecordedEnds.withLock({ $0.values }) { try await end(session) }
+    }
     guard let forwarding else { return }
     try await forwarding.start(scope) { [self] session, _ in try await append(session) }
     // A stream must also end when its user signs out on another node.
@@ -98,7 +103,14 @@ final class SessionStore: Sendable {
     var ended = session
     ended.hasEnded = true
     remember(ended)
-    try await save(ended)
+    unrecordedEnds.withLock { [ended] in $0[ended.id] = ended }
+    do { try await save(ended) } catch {
+      throw CommandFailure(
+        .temporary, "the session has ended only on this node so far, because the log takes no appends",
+        hint:
+          "the node keeps trying; if it restarts before it succeeds, run `varve console end \(session.id)`")
+    }
+    unrecordedEnds.withLock { $0[session.id] = nil }
   }
 
   private func append(_ session: Session) async throws -> Bool {

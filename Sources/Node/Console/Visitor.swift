@@ -17,6 +17,8 @@ package struct Visitor: Sendable {
   package var name: String { caller.name }
   package var right: String { caller.permissionName }
   package var sessionID: String { session.id }
+  /// The principal or the user whom limits apply to. The guests of a principal count for it. Nil for the owner.
+  package var account: String? { session.grant.method == .local ? nil : session.grant.principal ?? name }
   /// False for the user of a proxy, who signs out there.
   package var canSignOut: Bool { session.grant.method != .proxy }
   package var hasEnded: Bool { caller.isRevoked }

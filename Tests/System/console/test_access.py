@@ -15,6 +15,7 @@ from ..admin.api import PREFIX, principals, send, token
 from ..cluster.files import FilesCluster
 from ..harness import VARVE, Node, Process, free_port, get, run, wait
 from ..harness.clock import Clock
+from ..harness.cluster import Cluster
 from ..harness.nginx import start_nginx
 from .client import Client, url
 
@@ -137,6 +138,7 @@ def test_a_revocation_ends_the_sessions_and_links_of_a_principal(full_node):
     used, unused = (re.search(r"http\S+#[\w-]+\.[0-9a-f]{64}", deputy.act("make-link").text)[0] for _ in range(2))
     guest = sign_in(full_node, used)
     assert [api_status(deputy), api_status(guest)] == [200, 200]
+    assert "cannot make links" in guest.act("make-link", status=403).text
 
     pages = ["/access", "/access?tab=sessions", "/audit", "/configuration", "/logs", f"{PREFIX}/topics/varve.sessions/records"]
     shown = "".join(owner.get(path).html for path in pages) + full_node.process.output()
@@ -184,14 +186,15 @@ def test_sessions_and_their_ends_outlast_a_restart(folder):
             ("token", "manage"),
             ("token", "read"),
         ]
-        kept.act("end-session", {"id": sessions[0]["id"]})
+        kept.act("end-session", {"id": sessions[0]["id"]}, status=403)
+        Client(node).act("end-session", {"id": sessions[0]["id"]})
         assert list(map(api_status, (kept, removed, left, ended))) == [200, 200, 401, 401]
         node.kill()
         node.settings["access.tokens"] = principals(manager={"right": "manage"})
         node.start()
         assert list(map(api_status, (kept, removed, left, ended))) == [200, 401, 401, 401]
         sign_in(node, address, 401)
-        assert [row[3] for row in kept.get("/audit?outcome=refused").rows] == ["console sign-in"]
+        assert [row[3] for row in kept.get("/audit?outcome=refused").rows] == ["console sign-in", "console end"]
 
 
 @pytest.mark.long
@@ -350,3 +353,19 @@ def test_a_session_works_on_every_node_and_through_a_failover(folder):
         sign_in(first, address, 401)
         sign_out(signed_in)
         assert client.get(f"{PREFIX}/audit", status=None).status in (401, 403)
+
+
+@pytest.mark.long
+def test_a_sign_out_without_a_leader_reaches_the_other_nodes_later(folder):
+    with Cluster(folder, 3) as cluster:
+        cluster.start()
+        others, alone = cluster.nodes[:2], cluster.nodes[2]
+        client = sign_in(alone, link(alone))
+        stolen, form = copy_of(client, others[0]), f"csrf={csrf(client)}"
+        for node in others:
+            node.kill()
+        assert "only on this node" in client.request("POST", "/sign-out", form).expect(503).text
+        for node in others:
+            node.launch()
+        cluster.settle()
+        wait("the end of the session", lambda: api_status(stolen) == 401)

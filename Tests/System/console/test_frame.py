@@ -160,6 +160,15 @@ def test_streams_beyond_the_limits_are_parked(node):
         assert not any(stream.is_parked for stream in streams)
         assert follow(clients[16]).is_parked
 
+    secret = re.search("[0-9a-f]{64}", clients[0].act("add-principal", name="greedy", right="read").text)[0]
+    node.stop()
+    node.start()
+    for client in clients[:9]:
+        client.request("POST", "/sign-in", f"token={secret}").expect(200)
+    with contextlib.ExitStack() as connections:
+        assert sum(not follow(client).is_parked for client in clients[:9] for _ in range(4)) == 32
+        assert not follow(clients[16]).is_parked
+
 
 @pytest.mark.long
 def test_the_console_works_under_the_prefix_of_a_proxy(full_node, folder, page):
