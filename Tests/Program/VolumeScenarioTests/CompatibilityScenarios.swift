@@ -109,7 +109,8 @@ import VolumeProtocol
   @Test func bothImplementationsRespondAlike() throws {
     let tests = Repository.root.appendingPathComponent("Tests").path
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
-    let options = [BuiltProgram.url("varve").path, "--requests", "1500", "--seed", "1"]
+    let requests = TestLength.isLong ? "1500" : "750"
+    let options = [BuiltProgram.url("varve").path, "--requests", requests, "--seed", "1"]
     // The program fails when the responses differ, and its output is part of the error.
     _ = try InteropProgram.run(
       "env", ["PYTHONPATH=\(tests)", python, "-m", "System.volume.differences"] + options)

@@ -123,7 +123,7 @@ import VolumeProtocol
   }
 
   /// Every combination of source and destination, to show that files and protocol are compatible.
-  @Test(arguments: Implementation.allCases, Implementation.allCases)
+  @Test(arguments: Implementation.pairs)
   func copiesVolumeAndFollowsChanges(_ source: Implementation, _ destination: Implementation) async throws {
     try await Scenario.with(source, destination) { scenario in
       try await scenario.allocate(1, collection: "c")
@@ -200,7 +200,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases, Implementation.allCases)
+  @Test(arguments: Implementation.pairs)
   func copyKeepsModificationTime(_ source: Implementation, _ destination: Implementation) async throws {
     try await Scenario.with(source, destination) { scenario in
       try await scenario.allocate(1)

@@ -8,6 +8,7 @@ import VolumeProtocol
 
 /// Fetching remote objects into needles, as filers request it.
 @Suite struct FetchScenarios {
+  static let makers: [ObjectService.Maker] = TestLength.isLong ? [.moto, .seaweed] : [.moto]
 
   private static func request(
     _ service: ObjectService?, _ path: String, _ range: Range<Int64>, volume: UInt32 = 1, needle: UInt64 = 7
@@ -45,7 +46,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.tested, ObjectService.Maker.allCases) func fetchesRangesOfObjects(
+  @Test(arguments: Implementation.tested, makers) func fetchesRangesOfObjects(
     _ implementation: Implementation, _ kind: ObjectService.Maker
   ) async throws {
     let service = try ObjectService(kind)

@@ -107,6 +107,8 @@ import VolumeProtocol
       let calls = scenario.calls
       try await scenario.allocate(1)
       try await scenario.put(1, in: 1, "hello")
+      // The heartbeat with the new volume would otherwise undo the mark.
+      try await waitUntil { scenario.master.get("/dir/status").contains("\"writables\":[1]") }
       for persists in [false, true] {
         var mark = VolumeServerPb_VolumeMarkReadonlyRequest.of(1)
         mark.persist = persists

@@ -18,6 +18,15 @@ enum Implementation: CaseIterable, Sendable, CustomTestStringConvertible {
   /// Those that the scenarios run with. SeaweedFS's turn tests the scenarios themselves, so only long runs have it.
   static let tested = TestLength.isLong ? allCases : [.varve]
 
+  /// Sources and destinations for scenarios with two servers. Only long runs pair SeaweedFS with itself.
+  static var pairs: [(Implementation, Implementation)] {
+    var pairs: [(Implementation, Implementation)] = [
+      (.varve, .varve), (.varve, .seaweed), (.seaweed, .varve),
+    ]
+    if TestLength.isLong { pairs.append((.seaweed, .seaweed)) }
+    return pairs
+  }
+
   var testDescription: String { self == .varve ? "Varve" : "SeaweedFS" }
 
   /// Starts a server with five-byte offsets, which SeaweedFS's release has.
@@ -44,6 +53,7 @@ struct Scenario: Sendable {
   let master: SeaweedServer
   let servers: [SeaweedServer]
   let callers: [VolumeServerPb_VolumeServerServiceClient]
+  let masterCalls: MasterPb_SeaweedServiceClient
 
   /// The first server.
   var server: SeaweedServer { servers[0] }
@@ -75,11 +85,13 @@ struct Scenario: Sendable {
       let servers = try implementations.map { try $0.start(of: master, environment: environment, flags) }
       let channels = MasterChannels(tls: nil, on: loop, logger: .disabled)
       let open = servers.map { channels.open(ServerAddress("127.0.0.1:\($0.port).\($0.grpcPort)")!) }
+      let toMaster = channels.open(ServerAddress(master.address)!)
       let scenario = Scenario(
-        master: master, servers: servers, callers: open.map { VolumeServerPb_VolumeServerServiceClient($0) })
+        master: master, servers: servers, callers: open.map { VolumeServerPb_VolumeServerServiceClient($0) },
+        masterCalls: MasterPb_SeaweedServiceClient(toMaster))
       let outcome: Result<Void, any Error>
       do { outcome = .success(try await body(scenario)) } catch { outcome = .failure(error) }
-      for channel in open { await channel.close(within: .zero) }
+      for channel in open + [toMaster] { await channel.close(within: .zero) }
       for server in servers { server.kill() }
       if case .failure = outcome { for server in servers { print(server.logText.suffix(3000)) } }
       try outcome.get()
@@ -96,6 +108,11 @@ struct Scenario: Sendable {
     (request.volumeID, request.collection, request.replication) = (id, collection, replication)
     request.version = 3
     _ = try await callers[server].allocateVolume(request)
+  }
+
+  /// Waits until the master knows that the first server has a volume. A server responds before it has sent that news.
+  func waitUntilRegistered(_ volume: UInt32) async throws {
+    try await waitUntil { master.get("/dir/lookup?volumeId=\(volume)").contains(server.address) }
   }
 
   /// Stores a needle as an encoded record.

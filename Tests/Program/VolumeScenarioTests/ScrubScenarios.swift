@@ -90,6 +90,7 @@ import VolumeProtocol
       try await scenario.fill(1)
       try await scenario.fill(2)
       try scenario.edit("2.dat") { $0[30] ^= 0xff }
+      try await scenario.waitUntilRegistered(2)
       let output = try WeedProgram.shell(["lock", "volume.scrub", "unlock"], master: scenario.master)
       #expect(output.contains("Scrubbed 6 files and 2 volumes on 1 nodes"), "\(output)")
       #expect(output.contains("Affected volumes: \(scenario.server.address):2"), "\(output)")

@@ -71,6 +71,7 @@ import VolumeProtocol
       for id: UInt32 in 1...2 {
         try await scenario.allocate(id)
         try await scenario.put(UInt64(id), in: id, "needle \(id)")
+        try await scenario.waitUntilRegistered(id)
       }
       try await scenario.setMaintenance(true)
       _ = try await scenario.calls.volumeEcShardsDelete(.of(9))

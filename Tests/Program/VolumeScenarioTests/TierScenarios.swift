@@ -231,8 +231,9 @@ import VolumeProtocol
     try await Scenario.with(.varve, configuration: tier.configuration.path) { scenario in
       try await scenario.fill(1, Self.names)
       _ = try await scenario.calls.volumeMarkWritable(.of(1))
-      var random = SystemRandomNumberGenerator()
-      let large = ByteBuffer((0..<(5 << 20)).map { _ in UInt8.random(in: 0...255, using: &random) })
+      let block = ByteBuffer((0..<(5 << 10)).map { _ in UInt8.random(in: 0...255) })
+      var large = ByteBuffer()
+      for _ in 0..<1024 { large.append(block) }
       for id in 10..<15 as Range<UInt64> { try await scenario.put(id, in: 1, large) }
       let before = try await scenario.file(".dat", of: 1)
       let move = Task { try await scenario.moveToRemote(1) }

@@ -80,6 +80,24 @@ extension Scenario {
       .sorted()
   }
 
+  /// Waits until the master knows that a server has exactly these shards. Other servers would cache an earlier state.
+  func waitUntilRegistered(_ shards: [UInt32], of volume: UInt32, on server: Int = 0) async throws {
+    let address = servers[server].address
+    try await waitUntil {
+      var request = MasterPb_LookupEcVolumeRequest()
+      request.volumeID = volume
+      let response: MasterPb_LookupEcVolumeResponse
+      do throws(GRPCStatus) {
+        response = try await masterCalls.lookupEcVolume(request)
+      } catch {
+        // The lookup fails until the master knows a shard.
+        return false
+      }
+      let known = response.shardIDLocations.filter { shard in shard.locations.contains { $0.url == address } }
+      return known.map(\.shardID).sorted() == shards
+    }
+  }
+
   /// Copies shards from the first server to the second.
   func copyShards(
     _ shards: [UInt32], of volume: UInt32, in collection: String = "",

@@ -249,7 +249,7 @@ import VolumeProtocol
 
   // MARK: Two servers
 
-  @Test(arguments: Implementation.allCases, Implementation.allCases)
+  @Test(arguments: Implementation.pairs)
   func shardsOnTwoServersAreOneVolume(_ source: Implementation, _ destination: Implementation) async throws {
     try await Scenario.with(source, destination) { scenario in
       try await fill(scenario, in: "c")
@@ -263,6 +263,8 @@ import VolumeProtocol
       try await scenario.mount(Array(7..<14), of: 1, in: "c", on: 1)
       _ = try await scenario.calls.volumeDelete(.of(1))
       try await scenario.deleteShards(Array(7..<14), of: 1, in: "c")
+      try await scenario.waitUntilRegistered(Array(0..<7), of: 1)
+      try await scenario.waitUntilRegistered(Array(7..<14), of: 1, on: 1)
       for server in scenario.servers { try expectAll(server) }
       // Each server deletes files whose first shard is on the other one, and both know the deletions.
       #expect(try scenario.servers[1].sendRequest("DELETE", "/1,0112345678").status == 202)
@@ -325,6 +327,7 @@ import VolumeProtocol
   static let clusters: [[Implementation]] = [
     [.varve, .varve, .varve], [.seaweed, .varve, .varve], [.varve, .seaweed, .seaweed],
   ]
+  static let tested: [[Implementation]] = TestLength.isLong ? clusters : Array(clusters.prefix(2))
 
   private static let texts = (1...9).map { String(repeating: "file \($0) ", count: 40_000 * $0) }
 
@@ -345,7 +348,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: clusters) func shellEncodesBalancesRebuildsAndDecodesVolumes(
+  @Test(arguments: tested) func shellEncodesBalancesRebuildsAndDecodesVolumes(
     _ implementations: [Implementation]
   ) async throws {
     try await Scenario.with(implementations, flags: ["-max=20"]) { scenario in
@@ -360,6 +363,7 @@ import VolumeProtocol
       try await scenario.allocate(1, collection: "c")
       for (index, text) in Self.texts.enumerated() { try scenario.upload("1,0\(index + 1)12345678", text) }
 
+      try await scenario.waitUntilRegistered(1)
       #expect(try shell("ec.encode -volumeId=1 -force").contains("Successfully completed EC encoding"))
       #expect(try shards().count == 3)
       try expectAll(scenario)

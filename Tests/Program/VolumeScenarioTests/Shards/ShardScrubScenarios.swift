@@ -98,6 +98,7 @@ import VolumeProtocol
       try await scenario.mount(Array(0..<7), of: 1, on: 1)
       try await scenario.unmount(Array(0..<7), of: 1)
       try await scenario.deleteShards(Array(0..<7), of: 1)
+      try await scenario.waitUntilRegistered(Array(0..<7), of: 1, on: 1)
       for mode in [VolumeServerPb_VolumeScrubMode.local, .full, .reads, .checksum] {
         let found = try await scenario.scrubShards(mode)
         #expect(found.totalVolumes == 1 && found.brokenVolumeIds.isEmpty, "\(mode): \(found)")

@@ -276,7 +276,9 @@ extension SeaweedServer {
         ["lock", "volume.copy -source=\(first.address) -target=\(third.address) -volumeId=1", "unlock"],
         master: scenario.master)
       first.kill()
-      try await scenario.master.until("/dir/lookup?volumeId=1") { $0.text.contains(third.address) }
+      try await scenario.master.until("/dir/lookup?volumeId=1") {
+        $0.text.contains(third.address) && !$0.text.contains(first.address)
+      }
       #expect(try second.sendRequest("GET", "/1,01637037d6").text == "far away", "\(output)")
     }
   }

@@ -80,11 +80,9 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: [
-    [Implementation.varve, .varve], [.seaweed, .seaweed], [.varve, .seaweed], [.seaweed, .varve],
-  ])
-  func replicatesWritesAndDeletions(_ implementations: [Implementation]) async throws {
-    try await Scenario.with(implementations[0], implementations[1]) { scenario in
+  @Test(arguments: Implementation.pairs)
+  func replicatesWritesAndDeletions(_ one: Implementation, _ other: Implementation) async throws {
+    try await Scenario.with(one, other) { scenario in
       let (first, second) = (scenario.servers[0], scenario.servers[1])
       for server in 0..<2 { try await scenario.allocate(1, replication: "001", on: server) }
       try await scenario.master.until("/dir/lookup?volumeId=1") {
