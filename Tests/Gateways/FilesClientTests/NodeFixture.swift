@@ -35,12 +35,14 @@ final class NodeFixture: @unchecked Sendable {
   private let settings: FilesServer.Configuration
   private let principals = PrincipalTable()
   private let server = LockedValue<FilesServer?>(nil)
-  private let port = LockedValue<UInt16>(0)
+  /// It is reserved, so that no other server takes it during a restart.
+  private let port: UInt16
 
   var logger: Logger { pipeline.logger("files") }
 
   private init(_ configure: (inout FilesServer.Configuration) -> Void) throws {
     folder = try TemporaryFolder()
+    port = try freePort()
     group = try Self.loops("server")
     clients = try Self.loops("client")
     pipeline = try LoggingPipeline(sink: logs, levels: try LogLevels(parsing: "debug"))
@@ -49,7 +51,7 @@ final class NodeFixture: @unchecked Sendable {
     let identities = IdentityDirectory(
       FilePath(folder.path), into: principals, logger: pipeline.logger("files"))
     try identities.reload()
-    var settings = FilesServer.Configuration(addresses: [.ip(.loopbackV4, port: 0)])
+    var settings = FilesServer.Configuration(addresses: [.ip(.loopbackV4, port: port)])
     configure(&settings)
     self.settings = settings
   }
@@ -85,7 +87,6 @@ final class NodeFixture: @unchecked Sendable {
   func start(bootID: String = "") async throws {
     var settings = settings
     settings.service.bootID = bootID
-    settings.addresses = [.ip(.loopbackV4, port: port.withLock { $0 })]
     let model = model
     let started = FilesServer(
       settings, principals: principals, on: group, administration: TestAdministration(model),
@@ -94,7 +95,6 @@ final class NodeFixture: @unchecked Sendable {
     ) { _ in model.anotherClient() }
     try await started.start()
     server.withLock { $0 = started }
-    port.withLock { $0 = started.addresses[0].port ?? 0 }
   }
 
   func stop(deadline: MonotonicInstant = SystemTime().monotonic) async {
@@ -104,7 +104,7 @@ final class NodeFixture: @unchecked Sendable {
   /// Ends the server as a crash would: open files are gone, and writes since the last flush.
   func crash() async throws { try await model.crash { await stop() } }
 
-  var address: HostPort { HostPort(host: "127.0.0.1", port: port.withLock { $0 }) }
+  var address: HostPort { HostPort(host: "127.0.0.1", port: port) }
 
   // MARK: Users
 

@@ -6,6 +6,7 @@ import Log
 import LogClient
 import LogGateway
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Remote log", .timeLimit(.minutes(10))) struct RemoteLogTests {
@@ -170,15 +171,19 @@ import Testing
       try await fixture.log.createTopic(jobs.topic, TopicSettings())
       let partition = try fixture.log.partition(jobs)
       let count = 600
-      var server = try GatewayFixture.serve(fixture.log, on: fixture.group, port: 0)
-      let port = try #require(server.address.port)
+      let port = try freePort()
+      var server = try GatewayFixture.serve(fixture.log, on: fixture.group, port: port)
       let channel = try fixture.channel(.read, to: port)
+      let isSubscribed = LockedValue(false)
       let reading = Task {
         var batches = try await RemoteLog(channel).subscribe(to: jobs, from: .zero)
+        isSubscribed.withLock { $0 = true }
         var offsets: [Int64] = []
         while offsets.count < count { offsets += try (try await batches.next()).records().map(\.offset) }
         return offsets
       }
+      // Subscribing itself fails while the server is away.
+      try await waitUntil { isSubscribed.withLock { $0 } }
       for index in 0..<count {
         _ = try await partition.append([record(nil, "\(index)")], .durable)
         if index % 150 == 149 {

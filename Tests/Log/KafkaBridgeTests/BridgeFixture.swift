@@ -102,7 +102,7 @@ struct BridgeFixture: Sendable {
   func produce(_ messages: [KafkaMessage]) async throws {
     let producer = try KafkaProducer(client, transactionalID: "test", messageBytesMaximum: 1_000_000)
     let outcome = await Swift.Result<Void, any Error> { () async throws in
-      try await producer.fence(within: .seconds(10))
+      try await producer.fence(within: .seconds(Patience.seconds))
       _ = try await producer.transact(messages)
     }
     await producer.close()

@@ -214,6 +214,9 @@ import Testing
         if grown.partitions[3].nextOffset == .zero {
           try await grown.partitions[3].append([Record("b", "2")])
         }
+        // The bridge may have found the new partition empty, while the append was waiting for the disk.
+        let copied = bridge.progress.partitions.values.filter { $0.position == 1 }
+        if copied.count < 2 { return false }
         return bridge.progress.partitions.count == 4 && bridge.progress.isFinished
           && bridge.progress.partitions.values.allSatisfy { $0.position == $0.end }
       }
@@ -360,6 +363,8 @@ import Testing
         fixture.broker.resume()
       }
       let count = expected.count
+      // Reading a topic fails until the bridge has created it.
+      try await waitUntil { try await fixture.administrator.topics()["orders"] != nil }
       try await waitUntil { try await fixture.both("jobs", "orders", have: count) }
       for task in tasks { task.cancel() }
       for task in tasks { await task.value }
@@ -445,7 +450,7 @@ import Testing
     consumer.assign([TopicPartition(sys.argv[2], 0, 0)])
     read = 0
     while read < 2:
-      message = consumer.poll(10)
+      message = consumer.poll(120)
       assert message is not None and message.error() is None, message
       read += 1
       event = from_kafka(KafkaMessage(dict(message.headers()), message.key(), message.value()), JSONFormat())

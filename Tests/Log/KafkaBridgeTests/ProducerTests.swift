@@ -62,7 +62,7 @@ private final class SimulatedCluster: @unchecked Sendable {
     settings.logger = logging.logger("kafka")
     let producer = try KafkaProducer(
       settings, transactionalID: "test", messageBytesMaximum: 1_000_000)
-    try await producer.fence(within: .seconds(30))
+    try await producer.fence(within: .seconds(Patience.seconds))
     let messages = [("orders", "a"), ("positions", "b")].map { topic, text in
       KafkaMessage(topic: topic, partition: 1, record: Record(key: nil, value: ByteBuffer(text)))
     }

@@ -122,13 +122,13 @@ import Testing
   private func responseAfterSIGTERM() throws -> RawClient.Response {
     // However busy the machine is, the halves of the request come in time.
     let node = try Running([
-      "shutdown.deadline=10m", "admin.timeouts.head=10m", "admin.timeouts.idle=10m",
+      "shutdown.deadline=10m", "admin.timeouts.head=10m", "admin.timeouts.idle=10m", "runtime.loops=1",
     ])
     let inFlight = try RawClient(port: node.port)
     let idle = try RawClient(port: node.port)
     try idle.send("GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
     #expect(try idle.receive()?.status == 200)
-    // A second answer on another connection proves that the first half of this request was taken in.
+    // With one loop, an answer on a later connection proves that the first half of this request was taken in.
     try inFlight.send("GET /version HTTP/1.1\r\nHost: localhost\r\n")
     #expect(try node.get("/healthz").status == 200)
     node.process.signal(SIGTERM)
@@ -142,7 +142,7 @@ import Testing
   }
 
   @Test func aSecondSignalEndsItAtOnce() throws {
-    let node = try Running(["shutdown.deadline=1h", "admin.timeouts.head=10m"])
+    let node = try Running(["shutdown.deadline=1h", "admin.timeouts.head=10m", "runtime.loops=1"])
     let stuck = try RawClient(port: node.port)
     try stuck.send("GET /version HTTP/1.1\r\nHost: localhost\r\n")
     #expect(try node.get("/healthz").status == 200)
@@ -152,15 +152,19 @@ import Testing
     #expect(node.process.wait().ending == .exited(143))
   }
 
-  @Test func whatIsNotDoneAtTheDeadlineIsCut() throws {
-    let node = try Running(["shutdown.deadline=4s", "admin.timeouts.head=10m"])
-    let stuck = try RawClient(port: node.port)
-    try stuck.send("GET /version HTTP/1.1\r\nHost: localhost\r\n")
-    #expect(try node.get("/healthz").status == 200)
-    node.process.signal(SIGTERM)
-    let (ending, _) = node.process.wait()
+  @Test func whatIsNotDoneAtTheDeadlineIsCut() async throws {
+    let (ending, lines) = try await blocking { () throws -> (Subprocess.Ending, [String]) in
+      // After the cut a tenth of the time is left, which has to outlast a pause of the process.
+      let node = try Running(["shutdown.deadline=40s", "admin.timeouts.head=10m", "runtime.loops=1"])
+      let stuck = try RawClient(port: node.port)
+      defer { withExtendedLifetime(stuck) {} }
+      try stuck.send("GET /version HTTP/1.1\r\nHost: localhost\r\n")
+      guard try node.get("/healthz").status == 200 else { throw TestFailure("the node is not healthy") }
+      node.process.signal(SIGTERM)
+      return (node.process.wait().ending, node.process.errorLines)
+    }
     #expect(ending == .exited(0))
-    #expect(node.process.errorLines.contains { $0.contains("connections cut at the deadline") })
+    #expect(lines.contains { $0.contains("connections cut at the deadline") })
   }
 
   @Test func underLoadNoAnswerIsCutBySIGTERM() async throws {

@@ -33,11 +33,8 @@ final class RawClient {
         connect(socket, $0, socklen_t(MemoryLayout<sockaddr_in>.size))
       }
     }
-    guard result == 0 else {
-      let failure = ClientFailure("connect to port \(port)")
-      close(socket)
-      throw failure
-    }
+    // The object is complete, so `deinit` closes the socket after a failure too.
+    guard result == 0 else { throw ClientFailure("connect to port \(port)") }
     // A server that never answers must fail the test, not hang it.
     var timeout = timeval(tv_sec: Patience.seconds, tv_usec: 0)
     setsockopt(socket, SOL_SOCKET, SO_RCVTIMEO, &timeout, socklen_t(MemoryLayout<timeval>.size))

@@ -163,8 +163,8 @@ import Testing
     }
     try cluster("init", "lake")
     try cluster("node", "join", "alpha", "--address", "/ip4/10.0.0.1/tcp/4001")
-    var leader = try Serving(bench.folder)
-    let port = leader.port
+    let port = try freePort()
+    var leader = try Serving(bench.folder, port: port)
     let follow = ["follow.node=127.0.0.1:\(port)", "follow.token=a-token-for-a-follower"]
     var follower = try NodeTests.Running(follow, folder: followerFolder)
     func awaitPosition(_ wanted: Int) throws { while try position(follower) != wanted {} }

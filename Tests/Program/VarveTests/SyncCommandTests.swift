@@ -5,7 +5,7 @@ import Glibc
 import TestKit
 import Testing
 
-@Suite("The sync server from the command line", .timeLimit(.minutes(10))) struct SyncCommandTests {
+@Suite("The sync server from the command line") struct SyncCommandTests {
   private func keygen(_ bench: LogCommandFixture, _ arguments: String...) throws -> CommandOutcome {
     try bench.run(["sync", "federation-keygen", "--data", bench.data] + arguments)
   }

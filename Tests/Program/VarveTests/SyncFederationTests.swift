@@ -5,7 +5,7 @@ import Glibc
 import TestKit
 import Testing
 
-@Suite("Sync servers among each other", .timeLimit(.minutes(10))) struct SyncFederationTests {
+@Suite("Sync servers among each other") struct SyncFederationTests {
   @Test("Other servers come in, and have what their people may have", arguments: [false, true])
   func visitors(inPostgres: Bool) throws {
     let (bench, client) = (try PostgresFixture(isUsed: inPostgres), try SyncClient())

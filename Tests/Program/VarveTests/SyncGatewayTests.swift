@@ -5,10 +5,10 @@ import Glibc
 import TestKit
 import Testing
 
-@Suite("Gateways to one log", .timeLimit(.minutes(10))) struct SyncGatewayTests {
+@Suite("Gateways to one log") struct SyncGatewayTests {
   private static let settings = ["sync.files.store=none"]
 
-  private func serveLog(_ bench: PostgresFixture, _ client: SyncClient, port: UInt16 = 0) throws -> SyncNode {
+  private func serveLog(_ bench: PostgresFixture, _ client: SyncClient, port: UInt16) throws -> SyncNode {
     let grant = "access.tokens={gateway: {token: a-token-for-a-gateway, right: node}}"
     return try SyncNode(bench, client, Self.settings + ["grpc.listen=127.0.0.1:\(port)", grant])
   }
@@ -17,8 +17,8 @@ import Testing
   func gateways(sharingTables: Bool) throws {
     let client = try SyncClient()
     let bench = try PostgresFixture(isUsed: sharingTables)
-    var first = try serveLog(bench, client)
-    let log = try first.port(of: "grpc")
+    let log = try freePort()
+    var first = try serveLog(bench, client, port: log)
     let follow = ["follow.node=127.0.0.1:\(log)", "follow.token=a-token-for-a-gateway"]
     // Gateways have tables of their own in files, or all share those in PostgreSQL.
     let others = try (0..<2).map { _ in

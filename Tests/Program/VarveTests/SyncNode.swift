@@ -35,8 +35,6 @@ struct SyncNode {
     self.bench = bench
   }
 
-  func port(of module: String) throws -> UInt16 { try Self.port(of: module, process) }
-
   private static func port(of module: String, _ process: NodeProcess) throws -> UInt16 {
     let line = process.errorLines.first { $0.contains("module=\(module) msg=listening") }
     return try #require(line?.firstMatch(of: /address=127\.0\.0\.1:(\d+)/).flatMap { UInt16($0.1) })

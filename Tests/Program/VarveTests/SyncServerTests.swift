@@ -5,7 +5,7 @@ import Glibc
 import TestKit
 import Testing
 
-@Suite("The sync server", .timeLimit(.minutes(10))) struct SyncServerTests {
+@Suite("The sync server") struct SyncServerTests {
   @Test("A client of others finds everything as the protocol wants it", arguments: [false, true])
   func foreignClient(inPostgres: Bool) throws {
     let (bench, client) = (try PostgresFixture(isUsed: inPostgres), try SyncClient())

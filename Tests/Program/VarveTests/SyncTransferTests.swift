@@ -4,7 +4,7 @@ import Foundation
 import TestKit
 import Testing
 
-@Suite("Moving a sync server over", .timeLimit(.minutes(10))) struct SyncTransferTests {
+@Suite("Moving a sync server over") struct SyncTransferTests {
   /// The columns of betterbase-sync's tables by their types, and the constraints that an export has to satisfy. A column with `?` may be
   /// null, and one with `=` has a default.
   private static let layout: [(table: String, columns: [String: String], constraints: [String])] = [

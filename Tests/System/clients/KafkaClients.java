@@ -119,9 +119,9 @@ class KafkaClients {
 
     Member(String topic, Map<String, Integer> seen, Object... settings) {
       this.seen = seen;
-      // With the newer protocol the node sets these.
+      // With the newer protocol the node sets this.
       Stream<Object> timeouts = List.of(settings).contains("group.protocol")
-        ? Stream.of() : Stream.of("heartbeat.interval.ms", 300, "session.timeout.ms", 6000);
+        ? Stream.of() : Stream.of("heartbeat.interval.ms", 300);
       consumer = consumer(Stream.concat(Stream.concat(Stream.of(settings), timeouts), Stream.of(
         "group.id", topic, "enable.auto.commit", "false")).toArray());
       consumer.subscribe(List.of(topic), new ConsumerRebalanceListener() {
@@ -196,7 +196,9 @@ class KafkaClients {
     balance(6, first);
     var second = new Member(topic, seen, settings);
     balance(6, first, second);
-    var third = new Member(topic, seen, settings);
+    // Only the member that vanishes has a short session, which a pause of the process can end.
+    var third = isAssignedByNode
+      ? new Member(topic, seen, settings) : new Member(topic, seen, settings[0], settings[1], "session.timeout.ms", 10_000);
     balance(6, first, second, third);
     int revoked = first.revoked.get();
     second.leave();
