@@ -187,6 +187,8 @@ def test_a_volume_server_serves_its_map_only_to_its_token(folder):
     flags = ["-eventLog=events", f"-metricsPort={port}"]
     server = Server(folder, *flags, "-id=old")
     assert send(port, "GET", f"{PREFIX}/volumes", "ops").status == 404
+    listing = [VARVE, "volumes", "list", "--json", "--data", folder / "events"]
+    wait("the first report", lambda: objects(run(listing, code=None)))
     server.process.stop()
     (folder / "token").write_text("short\n")
     flags.append("-adminTokenFile=token")

@@ -15,8 +15,8 @@ CALL_SECONDS = 8
 
 
 class LogClient(Service):
-    def __init__(self, address):
-        self.address = address
+    def __init__(self, address, seconds=CALL_SECONDS):
+        self.address, self.seconds = address, seconds
         super().__init__(self.connect(), "varve.log.v1.Log")
 
     def connect(self):
@@ -27,11 +27,11 @@ class LogClient(Service):
         self.close()
         self.channel = self.connect()
 
-    def append(self, value, seconds=CALL_SECONDS):
-        return self.responses("Append", {"topic": TOPIC, "records": [{"value": value.encode()}]}, seconds, None)[0].first
+    def append(self, value):
+        return self.responses("Append", {"topic": TOPIC, "records": [{"value": value.encode()}]}, self.seconds, None)[0].first
 
     def end(self):
-        return self.responses("Topics", {"topic": TOPIC}, CALL_SECONDS, None)[0].topics[0].partitions[0].extent.end
+        return self.responses("Topics", {"topic": TOPIC}, self.seconds, None)[0].topics[0].partitions[0].extent.end
 
 
 class History:

@@ -21,7 +21,9 @@ from .applications import Applications
 from .history import TOPIC, History
 from .pipeline import TOPICS, Pipeline, java_copier
 
-pytestmark = pytest.mark.needs("root", "loop")
+# Chromium fails its pending requests with ERR_NETWORK_CHANGED when the machine gains or loses an address, as it does for `Hosts`.
+not_beside_the_console = pytest.mark.xdist_group("console")
+pytestmark = [pytest.mark.needs("root", "loop"), not_beside_the_console]
 
 GRPC_PORT, KAFKA_PORT = 7411, 9092
 
@@ -32,6 +34,10 @@ class Hosts(Cluster):
     def __init__(self, folder, count, delay=0):
         self.network = Network(folder, delay)
         super().__init__(folder, count)
+
+    def __exit__(self, *error):
+        super().__exit__(*error)
+        self.network.close()
 
     def new_node(self):
         node = super().new_node()

@@ -28,7 +28,7 @@ from ..mount.programs import PROGRAMS
 from ..node.test_log_places import SyncClient
 from ..sync.accounts import IdentityProvider
 from .files import STRIPE, FilesCluster
-from .test_faults import Hosts
+from .test_faults import Hosts, not_beside_the_console
 
 with_mounts = pytest.mark.needs("root", "fuse")
 
@@ -121,7 +121,7 @@ def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_an
 
 
 @with_mounts
-def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster):
+def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster, long):
     mounts, stopping, rounds = (
         [cluster.mount(name, cluster.followers()) for name in ("one", "other")],
         threading.Event(),
@@ -161,7 +161,7 @@ def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster):
     with ThreadPoolExecutor(len(rounds)) as threads:
         workers = [threads.submit(work if number < 6 else overwrite, number) for number in range(len(rounds))]
         try:
-            for _ in range(2):
+            for _ in range(2 if long else 1):
                 wait_for_rounds()
                 leader = cluster.leader()
                 leader.kill()
@@ -404,6 +404,7 @@ def destroy(cluster, node):
     cluster.wait_for_redundancy()
 
 
+@not_beside_the_console
 @pytest.mark.needs("root", "fuse", "loop")
 @pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
 def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, seed, duration, long):

@@ -56,7 +56,7 @@ def cluster(module_folder):
             for node in cluster.nodes:
                 # Until then the relay has the ports.
                 node.wait_for_lines("listening", 4)
-                node.client = clients.enter_context(contextlib.closing(LogClient(node.grpc)))
+                node.client = clients.enter_context(contextlib.closing(LogClient(node.grpc, PATIENCE)))
             yield cluster
 
 
@@ -167,10 +167,11 @@ def test_a_change_of_the_log_shows_on_every_node(cluster):
 
 def test_a_follower_that_was_left_behind_shows_nothing_outdated(cluster):
     def check(leader, one, other):
+        leader.client.append("before the position")
         name = f"user-{uuid.uuid4().hex[:8]}"
         token = leader.run("access", "add", name, "--right=append").stdout.strip()
         with (
-            contextlib.closing(LogClient(one.grpc)) as user,
+            contextlib.closing(LogClient(one.grpc, PATIENCE)) as user,
             contextlib.closing(http.client.HTTPConnection("127.0.0.1", one.bangumi.port, timeout=PATIENCE)) as web,
             ThreadPoolExecutor() as pool,
         ):
@@ -179,8 +180,7 @@ def test_a_follower_that_was_left_behind_shows_nothing_outdated(cluster):
             user.call("CommitPosition", consumer=name, topic=TOPIC, position=1)
             assert user.call("Positions", consumer=name).positions[0].position == 1
             assert leader.client.call("Positions", consumer=name).positions
-            owners = wait("the owner", lambda: other.run("log", "cat", "varve.owners", "--json", code=None).stdout)
-            assert name in [json.loads(line)["value"] for line in owners.splitlines()]
+            wait("the owner", lambda: name in other.run("log", "cat", "varve.owners", "--value-only", code=None).stdout.split())
             method = user.channel.unary_stream(f"/{user.service.full_name}/Tail")
             tail = method(user.check(["Tail"], {"topic": TOPIC, "end": True}), timeout=PATIENCE, metadata=user.metadata)
             next(tail)
@@ -268,7 +268,7 @@ def test_requests_that_the_death_of_the_leader_interrupts_are_reported_truthfull
 
     def outcome(value):
         try:
-            one.client.append(value, PATIENCE)
+            one.client.append(value)
         except grpc.RpcError as error:
             return error.details().rpartition("; ")[2]
         return "appended"

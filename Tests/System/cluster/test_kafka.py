@@ -9,6 +9,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from ..harness import PATIENCE, Cluster, free_port, wait
 from ..kafka.history_clients import SOURCE, TARGET
 from .pipeline import TOPICS, Pipeline, java_copier
+from .test_services import on_leader
 
 ORDERS = "shop.orders"
 
@@ -132,7 +133,7 @@ def test_a_batch_of_more_than_64_mib_is_replicated(folder):
         producer = Producer({"bootstrap.servers": leader.kafka, "message.max.bytes": 200 << 20, "enable.idempotence": True})
         producer.produce(SOURCE, bytes(65 << 20))
         assert producer.flush(PATIENCE) == 0
-        leader.run("log", "append", "private", "later")
+        on_leader(cluster, "log", "append", "private", "later")
         cluster.settle()
         for node in cluster.nodes:
             assert sum(path.stat().st_size for path in node.data.glob(f"log/**/{SOURCE}-0/*.log")) > 65 << 20

@@ -33,6 +33,11 @@ def member_states(node):
     return collections.defaultdict(str, (row.split()[:2] for row in rows))
 
 
+def transfer(node, successor):
+    """On a busy machine the successor may be out of the in-sync set for a moment, and the command is refused."""
+    wait("the transfer", lambda: node.run("cluster", "transfer", successor.name), ignoring=AssertionError)
+
+
 def with_data(cluster):
     cluster.nodes[0].run("log", "topic", "create", "jobs")
     cluster.nodes[0].run("log", "append", "jobs", "old")
@@ -48,7 +53,7 @@ def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
     (first.data / "identities/anna.key").write_text("key")
     status = cluster.start().settle()
     assert sorted(status["survives_loss_of"]) == ["n1", "n2", "n3"]
-    assert "survives  the loss of any one node\n" in second.run("cluster", "status").stdout
+    wait("its status", lambda: "survives  the loss of any one node\n" in second.run("cluster", "status", code=None).stdout)
     assert status["differences"] == []
     for path in ["identities/anna.key", "access.key", "federation.seal", "trial-accounts.json", "cluster/secret"]:
         assert (third.data / path).read_bytes() == (first.data / path).read_bytes()
@@ -161,7 +166,7 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     cluster = with_data(Cluster(folder, settings=scrub)).start()
     old = cluster.leader()
     new, other = cluster.followers()
-    old.run("cluster", "transfer", new.name)
+    transfer(old, new)
     assert cluster.leader() is new
     old.wait_for_lines("etcd adopted")
     cluster.settle()
@@ -226,7 +231,7 @@ def test_a_node_out_of_contact_applies_no_outdated_retention(folder):
 def test_a_cluster_moves_to_another_node(folder):
     cluster = with_data(Cluster(folder, 2)).start()
     old, new = cluster.nodes
-    wait("the transfer", lambda: new.run("cluster", "transfer", new.name, code=None).returncode == 0)
+    transfer(new, new)
     wait("the removal", lambda: new.run("cluster", "node", "remove", old.name, code=None).returncode == 0)
     old.kill()
     new.kill()
@@ -257,7 +262,7 @@ def test_the_only_complete_log_is_not_moved_aside_and_can_be_repaired_and_recove
 def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folder):
     cluster = with_data(Cluster(folder)).start(witnesses=1)
     witness, stopped = cluster["n3"], cluster.leader()
-    assert cluster.status(witness)["leader"] == stopped.name
+    wait("the witness to know the leader", lambda: cluster.status(witness).get("leader") == stopped.name)
     assert not any((witness.data / name).exists() for name in ["log", "projections", "federation.seal", "cluster/secret"])
     assert "varve_cluster_has_leader" not in witness.metrics()
     entries = stopped.run("audit", "--json").stdout.count("token")
@@ -266,7 +271,7 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     stopped.stop()
     append(cluster, "one")
     survivor = cluster.leader()
-    assert cluster.status(survivor)["survives_loss_of"] == ["n3"]
+    wait("the status", lambda: cluster.status(survivor).get("survives_loss_of") == ["n3"])
 
     assert "is running at" in stopped.run("cluster", "recover", *stopped.arguments(), code=65).stderr
     assert "stop it first" in survivor.run("cluster", "recover", code=65).stderr
@@ -350,7 +355,7 @@ def test_an_election_does_not_apply_the_configuration_to_an_altered_topic(folder
         first.run("log", "topic", "alter", "jobs", "--partitions=3", "--retention-age=30d")
         altered = first.run("log", "topic", "list", "--json").stdout
         assert "another node" in second.run("cluster", "node", "remove", "n2", code=65).stderr
-        first.run("cluster", "transfer", "n2")
+        transfer(first, second)
         cluster.settle()
         second.wait_for_lines("topic differs from the configuration")
         [line] = [line for line in altered.splitlines() if '"jobs"' in line]

@@ -126,7 +126,8 @@ def test_changed_log_levels_return_by_themselves(node):
 
 def test_a_filling_disk_is_forecast_and_its_alert_outlasts_failures_and_restarts(folder, webhook):
     with Node(folder, webhook.settings | {"alerts.token": "hush-token"}) as node:
-        leave_samples_of_a_filling_disk(node, days_left=1)
+        # The space that other tests free meanwhile would cancel a gentler trend.
+        leave_samples_of_a_filling_disk(node, days_left=0.1)
         webhook.status = 500
         console = Client(node.start())
         # Other tests change the free space meanwhile.

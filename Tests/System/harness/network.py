@@ -87,6 +87,10 @@ class Network:
         run(["ip", "-batch", "-"], input=f"address add {next(self.addresses)}/29 dev {own}\nlink set {own} up")
         self.switch.ip("link set test master switch up")
 
+    def close(self):
+        """Removes the test's interface now. With its namespace, it would go at some time during the next test."""
+        self.switch.ip("link delete test")
+
     def new_host(self):
         host = Host(self.folder, str(next(self.addresses)))
         pid = host.process.pid

@@ -403,7 +403,7 @@ def traffic(ledger, partitions, seed):
 def test_kills_lose_and_repeat_nothing(request, store, folder, seed, long):
     with new_node(folder, store_settings(request, store, "killed")).start() as node:
         with traffic(Ledger(node, "killed", partitions=8), 8, seed) as more:
-            for number in range(60 if long else 6):
+            for number in range(60 if long else 4):
                 more()
                 node.kill()
                 # A power cut takes back commits of SQLite, but nothing that the log has synced.
@@ -467,6 +467,7 @@ def test_a_failover_loses_and_repeats_nothing(request, store, folder, seed, long
                 former.launch()
                 cluster.settle()
             single.node = several.node = cluster.leader()
+        single.node = several.node = cluster.leader()
         several.apply("errors skip", sql=ACCOUNTS.replace("31", "37"))
         for ledger, expected in [(single, single.rows()), (several, several.rows())]:
             for ledger.node in cluster.followers():

@@ -94,7 +94,8 @@ def test_an_older_snapshot_replaces_a_damaged_one_but_serves_no_rebuild(folder):
         damage(snapshots(ledger)[-1])
         damage(node.data / "projections/older/older.sqlite")
         node.start()
-        assert ledger.rows(4)["a"]["digest"] == 1026 * 31 + 4 and node.lines("snapshot is damaged")
+        assert ledger.rows(4)["a"]["digest"] == 1026 * 31 + 4
+        node.wait_for_lines("snapshot is damaged")
         node.run("replay", "--projection", "older", "--accept-loss")
         assert ledger.rows()["a"]["n"] == 2
 
