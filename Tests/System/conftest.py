@@ -24,6 +24,7 @@ pytest.register_assert_rewrite(
 )
 
 LONG_TIMEOUT_SECONDS = 3600
+MEMORY, MEMORY_BYTES_MINIMUM = "/dev/shm", 2 << 30
 ABILITIES = {
     "root": lambda: os.geteuid() == 0,
     "fuse": lambda: os.access("/dev/fuse", os.R_OK | os.W_OK),
@@ -104,6 +105,12 @@ def temporary_folder(name, parent=None):
         kill_processes(path)
     finally:
         unmount_below(path)
+
+
+def fast_folder(name, long):
+    """A folder in memory if there is space, where syncs cost nothing. A long run uses the real disk."""
+    is_in_memory = not long and shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MINIMUM
+    yield from temporary_folder(name, MEMORY if is_in_memory else None)
 
 
 def unmount_below(path):

@@ -9,6 +9,7 @@ import itertools
 import pytest
 
 from ..admin.api import principals
+from ..conftest import fast_folder
 from ..files.files_node import FilesNode
 from ..harness import PATIENCE, ROOT, VARVE, Node, Process, free_port, get, wait
 from ..harness.clock import Clock
@@ -28,6 +29,17 @@ on_one_node = pytest.mark.xdist_group("sweep")
 UID = 1000
 DAY = 86_400
 PAIRS = 100
+
+
+@pytest.fixture
+def folder(request, long):
+    """A sweep creates thousands of topics, files or volumes, and each takes several syncs."""
+    yield from fast_folder(request.node.name, long)
+
+
+@pytest.fixture(scope="module")
+def module_folder(request, long):
+    yield from fast_folder(request.node.name, long)
 
 
 def has_ended(process, port):

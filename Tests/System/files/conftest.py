@@ -1,16 +1,14 @@
 """Folders in memory, and fixtures that let a test end even if a mount or a node hangs."""
 
-import shutil
 import sys
 
 import pytest
 
-from ..conftest import temporary_folder
+from ..conftest import fast_folder, temporary_folder
 from ..harness import Process
 from . import watchdog
 
 TIME_LIMIT = pytest.StashKey()
-MEMORY, MEMORY_BYTES_MINIMUM = "/dev/shm", 2 << 30
 
 
 def needs(request, ability):
@@ -20,8 +18,12 @@ def needs(request, ability):
 @pytest.fixture
 def folder(request, long):
     """Each disk of a node has 1000 directories. On a real disk, creating and removing them can take longer than a short test."""
-    is_in_memory = not long and not needs(request, "ext4") and shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MINIMUM
-    yield from temporary_folder(request.node.name, MEMORY if is_in_memory else None)
+    yield from fast_folder(request.node.name, long)
+
+
+@pytest.fixture
+def folder_on_disk(request):
+    yield from temporary_folder(request.node.name)
 
 
 def pytest_timeout_set_timer(item, settings):

@@ -89,14 +89,14 @@ def test_first_entry_of_a_new_file_system_is_listed_once(mounts):
 
 @pytest.mark.needs("ext4")
 @pytest.mark.parametrize("is_remote", [pytest.param(False, id="own"), pytest.param(True, id="remote", marks=pytest.mark.long)])
-def test_calls_have_the_results_that_they_have_on_ext4(mounts, is_remote):
+def test_calls_have_the_results_that_they_have_on_ext4(mounts, folder_on_disk, is_remote):
     def results(directory):
         os.mkdir(directory)
         # Tens of thousands of calls take minutes on a busy machine, so the limit is that of the test.
         return run([sys.executable, ROOT / "Tests/System/mount/posix.py", directory], seconds=None).stdout.splitlines()
 
     mount = mounts.remote[0] if is_remote else mounts.own
-    pairs = zip(results(f"{mounts.folder}/ext4"), results(f"{mount}/calls"), strict=True)
+    pairs = zip(results(folder_on_disk / "ext4"), results(f"{mount}/calls"), strict=True)
     assert [pair for pair in pairs if pair[0] != pair[1]] == []
 
 
