@@ -479,8 +479,14 @@ def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folde
     assert server.ask("GET", THEIRS) == (200, THEIRS.encode())
 
 
-@pytest.mark.parametrize("vacuums", [False, True])
-@pytest.mark.parametrize("change", ["write", "replace", "delete", "delete all"])
+@pytest.mark.parametrize(
+    ("change", "vacuums"),
+    [
+        *((change, True) for change in ("write", "replace", "delete", "delete all")),
+        ("write", False),
+        *(pytest.param(change, False, marks=pytest.mark.long) for change in ("replace", "delete", "delete all")),
+    ],
+)
 def test_shards_neither_hide_nor_replace_a_newer_volume(folder, change, vacuums):
     server, volume = Server(folder), message((1, 1))
     files = {MINE: b"old", THEIRS: b"old"}
