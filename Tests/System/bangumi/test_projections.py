@@ -73,7 +73,7 @@ def test_messages_of_clients_become_rows_that_outlive_them(folder):
     node.kill()
     shutil.rmtree(node.data / "projections/timeline")
     node.start()
-    assert entries(node) == expected
+    node.wait_until("the rebuilt timeline", lambda: entries(node) == expected)
     produce(post("last"), partition=1)
     node.wait_until("the last post", lambda: "last" in memos(node))
     assert entries(node)[:-1] == expected
@@ -152,7 +152,7 @@ def test_a_message_that_cannot_be_appended_shows_in_the_status(folder):
     port = free_port()
     node = Node(folder, {"bangumi.http.listen": f"127.0.0.1:{port}", "topics": {"timeline": {"record_bytes_maximum": "100 B"}}})
     node.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql")
-    node.start()
+    node.start().wait_until("the node to be ready", node.is_ready)
     headers = {"Authorization": "Bearer example-token", "Content-Type": "application/json", "User-Agent": "test/1"}
     body = json.dumps({"type": 2, "comment": "x" * 380}).encode()
     urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}/v0/users/-/collections/1", body, headers)).close()

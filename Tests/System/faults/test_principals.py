@@ -111,7 +111,9 @@ def test_scram_works_with_the_librdkafka_of_debian(node, mechanism):
         "sasl.username=operator",
         f"sasl.password={TOKEN}",
     ]
-    listing = run(["kcat", "-b", f"127.0.0.1:{node.ports['kafka']}", "-L", *(f"-X{setting}" for setting in settings)])
+    listing = run(
+        ["kcat", "-b", f"127.0.0.1:{node.ports['kafka']}", "-L", "-m", PATIENCE, *(f"-X{setting}" for setting in settings)]
+    )
     assert 'topic "jobs"' in listing.stdout
 
 

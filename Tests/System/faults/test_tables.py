@@ -268,6 +268,7 @@ def test_a_follower_that_has_seen_a_shorter_log_stays_stopped_when_it_grows(fold
         set_policies("/lost")
         leader.start()
         follower.start()
+        wait_until_ready(follower)
         follower.wait_until("the policy", lambda: policies() == ["/lost"])
         if not is_running:
             follower.stop()
@@ -288,7 +289,7 @@ def test_a_follower_that_has_seen_a_shorter_log_stays_stopped_when_it_grows(fold
         assert policies() == ["/first", "/second"]
         follower.stop()
         follower.start()
-        assert follower.is_ready()
+        wait_until_ready(follower)
 
 
 FOLLOWER = {"follow.node": "127.0.0.1:1"}

@@ -31,6 +31,8 @@ SETTINGS = {
     "files.mounts": ["mnt"],
     "files.checkpoint_interval": "1h",
 }
+# By default the log syncs after a second, which would save the events that a test wants to lose.
+NO_TIMED_SYNCS = {"topics": {"files": {"flush_interval": "1h"}}}
 AT_FDCWD, RENAME_EXCHANGE = -100, 2
 
 
@@ -454,7 +456,7 @@ def test_closed_files_that_a_failed_log_has_lost_can_be_recovered(folder):
     (log.path / "log").mkdir()
     (folder / "data").mkdir()
     (folder / "data/log").symlink_to(log.path / "log")
-    with start(folder) as node:
+    with start(folder, NO_TIMED_SYNCS) as node:
         mount, old, new = folder / "mnt", randbytes(2 * STRIPE), randbytes(2 * STRIPE)
         with_fsync(mount / "changed", old)
         in_place(mount / "changed", new)
@@ -738,7 +740,7 @@ def test_save_that_continues_on_a_remote_mount_fails_after_a_rollback(folder):
 
 @pytest.mark.needs("loop")
 def test_fsync_of_a_remote_mount_fails_once_if_the_log_has_lost_its_changes(folder):
-    machine = Machine(folder)
+    machine = Machine(folder, NO_TIMED_SYNCS)
     with machine.node as node, remote_mount(node.start()) as (remote, client):
         names = ["written", "chmod", "spared"]
         for name in names:

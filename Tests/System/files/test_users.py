@@ -312,12 +312,18 @@ def test_changes_remove_capabilities(node, own):
             "the node's mount": lambda: shell("echo changed >>program", own, DAVE),
             "the user's mount": lambda: shell("echo changed >>program", remote, DAVE),
         }
+
+        def has_current_file():
+            return program.stat().st_ino == root.GetAttr(ref=ref).attr.ino
+
         for name, change in changes.items():
             os.chown(write(program, "content"), DAVE, DAVE)
             run(["setcap", "cap_net_raw=ep", program])
             value = dave.GetXattr(ref=ref, name=CAPABILITIES.encode()).value
             change()
             assert not root.ListXattr(ref=ref).names, name
+            # After a PUT, the kernel shows the replaced file until the node's notification has reached it.
+            wait("the current file in the mount", has_current_file)
         dave.refused(errno.EPERM, "SetXattr", ref=ref, name=CAPABILITIES.encode(), value=value)
 
     # Capabilities that are set after a write outlast its commit.
