@@ -37,9 +37,9 @@ struct Banner {
   var commands: [String] {
     let directory =
       data == FilePath(NodeConfiguration.defaultData)
-      ? "" : " --data \(ProgramLocation.shellQuoted(data.string))"
+      ? "" : " --data \(data.string.quotedForShell)"
     return ["status", "log topic list", "projections list"].map {
-      "\(ProgramLocation.shellQuoted(program)) \($0)\(directory)"
+      "\(program.quotedForShell) \($0)\(directory)"
     }
   }
 }

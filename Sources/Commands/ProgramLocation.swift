@@ -30,20 +30,6 @@ enum ProgramLocation {
     // A shell looks up a name without a slash on PATH.
     return (steps.count == 1 ? ["."] + steps : steps).joined(separator: "/")
   }
-
-  /// Quotes a text for a shell if it contains special characters.
-  static func shellQuoted(_ text: String) -> String {
-    let isPlain = text.utf8.allSatisfy { byte in
-      switch byte {
-      case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
-        UInt8(ascii: "0")...UInt8(ascii: "9"):
-        true
-      default: "/._-+:@%,=".utf8.contains(byte)
-      }
-    }
-    if isPlain && !text.isEmpty { return text }
-    return "'" + text.unicodeScalars.map { $0 == "'" ? "'\\''" : String($0) }.joined() + "'"
-  }
 }
 
 /// The absolute path without symbolic links; nil if there is no such file.

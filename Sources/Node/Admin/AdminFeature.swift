@@ -36,6 +36,9 @@ struct AdminFeature: NodeFeature {
       return nil
     }
     let node = OperatedNode(configuration, on: scope.loops.loops[0], serving: features)
+    if let servers = try VolumeServers(configuration.volumeServers, on: scope.loops) {
+      scope.context.provide(servers)
+    }
     try Monitor.start(for: node, scope)
     let api = AdminAPI(for: node, logger: scope.logger, health: scope.health)
     let gate = ConsoleGate(node, api, features, certificates: http.tls)

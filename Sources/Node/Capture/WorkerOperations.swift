@@ -20,7 +20,7 @@ package enum Worker: String, Codable, CaseIterable, Sendable {
 
   fileprivate var consumer: String { rawValue.replacing("-", with: ":") }
 
-  /// Returns a function that tells whether the worker is paused. In a process without a log it never is.
+  /// Returns a function that checks whether the worker is paused. In a process without a log it never is.
   func pauseCheck(in scope: FeatureScope) throws -> @Sendable () -> Bool {
     let (log, marker, partition) = (
       scope.features.started(LogFeature.self), try marker, try AuditTopic.partition

@@ -34,6 +34,7 @@ package struct NodeConfiguration: ConfigurationSection {
   package var canal = CaptureConfiguration()
   package var bangumi = BangumiConfiguration()
   package var files = FilesConfiguration()
+  package var volumeServers = VolumeServersConfiguration()
   package var alerts = AlertsConfiguration()
   package var shutdown = ShutdownConfiguration()
 
@@ -82,6 +83,7 @@ package struct NodeConfiguration: ConfigurationSection {
       "bangumi", \.bangumi, "Bangumi's API and its workers.")
     section.section(
       "files", \.files, "The file system: erasure-coded files over several disks.")
+    section.section("volume_servers", \.volumeServers, "The volume servers whose volumes the node shows.")
     section.section("alerts", \.alerts, "Alerts about what needs attention.")
     section.section("shutdown", \.shutdown, "Shutdown.")
   }

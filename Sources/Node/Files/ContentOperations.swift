@@ -14,7 +14,7 @@ import Namespace
 import Projections
 import Runtime
 
-/// The operations on the names and contents of files. They pass over the files' permissions, so all need the right for private data.
+/// The operations on the names and contents of files. They bypass the files' permissions, so all need the right for private data.
 package enum ContentOperations {
   static let all: [AnyNodeOperation] = [list, size, retrieve, digest, archive, store, delete, changeOwner]
 

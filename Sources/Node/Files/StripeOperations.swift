@@ -117,7 +117,7 @@ package enum StripeOperations {
   private static func position(ofKey key: String) throws -> StripeID {
     let numbers = key.split(separator: " ").map { Int64($0) ?? -1 }
     guard numbers.count == 2, numbers.allSatisfy({ $0 >= 0 }) else {
-      throw CommandFailure(.usage, "cursor is not the member next of an earlier page")
+      throw CommandFailure.invalidCursor
     }
     return StripeID(inode: InodeNumber(UInt64(numbers[0])), index: UInt64(numbers[1]))
   }

@@ -9,7 +9,7 @@ import HTTP
 import Namespace
 import Runtime
 
-/// The operations that browse and rearrange directories. Like `ContentOperations`, they pass over the files' permissions.
+/// The operations that browse and rearrange directories. Like `ContentOperations`, they bypass the files' permissions.
 package enum TreeOperations {
   static let all: [AnyNodeOperation] = [list, show, layout, deletions, createDirectory, rename, delete]
 
@@ -113,7 +113,7 @@ package enum TreeOperations {
     let last = try request.cursor.map { cursor -> (time: Timestamp, inode: InodeNumber) in
       let numbers = cursor.split(separator: ".")
       guard numbers.count == 2, let time = Int64(numbers[0]), let inode = UInt64(numbers[1]) else {
-        throw invalidCursor
+        throw CommandFailure.invalidCursor
       }
       return (Timestamp(nanoseconds: time), InodeNumber(inode))
     }
@@ -204,8 +204,6 @@ package enum TreeOperations {
   }
 }
 
-private let invalidCursor = CommandFailure(.usage, "cursor is not the member next of an earlier page")
-
 extension DirectorySearch {
   fileprivate init(_ request: TreeAPI.Listing, in directory: InodeNumber) throws {
     self.init(in: directory)
@@ -222,7 +220,7 @@ extension DirectorySearch {
     guard let parts = request.cursor?.split(separator: ".") else { return }
     // The kind of mistake in a cursor is of no use to the client.
     guard parts.count == 2, let value = Int64(parts[0]), let name = try? Base64.url.decode(String(parts[1]))
-    else { throw invalidCursor }
+    else { throw CommandFailure.invalidCursor }
     last = Place(value: value, name: name)
   }
 }

@@ -39,15 +39,15 @@ package enum ConsumerOperations {
     let consumers = Array(Dictionary(grouping: states, by: key))
     return try await call.node.blocking {
       var expired = ExpiredSegments(log: log)
-      return try Page(of: consumers, request, sortedBy: { $0.key }) { consumer, name in
+      return try Page(count: consumers.count, request, sortedBy: { consumers[$0].key }) { index, name in
         switch name {
-        case "consumer": .string(consumer.value[0].name)
-        case "kind": .string(consumer.value[0].kind)
-        case "lag": .integer(consumer.value.lag)
+        case "consumer": .string(consumers[index].value[0].name)
+        case "kind": .string(consumers[index].value[0].kind)
+        case "lag": .integer(consumers[index].value.lag)
         default: nil
         }
       } item: {
-        try Summary($0.value, &expired)
+        try Summary(consumers[$0].value, &expired)
       }
     }
   }

@@ -3,6 +3,7 @@ import CommandLine
 import Configuration
 import DeclaredProjections
 import HTTP
+import JSON
 import KafkaGateway
 import Log
 import Projections
@@ -21,7 +22,11 @@ package enum TopicOperations {
     let topics = try await call.node.logCatalog().topicDescriptions()
     try await UnfinishedImport.warn(of: nil, call)
     let visible = topics.filter { call.caller.allows(.describe, on: .topic($0.name.text)) }
-    return try Page(visible.map(LogAPI.Topic.init), request, sortedBy: \.topic)
+    return try Page(count: visible.count, request, sortedBy: { visible[$0].name.text }) { index, member in
+      member == "topic" ? .string(visible[index].name.text) : nil
+    } item: {
+      LogAPI.Topic(visible[$0])
+    }
   }
 
   package static let create = NodeOperation(

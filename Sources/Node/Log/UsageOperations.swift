@@ -13,6 +13,8 @@ package enum UsageOperations {
 
   package struct TopicUsage: Codable, Sendable {
     package let topic: String
+    /// Differs from that of an earlier topic with the same name; nil for the internal topic.
+    package let id: String?
     /// True if only the node appends to it.
     package let isSystem: Bool
     package let partitions: Int
@@ -26,7 +28,8 @@ package enum UsageOperations {
     package let problems: Int
     package let settings: [String: String]
 
-    fileprivate init(_ topic: [Partition], _ reserved: ReservedNames) {
+    fileprivate init(_ topic: [Partition], id: UUID?, _ reserved: ReservedNames) {
+      self.id = id?.description
       let usage = topic.map(PartitionUsage.init)
       (self.topic, isSystem) = (topic[0].id.topic.text, reserved.isSystem(topic[0].id.topic))
       (partitions, records, bytes) = (topic.count, topic.records, topic.bytes)
@@ -89,25 +92,34 @@ package enum UsageOperations {
     if let topic = request.topic { try call.caller.require(.describe, on: .topic(topic)) }
     let (log, reserved) = (try await call.node.segments(), call.node.configuration.reservedNames)
     return try await call.node.blocking { [caller = call.caller] in
-      let all =
-        try request.topic.map { [try log.partitions(of: $0)] } ?? log.unsortedTopics.map { $0.partitions } + [
-          [log.topicList]
-        ]
-      let visible = all.filter { caller.allows(.describe, on: .topic($0[0].id.topic.text)) }
-      // The topics of users come first.
-      return try Page(of: visible, request) { topic in
-        (reserved.isSystem(topic[0].id.topic) ? "~" : "") + topic[0].id.topic.text
-      } member: { topic, name in
-        switch name {
-        case "topic": .string(topic[0].id.topic.text)
-        case "bytes": .integer(topic.bytes)
-        case "records": .integer(topic.records)
-        case "partitions": .integer(topic.count)
-        case "is_system": .bool(reserved.isSystem(topic[0].id.topic))
+      let selected = try request.topic.map { try TopicName(allowingInternal: $0) }
+      var topics: [Topic] =
+        try selected.map { $0.isInternal ? [] : [try log.topic($0)] } ?? log.unsortedTopics
+      // An operator may describe every topic.
+      if caller.rights?.principal?.isOperator != true {
+        topics.removeAll { !caller.allows(.describe, on: .topic($0.name.text)) }
+      }
+      // The internal topic is no `Topic`, and has the index after theirs.
+      let hasInternal =
+        selected?.isInternal != false && caller.allows(.describe, on: .topic(TopicName.metadata.text))
+      let count = topics.count
+      func name(_ index: Int) -> TopicName { index < count ? topics[index].name : .metadata }
+      func parts(_ index: Int) -> [Partition] { index < count ? topics[index].partitions : [log.topicList] }
+      return try Page<TopicUsage>(count: hasInternal ? count + 1 : count, request) { index in
+        // The topics of users come first.
+        let topic = name(index)
+        return reserved.isSystem(topic) ? "~" + topic.text : topic.text
+      } member: { index, member in
+        switch member {
+        case "topic": .string(name(index).text)
+        case "bytes": .integer(parts(index).bytes)
+        case "records": .integer(parts(index).records)
+        case "partitions": .integer(parts(index).count)
+        case "is_system": .bool(reserved.isSystem(name(index)))
         default: nil
         }
       } item: {
-        TopicUsage($0, reserved)
+        TopicUsage(parts($0), id: $0 < count ? topics[$0].id : nil, reserved)
       }
     }
   }
@@ -119,8 +131,8 @@ package enum UsageOperations {
     let log = try await call.node.segments()
     let partitions = try log.partitions(of: request.topic ?? "")
     return try await call.node.blocking {
-      try Page(of: partitions, request, sortedBy: { "\(1_000_000 + $0.id.index)" }, member: { _, _ in nil }) {
-        var usage = PartitionUsage($0)
+      try Page(count: partitions.count, request, sortedBy: { "\(1_000_000 + $0)" }, member: { _, _ in nil }) {
+        var usage = PartitionUsage(partitions[$0])
         // The right to describe a topic does not cover the paths of the node's machine.
         usage.problem = usage.problem?.replacing("\(log.path)/", with: "")
         return usage
@@ -189,7 +201,7 @@ extension [Partition] {
 
 extension Int {
   /// Adds two numbers of offsets. Gaps can make each as large as an offset, so the sum saturates.
-  func addingOffsets(_ other: Int) -> Int { Swift.min(self, .max - other) + other }
+  func addingOffsets(_ other: Int) -> Int { other > 0 ? Swift.min(self, .max - other) + other : self }
 }
 
 extension ReservedNames {

@@ -32,7 +32,7 @@ package struct AlertsConfiguration: ConfigurationSection {
   }
 }
 
-/// The state machine that decides which notices the webhook is due.
+/// The state machine that decides which notices to send to the webhook.
 struct AlertTracker {
   typealias Finding = NodeOverview.Finding
 

@@ -128,7 +128,7 @@ package enum MonitoringOperations {
       throw CommandFailure(.usage, "level must be trace, debug, info, warning, error or critical")
     }
     guard let before = Int(try request.lastKey() ?? "\(Int.max)") else {
-      throw CommandFailure(.usage, "cursor is not the member next of an earlier page")
+      throw CommandFailure.invalidCursor
     }
     var filter = RecentLines.Filter()
     (filter.level, filter.module, filter.before) = (level, request.module, before)

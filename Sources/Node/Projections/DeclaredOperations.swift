@@ -165,7 +165,7 @@ package enum DeclaredOperations {
     let limit = try request.checkedLimit()
     let start = try request.lastKey().map { key in
       guard let position = ConsistencyToken(key) else {
-        throw CommandFailure(.usage, "cursor is not the member next of an earlier page")
+        throw CommandFailure.invalidCursor
       }
       return position
     }

@@ -82,7 +82,7 @@ package enum ProjectionOperations {
   ) { request, call in
     let limit = try request.checkedLimit()
     guard let skipped = Int(try request.lastKey() ?? "0"), (0..<1 << 48).contains(skipped) else {
-      throw CommandFailure(.usage, "cursor is not the member next of an earlier page")
+      throw CommandFailure.invalidCursor
     }
     let part = try await read(request.projection, call) {
       reader, shapes throws(DatabaseError) -> (rows: [JSONValue], total: Int, columns: [String])? in
@@ -340,7 +340,12 @@ package enum ProjectionOperations {
       else {
         throw CommandFailure.notFound("\(name) has no generation \(request.generation)")
       }
-      if try await stored.models.current(of: name) == selected {
+      // The jobs are read first, because a rebuild makes its generation the current one before it ends.
+      let job = call.jobs.all(for: .owner(at: "")).first {
+        $0.state == .running && $0.operation == rebuild.route.name && $0.subject == name.text
+      }
+      let current = try await stored.models.current(of: name)
+      if current == selected {
         throw CommandFailure(.data, "\(selected) is in use", hint: "`varve replay` builds a new generation")
       }
       if call.node.serving?.started(DeclaredFeature.self)?.catalogue[name]?.statuses.contains(where: {
@@ -348,6 +353,10 @@ package enum ProjectionOperations {
       }) == true {
         throw CommandFailure(
           .data, "\(selected) is being built", hint: "applying another declaration ends the build")
+      }
+      if let job, selected.number > current?.number ?? 0 {
+        throw CommandFailure(
+          .data, "\(selected) is being built", hint: "`varve jobs stop \(job.id)` ends the build")
       }
       try await DeclaredOperations.requireRightOnOldTables(of: name, in: stored.log, call)
       try await stored.models.drop(selected)

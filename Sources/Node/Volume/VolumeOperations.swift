@@ -5,7 +5,7 @@ import HTTP
 import Projections
 import Volumes
 
-/// The operations on a volume map: that in the directory of a volume server, or one that was imported into a node.
+/// The operations on a volume map: that in the directory of a volume server, one that was imported into a node, or those of `VolumeServers`.
 package enum VolumeOperations {
   static let all: [AnyNodeOperation] = [listVolumes, listShards, listCoded, forget]
 
@@ -84,17 +84,17 @@ package enum VolumeOperations {
     package let spareShards: Int
     package let shards: [Shard]
 
-    fileprivate init(_ places: [MappedShards]) {
-      let about = places[0].description
+    fileprivate init(_ places: [Shards]) {
+      // The numbers may come from another server.
+      func limited(_ count: Int) -> Int { min(max(0, count), ShardNumbers.countMaximum) }
+      let about = places[0]
       (volume, collection, dataShards, cutAtNs) = (
-        about.id.rawValue, about.collection, about.dataShards, about.cutAt
+        about.volume, about.collection, limited(about.dataShards), about.cutAtNs
       )
-      shards = (0..<min(about.dataShards + about.parityShards, ShardNumbers.countMaximum)).map { number in
-        Shard(
-          shard: number,
-          servers: places.filter { $0.description.mounted.contains(ShardNumbers([number])) }.map(\.server))
+      shards = (0..<limited(dataShards + limited(about.parityShards))).map { number in
+        Shard(shard: number, servers: places.filter { $0.shards.contains(number) }.map(\.server))
       }
-      spareShards = shards.count { !$0.servers.isEmpty } - about.dataShards
+      spareShards = shards.count { !$0.servers.isEmpty } - dataShards
     }
   }
 
@@ -104,32 +104,22 @@ package enum VolumeOperations {
     package init(server: String) { self.server = server }
   }
 
-  package static let listVolumes = NodeOperation(
+  package static let listVolumes: NodeOperation<Selection, Page<Volume>> = NodeOperation(
     "volumes list", .get, "/volumes", right: .describe, "List the volumes of the volume map.",
     example: Selection()
   ) { (request, call) -> Page<Volume> in
-    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedVolume] in
-      let map = VolumeMapQueries(tables)
-      if let volume = request.volume { return try await map.copies(of: VolumeNumber(rawValue: volume)) }
-      if let server = request.server { return try await map.volumes(of: server) }
-      return try await map.volumes()
-    }
-    return try Page(found.filter { request.server ?? $0.server == $0.server }.map(Volume.init), request) {
+    let found = try await volumes(request, call)
+    return try Page(found.filter { request.server ?? $0.server == $0.server }, request) {
       key($0.server, $0.volume, $0.directory)
     }
   }
 
-  package static let listShards = NodeOperation(
+  package static let listShards: NodeOperation<Selection, Page<Shards>> = NodeOperation(
     "volumes list shards", .get, "/shards", right: .describe,
     "List the shards of erasure-coded volumes, by directory.", example: Selection()
   ) { (request, call) -> Page<Shards> in
-    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedShards] in
-      let map = VolumeMapQueries(tables)
-      if let volume = request.volume { return try await map.shards(of: VolumeNumber(rawValue: volume)) }
-      if let server = request.server { return try await map.shards(of: server) }
-      return try await map.shards()
-    }
-    return try Page(found.filter { request.server ?? $0.server == $0.server }.map(Shards.init), request) {
+    let found = try await shards(request, call)
+    return try Page(found.filter { request.server ?? $0.server == $0.server }, request) {
       key($0.server, $0.volume, $0.directory)
     }
   }
@@ -138,14 +128,9 @@ package enum VolumeOperations {
     "volumes list coded", .get, "/coded-volumes", right: .describe,
     "List the erasure-coded volumes with the servers of each shard.", example: Selection()
   ) { (request, call) -> Page<CodedVolume> in
-    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedShards] in
-      let map = VolumeMapQueries(tables)
-      if let volume = request.volume { return try await map.shards(of: VolumeNumber(rawValue: volume)) }
-      return try await map.shards()
-    }
+    let found = try await shards(Selection(volume: request.volume), call)
     // Shards that are left from an earlier encoding cannot stand in for those of a later one.
-    let encodings = Dictionary(grouping: found) { [Int($0.description.id.rawValue), $0.description.cutAt] }
-      .values
+    let encodings = Dictionary(grouping: found) { [Int($0.volume), $0.cutAtNs] }.values
     let selected = encodings.filter { places in places.contains { request.server ?? $0.server == $0.server } }
     return try Page(selected.map(CodedVolume.init), request) { key("", $0.volume, String($0.cutAtNs)) }
   }
@@ -154,8 +139,40 @@ package enum VolumeOperations {
     "volumes forget", .delete, "/volume-servers/{server}", right: .manage,
     "Remove a server and its volumes from the volume map.", example: Server(server: "10.0.0.7:8080")
   ) { (request, call) -> Nothing in
+    if call.node.volumeServers != nil {
+      throw CommandFailure(
+        .data, "this node shows the maps of running volume servers",
+        hint:
+          "remove the server from volume_servers.urls, or run `varve volumes forget` on one that was renamed")
+    }
     try await map().submit(.forget(server: request.server), call)
     return Nothing()
+  }
+
+  private static func volumes(_ request: Selection, _ call: NodeCall) async throws -> [Volume] {
+    if let servers = call.node.volumeServers {
+      return await servers.items(of: listVolumes.route, volume: request.volume, call)
+    }
+    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedVolume] in
+      let map = VolumeMapQueries(tables)
+      if let volume = request.volume { return try await map.copies(of: VolumeNumber(rawValue: volume)) }
+      if let server = request.server { return try await map.volumes(of: server) }
+      return try await map.volumes()
+    }
+    return found.map(Volume.init)
+  }
+
+  private static func shards(_ request: Selection, _ call: NodeCall) async throws -> [Shards] {
+    if let servers = call.node.volumeServers {
+      return await servers.items(of: listShards.route, volume: request.volume, call)
+    }
+    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedShards] in
+      let map = VolumeMapQueries(tables)
+      if let volume = request.volume { return try await map.shards(of: VolumeNumber(rawValue: volume)) }
+      if let server = request.server { return try await map.shards(of: server) }
+      return try await map.shards()
+    }
+    return found.map(Shards.init)
   }
 
   private static func key(_ server: String, _ volume: UInt32, _ directory: String) -> String {

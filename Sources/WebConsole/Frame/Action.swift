@@ -48,6 +48,8 @@ struct Form<Request, Response> {
   var instructions: Markup?
   /// Asks again if the `value` of a field has changed since the form was shown.
   var detectsChanges = false
+  /// The thing that the form deletes, and its size. The form asks again if it has been replaced or has grown since it was shown.
+  var loss: (id: String, amount: Int)?
   /// By default, the request is decoded from the fields.
   var request: (() async throws -> Request)?
   /// The lines for an operation that reads some.
@@ -124,6 +126,7 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
   private var view: View
   private var fieldError: FieldError?
   private var preview: Markup?
+  private var acceptsGrowth = false
 
   init(_ form: Form<Request, Response>, _ operation: NodeOperation<Request, Response>, _ request: PageCall) {
     (self.form, self.operation, self.request, view) = (form, operation, request, View(form.title))
@@ -153,7 +156,7 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
     var (done, notice): (Done?, Markup?)
     do {
       if request.posted != nil && request.field("_describe") == nil {
-        notice = conflicts()
+        notice = unannouncedLoss() ?? conflicts()
         if notice == nil { done = try await submit() }
       }
     } catch {
@@ -218,6 +221,20 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
     return try members.decoded(as: Request.self)
   }
 
+  /// A warning if the form would delete more than it has announced.
+  private mutating func unannouncedLoss() -> Markup? {
+    guard let loss = form.loss, let id = request.field("_loss_id") else { return nil }
+    let announced = request.field("_loss_amount").flatMap { Int($0) } ?? 0
+    if id == loss.id && loss.amount <= announced { return nil }
+    // Growth is reported only once, or a topic that is being written could never be deleted.
+    (view.status, acceptsGrowth) = (409, id == loss.id)
+    let reason: Markup =
+      acceptsGrowth
+      ? "more was added while the form was open. Submit again to delete it all, including what is added until then."
+      : "it was replaced by another of the same name while the form was open. Submit again to delete the new one."
+    return .notice(.warning, "Nothing was deleted, because \(reason)")
+  }
+
   /// Compares the values that another user has changed with those that were typed; nil if there are none.
   private mutating func conflicts() -> Markup? {
     var rows: [(field: Field, typed: String)] = []
@@ -272,6 +289,10 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
         value, form: "form", error: fieldError?.name == field.name ? fieldError?.message : nil)
     }
     add(.hidden("_shown"), "true")
+    if let loss = form.loss {
+      add(.hidden("_loss_id"), loss.id)
+      add(.hidden("_loss_amount"), String(acceptsGrowth ? Int.max : loss.amount))
+    }
     if let notice { body += "<div class='stack' role='alert'>\(notice)</div>" }
     if !form.text.isEmpty { body += "<div class='prose'>\(form.text)</div>" }
     // The parameters of the button stay in the address, where browsers do not rewrite line breaks.
@@ -314,47 +335,5 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
     } catch {
       return "\(command)<small>The request to the API appears here once the fields are valid.</small>"
     }
-  }
-}
-
-/// Command lines for a POSIX shell.
-enum ShellCommand {
-  static func varve(
-    _ template: String, fields: [Field], values: [String: String], parameter: (String) -> String?
-  ) -> String {
-    let words = template.split(separator: " ").compactMap { word -> String? in
-      // The pieces are literal text and names in turn.
-      let pieces = word.split(omittingEmptySubsequences: false) { $0 == "{" || $0 == "}" }.map(String.init)
-      var text = ""
-      for (index, piece) in pieces.enumerated() {
-        if index % 2 == 0 {
-          text += piece
-          continue
-        }
-        let field = fields.first { $0.name == piece }
-        let value = field == nil ? parameter(piece) : values[piece]
-        if value == nil && word.hasPrefix("--") && field?.isRequired != true { return nil }
-        if field?.isCheckbox == true { return String(word.prefix { $0 != "=" }) }
-        text += (field?.isSecret == true ? nil : value).map(quoted) ?? piece.uppercased()
-      }
-      return text
-    }
-    return "varve \(words.joined(separator: " "))"
-  }
-
-  static func curl(_ route: OperationRoute, _ members: JSONValue, lines: ByteBuffer?, origin: String) throws
-    -> String
-  {
-    let (target, body) = try route.request(with: members)
-    var parts = ["curl -X \(route.method.name) \(quoted(origin + target))"]
-    parts.append(#"-H "Authorization: Bearer $VARVE_TOKEN""#)
-    if let body { parts.append("--json \(quoted(body.text()))") }
-    if let text = lines.flatMap({ String(validating: $0) }) { parts.append("--data-raw \(quoted(text))") }
-    return parts.joined(separator: " \\\n  ")
-  }
-
-  static func quoted(_ word: String) -> String {
-    if word.utf8.allSatisfy({ HTTPByte.isUnreserved($0) || "/:,@+".utf8.contains($0) }) { return word }
-    return "'\(word.unicodeScalars.map { $0 == "'" ? #"'\''"# : String($0) }.joined())'"
   }
 }

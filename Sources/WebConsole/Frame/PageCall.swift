@@ -137,12 +137,25 @@ struct PageCall: Sendable {
     try await perform(operation, try JSONValue(encoding: request)).decoded(as: Job.self)
   }
 
-  /// Passes the blocks of lines that an operation writes to `output`.
-  func lines<Request, Response>(
-    _ operation: NodeOperation<Request, Response>, _ request: Request,
-    output: (ByteBuffer) async throws -> Void
-  ) async throws {
-    _ = try await perform(operation, try JSONValue(encoding: request), output: output)
+  /// Sends the lines of an operation as a file, and returns its size. The response starts only with the first of them, so that an
+  /// earlier error becomes a page.
+  @discardableResult
+  func download<Request>(
+    _ operation: NodeOperation<Request, Nothing>, _ request: Request, to exchange: inout Exchange,
+    convert: (ByteBuffer) throws -> ByteBuffer, start: (inout Exchange) async throws -> Void
+  ) async throws -> Int {
+    var count = 0
+    func write(_ lines: ByteBuffer) async throws {
+      if exchange.status == nil { try await start(&exchange) }
+      let bytes = try convert(lines)
+      count += bytes.count
+      try await exchange.write(bytes)
+    }
+    if head.method == .get {
+      _ = try await perform(operation, try JSONValue(encoding: request), output: write)
+    }
+    if exchange.status == nil { try await start(&exchange) }
+    return count
   }
 
   private func perform<Request, Response>(
@@ -161,12 +174,17 @@ struct PageCall: Sendable {
       position: before.position, input: input, output: output)
     state.withLock { state in
       state.position = outcome.position ?? state.position
-      if state.formKey != nil { state.warnings += outcome.warnings.filter { !before.warnings.contains($0) } }
+      state.warnings += outcome.warnings.filter { !before.warnings.contains($0) }
     }
     return outcome.response
   }
 
   // MARK: States
+
+  /// The warnings of the operations that the page has called.
+  var warnings: Markup {
+    state.withLock { $0.warnings }.map { Markup.notice(.warning, "Warning: \(prose: $0)") }.joined()
+  }
 
   /// The problem to show for any error.
   func problem(_ error: any Error) -> Problem {

@@ -16,6 +16,16 @@ import Testing
     #expect(html("<p>\(text)</p>") == "<p>\(expected)</p>")
   }
 
+  @Test(arguments: [
+    ("a", "a --all"), ("-a", "--all -- -a"), ("--a b", "--all -- '--a b'"), ("~", "'~' --all"),
+    ("it's", #"'it'\''s' --all"#), ("a\u{1B}1", #"'a'"$(printf '\33')"'1' --all"#),
+  ])
+  func namesAreSafeInCommands(name: String, expected: String) {
+    #expect(
+      ShellCommand.varve("drop {name} --all", fields: [], values: [:]) { _ in name }
+        == "varve drop \(expected)")
+  }
+
   @Test func extremeNumbersAreWritten() {
     #expect(html("\(number: Int64.min) \(number: 999)") == "-9,223,372,036,854,775,808 999")
     #expect(html("\(bytes: UInt64.max) \(bytes: -1024)") == "8.00 EiB -1.00 KiB")

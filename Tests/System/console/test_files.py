@@ -71,6 +71,15 @@ def files(full_node):
     return Files(full_node)
 
 
+@pytest.mark.long
+def test_an_old_form_does_not_delete_a_file_that_has_replaced_its_own(files):
+    files.create("/drafts")
+    files.upload("/drafts", {"a": b"old"})
+    form = files.get(at("/drafts/a", "/actions/delete-file"))
+    files.upload("/drafts", {"a": b"new"}, replaces="true")
+    assert "it was replaced" in files.submit(form, status=409).text and files.content("/drafts/a") == b"new"
+
+
 def test_a_deleted_folder_is_restored_with_its_contents(files):
     files.create("/trip")
     files.create("/trip/day 1")

@@ -236,6 +236,7 @@ def test_the_tables_of_a_moment_are_removed_after_an_hour(folder):
     clock = Clock(folder)
     clock.control()
     with Node(folder).start(env=clock.environment) as node:
+        # The timers of libdispatch never fire under libfaketime, so the request must not wait.
         query = ["query", "cluster", "cluster_nodes", "_as_of=2001-01-01T00:00Z", "_wait=0s"]
         wait("the moment", lambda: node.run(*query, code=None).returncode == 0)
         moments = node.data / ".tmp-queries"
@@ -280,6 +281,24 @@ def test_a_rebuild_shows_its_progress_while_queries_go_on_and_its_job_can_be_sto
     client.submit(client.get(link(listed, "stop-job")))
     assert "stopped by owner" in ended(client, job).text and large.get().rows == rows.rows
     until(client, f"{large.path}?tab=status", lambda page: ["2", "in use"] in [row[:2] for row in page.rows])
+
+
+@pytest.mark.long
+def test_the_generation_of_a_running_rebuild_is_not_dropped(node):
+    def drop_during_a_rebuild():
+        # The rebuild resumes this generation, and waits some seconds for its lock.
+        with contextlib.closing(sqlite3.connect(current.with_name(f"2{current.name[1:]}"))) as tables:
+            tables.execute("begin exclusive")
+            job = client.act("rebuild-projection", {"projection": "cluster"})
+            outcome = node.run("projections", "drop", "cluster", 2, code=None)
+            was_running = "running for" in client.get(job.url).text
+            ended(client, job)
+            return was_running and outcome
+
+    node.run("cluster", "init", "lake")
+    client, current = Client(node), next(node.data.glob("projections/cluster/1-v*.sqlite"))
+    assert "is being built" in wait("a drop during a rebuild", drop_during_a_rebuild).stderr
+    node.run("projections", "drop", "cluster", 2)
 
 
 @pytest.mark.long

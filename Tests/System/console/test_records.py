@@ -98,6 +98,22 @@ def test_retention_is_counted_before_it_changes_and_waits_for_consumers(console,
     console.get("/topics/expiring", status=404)
 
 
+def test_an_old_form_does_not_delete_more_than_it_has_announced(console, full_node):
+    create(full_node, "reused")
+    form = console.get("/actions/delete-topic?topic=reused")
+    full_node.run("log", "topic", "delete", "reused", "--yes")
+    create(full_node, "reused")
+    replaced = console.submit(form, {"_confirmation": "reused"}, status=409)
+    assert "it was replaced" in replaced.text
+
+    append(full_node, "reused", "ab")
+    grown = console.submit(replaced, status=409)
+    assert "more was added" in grown.text and "2 records" in grown.text
+    append(full_node, "reused", "c")
+    console.submit(grown)
+    console.get("/topics/reused", status=404)
+
+
 def test_the_second_of_two_editors_sees_both_values(console, full_node):
     create(full_node, "contested")
     form = console.get("/actions/change-topic?topic=contested&setting=compression")

@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from ..admin.api import PREFIX, send
+from ..admin.api import PREFIX, send, token
 from ..files.files_node import FilesNode, read, write
-from ..harness import VARVE, Node, run, wait
+from ..harness import VARVE, Node, free_port, run, wait
 from ..harness.postgres import Postgres
 from ..harness.seaweedfs import Master, VolumeServer
 from .client import Client
@@ -222,3 +222,20 @@ def test_a_volume_shows_its_missing_shards_until_they_are_rebuilt(folder):
         master.shell(re.search(r"ec\.rebuild.*?-apply", page.text)[0])
         imported("/volumes?tab=coded", "1 demo whole")
         assert "No volumes" in client.act("forget-volume-server", {"server": "one"}).text
+
+
+@pytest.mark.long
+def test_the_volumes_of_running_servers_are_shown_without_an_import(folder):
+    (folder / "token").write_text(token("ops"))
+    master, port = Master(folder / "master", "-volumeSizeLimitMB=64"), free_port()
+    flags = ["-id=one", f"-eventLog={folder}/events", f"-metricsPort={port}", f"-adminTokenFile={folder}/token"]
+    server = VolumeServer(folder / "server", [VARVE, "volume"], master, "-max=20", *flags)
+    settings = {"volume_servers.urls": [f"http://127.0.0.1:{port}"], "volume_servers.token": token("ops")}
+    with Node(folder / "node", settings).start() as node:
+        client = Client(node)
+        assert "No volumes" in client.get("/volumes").text
+        master.ask("/vol/grow?count=1&collection=demo")
+        wait("the volume", lambda: "1 demo one writable" in client.get("/volumes").text)
+        wait("its page", lambda: client.get("/volumes/1", status=None).rows)
+        server.process.stop()
+        assert f"{port} is left out" in client.get("/volumes").text

@@ -171,7 +171,7 @@ enum ClusterActions {
         themselves.</p>\(Markup.block("files:\n  disks:\n    NAME: {path: /srv/NAME/chunks}"))
         """
     } else if cluster.hasFiles {
-      form.instructions = try await diskCommand("NAME PATH", request)
+      form.instructions = try await diskCommand(["NAME", "PATH"], request)
     }
     form.text = .when(
       form.instructions == nil,
@@ -193,18 +193,20 @@ enum ClusterActions {
     form.title = "Replace the disk \(place)"
     form.text = await request.part { losses(try await departure(of: place, request), at: place) }
     form.instructions = try await diskCommand(
-      "\(ShellCommand.quoted(place)) \(ShellCommand.quoted(disk.path))",
+      [place, disk.path],
       isOnLeader: cluster.replication != nil, request)
   }
 
   /// Only the owner of the data directory may make a node write to a path of its machine.
-  private static func diskCommand(_ arguments: String, isOnLeader: Bool = false, _ request: PageCall)
+  private static func diskCommand(_ arguments: [String], isOnLeader: Bool = false, _ request: PageCall)
     async throws -> Markup
   {
     let data = isOnLeader ? "DIRECTORY" : try await request.call(NodeOperations.overview, Nothing()).data
+    let command = ShellCommand.varve(
+      ["files disk add"] + arguments.map(\.quotedForShell), options: ["--data", data.quotedForShell])
     return """
       <p>Mount the empty disk, and run this command on the machine of \(isOnLeader ? "the leader" : "this node"). The disk then gets \
-      its chunks in the background.</p>\(Markup.block("varve files disk add \(arguments) --data \(ShellCommand.quoted(data))"))
+      its chunks in the background.</p>\(Markup.block(command))
       """
   }
 

@@ -41,7 +41,7 @@ struct ClusterPicture {
   static func meter(_ disk: ClusterAPI.Disk, isOnline: Bool) -> Markup {
     let isNearlyFull = disk.freeBytes < max(disk.minFreeBytes, disk.totalBytes / 10)
     return .meter(
-      Double(disk.totalBytes - disk.freeBytes), of: Double(disk.totalBytes),
+      Double(disk.totalBytes) - Double(disk.freeBytes), of: Double(disk.totalBytes),
       label: "Used space of \(disk.name)",
       tone: !isOnline ? .off : isNearlyFull ? .warning : .info)
   }

@@ -7,7 +7,7 @@ enum JoinGuide {
   static func show(_ request: PageCall) async throws -> View {
     var view = View(
       "Add a node", summary: "A new node joins from its own machine, with a token from a running one.")
-    let data = ShellCommand.quoted(try await request.call(NodeOperations.overview, Nothing()).data)
+    let data = try await request.call(NodeOperations.overview, Nothing()).data.quotedForShell
     guard try await request.call(ReplicationOperations.status, Nothing()).replication != nil else {
       view.body = steps(
         "First, let this node replicate its log",
@@ -26,7 +26,7 @@ enum JoinGuide {
     if let lost = request["replace"].flatMap({ cluster[$0]?.peer }) {
       view = View("Replace \(lost.name)", summary: "A new node takes the place of one that is gone for good.")
       options =
-        "--replace --name \(ShellCommand.quoted(lost.name)) --advertise \(ShellCommand.quoted(lost.address))"
+        "--replace --name \(lost.name.quotedForShell) --advertise \(lost.address.quotedForShell)"
       if lost.witness { options += " --witness" }
       advice = "Change the address if the machine has another."
       view.body +=

@@ -61,7 +61,7 @@ enum ConnectionsPage {
       """
     form.fields = [.hidden("id")]
     if let user = found.user { form.fields.append(.checkbox("all", "Close all connections of \(user)")) }
-    let user = request["all"] == nil ? nil : found.user
+    let user = request.field("all") == nil ? nil : found.user
     form.request = { MonitoringOperations.ConnectionSelection(id: user == nil ? id : nil, user: user) }
     form.fields.append(.hidden("user", value: found.user))
     form.command = user == nil ? "connections close --id={id}" : "connections close --user={user}"

@@ -61,6 +61,7 @@ enum FileActions {
     form.text =
       "<p>\(Markup.code(path.text)) has \(bytes: details.entry.size) and \(handles).</p>\(consequences(details))"
     form.isDestructive = true
+    form.loss = (details.entry.fileId, Int(clamping: details.entry.size))
     form.command = "files delete {path}"
     form.request = { FilesAPI.FileName(file: path.text) }
     form.done = { _ in Done("\(path.text) was deleted.", at: path.parent.link) }
@@ -75,6 +76,7 @@ enum FileActions {
     form.title = "Delete the folder \(path.name)"
     form.text = "<p>\(Markup.code(path.text)) is empty.</p>"
     form.isDestructive = true
+    form.loss = (details.entry.fileId, count)
     if count > 0 {
       form.text = """
         <p>This deletes \(Markup.code(path.text)) with its \(count.counted("entry", "entries")), and everything in its \
@@ -168,8 +170,7 @@ enum FileActions {
   private static func finish<Output: Decodable>(_ job: Job, _ request: PageCall, done: (Output) -> Done)
     async throws -> Done
   {
-    let query = NodeOperations.JobQuery(id: job.id, waitMs: jobPatienceMilliseconds)
-    let job = try await request.call(NodeOperations.showJob, query)
+    let job = try await request.job(job.id, waitMs: jobPatienceMilliseconds)
     // The form would get the same job if it were sent again.
     if let problem = job.problem { return Done(showing: .problem(problem)) }
     guard job.state == .succeeded, let result = job.result else {

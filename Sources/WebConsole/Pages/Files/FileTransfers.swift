@@ -42,7 +42,9 @@ enum FileTransfers {
     // By now the path may belong to another file.
     var content = FilesAPI.FileRange(file: file.fileId)
     (content.offset, content.length) = (UInt64(range.lowerBound), UInt64(range.count))
-    let sent = try await send(ContentOperations.retrieve, content, request, &exchange) { exchange in
+    let sent = try await request.download(
+      ContentOperations.retrieve, content, to: &exchange, convert: ContentLines.decode
+    ) { exchange in
       try await exchange.startDownload(name: file.name, length: range.count, status: status, fields: fields)
     }
     if request.head.method == .get && sent < range.count {
@@ -52,29 +54,11 @@ enum FileTransfers {
 
   private static func archive(_ request: PageCall, _ exchange: inout Exchange) async throws {
     let path = BrowsedPath(try request.required("path"))
-    try await send(ContentOperations.archive, TreeAPI.Path(path.text), request, &exchange) { exchange in
+    try await request.download(
+      ContentOperations.archive, TreeAPI.Path(path.text), to: &exchange, convert: ContentLines.decode
+    ) { exchange in
       try await exchange.startDownload(name: "\(path.name).tar", type: "application/x-tar")
     }
-  }
-
-  /// Starts the response only with its first bytes, so that an error before them becomes a page. Returns their number.
-  @discardableResult
-  private static func send<Content>(
-    _ operation: NodeOperation<Content, Nothing>, _ content: Content, _ request: PageCall,
-    _ exchange: inout Exchange,
-    start: (inout Exchange) async throws -> Void
-  ) async throws -> Int {
-    var count = 0
-    if request.head.method == .get {
-      try await request.lines(operation, content) { lines in
-        if exchange.status == nil { try await start(&exchange) }
-        let bytes = try ContentLines.decode(lines)
-        count += bytes.count
-        try await exchange.write(bytes)
-      }
-    }
-    if exchange.status == nil { try await start(&exchange) }
-    return count
   }
 
   // MARK: Uploads

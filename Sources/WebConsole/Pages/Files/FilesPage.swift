@@ -134,7 +134,7 @@ enum FilesPage {
       let name = record.type?.split(separator: ".").first { $0.first?.isUppercase == true } ?? "Event"
       return .link("\(name)", to: Link("topics", "files", "\(record.partition)", "\(record.offset)"))
     }
-    table.column("Time") { "\(time: Timestamp(nanoseconds: $0.timestamp &* 1_000_000))" }
+    table.column("Time") { .recordTime($0.timestamp) }
     table.column("Offset", style: .number) { "\($0.offset)" }
     let all = Markup.button("All events", to: Link("topics", "files").with("q", search.filter), style: .small)
     return .panel("History", table.markup(found.records), actions: [all])

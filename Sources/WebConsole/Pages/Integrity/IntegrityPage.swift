@@ -83,7 +83,7 @@ enum IntegrityPage {
     }
     for listed in jobs.sorted(by: { $0.startedAt > $1.startedAt }) {
       if rows.contains(where: { $0.job.operation == listed.operation }) { continue }
-      let job = try await request.call(NodeOperations.showJob, NodeOperations.JobQuery(id: listed.id))
+      let job = try await request.job(listed.id)
       rows.append((job, try outcome(of: job)))
     }
     var table = Table<(job: Job, outcome: Markup)>("Latest checks")
@@ -196,7 +196,7 @@ enum IntegrityPage {
     if kind == .files {
       form.text += "<p>It also limits how fast nodes are drained and disks are balanced.</p>"
     }
-    form.fields = [.hidden("kind"), .text("rate", "Bytes a second", value: current, isRequired: true)]
+    form.fields = [.hidden("kind"), .text("rate", "Bytes per second", value: current, isRequired: true)]
     form.command = "scrub set {kind} --rate={rate}"
     form.request = {
       do {

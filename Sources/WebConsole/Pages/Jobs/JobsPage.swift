@@ -110,7 +110,7 @@ enum JobsPage {
   }
 
   private static func rebuilt(_ built: ProjectionAPI.Built) -> Markup {
-    var text: Markup = "The tables were \(built.done), from \(number: built.offsets) events."
+    var text: Markup = "\(built.projection): \(built.done), with \(number: built.offsets) events applied."
     if let old = built.replaced {
       let status = Link("projections", built.projection).with("tab", "status")
       text += " Generation \(old) has been kept, and you can <a href='\(status)'>delete it</a>."

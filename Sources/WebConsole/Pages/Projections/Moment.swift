@@ -25,6 +25,7 @@ struct Moment {
   /// Turns an age, a date, or a time as pages show it into RFC 3339, so that the address always shows the same. Other text is
   /// left for the API to judge.
   static func canonical(_ text: String, now: Timestamp) -> String {
+    // Text that is no duration may still be a time.
     if let age = try? DurationFormat.read(text),
       let time = Timestamp(seconds: now.seconds - age.components.seconds, nanoseconds: 0)
     {

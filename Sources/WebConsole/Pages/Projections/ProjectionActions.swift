@@ -51,13 +51,6 @@ enum ProjectionActions {
       "Delete generation \(try request.required("generation")) of \(try request.required("projection"))"
     form.text =
       "<p>This frees the space of tables that are not in use. The current tables and the events remain.</p>"
-    var running = ListRequest()
-    running.filter = "operation=\(ProjectionOperations.rebuild.route.name),state=running"
-    if try await request.call(NodeOperations.listJobs, running).items.contains(where: {
-      $0.subject == request["projection"]
-    }) {
-      form.refusal = "The projection is being rebuilt. Wait for that job, or stop it."
-    }
     form.fields = [.hidden("projection"), .hidden("generation")]
     form.isDestructive = true
     form.command = "projections drop {projection} {generation}"

@@ -111,12 +111,7 @@ struct ProjectionState {
 
   /// The declared projections come first.
   static func all(_ request: PageCall) async throws -> [ProjectionState] {
-    var (query, parts) = (ListRequest(limit: ListRequest.limitMaximum), [ProjectionAPI.Status]())
-    repeat {
-      let page = try await request.call(ProjectionOperations.list, query)
-      parts += page.items
-      query.cursor = page.next
-    } while query.cursor != nil
+    let parts = try await request.allItems(ProjectionOperations.list, ListRequest())
     let all = Dictionary(grouping: parts, by: \.projection).map(ProjectionState.init).sorted {
       $0.name < $1.name
     }

@@ -185,9 +185,10 @@ struct TableBrowser {
   }
 
   private func command(for query: QueryOperations.Request) -> Markup {
-    let source = query.sql.map { ["--sql", $0] } ?? [query.name ?? ""]
-    let words = ([projection] + source + query.parameters).map(ShellCommand.quoted)
-    return .details("Do the same from a shell", .block("varve query \(words.joined(separator: " "))"))
+    let words: [String] = ["query", projection, query.name].compactMap { $0 } + query.parameters
+    let options = query.sql.map { ["--sql=\($0.quotedForShell)"] } ?? []
+    return .details(
+      "Do the same from a shell", .block(ShellCommand.varve(words.map(\.quotedForShell), options: options)))
   }
 
   private func chosen(from sources: [Source]) throws -> Source? {

@@ -14,9 +14,10 @@ enum RecordPage {
     .raw(.get, "/topics/{topic}/{partition}/{offset}/value") { request, exchange in
       let address = try address(request)
       try await request.download(
-        SearchOperations.value, address, as: "\(address.topic)-\(address.partition)-\(address.offset).bin",
-        to: &exchange,
-        convert: ContentLines.decode)
+        SearchOperations.value, address, to: &exchange, convert: ContentLines.decode
+      ) { exchange in
+        try await exchange.startDownload(name: "\(address.topic)-\(address.partition)-\(address.offset).bin")
+      }
     },
   ]
 
@@ -168,25 +169,5 @@ extension SearchAPI.Details {
   /// Nil for a value that is not JSON, or that is too large to be sent whole.
   var json: JSONValue? {
     isTextComplete ? text.flatMap { try? JSONValue(parsing: $0, duplicateKeys: .keepEvery) } : nil
-  }
-}
-
-extension PageCall {
-  /// Sends the lines of an operation as a file. The response begins with the first of them, so that a refusal gets its status.
-  func download<Request>(
-    _ operation: NodeOperation<Request, Nothing>, _ request: Request, as name: String, heading: String = "",
-    to exchange: inout Exchange, convert: (ByteBuffer) throws -> ByteBuffer
-  ) async throws {
-    var hasStarted = false
-    func write(_ lines: ByteBuffer) async throws {
-      if !hasStarted {
-        hasStarted = true
-        try await exchange.startDownload(name: name, type: "application/octet-stream", length: nil)
-        try await exchange.write(ByteBuffer(heading))
-      }
-      try await exchange.write(convert(lines))
-    }
-    try await lines(operation, request, output: write)
-    if !hasStarted { try await write(ByteBuffer()) }
   }
 }

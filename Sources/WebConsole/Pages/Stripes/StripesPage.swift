@@ -57,7 +57,7 @@ enum StripesPage {
       view.body += .notice(
         .warning,
         """
-        Missing chunks are rebuilt by themselves, except those of a disk that is offline and may return. If it will not, \
+        Missing chunks are rebuilt automatically, except those of a disk that is offline and may return. If it will not, \
         <a href='\(Link("cluster"))'>replace or retire it</a>.
         """)
     }

@@ -51,7 +51,7 @@ struct RecordList {
     table.column("Value", style: .code) { $0.value.map(Markup.text) ?? .tag("tombstone") }
   }
 
-  /// The word of a type such as `varve.cluster.NodeJoined.v1` that tells it from the others in its topic.
+  /// The word of a type such as `varve.cluster.NodeJoined.v1` that distinguishes it from the others in its topic.
   private static func shortened(_ type: String) -> String {
     let parts = type.split(separator: ".")
     return parts.count > 2 && parts.last == "v1" ? String(parts[parts.count - 2]) : type
@@ -240,10 +240,12 @@ struct RecordList {
     var selection = try JSONValue(encoding: search).decoded(as: LogAPI.Selection.self)
     selection.limit = nil
     let isCSV = request["format"] == "csv"
-    try await request.download(
-      RecordOperations.read, selection, as: search.topic + (isCSV ? ".csv" : ".jsonl"),
-      heading: isCSV ? RecordCSV.heading : "", to: &exchange
-    ) { isCSV ? try RecordCSV.rows(of: $0) : $0 }
+    try await request.download(RecordOperations.read, selection, to: &exchange) { lines in
+      isCSV ? try RecordCSV.rows(of: lines) : lines
+    } start: { exchange in
+      try await exchange.startDownload(name: search.topic + (isCSV ? ".csv" : ".jsonl"))
+      if isCSV { try await exchange.write(ByteBuffer(RecordCSV.heading)) }
+    }
   }
 }
 

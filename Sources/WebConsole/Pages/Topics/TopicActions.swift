@@ -101,6 +101,7 @@ enum TopicActions {
         consumers.total > 0, "<p>These consumers lose their positions in it: \(names)\(others).</p>")
     }
     (form.fields, form.confirmation) = ([.hidden("topic")], topic.topic)
+    form.loss = (topic.id ?? topic.topic, topic.records)
     form.command = "log topic delete {topic}"
     form.done = { _ in Done("The topic \(topic.topic) has been deleted.", at: Link("topics")) }
   }

@@ -97,13 +97,14 @@ enum TopicsPage {
         "<p><strong>Partition \(partition.partition):</strong> \(prose: partition.problem ?? "")</p>"
       if partition.state == "damaged" {
         text += "<p>To repair it, stop the node and run this command. It asks before any record is lost.</p>"
-        text += .block("varve log repair \(topic.topic) --partition \(partition.partition)")
+        text += .block(
+          ShellCommand.varve(["log repair", topic.topic], options: ["--partition \(partition.partition)"]))
       }
       body += .notice(.bad, text)
     }
     body += .tiles([
       .tile("Records", "\(number: topic.records)"), .tile("Size", "\(bytes: topic.bytes)"),
-      .tile("Records a second", "\(rate: topic.recordsPerSecond)", note: "over the last minute"),
+      .tile("Records per second", "\(rate: topic.recordsPerSecond)", note: "over the last minute"),
     ])
     var table = Table<UsageOperations.PartitionUsage>("Partitions")
     table.column("Partition", order: "partition") {

@@ -202,9 +202,10 @@ enum Tour {
         "This is not the sample's declaration. Drop the projection and delete the topic on their own pages."
     }
     form.submit = "Remove"
+    form.loss = (SampleData.topic, Int(position.next.value))
     form.isDestructive = true
     form.command =
-      "projections drop \(SampleData.projection) --tables && varve log topic delete \(SampleData.topic) --yes"
+      "projections drop \(SampleData.projection) --tables && log topic delete \(SampleData.topic) --yes"
     form.request = { DeclaredAPI.Drop(projection: SampleData.projection, tables: true, topics: false) }
     form.perform = { drop in
       try await request.call(DeclaredOperations.drop, drop)

@@ -11,20 +11,19 @@ enum VolumesPage {
   private static func list(_ request: PageCall) async throws -> View {
     var view = View(
       "Volumes",
-      summary: "The volumes of SeaweedFS and their servers, as of the last import of the servers' events.")
+      summary: "The volumes of SeaweedFS, as their servers have last reported them.")
     view.body = request.tabs([("plain", "Volumes"), ("coded", "Erasure-coded")])
     do {
-      view.body +=
+      let table =
         request["tab"] == "coded" ? try await codedVolumes(request) : try await plainVolumes(request)
+      view.body += request.warnings + table
+      view.refreshSeconds = 10
     } catch let problem as Problem where problem.code == "refused" {
-      let commands = Markup.block(
-        "varve log export volumes --data DIRECTORY | varve log import --create\nvarve replay --projection volumes"
-      )
       view.body = .empty(
         "No volume map",
         """
-        <div class='prose'><p>A volume server records its volumes as events if it runs with <code>-eventLog=DIRECTORY</code>. \
-        To see them here, stop this node and import those of each server.</p>\(commands)</div>
+        Start each volume server with <code>-eventLog</code>, <code>-metricsPort</code> and <code>-adminTokenFile</code>. \
+        Then set <code>volume_servers.urls</code> and <code>volume_servers.token</code>, and restart this node.
         """)
     }
     return view
@@ -100,10 +99,12 @@ enum VolumesPage {
     let copies = try await request.allItems(VolumeOperations.listVolumes, selection)
     let encodings = try await request.allItems(VolumeOperations.listCoded, selection)
     if copies.isEmpty && encodings.isEmpty {
-      throw CommandFailure.notFound("the map has no volume \(number)", hint: "it may have been deleted")
+      throw CommandFailure.notFound(
+        "the map has no volume \(number)", hint: "it may have been deleted, or its servers do not respond")
     }
     var view = View(
       "Volume \(number)", summary: "Its copies and shards, as their servers have last reported them.")
+    (view.body, view.refreshSeconds) = (request.warnings, 5)
     var commands: [(String, Markup)] = []
     if !copies.isEmpty {
       var table = copiesTable()

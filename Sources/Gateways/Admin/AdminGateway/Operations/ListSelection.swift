@@ -1,5 +1,6 @@
 import CommandLine
 import Core
+import Glibc
 import JSON
 
 /// The `filter` and the `order` of a list. Both name members of its items, and only compare them: nothing is executed.
@@ -61,39 +62,34 @@ struct ListSelection {
   var isOrdered: Bool { order != nil }
   var isFiltered: Bool { !conditions.isEmpty }
 
-  /// Returns the place of an item; nil if the filter leaves it out.
-  ///
-  /// - Parameter known: returns the members for which the item need not be made and encoded.
-  func place<Item: Encodable>(
-    of item: @autoclosure () throws -> Item, key: String, known: (String) -> JSONValue? = { _ in nil }
-  ) throws -> Place? {
-    var encoded: JSONValue?
-    func member(_ name: String) throws -> JSONValue {
-      if let value = known(name) { return value }
-      let members = try encoded ?? JSONValue(encoding: item())
-      encoded = members
-      return Self.member(name, of: members)
-    }
-    for condition in conditions {
+  /// True if the item with these members passes the filter.
+  func admits(_ member: (String) throws -> JSONValue) rethrows -> Bool {
+    var left = conditions.count
+    while left > 0 {
+      left -= 1
+      let condition = conditions[left]
       guard Self.holds(try member(condition.member), condition.comparison, condition.operand) else {
-        return nil
+        return false
       }
     }
-    guard let order else { return Place(value: .null, key: key) }
+    return true
+  }
+
+  /// The `value` of an item's place.
+  func orderedValue(_ member: (String) throws -> JSONValue) rethrows -> JSONValue {
+    guard let order else { return .null }
     let value = try member(order.member)
     switch value {
-    case .null, .number: return Place(value: value, key: key)
-    case .string(let text) where text.utf8.count <= Self.orderedCharactersMaximum:
-      return Place(value: value, key: key)
-    default:
-      return Place(
-        value: .string(String(Self.text(of: value).prefix(Self.orderedCharactersMaximum))), key: key)
+    case .null, .number: return value
+    case .string(let text) where text.utf8.count <= Self.orderedCharactersMaximum: return value
+    default: return .string(String(Self.text(of: value).prefix(Self.orderedCharactersMaximum)))
     }
   }
 
   func precedes(_ left: Place, _ right: Place) -> Bool {
+    guard let order else { return left.key < right.key }
     let sign = Self.compare(left.value, right.value)
-    return sign == 0 ? left.key < right.key : (sign > 0) == order?.isDescending
+    return sign == 0 ? left.key < right.key : (sign > 0) == order.isDescending
   }
 
   // MARK: Cursors
@@ -113,13 +109,14 @@ struct ListSelection {
   // MARK: Values
 
   /// A name with dots, such as `settings.partitions`, leads into objects. A member that they lack is null.
-  private static func member(_ name: String, of item: JSONValue) -> JSONValue {
+  static func member(_ name: String, of item: JSONValue) -> JSONValue {
     item[name] ?? name.split(separator: ".").reduce(item) { $0[String($1)] ?? .null }
   }
 
   private static func text(of value: JSONValue) -> String { value.string ?? value.text() }
 
   private static func holds(_ value: JSONValue, _ comparison: Comparison, _ operand: String) -> Bool {
+    if case .containing = comparison, case .string(let text) = value { return contains(operand, in: text) }
     let number = value.number == nil ? nil : JSONNumber(operand)
     let sign =
       number.map { compare(value, .number($0)) } ?? compare(.string(text(of: value)), .string(operand))
@@ -131,8 +128,14 @@ struct ListSelection {
     case .atMost: sign <= 0
     case .greater: sign > 0
     case .atLeast: sign >= 0
-    case .containing: text(of: value).contains(operand)
+    case .containing: contains(operand, in: text(of: value))
     }
+  }
+
+  /// C's search is many times as fast as that of `String`, but ends at a NUL.
+  private static func contains(_ part: String, in text: String) -> Bool {
+    guard strlen(text) == text.utf8.count, strlen(part) == part.utf8.count else { return text.contains(part) }
+    return strstr(text, part) != nil
   }
 
   /// Returns -1, 0 or 1. Null comes before numbers, and these before texts.

@@ -1,4 +1,4 @@
-import CommandLine
+public import CommandLine
 import Core
 public import JSON
 
@@ -37,9 +37,15 @@ extension PageRequest {
   public func lastKey() throws -> String? {
     guard let cursor else { return nil }
     guard let key = (try? Base64.url.decode(cursor)).flatMap({ String(validating: $0) }) else {
-      throw CommandFailure(.usage, "cursor is not the member next of an earlier page")
+      throw CommandFailure.invalidCursor
     }
     return key
+  }
+}
+
+extension CommandFailure {
+  public static var invalidCursor: CommandFailure {
+    CommandFailure(.usage, "cursor is not the member next of an earlier page")
   }
 }
 
@@ -63,15 +69,16 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
   /// Cuts a page from a whole list, sorted by the request's order and then by a unique key. The cursor is the place of an item, so
   /// items that come and go between two requests do not shift the others.
   public init(_ all: [Item], _ request: some PageRequest, sortedBy key: (Item) -> String) throws {
-    try self.init(of: all, request, sortedBy: key, member: { _, _ in nil }, item: { $0 })
+    try self.init(
+      count: all.count, request, sortedBy: { key(all[$0]) }, member: { _, _ in nil }, item: { all[$0] })
   }
 
-  /// The same for a long list, of which only the page's items are made.
+  /// The same for a long list, of which only the page's items are made. The functions take an index.
   ///
   /// - Parameter member: returns a member of an item without making it, for the filter and the order; nil if it cannot.
-  public init<Source>(
-    of all: [Source], _ request: some PageRequest, sortedBy key: (Source) -> String,
-    member: (Source, String) -> JSONValue?, item: (Source) throws -> Item
+  public init(
+    count: Int, _ request: some PageRequest, sortedBy key: (Int) -> String,
+    member: (Int, String) -> JSONValue?, item: (Int) throws -> Item
   ) throws {
     let selection = try ListSelection(request, members: Self.itemMembers)
     let (limit, last) = (try request.checkedLimit(), try request.lastKey().map(selection.place(ofCursor:)))
@@ -82,14 +89,25 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
       first = Array(first.sorted { selection.precedes($0.place, $1.place) }.prefix(limit + 1))
       if first.count > limit { bound = first[limit].place }
     }
-    for step in all.indices {
+    var (index, left) = (0, count)
+    var encoded: JSONValue?
+    func value(_ name: String) throws -> JSONValue {
+      if let value = member(index, name) { return value }
+      let members = try encoded ?? JSONValue(encoding: item(index))
+      encoded = members
+      return ListSelection.member(name, of: members)
+    }
+    let (isFiltered, isOrdered) = (selection.isFiltered, selection.isOrdered)
+    // This module is not optimized, so the loop avoids iterators and other generic code.
+    while left > 0 {
+      left -= 1
       // Steps of a large prime scatter the items, so that most are dropped after one comparison even if they come in reverse.
-      let index = step * 2_654_435_761 % all.count
-      let source = all[index]
-      guard
-        let place = try selection.place(of: try item(source), key: key(source), known: { member(source, $0) })
-      else { continue }
+      index = left * 2_654_435_761 % count
+      encoded = nil
+      if isFiltered, try !selection.admits(value) { continue }
       total += 1
+      let place = ListSelection.Place(
+        value: isOrdered ? try selection.orderedValue(value) : .null, key: key(index))
       if let bound, selection.precedes(bound, place) { continue }
       if let last, !selection.precedes(last, place) { continue }
       first.append((place, index))
@@ -97,7 +115,7 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
     }
     trim()
     self.init(
-      items: try first.prefix(limit).map { try item(all[$0.index]) },
+      items: try first.prefix(limit).map { try item($0.index) },
       lastKey: first.count > limit ? selection.cursor(after: first[limit - 1].place) : nil, total: total)
   }
 
@@ -112,8 +130,13 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
     if selection.isOrdered {
       throw CommandFailure(.usage, "this list takes no order, because it may be too long to be sorted")
     }
+    let items = try part.filter { item in
+      guard selection.isFiltered else { return true }
+      let members = try JSONValue(encoding: item)
+      return selection.admits { ListSelection.member($0, of: members) }
+    }
     self.init(
-      items: try part.filter { try selection.place(of: $0, key: "") != nil }, lastKey: lastKey, total: total,
+      items: items, lastKey: lastKey, total: total,
       totalIsExact: !selection.isFiltered)
   }
 
