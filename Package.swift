@@ -289,7 +289,7 @@ let services: [Target] = [
 
 let gateways: [Target] = [
   library(
-    "AdminGateway", in: "Gateways/Admin", .off,
+    "AdminGateway", in: "Gateways/Admin", .size,
     [
       "CommandLine", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Log", "Observability",
       "Runtime", "TLS",
