@@ -377,7 +377,9 @@ def test_the_coordinator_ends_a_transaction_that_a_repair_cannot_judge(node, is_
         assert not client.produce(b"plain", "jobs") and not client.produce(b"last", "jobs")
     node.kill()
     path = segment(node, "jobs")
-    flip(path, len(next(batches(path.read_bytes()))[1]) + RECORD)
+    # One bit of a marker would be corrected.
+    for position in (RECORD, RECORD + 1):
+        flip(path, len(next(batches(path.read_bytes()))[1]) + position)
     assert "nothing confirms how" in node.run("log", "repair", "jobs", "--yes").stdout
     node.start()
     with node.client() as client:

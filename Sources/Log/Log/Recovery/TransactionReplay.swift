@@ -4,7 +4,8 @@ import Disk
 /// Reads the aborted transactions of a partition from its segments.
 ///
 /// The end marker of a transaction may have been among lost offsets, so that the transaction seems to go on with the
-/// producer's next one. The stored aborted transactions and the latest producer snapshot then tell how it ended.
+/// producer's next one. The marker's damaged bytes, or the stored aborted transactions and the latest producer snapshot, then
+/// tell how it ended.
 struct TransactionReplay {
   /// An end marker that belongs into a gap.
   struct Marker: Equatable {
@@ -40,6 +41,8 @@ struct TransactionReplay {
   private let newGaps: KnownGaps
   private var open: [Int64: OpenTransaction] = [:]
   private var found: [AbortedTransaction] = []
+  /// The latest damaged marker of each producer that could be corrected.
+  private var corrected: [Int64: RecordBatch] = [:]
 
   private(set) var markers: [Marker] = []
   /// A sentence for each transaction whose outcome the new gaps make uncertain.
@@ -87,6 +90,11 @@ struct TransactionReplay {
             partition: directory.partition, segment: segment.path, position: range.lowerBound,
             expected: "a batch with offset \(expected), which may end a transaction", found: error.description
           )
+        }
+        if case .bad(let range, _, _) = step, !open.isEmpty,
+          let marker = try Self.correctedMarker(in: file, at: range.lowerBound)
+        {
+          corrected[marker.header.producerID] = marker
         }
         guard case .batch(let batch, _) = step, batch.header.nextOffset <= end,
           newGaps.parts(from: batch.header.baseOffset, to: batch.header.nextOffset).isEmpty
@@ -146,12 +154,41 @@ struct TransactionReplay {
 
   // MARK: Gaps
 
+  /// All end markers have this size.
+  private static let markerBytes = 78
+
+  /// The end marker at a position, if one bit is all that is wrong with it. In so few bytes the checksum identifies that bit.
+  private static func correctedMarker(in file: File, at position: Int) throws(FileError) -> RecordBatch? {
+    var stored = ByteBuffer()
+    try file.read(into: &stored, count: markerBytes, at: position)
+    guard stored.count == markerBytes else { return nil }
+    // The checksum does not cover the base offset.
+    for bit in Int64.bitWidth..<8 * markerBytes {
+      var candidate = [UInt8](stored)
+      candidate[bit / 8] ^= 1 << (bit % 8)
+      let bytes = ByteBuffer(candidate)
+      if let header = BatchDetector.header(bytes), header.attributes.isControl,
+        header.totalBytes == markerBytes,
+        bytes.withReadableBytes({ RecordBatch.checksumIsRight(header, $0) })
+      {
+        return RecordBatch(trusted: header, bytes: bytes)
+      }
+    }
+    return nil
+  }
+
   /// Ends a transaction whose marker was in one of its gaps.
   ///
   /// - Parameter next: the producer's next batch, if it has one.
   private mutating func resolve(_ transaction: OpenTransaction, before next: RecordBatch?) {
     guard let gapsEnd = transaction.gaps.last?.upperBound else { return }
     let (producer, last) = (transaction.last.producerID, transaction.last.lastOffset)
+    if let marker = corrected[producer],
+      transaction.gaps.contains(where: { $0.contains(marker.header.baseOffset) }),
+      end(transaction, Self.isAbort(marker) ? .abort : .commit, at: marker.header.baseOffset)
+    {
+      return
+    }
     let isInSnapshot = snapshotOffset > last
     let wasStillOpen = isInSnapshot && openAtSnapshot[producer] ?? .max <= last
     if wasStillOpen && snapshotOffset >= gapsEnd { return }

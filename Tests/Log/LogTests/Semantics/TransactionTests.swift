@@ -272,6 +272,15 @@ import Testing
     #expect(try await visible(fixture) == expected)
   }
 
+  @Test(arguments: [("tAtC", [2]), ("tCtA", [0]), ("tC", [0])], [11, 16, 18, 22, 50, 69, 77])
+  func markerWithOneFlippedBitKeepsItsOutcomeAfterACrash(_ row: (String, [Int]), byte: Int) async throws {
+    let fixture = try await written(row.0, isClosed: false)
+    let marker = try fixture.batches(of: 0)[1]
+    try fixture.files.flipBit(in: fixture.directory / segmentName(0), at: marker.position + byte)
+    #expect(try fixture.repair(salvage: true).doubts.isEmpty)
+    #expect(try await visible(fixture) == row.1)
+  }
+
   @Test(arguments: ["t..", "tC."], [ControlRecord.Kind.commit, .abort])
   func repairLeavesAnUnknownOutcomeToTheCoordinator(_ history: String, _ kind: ControlRecord.Kind)
     async throws
