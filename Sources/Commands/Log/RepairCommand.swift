@@ -173,7 +173,8 @@ struct RepairCommand: DataCommand {
     if !isJSON && (!plan.lost.isEmpty || restorations.contains(where: \.isHeld)) {
       try console.print(
         "settings may be outdated, so retention and compaction are suspended for each topic with a file "
-          + "\(log.path)/TOPIC.hold: see `varve log topic list`, then correct them or remove the file")
+          + "\(log.path)/TOPIC.hold: commit lost positions of consumers again, see `varve log topic list`, "
+          + "then correct the settings or remove the file")
     }
     try log.checkRestoredDirectories()
   }

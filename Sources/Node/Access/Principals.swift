@@ -20,7 +20,8 @@ package final class Principals: Sendable {
   private typealias Loaded = (principals: [StoredPrincipal], end: LogOffset, changes: EventFeed<AccessEvent>?)
 
   static let keyFileName = "access.key"
-  private static let keyAdvice = "restore that file and restart the node, or revoke them and add them again"
+  private static let keyAdvice =
+    "restore that file and restart the node, or move it away, restart, revoke them and add them again"
   private static let retryInterval = Duration.seconds(1)
   /// The interval at which a node of a cluster looks for the topic, which another node may create.
   private static let topicInterval = Duration.milliseconds(100)

@@ -125,10 +125,21 @@ package struct LogFeature: NodeFeature {
   ) async throws {
     try change.requireWritableAudit(ifAppliedTo: name)
     @Sendable func update(_ settings: inout TopicSettings) {
-      let partitions = settings.partitions
+      let stored = settings
       change.apply(to: &settings)
       // A client may have added some.
-      settings.partitions = max(settings.partitions, partitions)
+      settings.partitions = max(settings.partitions, stored.partitions)
+      do { try settings.validate(topic: name.text) } catch {
+        // These limit each other, and a client may have changed one that the configuration does not name.
+        settings.recordBytesMaximum = stored.recordBytesMaximum
+        settings.batchBytesMaximum = stored.batchBytesMaximum
+        settings.queueBytesMaximum = stored.queueBytesMaximum
+        settings.compactionLag = stored.compactionLag
+        settings.compactionLagMaximum = stored.compactionLagMaximum
+        logger.warning(
+          "topic keeps its size limits and compaction lags, because the configured settings do not fit",
+          ["topic": .string(name.text), "cause": .error(error), "hint": "varve log topic alter"])
+      }
     }
     if let existing = log.topics.first(where: { $0.name == name })?.settings {
       if cluster == nil {

@@ -178,9 +178,13 @@ struct SyncFeature: NodeFeature {
 
   private func openTrialAccounts(_ scope: FeatureScope) async throws -> TrialAccountsHandler? {
     guard configuration.hasTrialAccounts else { return nil }
+    let path = scope.data / Self.trialAccountsFileName
     do {
       return try await TrialAccountsHandler.open(
-        scope.data / Self.trialAccountsFileName, files: scope.context.fileSystem, configuration.trialAccounts)
+        path, files: scope.context.fileSystem, configuration.trialAccounts)
+    } catch let error as CryptoError {
+      throw keyFailure(
+        CommandFailure(.data, "\(path) is damaged, so restore it from a backup: \(error)"), scope)
     } catch {
       throw keyFailure(error, scope)
     }

@@ -70,3 +70,12 @@ def test_one_request_changes_a_limited_number_of_partitions(folder):
             result = node.run("log", "topic", command, name, "--partitions=503", f"--node=127.0.0.1:{grpc}", code=None)
             assert "one request adds at most 500 partitions" in result.stderr
         assert sorted(path.name for path in node.data.glob("log/[nw]*")) == ["narrow-0", "narrow-1"]
+
+
+def test_a_limit_that_contradicts_a_configured_one_does_not_stop_the_start(folder):
+    with Node(folder, {"topics": {"jobs": {"batch_bytes_maximum": "2MiB"}}}).start() as node:
+        node.run("log", "topic", "alter", "jobs", "--batch-bytes-maximum=4MiB", "--record-bytes-maximum=4MiB")
+        node.stop()
+        node.settings["topics"]["jobs"]["partitions"] = 2
+        assert "keeps its size limits" in node.start().process.output()
+        node.run("log", "append", "jobs", "--partition=1", input="x" * (3 << 20))

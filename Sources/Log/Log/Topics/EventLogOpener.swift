@@ -81,8 +81,8 @@ struct EventLogOpener {
         [
           "topic": .string(topic.text),
           "hint": .string(
-            "correct the topic's retention or cleanup; if they are right, remove \(directories.hold(of: topic)) "
-              + "and restart"),
+            "commit the positions that `varve log consumers list` lacks, since only those keep unread records; then correct "
+              + "the topic's retention or cleanup, or remove \(directories.hold(of: topic)) and restart"),
         ])
     }
     for entry in survey.withoutCopy {
