@@ -79,9 +79,23 @@ extension DeclaredProjection: PublishedTables {
   )
     async throws -> (schema: PublishedSchema, positions: [ConsistencyToken])
   {
+    do {
+      return try await buildMoment(end, into: file, progress)
+    } catch let error as DeclaredProjectionError where error.isLoss {
+      // Its hint would make an operator replace intact tables by incomplete ones.
+      throw EngineError.momentGone(reason: error.message)
+    } catch let error as LogError {
+      throw EngineError.log(error).inMoment
+    }
+  }
+
+  private func buildMoment(
+    _ end: ReplayEnd, into file: String, _ progress: @escaping @Sendable (ReplayProgress) -> Void
+  ) async throws -> (schema: PublishedSchema, positions: [ConsistencyToken]) {
     let revision = try tablesInUse().state.revision
     var goal = try revision.ends(in: context.log)
     let applied = try tablesInUse().state.positions
+    var snapshotTime = Int64.max
     for partition in goal.keys {
       let offset: LogOffset =
         switch end {
@@ -90,10 +104,16 @@ extension DeclaredProjection: PublishedTables {
         case .positions(let positions): positions[partition] ?? .zero
         case .time(let time): try await context.log.events.offset(notBefore: time, in: partition)
         }
+      // The deleted events may be later than that time, and a newer snapshot would contain them.
+      if case .time(let time) = end, offset.value > revision.start[partition, default: 0],
+        try offset <= context.log.partition(partition).extent().first
+      {
+        snapshotTime = time
+      }
       // The order of later events may not be decided yet.
       goal[partition] = min(offset.value, applied[partition, default: 0])
     }
-    let isCopy = try await snapshots?.copy(of: revision, upTo: goal, to: file) ?? false
+    let isCopy = try await snapshots?.copy(of: revision, upTo: goal, takenBy: snapshotTime, to: file) ?? false
     let loop = try context.startLoop("past-\(name)")
     var opened: Store?
     return try await withCleanup {

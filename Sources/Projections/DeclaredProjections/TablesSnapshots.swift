@@ -111,10 +111,14 @@ final class TablesSnapshots: Sendable {
   }
 
   /// Copies the newest snapshot that has no event beyond some positions; false if there is none.
-  func copy(of revision: Revision, upTo goal: Positions, to file: String) async throws -> Bool {
+  func copy(of revision: Revision, upTo goal: Positions, takenBy time: Int64, to file: String) async throws
+    -> Bool
+  {
     await access.lock()
     defer { access.unlock() }
-    guard let found = try await find(where: { $0.revision == revision && goal.reaches($0.positions) }) else {
+    guard let found = try await find(where: { $0.revision == revision && goal.reaches($0.positions) }),
+      found.snapshot.time <= time
+    else {
       return false
     }
     try await copy(found.snapshot, to: FilePath(file))

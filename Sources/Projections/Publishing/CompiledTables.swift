@@ -156,7 +156,9 @@ private final class CompiledTables: PublishedTables {
     return try await withCleanup {
       let store = try await Store.openSQLite(file, on: loop)
       return try await withCleanup {
-        try await replay(projection, into: store)
+        do { return try await replay(projection, into: store) } catch let error as EngineError {
+          throw error.inMoment
+        }
       } cleanup: {
         try await store.close()
       }

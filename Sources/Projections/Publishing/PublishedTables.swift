@@ -25,7 +25,8 @@ public protocol PublishedTables: Sendable {
       @escaping @Sendable (TableReader, PublishedSchema, TablesVersion) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output
 
-  /// Builds the tables of a past moment, with their views, in a new SQLite file.
+  /// Builds the tables of a past moment, with their views, in a new SQLite file. Throws `EngineError.momentGone` if the log lacks
+  /// its events.
   func build(asOf end: ReplayEnd, into file: String, progress: @escaping @Sendable (ReplayProgress) -> Void)
     async throws
     -> (schema: PublishedSchema, positions: [ConsistencyToken])

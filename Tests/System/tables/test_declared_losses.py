@@ -27,6 +27,12 @@ def test_tables_that_cannot_be_rebuilt_are_replaced_only_with_consent(node):
     assert "--accept-loss" in ledger.apply("from mistyped", code=65)
     error = node.run("replay", "--verify", "--projection", "kept", code=65).stderr
     assert "cannot be verified" in error and "--accept-loss" not in error
+    for command in [
+        "query kept accounts _as_of=expiring-0@1 _wait=30s",
+        "replay --projection kept --as-of 1 --output past.sqlite",
+    ]:
+        error = node.run(*command.split(), code=65).stderr
+        assert "no longer has the events of that moment" in error and "--accept-loss" not in error
     node.run("projections", "drop", "kept")
     assert "--accept-loss" in ledger.apply("from expiring", code=65)
     ledger.apply("from expiring", options=["--accept-loss"])

@@ -219,6 +219,9 @@ def test_rights(node, stock):
     requests = [
         ("/stock/queries/on_shelf", {"shelf": "a"}, None, "admin reader b"),
         ("/stock/queries/mine", {"_as_of": stock.position, "_wait": "30s"}, None, "admin reader"),
+        ("/stock/tables/items", {"_as_of": "2001-01-01T00:00Z", "_wait": "30s"}, None, "admin reader"),
+        ("/stock/tables/items", {"_since": stock.position, "_wait": "30s"}, None, "admin reader"),
+        ("/stock/sql", {"_as_of": stock.position, "_wait": "30s"}, {"sql": "select id from items"}, "admin"),
         ("/stock/tables/items/i1", {}, None, "admin reader items"),
         ("/stock/tables/amounts", {}, None, "admin reader"),
         ("/stock/changes", {"table": "items"}, None, "admin reader items"),
@@ -252,6 +255,7 @@ def test_granting_and_revoking(node, stock):
     assert "stock.items=tables" in node.run("access", "list").stdout
     assert "i29" in remotely(secret, "query", "stock", "items")
     remotely(secret, "query", "stock", "pairs", code=77)
+    remotely(secret, "query", "stock", "items", "_as_of=stock-0@1", code=77)
     remotely(secret, "log", "tail", "stock", code=77)
 
     follower = Follower(stock, {"_token": secret}, user=None)

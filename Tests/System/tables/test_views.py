@@ -144,6 +144,7 @@ def change_names(client, directories, choices, count):
 
 def test_files_are_followed_through_renames_kills_and_a_rebuild(folder, store, seed, long):
     settings = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.identities": "identities"}
+    settings["access.anonymous_topics"] = ["*", "files"]
     node = FilesNode.with_disks(folder, 3, settings | store | publishing("files.files"))
     node.add_user("root", "ab" * 32, "role=admin")
     node.start()

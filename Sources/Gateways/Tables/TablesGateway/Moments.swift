@@ -54,7 +54,9 @@ final class Moments: Sendable {
 
   /// Returns the tables of a moment, or throws the progress if they are not built within `wait`.
   func tables(
-    of projection: any PublishedTables, _ current: TablesVersion, asOf end: ReplayEnd, wait: Duration
+    of projection: any PublishedTables, _ current: TablesVersion, asOf end: ReplayEnd,
+    for client: TablesClient,
+    wait: Duration
   )
     async throws -> Tables
   {
@@ -72,7 +74,12 @@ final class Moments: Sendable {
     let deadline = loop.time.monotonic.advanced(by: wait)
     while true {
       let entry = try use(key, of: projection)
-      if let outcome = entry.outcome { return try outcome.get() }
+      if let outcome = entry.outcome {
+        let tables = try outcome.get()
+        // A declaration with other topics may have come into use while the request waited.
+        try client.requireMoments(from: tables.version.positions.map(\.partition.topic))
+        return tables
+      }
       guard loop.time.monotonic < deadline else {
         let progress = entry.progress.map { ": \($0.done) of \($0.done + $0.left) events" } ?? ""
         throw TablesError(

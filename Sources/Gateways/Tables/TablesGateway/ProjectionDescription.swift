@@ -132,6 +132,7 @@ extension Operation {
         OperationContent(RowFormat.ndjson.mediaType), OperationContent(RowFormat.csv.mediaType)
       )
       .responds(202, "The tables of `_as_of` are being built.", .json(.failure))
+      .responds(410, "The log no longer has the events of `_as_of`.", .json(.failure))
   }
 }
 

@@ -160,7 +160,7 @@ public final class QueryService: Sendable {
       let current = try await tables.version(atLeast: request.after, timeout: request.wait)
       var moment: Moments.Tables?
       if let end = request.moment {
-        moment = try await moments.tables(of: tables, current, asOf: end, wait: request.wait)
+        moment = try await moments.tables(of: tables, current, asOf: end, for: client, wait: request.wait)
       }
       let place = request.isLookup ? nil : MemoryBudget.Reservation(requests, user: client.account)
       if place?.tryResize(to: 1) == false { throw TablesError.busy("too many queries are running") }
@@ -196,10 +196,10 @@ public final class QueryService: Sendable {
   ) async throws -> Rows {
     try VisibleProjection(tables, to: client).requireRight(to: request)
     let current = try await tables.version(atLeast: request.after, timeout: request.wait)
-    let earlier = try await moments.tables(of: tables, current, asOf: since, wait: request.wait)
+    let earlier = try await moments.tables(of: tables, current, asOf: since, for: client, wait: request.wait)
     var later: Moments.Tables?
     if let end = request.moment {
-      later = try await moments.tables(of: tables, current, asOf: end, wait: request.wait)
+      later = try await moments.tables(of: tables, current, asOf: end, for: client, wait: request.wait)
     }
     let place = MemoryBudget.Reservation(requests, user: client.account)
     guard place.tryResize(to: 1) else { throw TablesError.busy("too many queries are running") }

@@ -27,6 +27,7 @@ public struct TablesError: Error, Sendable {
     case let error as FieldError: self = .invalid(error.message, hint: error.hint)
     case QueryError.database(let error): self.init(error)
     case QueryError.tooEarly: self.init(503, "too_early", "\(error)")
+    case EngineError.momentGone: self.init(410, "moment_gone", "\(error)")
     case DatabaseError.rejected: self.init(422, "overflow", "a number in the query is out of range")
     case DatabaseError.exceeded(.time(let limit)): self = .tooSlow(limit, scanning: [])
     case DatabaseError.exceeded:

@@ -17,10 +17,26 @@ public struct TablesClient: Sendable {
   var account: String? { rights?.account }
 
   func denial(of right: ProjectionRight, on subject: String) -> TablesError {
+    denial(
+      lacking: "\(right.rawValue) on \(subject)",
+      hint: "`varve access add NAME --projection \(subject)=\(right.rawValue)` prints a token that has it")
+  }
+
+  /// A moment is computed from the events that the client chooses, so it can have rows that the tables never had: a post without the
+  /// ban that preceded it in another partition, for example. Only a client that may read the events learns nothing from that.
+  func requireMoments(from topics: [TopicName]) throws(TablesError) {
+    guard let topic = topics.first(where: { rights?.allows(.read, on: .topic($0.text)) == false }) else {
+      return
+    }
+    throw denial(
+      lacking: "read on the topic \(topic)",
+      hint: "past moments need the right to read all topics of the projection")
+  }
+
+  private func denial(lacking right: String, hint: String) -> TablesError {
     TablesError(
       name == nil ? 401 : 403, name == nil ? "unauthenticated" : "forbidden",
-      "\(name ?? "a client without a token") lacks the right \(right.rawValue) on \(subject)",
-      hint: "`varve access add NAME --projection \(subject)=\(right.rawValue)` prints a token that has it")
+      "\(name ?? "a client without a token") lacks the right \(right)", hint: hint)
   }
 }
 
@@ -92,5 +108,6 @@ struct VisibleProjection: Sendable {
     case .query(let name): try require(.queries, name)
     case .sql: if relations(with: .sql).isEmpty { try require(.sql) }
     }
+    if request.moment != nil || request.since != nil { try client.requireMoments(from: topics) }
   }
 }

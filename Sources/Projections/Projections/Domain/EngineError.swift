@@ -21,6 +21,8 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
   case lost(ProjectionName, EventLoss)
   /// The tables need events that the log has deleted, and no snapshot contains them.
   case behind(PartitionID, tables: LogOffset, log: LogOffset)
+  /// The log lacks events of a past moment. That says nothing about the tables in use.
+  case momentGone(reason: String)
   /// The settings of a topic would keep tables from being rebuilt.
   case unsuitableTopic(TopicName, obstacles: [String])
   /// The log lacks a topic that is known to have had events. The reason includes the advice.
@@ -33,6 +35,8 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
   case noSnapshots(ProjectionName)
   /// The projection, generation or snapshot does not exist.
   case unknown(kind: String, name: String)
+  /// The generation is the current one, so it cannot be deleted.
+  case inUse(Generation)
   case closed
 }
 
@@ -69,6 +73,15 @@ extension EngineError {
 
   var isAheadOfLog: Bool { if case .ahead = self { true } else { false } }
 
+  /// The same error in the build of a past moment, where advice on restoring the tables would mislead.
+  package var inMoment: EngineError {
+    switch self {
+    case .behind(let partition, _, let first), .log(.offsetOutOfRange(let partition, _, let first, _)):
+      .momentGone(reason: "\(partition) starts at offset \(first)")
+    default: self
+    }
+  }
+
   /// Maps an error of reading the log from the tables' position.
   package init(reading error: LogError) {
     if case .offsetOutOfRange(let partition, let requested, let first, let end) = error {
@@ -100,6 +113,7 @@ extension EngineError: CustomStringConvertible {
       "\(loss). The tables of \(projection) are left as they are. Restore the complete log, or give up the missing events: `varve replay --projection \(projection) --accept-loss` builds tables without them, and keeps the old ones"
     case .behind(let partition, let tables, let log):
       "the tables need \(partition) from offset \(tables), but the log starts at \(log): restore a snapshot"
+    case .momentGone(let reason): "the log no longer has the events of that moment: \(reason)"
     case .unsuitableTopic(let topic, let obstacles):
       "the topic \(topic) \(obstacles.joined(separator: ", and "))"
     case .missingTopic(_, let reason): reason
@@ -109,6 +123,7 @@ extension EngineError: CustomStringConvertible {
     case .noSnapshots(let projection):
       "the tables of \(projection) are in PostgreSQL, which has no snapshots: use pg_dump or pg_basebackup"
     case .unknown(let kind, let name): "unknown \(kind) \(name)"
+    case .inUse(let generation): "\(generation) is in use"
     case .closed: "closed"
     }
   }

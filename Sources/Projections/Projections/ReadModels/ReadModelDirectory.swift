@@ -152,8 +152,7 @@ public struct ReadModelDirectory: ReadModels {
 
   /// Deletes a generation that is neither current nor open in any process.
   public func drop(_ generation: Generation) throws(EngineError) {
-    let isCurrent = try current(of: generation.projection) == generation
-    precondition(!isCurrent, "the current generation is not dropped")
+    if try current(of: generation.projection) == generation { throw .inUse(generation) }
     try EngineError.wrapFileErrors { () throws(FileError) in
       let file = file(of: generation)
       // A leftover write-ahead log would be applied to a new file of the same name.

@@ -329,8 +329,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   private func schema(of projection: ProjectionName) -> String { "\(prefix)_\(projection)" }
 
   public func drop(_ generation: Generation) async throws(EngineError) {
-    let isCurrent = try await current(of: generation.projection) == generation
-    precondition(!isCurrent, "the current generation is not dropped")
+    if try await current(of: generation.projection) == generation { throw .inUse(generation) }
     do {
       try await Store.dropPostgres(settings(of: generation), on: writableCatalogue.loop)
     } catch {

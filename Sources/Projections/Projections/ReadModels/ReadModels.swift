@@ -38,7 +38,7 @@ public protocol ReadModels: Sendable {
   func unpublish(_ projection: ProjectionName) async throws(EngineError)
   /// Returns the same storage with another size of each store's page caches.
   func withCache(bytes: Int) -> any ReadModels
-  /// Deletes a generation that is neither current nor open.
+  /// Deletes a generation that is not open. Throws `inUse` if it is the current one.
   func drop(_ generation: Generation) async throws(EngineError)
   /// Runs `body` with a temporary store, and deletes it afterwards. The next call also deletes the remains of
   /// a killed process.

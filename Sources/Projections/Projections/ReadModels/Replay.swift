@@ -336,7 +336,9 @@ extension Replay {
       throw .database(error)
     }
     return try await store.closing { () throws(EngineError) in
-      try await run(into: store, to: end, progress: progress)
+      do throws(EngineError) { return try await run(into: store, to: end, progress: progress) } catch {
+        throw error.inMoment
+      }
     }
   }
 }

@@ -313,7 +313,7 @@ struct RetryState {
     // The followed node may get its complete log back.
     case .lost(_, .gap): return true
     case .lost, .behind, .unsuitableTopic, .missingTopic, .otherVersion, .damagedCatalogue, .noSnapshots,
-      .unknown, .migration, .closed:
+      .momentGone, .unknown, .inUse, .migration, .closed:
       return false
     }
   }

@@ -56,6 +56,9 @@ import Testing
           // The old tables are closed.
           let old = try #require(rebuilt.replaced)
           try await fixture.withReadModels { try await $0.drop(old) }
+          await #expect(throws: EngineError.inUse(rebuilt.generation)) {
+            try await fixture.withReadModels { try await $0.drop(rebuilt.generation) }
+          }
           rebuilds.withLock { $0 += 1 }
         }
         let moves = try await group.reduce(0, +)
