@@ -208,14 +208,14 @@ final class LocalChunkDisk: ChunkDisk {
 
   /// Makes all that was written before durable.
   func sync(_ patience: Patience) async throws(ChunkError) {
-    guard let (file, device) = state.withLock({ $0.root }) else { throw .disk(.offline(number, reason: nil)) }
+    guard let file = state.withLock({ $0.root?.file }) else { throw .disk(.offline(number, reason: nil)) }
     try await queue.run(.sync, patience) { [self] _ in
-      if let failure = failure(ofSyncing: file, on: device) { state.withLock { $0.syncFailure = failure } }
+      if let failure = failure(ofSyncing: file) { state.withLock { $0.syncFailure = failure } }
     }
     if let failure = state.withLock({ $0.syncFailure.take() }) { throw failure }
   }
 
-  private func failure(ofSyncing file: File, on device: UInt64) -> ChunkError? {
+  private func failure(ofSyncing file: File) -> ChunkError? {
     do {
       try file.syncFileSystem()
       // Older kernels report success for an ext4 that was shut down, but not to this call.
@@ -224,7 +224,7 @@ final class LocalChunkDisk: ChunkDisk {
       return .file(error)
     }
     // Chunks are written by their paths. A directory without the marker has taken none.
-    guard let found = try? files.status(of: root), found.device != device else { return nil }
+    guard !isRoot(file), (try? files.status(of: root)) != nil else { return nil }
     return (try? files.exists(root / DiskMarker.fileName)) == false ? nil : .disk(.remounted(number))
   }
 
@@ -370,6 +370,7 @@ final class LocalChunkDisk: ChunkDisk {
     _ pieces: [ByteBuffer], as name: ChunkFileName, of fileID: UUID, _ patience: Patience
   ) async throws(ChunkError) {
     let bytes = pieces.reduce(0) { $0 + $1.count }
+    let isMisplaced = LockedValue(false)
     let owner = try await run(.change, patience, bytes: bytes) { [self] progress throws(FileError) -> UUID? in
       var isCreated = false
       do throws(FileError) {
@@ -380,6 +381,10 @@ final class LocalChunkDisk: ChunkDisk {
           try file.write(gathering: pieces, at: 0)
           if isInCluster {
             try makeDurable(file, as: name)
+            // No `sync` follows that would notice another disk at this path.
+            if let opened = state.withLock({ $0.root?.file }), !isRoot(opened) {
+              isMisplaced.withLock { $0 = true }
+            }
           } else if bytes >= Self.writeBackBytes {
             try file.startWriteBack(at: 0, length: bytes)
           }
@@ -393,6 +398,7 @@ final class LocalChunkDisk: ChunkDisk {
         throw error
       }
     }
+    if isMisplaced.withLock({ $0 }) { throw .disk(.remounted(number)) }
     if let owner { throw .folderTaken(name.folder, by: owner) }
   }
 

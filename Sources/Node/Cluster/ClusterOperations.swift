@@ -173,7 +173,7 @@ package enum ClusterOperations {
   ) { request, call in
     let (node, disk) = (try await call.target(request.node).id, try newDisk(request.disk))
     if call.node.configuration.files.isEnabled {
-      try await call.withFiles { try await $0.administrator.check(disk, for: node) }
+      try await call.withFiles { try $0.administrator.requireNoChunks(on: node) }
     }
     return try await call.submit(.addDisk(node, disk))
   }

@@ -126,16 +126,19 @@ public struct DiskChange: Hashable, Sendable {
   public var state: DiskState?
   /// The last I/O error; empty if there is none.
   public var error: String?
+  /// Only from the configuration of the disk's node.
+  public var path: String?
 
   public init(
     totalBytes: Int? = nil, freeBytes: Int? = nil, minFreeBytes: Int? = nil, state: DiskState? = nil,
-    error: String? = nil
+    error: String? = nil, path: String? = nil
   ) {
     self.totalBytes = totalBytes
     self.freeBytes = freeBytes
     self.minFreeBytes = minFreeBytes
     self.state = state
     self.error = error
+    self.path = path
   }
 }
 
@@ -259,8 +262,7 @@ extension NodeChange {
 extension NewDisk {
   public func check() throws(InvalidValue) {
     try TextRule.checkName(name, field: "disk name")
-    try TextRule.checkPath(path, field: "disk path")
-    try TextRule.checkLine(path, field: "disk path", bytes: 1...ClusterLimits.pathBytesMaximum)
+    try DiskRule.checkPath(path)
     try DiskRule.checkBytes(totalBytes, field: "total bytes")
     try DiskRule.checkBytes(freeBytes, field: "free bytes")
     try DiskRule.checkBytes(minFreeBytes, field: "minimum of free bytes")
@@ -273,6 +275,7 @@ extension DiskChange {
     if let totalBytes { try DiskRule.checkBytes(totalBytes, field: "total bytes") }
     if let freeBytes { try DiskRule.checkBytes(freeBytes, field: "free bytes") }
     if let minFreeBytes { try DiskRule.checkBytes(minFreeBytes, field: "minimum of free bytes") }
+    if let path { try DiskRule.checkPath(path) }
     if state == .retired {
       throw InvalidValue(
         "disk state", "retired", accepted: "online, suspect or offline; a disk is retired by itself")
@@ -312,6 +315,11 @@ private enum NodeRule {
 
 /// Rules for disk sizes.
 enum DiskRule {
+  static func checkPath(_ path: String) throws(InvalidValue) {
+    try TextRule.checkPath(path, field: "disk path")
+    try TextRule.checkLine(path, field: "disk path", bytes: 1...ClusterLimits.pathBytesMaximum)
+  }
+
   static func checkBytes(_ bytes: Int, field: String) throws(InvalidValue) {
     guard (0...ClusterLimits.diskBytesMaximum).contains(bytes) else {
       throw InvalidValue(field, "\(bytes)", accepted: "0 to \(ClusterLimits.diskBytesMaximum)")

@@ -300,10 +300,14 @@ extension ClusterDecider {
     } catch {
       return .refused(.invalid(error))
     }
+    let newPath = change.path == disk.path ? nil : change.path
+    if let newPath, let other = try await queries.disks(of: node).first(where: { $0.path == newPath }) {
+      return .refused(.diskPathTaken(newPath, by: other.id))
+    }
     let minFree = change.minFreeBytes ?? disk.minFreeBytes
     let (state, error) = (change.state ?? disk.state, change.error ?? disk.error)
     if total == disk.totalBytes && free == disk.freeBytes && minFree == disk.minFreeBytes
-      && state == disk.state && error == disk.error
+      && state == disk.state && error == disk.error && newPath == nil
     {
       return unchanged(reply(node, id))
     }
@@ -315,6 +319,7 @@ extension ClusterDecider {
     event.minFreeBytes = UInt64(minFree)
     event.state = state.message
     event.error = error
+    event.path = newPath ?? ""
     return accepted(.diskUpdated(event), id, of: node)
   }
 

@@ -157,6 +157,9 @@ private struct ClusterProjector {
       WHERE disk_id = ?1
       """, try DiskID(stored: event.diskID), try bytes(event.totalBytes), try bytes(event.freeBytes),
       try bytes(event.minFreeBytes), try DiskState(stored: event.state), event.error, position.time)
+    if event.path.isEmpty { return }
+    try tables.write(
+      "UPDATE disks SET path = ?2 WHERE disk_id = ?1", try DiskID(stored: event.diskID), event.path)
   }
 
   func retire(_ event: Varve_Cluster_V1_DiskRetired) throws(DatabaseError) {

@@ -10,8 +10,6 @@ struct DiskPlaces: Sendable {
   let mounts: [FilePath]
   /// The directories whose content other parts of the node manage.
   let reserved: [FilePath]
-  /// The directories of the disks in the configuration, which may have moved since the cluster learned of them.
-  let configured: [String: FilePath]
 
   /// Refuses a disk whose chunks would be files of the file system itself.
   func requireOutsideMounts(_ path: FilePath) async throws(FileOperationError) {
@@ -111,7 +109,7 @@ struct DiskPlaces: Sendable {
         .invalid, "\(path) is inside \(directory), where the node has other data: choose another directory")
     }
     for disk in disks {
-      let other = try await Place(configured[disk.name] ?? disk.path)
+      let other = try await Place(disk.path)
       let (isInside, isAround) = (other.contains(place), place.contains(other))
       guard isInside || isAround else { continue }
       let relation = isInside && isAround ? "is" : isInside ? "is inside" : "contains"

@@ -5,6 +5,7 @@ import Database
 import Disk
 import FileInterface
 public import Namespace
+import Observability
 import Projections
 import Runtime
 
@@ -69,13 +70,19 @@ public struct DiskRegistry: Sendable {
     }
     try prepared.get()
     while true {
-      if let known = try await disks().first(where: { $0.name == disk.name }) { return known }
+      let records = try await disks(includingRetired: true).filter { $0.name == disk.name }
+      if let known = records.first(where: { $0.state != .retired }) {
+        if records.count > 1 {
+          await DiskLabel(record: known.id, isRetired: false).write(on: FilePath(disk.path), named: disk.name)
+        }
+        return known
+      }
       try await cluster.change(.addDisk(node, disk))
     }
   }
 
   /// Refuses a disk that is invalid, or in a place where it cannot be. Every way of adding a disk to this node passes here.
-  public func check(_ disk: NewDisk, adopts: Bool = false) async throws(FileOperationError) {
+  private func check(_ disk: NewDisk, adopts: Bool = false) async throws(FileOperationError) {
     do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
     let (path, known) = (FilePath(disk.path), try await disks())
     try await places.requireOutsideMounts(path)
@@ -99,6 +106,8 @@ public struct DiskRegistry: Sendable {
       guard case .foreign = error else { throw FileOperationError(.inputOutput, "\(error)") }
       throw FileOperationError(.exists, "\(disk.path): \(error)")
     }
+    // Most disks have no label, and one that has become read-only may still come back for its chunks.
+    try? LocalFileSystem().removeDurably(DiskLabel.path(on: FilePath(disk.path)))
   }
 
   public func configuration(of disk: ClusterDisk) async throws(FileOperationError) -> DiskConfiguration {
@@ -127,6 +136,32 @@ public struct DiskRegistry: Sendable {
           .init(
             totalBytes: total, freeBytes: free, state: state,
             error: state == .online ? "" : String((disk.lastError ?? "").prefix(200)))))
+    }
+  }
+}
+
+extension DomainService<ClusterDomain> {
+  /// Records the directories in which a node has its disks now, apart from those that another of its disks keeps.
+  ///
+  /// - Parameter paths: by the names of the disks.
+  func record(_ paths: [String: String], of disks: [ClusterDisk], logger: Logger) async {
+    var moved = disks.filter { paths[$0.name] ?? $0.path != $0.path }
+    func isBlocked(_ disk: ClusterDisk) -> Bool {
+      disks.contains { other in other.path == paths[disk.name] && !moved.contains { $0.id == other.id } }
+    }
+    while let index = moved.firstIndex(where: isBlocked) { moved.remove(at: index) }
+    do {
+      // No two records may have one path, not even while disks change places.
+      for disk in moved where paths.values.contains(disk.path) {
+        try await change(.updateDisk(disk.node, disk.id, .init(path: "/moving/\(disk.id)")))
+      }
+      for disk in moved {
+        try await change(.updateDisk(disk.node, disk.id, .init(path: paths[disk.name])))
+        logger.info("disk moved", ["disk": .string(disk.name), "from": .string(disk.path)])
+      }
+    } catch {
+      // The files stay readable while the log takes no events.
+      logger.error("recording the path of a disk failed", ["cause": .describing(error)])
     }
   }
 }

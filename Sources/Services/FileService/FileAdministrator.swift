@@ -137,13 +137,15 @@ public struct FileAdministrator: FileAdministration {
 
   // MARK: Disks
 
-  /// Refuses a disk that `addDisk` would refuse for its place, if it is meant for this node.
-  public func check(_ disk: NewDisk, for node: NodeID) async throws(FileOperationError) {
+  /// Refuses a mere record of a disk for a node that stores chunks, since the node would write to its path.
+  public func requireNoChunks(on node: NodeID) throws(FileOperationError) {
     guard disks.clusterDisks == nil else {
       throw FileOperationError(
         .invalid, "the nodes of this cluster add their disks themselves: see files.disks")
     }
-    if node == disks.node { try await disks.check(disk) }
+    if node == disks.node {
+      throw FileOperationError(.invalid, "this node stores files: run `varve files disk add` on its machine")
+    }
   }
 
   public func addDisk(_ disk: NewDisk) async throws(FileOperationError) {
@@ -196,7 +198,13 @@ public struct FileAdministrator: FileAdministration {
     if let clusterDisks = disks.clusterDisks {
       try await clusterDisks.refresh()
     } else {
+      // A log that lacks the retirement of a labelled disk counts as outdated.
+      await service.logCopies?.flush()
+      let isOnline = chunks.disks.contains { $0.number == disk.number && $0.state == .online }
       do { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }
+      if isOnline {
+        await DiskLabel(record: record.id, isRetired: true).write(on: disk.configuration.path, named: name)
+      }
     }
     return report
   }

@@ -42,7 +42,7 @@ package struct FileDisks {
       Dictionary(uniqueKeysWithValues: disks.map { ($0.name, FilePath($0.path)) })
     }
 
-    fileprivate var places: DiskPlaces { DiskPlaces(mounts: mounts, reserved: reserved, configured: paths) }
+    fileprivate var places: DiskPlaces { DiskPlaces(mounts: mounts, reserved: reserved) }
 
     /// Refuses one of the disks if it is in a place where a cluster must not prepare it.
     package func checkPlace(of disk: DiskConfiguration) async throws {
@@ -71,7 +71,7 @@ package struct FileDisks {
 
   /// Returns all disks of the node, also those that were added by a command.
   package func register() async throws -> (registry: DiskRegistry, disks: [DiskConfiguration]) {
-    try await examineDisks()
+    let configured = try await examineDisks()
     if try await summary() == nil {
       try await cluster.submit(.create(name: configuration.cluster, policy: configuration.policy))
     }
@@ -82,15 +82,23 @@ package struct FileDisks {
       cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id,
       places: configuration.places,
       time: time)
+    for disk in try await registry.disks() where configuration.paths[disk.name] == nil {
+      if try await wasPrepared(disk) { continue }
+      try await cluster.change(.retireDisk(disk.node, disk.id, reason: "never prepared"))
+      logger.warning(
+        "disk retired, since it was never prepared", ["disk": .string(disk.name), "path": .string(disk.path)])
+    }
+    await cluster.record(
+      configured.reduce(into: [:]) { $0[$1.name] = $1.path }, of: try await registry.disks(), logger: logger)
     let known = try await registry.disks(includingRetired: true)
-    for disk in configuration.disks {
+    for disk in configured {
       try await register(disk, known.filter { $0.name == disk.name }, in: registry)
     }
     var disks: [DiskConfiguration] = []
     for disk in try await registry.disks() {
       disks.append(try await registry.configuration(of: disk))
       // A disk may be mounted in another directory now. Its marker shows whether it is the same.
-      if let configured = configuration.disks.first(where: { $0.name == disk.name }) {
+      if let configured = configured.first(where: { $0.name == disk.name }) {
         disks[disks.count - 1].path = FilePath(configured.path)
         disks[disks.count - 1].minFreeBytes = UInt64(configured.minFreeBytes)
       }
@@ -118,22 +126,70 @@ package struct FileDisks {
   }
 
   /// Refuses disks that belong to another data directory, before one is taken over and before any event is appended.
-  private func examineDisks() async throws {
-    let known = try await cluster.read { tables throws(DatabaseError) in
-      try await ClusterQueries(tables).disks(includingRetired: true)
-    }
-    var paths = configuration.paths.filter { name, _ in
+  ///
+  /// - Returns: the disks of the configuration, without those that were retired and have a successor elsewhere.
+  private func examineDisks() async throws -> [NewDisk] {
+    let nodes = try await owners().map(\.id)
+    let known = try await allDisks().filter { nodes.contains($0.node) }
+    var listed = configuration.paths.filter { name, _ in
       !Self.areRetired(known.filter { $0.name == name })
     }
+    var unlisted: [String: FilePath] = [:]
+    for disk in known where disk.state != .retired {
+      if let path = listed[disk.name] {
+        let retired = known.filter { $0.name == disk.name && $0.state == .retired }
+        if try await DiskLabel.isDisk(disk, at: path, ratherThan: retired) { continue }
+        listed[disk.name] = nil
+        warnOfRetired(disk.name, hint: "set its path to \(disk.path), where the disk with this name is now")
+      } else if try await !wasPrepared(disk) {
+        continue
+      }
+      unlisted[disk.name] = FilePath(disk.path)
+    }
+    let paths = listed.merging(unlisted) { path, _ in path }
     try await Self.checkUnused(paths)
     try await Self.checkOutsideCluster(paths)
-    // A recovery has taken all from the copies that it can.
-    if configuration.adoptsDisks { return }
-    for disk in known where disk.state != .retired && paths[disk.name] == nil {
-      paths[disk.name] = FilePath(disk.path)
+    if configuration.adoptsDisks {
+      // A recovery has taken all that it can from the copies on the other disks.
+      try await FileLogCopies(on: unlisted, time: time, logger: logger).requireRecovered(log)
+    } else {
+      try await FileLogCopies(on: paths, time: time, logger: logger).requireCurrent(log)
+      try await requireOwnMarkers(paths.filter { name, _ in !known.contains { $0.name == name } })
     }
-    try await FileLogCopies(on: paths, time: time, logger: logger).requireCurrent(log)
-    try await requireOwnMarkers(paths.filter { name, _ in !known.contains { $0.name == name } })
+    for disk in known where disk.state != .retired {
+      if let path = paths[disk.name] { try await requireInService(disk.name, at: path, among: known) }
+    }
+    return configuration.disks.filter { unlisted[$0.name] == nil }
+  }
+
+  /// False for a record that only `cluster disk add` or `cluster node join` has made, whose callers may not choose where the node
+  /// writes.
+  private func wasPrepared(_ disk: ClusterDisk) async throws -> Bool {
+    let lineage = DiskLineage(try await allDisks(), numbered: try await namespace.numberedDisks())
+    if lineage.number(of: disk) != nil { return true }
+    let marker = try await DiskMarker.read(on: FilePath(disk.path))
+    return marker?.diskID == disk.name && marker?.nodeID == "\(disk.node.uuid)"
+  }
+
+  /// Refuses a retired disk where the log expects chunks. It has no copy of the log that would show an outdated data directory.
+  private func requireInService(_ name: String, at path: FilePath, among known: [ClusterDisk]) async throws {
+    guard let label = try await DiskLabel.read(on: path), label.isRetired else { return }
+    let lastResort = "to use the disk as it is, delete \(DiskLabel.path(on: path))"
+    guard let record = known.first(where: { $0.id == label.record && $0.state == .retired }) else {
+      throw CommandFailure(
+        .configuration, "the disk \(name) was retired after the last change that the data directory has",
+        hint:
+          "list the disks that were added since in files.disks, and run `varve files recover`; \(lastResort)")
+    }
+    // A disk that was given up may have come back read-only, and so with its label.
+    guard record.error == DiskLineage.drainedReason else { return }
+    throw CommandFailure(
+      .configuration, "\(path) is a retired disk, and not the present disk \(name)",
+      hint: "mount that one in its place; \(lastResort)")
+  }
+
+  private func warnOfRetired(_ name: String, hint: String) {
+    logger.warning("retired disk ignored", ["key": .string("files.disks.\(name)"), "hint": .string(hint)])
   }
 
   /// Refuses new disks of which one is not mounted, or belongs to another cluster. The others may be the empty mount points of
@@ -144,9 +200,7 @@ package struct FileDisks {
       do { try await DiskPlaces.requireMounted(path) } catch {
         throw CommandFailure(.configuration, "files.disks.\(name): \(error.reason ?? "\(error)")")
       }
-      // A marker that cannot be read is reported when its disk is added.
-      let marker = try await readUnlessStalled { try? DiskMarker(at: path, in: LocalFileSystem()) }
-      guard let found = marker??.clusterID, found != cluster else { continue }
+      guard let found = try await DiskMarker.read(on: path)?.clusterID, found != cluster else { continue }
       throw CommandFailure(
         .configuration,
         "files.disks.\(name): \(path) belongs to another configuration, with the cluster \(found)",
@@ -161,12 +215,15 @@ package struct FileDisks {
     try await cluster.read { tables throws(DatabaseError) in try await ClusterQueries(tables).summary() }
   }
 
+  private func allDisks() async throws -> [ClusterDisk] {
+    try await cluster.query { queries throws(DatabaseError) in try await queries.disks(includingRetired: true)
+    }
+  }
+
   /// The members that the markers of the disks name. Without such a marker, those whose disks the file system has used.
   private func owners() async throws -> [ClusterNode] {
     let members = try await cluster.query { queries throws(DatabaseError) in try await queries.nodes() }
-    let disks = try await cluster.query { queries throws(DatabaseError) in
-      try await queries.disks(includingRetired: true)
-    }
+    let disks = try await allDisks()
     let lineage = DiskLineage(disks, numbered: try await namespace.numberedDisks())
     let used = Set(disks.filter { lineage.number(of: $0) != nil }.map(\.node))
     let users = members.filter { used.contains($0.id) }
@@ -174,9 +231,7 @@ package struct FileDisks {
     if members.count == 1 && !users.isEmpty { return users }
     var marked: Set<String> = []
     for path in configuration.paths.values {
-      // The chunk store reports a marker that cannot be read.
-      let marker = try await readUnlessStalled { try? DiskMarker(at: path, in: LocalFileSystem()) }
-      if let id = marker??.nodeID { marked.insert(id) }
+      if let id = try await DiskMarker.read(on: path)?.nodeID { marked.insert(id) }
     }
     let named = members.filter { marked.contains("\($0.id.uuid)") }
     return named.isEmpty ? users : named
@@ -259,13 +314,8 @@ package struct FileDisks {
   ) async throws {
     let name = disk.name
     if Self.areRetired(known) {
-      return logger.warning(
-        "retired disk ignored",
-        [
-          "key": .string("files.disks.\(name)"),
-          "hint": .string(
-            "`varve files disk add \(name) \(disk.path)` brings it back, with the chunks that it has"),
-        ])
+      return warnOfRetired(
+        name, hint: "`varve files disk add \(name) \(disk.path)` brings it back, with the chunks that it has")
     }
     // A known disk without a marker is not mounted, and must not become an empty one.
     let path = FilePath(disk.path)

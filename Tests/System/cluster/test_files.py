@@ -429,3 +429,14 @@ def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, s
         for mount in mounts:
             mount.stop()
         cluster.verify()
+
+
+@pytest.mark.long
+def test_the_path_of_a_moved_disk_is_recorded(cluster):
+    node = cluster.running[-1]
+    node.stop()
+    path = (node.data / "disks/a").rename(node.data / "disks/moved")
+    node.settings["files.disks"]["a"]["path"] = "data/disks/moved"
+    node.launch()
+    wait("the new path", lambda: str(path) in {disk["path"] for disk in cluster.objects("disk", "list")})
+    cluster.wait_for_disks()

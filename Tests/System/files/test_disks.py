@@ -2,7 +2,6 @@
 
 import concurrent.futures
 import errno
-import json
 import os
 import shutil
 import threading
@@ -167,6 +166,107 @@ def test_disks_are_added_and_retired(folder):
         node.files("disk", "add", "newest", "d5", "--min-free=0")
         wait("the repair", lambda: is_clean(node))
         finish(node, files)
+
+
+def stopped_node(folder, disks=3):
+    node = FilesNode.with_disks(folder, disks, SETTINGS | {"files.mounts": [], "files.node": "alpha"})
+    node.store("/file", b"x" * STRIPE)
+    return node
+
+
+def directories(node):
+    return {disk["name"]: os.path.basename(disk["path"]) for disk in node.objects("disk", "list")}
+
+
+def swap(folder, first, second):
+    for old, new in ((first, "swapped"), (second, first), ("swapped", second)):
+        os.rename(folder / old, folder / new)
+
+
+@pytest.mark.parametrize("has_labels", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_a_retired_disk_is_not_taken_for_its_successor(folder, has_labels):
+    node = stopped_node(folder, 4)
+    node.files("disk", "retire", "d0")
+    node.files("disk", "add", "d0", "new", "--min-free=0")
+    if not has_labels:
+        node.remove_log_copies()
+    node.files("disk", "retire", "d1")
+    assert node.chunks("new") and not node.chunks("d0")
+    swap(folder, "d0", "new")
+    assert directories(node)["d0"] == "d0"
+    assert "no issues" in node.files("verify")
+    if has_labels:
+        swap(folder, "d0", "new")
+        assert "is a retired disk" in node.files("list", code=BAD_CONFIGURATION)
+
+
+def test_the_paths_of_moved_disks_are_recorded(folder):
+    node = stopped_node(folder)
+    swap(folder, "d0", "d1")
+    os.rename(folder / "d2", folder / "moved")
+    moved = {"d0": "d1", "d1": "d0", "d2": "moved", "d3": "d2"}
+    node.settings["files.disks"] = {name: {"path": path, "min_free": 0} for name, path in moved.items()}
+    assert directories(node) == moved
+    del node.settings["files.disks"]["d2"]
+    assert "no issues" in node.files("verify")
+    node.command("replay", "--verify", "--projection=cluster")
+
+
+@pytest.mark.long
+def test_a_backup_does_not_start_on_disks_that_were_retired_since(folder):
+    node = stopped_node(folder)
+    shutil.copytree(folder / "data", folder / "backup")
+    for number in range(3):
+        node.files("disk", "add", f"e{number}", f"e{number}", "--min-free=0")
+        node.files("disk", "retire", f"d{number}")
+    swap(folder, "data", "backup")
+    assert "was retired after" in node.files("list", code=BAD_CONFIGURATION)
+    node.settings["files.disks"] |= {name: {"path": name} for name in ("e0", "e1", "e2")}
+    node.files("recover")
+    assert node.retrieve("/file") == b"x" * STRIPE
+
+
+@pytest.mark.long
+def test_recover_refuses_while_an_unlisted_disk_has_a_newer_copy(folder):
+    node = stopped_node(folder)
+    node.files("disk", "add", "d3", "d3", "--min-free=0")
+    for disk in ("d0", "d1"):
+        os.rename(folder / disk, folder / f"away-{disk}")
+    with node.start():
+        node.store("/new", "new")
+        node.wait_until("a copy", lambda: (folder / "d3/log-copy/data-directory").exists())
+        node.stop()
+    for disk in ("d0", "d1"):
+        os.rename(folder / f"away-{disk}", folder / disk)
+    for lost in ("d2", "data"):
+        shutil.rmtree(folder / lost)
+    assert "newer copy of the log: d3" in node.files("recover", code=BAD_CONFIGURATION)
+    node.settings["files.disks"]["d3"] = {"path": "d3"}
+    assert "0 files recovered" in node.files("recover")
+    assert node.retrieve("/new") == b"new"
+
+
+@pytest.mark.long
+def test_a_sync_fails_if_the_directories_of_its_disks_were_swapped(folder):
+    with start(folder, 3, {"files.disk_check_interval": "1h"}):
+        write(folder / "mnt/before", b"content")
+        run(["sync", folder / "mnt/before"])
+        swap(folder, "d0", "d1")
+        with pytest.raises(OSError), open(folder / "mnt/file", "wb", 0) as file:
+            file.write(randbytes(STRIPE))
+            os.fsync(file.fileno())
+
+
+def test_a_record_in_the_cluster_does_not_become_a_disk(folder):
+    """The right `manage` can make such records, but may not choose where the node writes."""
+    node = FilesNode.with_disks(folder, 3, SETTINGS | {"files.mounts": [], "files.node": "alpha"})
+    node.command("cluster", "init", "lake")
+    node.command("cluster", "node", "join", "alpha", "--address=/dns4/alpha/tcp/4001")
+    # Without its configuration, the node has no file system yet.
+    node.run("cluster", "disk", "add", "alpha", "early", folder / "early")
+    refused = node.command("cluster", "disk", "add", "alpha", "late", folder / "late", code=None)
+    assert set(states(node)) == {"d0", "d1", "d2"}
+    assert "varve files disk add" in refused.stderr
 
 
 def fits(path, content):
@@ -409,17 +509,15 @@ def test_a_new_disk_overlaps_with_no_other(folder):
     with start(folder, 3) as node:
         os.symlink(folder / "d0", folder / "alias")
         os.symlink(folder / "d0/001", folder / "deep")
-        [member] = node.command("cluster", "node", "list", "--json").stdout.splitlines()
-        for way in (["files", "disk", "add"], ["cluster", "disk", "add", json.loads(member)["name"]]):
-            for path, reason in [
-                (folder, "contains"),
-                (folder / "alias", "the directory of disk d0"),
-                (folder / "d0/001", "is inside"),
-                (folder / "deep/new", "is inside"),
-                (f"{node.data}/log", "is inside"),
-                (folder / "mnt/new", "is inside"),
-            ]:
-                assert reason in node.command(*way, "new", path, code=None).stderr, (way, path)
+        for path, reason in [
+            (folder, "contains"),
+            (folder / "alias", "the directory of disk d0"),
+            (folder / "d0/001", "is inside"),
+            (folder / "deep/new", "is inside"),
+            (f"{node.data}/log", "is inside"),
+            (folder / "mnt/new", "is inside"),
+        ]:
+            assert reason in node.command("files", "disk", "add", "new", path, code=None).stderr, path
 
 
 def test_chunks_of_a_nested_disk_are_no_orphans(folder):

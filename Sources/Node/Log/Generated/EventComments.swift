@@ -117,6 +117,7 @@ enum EventComments {
     varve.cluster.v1.DiskAdded A disk was added to a node.
     varve.cluster.v1.DiskUpdated The description of a disk changed; the event holds all mutable fields.
     varve.cluster.v1.DiskUpdated.error The error of the last failed call; empty: none.
+    varve.cluster.v1.DiskUpdated.path The directory to which the disk has moved; empty: it has not.
     varve.cluster.v1.DiskRetired A disk was retired. Its id is never used again.
     varve.cluster.v1.DiskRetired.reason The operator's reason.
     varve.cluster.v1.PolicySet Sets the storage policy for new data at or under a path, unless a longer path has its own policy. Existing data is not rewritten. Key of this and of PolicyRemoved: `policy` and the path.

@@ -388,6 +388,9 @@ public struct Varve_Cluster_V1_DiskUpdated: Protobuf.Message {
   /// The error of the last failed call; empty: none.
   public var error: String = ""
 
+  /// The directory to which the disk has moved; empty: it has not.
+  public var path: String = ""
+
   private var _nodeID: ByteBuffer?
   private var _diskID: ByteBuffer?
 
@@ -401,6 +404,7 @@ public struct Varve_Cluster_V1_DiskUpdated: Protobuf.Message {
     .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.minFreeBytes)),
     .plain(6, Varve_Cluster_V1_DiskState.self, MemoryLayout<Self>.offset(of: \.state)),
     .plain(7, .string, MemoryLayout<Self>.offset(of: \.error)),
+    .plain(8, .string, MemoryLayout<Self>.offset(of: \.path)),
   ])
 }
 

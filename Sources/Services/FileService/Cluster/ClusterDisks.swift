@@ -72,6 +72,9 @@ public final class ClusterDisks: Sendable {
     defer { mutex.unlock() }
     var (snapshot, refused) = (try await read(), [String: String]())
     for (node, holder) in snapshot.membership.holders {
+      await cluster.record(
+        holder.disks.reduce(into: [:]) { $0[$1.name] = $1.path },
+        of: snapshot.lineage.disks.filter { $0.node == node && $0.state != .retired }, logger: logger)
       for offered in holder.disks where !holder.isStalled(offered.name) {
         let known = snapshot.records(of: offered.name, on: node)
         let isUnprepared = known.contains { $0.state != .retired && snapshot.lineage.number(of: $0) == nil }

@@ -47,6 +47,17 @@ package struct FileLogCopies {
         + "run `varve files recover`")
   }
 
+  /// Refuses a log that was recovered without these copies, if one of them is newer.
+  func requireRecovered(_ log: EventLog) async throws {
+    let (ahead, diverged) = try await recovery.disksNewer(than: log)
+    let newer = paths.filter { (ahead + diverged).contains($0.key) }.map { "\($0.key) at \($0.value)" }
+    if newer.isEmpty { return }
+    throw CommandFailure(
+      .configuration,
+      "files.disks lacks disks with a newer copy of the log: \(newer.sorted().joined(separator: ", "))",
+      hint: "list them there, and run this again")
+  }
+
   /// True if a recovery of the log in a directory was interrupted while it replaced a partition.
   package static func isReplacingPartitions(in log: FilePath, time: any TimeSource) throws -> Bool {
     try CopiedTopic.allCases.contains { try DamagedPartition($0, in: log, time: time).isBeingReplaced }
