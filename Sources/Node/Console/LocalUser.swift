@@ -60,14 +60,14 @@ enum LocalUser {
     }
   }
 
-  /// True if the socket belongs to a process that may connect on behalf of others: the node itself, or a server on the network.
+  /// True if the socket belongs to a process that may connect on behalf of others: the node itself, or a server on the network. A
+  /// process whose descriptors the node cannot see counts as one: servers have capabilities, change their user, or run in containers.
   static func isOfServer(_ socket: UInt64) -> Bool {
     if sockets(ofProcess: "self").contains(socket) { return true }
-    let listening = rows(containing: " 0A ").filter { $0.isListening && $0.local.ip?.isLoopback == false }
-    if listening.isEmpty { return false }
-    return numbers(in: "/proc").contains { process in
-      let held = sockets(ofProcess: process)
-      return held.contains(socket) && listening.contains { held.contains($0.inode) }
+    let processes = numbers(in: "/proc").reversed().lazy.map(sockets(ofProcess:))
+    guard let held = processes.first(where: { $0.contains(socket) }) else { return true }
+    return rows(containing: " 0A ").contains {
+      $0.isListening && $0.local.ip?.isLoopback == false && held.contains($0.inode)
     }
   }
 

@@ -51,7 +51,6 @@ package struct Visitor: Sendable {
     position: String? = nil,
     input: () async throws -> ByteBuffer? = { nil }, output: (ByteBuffer) async throws -> Void = { _ in }
   ) async throws -> OperationOutcome {
-    if hasEnded { throw Problem(.sessionHasEnded, requestID: requestID) }
     guard (1...128).contains(idempotencyKey?.utf8.count ?? 1) else {
       throw Problem(CommandFailure(.usage, "the key of a form has 1 to 128 bytes"), requestID: requestID)
     }
@@ -68,7 +67,4 @@ extension CommandFailure {
     hint:
       "a proxy must pass on the header Host with its port, in nginx with `proxy_set_header Host $http_host`",
     reason: "cross_site")
-
-  static let sessionHasEnded = CommandFailure(
-    .permission, "the session has ended", hint: "sign in again", reason: "unauthenticated")
 }

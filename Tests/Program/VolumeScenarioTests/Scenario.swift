@@ -110,7 +110,7 @@ struct Scenario: Sendable {
     _ = try await callers[server].allocateVolume(request)
   }
 
-  /// Waits until the master knows that the first server has a volume. A server responds before it has sent that news.
+  /// Waits until the master knows that the first server has a volume. A server responds before it has reported it.
   func waitUntilRegistered(_ volume: UInt32) async throws {
     try await waitUntil { master.get("/dir/lookup?volumeId=\(volume)").contains(server.address) }
   }

@@ -153,6 +153,36 @@ def test_a_revocation_ends_the_sessions_and_links_of_a_principal(full_node):
     assert [(row[3], row[5]) for row in rows] == [(f"access {word}", "succeeded") for word in ("add", "revoke", "add")]
 
 
+@pytest.mark.long
+def test_a_request_that_has_begun_does_not_outlast_its_session(full_node):
+    client, body = sign_in(full_node, link(full_node)), b'{"name": "latecomer"}'
+    fields = {
+        "Host": "localhost",
+        "Origin": "http://localhost",
+        "X-Varve-CSRF": csrf(client),
+        "Cookie": "; ".join(map("=".join, client.cookies.items())),
+        "Content-Type": "application/json",
+        "Content-Length": len(body),
+        "Expect": "100-continue",
+    }
+    head = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
+    with socket.create_connection(("127.0.0.1", full_node.admin_port)) as connection:
+        connection.sendall(f"POST {PREFIX}/access HTTP/1.1\r\n{head}\r\n".encode())
+        assert connection.recv(4096).startswith(b"HTTP/1.1 100")
+        sign_out(client)
+        connection.sendall(body)
+        assert connection.recv(4096).startswith(b"HTTP/1.1 401")
+
+
+@pytest.mark.long
+@pytest.mark.needs("root")
+def test_a_process_that_the_node_cannot_inspect_is_not_signed_in(folder):
+    with Node(folder).start(prefix=["unshare", "--pid", "--kill-child", "--mount-proc"]) as node:
+        inside = ["nsenter", f"--pid=/proc/{node.process.pid}/ns/pid_for_children"]
+        assert [curl(url(node, "/access"), *AS_BROWSER, prefix=prefix)[0] for prefix in ([], inside)] == [303, 200]
+        node.kill()
+
+
 def test_a_change_needs_the_own_origin_and_the_token_of_its_session(full_node):
     client, other = Client(full_node), Client(full_node)
     origins = [{"Origin": origin} for origin in (None, "null", "http://evil.example", "http://127.0.0.1:1")]

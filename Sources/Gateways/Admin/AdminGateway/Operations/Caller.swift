@@ -100,6 +100,11 @@ public struct Caller: Sendable {
   /// - Parameter topic: the request's member `topic`.
   func requireRight(to route: OperationRoute, topic: String?) throws {
     guard let rights else { return }
+    // A request can outlast its session, if its body arrives slowly.
+    if session?.hasEnded == true {
+      throw CommandFailure(
+        .permission, "the session has ended", hint: "sign in again", reason: "unauthenticated")
+    }
     guard let needed = route.right.permission else {
       throw CommandFailure(
         .permission, "\(route.name) is not available over the network",
