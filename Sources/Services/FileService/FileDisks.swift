@@ -127,7 +127,7 @@ package struct FileDisks {
 
   /// Refuses disks that belong to another data directory, before one is taken over and before any event is appended.
   ///
-  /// - Returns: the disks of the configuration, without those that were retired and have a successor elsewhere.
+  /// - Returns: the disks of the configuration, without those that were retired and have a successor at another path.
   private func examineDisks() async throws -> [NewDisk] {
     let nodes = try await owners().map(\.id)
     let known = try await allDisks().filter { nodes.contains($0.node) }

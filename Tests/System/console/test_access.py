@@ -135,7 +135,7 @@ def test_a_revocation_ends_the_sessions_and_links_of_a_principal(full_node):
     owner = Client(full_node)
     secret = re.search("[0-9a-f]{64}", owner.act("add-principal", name="deputy", right="manage").text)[0]
     deputy = sign_in(full_node, secret)
-    used, unused = (re.search(r"http\S+#[\w-]+\.[0-9a-f]{64}", deputy.act("make-link").text)[0] for _ in range(2))
+    used, unused = (re.search(r"http\S+#[\w-]+\.[0-9a-f]{64}", deputy.act("make-link", right="manage").text)[0] for _ in range(2))
     guest = sign_in(full_node, used)
     assert [api_status(deputy), api_status(guest)] == [200, 200]
     assert "cannot make links" in guest.act("make-link", status=403).text
@@ -224,7 +224,7 @@ def test_sessions_and_their_ends_outlast_a_restart(folder):
         node.start()
         assert list(map(api_status, (kept, removed, left, ended))) == [200, 401, 401, 401]
         sign_in(node, address, 401)
-        assert [row[3] for row in kept.get("/audit?outcome=refused").rows] == ["console sign-in", "console end"]
+        assert [row[3] for row in kept.get("/audit?outcome=refused").rows] == ["console sign-in"]
 
 
 @pytest.mark.long

@@ -2,7 +2,7 @@
 public enum ProjectionRight: String, CaseIterable, Codable, Comparable, Sendable {
   /// Call the declared queries.
   case queries
-  /// Read rows, their changes and their past.
+  /// Read rows and their changes.
   case tables
   /// Run queries of the client's own.
   case sql
