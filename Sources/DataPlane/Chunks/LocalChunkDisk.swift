@@ -11,6 +11,7 @@ final class LocalChunkDisk: ChunkDisk {
     /// The kernel reports a failed sync once, perhaps to a caller that has given up. The next caller gets the error then.
     var syncFailure: ChunkError?
     var isProbing = false
+    var hasCreatedChunk = false
   }
 
   let root: FilePath
@@ -374,10 +375,11 @@ final class LocalChunkDisk: ChunkDisk {
     let owner = try await run(.change, patience, bytes: bytes) { [self] progress throws(FileError) -> UUID? in
       var isCreated = false
       do throws(FileError) {
-        switch try create(name, of: fileID) {
+        switch try createWithTopDirectory(name, of: fileID) {
         case .taken(let owner): return owner
         case .created(let file, let replaces):
           isCreated = true
+          state.withLock { $0.hasCreatedChunk = true }
           try file.write(gathering: pieces, at: 0)
           if isInCluster {
             try makeDurable(file, as: name)
@@ -414,6 +416,24 @@ final class LocalChunkDisk: ChunkDisk {
     case created(File, replaces: Bool)
     /// Another file has this folder.
     case taken(by: UUID)
+  }
+
+  /// Like `create`, also on a disk that was copied without its empty directories.
+  private func createWithTopDirectory(_ name: ChunkFileName, of fileID: UUID) throws(FileError) -> Creation {
+    do { return try create(name, of: fileID) } catch {
+      let (opened, wasUsed) = state.withLock { ($0.root?.file, $0.hasCreatedChunk) }
+      guard error.isNotFound, let opened, isRoot(opened), try files.exists(root / DiskMarker.fileName) else {
+        throw error
+      }
+      // A disk that was emptied while in use must become suspect, so that its chunks are written again.
+      if wasUsed, try !files.hasTopDirectories(in: root) { throw error }
+    }
+    let directory = (root / name.path).parent
+    do { try files.createDirectory(name.hasOwnFolder ? directory.parent : directory) } catch {
+      guard error.number == .exists else { throw error }
+    }
+    if isInCluster { try files.syncDirectory(root) }
+    return try create(name, of: fileID)
   }
 
   /// Creates a chunk's file, and its folder if that is missing. The directory above exists on each disk, so that a missing

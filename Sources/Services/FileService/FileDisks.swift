@@ -73,6 +73,7 @@ package struct FileDisks {
   package func register() async throws -> (registry: DiskRegistry, disks: [DiskConfiguration]) {
     let configured = try await examineDisks()
     if try await summary() == nil {
+      if configuration.adoptsDisks { try await requireSomethingToRecover() }
       try await cluster.submit(.create(name: configuration.cluster, policy: configuration.policy))
     }
     guard let summary = try await summary() else {
@@ -160,6 +161,30 @@ package struct FileDisks {
       if let path = paths[disk.name] { try await requireInService(disk.name, at: path, among: known) }
     }
     return configuration.disks.filter { unlisted[$0.name] == nil }
+  }
+
+  /// Keeps a recovery from creating an empty file system, which would look healthy and take the disks away from the real one.
+  private func requireSomethingToRecover() async throws {
+    if try await !namespace.numberedDisks().isEmpty { return }
+    if configuration.paths.values.contains(where: Self.hasChunks) { return }
+    throw CommandFailure(
+      .lost, "nothing was recovered: the disks have neither a copy of the log nor chunks of files",
+      hint:
+        "mount all disks and list them in files.disks, also those that `varve files disk add` has added, and run this again"
+    )
+  }
+
+  /// Blocks.
+  private static func hasChunks(_ root: FilePath) -> Bool {
+    func hasChunks(in directory: FilePath, depth: Int) -> Bool {
+      // Nothing can be recovered from a directory that cannot be read.
+      let entries = (try? LocalFileSystem().list(directory)) ?? []
+      return entries.contains { entry in
+        if entry.kind != .directory { return entry.name.hasSuffix(".dat") }
+        return depth > 0 && hasChunks(in: directory / entry.name, depth: depth - 1)
+      }
+    }
+    return hasChunks(in: root, depth: 2)
   }
 
   /// False for a record that only `cluster disk add` or `cluster node join` has made, whose callers may not choose where the node
@@ -319,11 +344,15 @@ package struct FileDisks {
     }
     // A known disk without a marker is not mounted, and must not become an empty one.
     let path = FilePath(disk.path)
-    guard
-      try known.isEmpty || configuration.adoptsDisks && LocalFileSystem().exists(path / DiskMarker.fileName)
-    else { return }
-    do {
-      try await registry.add(disk, adopts: configuration.adoptsDisks)
+    let isAdopted = try configuration.adoptsDisks && LocalFileSystem().exists(path / DiskMarker.fileName)
+    guard known.isEmpty || isAdopted else { return }
+    do throws(FileOperationError) {
+      if configuration.adoptsDisks && !isAdopted && !Self.hasChunks(path) {
+        // The lost log may have known it. Without a record, the next start would initialize it as a new disk.
+        try await cluster.change(.addDisk(registry.node, disk))
+      } else {
+        try await registry.add(disk, adopts: configuration.adoptsDisks)
+      }
     } catch {
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(error.reason ?? "\(error)")",

@@ -76,6 +76,7 @@ extension FileService {
   /// buffer, since its event may have been recorded.
   func resize(_ file: OpenFile, to size: UInt64) async throws(FileOperationError) {
     if size > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
+    if size == 0 || file.withBuffer({ $0.awaitsContent }) { try await checkEmptying(file) }
     let admitted = try await admitChange(of: file)
     defer { changing.release(admitted) }
     await file.mutex.lock()
@@ -116,6 +117,7 @@ extension FileService {
     if mode & ~0x13 != 0 || (removes && !keepsSize) { throw FileOperationError(.notSupported) }
     if range.isEmpty { throw FileOperationError(.invalid) }
     if range.upperBound > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
+    if file.withBuffer({ $0.awaitsContent }) { try await checkEmptying(file) }
     if !removes { try await checkSpace(for: range, of: file) }
     let admitted = try await admitChange(of: file)
     defer { changing.release(admitted) }
@@ -337,6 +339,11 @@ extension FileService {
   /// Like `commit`, for a caller that holds the mutex of the file.
   func commitLocked(_ file: OpenFile) async throws(FileOperationError) {
     if !file.isModified { return }
+    if file.state.withLock({ $0.isReplacementRefused && $0.buffer.awaitsContent }),
+      lacksDisks(for: file.coding, countsSuspect: false)
+    {
+      throw Self.tooFewDisks
+    }
     // The writes were acknowledged, perhaps to other clients than the one that has cancelled its call.
     try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
       do throws(FileOperationError) { try await self.storeDirty(of: file) } catch {
@@ -394,7 +401,7 @@ extension FileService {
       file.withBuffer { $0.commitFailed(change, replaced: replaced, error) }
       throw error
     }
-    file.state.withLock { $0.formerAccess = nil }
+    file.state.withLock { ($0.formerAccess, $0.isReplacementRefused) = (nil, false) }
     if !replaced.isEmpty { checkpointer.noteOverwrite(of: file.inode) }
     apply(to: file) { $0.commitSucceeded(change, replaced: replaced, result: result) }
   }
@@ -434,8 +441,15 @@ extension FileService {
     await writeBack.lock()
     defer { writeBack.unlock() }
     var failure: FileOperationError?
+    var hasCheckedDisks = false
     for file in state.withLock({ Array($0.files.values) }) {
       if mayPostpone && file.withBuffer({ $0.postponeCommit() }) { continue }
+      if file.withBuffer({ $0.awaitsContent }) {
+        // A truncation writes no chunk, so it would succeed where the content that follows it cannot.
+        if !hasCheckedDisks { await noticeMissingDisks(for: file.coding) }
+        hasCheckedDisks = true
+        if lacksDisks(for: file.coding, countsSuspect: false) { continue }
+      }
       do { try await commit(file) } catch { failure = failure ?? error }
     }
     return failure

@@ -77,6 +77,20 @@ extension FileService {
   }
 
   private static let suspectDiskPatience = Duration.seconds(30)
+  static let tooFewDisks = FileOperationError(
+    .noSpace, "too few disks are online to store new content, see `varve files disk list`")
+
+  /// Checks the disks if they seem to suffice. One that is gone counts as online until it is used or checked.
+  func noticeMissingDisks(for coding: StripeCoding) async {
+    if !lacksDisks(for: coding, countsSuspect: false) { await chunks.checkDisks() }
+  }
+
+  /// Like `checkReplacing`, for a call that gives up the old content at once.
+  func checkEmptying(_ file: OpenFile) async throws(FileOperationError) {
+    if try await inode(file.inode).attributes.size == 0 { return }
+    await noticeMissingDisks(for: file.coding)
+    try await checkReplacing(file)
+  }
 
   /// Refuses to empty a file that could not get new content. If that depends on suspect disks, it waits for them as a write would.
   func checkReplacing(_ file: OpenFile) async throws(FileOperationError) {
@@ -85,8 +99,8 @@ extension FileService {
     while lacksDisks(for: file.coding, countsSuspect: false) {
       try await confirmLeadership()
       if lacksDisks(for: file.coding) || time.monotonic >= deadline {
-        throw FileOperationError(
-          .noSpace, "too few disks are online to store new content, see `varve files disk list`")
+        file.state.withLock { $0.isReplacementRefused = $0.buffer.replacesContent }
+        throw Self.tooFewDisks
       }
       guard await pause(.milliseconds(200)) else { throw FileOperationError(.interrupted) }
     }

@@ -81,6 +81,9 @@ struct WriteBuffer: Sendable {
   /// True if a commit would only empty the file.
   var holdsOnlyTruncation: Bool { replacesContent && attributes.size == 0 && !dropsPrivileges }
 
+  /// True if a commit would remove the old content without storing any new one.
+  var awaitsContent: Bool { replacesContent && uncommittedStripes == 0 }
+
   // MARK: Attributes
 
   /// Takes over stored attributes if they are newer, except those of uncommitted changes.

@@ -422,10 +422,59 @@ def test_recovery_without_enough_disks_can_be_completed_later(folder):
         node.start().files("verify", code=DATA_LOST)
         node.stop()
         for disk in ("d0", "d1"):
-            shutil.rmtree(f"{folder}/{disk}")
+            assert not (folder / disk).exists()
             os.rename(f"{folder}/away-{disk}", f"{folder}/{disk}")
         node.files("recover")
         finish(node.start(), files)
+
+
+@pytest.mark.long
+def test_replaced_disks_that_return_are_merged_with_their_replacements(folder):
+    with start(folder, 3) as node:
+        files = fill(node)
+        node.stop()
+        for disk in ("d0", "d1"):
+            os.rename(folder / disk, folder / f"away-{disk}")
+        node.start()
+        for disk in ("d0", "d1"):
+            assert "keep the former disk" in node.command("files", "disk", "add", disk, folder / disk, "--min-free=0").stderr
+        files["new"] = read(write(folder / "mnt/new", randbytes(STRIPE)))
+        assert "If a replaced disk returns" in node.files("repair", code=DATA_LOST)
+        node.stop()
+        for disk in ("d0", "d1"):
+            run(["sh", "-c", f"cp -an away-{disk}/[0-9]* {disk}/"], cwd=folder)
+        node.start().files("repair")
+        compare(node, files)
+
+
+def test_disks_take_writes_without_their_empty_directories(folder):
+    with start(folder, 3) as node:
+        node.stop()
+        for directory in list(folder.glob("d?/[0-9]*")):
+            directory.rmdir()
+        finish(node, fill(node.start()))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("step", ["write", "extend", "truncate"])
+def test_a_file_keeps_its_content_if_disks_vanish_unnoticed(folder, step):
+    with start(folder, 3, {"files.checkpoint_interval": "2s", "files.disk_check_interval": "1h"}) as node:
+        path = write(folder / "mnt/file", b"old")
+        run(["sync", folder / "mnt"])
+        for disk in ("d0", "d1"):
+            os.rename(folder / disk, folder / f"away-{disk}")
+        with pytest.raises(OSError, match="No space"):
+            if step == "truncate":
+                os.truncate(path, 0)
+            with open(path, "wb", buffering=0) as file:
+                if step == "extend":
+                    file.truncate(100)
+                node.wait_until("a checkpoint to notice the loss", lambda: node.lines("disk suspect"))
+                file.write(b"new")
+        node.stop()
+        for disk in ("d0", "d1"):
+            os.rename(folder / f"away-{disk}", folder / disk)
+        assert node.retrieve("/file") == b"old"
 
 
 def test_recovery_adds_what_is_newer_than_a_backup(folder):

@@ -300,9 +300,9 @@ def test_recover_takes_no_disk_over_while_those_with_the_copies_are_away(folder,
 
         # The hints also lead back from a recovery that was forced.
         node.files("recover", "--force", code=DATA_LOST)
-        wait_for_copies(node.start(), "d0", "d1")
+        wait_for_copies(node.start(), "d2")
         node.stop()
-        move(folder, "d0/log-copy", "{}/log-copy", "d2")
+        assert not (folder / "d0").exists()
         move(folder, "away-{}", "{}", "d0", "d1")
         assert "move the data directory away, rename log-copy on d2 and" in node.files("recover", code=BAD_CONFIGURATION)
         lose(folder, "data")
@@ -338,8 +338,9 @@ def test_recover_fails_if_it_leaves_files_missing_or_unreadable(folder):
     node.settings["files.disks"] = {"d0": disks["d0"]}
     assert "those of the disks d0 were moved to others" in node.files("recover", code=BAD_CONFIGURATION)
     node.settings["files.disks"] = {"d4": disks["d4"]}
+    marker = read(folder / "d4/.wormfs_disk.json")
     assert "nothing was recovered" in node.files("recover", code=DATA_LOST)
-    lose(folder, "data")
+    assert read(folder / "d4/.wormfs_disk.json") == marker
     node.settings["files.disks"] = {name: disks[name] for name in ("d1", "d2", "d3")}
     move(folder, "{}", "away-{}", "d2", "d3")
     assert "1 stripe has too few chunks without the disks d2, d3" in node.files("recover", code=DATA_LOST)

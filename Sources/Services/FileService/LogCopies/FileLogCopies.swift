@@ -180,7 +180,10 @@ package struct FileLogCopies {
         if hasCopy { continue }
         throw CommandFailure(
           .configuration, "no copy of the log was found, and files.disks.\(name) is missing: \(error)",
-          hint: "mount all disks; if those that are missing are lost, --force recovers from the chunks alone")
+          hint:
+            "mount all disks and list them in files.disks, also those that `varve files disk add` has added, "
+            + "as in the place of retired ones; if those that are missing are lost, --force recovers from the chunks alone"
+        )
       }
       if !hasCopy || marker.diskID == name { continue }
       let advice =
