@@ -46,7 +46,7 @@ def varint(number):
     return unsigned_varint((number << 1 ^ number >> 63) % 2**64)
 
 
-def encode_batch(batch):
+def encode_batch(batch, compress=gzip.compress):
     def sized(data):
         return varint(-1) if data is None else varint(len(data)) + data
 
@@ -60,7 +60,7 @@ def encode_batch(batch):
     times = batch["timestamp"], batch["timestamp"] + batch["timestamp_span"]
     producer = batch["producer_id"], batch["producer_epoch"], batch["sequence"]
     body = struct.pack(">hiqqqhii", batch["attributes"], batch["count"] - 1, *times, *producer, batch["count"])
-    body += gzip.compress(records) if "compressed" in batch else records
+    body += compress(records) if "compressed" in batch else records
     return struct.pack(">qiibI", batch["base_offset"], len(body) + 9, batch["leader_epoch"], 2, crc32c(body)) + body
 
 

@@ -1,5 +1,6 @@
 """Requests to the Kafka port and the log's gRPC service that must neither damage a topic nor take the node's memory."""
 
+import gzip
 import http.client
 import os
 import socket
@@ -8,14 +9,18 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import grpc
+import lz4.frame
 import pytest
+import snappy
+import zstandard
 
 from ..admin.api import PREFIX, principals, token
 from ..harness import PATIENCE, Node, free_port
 from .sweep_grpc import Log
-from .sweep_kafka import CALLS, GZIP, TOPIC_RESOURCE, Coder, Kafka
+from .sweep_kafka import CALLS, GZIP, TOPIC_RESOURCE, Coder, Kafka, encode_batch
 
 INVALID_RECORD = 87
+SNAPPY, LZ4, ZSTD = 2, 3, 4
 
 
 class Client(Kafka):
@@ -88,6 +93,36 @@ def test_records_after_an_unreadable_batch_are_kept(node, client, defect):
     assert b"acknowledged" in client.fetch(0)
     node.stop()
     node.run("log", "verify")
+
+
+def test_compression_that_some_consumers_cannot_read_is_refused(client):
+    def produce(codec, compress):
+        batch = client.batch("compressed") | {"attributes": codec}
+        batch["compressed"][0]["value"] = bytes(100_000)
+        return client.exchange("Produce", 7, client.filled("Produce", 7, records=encode_batch(batch, compress)), PATIENCE)[1]
+
+    def check(codec, frame):
+        assert not produce(codec, frame)
+        for compress in (
+            lambda data: frame(data[:9]) + frame(data[9:]),
+            lambda data: frame(b"") + frame(data),
+            lambda data: frame(data) + frame(b""),
+            lambda data: frame(data) + b"\0",
+        ):
+            assert produce(codec, compress) == [INVALID_RECORD]
+
+    def snappy_java(data, version=1):
+        blocks = map(snappy.compress, (data[:9], data[9:]))
+        return b"\x82SNAPPY\0" + struct.pack(">ii", version, 1) + b"".join(len(block).to_bytes(4) + block for block in blocks)
+
+    check(GZIP, gzip.compress)
+    check(SNAPPY, snappy.compress)
+    check(SNAPPY, snappy_java)
+    check(LZ4, lambda data: lz4.frame.compress(data, block_linked=False))
+    check(ZSTD, zstandard.compress)
+    check(ZSTD, zstandard.ZstdCompressor(write_content_size=False).compress)
+    assert produce(SNAPPY, lambda data: snappy_java(data, version=0)) == [INVALID_RECORD]
+    assert produce(LZ4, lambda data: lz4.frame.compress(data, block_linked=True)) == [INVALID_RECORD]
 
 
 def test_any_timestamps_of_an_append_are_read_back(node, client):

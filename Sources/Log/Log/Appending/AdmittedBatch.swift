@@ -22,10 +22,12 @@ public struct AdmittedBatch: Sendable {
   static let headersMaximum = 65_536
 
   /// Reads all records, and corrects the fields of the header that the log relies on but that clients need not set.
-  init(_ batch: RecordBatch, needsKeys: Bool, payloadBytesMaximum: Int) throws(RecordError) {
+  init(_ batch: RecordBatch, needsKeys: Bool, payloadBytesMaximum: Int, isFromClient: Bool = false)
+    throws(RecordError)
+  {
     var header = batch.header
     try Self.check(header)
-    let payload = try batch.payload(bytesMaximum: payloadBytesMaximum)
+    let payload = try batch.payload(bytesMaximum: payloadBytesMaximum, isStrict: isFromClient)
     var records = RecordIterator(header, payload: payload.readable)
     var (earliest, latest) = (Int64.max, Int64.min)
     var keyless: [Int] = []
@@ -90,21 +92,27 @@ extension Partition {
 
   /// Checks an encoded batch for an append. Large compressed batches are read on the blocking pool.
   ///
+  /// - Parameter isFromClient: also requires compression in a form that all of Kafka's consumers can read. Batches that were
+  ///   stored before need not have it.
   /// - Throws: `LogError.record` with the defect of the batch.
-  public func admit(_ batch: RecordBatch) async throws(LogError) -> AdmittedBatch {
+  public func admit(_ batch: RecordBatch, isFromClient: Bool = false) async throws(LogError) -> AdmittedBatch
+  {
     let (needsKeys, maximum) = queue.withLock {
       ($0.settings.cleanup.compacts, $0.settings.payloadBytesMaximum)
     }
     if batch.header.attributes.compressionCode == 0 || batch.bytes.count <= Self.inlineBatchBytes {
       do throws(RecordError) {
-        return try AdmittedBatch(batch, needsKeys: needsKeys, payloadBytesMaximum: Self.inlinePayloadBytes)
+        return try AdmittedBatch(
+          batch, needsKeys: needsKeys, payloadBytesMaximum: Self.inlinePayloadBytes,
+          isFromClient: isFromClient)
       } catch {
         guard case .decompressedTooLarge = error else { throw .record(id, nextOffset, error) }
       }
     }
     return try await shared.pool.perform { [self] () throws(LogError) in
       do throws(RecordError) {
-        return try AdmittedBatch(batch, needsKeys: needsKeys, payloadBytesMaximum: maximum)
+        return try AdmittedBatch(
+          batch, needsKeys: needsKeys, payloadBytesMaximum: maximum, isFromClient: isFromClient)
       } catch {
         throw .record(id, nextOffset, error)
       }

@@ -117,29 +117,55 @@ public final class CompressionContext {
 /// Decompresses records up to an output limit. Working memory comes on top: some 8 MiB for LZ4, and for
 /// Zstandard the frame's window, which has a limit of its own.
 enum Decompression {
+  /// - Parameter isStrict: refuses the forms that the libraries can read but some of Kafka's consumers cannot.
   static func records(
-    _ compression: Compression, _ source: UnsafeRawBufferPointer, bytesMaximum: Int
+    _ compression: Compression, _ source: UnsafeRawBufferPointer, bytesMaximum: Int, isStrict: Bool
   ) throws(RecordError) -> ByteBuffer {
+    if isStrict { try checkHeader(compression, source) }
     switch compression {
     case .none:
       if source.count > bytesMaximum { throw .decompressedTooLarge(bytesMaximum: bytesMaximum) }
       return ByteBuffer(copying: source)
     case .gzip:
       let members = try GzipDecompressor()
-      return try drain(source, bytesMaximum: bytesMaximum) { target, input throws(RecordError) in
+      return try drain(source, bytesMaximum: bytesMaximum, isStrict: isStrict) {
+        target, input throws(RecordError) in
         try members.step(into: target, from: input)
       }
     case .snappy: return try Snappy.decompress(source, bytesMaximum: bytesMaximum)
     case .lz4:
       let frames = try LZ4Decompressor()
-      return try drain(source, bytesMaximum: bytesMaximum) { target, input throws(RecordError) in
+      return try drain(source, bytesMaximum: bytesMaximum, isStrict: isStrict) {
+        target, input throws(RecordError) in
         try frames.step(into: target, from: input)
       }
     case .zstd:
       let frames = try ZstdDecompressor()
       if let whole = try frames.whole(source, bytesMaximum: bytesMaximum) { return whole }
-      return try drain(source, bytesMaximum: bytesMaximum) { target, input throws(RecordError) in
+      return try drain(source, bytesMaximum: bytesMaximum, isStrict: isStrict) {
+        target, input throws(RecordError) in
         try frames.step(into: target, from: input)
+      }
+    }
+  }
+
+  private static func checkHeader(_ compression: Compression, _ source: UnsafeRawBufferPointer)
+    throws(RecordError)
+  {
+    switch compression {
+    case .none, .gzip: break
+    case .snappy: try Snappy.checkVersion(of: source)
+    case .lz4:
+      // The flags follow the magic number.
+      let (independentBlocks, dictionary): (UInt8, UInt8) = (0x20, 0x01)
+      guard source.count > 4, source[4] & (independentBlocks | dictionary) == independentBlocks else {
+        throw .compressionFailed("lz4: the frame must have independent blocks and no dictionary")
+      }
+    case .zstd:
+      // The library may also read the formats from before its version 0.8.
+      let magic: [UInt8] = [0x28, 0xb5, 0x2f, 0xfd]
+      guard source.starts(with: magic) else {
+        throw .compressionFailed("zstd: the records are not a standard frame")
       }
     }
   }
@@ -153,7 +179,7 @@ enum Decompression {
 
   /// Calls `step` until all input is consumed and the last frame has ended.
   private static func drain(
-    _ source: UnsafeRawBufferPointer, bytesMaximum: Int,
+    _ source: UnsafeRawBufferPointer, bytesMaximum: Int, isStrict: Bool,
     _ step: (UnsafeMutableRawBufferPointer, UnsafeRawBufferPointer) throws(RecordError) -> Step
   ) throws(RecordError) -> ByteBuffer {
     // One byte more than allowed, to tell an output of exactly the limit from one that exceeds it.
@@ -174,6 +200,10 @@ enum Decompression {
         return done.written
       }
       if output.count > bytesMaximum { throw .decompressedTooLarge(bytesMaximum: bytesMaximum) }
+      // librdkafka reads only the first frame, and then skips the other records, stops or crashes.
+      if isStrict && !isFrameOpen && position < source.count {
+        throw .compressionFailed("the records must be a single frame or gzip member, with nothing after it")
+      }
       if isStuck && (isFrameOpen || position < source.count) {
         throw .compressionFailed("the compressed records are truncated")
       }

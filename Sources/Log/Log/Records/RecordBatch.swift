@@ -62,6 +62,10 @@ public struct RecordBatch: Sendable {
   public func payload(
     bytesMaximum: Int = RecordLimits.payloadBytesMaximum
   ) throws(RecordError) -> ByteBuffer {
+    try payload(bytesMaximum: bytesMaximum, isStrict: false)
+  }
+
+  func payload(bytesMaximum: Int, isStrict: Bool) throws(RecordError) -> ByteBuffer {
     let stored = bytes.slice(
       from: RecordBatchHeader.byteCount, count: header.totalBytes - RecordBatchHeader.byteCount)
     guard let compression = header.attributes.compression else {
@@ -69,7 +73,7 @@ public struct RecordBatch: Sendable {
     }
     if compression == .none { return stored }
     return try stored.withReadableBytes { source throws(RecordError) in
-      try Decompression.records(compression, source, bytesMaximum: bytesMaximum)
+      try Decompression.records(compression, source, bytesMaximum: bytesMaximum, isStrict: isStrict)
     }
   }
 

@@ -21,11 +21,22 @@ enum Snappy {
     return count
   }
 
+  private static func isFramed(_ source: UnsafeRawBufferPointer) -> Bool {
+    source.count >= headerBytes && source.starts(with: magic)
+  }
+
+  /// Refuses the versions that snappy-java does not read.
+  static func checkVersion(of source: UnsafeRawBufferPointer) throws(RecordError) {
+    guard isFramed(source) else { return }
+    let version = Int32(bigEndian: source.loadUnaligned(fromByteOffset: magic.count, as: Int32.self))
+    if version < 1 { throw .compressionFailed("snappy: the header has the invalid version \(version)") }
+  }
+
   static func decompress(
     _ source: UnsafeRawBufferPointer, bytesMaximum: Int
   ) throws(RecordError) -> ByteBuffer {
     var output = ByteBuffer()
-    guard source.count >= headerBytes, source.prefix(magic.count).elementsEqual(magic) else {
+    guard isFramed(source) else {
       try append(source, to: &output, bytesMaximum: bytesMaximum)
       return output
     }

@@ -122,7 +122,7 @@ extension PendingProduce {
         .requestTimedOut, "the request has too many compressed records; send this batch again")
     }
     do throws(LogError) {
-      let admitted = try await partition.admit(batch)
+      let admitted = try await partition.admit(batch, isFromClient: true)
       if isCompressed { await countDecompressed(admitted.payloadBytes) }
       return admitted
     } catch {
