@@ -205,7 +205,8 @@ package enum ProjectionOperations {
       "a principal whose revocation was lost has access again, at the latest after a restart: "
         + "check `varve access list` now, and revoke it again"
     case is SyncDomain:
-      "a UCAN whose revocation was lost is valid again, and has to be revoked again; run `varve sync renew` before apps connect"
+      "a UCAN whose revocation was lost is valid again, and has to be revoked again; check the signing keys and home servers too. "
+        + "Run `varve sync renew` before apps connect: it also names the shared spaces that are locked because their creation was lost"
     default: nil
     }
   }

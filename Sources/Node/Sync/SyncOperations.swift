@@ -25,7 +25,7 @@ package enum SyncOperations {
     let space: String
     /// Null for this server.
     let server: String?
-    /// Creates a missing space: a compressed P-256 point in hexadecimal.
+    /// Creates a missing space, or unlocks one whose creation is lost: a compressed P-256 point in hexadecimal.
     let rootKey: String?
     let client: String?
 
@@ -60,6 +60,7 @@ package enum SyncOperations {
         try await SyncQueries(tables).spaces(after: previous)
       }
       if page.isEmpty { return Renewal(spaces: count) }
+      for space in page where space.isOrphaned && !space.id.isDerived { warn(ofOrphan: space, call) }
       for space in page where space.homeServer == nil {
         try Task.checkCancellation()
         let cursor = SpaceCursor(max(now, space.cursor.value + 1))
@@ -69,6 +70,17 @@ package enum SyncOperations {
       }
       last = page.last?.id
     }
+  }
+
+  private static func warn(ofOrphan space: StoredSpace, _ call: NodeCall) {
+    guard call.caller.seesPrivateData else {
+      return call.warn(
+        "a shared space is locked because its creation is lost; the permission node shows its ID")
+    }
+    let arguments = "\(space.id.uuid)" + (space.homeServer.map { " \($0)" } ?? "")
+    call.warn(
+      "the shared space \(space.id.uuid) is locked because its creation is lost; unlock it with its original root key: "
+        + "`varve sync home \(arguments) --root-key KEY --client CLIENT`")
   }
 
   package static let setHome = NodeOperation(
@@ -82,7 +94,7 @@ package enum SyncOperations {
     if let key = try request.rootKey.map(rootKey) {
       do {
         try await call.spaces.submit(
-          .createSpace(id, client: request.client ?? defaultClient, rootKey: key), call, mayCreate: true)
+          .adoptSpace(id, client: request.client ?? defaultClient, rootKey: key), call, mayCreate: true)
       } catch CommandError<SyncError>.refused(.spaceExists) {
         // The request may be repeated.
       }

@@ -35,7 +35,8 @@ package enum SyncStatusOperations {
     package let records, files, bytes: Int?
 
     fileprivate init(_ stored: StoredSpace, _ totals: SpaceTotals?) {
-      (space, client, isShared) = ("\(stored.id.uuid)", stored.client, stored.rootKey != nil)
+      (space, client) = ("\(stored.id.uuid)", stored.client)
+      isShared = stored.isOrphaned ? !stored.id.isDerived : stored.rootKey != nil
       (cursor, keyGeneration, membershipEntries) = (stored.cursor.value, stored.keyGeneration, stored.members)
       homeServer = stored.homeServer
       created = Timestamp(nanoseconds: Int64(clamping: Int128(stored.created) * 1_000_000))

@@ -33,6 +33,9 @@ public struct StoredSpace: Hashable, Sendable {
   /// True until the import is complete.
   public var isBeingImported: Bool { homeServer == Self.importingServer }
 
+  /// True if the log has lost the event that created the space, and with it the client and the root key.
+  public var isOrphaned: Bool { client.isEmpty && rootKey == nil }
+
   /// True for a user's personal space in this application.
   public func isPersonal(of client: String) -> Bool { rootKey == nil && self.client == client }
 }

@@ -9,6 +9,8 @@ public import Crypto
 public enum SyncCommand: Codable, Sendable {
   /// Creates a shared space. The key is the compressed P-256 public key at the root of all its access tokens.
   case createSpace(SpaceID, client: String, rootKey: FixedBytes<33>)
+  /// Like `createSpace`, but also gives an orphaned space its root key back. For operators.
+  case adoptSpace(SpaceID, client: String, rootKey: FixedBytes<33>)
   /// Creates a user's personal space if it does not exist, for a caller that wants to read it.
   case openPersonalSpace(SpaceID, client: String)
   /// Changes a space.
@@ -266,7 +268,7 @@ extension SyncCommand {
   /// Throws if a value is invalid.
   func check() throws(SyncError) {
     switch self {
-    case .createSpace(let id, let client, _):
+    case .createSpace(let id, let client, _), .adoptSpace(let id, let client, _):
       if id.isDerived { throw .derivedID(id) }
       try Self.check(client, "client id")
     case .openPersonalSpace(_, let client): try Self.check(client, "client id")
@@ -278,7 +280,9 @@ extension SyncCommand {
       try Self.check(mailbox, "mailbox id")
       try Self.check(payload, "payload", maximum: SyncLimits.invitationBytesMaximum)
       try actor?.check()
-    case .importPart(_, .beginning(let client, _)): try Self.check(client, "client id")
+    case .importPart(_, .beginning(let client, let rootKey)):
+      // An orphaned space is exported with neither, and stays orphaned.
+      if !client.isEmpty || rootKey != nil { try Self.check(client, "client id") }
     case .importInvitation(let invitation): try Self.check(invitation.mailbox, "mailbox id")
     case .countInvitation(let actor): try actor.check()
     case .addFederationKey(let key): try Self.check(key.id, "key id")

@@ -22,9 +22,14 @@ struct SyncDecider {
   // MARK: Spaces
 
   func createSpace(
-    _ id: SpaceID, _ client: String, _ rootKey: FixedBytes<33>
+    _ id: SpaceID, _ client: String, _ rootKey: FixedBytes<33>, adoptsOrphan: Bool
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
-    if try await queries.space(id) != nil { return .refused(.spaceExists(id)) }
+    if let space = try await queries.space(id) {
+      guard adoptsOrphan, space.isOrphaned else { return .refused(.spaceExists(id)) }
+    } else if !adoptsOrphan, try await queries.remains(of: id).cursor > 0 {
+      // In tables that an earlier release has built, an orphaned space has entries but no row.
+      return .refused(.spaceExists(id))
+    }
     var event = Varve_Sync_V1_SpaceCreated()
     event.spaceID = id.uuid.bytes
     event.clientID = client
@@ -40,7 +45,7 @@ struct SyncDecider {
     _ id: SpaceID, _ client: String
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
     var reply = Reply()
-    if let space = try await queries.space(id) {
+    if let space = try await queries.space(id), !space.isOrphaned {
       guard space.isPersonal(of: client) else { return .refused(.notPersonal(id)) }
       reply.keyGeneration = Int32(clamping: space.keyGeneration)
       reply.cursor = space.cursor.value
@@ -83,7 +88,7 @@ struct SyncDecider {
     } else {
       existing = try await queries.space(id)
     }
-    if let space = existing {
+    if let space = existing, !space.isOrphaned || caller.personalClient == nil {
       if let client = caller.personalClient, !space.isPersonal(of: client) {
         return .refused(.notPersonal(id))
       }
@@ -91,8 +96,10 @@ struct SyncDecider {
     }
     guard let client = caller.personalClient else { return .refused(.noSpace(id)) }
     let remains = try await queries.remains(of: id)
-    let space = StoredSpace(
-      newPersonal: id, of: client, at: context.now, cursor: remains.cursor, members: remains.members)
+    let space =
+      existing
+      ?? StoredSpace(
+        newPersonal: id, of: client, at: context.now, cursor: remains.cursor, members: remains.members)
     if remains.cursor > 0 { cursors = nil }
     switch try await decide(change, of: space, knowing: cursors, from: caller.connection) {
     case .refused(let refusal): return .refused(refusal)

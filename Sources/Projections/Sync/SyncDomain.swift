@@ -44,7 +44,9 @@ public struct SyncDomain: Domain {
     let decider = SyncDecider(queries: SyncQueries(tables), context: context, policy: policy)
     switch command {
     case .createSpace(let id, let client, let rootKey):
-      return try await decider.createSpace(id, client, rootKey)
+      return try await decider.createSpace(id, client, rootKey, adoptsOrphan: false)
+    case .adoptSpace(let id, let client, let rootKey):
+      return try await decider.createSpace(id, client, rootKey, adoptsOrphan: true)
     case .openPersonalSpace(let id, let client):
       return try await decider.openPersonalSpace(id, client)
     case .change(let id, let change, let caller):

@@ -106,7 +106,7 @@ enum EventKey {
     switch command {
     case .createSpace(let id, _, _), .openPersonalSpace(let id, _), .change(let id, _, _),
       .setHomeServer(let id, _), .recordPurged(let id, _), .abandonFiles(let id, _),
-      .importPart(let id, _):
+      .importPart(let id, _), .adoptSpace(let id, _, _):
       space(id)
     case .invite(let mailbox, _, _), .deleteInvitation(_, let mailbox): self.mailbox(mailbox)
     case .importInvitation(let invitation): mailbox(invitation.mailbox)

@@ -9,6 +9,7 @@ extension SyncDomain {
     _ event: SyncEvent, at position: EventPosition, to tables: TableWriter
   ) throws(DatabaseError) {
     let projector = SyncProjector(tables: tables, position: position)
+    try projector.reserveSpace(of: event)
     switch event {
     case .pushed(let event): try projector.push(event)
     case .personalSpaceCreated(let event):
@@ -17,11 +18,7 @@ extension SyncDomain {
       try projector.createSpace(event.spaceID, event.clientID, rootKey: event.rootPublicKey)
     case .fileRecorded(let event): try projector.record(event)
     case .filesAbandoned(let event):
-      for file in event.fileIds {
-        try tables.write(
-          "INSERT INTO purges (space_id, file_id, deleted_ms) VALUES (?1, ?2, ?3)", event.spaceID, file,
-          position.time)
-      }
+      for file in event.fileIds { try projector.schedulePurge(of: file, in: event.spaceID) }
     case .filesPurged(let event):
       for file in event.fileIds {
         try tables.write("DELETE FROM purges WHERE space_id = ?1 AND file_id = ?2", event.spaceID, file)
@@ -36,14 +33,17 @@ extension SyncDomain {
         UPDATE spaces SET key_generation = ?2, rewrap_epoch = ?2, min_key_generation = ?3 WHERE space_id = ?1
         """, event.spaceID, event.epoch, event.minKeyGeneration)
     case .epochCompleted(let event):
+      try projector.raiseEpoch(of: event.spaceID, to: event.epoch, isRewrapping: false)
       try tables.write("UPDATE spaces SET rewrap_epoch = NULL WHERE space_id = ?1", event.spaceID)
     case .recordKeysRewrapped(let event):
+      try projector.raiseEpoch(of: event.spaceID, to: event.epoch, isRewrapping: true)
       for key in event.keys {
         try tables.write(
           "UPDATE records SET wrapped_key = ?3 WHERE space_id = ?1 AND record_id = ?2", event.spaceID, key.id,
           key.wrappedKey)
       }
     case .fileKeysRewrapped(let event):
+      try projector.raiseEpoch(of: event.spaceID, to: event.epoch, isRewrapping: true)
       for key in event.keys {
         try tables.write(
           "UPDATE files SET wrapped_key = ?3 WHERE space_id = ?1 AND file_id = ?2", event.spaceID, key.id,
@@ -105,6 +105,22 @@ struct SyncProjector {
 
   // MARK: Spaces
 
+  /// Gives a space whose creation the log has lost a row without a client and a root key. Nobody can open or create such a
+  /// space, and it keeps the effects of its other events.
+  func reserveSpace(of event: SyncEvent) throws(DatabaseError) {
+    switch event {
+    // These insert the row themselves, which saves each push a statement.
+    case .spaceCreated, .personalSpaceCreated, .pushed, .fileRecorded: return
+    default:
+      guard let space = event.changedSpace else { return }
+      try tables.write(
+        """
+        INSERT INTO spaces (space_id, client_id, cursor, key_generation, min_key_generation, members, created_ms)
+        VALUES (?1, '', 0, 1, 1, 0, ?2) ON CONFLICT (space_id) DO NOTHING
+        """, space, position.time)
+    }
+  }
+
   /// After an accepted loss of its creation, a space may have entries already. It continues after them.
   func createSpace(_ id: ByteBuffer, _ client: String, rootKey: ByteBuffer?) throws(DatabaseError) {
     try tables.write(
@@ -112,6 +128,8 @@ struct SyncProjector {
       INSERT INTO spaces (
         space_id, client_id, root_public_key, cursor, key_generation, min_key_generation, members, created_ms)
       VALUES (?1, ?2, ?3, 0, 1, 1, 0, ?4)
+      ON CONFLICT (space_id) DO UPDATE SET client_id = excluded.client_id, root_public_key = excluded.root_public_key
+      WHERE spaces.client_id = ''
       """, id, client, rootKey, position.time)
     try tables.write(
       """
@@ -119,7 +137,8 @@ struct SyncProjector {
         cursor = (
           SELECT coalesce(max(cursor), 0) FROM (
             SELECT cursor FROM records WHERE space_id = ?1 UNION ALL SELECT cursor FROM files WHERE space_id = ?1
-            UNION ALL SELECT cursor FROM members WHERE space_id = ?1) AS entries),
+            UNION ALL SELECT cursor FROM members WHERE space_id = ?1
+            UNION ALL SELECT cursor FROM spaces WHERE space_id = ?1) AS entries),
         members = (SELECT coalesce(max(sequence), 0) FROM members WHERE space_id = ?1)
       WHERE space_id = ?1
       """, id)
@@ -141,11 +160,27 @@ struct SyncProjector {
         """
         UPDATE files SET cursor = ?3, size = 0, wrapped_key = NULL WHERE space_id = ?1 AND file_id = ?2
         """, event.spaceID, file.fileID, event.cursor)
-      try tables.write(
-        "INSERT INTO purges (space_id, file_id, deleted_ms) VALUES (?1, ?2, ?3)", event.spaceID, file.fileID,
-        position.time)
+      try schedulePurge(of: file.fileID, in: event.spaceID)
     }
     try advance(event.spaceID, to: event.cursor)
+    try raiseEpoch(of: event.spaceID, to: event.keyGeneration, isRewrapping: event.rewrapEpoch != 0)
+  }
+
+  /// The file is still scheduled if the log has lost an earlier purge of it.
+  func schedulePurge(of file: ByteBuffer, in space: ByteBuffer) throws(DatabaseError) {
+    try tables.write(
+      """
+      INSERT INTO purges (space_id, file_id, deleted_ms) VALUES (?1, ?2, ?3)
+      ON CONFLICT (space_id, file_id) DO NOTHING
+      """, space, file, position.time)
+  }
+
+  /// Takes the epoch from a later event. This has an effect only if the log has lost the beginning of the epoch.
+  func raiseEpoch(of space: ByteBuffer, to epoch: Int32, isRewrapping: Bool) throws(DatabaseError) {
+    guard epoch > 1 else { return }
+    try tables.write(
+      "UPDATE spaces SET key_generation = ?2, rewrap_epoch = ?3 WHERE space_id = ?1 AND key_generation < ?2",
+      space, epoch, isRewrapping ? epoch : nil)
   }
 
   func record(_ event: Varve_Sync_V1_FileRecorded) throws(DatabaseError) {
@@ -157,6 +192,8 @@ struct SyncProjector {
         wrapped_key = excluded.wrapped_key
       """, event.spaceID, event.fileID, event.recordID, event.cursor, Int64(clamping: event.size),
       event.wrappedKey)
+    // If the log has lost the purge of an earlier file with this ID, repeating it would remove the new content.
+    try tables.write("DELETE FROM purges WHERE space_id = ?1 AND file_id = ?2", event.spaceID, event.fileID)
     try advance(event.spaceID, to: event.cursor)
   }
 
@@ -173,7 +210,11 @@ struct SyncProjector {
   }
 
   private func advance(_ space: ByteBuffer, to cursor: Int64) throws(DatabaseError) {
-    try tables.write("UPDATE spaces SET cursor = ?2 WHERE space_id = ?1", space, cursor)
+    try tables.write(
+      """
+      INSERT INTO spaces (space_id, client_id, cursor, key_generation, min_key_generation, members, created_ms)
+      VALUES (?1, '', ?2, 1, 1, 0, ?3) ON CONFLICT (space_id) DO UPDATE SET cursor = excluded.cursor
+      """, space, cursor, position.time)
   }
 
   // MARK: Invitations, rate limits and federation
@@ -198,6 +239,10 @@ struct SyncProjector {
     case .actionsSwept(let event):
       try tables.write("DELETE FROM actions WHERE counted_ms < ?1", event.beforeMs)
     case .federationKeyAdded(let event):
+      // Another key is still the primary one if the log has lost its deactivation.
+      if event.isPrimary {
+        try tables.write("UPDATE federation_keys SET is_primary = 0 WHERE is_primary = 1")
+      }
       try tables.write(
         """
         INSERT INTO federation_keys (key_id, public_key, sealed_private_key, is_primary, added_ms, added_offset)

@@ -313,17 +313,94 @@ def test_commands_for_existing_spaces_create_nothing(folder):
     assert node.run("sync", "renew").stdout == "renewed spaces: 0\n"
 
 
+def segment_of(server):
+    return next((server.data / "log" / "sync-0").glob("*.log"))
+
+
+def lose(server, event):
+    """Stops the server, damages the first event of a type, and accepts its loss."""
+    server.stop()
+    data = bytearray(segment_of(server).read_bytes())
+    data[data.index(event)] ^= 1
+    segment_of(server).write_bytes(data)
+    server.run("log", "repair", "sync", "--yes")
+    assert "revoked again" in server.run("replay", "--projection", "sync", "--accept-loss").stderr
+
+
+class SharedSpace:
+    """A space with one record, whose second epoch has begun."""
+
+    def __init__(self, owner):
+        self.id, self.owner = str(uuid.uuid4()), owner
+        owner.call("space.create", id=self.id, root_public_key=compressed(owner.key))
+        assert self.push(owner, epoch=1)["ok"]
+        self.call(owner, "epoch.begin", epoch=2, set_min_key_generation=True)
+
+    def call(self, client, method, **params):
+        return client.call(method, space=self.id, ucan=self.owner.gives(client, "/space/admin", self.id), **params)
+
+    def push(self, client, epoch):
+        return self.call(client, "push", changes=[change(0, b"x", dek=wrapped_key(epoch))])
+
+
+def test_only_an_operator_unlocks_a_shared_space_whose_creation_is_lost(server):
+    space = SharedSpace(Client(server, "alice"))
+    lose(server, b".SpaceCreated")
+    alice, eve = Client(server.start(), "alice"), Client(server, "eve")
+    assert eve.call("space.create", id=space.id, root_public_key=compressed(eve.key)) == "conflict"
+    assert space.push(alice, epoch=2)["error"] == "forbidden"
+    assert f"varve sync home {space.id} --root-key" in server.run("sync", "renew").stderr
+    server.run("sync", "home", space.id, "--root-key", compressed(space.owner.key).hex())
+    assert space.push(alice, epoch=1)["error"] == "key_generation_stale"
+    assert space.push(alice, epoch=2)["ok"]
+    alice.call("pull", spaces=[{"id": space.id, "since": 0, "ucan": space.owner.gives(alice, "/space/read", space.id)}])
+    assert sum("blob" in chunk for chunk in alice.chunks) == 2
+
+
+@pytest.mark.parametrize("later", ["completion", pytest.param("push", marks=pytest.mark.long)])
+def test_a_later_event_restores_an_epoch_whose_beginning_is_lost(server, later):
+    alice = Client(server, "alice")
+    space = SharedSpace(alice)
+    if later == "push":
+        space.push(alice, epoch=2)
+    else:
+        space.call(alice, "epoch.complete", epoch=2)
+    lose(server, b"EpochBegan")
+    alice = Client(server.start(), "alice")
+    assert space.push(alice, epoch=2)["ok"]
+    assert space.push(alice, epoch=1)["error"] == "key_generation_stale"
+
+
+@pytest.mark.long
+def test_a_lost_purge_does_not_remove_a_later_file_with_the_same_id(server):
+    def store(alice, name):
+        record = change(0, b"x")
+        cursor = alice.call("push", space=alice.space, changes=[record])["cursor"]
+        fields = {"X_Record_ID": record["id"], "X_Wrapped_DEK": base64.b64encode(wrapped_key(1)).decode()}
+        path, fields["Authorization"] = f"/api/v1/spaces/{alice.space}/files/{name}", f"Bearer {alice.token()}"
+        server.wait_until("the upload", lambda: ask(server.port, "PUT", path, b"content", **fields)[0] == 201)
+        return change(cursor, None, record["id"])
+
+    def start_and_purge():
+        server.start().wait_until("the purge", lambda: b"FilesPurged" in segment_of(server).read_bytes())
+
+    alice, name = Client(server, "alice"), str(uuid.uuid4())
+    alice.call("push", space=alice.space, changes=[store(alice, name)])
+    server.stop()
+    start_and_purge()
+    alice = Client(server, "alice")
+    store(alice, name)
+    alice.call("push", space=alice.space, changes=[store(alice, uuid.uuid4())])
+    lose(server, b"FilesPurged")
+    start_and_purge()
+    assert (server.data / "files" / "spaces" / alice.space / "files" / name).read_bytes() == b"content"
+
+
 def test_a_personal_space_keeps_its_records_when_its_creation_is_lost(server):
     alice = Client(server, "alice")
     assert alice.pull() == []
     assert [alice.push(blob)["cursor"] for blob in (b"one", b"two")] == [1, 2]
-    server.stop()
-    segment = next((server.data / "log" / "sync-0").glob("*.log"))
-    data = bytearray(segment.read_bytes())
-    data[data.index(uuid.UUID(alice.space).bytes)] ^= 1
-    segment.write_bytes(data)
-    server.run("log", "repair", "sync", "--yes")
-    assert "revoked again" in server.run("replay", "--projection", "sync", "--accept-loss").stderr
+    lose(server, b"PersonalSpaceCreated")
     alice = Client(server.start(), "alice")
     assert alice.push(b"three")["cursor"] == 3
     assert alice.pull() == [b"one", b"two", b"three"]

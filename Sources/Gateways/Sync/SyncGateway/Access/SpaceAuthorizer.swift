@@ -59,7 +59,7 @@ struct SpaceAuthorizer: Sendable {
     guard id == credentials.identity.personalSpace else {
       return try await open(id, to: credentials, for: .read)
     }
-    if let space = try await find(id) {
+    if let space = try await find(id), !space.isOrphaned {
       guard space.isPersonal(of: credentials.identity.client) else { throw .noSpace }
       return space
     }
