@@ -88,7 +88,8 @@ struct InboundBatches: Sendable {
 
   /// True if the record was first appended to the local log.
   func isFromTarget(_ stored: StoredRecord) -> Bool {
-    guard let origin = stored.record.headers.first(where: { $0.key == BridgeNames.origin }) else {
+    guard let origin = stored.record.headers.first(where: { $0.key.hasSameBytes(as: BridgeNames.origin) })
+    else {
       return false
     }
     return origin.value == ByteBuffer(localID)
@@ -99,8 +100,8 @@ struct InboundBatches: Sendable {
     if isFromTarget(stored) { return nil }
     var record = stored.record
     record.timestamp = stored.timestamp
-    record.headers.removeAll { $0.key == BridgeNames.position }
-    if record.headers.contains(where: { $0.key == BridgeNames.origin }) { return record }
+    record.headers.removeAll { $0.key.hasSameBytes(as: BridgeNames.position) }
+    if record.headers.contains(where: { $0.key.hasSameBytes(as: BridgeNames.origin) }) { return record }
     record.headers.append(RecordHeader(key: BridgeNames.origin, value: ByteBuffer(sourceID)))
     return record
   }

@@ -50,7 +50,7 @@ struct LocalPositions: Sendable {
       guard ReservedNames.producerIDs.contains(producer) || producer == latest?.producer?.id,
         let last = try batch.records(of: partition.id).last
       else { continue }
-      let header = last.record.headers.last { $0.key == BridgeNames.position }?.value
+      let header = last.record.headers.last { $0.key.hasSameBytes(as: BridgeNames.position) }?.value
       guard var position = header.flatMap({ BridgePosition(header: $0, for: key) }) else { continue }
       position.target = last.offset + 1
       latest = position

@@ -15,8 +15,8 @@ struct OutboundConversion: Sendable {
   func message(for stored: StoredRecord) -> KafkaMessage? {
     var record = stored.record
     record.timestamp = stored.timestamp
-    record.headers.removeAll { $0.key == BridgeNames.position }
-    if let origin = record.headers.first(where: { $0.key == BridgeNames.origin }) {
+    record.headers.removeAll { $0.key.hasSameBytes(as: BridgeNames.position) }
+    if let origin = record.headers.first(where: { $0.key.hasSameBytes(as: BridgeNames.origin) }) {
       if origin.value == ByteBuffer(targetID) { return nil }
     } else {
       record.headers.append(RecordHeader(key: BridgeNames.origin, value: ByteBuffer(localID)))
@@ -27,7 +27,9 @@ struct OutboundConversion: Sendable {
 
   /// Adds the attributes of a CloudEvent in binary mode that the log does not store. They are the same at every attempt.
   private func completeCloudEvent(_ record: inout Record, offset: Int64) {
-    guard let type = record.headers.first(where: { $0.key == "ce_type" })?.value else { return }
+    guard let type = record.headers.first(where: { $0.key.hasSameBytes(as: "ce_type") })?.value else {
+      return
+    }
     let names = Set(record.headers.map(\.key))
     func add(_ name: String, _ value: String) {
       if !names.contains(name) { record.headers.append(RecordHeader(key: name, value: ByteBuffer(value))) }

@@ -52,6 +52,7 @@ struct GRPCFeature: NodeFeature {
     router.limits.receivedMessageBytesMaximum = 64 << 20
     // A record or a header takes two bytes in a request, and about 200 while it is appended.
     router.limits.requestElementsMaximum = 250_000
+    router.limits.requestsWithContent = LogRPCService.requestsWithContent
     try await scope.listen(
       http, as: Self.listener,
       handler: GRPCRouter(services, router, metrics: scope.metrics, logger: scope.logger))

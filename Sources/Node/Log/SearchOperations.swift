@@ -167,7 +167,7 @@ package enum SearchOperations {
   package static let appendEvent = NodeOperation(
     "log event append", .post, "/topics/{topic}/events", right: .append,
     "Append one record. If its type is a protobuf message, the value is converted from JSON.",
-    example: SearchAPI.Event(topic: "jobs", value: "first order"), audit: .never
+    example: SearchAPI.Event(topic: "jobs", value: "first order"), audit: .never, content: ["key", "value"]
   ) { request, call in
     let name = try TopicName(request.topic)
     let (log, partitions) = try await RecordOperations.writer(of: name, partition: request.partition, call)

@@ -1,3 +1,5 @@
+import Core
+
 /// A failure to read CBOR, or, for `duplicateKey`, to write a sorted map.
 ///
 /// `at` is an offset in the message: that of the first byte of the item at fault, unless a case says
@@ -46,6 +48,8 @@ public enum CBORError: Error, Equatable, Hashable, Sendable {
   case depthExceeded(maximum: Int, at: Int)
   /// A string is longer than the limit.
   case stringTooLong(count: UInt64, maximum: Int, at: Int)
+  /// Text exceeds the limit of `CombiningMarks`.
+  case tooManyMarks(at: Int)
   /// An array or map has more elements or pairs than the limit.
   case containerTooLarge(count: UInt64, maximum: Int, at: Int)
   /// The message has more items than the limit.
@@ -89,6 +93,7 @@ extension CBORError: CustomStringConvertible {
       "CBOR at byte \(at): a string of \(count) bytes, at most \(maximum) are accepted"
     case .containerTooLarge(let count, let maximum, let at):
       "CBOR at byte \(at): a container of \(count), at most \(maximum) are accepted"
+    case .tooManyMarks(let at): "CBOR at byte \(at): text has \(CombiningMarks.excess)"
     case .tooManyItems(let maximum, let at): "CBOR at byte \(at): more than \(maximum) items"
     case .messageTooLarge(let count, let maximum):
       "CBOR: a message of \(count) bytes, at most \(maximum) are accepted"

@@ -40,14 +40,18 @@ extension CBORReader {
   @inline(__always)
   @_lifetime(self: copy self)
   mutating func takeText(_ head: CBORHead, at start: Int) throws(CBORError) -> String {
-    if head.isIndefinite { return try takeTextChunks(at: start) }
+    if head.isIndefinite {
+      let text = try takeTextChunks(at: start)
+      return try options.limits.checked(text, at: start)
+    }
     let count = try skipContent(head, at: start)
     let first = offset - count
     let isASCII = try checkUTF8(from: first, count: count, at: start)
     // The bytes were just checked to be UTF-8. (`String(validating:as:)` would look up generic metadata for
     // every string, which takes as long as reading it.)
     let utf8 = UnsafeBufferPointer(start: (base + first).assumingMemoryBound(to: UInt8.self), count: count)
-    return String(copying: UTF8Span(unchecked: utf8.span, isKnownASCII: isASCII))
+    let text = String(copying: UTF8Span(unchecked: utf8.span, isKnownASCII: isASCII))
+    return isASCII ? text : try options.limits.checked(text, at: start)
   }
 
   @_lifetime(self: copy self)

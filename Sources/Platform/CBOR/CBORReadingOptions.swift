@@ -1,3 +1,4 @@
+import Core
 import Glibc
 
 /// Checks of a CBOR reader beyond that a message is well-formed and valid.
@@ -71,10 +72,12 @@ public struct CBORLimits: Hashable, Sendable {
   /// Items of the whole message; a map of one pair is three.
   public var itemsMaximum: Int
   public var messageBytesMaximum: Int
+  /// Refuses strings that exceed the limit of `CombiningMarks`. It is for requests: stored data must stay readable.
+  public var limitsMarks: Bool
 
   public init(
     depthMaximum: Int = 64, stringBytesMaximum: Int = 16 << 20, containerCountMaximum: Int = 1 << 20,
-    itemsMaximum: Int = 1 << 20, messageBytesMaximum: Int = 16 << 20
+    itemsMaximum: Int = 1 << 20, messageBytesMaximum: Int = 16 << 20, limitsMarks: Bool = false
   ) {
     precondition((0...Self.deepest).contains(depthMaximum), "depth limit outside 0...512")
     self.depthMaximum = depthMaximum
@@ -82,6 +85,13 @@ public struct CBORLimits: Hashable, Sendable {
     self.containerCountMaximum = containerCountMaximum
     self.itemsMaximum = itemsMaximum
     self.messageBytesMaximum = messageBytesMaximum
+    self.limitsMarks = limitsMarks
+  }
+
+  @inline(__always)
+  func checked(_ text: String, at start: Int) throws(CBORError) -> String {
+    if limitsMarks, CombiningMarks.exceedLimit(in: text) { throw .tooManyMarks(at: start) }
+    return text
   }
 }
 

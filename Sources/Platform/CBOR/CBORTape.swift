@@ -56,8 +56,10 @@ final class CBORTape {
     switch node.kind {
     // Checked to be UTF-8 when the tape was made.
     case .text:
-      String(
-        copying: UTF8Span(unchecked: content(of: node).bindMemory(to: UInt8.self).span, isKnownASCII: false))
+      try options.limits.checked(
+        String(
+          copying: UTF8Span(unchecked: content(of: node).bindMemory(to: UInt8.self).span, isKnownASCII: false)
+        ), at: node.start)
     case .chunkedText: try read(at: node) { (reader) throws(CBORError) in try reader.readText() }
     default: nil
     }

@@ -34,7 +34,7 @@ public struct JWK: Sendable, Equatable {
     try checkSize(bytes, "JWK", Self.bytesMaximum)
     let json: JSONValue
     do throws(JSONError) {
-      json = try JSONValue(parsing: bytes, limits: JSONLimits(depthMaximum: 8))
+      json = try JSONValue(parsing: bytes, limits: JSONLimits(depthMaximum: 8, limitsMarks: true))
     } catch {
       throw .malformed(format: "JWK", reason: "\(error)")
     }
@@ -119,7 +119,7 @@ public struct JWKSet: Sendable {
     try checkSize(bytes, "JWK set", Self.bytesMaximum)
     let json: JSONValue
     do throws(JSONError) {
-      json = try JSONValue(parsing: bytes, limits: JSONLimits(depthMaximum: 10))
+      json = try JSONValue(parsing: bytes, limits: JSONLimits(depthMaximum: 10, limitsMarks: true))
     } catch {
       throw .malformed(format: "JWK set", reason: "\(error)")
     }

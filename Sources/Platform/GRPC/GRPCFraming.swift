@@ -85,11 +85,19 @@ extension Message {
     return frame
   }
 
-  init(received bytes: ByteBuffer, _ limits: GRPCLimits = GRPCLimits()) throws(GRPCStatus) {
+  /// - Parameter limits: those of a server for a request; nil for a response.
+  init(received bytes: ByteBuffer, _ limits: GRPCLimits? = nil) throws(GRPCStatus) {
+    var decoding = ProtobufDecodingLimits.standard
+    if let limits {
+      decoding.elements = limits.requestElementsMaximum
+      decoding.limitsMarks = !limits.requestsWithContent.contains(ObjectIdentifier(Self.self))
+    }
     do throws(ProtobufError) {
-      try self.init(
-        serializedBytes: bytes, limits: ProtobufDecodingLimits(elements: limits.requestElementsMaximum))
+      try self.init(serializedBytes: bytes, limits: decoding)
     } catch {
+      if case .tooManyMarks = error {
+        throw GRPCStatus(.invalidArgument, "\(Self.protoMessageName): \(error)")
+      }
       if case .tooManyElements = error {
         throw GRPCStatus(.resourceExhausted, "\(Self.protoMessageName): \(error)")
       }
@@ -172,6 +180,8 @@ public struct GRPCLimits: Hashable, Sendable {
   public var unfinishedRequestBytesMaximum = 256 << 20
   /// Limit of the elements of all repeated fields in a request that a server receives.
   public var requestElementsMaximum = ProtobufDecodingLimits.standard.elements
+  /// The types of requests whose strings may exceed the limit of `CombiningMarks`. Their handlers must compare only bytes.
+  public var requestsWithContent: [ObjectIdentifier] = []
   public var sentMessageBytesMaximum = Int(Int32.max)
 
   public init() {}

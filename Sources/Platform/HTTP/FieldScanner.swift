@@ -56,7 +56,7 @@ package struct FieldScanner {
       position += 1
       switch byte {
       case UInt8(ascii: "\""):
-        return String(decoding: text, as: UTF8.self)
+        return text.withUnsafeBytes(HTTPFields.text)
       case UInt8(ascii: "\\"):
         guard let escaped = next else { return nil }
         if escapesAnything || escaped == UInt8(ascii: "\"") || escaped == UInt8(ascii: "\\") {

@@ -31,7 +31,7 @@ public struct HTTPCookies: Sendable {
       value = value.dropFirst().dropLast()
     }
     guard !name.isEmpty, name.allSatisfy(HTTPByte.isToken), value.allSatisfy(isValue) else { return nil }
-    return (String(decoding: name, as: UTF8.self), String(decoding: value, as: UTF8.self))
+    return (String(decoding: name, as: UTF8.self), Array(value).withUnsafeBytes(HTTPFields.text))
   }
 
   private static func trimmed(_ text: Substring.UTF8View) -> Substring.UTF8View {

@@ -129,9 +129,12 @@ public struct HTTPFields: Sendable {
     }
   }
 
-  /// Decodes a value. Bytes above ASCII are allowed in values; what is not UTF-8 becomes U+FFFD.
+  /// Decodes a value. Bytes above ASCII are allowed in values; what is not UTF-8 becomes U+FFFD, and so does all but ASCII
+  /// in a value that exceeds the limit of `CombiningMarks`.
   package static func text(_ bytes: UnsafeRawBufferPointer) -> String {
-    String(decoding: bytes, as: UTF8.self)
+    let text = String(decoding: bytes, as: UTF8.self)
+    guard CombiningMarks.exceedLimit(in: text) else { return text }
+    return String(decoding: bytes.map { $0 < 0x80 ? $0 : 0xff }, as: UTF8.self)
   }
 }
 

@@ -24,7 +24,8 @@ public struct HTTPQuery: Sendable {
       guard let name = PercentEncoding.decode(name, plusIsSpace: true),
         let value = PercentEncoding.decode(value, plusIsSpace: true)
       else {
-        throw .badRequest(code: "malformed_query", "the query has an invalid escape")
+        throw .badRequest(
+          code: "malformed_query", "the query has an invalid escape or too many combining marks")
       }
       parameters.append((name, value))
     }
@@ -40,7 +41,7 @@ public struct HTTPQuery: Sendable {
 
 /// Percent-encoding of targets, queries and forms (RFC 3986 section 2.1).
 public enum PercentEncoding {
-  /// Decodes `bytes`; nil for an incomplete escape or invalid UTF-8.
+  /// Decodes `bytes`; nil for an incomplete escape, invalid UTF-8, or text that exceeds the limit of `CombiningMarks`.
   ///
   /// - Parameter plusIsSpace: decodes `+` to a space, as forms require.
   public static func decode(_ bytes: UnsafeRawBufferPointer, plusIsSpace: Bool = false) -> String? {
@@ -55,7 +56,7 @@ public enum PercentEncoding {
       isValid = false
       return 0
     }
-    return isValid ? text : nil
+    return isValid && !CombiningMarks.exceedLimit(in: text) ? text : nil
   }
 
   private static func decode(

@@ -92,7 +92,8 @@ public struct HTTPRequestHead: Sendable {
       for part in rest.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false) {
         let bytes = UnsafeRawBufferPointer(rebasing: part)
         guard let text = PercentEncoding.decode(bytes), !text.utf8.contains(0) else {
-          throw .badRequest(code: "malformed_path", "the path has an invalid escape")
+          throw .badRequest(
+            code: "malformed_path", "the path has an invalid escape or too many combining marks")
         }
         if text == "." || text == ".." {
           throw .badRequest(code: "malformed_path", "the path has a dot segment")

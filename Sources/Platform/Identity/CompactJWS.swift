@@ -152,5 +152,6 @@ extension CompactJWS.MAC {
 extension JSONLimits {
   /// Limits for the JSON in a token.
   public static let token = JSONLimits(
-    documentBytesMaximum: 1 << 20, depthMaximum: 8, stringBytesMaximum: 1 << 20, valuesMaximum: 4096)
+    documentBytesMaximum: 1 << 20, depthMaximum: 8, stringBytesMaximum: 1 << 20, valuesMaximum: 4096,
+    limitsMarks: true)
 }

@@ -67,6 +67,8 @@ public struct JSONError: Error, Equatable, Sendable {
     case tooDeep
     /// A string of more bytes than `JSONLimits.stringBytesMaximum`.
     case stringTooLong
+    /// A string that `JSONLimits.limitsMarks` refuses.
+    case tooManyMarks
     /// A number of more bytes than `JSONLimits.numberBytesMaximum`.
     case numberTooLong
     /// More values than `JSONLimits.valuesMaximum`.

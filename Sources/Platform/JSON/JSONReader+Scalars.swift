@@ -113,6 +113,9 @@ extension JSONReader {
     if length > limits.stringBytesMaximum { throw failure(.stringTooLong, at: start &- 1) }
     textOffset = start
     textCount = textIsDecoded ? scratch.count : length
+    if limits.limitsMarks, length > CombiningMarks.runMaximum, CombiningMarks.exceedLimit(in: text) {
+      throw failure(.tooManyMarks, at: start &- 1)
+    }
     offset &+= 1
   }
 

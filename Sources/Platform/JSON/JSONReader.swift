@@ -255,6 +255,8 @@ public struct JSONLimits: Equatable, Sendable {
   public var numberBytesMaximum: Int
   /// Values in the whole document: scalars and containers, keys not counted.
   public var valuesMaximum: Int
+  /// Refuses strings that exceed the limit of `CombiningMarks`. It is for requests: stored data must stay readable.
+  public var limitsMarks: Bool
 
   /// Upper bound of `depthMaximum`, and of the nesting that a writer can keep track of.
   public static let deepestPossible = 512
@@ -264,13 +266,14 @@ public struct JSONLimits: Equatable, Sendable {
 
   public init(
     documentBytesMaximum: Int = 64 << 20, depthMaximum: Int = 128, stringBytesMaximum: Int = 16 << 20,
-    numberBytesMaximum: Int = 1024, valuesMaximum: Int = 4_000_000
+    numberBytesMaximum: Int = 1024, valuesMaximum: Int = 4_000_000, limitsMarks: Bool = false
   ) {
     self.documentBytesMaximum = documentBytesMaximum
     self.depthMaximum = depthMaximum
     self.stringBytesMaximum = stringBytesMaximum
     self.numberBytesMaximum = numberBytesMaximum
     self.valuesMaximum = valuesMaximum
+    self.limitsMarks = limitsMarks
   }
 }
 

@@ -44,6 +44,17 @@ public enum JSONValue: Hashable, Sendable {
     return value
   }
 
+  /// True if a key or a string at any depth exceeds the limit of `CombiningMarks`.
+  public var hasTooManyMarks: Bool {
+    switch self {
+    case .null, .bool, .number: false
+    case .string(let text): CombiningMarks.exceedLimit(in: text)
+    case .array(let elements): elements.contains { $0.hasTooManyMarks }
+    case .object(let object):
+      object.members.contains { CombiningMarks.exceedLimit(in: $0.key) || $0.value.hasTooManyMarks }
+    }
+  }
+
   public var bool: Bool? {
     guard case .bool(let value) = self else { return nil }
     return value
@@ -95,16 +106,16 @@ public struct JSONObject: Hashable, Sendable {
 
   public init(_ members: [Member] = []) { self.members = members }
 
-  /// The value of the last member with this key, by linear search. Assigning replaces that member, or adds
+  /// The value of the last member whose key has these bytes, by linear search. Assigning replaces that member, or adds
   /// one at the end; assigning nil removes every member with the key.
   public subscript(key: String) -> JSONValue? {
-    get { members.last { $0.key == key }?.value }
+    get { members.last { $0.key.hasSameBytes(as: key) }?.value }
     set {
       guard let newValue else {
-        members.removeAll { $0.key == key }
+        members.removeAll { $0.key.hasSameBytes(as: key) }
         return
       }
-      if let index = members.lastIndex(where: { $0.key == key }) {
+      if let index = members.lastIndex(where: { $0.key.hasSameBytes(as: key) }) {
         members[index].value = newValue
       } else {
         members.append(Member(key: key, value: newValue))

@@ -171,14 +171,16 @@ public struct ProtobufDecoder: ~Copyable {
       position += length
       return String(unsafeUninitializedCapacity: length) { $0.initialize(fromContentsOf: bytes) }
     }
+    let string: String
     do throws(UTF8.ValidationError) {
       // Not `String(validating:as:)`, which is generic and takes 60 ns longer.
-      let string = String(copying: try UTF8Span(validating: bytes.span))
-      position += length
-      return string
+      string = String(copying: try UTF8Span(validating: bytes.span))
     } catch {
       throw .notUTF8(here)
     }
+    if limits.limitsMarks, CombiningMarks.exceedLimit(in: string) { throw .tooManyMarks(here) }
+    position += length
+    return string
   }
 
   /// True if the next `length` bytes, 1 to 16, are ASCII; also false if fewer than eight bytes of input remain.
@@ -256,10 +258,12 @@ public struct ProtobufDecodingLimits: Equatable, Sendable {
   /// `bytes` values of at least this length share the storage of a `ByteBuffer` input instead of being copied.
   /// Sharing keeps the whole input in memory.
   public var sharedBytesMinimum: Int
+  /// Refuses strings that exceed the limit of `CombiningMarks`. It is for requests: stored data must stay readable.
+  public var limitsMarks: Bool
 
   public init(
     depth: Int = 100, messageBytes: Int = 64 << 20, fieldBytes: Int = 64 << 20, elements: Int = 1 << 20,
-    sharedBytesMinimum: Int = 4096
+    sharedBytesMinimum: Int = 4096, limitsMarks: Bool = false
   ) {
     precondition(depth >= 0 && messageBytes >= 0 && fieldBytes >= 0 && elements >= 0, "negative limit")
     self.depth = depth
@@ -267,6 +271,7 @@ public struct ProtobufDecodingLimits: Equatable, Sendable {
     self.fieldBytes = fieldBytes
     self.elements = elements
     self.sharedBytesMinimum = sharedBytesMinimum
+    self.limitsMarks = limitsMarks
   }
 
   /// 100 levels, 64 MiB, about a million elements.
@@ -447,6 +452,7 @@ public enum ProtobufError: Error, Equatable, Sendable {
   /// An end tag without a matching start tag.
   case endGroup(ProtobufPosition)
   case notUTF8(ProtobufPosition)
+  case tooManyMarks(ProtobufPosition)
   case tooDeep(ProtobufPosition, limit: Int)
   case tooManyElements(ProtobufPosition, limit: Int)
   case fieldTooLong(ProtobufPosition, bytes: Int, limit: Int)
@@ -463,6 +469,7 @@ extension ProtobufError: CustomStringConvertible {
     case .wireType(let type, let position): "unknown wire type \(type) at \(position)"
     case .endGroup(let position): "a group ends without having begun at \(position)"
     case .notUTF8(let position): "a string is not valid UTF-8 at \(position)"
+    case .tooManyMarks(let position): "a string has \(CombiningMarks.excess) at \(position)"
     case .tooDeep(let position, let limit): "messages are nested more than \(limit) deep at \(position)"
     case .tooManyElements(let position, let limit): "more than \(limit) elements at \(position)"
     case .fieldTooLong(let position, let bytes, let limit):

@@ -42,7 +42,8 @@ public struct CapturedJSON: Sendable {
 
   public mutating func translate(_ stored: StoredRecord) -> Translation {
     guard let value = stored.record.value,
-      let type = stored.record.headers.first(where: { $0.key == EventPayloads.typeHeader })?.value
+      let type = stored.record.headers.first(where: { $0.key.hasSameBytes(as: EventPayloads.typeHeader) })?
+        .value
     else { return .other }
     do {
       // A change without either row stands for the removal of all rows.

@@ -129,7 +129,8 @@ public struct CapturedTables: Sendable {
   private mutating func apply(_ stored: StoredRecord) throws(RecordError) {
     let record = stored.record
     // Most events are rows, which change nothing here.
-    guard let type = record.headers.first(where: { $0.key == "ce_type" })?.value, type != Self.rowType,
+    guard let type = record.headers.first(where: { $0.key.hasSameBytes(as: "ce_type") })?.value,
+      type != Self.rowType,
       let value = record.value
     else { return }
     do {

@@ -28,7 +28,7 @@ struct DerivedPartition {
     while let batch = try await subscription.nextIfAny() {
       do {
         for stored in try batch.records() {
-          let header = stored.record.headers.last { $0.key == Self.positionHeader }?.value
+          let header = stored.record.headers.last { $0.key.hasSameBytes(as: Self.positionHeader) }?.value
           if let offset = header.flatMap({ String(validating: $0) }).flatMap({ Int64($0) }) { last = offset }
         }
       } catch {

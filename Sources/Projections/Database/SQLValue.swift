@@ -1,5 +1,4 @@
 public import Core
-import Glibc
 
 /// A column value or statement parameter, with the four types of SQLite's strict tables. PostgreSQL has
 /// BIGINT, DOUBLE PRECISION, TEXT and BYTEA for them.
@@ -35,6 +34,16 @@ extension SQLValue {
     }
   }
 
+  public func hash(into hasher: inout Hasher) {
+    switch self {
+    case .null: hasher.combine(0 as UInt8)
+    case .integer(let value): hasher.combine(value)
+    case .real(let value): hasher.combine(value)
+    case .text(let text): text.hashBytes(into: &hasher)
+    case .bytes(let bytes): hasher.combine(bytes)
+    }
+  }
+
   /// True if this value sorts before another of the same column. NULL comes first.
   public func precedes(_ other: SQLValue) -> Bool {
     switch (self, other) {
@@ -45,12 +54,6 @@ extension SQLValue {
       left.withReadableBytes { left in right.withReadableBytes { left.lexicographicallyPrecedes($0) } }
     default: self == .null && other != .null
     }
-  }
-}
-
-extension String {
-  func hasSameBytes(as other: String) -> Bool {
-    utf8.count == other.utf8.count && memcmp(self, other, utf8.count) == 0
   }
 }
 

@@ -228,5 +228,5 @@ extension ByteBuffer {
 }
 
 extension Record {
-  func header(_ name: String) -> String? { headers.last { $0.key == name }?.value?.utf8Text }
+  func header(_ name: String) -> String? { headers.last { $0.key.hasSameBytes(as: name) }?.value?.utf8Text }
 }

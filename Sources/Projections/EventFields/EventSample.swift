@@ -77,7 +77,10 @@ public struct EventSample: Sendable {
     let values = events.compactMap(\.value)
     func isMost(_ count: Int) -> Bool { 2 * count >= events.count }
     func headers(_ name: String) -> [String] {
-      events.compactMap { $0.headers.last { $0.key == name }?.value.flatMap { String(validating: $0) } }
+      events.compactMap {
+        $0.headers.last { $0.key.hasSameBytes(as: name) }?.value.flatMap { String(validating: $0) }
+      }
+      .filter { !CombiningMarks.exceedLimit(in: $0) }
     }
     let header = ([EventPayloads.typeHeader] + typeHeaders).first { isMost(headers($0).count) }
     input.typeHeader = header ?? EventPayloads.typeHeader
@@ -146,8 +149,8 @@ private struct Shape {
       if value.kind == .array || value.kind == .object { seen.hasContainers = true }
     }
     if !path.isRepeated, let text = value.string ?? value.number?.text {
-      seen.hashes.insert(text.hashValue)
-      if text == key { seen.keys += 1 }
+      seen.hashes.insert(ByteBuffer(text).hashValue)
+      if key?.hasSameBytes(as: text) == true { seen.keys += 1 }
     }
     statistics[path] = seen
     guard steps.count < Self.depthMaximum else { return }

@@ -169,7 +169,9 @@ public struct PublishedChange: Hashable, Sendable {
 
   /// Returns nil for any other record.
   public init?(_ record: Record) {
-    func header(_ name: String) -> ByteBuffer? { record.headers.first { $0.key == name }?.value }
+    func header(_ name: String) -> ByteBuffer? {
+      record.headers.first { $0.key.hasSameBytes(as: name) }?.value
+    }
     func text(_ name: String) -> String? { header(name).flatMap { String(validating: $0) } }
     guard let key = record.key, let at = text(ChangeHeader.position),
       let generation = text(ChangeHeader.generation).flatMap({ Int($0) })

@@ -42,6 +42,7 @@ extension RowChange {
     guard let json = try? JSONValue(parsing: value.readable) else { return nil }
     let payload = json["payload"] ?? json
     guard let table = payload["source"]?["table"]?.string, let code = payload["op"]?.string,
+      !CombiningMarks.exceedLimit(in: table), !CombiningMarks.exceedLimit(in: code),
       let operation = Operation(rawValue: code)
     else { return nil }
     let key = message.key.flatMap { try? JSONValue(parsing: $0.readable) }
@@ -58,7 +59,10 @@ extension RowChange {
   private static func row(_ json: JSONValue?) -> NamedRow {
     guard case .object(let object)? = json else { return [:] }
     var row: NamedRow = [:]
-    for member in object.members { row[member.key] = member.value.string ?? member.value.number?.text }
+    for member in object.members
+    where !CombiningMarks.exceedLimit(in: member.key) && !member.value.hasTooManyMarks {
+      row[member.key] = member.value.string ?? member.value.number?.text
+    }
     return row
   }
 

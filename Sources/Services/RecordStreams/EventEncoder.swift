@@ -21,7 +21,10 @@ package struct EventEncoder {
     }
     var (bytes, oneofs) = (ByteBuffer(), Set<Int>())
     for member in object.members where member.value != .null {
-      guard let field = message.fields.first(where: { $0.name == member.key || $0.jsonName == member.key })
+      guard
+        let field = message.fields.first(where: {
+          $0.name.hasSameBytes(as: member.key) || $0.jsonName.hasSameBytes(as: member.key)
+        })
       else {
         throw CommandFailure(
           .usage, "\(message.fullName) has no field \(Quoting.quoted(member.key.prefix(64)))")
@@ -64,7 +67,8 @@ package struct EventEncoder {
       bytes.append(varint: UInt64(content.count))
       bytes.append(content)
     }
-    let text = json.string ?? json.number?.text ?? ""
+    // Only numbers and names are read from this text.
+    let text = json.string.map { CombiningMarks.exceedLimit(in: $0) ? "" : $0 } ?? json.number?.text ?? ""
     let tag = UInt64(field.number) << 3
     bytes.append(varint: tag | UInt64(field.kind.wireType))
     switch field.kind {

@@ -32,7 +32,7 @@ package struct RecordContent {
   /// The header `ce_type`, or else the member `type` of the value.
   package var type: String? {
     mutating get {
-      let header = record.headers.first { $0.key == EventPayloads.typeHeader }?.value
+      let header = record.headers.first { $0.key.hasSameBytes(as: EventPayloads.typeHeader) }?.value
       let bytes = header ?? json?["type"]?.string.map { ByteBuffer($0) }
       return bytes?.excerpt(EventTypeName.bytesMaximum)
     }

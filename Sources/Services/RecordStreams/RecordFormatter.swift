@@ -55,7 +55,7 @@ package struct RecordFormatter: Sendable {
     case .unknown: value = stored.record.value.map(Self.shown) ?? "(deleted)"
     }
     buffer.append("\(offset)  \(Self.time(stored.timestamp))  \(key)  \(value)")
-    for header in stored.record.headers where header.key != EventPayloads.typeHeader {
+    for header in stored.record.headers where !header.key.hasSameBytes(as: EventPayloads.typeHeader) {
       buffer.append(
         "  \(TerminalText.sanitized(header.key))=\(header.value.map(Self.shown) ?? "(none)")")
     }

@@ -86,7 +86,9 @@ package struct RecordQuery: Sendable {
         || word.occurs(in: content.value)
     case .key(let pattern): return pattern.matches(record.key)
     case .header(let name, let pattern):
-      return record.headers.contains { $0.key == name && pattern.matches($0.value ?? ByteBuffer()) }
+      return record.headers.contains {
+        $0.key.hasSameBytes(as: name) && pattern.matches($0.value ?? ByteBuffer())
+      }
     case .type(let pattern):
       guard let type = content.type else { return false }
       return pattern.matches(ByteBuffer(type))
@@ -94,7 +96,14 @@ package struct RecordQuery: Sendable {
     case .field(let path, let comparison, let operand, let number):
       guard let json = content.json else { return false }
       return json.contains(at: path[...]) { value in
-        guard let number else { return comparison.holds(value.string ?? value.text(), operand) }
+        guard let number else {
+          let text = value.string ?? value.text()
+          guard CombiningMarks.exceedLimit(in: text) || CombiningMarks.exceedLimit(in: operand) else {
+            return comparison.holds(text, operand)
+          }
+          let order = text.utf8.lexicographicallyPrecedes(operand.utf8) ? -1 : 1
+          return comparison.holds(text.hasSameBytes(as: operand) ? 0 : order, 0)
+        }
         // The JSON of protobuf has 64-bit integers as strings.
         guard let found = value.number ?? value.string.flatMap({ JSONNumber($0) }) else {
           return comparison == .unequal

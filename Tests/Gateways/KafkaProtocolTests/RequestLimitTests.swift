@@ -40,7 +40,7 @@ import Testing
       (refusal(HeartbeatRequest { $0.groupID = text("g", 32_768) }, 4), "the length of a string is 32768"),
       (refusal(groups(text("g", 2049), 1), 0), "the length of a name in groups is 2049"),
       (refusal(groups(text("g", 2048), 4097), 0), "the length of all strings and byte fields"),
-      (refusal(groups(text("\u{301}", 1024), 65), 0), "the length of all names that are not ASCII"),
+      (refusal(groups(text("\u{e9}", 1024), 65), 0), "the length of all names that are not ASCII"),
       (
         refusal(JoinGroupRequest { $0.supportedProtocols = protocols }, 0),
         "the length of supported_protocols is 33"
@@ -48,7 +48,7 @@ import Testing
     ]
     for (found, expected) in cases { #expect(found.hasPrefix(expected)) }
     #expect(refusal(EndTxnRequest { ($0.producerID, $0.producerEpoch) = (.max, .max) }, 0).isEmpty)
-    #expect(refusal(groups(text("\u{301}", 1024), 64), 0).isEmpty)
+    #expect(refusal(groups(text("\u{e9}", 1024), 64), 0).isEmpty)
   }
 
   @Test func acceptsTheDefaultsOfAllRequests() {

@@ -15,7 +15,8 @@ from ..harness import PATIENCE
 NUMBERS = [0, -1, 127, 2**15 - 1, 2**31 - 1, -(2**31), 2**32 - 1, 2**63 - 1, -(2**63), 1 - 2**63, 2**64 - 1]
 # No memory is so large, but no check for overflow or for too many digits refuses it.
 NUMBERS.append(2**53)
-NAMES = ["", "a" * 249, "b" * 32_767, "用户", "..", "../a", "a\0b", "__varve", "files"]
+MARKS = "a" + "\u0301" * 200 + "\u0323" * 200
+NAMES = ["", "a" * 249, "b" * 32_767, "用户", "..", "../a", "a\0b", "__varve", "files", MARKS]
 BYTES = [b"", b"\xff", b"\xff" * 16, bytes(70_000)]
 REPETITIONS = 100
 # A request may rightly wait for as long as it asks to. The sweep goes on without its response after so many seconds.

@@ -8,14 +8,14 @@ import itertools
 
 import pytest
 
-from ..admin.api import principals
+from ..admin.api import PREFIX, principals, send
 from ..conftest import fast_folder
 from ..files.files_node import FilesNode
 from ..harness import PATIENCE, ROOT, VARVE, Node, Process, free_port, get, wait
 from ..harness.clock import Clock
 from ..harness.seaweedfs import Master, VolumeServer
 from ..sync.accounts import IdentityProvider
-from .sweep import new_name, sweep
+from .sweep import MARKS, new_name, sweep
 from .sweep_admin import Admin
 from .sweep_bangumi import sweep_api
 from .sweep_grpc import Files, Log, Volumes
@@ -112,6 +112,23 @@ def test_requests_to_bangumi(node, long, seed):
     sweep_api(f"http://127.0.0.1:{node.ports['bangumi.http']}", long, seed)
 
 
+@on_one_node
+def test_long_runs_of_combining_marks_are_refused_in_names(node):
+    sync, log = GATEWAYS["sync"](node, False), Log(node.ports["grpc"])
+    sync.request("pull")
+    for name in "a" + "\u0301" * 256, ("a" + "\u0301" * 256) * 9, "用户" * 999:
+        assert not sync.send("invitation.list", {name: 1}, PATIENCE)
+    for name in MARKS, "\u0301" * 257, "用" * 99 + "\u0f73" * 257 + "a":
+        assert sync.send("invitation.list", {name: 1}, PATIENCE)
+        request = {"name": new_name(), "settings": {"kafka_configs": [{"name": name}]}}
+        assert "combining marks" in log.send(["CreateTopic"], request, PATIENCE)
+        assert "combining marks" in log.send(["Append"], {"topic": name}, PATIENCE)
+    topic = log.call("CreateTopic", name=new_name()).topic.name
+    log.call("Append", topic=topic, records=[{"value": MARKS.encode(), "headers": [{"name": MARKS}]}])
+    sync.close()
+    log.close()
+
+
 def run_timers(node):
     """Moves the clock a year ahead, and waits until retention has noticed."""
     log, topic = Log(node.ports["grpc"]), new_name()
@@ -151,6 +168,18 @@ def test_admin_api(folder, long, seed):
         node.kill()
         node.start().stop()
         node.run("replay", "--verify")
+
+
+def test_admin_api_accepts_long_runs_of_combining_marks_only_in_content(folder):
+    with Node(folder, {"access.tokens": principals(sweeper={"right": "node"})}).start() as node:
+
+        def post(path, body):
+            return send(node.admin_port, "POST", PREFIX + path, "sweeper", body)
+
+        for body in {"topic": "jobs", MARKS: 1}, {"topic": MARKS}:
+            assert "combining marks" in post("/topics", body).json["detail"]
+        assert post("/topics", {"topic": "jobs"}).status == 200
+        assert post("/topics/jobs/events", {"key": MARKS, "value": MARKS}).status == 200
 
 
 @pytest.mark.long

@@ -21,6 +21,7 @@ public enum MessageCodingError: Error, Equatable, Sendable {
   /// A field is null that must not be.
   case unexpectedNull
   case malformedVarint
+  case tooManyMarks
   case tooManyElements(maximum: Int)
   /// A tagged field has another size than it says.
   case malformedTag(UInt32)
@@ -34,6 +35,7 @@ extension MessageCodingError: CustomStringConvertible {
     case .truncated: "a field ends after the message"
     case .negativeLength(let length): "a field has the length \(length)"
     case .unexpectedNull: "a required field is null"
+    case .tooManyMarks: "a string has \(CombiningMarks.excess)"
     case .malformedVarint: "a varint has more than 5 bytes"
     case .tooManyElements(let maximum): "the message has more than \(maximum) array elements"
     case .malformedTag(let tag): "the size of tagged field \(tag) is wrong"
@@ -186,6 +188,7 @@ public struct MessageCoder: ~Copyable {
     value = input.withReadableBytes {
       String(decoding: UnsafeRawBufferPointer(rebasing: $0[position..<position + count]), as: UTF8.self)
     }
+    if limits != nil, let value, CombiningMarks.exceedLimit(in: value) { throw .tooManyMarks }
     position += count
   }
 

@@ -7,7 +7,7 @@ struct RequestLimits {
   static let fieldBytesMaximum: Int64 = 8 << 20
   /// Limit of a string for which the schema has no other.
   static let nameBytesMaximum: Int64 = 2048
-  /// Limit of all names that are not ASCII. Hashing or comparing one normalizes it, which takes quadratic time in the worst case.
+  /// Limit of all names that are not ASCII. Hashing or comparing one normalizes it, which is slow.
   static let unicodeBytesMaximum: Int64 = 128 << 10
 
   private var fieldBytes = 0

@@ -36,10 +36,12 @@ public struct ForwardedCall: Codable, Sendable {
       var metadata = GRPCMetadata()
       if let authorization { try metadata.append("authorization", authorization) }
       let messages = Messages(request)
+      var limits = GRPCLimits()
+      limits.requestsWithContent = LogRPCService.requestsWithContent
       try await handler.respond(
         GRPCCall(
           path: handler.path, metadata: metadata, peer: client.flatMap { try? SocketAddress($0) },
-          deadline: nil, loop: loop, stream: messages))
+          deadline: nil, loop: loop, stream: messages, limits: limits))
       return .response(messages.response.withLock { $0 })
     } catch {
       return .status(code: error.code.rawValue, message: error.message, details: error.details)

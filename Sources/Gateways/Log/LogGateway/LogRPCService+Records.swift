@@ -16,6 +16,7 @@ extension LogRPCService {
   public func append(
     _ request: Varve_Log_V1_AppendRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_AppendResponse {
+    try Self.checkMarks(request)
     let (log, rights) = try await authorize(call, .append, on: .topic(request.topic))
     return try await append(request, to: log, rights)
   }
@@ -26,6 +27,7 @@ extension LogRPCService {
   ) async throws(GRPCStatus) {
     let (log, rights) = try await authorize(call, .append, on: .cluster)
     for try await request in requests {
+      try Self.checkMarks(request)
       try rights.check(.append, on: .topic(request.topic))
       if let leader = configuration.leader, !leader.isThisNode {
         try await responses.send(
@@ -33,6 +35,15 @@ extension LogRPCService {
       } else {
         try await responses.send(try await append(request, to: log, rights))
       }
+    }
+  }
+
+  /// The decoder does not check an append, because the names of its headers are content.
+  public static let requestsWithContent = [ObjectIdentifier(Varve_Log_V1_AppendRequest.self)]
+
+  private static func checkMarks(_ request: Varve_Log_V1_AppendRequest) throws(GRPCStatus) {
+    if CombiningMarks.exceedLimit(in: request.topic) {
+      throw GRPCStatus(.invalidArgument, "the topic has \(CombiningMarks.excess)")
     }
   }
 

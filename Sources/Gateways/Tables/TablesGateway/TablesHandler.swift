@@ -169,8 +169,15 @@ public final class TablesHandler: HTTPHandler {
 
   private static func statement(in body: JSONValue) throws(TablesError) -> RowsRequest.Source {
     guard let sql = body["sql"]?.string, let parameters = (body["parameters"] ?? [:]).object,
-      body.object?.members.allSatisfy({ $0.key == "sql" || $0.key == "parameters" }) == true
+      body.object?.members.allSatisfy({
+        $0.key.hasSameBytes(as: "sql") || $0.key.hasSameBytes(as: "parameters")
+      }) == true
     else { throw .invalid(#"the body must be {"sql": "select …", "parameters": {…}}"#) }
+    if CombiningMarks.exceedLimit(in: sql)
+      || parameters.members.contains(where: { CombiningMarks.exceedLimit(in: $0.key) })
+    {
+      throw .invalid("only the value of a parameter may have \(CombiningMarks.excess)")
+    }
     return .sql(sql, parameters: parameters)
   }
 

@@ -146,7 +146,7 @@ public struct EventPayloads: Sendable {
 
   /// Nil if the header is missing or invalid.
   public static func type(of record: Record) -> EventTypeName? {
-    guard let bytes = record.headers.first(where: { $0.key == typeHeader })?.value,
+    guard let bytes = record.headers.first(where: { $0.key.hasSameBytes(as: typeHeader) })?.value,
       let text = String(validating: bytes)
     else { return nil }
     do throws(EventTypeNameError) {

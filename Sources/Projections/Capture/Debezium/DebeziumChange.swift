@@ -34,6 +34,16 @@ public struct DebeziumChange: Sendable {
     guard case .object = payload, let source = payload["source"], let operation = payload["op"]?.string else {
       throw Failure(reason: "no members source and op")
     }
+    let rows: [JSONValue?] = [payload["before"], payload["after"], key?["payload"] ?? key]
+    let columns: [JSONObject.Member] = rows.flatMap { $0?.object?.members ?? [] }
+    let names: [JSONValue?] = [
+      payload["op"], source["db"], source["table"], source["gtid"], source["file"], message["schema"],
+    ]
+    if names.contains(where: { $0?.hasTooManyMarks == true })
+      || columns.contains(where: { CombiningMarks.exceedLimit(in: $0.key) })
+    {
+      throw Failure(reason: "a name has \(CombiningMarks.excess)")
+    }
     guard let database = source["db"]?.string, let table = source["table"]?.string else { return nil }
     (self.database, self.table) = (database, table)
     isTruncation = operation == "t"

@@ -1,4 +1,5 @@
 import CPostgres
+import Core
 
 /// A user's SQL as the key of a cache. It is hashed once, and compared by its bytes, since it may contain any string.
 struct StatementText: Hashable {

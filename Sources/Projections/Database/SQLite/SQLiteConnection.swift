@@ -1,4 +1,5 @@
 import CSQLite
+import Core
 import Glibc
 
 /// A connection to a SQLite file.

@@ -1,5 +1,6 @@
 import AdminGateway
 import CommandLine
+import Core
 import JSON
 import Log
 import Node
@@ -35,7 +36,8 @@ enum AppendForm {
     }
     form.fields += [
       .text(
-        "type", "Event type", value: model?.headers.first { $0.name == EventPayloads.typeHeader }?.value,
+        "type", "Event type",
+        value: model?.headers.first { $0.name.hasSameBytes(as: EventPayloads.typeHeader) }?.value,
         help:
           "Optional; the header `ce_type`. If it names a protobuf message, the value is stored as protobuf."),
       .lines(

@@ -131,6 +131,11 @@ public final class AdminAPI: Sendable {
     let call = RunningCall(
       operation.route, request, origin, jobs: jobs, memory: memory, places: places, time: time)
     do {
+      var checked = request.object ?? JSONObject()
+      for name in call.route.content where checked[name]?.string != nil { checked[name] = nil }
+      if JSONValue.object(checked).hasTooManyMarks {
+        throw CommandFailure(.usage, "the request has \(CombiningMarks.excess)")
+      }
       try await authorize(call)
       try await confirm(origin.caller, call.route)
       let work = try operation.prepare(request)

@@ -20,6 +20,7 @@ public struct AdminOperation<Host: Sendable, Request: Codable & Sendable, Respon
   ///   - subject: the members that jobs and the audit name as the subject; by default those of the path. Never contents or secrets.
   ///   - isAlwaysAvailable: true if it needs no service, so that it also works while the node starts and stops.
   ///   - bodyBytesMaximum: by default 1 MiB of JSON, or 1 TiB of lines.
+  ///   - content: the members that may have any number of combining marks. The work must not hash or compare them as strings.
   ///   - work: runs on the global executor. Blocking calls belong on a `BlockingPool`.
   public init(
     _ name: String, _ method: HTTPMethod, _ path: String, right: OperationRight,
@@ -27,6 +28,7 @@ public struct AdminOperation<Host: Sendable, Request: Codable & Sendable, Respon
     _ summary: String, example: Request, kind: OperationRoute.Kind = .plain,
     audit: OperationRoute.Audit? = nil,
     subject: [String]? = nil, isAlwaysAvailable: Bool = false, bodyBytesMaximum: Int? = nil,
+    content: [String] = [],
     work: @escaping @Sendable (Request, OperationCall<Host>) async throws -> Response
   ) {
     let parameters = OperationRoute.parameters(of: path)
@@ -35,7 +37,7 @@ public struct AdminOperation<Host: Sendable, Request: Codable & Sendable, Respon
       scope: scope ?? (parameters.contains("topic") ? .topic : .node), summary: summary, kind: kind,
       audit: audit ?? (method == .get ? .never : .required), subject: subject ?? parameters,
       isAlwaysAvailable: isAlwaysAvailable,
-      bodyBytesMaximum: bodyBytesMaximum ?? (kind == .readsLines ? 1 << 40 : 1 << 20))
+      bodyBytesMaximum: bodyBytesMaximum ?? (kind == .readsLines ? 1 << 40 : 1 << 20), content: content)
     self.example = example
     self.work = work
   }
@@ -131,6 +133,7 @@ public struct OperationRoute: Sendable {
   let subject: [String]
   let isAlwaysAvailable: Bool
   let bodyBytesMaximum: Int
+  var content: [String] = []
 
   var parameters: [String] { Self.parameters(of: path) }
   var hasJSONBody: Bool { kind != .readsLines && [.post, .put, .patch].contains(method) }

@@ -100,7 +100,9 @@ struct ListSelection {
 
   func place(ofCursor text: String) throws -> Place {
     guard isOrdered else { return Place(value: .null, key: text) }
-    guard let parts = try? JSONValue(parsing: text), let value = parts[0], let key = parts[1]?.string else {
+    guard let parts = try? JSONValue(parsing: text), !parts.hasTooManyMarks, let value = parts[0],
+      let key = parts[1]?.string
+    else {
       throw CommandFailure(.usage, "cursor is not the member next of an earlier page with this order")
     }
     return Place(value: value, key: key)

@@ -36,7 +36,9 @@ extension PageRequest {
   /// The key of the last item of the page before; nil for the first page.
   public func lastKey() throws -> String? {
     guard let cursor else { return nil }
-    guard let key = (try? Base64.url.decode(cursor)).flatMap({ String(validating: $0) }) else {
+    guard let key = (try? Base64.url.decode(cursor)).flatMap({ String(validating: $0) }),
+      !CombiningMarks.exceedLimit(in: key)
+    else {
       throw CommandFailure.invalidCursor
     }
     return key

@@ -95,7 +95,7 @@ public final class KafkaAuthenticator: Sendable {
 
   /// The next step of an exchange; nil if the client is refused.
   func step(_ exchange: SASLExchange, _ message: ByteBuffer) async -> (SASLExchange, reply: String)? {
-    guard let text = String(validating: message) else { return nil }
+    guard let text = String(validating: message), !CombiningMarks.exceedLimit(in: text) else { return nil }
     do {
       switch exchange {
       case .begins(.plain):

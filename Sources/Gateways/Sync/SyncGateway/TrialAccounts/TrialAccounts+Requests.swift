@@ -209,7 +209,7 @@ extension TrialAccounts {
     let identity = try identity(request, now: now)
     let json: JSONValue
     do {
-      json = try JSONValue(parsing: body.readable, limits: JSONLimits(depthMaximum: 8))
+      json = try JSONValue(parsing: body.readable, limits: JSONLimits(depthMaximum: 8, limitsMarks: true))
     } catch {
       throw .oauth("invalid_request", "the body is not JSON: \(error)")
     }

@@ -101,7 +101,7 @@ extension CBORReadingOptions {
   static let frame = CBORReadingOptions(
     limits: CBORLimits(
       depthMaximum: SyncLimits.nestingMaximum, stringBytesMaximum: SyncLimits.receivedFrameBytesMaximum,
-      messageBytesMaximum: SyncLimits.receivedFrameBytesMaximum),
+      messageBytesMaximum: SyncLimits.receivedFrameBytesMaximum, limitsMarks: true),
     byteStrings: .shared)
 
   /// For payloads, which `Frame` has already checked for duplicate keys.

@@ -170,6 +170,6 @@ enum ContentDisposition {
     let isSlash = { (byte: UInt8) in byte == UInt8(ascii: "/") || byte == UInt8(ascii: "\\") }
     guard let last = path.lastIndex(where: { !isSlash($0) }) else { return path.isEmpty ? "" : "/" }
     let start = path[..<last].lastIndex(where: isSlash).map { $0 + 1 } ?? 0
-    return String(decoding: path[start...last], as: UTF8.self)
+    return HTTPFields.text(UnsafeRawBufferPointer(rebasing: path[start...last]))
   }
 }

@@ -205,7 +205,8 @@ public struct ChunkManifest: Hashable, Sendable {
   private static func text(_ value: JSONValue?) throws(RequestError) -> String {
     guard let value, value != .null else { return "" }
     guard let text = value.string else { throw RequestError("a member of the manifest is not a string") }
-    return text
+    // The file stays readable without such a name or type.
+    return CombiningMarks.exceedLimit(in: text) ? "" : text
   }
 
   private static func number(_ value: JSONValue?) throws(RequestError) -> Int {

@@ -20,7 +20,9 @@ struct CSVColumns: Sendable {
 
   init(_ header: [ByteBuffer] = []) {
     names = header.map { $0.withReadableBytes { String(decoding: $0, as: UTF8.self) } }
-    for (index, name) in names.enumerated() where indices[name] == nil { indices[name] = index }
+    // No query can name a column that has too many marks.
+    for (index, name) in names.enumerated()
+    where !CombiningMarks.exceedLimit(in: name) && indices[name] == nil { indices[name] = index }
   }
 
   func name(at index: Int) -> String { names.indices.contains(index) ? names[index] : "_\(index + 1)" }

@@ -96,10 +96,12 @@ extension HTTPRequestHead {
 
   /// A part of the decoded path.
   func pathText(_ part: (NeedlePath) -> Range<Int>?) -> String? {
-    withDecodedPath { path in part(NeedlePath(path)).map { String(decoding: path[$0], as: UTF8.self) } }
+    withDecodedPath { path in
+      part(NeedlePath(path)).map { HTTPFields.text(UnsafeRawBufferPointer(rebasing: path[$0])) }
+    }
   }
 
-  var decodedPath: String { withDecodedPath { String(decoding: $0, as: UTF8.self) } }
+  var decodedPath: String { withDecodedPath(HTTPFields.text) }
 
   func needleAddress() throws(RequestError) -> NeedleAddress {
     try withDecodedPath { path throws(RequestError) in

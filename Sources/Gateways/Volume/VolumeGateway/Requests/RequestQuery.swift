@@ -66,7 +66,10 @@ public struct RequestQuery: Sendable {
         index += 1
       }
     }
-    return bytes.withReadableBytes { String(decoding: $0, as: UTF8.self) }
+    let text = bytes.withReadableBytes { String(decoding: $0, as: UTF8.self) }
+    guard CombiningMarks.exceedLimit(in: text) else { return text }
+    record(RequestError("the query has \(CombiningMarks.excess)"))
+    return nil
   }
 
   /// The first value of a parameter; empty when it is missing.

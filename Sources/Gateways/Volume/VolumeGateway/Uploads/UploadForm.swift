@@ -77,7 +77,9 @@ struct UploadForm {
         isComplete = true
         return true
       }
-      if value.count <= Self.fieldBytesMaximum, let text = String(validating: value) {
+      if value.count <= Self.fieldBytesMaximum, let text = String(validating: value),
+        !CombiningMarks.exceedLimit(in: text)
+      {
         found.formFields.append((fieldName, text))
       }
     case .end: return true
