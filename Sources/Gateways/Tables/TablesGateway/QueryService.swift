@@ -334,10 +334,6 @@ public final class QueryService: Sendable {
       }
       (statement, values) = (query.statement, try query.signature.values(of: arguments))
       values["_caller"] = projection.client.name.map { .text($0) }
-      if values["_caller"] == nil && statement.parameters.contains(where: { $0.name == "_caller" }) {
-        throw TablesError(
-          401, "unauthenticated", "the query \(name) depends on its caller, so it needs a token")
-      }
     case .sql(let text, let arguments):
       try projection.requireRight(to: request)
       var parameters: [Relation.Column] = []

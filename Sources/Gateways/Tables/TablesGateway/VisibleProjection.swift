@@ -96,6 +96,17 @@ struct VisibleProjection: Sendable {
     guard let query = schema.queries.first(where: { $0.name == name }) else {
       throw .unknown("query", name, among: queries.map(\.name))
     }
+    guard query.statement.parameters.contains(where: { $0.name == "_caller" }) else { return query }
+    if client.name == nil {
+      throw TablesError(
+        401, "unauthenticated", "the query \(name) depends on its caller, so it needs a token")
+    }
+    // The manager of any topic can add a principal of any name, which inherits the rights of anonymous clients.
+    if client.rights?.allows(.queries, onProjection: self.name, member: name, from: topics, inheriting: false)
+      == false
+    {
+      throw client.denial(of: .queries, on: "\(self.name).\(name)")
+    }
     return query
   }
 

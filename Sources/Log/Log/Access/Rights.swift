@@ -168,17 +168,19 @@ extension LogAccess {
 
     /// True if the client has a right on a projection, either by name or because it may read all that the projection reads.
     ///
-    /// - Parameter member: a table or a query; nil for all of them.
+    /// - Parameters:
+    ///   - member: a table or a query; nil for all of them.
+    ///   - inheriting: false to leave out the rights of anonymous clients.
     public func allows(
       _ right: ProjectionRight, onProjection projection: String, member: String? = nil,
-      from topics: [TopicName]
+      from topics: [TopicName], inheriting: Bool = true
     ) -> Bool {
       func allows(_ principal: Principal) -> Bool {
         principal.projections.allow(right, on: projection, member: member)
           || principal.permission >= (right == .sql ? .manage : .read)
             && mayRead(all: topics.map(\.text), principal)
       }
-      return !isRevoked && (entry.map { allows($0.principal) } == true || allows(anonymous))
+      return !isRevoked && (entry.map { allows($0.principal) } == true || inheriting && allows(anonymous))
     }
 
     /// Makes the client the owner of a group, a transactional ID or a position that it begins to use, unless that has one.

@@ -134,6 +134,7 @@ enum EventComments {
     varve.declarations.v1.ProjectionDeclared.reserved_prefixes The beginnings of the names of reserved topics at that time, which depend on the configuration.
     varve.declarations.v1.ProjectionDropped A projection was ended. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped.deletes_tables True if every node deletes its tables.
+    varve.declarations.v1.RevisionActivated The leader's tables in use have a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
     varve.declarations.v1.EventsOrdered The next events of a projection that reads several partitions. Stored in the topic varve.order.NAME.REVISION.
     varve.declarations.v1.Source A topic that the projection reads, as it was when the projection began to read it.
     varve.declarations.v1.Source.first_offsets The first offset that is applied, for each partition. Partitions that are added later begin at 0.

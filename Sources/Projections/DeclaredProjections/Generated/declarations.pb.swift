@@ -77,6 +77,22 @@ struct Varve_Declarations_V1_ProjectionDropped: Protobuf.Message {
   ])
 }
 
+/// The leader's tables in use have a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
+struct Varve_Declarations_V1_RevisionActivated: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  var projection: String = ""
+
+  var revision: Int32 = 0
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.RevisionActivated", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
+    .plain(2, .int32, MemoryLayout<Self>.offset(of: \.revision)),
+  ])
+}
+
 /// The next events of a projection that reads several partitions. Stored in the topic varve.order.NAME.REVISION.
 struct Varve_Declarations_V1_EventsOrdered: Protobuf.Message {
   var unknownFields = Protobuf.UnknownStorage()
