@@ -132,7 +132,8 @@ package struct NodeOverview: Codable, Sendable {
       add(
         .error, "file system", "\(lostStripes.counted("stripe")) cannot be read",
         remedy:
-          "bring back the disks that `varve files disk list` shows as offline; `varve files verify` names the files"
+          "bring back the disks that `varve files disk list` shows as offline, or give those of a removed node to a new one; "
+          + "`varve files verify` names the files"
       )
     }
     for name in unreachable {

@@ -120,6 +120,9 @@ package enum ClusterOperations {
     example: ClusterAPI.Removal(node: "beta", reason: "sold")
   ) { request, call -> ClusterAPI.Change in
     if call.node.configuration.isInCluster {
+      if request.force && !call.caller.seesPrivateData {
+        throw CommandFailure(.permission, "a forced removal can give up data, and needs the right node")
+      }
       let control = try await call.clusterControl()
       let nodes = try control.replicator.status.leadership.roster.nodes
       var node = nodes.first { $0.name == request.node }

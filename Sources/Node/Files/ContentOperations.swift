@@ -121,7 +121,8 @@ package enum ContentOperations {
     example: FilesAPI.NewFile(path: example.file), kind: .readsLines, subject: ["path"]
   ) { (request, call) -> FilesAPI.StoredFile in
     try await call.withFiles(about: request.path) { files in
-      var upload = try Upload(try Wormfs_StoreFileRequest(request), to: files.client, as: .administrator)
+      var upload = try Upload(
+        try Wormfs_StoreFileRequest(request), to: files.client, as: .administrator, followsLinks: false)
       let logger = try await call.node.features().context.logger(FilesFeature.name)
       let stored = try await upload.store(files.administrator, on: call.node.loop, logger: logger) {
         try await call.read().map(ContentLines.decode)
@@ -176,7 +177,7 @@ package enum ContentOperations {
 }
 
 extension FilesFeature.Running {
-  var paths: PathResolver { PathResolver(files: client, caller: .administrator) }
+  var paths: PathResolver { PathResolver(files: client, caller: .administrator, followsLinks: false) }
 
   /// Leaves out the directory of unfinished uploads.
   func forEachEntry(of directory: InodeNumber, _ body: (FileInterface.DirectoryEntry) async throws -> Void)

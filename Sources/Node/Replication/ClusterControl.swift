@@ -267,6 +267,10 @@ final class ClusterControl: Sendable {
       try await domain?.submit(
         .remove(member.id, reason: reason.isEmpty ? "it has left the cluster" : reason, isForced: true))
     }
+    // The next status must not count on its disks.
+    do { try await features.started(FilesFeature.self)?.administrator.followCluster() } catch {
+      logger.warning("the file system does not follow the removal yet", ["cause": .error(error)])
+    }
   }
 
   private func hasUnmovedBlobs(_ node: PeerID) async throws -> Bool {

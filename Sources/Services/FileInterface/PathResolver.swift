@@ -4,7 +4,7 @@ import Glibc
 public import Namespace
 
 /// Finds inodes by path, as POSIX describes: with the caller's permissions, through symbolic links.
-public struct PathResolver {
+public struct PathResolver: Sendable {
   public typealias Entry = (directory: InodeNumber, name: ByteBuffer)
 
   static let pathBytesMaximum = 4095
@@ -12,8 +12,12 @@ public struct PathResolver {
 
   public let files: any FileOperations
   private let caller: Caller
+  private let followsLinks: Bool
 
-  public init(files: any FileOperations, caller: Caller) {
+  /// - Parameter followsLinks: false refuses a path that leads through a symbolic link. With the node's rights, a user's link
+  ///   could direct an operation to files that this user cannot reach.
+  public init(files: any FileOperations, caller: Caller, followsLinks: Bool = true) {
+    self.followsLinks = followsLinks
     self.files = files
     self.caller = caller
   }
@@ -72,6 +76,10 @@ public struct PathResolver {
     let attributes = try await files.lookUp(name, in: walk.current, as: caller)
     guard attributes.kind == .symbolicLink && follows else {
       return walk.directories.append(attributes.inode)
+    }
+    guard followsLinks else {
+      let link = String(decoding: [UInt8](name), as: UTF8.self)
+      throw FileOperationError(.tooManyLevels, "\(link) is a symbolic link; use the path of its target")
     }
     walk.links += 1
     if walk.links > Self.linksMaximum { throw FileOperationError(.tooManyLevels) }

@@ -184,7 +184,9 @@ struct FileRestorer: Sendable {
 
   // MARK: Single names
 
-  private var resolver: PathResolver { PathResolver(files: files, caller: service.configuration.owner) }
+  private var resolver: PathResolver {
+    PathResolver(files: files, caller: service.configuration.owner, followsLinks: false)
+  }
 
   /// Returns the inode that has the name afterwards. A directory that has it already takes the place of a deleted one, if it
   /// protects the content as well.

@@ -18,6 +18,7 @@ public struct Upload: Sendable {
   private let modified: Timestamp?
   private let files: any FileOperations
   private let caller: Caller
+  private let paths: PathResolver
   private var entry = PathResolver.Entry(InodeNumber.root, ByteBuffer())
   private var newDirectories: [PathResolver.Entry] = []
   /// nil unless the file exists under its temporary name.
@@ -26,10 +27,14 @@ public struct Upload: Sendable {
   /// The file whose owner and permissions the new one gets, since the request replaces it and names no mode.
   private var predecessor: FileAttributes?
 
-  public init(_ request: Wormfs_StoreFileRequest, to files: any FileOperations, as caller: Caller)
+  public init(
+    _ request: Wormfs_StoreFileRequest, to files: any FileOperations, as caller: Caller,
+    followsLinks: Bool = true
+  )
     throws(FileOperationError)
   {
     (self.request, self.files, self.caller) = (request, files, caller)
+    paths = PathResolver(files: files, caller: caller, followsLinks: followsLinks)
     var random = SystemRandomNumberGenerator()
     fileID = request.fileID.isEmpty ? UUID(version4: &random) : try FilesRPCService.fileID(request.fileID)
     modified = request.hasMtime ? Timestamp(request.mtime) : nil
@@ -85,7 +90,7 @@ public struct Upload: Sendable {
       do {
         var created = newDirectories
         defer { newDirectories = created }
-        entry = try await PathResolver(files: files, caller: caller).entry(
+        entry = try await paths.entry(
           at: request.path, createsDirectories: true
         ) { created.append($0) }
         let old = try await checkName()

@@ -129,7 +129,8 @@ enum ClusterActions {
       .hidden("node"), .text("reason", "Reason"),
       .checkbox(
         "force", "Force the removal",
-        help: "Remove it although it has not been drained, even if files are lost."),
+        help: "Remove it although it has not been drained, even if files are lost. This needs the right node."
+      ),
     ]
     form.command = "cluster node remove {node} --reason={reason} --force={force}"
     form.done = { _ in

@@ -163,7 +163,7 @@ enum ClusterPage {
       return isInUse(disk) ? .link(name, to: Link("stripes").with("disk", cluster.place(of: disk))) : name
     }
     table.column("State") { disk in
-      let state = cluster[disk.nodeName]?.isUnreachable == true ? "offline" : disk.state
+      let state = cluster.holder(of: disk)?.isUnreachable == true ? "offline" : disk.state
       return .state(Tone(ofNodeOrDisk: state), state)
         + .when(!disk.error.isEmpty, " <small>\(disk.error)</small>")
     }
@@ -174,7 +174,8 @@ enum ClusterPage {
     table.column("", style: .actions) { disk in
       guard isInUse(disk) else { return "" }
       let replace = request.button(
-        ClusterActions.replaceDisk, ["node": disk.nodeName, "disk": disk.name], style: .small)
+        ClusterActions.replaceDisk, ["node": cluster.holder(of: disk)?.name ?? disk.node, "disk": disk.name],
+        style: .small)
       let retire = request.button(ClusterActions.retireDisk, ["name": cluster.place(of: disk)], style: .small)
       return .buttons([replace, retire])
     }

@@ -57,6 +57,9 @@ struct ClusterState {
     members.first { $0.name == name } ?? members.first { $0.recordedName == name }
   }
 
+  /// By ID, since the name in the tables may be the one under which another node has joined.
+  func holder(of disk: ClusterAPI.Disk) -> Member? { members.first { $0.record?.id == disk.node } }
+
   /// The node that the parameter `node` names.
   func member(of request: PageCall) async throws -> Member {
     let name = try request.required("node")

@@ -149,6 +149,10 @@ enum FileActions {
     } catch let problem as Problem where problem.status == 404 {
       return .text(
         "destination", "Restore to", help: "Leave this empty for the former path.", placeholder: path.text)
+    } catch let problem as Problem where problem.code == "refused" {
+      return .text(
+        "destination", "Restore to", help: "A file or a link is in the place of its former folder.",
+        isRequired: true)
     }
     let other = path.parent.appending("restored-\(path.name)")
     return .text("destination", "Restore to", value: other.text, help: "The former path is in use.")

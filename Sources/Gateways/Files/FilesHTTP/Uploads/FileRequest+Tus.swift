@@ -11,6 +11,8 @@ import Runtime
 struct Upload: Sendable {
   static let version = "1.0.0"
   static let attribute = ByteBuffer("trusted.upload")
+  /// Has the inode number of the content, until that is known to be at its destination.
+  static let pendingAttribute = ByteBuffer("trusted.upload.pending")
   /// Fields of the creating request that are evaluated again when the file gets its name.
   private static let conditionFields: [StaticString] = [
     "if", "if-match", "if-none-match", "if-unmodified-since",
@@ -87,6 +89,9 @@ extension FileRequest {
         NewNode(.file, mode: 0o600), as: staged.recordName, in: staged.directory, as: .root)
       try await files.setExtendedAttribute(
         Upload.attribute, to: upload.record, .create, of: record.inode, as: .root)
+      try await files.setExtendedAttribute(
+        Upload.pendingAttribute, to: ByteBuffer("\(file.attributes.inode.rawValue)"), .create,
+        of: record.inode, as: .root)
       var response = try await progress(of: staged, status: 201)
       response.fields.append("Location", staged.path.href())
       return response
@@ -148,6 +153,14 @@ extension FileRequest {
       if staging.expiry(of: content ?? record) <= server.time.wall {
         throw HTTPError.notFound("the upload has expired")
       }
+      if content == nil,
+        let pending = try await files.findAttribute(Upload.pendingAttribute, of: record.inode)
+      {
+        // Either the node stopped right after the rename, or somebody has deleted the content.
+        guard let file = try await find(try request(of: upload).path),
+          pending == ByteBuffer("\(file.inode.rawValue)")
+        else { throw HTTPError.notFound("the content of the upload was deleted") }
+      }
       return try await body(UploadState(upload: upload, record: record, content: content))
     }
   }
@@ -207,6 +220,10 @@ extension FileRequest {
         let put = try request(of: upload)
         _ = try await server.paths.withLock(put.path) {
           try await put.replaceContent(with: staged, content.inode)
+        }
+        // The uploads of earlier releases lack it.
+        if try await files.findAttribute(Upload.pendingAttribute, of: state.record.inode) != nil {
+          try await files.removeExtendedAttribute(Upload.pendingAttribute, of: state.record.inode, as: .root)
         }
       }
       return HTTPResponse(status, fields: fields)

@@ -9,7 +9,7 @@ import Runtime
 ///
 /// `ID.data` has the content, until it is renamed to its destination. A resumable upload also has the empty file `ID`, with
 /// its `Upload` in an extended attribute. That is created second and removed first, so that it stands alone only for a
-/// finished upload.
+/// finished upload, or one whose content root has deleted.
 struct StagingDirectory: Sendable {
   static let name = FileName.staging
   static let policyAttribute = ByteBuffer("user.wormfs.policy")
