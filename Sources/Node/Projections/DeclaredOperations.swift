@@ -365,9 +365,14 @@ extension NodeCall {
     let (name, stored) = (
       revision.name.text, "revision \(revision.number) of \(revision.name) is stored, but has stopped"
     )
-    do {
-      return try await catalogue.projection(named: name).awaitTables(
+    let outcome = await Result<DeclaredStatus, any Error> {
+      try await catalogue.projection(named: name).awaitTables(
         of: revision, progress: replayProgress(of: name))
+    }
+    // A revision that has stopped may be in use too.
+    try await catalogue.recordActivations()
+    do {
+      return try outcome.get()
     } catch let failure as ProjectionFailure {
       throw CommandFailure(
         .data, "\(stored) at \(failure)",

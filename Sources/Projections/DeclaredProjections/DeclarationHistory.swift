@@ -7,6 +7,7 @@ import Protobuf
 
 typealias ProjectionDeclared = Varve_Declarations_V1_ProjectionDeclared
 typealias ProjectionDropped = Varve_Declarations_V1_ProjectionDropped
+typealias RevisionActivated = Varve_Declarations_V1_RevisionActivated
 
 /// The offset of the next event in each partition.
 typealias Positions = [PartitionID: Int64]
@@ -125,9 +126,19 @@ public struct DeclarationHistory: Sendable {
     fileprivate(set) var drop: ProjectionDropped?
     /// The number of later records that a repair has removed. Any of them may have belonged to this projection.
     fileprivate(set) var lostRecords = 0
+    /// The number of the newest revision that the leader has had in use; 0 if there is none.
+    fileprivate(set) var activated = 0
 
     public var latest: Revision { revisions[revisions.count - 1] }
     public var isDropped: Bool { drop != nil }
+
+    /// True if a revision must not be served, given the number of the active one. A rebuild of the same file hides nothing.
+    func isReplaced(_ revision: Revision, by active: Int) -> Bool {
+      if revision.number >= active { return false }
+      let later = revisions.filter { $0.number > revision.number && $0.number <= active }
+      return later.last?.number != active
+        || later.contains { !$0.text.utf8.elementsEqual(revision.text.utf8) }
+    }
   }
 
   public static let topicText = "varve.declarations"
@@ -164,7 +175,7 @@ public struct DeclarationHistory: Sendable {
 
   /// The number of a projection's next revision, which no lost one can have had.
   func nextNumber(of name: ProjectionName) -> Int {
-    (entries[name].map { $0.latest.number + $0.lostRecords } ?? lostRecords) + 1
+    (entries[name].map { max($0.latest.number + $0.lostRecords, $0.activated) } ?? lostRecords) + 1
   }
 
   /// Reads the events that were appended since the last call.
@@ -192,9 +203,13 @@ public struct DeclarationHistory: Sendable {
   private mutating func apply(_ record: Record) throws {
     if let event = try ProjectionDeclared(record) {
       let revision = try Revision(event)
-      let earlier = entries[revision.name].flatMap { $0.isDropped ? nil : $0.revisions } ?? []
+      let earlier = entries[revision.name].flatMap { $0.isDropped ? nil : $0 }
       let topics = Set(revision.topics).union(entries[revision.name]?.allTopics ?? [])
-      entries[revision.name] = Entry(revisions: earlier + [revision], allTopics: topics)
+      entries[revision.name] = Entry(
+        revisions: (earlier?.revisions ?? []) + [revision], allTopics: topics,
+        activated: earlier?.activated ?? 0)
+    } else if let event = try RevisionActivated(record), let name = ProjectionName(event.projection) {
+      entries[name]?.activated = Int(event.revision)
     } else if let event = try ProjectionDropped(record), let name = ProjectionName(event.projection) {
       entries[name]?.drop = event
       entries[name]?.lostRecords = 0

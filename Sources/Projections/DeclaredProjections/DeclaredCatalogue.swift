@@ -86,6 +86,8 @@ public final class DeclaredCatalogue: TablesCatalogue {
   }
 
   public func close() async {
+    // In a cluster, the append might wait for nodes that have stopped, and the next leader makes up for it.
+    if context.log.replica == nil && !unrecordedActivations.isEmpty { await refreshReportingFailure() }
     await refreshing.lock()
     defer { refreshing.unlock() }
     state.withLock { $0.isClosed = true }
@@ -95,6 +97,7 @@ public final class DeclaredCatalogue: TablesCatalogue {
   private func refreshReportingFailure() async {
     do {
       try await refresh()
+      try await recordActivations()
       state.withLock { $0.failure = nil }
     } catch {
       guard !Task.isCancelled, state.withLock({ exchange(&$0.failure, with: error) == nil }) else { return }
@@ -214,7 +217,8 @@ public final class DeclaredCatalogue: TablesCatalogue {
     let (declaration, log) = (plan.declaration, context.log)
     await changing.lock()
     defer { changing.unlock() }
-    guard try await self.plan(declaration, plan.options).previous == plan.previous else {
+    let previous = try await self.plan(declaration, plan.options).previous
+    guard previous?.revisions == plan.previous?.revisions, previous?.drop == plan.previous?.drop else {
       throw DeclaredProjectionError(
         "\(declaration.name) was changed by another request meanwhile",
         hint: "see `varve projections show \(declaration.name) --history`")
@@ -247,6 +251,25 @@ public final class DeclaredCatalogue: TablesCatalogue {
     }
     try await append(try revision.event.record(of: declaration.name))
     return revision
+  }
+
+  /// Stores which revisions have come into use, so that no loss of tables brings back an earlier one.
+  public func recordActivations() async throws {
+    guard context.log.acceptsAppends, !unrecordedActivations.isEmpty else { return }
+    await changing.lock()
+    defer { changing.unlock() }
+    try await refresh()
+    for (name, number) in unrecordedActivations {
+      var event = RevisionActivated()
+      (event.projection, event.revision) = (name.text, Int32(clamping: number))
+      try await append(try event.record(of: name))
+    }
+  }
+
+  private var unrecordedActivations: [(ProjectionName, Int)] {
+    projections.compactMap { projection in
+      projection.state.withLock { $0.active > $0.entry.activated ? (projection.name, $0.active) : nil }
+    }
   }
 
   /// Ends a projection. It may be repeated for one that has ended, to delete what was kept.

@@ -6,74 +6,31 @@ import Observability
 import Projections
 import Runtime
 
-/// While the build of the latest revision is stopped, an earlier revision is in use. The log does not say which, so a node that has
-/// lost its tables, or may have missed a revision, looks for the newest one that works.
+/// While the build of the latest revision is stopped, an earlier one stays active. A node that has lost its tables, or has missed
+/// that revision, builds it.
 extension DeclaredProjection {
   /// Returns true if the tables in use were replaced or revised.
   func fallBack(from target: Revision, after error: any Error) async throws -> Bool {
-    if error.stoppingEvent != nil { state.withLock { _ = $0.stoppedRevisions.insert(target.number) } }
-    let intact = state.withLock { $0.isDamaged ? nil : $0.live.tables }
-    let candidates = try await candidates(before: target, intact: intact)
-    if candidates.isEmpty { return false }
-    // Unless the target has stopped in its first build, it may have been in use, and only a snapshot is evidence against that.
-    var mayReplay = false
-    if let stop = error.stoppingEvent {
-      mayReplay = try await precedes(stop, target)
-    } else if !(error is DeclaredProjectionError) && !context.log.hasDeleted(from: target.start, of: target) {
+    guard error.isStop || context.log.hasDeleted(from: target.start, of: target) else { return false }
+    let (active, intact) = state.withLock { state in
+      (state.entry.revisions.last { $0.number == state.active }, state.isDamaged ? nil : state.live.tables)
+    }
+    guard let active, active.number < target.number, intact?.state.revision.number != active.number else {
       return false
     }
-    var restoreFailure: (any Error)?
-    for revision in candidates.reversed() {
-      if let intact, try await revise(intact, to: revision) { return true }
-      var generation: Generation?
-      do { generation = try await snapshots?.restore(revision) } catch {
-        // No other node has a snapshot of a revision that was never in use.
-        guard !Task.isCancelled, context.log.hasDeleted(from: revision.start, of: revision) else {
-          throw error
-        }
-        restoreFailure = error
-      }
-      if generation == nil && mayReplay && !context.log.hasDeleted(from: revision.start, of: revision) {
-        generation = try await context.models.newGeneration(of: name, version: revision.number)
-      }
-      guard let generation else { continue }
-      do {
-        try await use(generation, of: revision, isOldest: revision == candidates.first)
-        return true
-      } catch let error where error is ProjectionFailure || error is DeclaredProjectionError {
-        state.withLock { _ = $0.stoppedRevisions.insert(revision.number) }
-      }
-    }
-    // Waiting for a snapshot is better than serving the stopped build.
-    if let restoreFailure, mayReplay, live == nil { throw restoreFailure }
-    return false
-  }
-
-  /// The revisions that may be in use, oldest first. None is older than one that this node is known to have used.
-  private func candidates(before target: Revision, intact: OpenGeneration?) async throws -> [Revision] {
-    let (revisions, stopped) = state.withLock { ($0.entry.revisions, $0.stoppedRevisions) }
+    // Rights may have been granted while the projection had no tables from one of the node's own topics.
     let known = target.topics + topics
-    let earlier = revisions.filter { revision in
-      // Rights may have been granted since the projection ceased to read one of the node's own topics.
-      revision.number < target.number
-        && revision.topics.allSatisfy { known.contains($0) || !context.isWrittenByNode($0) }
+    guard active.topics.allSatisfy({ known.contains($0) || !context.isWrittenByNode($0) }) else {
+      return false
     }
-    if let intact {
-      // Only a node of a cluster with tables of its own can miss a revision.
-      guard context.log.replica != nil, snapshots != nil else { return [] }
-      return earlier.filter { $0.number > intact.state.revision.number && !stopped.contains($0.number) }
+    if let intact, try await revise(intact, to: active) { return true }
+    var generation = try await snapshots?.restore(active)
+    if generation == nil && !context.log.hasDeleted(from: active.start, of: active) {
+      generation = try await context.models.newGeneration(of: name, version: active.number)
     }
-    let current = try await context.models.current(of: name)
-    let used = max(
-      live?.state.revision.number ?? 0, current?.version ?? 0, try snapshots?.newestRevision() ?? 0)
-    return earlier.filter { $0.number >= used }
-  }
-
-  /// True if an event was in the log when a revision was applied, as far as its timestamp shows.
-  private func precedes(_ event: ProjectionFailure, _ revision: Revision) async throws -> Bool {
-    if event.offset.value < revision.acceptedEnds[event.partition, default: 0] { return true }
-    return try await context.log.events.offset(notBefore: revision.milliseconds, in: event.partition)
-      > event.offset
+    guard let generation else { return false }
+    do { try await use(generation, of: active) } catch let error where error.isStop { return false }
+    return true
   }
 
   private func revise(_ tables: OpenGeneration, to revision: Revision) async throws -> Bool {
@@ -87,7 +44,7 @@ extension DeclaredProjection {
   }
 
   /// Fills a new generation beside the stopped build, and swaps it in. It is deleted if that fails.
-  private func use(_ generation: Generation, of revision: Revision, isOldest: Bool) async throws {
+  private func use(_ generation: Generation, of revision: Revision) async throws {
     var opened: OpenGeneration?
     do {
       let tables = try await open(generation, creating: revision)
@@ -95,7 +52,6 @@ extension DeclaredProjection {
       if tables.state.revision != revision { _ = try await tables.adopt(revision, try revision.parse()) }
       do { try await fill(tables) } catch let stop as ProjectionFailure {
         guard hasNothingBetter(than: tables) else { throw stop }
-        if live == nil, !isOldest, try await precedes(stop, revision) { throw stop }
       }
       let stopped = state.withLock { $0.build.tables }
       try await swap(to: tables)
@@ -113,7 +69,5 @@ extension DeclaredProjection {
 }
 
 extension Error {
-  fileprivate var stoppingEvent: ProjectionFailure? {
-    self as? ProjectionFailure ?? (self as? DeclaredProjectionError)?.event
-  }
+  fileprivate var isStop: Bool { self is ProjectionFailure || self is DeclaredProjectionError }
 }

@@ -12,8 +12,12 @@ extension DeclaredProjection: PublishedTables {
   public var schema: PublishedSchema { live?.commit.declaration.schema ?? PublishedSchema([]) }
 
   private func tablesInUse() throws(QueryError) -> OpenGeneration {
-    if let live { return live }
-    throw .database(
+    if let tables = state.withLock({ $0.served }) { return tables }
+    throw notBuilt
+  }
+
+  private var notBuilt: QueryError {
+    .database(
       .cannotOpen(
         target: "the tables of \(name)", reason: "they are not built yet; see `varve projections list`"))
   }
@@ -21,16 +25,14 @@ extension DeclaredProjection: PublishedTables {
   public func version(atLeast positions: [ConsistencyToken], timeout: Duration) async throws(QueryError)
     -> TablesVersion
   {
-    if live == nil { _ = await wait(atMost: timeout) { $0.live.tables != nil } }
+    if context.log.replica != nil { try await awaitActiveRevision() }
+    if state.withLock({ $0.served == nil }) { _ = await wait(atMost: timeout) { $0.served != nil } }
     let commit = try tablesInUse().commit
     if positions.isEmpty && context.log.replica == nil { return commit.version }
     let revision = commit.state.revision
     if context.log.replica != nil {
       let ends: Positions
-      do {
-        try await context.log.passBarrierWaitingForLeader(time: context.time)
-        ends = try revision.ends(in: context.log)
-      } catch {
+      do { ends = try revision.ends(in: context.log) } catch {
         throw .outdated(PartitionID(revision.topics[0], 0), cause: error.engineError)
       }
       // No node is beyond an event at which the projection has stopped.
@@ -38,6 +40,22 @@ extension DeclaredProjection: PublishedTables {
     }
     try await reach(positions, timeout: timeout, unlessStopped: false)
     return try tablesInUse().commit.version
+  }
+
+  /// Waits until this node has the leader's log, and no longer has the tables of a revision that the log shows to be replaced.
+  private func awaitActiveRevision() async throws(QueryError) {
+    var history = context.history.withLock { $0 }
+    do {
+      try await context.log.passBarrierWaitingForLeader(time: context.time)
+      try await history.update(from: context.log.events)
+    } catch {
+      throw .outdated(PartitionID(topics[0], 0), cause: error.engineError)
+    }
+    guard let entry = history.entries[name] else { return }
+    let isReached = await wait(atMost: Failover.waitMaximum) { state in
+      state.live.tables.map { !entry.isReplaced($0.state.revision, by: entry.activated) } ?? true
+    }
+    if !isReached { throw notBuilt }
   }
 
   private func reach(_ positions: [ConsistencyToken], timeout: Duration, unlessStopped: Bool)
@@ -252,7 +270,7 @@ extension DeclaredProjection {
   public var statuses: [DeclaredStatus] {
     let current = state.withLock { $0 }
     var statuses: [DeclaredStatus] = []
-    if let live = current.live.tables {
+    if let live = current.served {
       statuses.append(
         DeclaredStatus(
           live.generation, live.state, isBuild: false, failure: current.live.failure,

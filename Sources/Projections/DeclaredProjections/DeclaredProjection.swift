@@ -28,14 +28,24 @@ public final class DeclaredProjection: Sendable {
     var hasOpened = false
     /// The revision with which the tables in use have last worked.
     var runningRevision = 0
-    /// The revisions whose builds this process has seen stop.
-    var stoppedRevisions: Set<Int> = []
+    /// The newest revision that this process has had in use.
+    var newestUsed = 0
+    /// True from the time when a database server seems to have lost tables until they are checked.
+    var suspectsRestore = false
     var isDamaged = false
     var isClosed = false
     var holdsLog = true
     var sizeBytes = 0
     var lags: [PartitionID: LagTracker] = [:]
     var changes: Int64 = 0
+
+    /// The newest revision that is known to have been in use.
+    var active: Int { max(newestUsed, entry.activated) }
+
+    /// The tables in use, unless their revision has been replaced: its views may show rows that are hidden now.
+    var served: OpenGeneration? {
+      live.tables.flatMap { entry.isReplaced($0.state.revision, by: active) ? nil : $0 }
+    }
   }
 
   /// A build is swapped in once it lacks no more events than this, since new events wait while it takes the rest.
@@ -69,9 +79,12 @@ public final class DeclaredProjection: Sendable {
 
   /// Takes a new revision. A build of an earlier one is given up.
   func declare(_ entry: DeclarationHistory.Entry) {
-    if state.withLock({ exchange(&$0.entry, with: entry).latest.number != entry.latest.number }) {
-      supervise()
+    let hasWork = state.withLock { state in
+      let before = exchange(&state.entry, with: entry)
+      return before.latest.number != entry.latest.number
+        || entry.activated > max(before.activated, state.newestUsed)
     }
+    if hasWork { supervise() }
   }
 
   func close(isDropped: Bool = false) async {
@@ -95,6 +108,7 @@ public final class DeclaredProjection: Sendable {
   private func update(_ change: (inout State) -> Void = { _ in }) {
     let count = state.withLock { state in
       change(&state)
+      state.newestUsed = max(state.newestUsed, state.live.tables?.state.revision.number ?? 0)
       state.changes += 1
       return state.changes
     }
@@ -196,11 +210,7 @@ public final class DeclaredProjection: Sendable {
       let tables = try await open(generation)
       if entry.lostRecords > 0 && tables.state.revision.number > entry.latest.number {
         await context.close(tables)
-        throw DeclaredProjectionError(
-          "a repair has removed revision \(tables.state.revision.number), which the tables have",
-          hint:
-            "apply its file again, or return to revision \(entry.latest.number) with `varve replay --projection \(name)`"
-        )
+        throw removal(of: tables.state.revision.number, from: entry)
       }
       // The tables of a dropped projection of the same name are not continued.
       guard entry.revisions.contains(tables.state.revision) else { return await context.close(tables) }
@@ -212,8 +222,37 @@ public final class DeclaredProjection: Sendable {
     }
   }
 
+  private func removal(of revision: Int, from entry: DeclarationHistory.Entry) -> DeclaredProjectionError {
+    DeclaredProjectionError(
+      "a repair has removed revision \(revision), which was in use",
+      hint:
+        "apply its file again, or return to revision \(entry.latest.number) with `varve replay --projection \(name)`"
+    )
+  }
+
+  /// True if a database server has taken back commits or a swap, as it does in a restore.
+  private func wasRestored() async throws -> Bool {
+    guard snapshots == nil else { return false }
+    let (live, stopped) = state.withLock { ($0.live.tables, $0.build.failure == nil ? nil : $0.build.tables) }
+    for case let tables? in [live, stopped] where try await tables.hasLostCommits() { return true }
+    guard let live else { return false }
+    return try await context.models.current(of: name) != live.generation
+  }
+
+  /// Closes the tables after a restore, so that the projection continues as it would after a restart.
+  private func closeIfRestored() async throws {
+    guard state.withLock({ $0.suspectsRestore }) else { return }
+    if try await wasRestored() {
+      await endTask(\.live)
+      let open = state.withLock { [$0.live.tables.take(), $0.build.tables.take()] }
+      update { ($0.live.failure, $0.isDamaged, $0.runningRevision) = (nil, false, 0) }
+      for tables in open { await context.close(tables) }
+    }
+    update { $0.suspectsRestore = false }
+  }
+
   private func resume() {
-    guard let tables = live else { return }
+    guard let tables = state.withLock({ $0.served }) else { return }
     update { state in
       state.live.failure = nil
       state.live.task = tables.store.loop.spawn { [self] in await retry(\.live) { try await follow(tables) } }
@@ -224,9 +263,11 @@ public final class DeclaredProjection: Sendable {
     try await TablesFollower.with(tables.store, of: tables, counts: counts, context) { follower in
       let number = follower.state.revision.number
       func recordWorking() { self.update { ($0.live.failure, $0.runningRevision) = (nil, number) } }
-      try await follower.step(beforeWaiting: recordWorking)
+      // A replaced revision must not publish changes either.
+      var isServed: Bool { self.state.withLock { $0.served != nil } }
+      if isServed { try await follower.step(beforeWaiting: recordWorking) }
       recordWorking()
-      while true { try await follower.step() }
+      while isServed { try await follower.step() }
     }
   }
 
@@ -260,8 +301,10 @@ public final class DeclaredProjection: Sendable {
   }
 
   private func converge(on entry: DeclarationHistory.Entry) async throws {
+    try await closeIfRestored()
     try await openCurrent(of: entry)
     let target = entry.latest
+    if entry.activated > target.number { throw removal(of: entry.activated, from: entry) }
     if let live, !state.withLock({ $0.isDamaged }) {
       var isReached = live.state.revision.number == target.number
       if !isReached {
@@ -298,10 +341,7 @@ public final class DeclaredProjection: Sendable {
 
   private func build(_ target: Revision) async throws {
     do {
-      update {
-        $0.buildStart = nil
-        $0.stoppedRevisions.remove(target.number)
-      }
+      update { $0.buildStart = nil }
       let tables: OpenGeneration
       do {
         let opened = try await openBuild(of: target)
@@ -334,6 +374,8 @@ public final class DeclaredProjection: Sendable {
   /// Tables that have stopped at an event are used if there are no better ones.
   func hasNothingBetter(than stopped: OpenGeneration) -> Bool {
     guard let old = live?.state else { return true }
+    let number = stopped.state.revision.number
+    if state.withLock({ $0.served == nil && $0.active == number }) { return true }
     return old.failure != nil && old.revision.topics == stopped.state.revision.topics
       && stopped.state.positions.reaches(old.positions)
   }
@@ -389,7 +431,9 @@ public final class DeclaredProjection: Sendable {
       // Readers have seen the old positions, which must not go back.
       var goal = try tables.state.revision.ends(in: context.log)
       for (partition, end) in goal { goal[partition] = min(end, old?.state.positions[partition] ?? 0) }
-      if !tables.state.positions.reaches(goal) { try await catchUp(tables, to: goal) }
+      if tables.state.failure == nil && !tables.state.positions.reaches(goal) {
+        try await catchUp(tables, to: goal)
+      }
       try await tables.store.loop.runUncancelled { [self] in
         try await publish(tables)
         try await context.models.makeCurrent(tables.generation)
@@ -439,6 +483,10 @@ public final class DeclaredProjection: Sendable {
     var seen = Positions()
     while true {
       try await context.time.sleep(for: .seconds(1))
+      // The other tasks report a database that cannot be reached.
+      if (try? await wasRestored()) == true, state.withLock({ !exchange(&$0.suspectsRestore, with: true) }) {
+        supervise()
+      }
       let (now, open) = (
         context.time.monotonic, state.withLock { [$0.live.tables, $0.build.tables].compactMap { $0 } }
       )
@@ -482,7 +530,7 @@ public final class DeclaredProjection: Sendable {
   }
 
   private func sendDeadLetters(of tables: OpenGeneration, holdsLog: Bool, commitsAlways: Bool) async throws {
-    guard context.log.acceptsAppends else { return }
+    guard context.log.acceptsAppends, state.withLock({ $0.served != nil }) else { return }
     await sending.lock()
     defer { sending.unlock() }
     let (consumer, commit) = (try DeadLetterSender.consumer(of: name), tables.commit)

@@ -55,6 +55,9 @@ final class OpenGeneration: Sendable {
 
   func recordCommit(_ state: TablesState) throws {
     let before = commit
+    if state.revision.number < before.state.revision.number {
+      throw DatabaseError.lostCommits(of: generation.projection)
+    }
     let declaration =
       before.state.revision.number == state.revision.number ? before.declaration : try state.revision.parse()
     let new = Commit(state, declaration, generation)
@@ -71,17 +74,31 @@ final class OpenGeneration: Sendable {
     return try await store.read(isBrief: isBrief) { tables throws(DatabaseError) in
       let (commit, isOutdated) = self.last.withLock { $0 }
       var version = commit.version
-      // SQLite has taken its snapshot by now. Unless a commit has begun meanwhile, its position is known without a query.
-      if self.store.isShared || isOutdated || commit !== before {
-        let positions = try await tables.positions()
-        if self.store.isShared && !positions.reaches(before.state.positions) {
-          throw .cannotOpen(
-            target: "the tables of \(self.generation.projection)",
-            reason: "the database has lost commits, which are being applied again")
-        }
-        version.positions = positions.tokens
+      if self.store.isShared {
+        version.positions = try await Self.positions(in: tables, notBefore: before.state).tokens
+      } else if isOutdated || commit !== before {
+        // SQLite has taken its snapshot by now. Unless a commit has begun meanwhile, its position is known without a query.
+        version.positions = try await tables.positions().tokens
       }
       return try await body(tables, commit.declaration.schema, version)
+    }
+  }
+
+  private static func positions(in tables: TableReader, notBefore known: TablesState)
+    async throws(DatabaseError) -> Positions
+  {
+    let positions = try await tables.positions(since: known.revision)
+    guard positions.reaches(known.positions) else { throw .lostCommits(of: known.revision.name) }
+    return positions
+  }
+
+  func hasLostCommits() async throws -> Bool {
+    let known = state
+    do {
+      _ = try await store.change { try await Self.positions(in: $0.reader, notBefore: known) }
+      return false
+    } catch let error as DatabaseError where error == .lostCommits(of: generation.projection) {
+      return true
     }
   }
 
@@ -104,7 +121,7 @@ final class OpenGeneration: Sendable {
         try tables.writer.setState(TablesState.Key.changes(of: table), ByteBuffer())
       }
       try tables.writer.setFailure(nil)
-      try tables.writer.setState(TablesState.Key.declaration, try revision.event.serializedBytes())
+      try tables.writer.setRevision(revision)
     }
     try recordCommit(try await store.state())
     return true

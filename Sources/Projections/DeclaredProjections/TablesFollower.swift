@@ -19,8 +19,6 @@ final class TablesFollower {
 
   /// The longest time for which a new partition, or a new role of the node, goes unnoticed.
   private static let lookupInterval = Duration.milliseconds(250)
-  /// Idle tables in a database server are checked for lost commits after this many intervals.
-  private static let idleStepsPerCheck = 4
 
   private(set) var state: TablesState
   private let declaration: Declaration
@@ -37,7 +35,6 @@ final class TablesFollower {
   private var readAhead: (task: Task<Void, Never>, result: LockedValue<Result<Chunk, any Error>>)?
   private var readingLoop: EventLoop?
   private var hasEmptiedFormerTopics = false
-  private var idleSteps = 0
 
   /// Runs `body` with a follower, on the store's loop.
   static func with<Output: Sendable>(
@@ -101,14 +98,9 @@ final class TablesFollower {
     var chunk = try await nextChunk()
     if chunk.positions == state.positions {
       if wasAhead { return }
-      idleSteps += 1
-      if store.isShared && idleSteps.isMultiple(of: Self.idleStepsPerCheck) {
-        try requireKnown(try await store.change { try await $0.reader.positions() })
-      }
       beforeWaiting()
       return try await watch.wait(on: store.loop, atMost: Self.lookupInterval)
     }
-    idleSteps = 0
     rejectCostlyEvents(in: &chunk.decoded)
     try await apply(&chunk, taking: turns)
     await store.loop.yield()
@@ -268,11 +260,7 @@ final class TablesFollower {
   private func requireKnownPositions(_ tables: Tables) async throws(DatabaseError) {
     // The lock waits for such a commit.
     try tables.writer.write("UPDATE varve_state SET name = name WHERE name = ?1", TablesState.Key.declaration)
-    try requireKnown(try await tables.reader.positions())
-  }
-
-  private func requireKnown(_ positions: Positions) throws(DatabaseError) {
-    guard positions == state.positions else {
+    guard try await tables.reader.positions(since: state.revision) == state.positions else {
       throw .conflict(
         reason: "the tables are not at the position of the last commit, and continue from their own")
     }

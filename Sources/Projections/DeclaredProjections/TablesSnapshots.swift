@@ -83,9 +83,6 @@ final class TablesSnapshots: Sendable {
 
   // MARK: Restoring
 
-  /// The number of the newest revision that has a snapshot, and has therefore been in use.
-  func newestRevision() throws -> Int? { try directory.snapshotList(of: name).map(\.version).max() }
-
   /// Returns a new generation that can adopt a revision and continue with the log; nil if no snapshot gives one.
   func restore(_ target: Revision) async throws -> Generation? {
     await access.lock()

@@ -13,6 +13,7 @@ public struct TablesState: Sendable {
   enum Key {
     static let (declaration, order, loss) = ("declaration", "order", "loss")
     static func changes(of table: String) -> String { "changes.\(table)" }
+    static func reached(_ revision: Revision) -> String { "revision.\(revision.number)" }
   }
 
   /// Producers choose the types, so their number needs a limit. Further ones are counted together.
@@ -99,6 +100,22 @@ extension TableReader {
     return Positions(found, uniquingKeysWith: max)
   }
 
+  /// The positions in a database server. Throws if a restore has removed the tables, or taken them back to before a revision.
+  func positions(since revision: Revision) async throws(DatabaseError) -> Positions {
+    let found: [(PartitionID, Int64)]
+    do throws(DatabaseError) {
+      found = try await rows(
+        "SELECT p.topic, p.partition, p.next_offset FROM varve_positions p JOIN varve_state s ON s.name = ?1",
+        TablesState.Key.reached(revision)
+      ) { row throws(DatabaseError) in (try row.takePartition(), try row.take(Int64.self)) }
+    } catch {
+      guard case .statement = error else { throw error }
+      throw .lostCommits(of: revision.name)
+    }
+    if found.isEmpty { throw .lostCommits(of: revision.name) }
+    return Positions(found, uniquingKeysWith: max)
+  }
+
   /// The rejected events of a declared projection from a position on, by topic, partition and offset.
   public func rejectedEvents(from start: ConsistencyToken?, limit: Int) async throws(DatabaseError)
     -> [RejectedEvent]
@@ -116,7 +133,19 @@ extension TableReader {
   }
 }
 
+extension DatabaseError {
+  static func lostCommits(of name: ProjectionName) -> DatabaseError {
+    .cannotOpen(
+      target: "the tables of \(name)", reason: "the database has lost commits, which are being applied again")
+  }
+}
+
 extension TableWriter {
+  func setRevision(_ revision: Revision) throws {
+    try setState(TablesState.Key.declaration, try revision.event.serializedBytes())
+    try setState(TablesState.Key.reached(revision), ByteBuffer())
+  }
+
   func setState(_ name: String, _ value: ByteBuffer) throws(DatabaseError) {
     try write(
       "INSERT INTO varve_state (name, value) VALUES (?1, ?2) ON CONFLICT (name) DO UPDATE SET value = excluded.value",
@@ -188,7 +217,7 @@ extension Store {
       guard try await TablesState.read(from: tables.reader) == nil else { return }
       try await tables.create(try revision.parse())
       try tables.writer.setPositions(revision.start)
-      try tables.writer.setState(TablesState.Key.declaration, try revision.event.serializedBytes())
+      try tables.writer.setRevision(revision)
     }
   }
 }
