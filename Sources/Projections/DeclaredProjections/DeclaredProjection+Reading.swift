@@ -16,6 +16,15 @@ extension DeclaredProjection: PublishedTables {
     throw notBuilt
   }
 
+  /// A follower may learn during a request that the leader has swapped, shortly before it does so itself.
+  private func tablesAfterSwap() async throws(QueryError) -> OpenGeneration {
+    if let tables = state.withLock({ $0.served }) { return tables }
+    if context.log.replica != nil {
+      _ = await wait(atMost: Failover.waitMaximum) { $0.served === $0.live.tables }
+    }
+    return try tablesInUse()
+  }
+
   private var notBuilt: QueryError {
     .database(
       .cannotOpen(
@@ -27,7 +36,7 @@ extension DeclaredProjection: PublishedTables {
   {
     if context.log.replica != nil { try await awaitActiveRevision() }
     if state.withLock({ $0.served == nil }) { _ = await wait(atMost: timeout) { $0.served != nil } }
-    let commit = try tablesInUse().commit
+    let commit = try await tablesAfterSwap().commit
     if positions.isEmpty && context.log.replica == nil { return commit.version }
     let revision = commit.state.revision
     if context.log.replica != nil {
@@ -39,7 +48,7 @@ extension DeclaredProjection: PublishedTables {
       try await reach(ends.tokens, timeout: Failover.waitMaximum, unlessStopped: true)
     }
     try await reach(positions, timeout: timeout, unlessStopped: false)
-    return try tablesInUse().commit.version
+    return try await tablesAfterSwap().commit.version
   }
 
   /// Waits until this node has the leader's log, and no longer has the tables of a revision that the log shows to be replaced.
@@ -82,7 +91,7 @@ extension DeclaredProjection: PublishedTables {
       @escaping @Sendable (TableReader, PublishedSchema, TablesVersion) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
     while true {
-      let tables = try tablesInUse()
+      let tables = try await tablesAfterSwap()
       do {
         return try await tables.read(isBrief: isBrief, body)
       } catch {

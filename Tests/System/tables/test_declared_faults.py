@@ -1,5 +1,6 @@
 """Declared projections under strain: retention, lost tables, a full disk, competing requests and broken neighbours."""
 
+import json
 import re
 import shutil
 import sqlite3
@@ -9,8 +10,11 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from ..admin.api import principals
 from ..faults.test_topics import fill_disk
-from ..harness import PATIENCE, Cluster, free_port, run, wait
+from ..harness import PATIENCE, Cluster, Node, free_port, run, wait
+from ..harness.postgres import Postgres
+from .http_client import fetch, ports, send
 from .test_declared import ACCOUNTS, OPEN, Ledger, new_node
 
 pytestmark = pytest.mark.xdist_group("declared-faults")
@@ -172,6 +176,84 @@ def test_lost_tables_return_to_the_revision_that_was_in_use(folder):
         node.start()
         assert [ledger.rows(2)["a"]["digest"] for ledger in ledgers] == [33, 33, 39]
         replayed.stopped()
+
+
+def with_view(condition, factor="31"):
+    return ACCOUNTS.replace("31", factor) + f"create view shown as select id from accounts where {condition};"
+
+
+def first_answer(ledger):
+    """The IDs in the view, as soon as it is available."""
+
+    def read():
+        with send(ledger.node, f"/{ledger.name}/tables/shown", user="manager") as response:
+            body = response.read()
+        assert response.status in (200, 503), body
+        return response.status == 200 and json.loads(body)
+
+    return [row["id"] for row in wait("the view", read)["rows"]]
+
+
+def test_a_replaced_revision_does_not_return_with_lost_or_older_tables(folder):
+    with new_node(folder, ports()).start() as node:
+        ledgers = [Ledger(node, name) for name in ("lost", "older")]
+        for ledger in ledgers:
+            ledger.pay(1)
+            ledger.apply("errors skip", sql=with_view("n > 0"))
+        node.stop()
+        shutil.copytree(node.data / "projections/older", folder / "backup", symlinks=True)
+        node.start()
+        for ledger in ledgers:
+            ledger.apply(sql=with_view("n < 0", "37"))
+            # This event stops only the second revision, and seems to precede it.
+            ledger.producer.produce(ledger.name, "{}", headers={"ce_type": "Paid"}, timestamp=5)
+            ledger.producer.flush(PATIENCE)
+            ledger.stopped()
+        node.kill()
+        for ledger in ledgers:
+            shutil.rmtree(node.data / "projections" / ledger.name)
+        (folder / "backup").rename(node.data / "projections/older")
+        node.start()
+        assert [first_answer(ledger) for ledger in ledgers] == [[], []]
+
+
+@pytest.mark.long
+def test_a_restore_of_postgresql_under_a_running_node_brings_back_no_revision(folder):
+    with Postgres(folder / "database", settings={"fsync": "off"}) as server:
+        settings = ports() | {"projections.store": "postgres", "projections.postgres.connection": server.address}
+        with new_node(folder / "node", settings).start() as node:
+            ledgers = updated, rebuilt, stopped, created = [Ledger(node, name) for name in ("p", "q", "r", "s")]
+            for ledger in ledgers:
+                ledger.pay(1)
+            for ledger in (updated, rebuilt, stopped):
+                ledger.apply(sql=with_view("n > 0"))
+            node.stop()
+            server.stop()
+            run(["cp", "-a", server.data, folder / "backup"])
+            server.start()
+            node.start()
+            for ledger in ledgers:
+                ledger.apply(sql=with_view("n < 0", "37" if ledger is rebuilt else "31"))
+            stopped.pay(-1)
+            stopped.stopped()
+            server.stop()
+            shutil.rmtree(server.data)
+            run(["cp", "-a", folder / "backup", server.data])
+            server.start()
+            assert [first_answer(ledger) for ledger in ledgers] == [[]] * 4
+            for ledger in (updated, rebuilt, created):
+                ledger.pay(2)
+                ledger.rows(2)
+
+
+def test_a_query_by_caller_is_not_open_through_the_rights_of_anonymous_clients(folder):
+    tokens = principals(a={"topics": ["other"]}, b={"projections": {"own": "queries"}})
+    with Node(folder, ports() | {"access.tokens": tokens, "access.anonymous_projections": {"own": "queries"}}).start() as node:
+        queries = "-- @query mine\nselect n from accounts where id = :_caller;\n-- @query ids\nselect id from accounts;"
+        (folder / "own.sql").write_text(f"-- @from own{ACCOUNTS}{queries}")
+        node.run("projections", "apply", "own.sql")
+        for query, user, status in [("ids", "a", 200), ("mine", "b", 200), ("mine", None, 401), ("mine", "a", 403)]:
+            fetch(node, f"/own/queries/{query}", user=user, status=status)
 
 
 def test_a_follower_builds_the_revision_that_it_missed_before_a_stopped_one(folder):
