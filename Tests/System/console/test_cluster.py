@@ -9,6 +9,7 @@ from playwright.sync_api import expect
 from ..cluster.files import STRIPE, FilesCluster
 from ..harness import VARVE, run, wait
 from .client import Client, url
+from .test_access import change, link, sign_in
 from .test_storage import outcome, showing
 
 pytestmark = pytest.mark.long
@@ -76,3 +77,23 @@ def test_a_node_that_files_need_is_removed_through_a_follower_only_after_its_dra
     client.act("remove-node", node, _confirmation=leaving.name)
     showing(client, "/cluster", "In sync 2 of 2")
     assert outcome(client, "check-files").startswith("clean 8 stripes")
+
+
+def test_a_forced_removal_needs_the_right_node_and_shows_its_risk_at_once(cluster):
+    leader, name = cluster.leader(), cluster.followers()[0].name
+    manager = sign_in(leader, link(leader, "--right=manage"))
+    assert "needs the right node" in change(manager, "DELETE", f"/nodes/{name}?force=true", None).expect(403).html
+    text = Client(leader).act("remove-node", {"node": name}, _confirmation=name, force=True).text
+    assert "has been removed" in text and "Cluster healthy" not in text
+
+
+def test_disks_stay_with_their_node_when_it_takes_the_name_of_another(cluster):
+    leader, (kept, lost) = cluster.leader(), cluster.followers()
+    client = Client(leader)
+    change(client, "PATCH", f"/nodes/{lost.name}", {"name": "old"}).expect(200)
+    change(client, "PATCH", f"/nodes/{kept.name}", {"name": lost.name}).expect(200)
+    lost.kill()
+    showing(client, "/cluster", "old:a offline")
+    showing(client, "/cluster", f"{lost.name}:a online")
+    replace = next(target for target in client.get(f"/cluster/nodes/{kept.name}").links if "replace-disk" in target)
+    assert f"Replace the disk {lost.name}:a" in client.get(replace).text

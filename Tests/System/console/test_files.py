@@ -19,6 +19,7 @@ from playwright.sync_api import expect
 
 from ..admin.api import token
 from ..cluster.files import FilesCluster
+from ..files.client import Client as FilesClient
 from ..files.files_node import FilesNode, write
 from ..harness import PATIENCE, free_port, wait
 from ..harness.postgres import Postgres
@@ -299,3 +300,42 @@ def test_a_folder_of_100000_entries_is_paged_and_searched(folder):
         assert files.get(next(link for link in first.links if "cursor=" in link)).rows[0][0] == "n00100/"
         assert files.names("/", order="-size")[0] == "n99999/"
         assert files.names("/", q="N7654") == [f"n7654{digit}/" for digit in range(10)]
+
+
+def test_an_upload_whose_content_was_deleted_is_not_complete(files):
+    def upload(content):
+        name = files.send("POST", "/api/v1/files/uploads", {"path": "/staged", "size": 4, "replaces": True})["upload"]
+        files.send("PATCH", f"/files/uploads/{name}?offset=0", content)
+        return name
+
+    whole, half = upload(b"full"), upload(b"ha")
+    files.send("DELETE", f"/api/v1/files?file=/.uploads/{half}.data")
+    files.send("PATCH", f"/files/uploads/{half}", status=404)
+    files.send("DELETE", "/api/v1/files?file=/staged")
+    assert files.send("PATCH", f"/files/uploads/{whole}")["offset"] == 4
+
+
+@pytest.mark.long
+def test_no_operation_follows_a_symbolic_link(folder):
+    node = FilesNode.with_disks(folder, 3, POLICY).start()
+    files = Files(node)
+    files.upload("/private/folder", {"secret": b"secret"})
+    files.upload("/", {"planted": b"", "deleted": b""})
+    files.send("DELETE", "/api/v1/files?file=/deleted")
+    with FilesClient(node, "local") as client:
+        client.call("Symlink", parent=1, name=b"link", target=b"private")
+    for method, target, body in [
+        ("GET", "/directory?path=/link/folder", None),
+        ("GET", "/content?file=/link/folder/secret", None),
+        ("GET", "/archive?path=/link/folder", None),
+        ("DELETE", "?file=/link/folder/secret", None),
+        ("POST", "/directory", {"path": "/link/new"}),
+        ("POST", "/rename", {"path": "/link/folder", "destination": "/stolen"}),
+        ("POST", "/rename", {"path": "/planted", "destination": "/link/planted"}),
+        ("POST", f"/deleted/{node.objects('restore')[0]['file_id']}/restoration", {"destination": "/link/planted"}),
+    ]:
+        assert "is a symbolic link" in files.send(method, f"/api/v1/files{target}", body, status=None).get("detail", ""), target
+    assert "is a symbolic link" in files.upload("/link", {"planted": b""}, status=None).text
+    files.send("DELETE", "/api/v1/files?file=/link")
+    assert node.paths() == ["/planted", "/private/folder/secret"]
+    node.stop()
