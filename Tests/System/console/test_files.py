@@ -323,7 +323,7 @@ def test_no_operation_follows_a_symbolic_link(folder):
     files.upload("/", {"planted": b"", "deleted": b""})
     files.send("DELETE", "/api/v1/files?file=/deleted")
     with FilesClient(node, "local") as client:
-        client.call("Symlink", parent=1, name=b"link", target=b"private")
+        client.Symlink(parent=1, name=b"link", target=b"private")
     for method, target, body in [
         ("GET", "/directory?path=/link/folder", None),
         ("GET", "/content?file=/link/folder/secret", None),
