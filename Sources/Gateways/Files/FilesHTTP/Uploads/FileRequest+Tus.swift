@@ -156,7 +156,7 @@ extension FileRequest {
       if content == nil,
         let pending = try await files.findAttribute(Upload.pendingAttribute, of: record.inode)
       {
-        // Either the node stopped right after the rename, or somebody has deleted the content.
+        // Either the node stopped right after the rename, or the content has been deleted.
         guard let file = try await find(try request(of: upload).path),
           pending == ByteBuffer("\(file.inode.rawValue)")
         else { throw HTTPError.notFound("the content of the upload was deleted") }
