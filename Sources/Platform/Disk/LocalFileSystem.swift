@@ -312,8 +312,9 @@ extension LocalFileSystemBackend {
     // and go. Only a list read in one piece, or several that agree, prove that there is none.
     for _ in 0..<Self.lockReadsMaximum {
       let (text, reads) = try text(of: "/proc/locks")
-      if let owner = Self.owner(in: text, of: file) { return owner }
-      if reads <= 1 { return nil }
+      if strstr(text, file) != nil, let owner = Self.owner(in: text, of: file) { return owner }
+      // A full page also looks like the whole list if the list has shrunk before the next read.
+      if reads <= 1 && text.utf8.count < Self.halfPageBytes { return nil }
     }
     return nil
   }
@@ -321,6 +322,7 @@ extension LocalFileSystemBackend {
   /// Each reading may miss the lock among hundreds that come and go. Repeating a read of 50 µs is cheap
   /// compared with treating a locked log as free.
   private static let lockReadsMaximum = 64
+  private static let halfPageBytes = 2048
 
   private static func owner(in locks: String, of file: String) -> Int32? {
     // A line is "2: FLOCK  ADVISORY  WRITE 3739 fe:00:16225101 0 EOF"; waiters have an arrow after the
