@@ -235,14 +235,15 @@ def test_the_cluster_of_an_earlier_time_lacks_a_later_node(node):
 def test_the_tables_of_a_moment_are_removed_after_an_hour(folder):
     clock = Clock(folder)
     clock.control()
-    with Node(folder).start(env=clock.environment) as node:
+    with Node(folder, {"runtime.loops": 1}).start(env=clock.environment) as node:
         # The timers of libdispatch never fire under libfaketime, so the request must not wait.
         query = ["query", "cluster", "cluster_nodes", "_as_of=2001-01-01T00:00Z", "_wait=0s"]
         wait("the moment", lambda: node.run(*query, code=None).returncode == 0)
         moments = node.data / ".tmp-queries"
         assert list(moments.iterdir())
         clock.advance(3700)
-        wait("the moment to be removed", lambda: not list(moments.iterdir()))
+        # An idle loop sleeps in the kernel, whose clock has not jumped, so requests must wake it.
+        wait("the moment to be removed", lambda: node.is_ready() and not list(moments.iterdir()))
 
 
 @pytest.mark.long
