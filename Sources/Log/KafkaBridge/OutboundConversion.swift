@@ -30,9 +30,9 @@ struct OutboundConversion: Sendable {
     guard let type = record.headers.first(where: { $0.key.hasSameBytes(as: "ce_type") })?.value else {
       return
     }
-    let names = Set(record.headers.map(\.key))
     func add(_ name: String, _ value: String) {
-      if !names.contains(name) { record.headers.append(RecordHeader(key: name, value: ByteBuffer(value))) }
+      if record.headers.contains(where: { $0.key.hasSameBytes(as: name) }) { return }
+      record.headers.append(RecordHeader(key: name, value: ByteBuffer(value)))
     }
     add("ce_specversion", "1.0")
     add("ce_id", "\(partition.topic)/\(partition.index)/\(offset)")
