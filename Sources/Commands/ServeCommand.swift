@@ -12,7 +12,7 @@ struct ServeCommand: Command {
     purpose: """
       Creates the data directory if it is missing, and locks it. SIGTERM or SIGINT stops the node after open \
       requests have finished; a second signal stops it at once. SIGHUP reopens the log file and reloads \
-      certificates and keys.
+      certificates, tokens and other secrets.
       """,
     examples: [
       CommandExample("varve serve --data ./data", "Run a node with the default configuration."),
@@ -33,6 +33,8 @@ struct ServeCommand: Command {
   }
 
   func run(_ console: Console) async throws {
+    var options = options
+    try options.adoptInheritedSockets()
     try NodeRun(started: try options.loadWithSources(console), isQuiet: isQuiet).run(console)
   }
 }
@@ -49,7 +51,7 @@ struct NodeRun {
     let configuration = started.value
     let data = try openDataDirectory(configuration)
     let features = try Features(of: configuration)
-    features.context.provide(started)
+    features.context.adopt(started)
     if let pages = Varve.consolePages.withLock({ $0 }) { features.context.provide(pages) }
     features.context.logger("node").info(
       "starting",
@@ -57,7 +59,7 @@ struct NodeRun {
         "version": .string(VarveVersion.text), "data": .string(data.path.string),
         "loops": .int(features.context.loops.loops.count),
       ])
-    let node = try features.context.node(features.services, stopWithin: configuration.shutdown.deadline)
+    let node = try features.context.node(features.services, shutdown: configuration.shutdown)
     if !isQuiet { printBannerWhenReady(console, node, features, data: data.path, isNew: data.isNew) }
     // `run` blocks the main thread, which receives the signals.
     let end = try node.run()
@@ -85,7 +87,25 @@ struct NodeRun {
     }
   }
 
+  /// Explains the usual failure of a first start: the directory, or a file in it, was made by another user.
+  private func requireAccess(to data: FilePath) throws {
+    for path in [data, data / DataDirectory.lockName, data / DataDirectory.logDirectoryName] {
+      var status = stat()
+      guard stat(path.string, &status) == 0, status.st_uid != geteuid(),
+        access(path.string, R_OK | W_OK) != 0, errno == EACCES
+      else { continue }
+      let name = getpwuid(status.st_uid).map { " (\(String(cString: $0.pointee.pw_name)))" } ?? ""
+      throw CommandFailure(
+        .cannotCreate,
+        "\(path) belongs to user \(status.st_uid)\(name), and the node runs as user \(geteuid())",
+        hint:
+          "run the node as the owner, or run as root: chown -R \(geteuid()):\(getegid()) \(data.string.quotedForShell)"
+      )
+    }
+  }
+
   private func openDataDirectory(_ configuration: NodeConfiguration) throws -> DataDirectory {
+    try requireAccess(to: configuration.dataPath)
     // A node of a cluster restarts by itself, and a command may take the lock in that moment.
     for _ in 0..<(configuration.isInCluster ? 100 : 0) {
       if let data = try? DataDirectory(LocalFileSystem(), at: configuration.dataPath, time: SystemTime()) {

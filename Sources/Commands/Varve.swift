@@ -47,6 +47,7 @@ package enum Varve {
     [
       .command(ServeCommand.self),
       .command(StatusCommand.self),
+      .command(HealthCommand.self),
       .command(VolumeCommand.self),
       LogCommands.node,
       BridgeCommands.node,

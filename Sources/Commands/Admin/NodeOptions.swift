@@ -99,7 +99,7 @@ struct NodeOptions: ArgumentGroup {
       // Otherwise the token would be sent in the clear although the user means it not to be.
       throw CommandFailure(.usage, "the options for TLS need a URL that begins with https://")
     }
-    return AdminClient(url, token: try token(console), tls: tls, on: group)
+    return AdminClient(url, token: try token(console).map(Secret.init), tls: tls, on: group)
   }
 
   func token(_ console: Console) throws -> String? {

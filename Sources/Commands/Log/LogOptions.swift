@@ -95,7 +95,7 @@ struct LogTargetOptions: ArgumentGroup {
     try console.note(
       "varve: warning: --node now takes the URL of the admin port; \(grpcAddress) is used as a gRPC port")
     let address = NodeAddress(
-      at: grpcAddress, token: try node.token(console),
+      at: grpcAddress, token: try node.token(console).map(Secret.init),
       isEncrypted: isEncrypted || node.authoritiesFile != nil,
       authoritiesFile: node.authoritiesFile)
     return try await TemporaryEventLoop.with { loop in

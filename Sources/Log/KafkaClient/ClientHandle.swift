@@ -1,4 +1,5 @@
 import CRdkafka
+import Core
 import Observability
 import Runtime
 
@@ -17,6 +18,8 @@ final class ClientHandle: Sendable {
   private let pool: BlockingPool
   private let context: ClientContext
   private let isMember: Bool
+  private let account: (user: String, password: Secret)?
+  private let appliedPassword: LockedValue<String?>
   private let isClosed = LockedValue(false)
 
   /// - Parameters:
@@ -27,12 +30,15 @@ final class ClientHandle: Sendable {
     isMember: Bool = false
   ) throws(KafkaClientError) {
     self.isMember = isMember
+    account = settings.account
+    let password = account?.password.reveal()
+    appliedPassword = LockedValue(password)
     do {
       pool = try BlockingPool(name: "kafka", threads: 1, queueLimit: 64)
     } catch {
       throw KafkaClientError(RD_KAFKA_RESP_ERR__CRIT_SYS_RESOURCE, "starting a thread failed: \(error)")
     }
-    let configuration = try settings.configuration()
+    let configuration = try settings.with(password.map { [("sasl.password", $0)] } ?? []).configuration()
     context = ClientContext(logger: settings.logger, deliveries: deliveries)
     // The context outlives the client: `close` destroys the client, and the handle holds the context.
     rd_kafka_conf_set_opaque(configuration, Unmanaged.passUnretained(context).toOpaque())
@@ -68,9 +74,17 @@ final class ClientHandle: Sendable {
   func perform<Output: Sendable>(
     _ work: @escaping @Sendable (OpaquePointer) throws(KafkaClientError) -> Output
   ) async throws(KafkaClientError) -> Output {
-    let client = client
+    let (client, account, applied) = (client, account, appliedPassword)
     return try await pool.perform(whenFull: .wait, refusal: { KafkaClientError($0) }) {
-      () throws(KafkaClientError) in try work(client.value)
+      () throws(KafkaClientError) in
+      if let account, case let password = account.password.reveal(),
+        applied.withLock({ exchange(&$0, with: password) }) != password,
+        let error = KafkaClientError(
+          consuming: rd_kafka_sasl_set_credentials(client.value, account.user, password))
+      {
+        throw error
+      }
+      return try work(client.value)
     }
   }
 

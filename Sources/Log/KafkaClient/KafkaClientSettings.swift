@@ -1,4 +1,5 @@
 import CRdkafka
+public import Core
 public import Observability
 
 /// The address of a Kafka cluster and the settings for its clients, by librdkafka's names.
@@ -7,6 +8,8 @@ public struct KafkaClientSettings: Sendable {
   public let brokers: String
   /// The settings of all clients. Later ones replace earlier ones of the same name.
   public var properties: [(name: String, value: String)]
+  /// The account of the properties, if its password may be rotated while a client runs.
+  public var account: (user: String, password: Secret)?
   /// For the client's own messages.
   public var logger: Logger
 

@@ -58,7 +58,7 @@ public final class Replicator: @unchecked Sendable {
   let log: EventLog?
   let store: any LeadershipStore
   let logger: Logger
-  let loop: EventLoop
+  public let loop: EventLoop
   private let group: EventLoopGroup
   private let restart: @Sendable (String) -> Void
   private let inbox = LockedValue(Inbox())

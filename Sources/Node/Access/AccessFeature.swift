@@ -29,6 +29,7 @@ package struct AccessFeature: NodeFeature {
     rules = try configuration.access.access()
     rules.reserved = configuration.reservedNames
     rules.owners = ResourceOwners(time: context.time, logger: context.logger(Self.name))
+    context.provide(rules.principals)
   }
 
   package func start(_ scope: FeatureScope) async throws -> Principals {

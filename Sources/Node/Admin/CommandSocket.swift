@@ -35,6 +35,7 @@ package final class CommandSocket: Sendable {
     http.socketMode = 0o600
     http.connections.isAdmin = true
     http.http2 = nil
+    http.health = scope.context.health
     http.limits.bodyBytesMaximum = 1 << 60
     // A command is as slow as the programs in its pipeline, of which one may be a pager.
     (http.timeouts.body, http.timeouts.response) = (.seconds(365 * 86_400), .seconds(365 * 86_400))

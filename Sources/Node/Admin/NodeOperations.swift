@@ -88,13 +88,13 @@ package enum NodeOperations {
 
   package static let reloadCertificates = NodeOperation(
     "certificates reload", .post, "/certificates/reload", right: .manage,
-    "Read the certificates and keys of all listeners again, as SIGHUP does.", example: Nothing(),
+    "Read certificates, keys, tokens and other secrets again, as SIGHUP does.", example: Nothing(),
     audit: .attempted
   ) { _, call in
     var failures: [String] = []
-    for listener in try call.node.requireRunning().context.provided(ListenerTLS.self) {
-      do { try await call.node.blocking { try listener.reload() } } catch {
-        failures.append("\(listener.name): \(error)")
+    for step in try call.node.requireRunning().context.reloadSteps {
+      do { try await call.node.blocking { try step.run() } } catch {
+        failures.append("\(step.name): \(error)")
       }
     }
     if failures.isEmpty { return Nothing() }

@@ -39,7 +39,6 @@ package struct NodeOverview: Codable, Sendable {
   }
 
   package static let certificateNotice = 14 * 86_400 as Int64
-  private static let spaceNotice = 7 * 86_400 as Int64
 
   /// The name in the cluster, or else that of the machine.
   package let name: String?
@@ -78,14 +77,21 @@ package struct NodeOverview: Codable, Sendable {
     runningJobs = jobs?.all(for: .owner(at: "")).count { $0.state == .running } ?? 0
     lostStripes = features.started(FilesFeature.self).map { RedundancyMonitor($0.service).lostStripes }
     services = Self.services(of: features, report, node.configuration)
-    if let growth = try node.monitor().dailyGrowth, Double(freeBytes) < growth * 365 {
-      growthBytesPerDay = Int(growth)
-      fullAt = Timestamp(
-        seconds: context.time.wall.seconds + Int64(Double(freeBytes) / growth * 86_400), nanoseconds: 0)
+    let forecast = try node.monitor().forecast(.freeBytes, free: freeBytes, total: totalBytes)
+    if let trend = forecast.trend {
+      growthBytesPerDay = trend.bytesPerDay
+      fullAt = Timestamp(seconds: context.time.wall.seconds + trend.secondsLeft, nanoseconds: 0)
     }
     attention = findings(
-      unreachable: features.unreachableNodes,
+      unreachable: features.unreachableNodes, shortages: try node.monitor().shortages(data: forecast),
       certificates: context.provided(ListenerTLS.self).flatMap(\.report), at: context.time.wall)
+    if context.provided(SecretReloader.self).first?.hasFailed == true {
+      attention.append(
+        Finding(
+          severity: .warning, subject: "secrets",
+          text: "the last reload failed, so the earlier tokens and secrets are in use",
+          remedy: "correct the configuration or the file of the secret, and send the node SIGHUP"))
+    }
     for found in node.startedLog?.consumers.compactMap(UnfinishedImport.init) ?? [] {
       attention.append(
         Finding(severity: .warning, subject: "topic \(found.topic)", text: found.text, remedy: found.remedy))
@@ -98,25 +104,29 @@ package struct NodeOverview: Codable, Sendable {
   ) -> [Service] {
     let listeners = features.listeners
     let names = Features.all.map { $0.name }
-    return (names + report.components.map(\.name).filter { !(names + ["node", "loops"]).contains($0) }).map {
-      name in
-      let feature = Features.all.first { $0.name == name }
-      let (state, reason): (Service.State, String?) =
-        switch report.components.first(where: { $0.name == name })?.state {
-        case nil: (.off, nil)
-        case .ready: (.ready, nil)
-        case .degraded(let reason): (.degraded, reason)
-        case .notReady(let reason): (.notReady, reason)
-        case .failed(let reason): (.failed, reason)
-        }
-      return Service(
-        name: name, state: state, reason: reason,
-        addresses: listeners.first { $0.name == feature?.listener?.name }?.locations ?? [],
-        keyToEnable: feature?.keyToEnable(in: configuration))
-    }
+    return
+      (names + report.components.map(\.name).filter { !(names + ["node", "loops", "drain"]).contains($0) })
+      .map {
+        name in
+        let feature = Features.all.first { $0.name == name }
+        let (state, reason): (Service.State, String?) =
+          switch report.components.first(where: { $0.name == name })?.state {
+          case nil: (.off, nil)
+          case .ready: (.ready, nil)
+          case .degraded(let reason): (.degraded, reason)
+          case .notReady(let reason): (.notReady, reason)
+          case .failed(let reason): (.failed, reason)
+          }
+        return Service(
+          name: name, state: state, reason: reason,
+          addresses: listeners.first { $0.name == feature?.listener?.name }?.locations ?? [],
+          keyToEnable: feature?.keyToEnable(in: configuration))
+      }
   }
 
-  private func findings(unreachable: [String], certificates: [CertificateReport], at now: Timestamp)
+  private func findings(
+    unreachable: [String], shortages: [Finding], certificates: [CertificateReport], at now: Timestamp
+  )
     -> [Finding]
   {
     var findings: [Finding] = []
@@ -154,18 +164,7 @@ package struct NodeOverview: Codable, Sendable {
         service.state == .degraded ? .warning : .error, service.name, reason, remedy: remedy,
         concernsCluster: reason.hasPrefix(ReplicationFeature.notInSync))
     }
-    let secondsLeft = fullAt.map { $0.seconds - now.seconds } ?? .max
-    if secondsLeft < Self.spaceNotice || (freeBytes < totalBytes / 20 && freeBytes < 20 << 30) {
-      var text = "only \(ByteSize(bytes: Int(clamping: freeBytes)).approximate) are free"
-      if let growthBytesPerDay {
-        let hours = Int(secondsLeft / 3600) + 1
-        let left = hours < 48 ? hours.counted("hour") : ((hours + 12) / 24).counted("day")
-        text += ", which last about \(left) at \(ByteSize(bytes: growthBytesPerDay).approximate) a day"
-      }
-      add(
-        freeBytes < 16 << 20 || secondsLeft < 4 * 3600 ? .error : .warning, "data directory", text,
-        remedy: "enlarge the disk, or shorten the retention of topics; `varve log stat` shows their sizes")
-    }
+    findings += shortages
     for (index, certificate) in certificates.enumerated() {
       let subject =
         "certificate \(certificates[...index].count { $0.listener == certificate.listener }) of \(certificate.listener)"

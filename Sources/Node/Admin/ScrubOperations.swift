@@ -6,6 +6,7 @@ import FileService
 import HTTP
 import Log
 import Namespace
+import Observability
 package import Runtime
 
 /// The operations on the two scrubbers. Each node reads its own log, and in a cluster the leader reads the chunks of all files.
@@ -70,6 +71,33 @@ package enum ScrubOperations {
     try await control(of: request.kind, call).change(
       bytesPerSecond: request.bytesPerSecond, isPaused: request.paused)
     return try await report(on: request.kind, call)
+  }
+
+  static func addMetrics(of features: Features, _ configuration: NodeConfiguration) {
+    @Sendable func series(_ read: (ScrubControl.Status, Duration) -> Int64?) -> [(
+      labels: [String], value: Double
+    )] {
+      let scrubbers: [(Kind, ScrubControl?, Duration)] = [
+        (.log, features.context.provided(ScrubControl.self).last, configuration.eventLog.scrub.interval),
+        (.files, features.started(FilesFeature.self)?.service.scrub, configuration.files.scrub.interval),
+      ]
+      return scrubbers.compactMap { kind, control, interval in
+        control.flatMap { read($0.status, interval) }.map { ([kind.rawValue], Double($0)) }
+      }
+    }
+    let metrics = features.context.metrics
+    metrics.gauge(
+      "varve_scrub_last_success_timestamp_seconds", help: "Time of the latest complete pass of a scrubber.",
+      labels: ["kind"]
+    ) { series { status, _ in status.lastSuccess?.seconds } }
+    metrics.gauge(
+      "varve_scrub_interval_seconds", help: "Configured time between two passes.", labels: ["kind"]
+    ) {
+      series { _, interval in interval.components.seconds }
+    }
+    metrics.gauge("varve_scrub_paused", help: "1 while a scrubber is paused.", labels: ["kind"]) {
+      series { status, _ in status.isPaused ? 1 : 0 }
+    }
   }
 
   private static func control(of kind: Kind, _ call: NodeCall) async throws -> ScrubControl {

@@ -93,13 +93,13 @@ package struct BangumiConfiguration: ConfigurationSection {
 
   /// Nil if none is configured.
   func redisServer() throws -> RedisServer? {
-    try redis.map { try RedisServer(parsing: $0.reveal(), name: "bangumi.redis") }
+    try redis.map { try RedisServer($0, name: "bangumi.redis") }
   }
 
   /// Nil if none is configured.
   func meilisearch(client: () throws -> HTTPClient, time: any TimeSource) rethrows -> Meilisearch? {
     try searchURL.map {
-      Meilisearch(url: $0, key: searchKey?.reveal() ?? "", client: try client(), time: time)
+      Meilisearch(url: $0, key: searchKey, client: try client(), time: time)
     }
   }
 
@@ -182,7 +182,7 @@ package struct BangumiImagesConfiguration: ConfigurationSection {
   package var endpoint: String?
   package var region = "us-east-1"
   package var bucket = "img-resize"
-  package var accessKey: String?
+  package var accessKey: Secret?
   package var secretKey: Secret?
 
   package init() {}
@@ -193,7 +193,7 @@ package struct BangumiImagesConfiguration: ConfigurationSection {
       "URL of the S3 service. Not set: no images are removed.")
     section.key("region", \.region, .string(bytes: 1...64), "Region of the bucket, for request signatures.")
     section.key("bucket", \.bucket, .string(bytes: 1...63), "Name of the bucket.")
-    section.key("access_key", \.accessKey, .string(bytes: 1...256), "Access key id.")
+    section.key("access_key", \.accessKey, .secret(bytes: 1...256), "Access key id.")
     section.key("secret_key", \.secretKey, .secret(bytes: 1...1024), "Secret access key.")
   }
 
@@ -201,7 +201,7 @@ package struct BangumiImagesConfiguration: ConfigurationSection {
   func open(with client: HTTPClient, in context: NodeContext) throws -> Bucket? {
     guard let endpoint else { return nil }
     let address = try BucketAddress(bucket, endpoint: endpoint, region: region)
-    let key = accessKey.map { AccessKey(id: $0, secret: secretKey?.reveal() ?? "") }
+    let key = accessKey.map { AccessKey(id: $0, secret: secretKey ?? Secret("")) }
     return Bucket(
       .init(address, region: region, key: key), client: client, on: context.loops, time: context.time)
   }

@@ -60,7 +60,7 @@ package enum BangumiProgram: Sendable {
       // It opens first and closes last, so that probes get a response during a slow start or stop.
       features.insert(AdminFeature(try context.server(configuration.admin, key: "admin")), at: 0)
     }
-    try context.node(Features(features, in: context).services, stopWithin: configuration.shutdown.deadline)
+    try context.node(Features(features, in: context).services, shutdown: configuration.shutdown)
       .runAndExit()
   }
 }

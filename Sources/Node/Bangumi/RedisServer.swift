@@ -9,9 +9,15 @@ package struct RedisServer: Sendable {
   private var address = RedisAddress(host: "127.0.0.1")
   /// Nil for a connection without TLS.
   private var tls: TLSClientContext?
+  private var url: Secret?
 
   /// The server of this machine.
   init() {}
+
+  init(_ url: Secret, name: String) throws {
+    try self.init(parsing: url.reveal(), name: name)
+    self.url = url
+  }
 
   /// - Parameters:
   ///   - text: `redis://:password@host:6379/0`, or `rediss://…` with TLS.
@@ -36,5 +42,19 @@ package struct RedisServer: Sendable {
     }
   }
 
-  func client(on loop: EventLoop) -> RedisClient { RedisClient(address, tls: tls, on: loop) }
+  func client(on loop: EventLoop) -> RedisClient {
+    RedisClient(tls: tls, on: loop) {
+      var address = address
+      // A reload accepts only a valid URL.
+      if let url, let current = try? ServiceURL(parsing: url.reveal(), defaultPort: address.port) {
+        (address.user, address.password) = (current.user, current.password)
+      }
+      return address
+    }
+  }
+
+  /// The URL without the account.
+  var target: String {
+    "\(tls == nil ? "redis" : "rediss")://\(address.host):\(address.port)/\(address.database)"
+  }
 }

@@ -143,7 +143,8 @@ package struct MySQLConfiguration: ConfigurationSection {
   func settings() throws -> MySQLSettings? {
     guard let address else { return nil }
     var settings = MySQLSettings(
-      host: address.host, port: address.port, user: user, password: password?.reveal() ?? "")
+      host: address.host, port: address.port, user: user)
+    if let password { settings.password = password }
     settings.responseTimeout = timeout
     if isEncrypted || authoritiesFile != nil {
       do {

@@ -64,6 +64,24 @@ package struct ConfigurationSources: Codable, Sendable {
     }
   }
 
+  /// Loads the configuration in the node itself, from the current contents of its files. Blocks.
+  func reload() throws -> LoadedConfiguration<NodeConfiguration> {
+    let file = try filePath.map { path in
+      // A pipe can be read only once.
+      guard Self.canReadAgain(path) else { return ConfigurationFile(path: path, bytes: fileBytes) }
+      let file = try ConfigurationFile.read(path)
+      return try WormFSConfiguration.translate(file)?.file ?? file
+    }
+    return try NodeConfiguration.schema.load(
+      file: file, environment: environment,
+      flags: flags.map { ConfigurationFlag($0.spelling, key: $0.key, value: $0.value) })
+  }
+
+  private static func canReadAgain(_ path: String) -> Bool {
+    var status = stat()
+    return stat(path, &status) != 0 || status.st_mode & S_IFMT == S_IFREG
+  }
+
   static var workingDirectory: String {
     guard let path = getcwd(nil, 0) else { return "." }
     defer { free(path) }

@@ -128,6 +128,7 @@ package struct RuntimeConfiguration: ConfigurationSection {
 
 package struct ShutdownConfiguration: ConfigurationSection {
   package var deadline = Duration.seconds(30)
+  package var drainDelay = Duration.zero
 
   package init() {}
 
@@ -135,6 +136,10 @@ package struct ShutdownConfiguration: ConfigurationSection {
     section.key(
       "deadline", \.deadline, .duration(.milliseconds(100) ... .seconds(3600)),
       "Time for open requests to finish after SIGTERM. A second signal stops the node at once.")
+    section.key(
+      "drain_delay", \.drainDelay, .duration(.zero ... .seconds(3600)),
+      "Time after SIGTERM in which /readyz fails but requests are still served, so that load balancers notice. It is added to the deadline."
+    )
   }
 }
 

@@ -6,6 +6,7 @@ import HTTP
 import JSON
 import LibP2P
 import Log
+import Observability
 import Projections
 import Protobuf
 import Runtime
@@ -17,6 +18,7 @@ package enum OperationMessage: Codable, Sendable {
     let operation, request, requestID: String
     let idempotencyKey, position: String?
     let session: Session
+    var traceparent: String?
   }
 
   case call(Call)
@@ -94,7 +96,7 @@ final class OperationForwarding: Sendable {
     let first = OperationMessage.Call(
       operation: route.name, request: request.text(), requestID: call.origin.id,
       idempotencyKey: hasKey ? call.origin.idempotencyKey : nil, position: call.origin.position,
-      session: active.session)
+      session: active.session, traceparent: call.origin.trace?.description)
     let isSent = LockedValue(false)
     let last: OperationMessage
     do {
@@ -202,6 +204,7 @@ final class OperationForwarding: Sendable {
     }
     var origin = RequestOrigin(caller, id: call.requestID)
     (origin.idempotencyKey, origin.position) = (call.idempotencyKey, call.position)
+    origin.trace = call.traceparent.flatMap { TraceParent($0.utf8) }
     let outcome = try await gate.api.perform(operation, try Self.json(call.request), from: origin) {
       try await stream.sendMessage(.needsLines)
       guard case .lines(let piece) = try await stream.receiveMessage() else { throw Self.unexpectedMessage }

@@ -23,6 +23,11 @@ package struct NodeContext: Sendable {
     self.loops = try EventLoopGroup(loops)
     self.data = data
     _ = ProcessMetrics(registry: metrics)
+    metrics.gauge(
+      "varve_build_info", help: "The release of the program; always 1.", labels: ["version", "swift"]
+    ) {
+      [([VarveVersion.text, VarveVersion.swift], 1)]
+    }
     logs.register(in: metrics)
     health.register(in: metrics)
     PeriodicJobRegistry.process.register(in: metrics)
@@ -65,14 +70,24 @@ package struct NodeContext: Sendable {
     limits.stopWithin = stopWithin
     let eventLoops = EventLoopService(
       loops, metrics: metrics, logger: acceptsClients ? logger("node") : .disabled)
-    let node = try Node(services: [eventLoops] + services, logs: logs, health: health, limits: limits)
-    for listener in provided(ListenerTLS.self) {
-      node.onReload("certificates of \(listener.name)") { [pool = loops.pool] in
-        try await pool.perform { try listener.reload() }
-      }
-    }
+    let manager = try ServiceManager(
+      loops: { loops.loops + provided(EventLoop.self) }, isRestarting: { isRestarting },
+      logger: logger("lifecycle"))
+    let node = try Node(
+      services: [eventLoops] + services, logs: logs, health: health, limits: limits, manager: manager)
+    for step in reloadSteps { node.onReload(step.name) { try await loops.pool.perform(step.run) } }
     return node
   }
+
+  /// Like `node(_:stopWithin:)`, for a process with the section `shutdown`.
+  package func node(_ services: [any Service], shutdown: ShutdownConfiguration) throws -> Node {
+    let drain: [any Service] =
+      shutdown.drainDelay > .zero ? [DrainDelay(delay: shutdown.drainDelay, context: self)] : []
+    return try node(services + drain, stopWithin: shutdown.drainDelay + shutdown.deadline)
+  }
+
+  /// True while a leader stops in order to come back as a follower.
+  fileprivate var isRestarting: Bool { provided(ProcessRestart.self).first?.successor != nil }
 
   private static func pipeline(_ configuration: LoggingConfiguration) throws -> LoggingPipeline {
     let format: LoggingFormat = configuration.format == .json ? .json : .logfmt
@@ -86,6 +101,21 @@ package struct NodeContext: Sendable {
       throw CommandFailure(
         .cannotCreate, "opening the log file failed: \(error)", hint: "see the key log.file")
     }
+  }
+}
+
+/// The service that stops first. While it waits, the node reports that it is not ready but serves all requests, so that load
+/// balancers can take it out before it closes a port.
+private struct DrainDelay: Service {
+  let name = "drain"
+  let delay: Duration
+  let context: NodeContext
+
+  func stop(deadline: MonotonicInstant) async {
+    // A node that has failed cannot serve, and the caller of a transfer is waiting for the new leader.
+    guard context.health.report.isLive, !context.isRestarting else { return }
+    context.logger("lifecycle").info("waiting for load balancers", ["delay": .duration(delay)])
+    do { try await context.time.sleep(for: delay) } catch { return }
   }
 }
 

@@ -4,6 +4,7 @@ import Core
 import FileInterface
 import FilesHTTP
 import HTTP
+import Observability
 import Runtime
 
 /// Uploads in several requests, which outlast a lost connection, a restart and a failover.
@@ -85,7 +86,9 @@ package enum UploadOperations {
   ) async throws -> Output {
     do {
       return try await call.withFiles(about: subject) { files in
-        try await call.node.loop.run { try await body(files.uploads) }
+        try await call.node.loop.run { [provenance = Provenance.current] in
+          try await provenance.bind { try await body(files.uploads) }
+        }
       }
     } catch let error as HTTPError {
       throw failure(error, about: subject)

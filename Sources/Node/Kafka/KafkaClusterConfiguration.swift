@@ -54,9 +54,11 @@ package struct KafkaClusterConfiguration: ConfigurationSection {
     }
     if let authoritiesFile { properties.append(("ssl.ca.location", authoritiesFile)) }
     properties += client.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
-    return KafkaClientSettings(
+    var settings = KafkaClientSettings(
       brokers: brokers.map(\.description).joined(separator: ","),
       client: "varve/\(VarveVersion.text)/\(name)", logger: logger
     ).with(properties)
+    if let user, let password, client["sasl.password"] == nil { settings.account = (user, password) }
+    return settings
   }
 }

@@ -36,7 +36,7 @@ package struct LeaderNodeConfiguration: ConfigurationSection {
   package var address: NodeAddress? {
     node.map {
       NodeAddress(
-        at: $0, token: token?.reveal(), isEncrypted: isEncrypted || authoritiesFile != nil,
+        at: $0, token: token, isEncrypted: isEncrypted || authoritiesFile != nil,
         authoritiesFile: authoritiesFile, serverName: serverName)
     }
   }
@@ -45,13 +45,13 @@ package struct LeaderNodeConfiguration: ConfigurationSection {
 /// The gRPC address of another node, with its credentials.
 package struct NodeAddress: Sendable {
   package let at: HostPort
-  package var token: String?
+  package var token: Secret?
   package var isEncrypted: Bool
   package var authoritiesFile: String?
   package var serverName: String?
 
   package init(
-    at: HostPort, token: String? = nil, isEncrypted: Bool = false, authoritiesFile: String? = nil,
+    at: HostPort, token: Secret? = nil, isEncrypted: Bool = false, authoritiesFile: String? = nil,
     serverName: String? = nil
   ) {
     self.at = at
@@ -74,7 +74,9 @@ package struct NodeAddress: Sendable {
     }
     if let token {
       do {
-        try configuration.metadata.append("authorization", "Bearer \(token)")
+        var checked = GRPCMetadata()
+        try checked.append("authorization", token.reveal())
+        configuration.token = token
       } catch {
         throw CommandFailure(.configuration, "the token for \(at) is not valid in a header: \(error.message)")
       }

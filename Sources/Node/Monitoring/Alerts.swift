@@ -93,7 +93,7 @@ final class Webhook: Sendable {
 
   private let node: OperatedNode
   private let features: Features
-  private let url: HTTPClientURL
+  private let address: Secret
   private let client: HTTPClient
   private let logger: Logger
 
@@ -104,19 +104,14 @@ final class Webhook: Sendable {
   init?(for node: OperatedNode, _ scope: FeatureScope) throws {
     let configuration = node.configuration.alerts
     guard let address = configuration.webhook else { return nil }
-    // The parser's error would repeat the secret.
-    guard let url = try? HTTPClientURL(address.reveal()) else {
-      throw CommandFailure(
-        .configuration, "alerts.webhook is not a valid URL",
-        hint: "an example is https://chat.example/hooks/1234")
-    }
-    guard configuration.token?.reveal().utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7f }) ?? true else {
+    _ = try Self.url(address)
+    guard configuration.token?.isBearerToken ?? true else {
       throw CommandFailure(.configuration, "alerts.token must be printable ASCII without spaces")
     }
     var settings = HTTPClient.Configuration(name: "alerts")
-    if url.scheme == .https { settings.tls = try TLSClientContext() }
+    settings.tls = try TLSClientContext()
     settings.timeouts.request = .seconds(30)
-    (self.node, self.url, features, logger) = (node, url, scope.features, scope.logger)
+    (self.node, self.address, features, logger) = (node, address, scope.features, scope.logger)
     client = HTTPClient(settings, on: scope.loops, metrics: scope.metrics)
     scope.onStop { [client] _ in await client.shutDown(within: .zero) }
     let job = PeriodicJob(Self.jobName, every: min(configuration.delay / 2, .seconds(10)), time: scope.time)
@@ -124,6 +119,16 @@ final class Webhook: Sendable {
       var tracker = AlertTracker(delay: configuration.delay, firing: await load())
       await job.run(logger: logger) { try await check(&tracker) }
     }
+  }
+
+  static func url(_ address: Secret) throws -> HTTPClientURL {
+    // The parser's error would repeat the secret.
+    guard let url = try? HTTPClientURL(address.reveal()) else {
+      throw CommandFailure(
+        .configuration, "alerts.webhook is not a valid URL",
+        hint: "an example is https://chat.example/hooks/1234")
+    }
+    return url
   }
 
   private func check(_ tracker: inout AlertTracker) async throws {
@@ -174,7 +179,7 @@ final class Webhook: Sendable {
       time: features.context.time.wall,
       text: "[\(label)] \(source): \(finding.subject): \(finding.text)")
     var request = HTTPClientRequest(
-      .post, url, body: .bytes(ByteBuffer(try JSONValue(encoding: body).text())))
+      .post, try Self.url(address), body: .bytes(ByteBuffer(try JSONValue(encoding: body).text())))
     request.fields.append("content-type", "application/json")
     if let token = node.configuration.alerts.token {
       request.fields.append("authorization", "Bearer \(token.reveal())")

@@ -32,13 +32,16 @@ final class Monitor: Sendable {
     var samples = Samples()
     var unsaved = 0
     var readings: Readings?
-    var freeBytes, dailyGrowth: Double?
+    var freeBytes, totalBytes: Double?
+    /// The shortages of space that were logged, by their subjects.
+    var shortages: [String: (severity: NodeOverview.Finding.Severity, time: MonotonicInstant)] = [:]
     var totals: Totals?
     var levelsReset: (task: Task<Void, Never>, time: Timestamp)?
   }
 
   private static let protocolName = "/varve/monitor/1"
   private static let unsavedMaximum = 60
+  private static let shortageReminder = Duration.seconds(3600)
 
   let webhook: Webhook?
   /// The newest records of the active topics. They are read again only when a topic has changed.
@@ -58,6 +61,10 @@ final class Monitor: Sendable {
     scope.metrics.gauge("varve_data_free_bytes", help: "Free space of the data directory's file system.") {
       monitor.state.withLock { $0.freeBytes }
     }
+    scope.metrics.gauge("varve_data_size_bytes", help: "Size of the data directory's file system.") {
+      monitor.state.withLock { $0.totalBytes }
+    }
+    ScrubOperations.addMetrics(of: scope.features, node.configuration)
     scope.onStop { _ in await monitor.save() }
     let job = PeriodicJob(
       "samples", every: .seconds(Samples.fineStep), after: .zero, includesRun: true, time: scope.time)
@@ -75,11 +82,13 @@ final class Monitor: Sendable {
   // MARK: Samples
 
   var samples: Samples { state.withLock { $0.samples } }
-  var dailyGrowth: Double? { state.withLock { $0.dailyGrowth } }
 
   private func sample() throws {
     let space = try LocalFileSystem().space(at: context.data)
-    state.withLock { $0.freeBytes = Double(space.availableBytes) }
+    state.withLock {
+      ($0.freeBytes, $0.totalBytes) = (Double(space.availableBytes), Double(space.totalBytes))
+    }
+    log(shortages(data: forecast(.freeBytes, free: space.availableBytes, total: space.totalBytes)))
     let now: Readings = (context.metrics.read(Set(Series.all.map(\.metric))), context.time.monotonic)
     guard let before = state.withLock({ exchange(&$0.readings, with: now) }) else { return }
     let (seconds, time) = (now.time.since(before.time) / .seconds(1), Int(context.time.wall.seconds))
@@ -88,7 +97,6 @@ final class Monitor: Sendable {
     }
     let unsaved = state.withLock { state in
       state.samples.append(values, at: time)
-      state.dailyGrowth = state.samples.dailyGrowth(at: time)
       state.unsaved += 1
       return state.unsaved
     }
@@ -109,7 +117,7 @@ final class Monitor: Sendable {
     }
     let time = Int(node.startedAt.seconds)
     samples.recordStart(at: time)
-    state.withLock { ($0.samples, $0.dailyGrowth) = (samples, samples.dailyGrowth(at: time)) }
+    state.withLock { $0.samples = samples }
   }
 
   private func save() async {
@@ -126,6 +134,57 @@ final class Monitor: Sendable {
     let file = try LocalFileSystem().open(samplesPath, [.write, .create, .truncate])
     try file.write(bytes.readable, at: 0)
     try file.close()
+  }
+
+  // MARK: Space
+
+  func forecast(_ series: Series, free: UInt64, total: UInt64) -> SpaceForecast {
+    SpaceForecast(
+      freeBytes: free, totalBytes: total,
+      dailyGrowth: samples.dailyGrowth(of: series.name, at: Int(context.time.wall.seconds)))
+  }
+
+  /// The findings about the data directory, and about the disks of the file system taken together.
+  func shortages(data: SpaceForecast) -> [NodeOverview.Finding] {
+    let (free, size) = (Series.filesFreeBytes.metric, "varve_files_disk_size_bytes")
+    let disks = context.metrics.read([free, size]).mapValues {
+      UInt64(min($0.reduce(0) { $0 + $1.value }, 1e19))
+    }
+    let files = forecast(.filesFreeBytes, free: disks[free] ?? 0, total: disks[size] ?? 0)
+    return [
+      data.finding(
+        about: "data directory",
+        remedy:
+          "enlarge the disk, or shorten the retention of topics; `varve log stat` shows their sizes\(largestTopics)"
+      ),
+      files.finding(
+        about: "disks of the file system", remedy: "delete files, or add a disk with `varve files disk add`"),
+    ].compactMap(\.self)
+  }
+
+  private var largestTopics: String {
+    let sizes = context.metrics.read(["varve_log_size_bytes"]).values.joined().sorted { $0.value > $1.value }
+    let names = sizes.prefix(3).map { "\($0.labels[0]) (\(ByteSize(bytes: Int($0.value)).approximate))" }
+    return names.isEmpty ? "" : ", and the largest are \(names.joined(separator: ", "))"
+  }
+
+  /// Logs a shortage when it begins or changes its severity, and repeats that while it lasts.
+  private func log(_ shortages: [NodeOverview.Finding]) {
+    let now = context.time.monotonic
+    for shortage in shortages {
+      if let last = state.withLock({ $0.shortages[shortage.subject] }), last.severity == shortage.severity,
+        now.since(last.time) < Self.shortageReminder
+      {
+        continue
+      }
+      state.withLock { $0.shortages[shortage.subject] = (shortage.severity, now) }
+      logger.log(
+        shortage.severity == .error ? .error : .warning, "disk space is running out",
+        [
+          "subject": .string(shortage.subject), "detail": .string(shortage.text),
+          "hint": .string(shortage.remedy),
+        ])
+    }
   }
 
   // MARK: Totals

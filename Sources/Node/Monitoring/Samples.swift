@@ -1,4 +1,5 @@
 import CBOR
+import CommandLine
 package import Core
 
 /// The recent values of all series: one every 10 seconds for 2 hours, and their averages over 2 minutes for 2 days.
@@ -85,8 +86,8 @@ package struct Samples: Codable, Sendable {
   /// an hour.
   ///
   /// It is the lower rate of the two halves of that time, so that a single large import is not taken for a trend.
-  package func dailyGrowth(at now: Int) -> Double? {
-    guard let column = names.firstIndex(of: Series.freeBytes.name) else { return nil }
+  package func dailyGrowth(of name: String = "free_bytes", at now: Int) -> Double? {
+    guard let column = names.firstIndex(of: name) else { return nil }
     let rows = coarse.reversed().prefix { $0.time >= now - 6 * 3600 }
     let points = rows.compactMap { row in row.values[column].map { (time: Double(row.time), free: $0) } }
     guard points.count > 3600 / Self.coarseStep else { return nil }
@@ -95,5 +96,35 @@ package struct Samples: Codable, Sendable {
     }
     let growth = min(rate(0, points.count / 2), rate(points.count / 2, points.count - 1)) * 86_400
     return growth >= 1 ? min(growth, 1e18) : nil
+  }
+}
+
+/// The free space of a disk, and the time for which it lasts.
+struct SpaceForecast {
+  private static let (warningSeconds, errorSeconds): (Int64, Int64) = (7 * 86_400, 4 * 3600)
+
+  let freeBytes, totalBytes: UInt64
+  let dailyGrowth: Double?
+
+  /// Nil if the space lasts for more than a year.
+  var trend: (bytesPerDay: Int, secondsLeft: Int64)? {
+    guard let dailyGrowth, Double(freeBytes) < dailyGrowth * 365 else { return nil }
+    return (Int(dailyGrowth), Int64(Double(freeBytes) / dailyGrowth * 86_400))
+  }
+
+  /// Returns nil if there is enough space, or no disk.
+  func finding(about subject: String, remedy: @autoclosure () -> String) -> NodeOverview.Finding? {
+    let secondsLeft = trend?.secondsLeft ?? .max
+    guard totalBytes > 0, secondsLeft < Self.warningSeconds || freeBytes < min(totalBytes / 20, 20 << 30)
+    else { return nil }
+    var text = "only \(ByteSize(bytes: Int(clamping: freeBytes)).approximate) are free"
+    if let trend {
+      let hours = Int(secondsLeft / 3600) + 1
+      let left = hours < 48 ? hours.counted("hour") : ((hours + 12) / 24).counted("day")
+      text += ", which last about \(left) at \(ByteSize(bytes: trend.bytesPerDay).approximate) a day"
+    }
+    let isUrgent = freeBytes < 16 << 20 || secondsLeft < Self.errorSeconds
+    return NodeOverview.Finding(
+      severity: isUrgent ? .error : .warning, subject: subject, text: text, remedy: remedy())
   }
 }

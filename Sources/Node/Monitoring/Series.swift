@@ -21,6 +21,7 @@ package struct Series: Sendable {
   static let appends = Series("appends", "varve_log_records_in_total")
   static let projectionLag = Series("projection_lag", "varve_projection_lag_events", .maximum)
   static let freeBytes = Series("free_bytes", "varve_data_free_bytes", .sum)
+  static let filesFreeBytes = Series("files_free_bytes", "varve_files_disk_free_bytes", .sum)
 
   package static let all: [Series] = [
     appends,
@@ -42,6 +43,7 @@ package struct Series: Sendable {
     Series("memory_bytes", "process_resident_memory_bytes", .sum),
     Series("descriptors", "process_open_fds", .sum),
     freeBytes,
+    filesFreeBytes,
   ]
 
   var promQL: String {

@@ -139,6 +139,7 @@ package struct PostgresConfiguration: ConfigurationSection {
 
   package func settings(for connection: Secret) throws(DatabaseError) -> PostgresSettings {
     var settings = try PostgresSettings(connection.reveal())
+    settings.passwordSource = connection
     settings.schema = schema
     settings.readerRole = readerRole
     settings.readersMaximum = connectionsMaximum

@@ -1,12 +1,14 @@
 import CommandLine
 package import Configuration
 import Core
+import LogReplication
 import Runtime
 
 /// The settings of a node in a cluster. Its name and address are not among them: `init` and `join` store those.
 package struct ClusterConfiguration: ConfigurationSection {
   var listen: String?
   var catchUpRate = 0
+  var electionTimeout = ReplicationTiming().electionTimeout
   var etcd = EtcdConfiguration()
 
   package init() {}
@@ -19,6 +21,10 @@ package struct ClusterConfiguration: ConfigurationSection {
     section.key(
       "catch_up_rate", \.catchUpRate, .bytes(0...1 << 40),
       "Bytes per second that a leader sends to a node outside the in-sync set; at least 1 MiB, or 0 for no limit. It must exceed the rate of writes."
+    )
+    section.key(
+      "election_timeout", \.electionTimeout, .duration(.seconds(1) ... .seconds(120)),
+      "Silence of the leader after which another node takes over. A follower leaves the in-sync set after half of it. Use the same value on all nodes."
     )
     section.section("etcd", \.etcd, "The etcd in which the cluster elects its leader.")
   }

@@ -8,7 +8,8 @@ import Runtime
 
 /// Replaces the process of a node by a new one with the same id and arguments. That is how a leader steps down.
 ///
-/// All descriptors are closed, so clients see their connections end and the new image takes the locks again. Only etcd goes on.
+/// All descriptors are closed, so clients see their connections end and the new image takes the locks again. Only etcd and
+/// the sockets of the service manager go on.
 package final class ProcessRestart: Sendable {
   private struct State {
     var etcd: EtcdKeeper?
@@ -83,6 +84,7 @@ package final class ProcessRestart: Sendable {
     for signal in [SIGINT, SIGTERM, SIGHUP] { sigaddset(&signals, signal) }
     pthread_sigmask(SIG_SETMASK, &signals, nil)
     Self.endConnections()
+    InheritedSocket.keepAcrossExec()
     if let program { execv(program, Swift.CommandLine.unsafeArgv) }
     execv("/proc/self/exe", Swift.CommandLine.unsafeArgv)
     context.logger("node").critical("restart failed", ["cause": .error(SystemError.last("execve"))])

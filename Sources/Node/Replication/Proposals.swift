@@ -1,6 +1,7 @@
 import CBOR
 package import Core
 import Log
+import Observability
 import Projections
 import Protobuf
 
@@ -19,10 +20,12 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
 
   /// Lets clients use the domain on this node, whether or not it leads.
   func connect(_ service: DomainService<Decider>, _ scope: FeatureScope) async throws {
-    try await forwarding.start(scope) { proposal, _ in try await Self.execute(proposal, in: service) }
+    try await forwarding.start(scope) { proposal, _ in
+      try await (proposal.provenance ?? Provenance()).bind { try await Self.execute(proposal, in: service) }
+    }
     service.serveOnFollowers { command, id in
       if forwarding.isLeading { return nil }
-      return await send(Proposal(command: command, id: id))
+      return await send(Proposal(command: command, id: id, provenance: .current))
     }
   }
 
@@ -83,6 +86,8 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
 package struct Proposal<Command: Codable & Sendable>: Codable, Sendable {
   let command: Command
   let id: ByteBuffer?
+  /// Nil from a node of an earlier release.
+  let provenance: Provenance?
 }
 
 /// An `AcceptedCommand` or a `CommandError`. Failures of the leader's engine become text, since only an operator can act on them.

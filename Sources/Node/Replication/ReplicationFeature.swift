@@ -70,12 +70,14 @@ package struct ReplicationFeature: NodeFeature {
       features: scope.features, logger: scope.logger)
     var options = Replicator.Configuration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
+    options.timing = ReplicationTiming(electionTimeout: configuration.electionTimeout)
     options.handlers = control.handlers
     if configuration.catchUpRate > 0 { options.catchUpRate = max(configuration.catchUpRate, 1 << 20) }
     let replicator = try Replicator(
       options, log: log, store: store, logger: scope.logger, registry: scope.metrics
     ) { _ in restart.restart() }
     control.attach(replicator)
+    for watched in [loop, replicator.loop] { scope.provide(watched) }
     scope.onStop { _ in await replicator.stop(successor: restart.successor) }
     try await replicator.start()
 

@@ -150,7 +150,7 @@ package struct SyncFilesConfiguration: ConfigurationSection {
   package var endpoint: String?
   package var region = "us-east-1"
   package var bucket: String?
-  package var accessKey: String?
+  package var accessKey: Secret?
   package var secretKey: Secret?
 
   package init() {}
@@ -165,7 +165,7 @@ package struct SyncFilesConfiguration: ConfigurationSection {
       "endpoint", \.endpoint, .string(bytes: 1...1024), "URL of the S3 service.")
     section.key("region", \.region, .string(bytes: 1...64), "Region of the bucket, for request signatures.")
     section.key("bucket", \.bucket, .string(bytes: 1...63), "Name of the bucket.")
-    section.key("access_key", \.accessKey, .string(bytes: 1...256), "Access key id.")
+    section.key("access_key", \.accessKey, .secret(bytes: 1...256), "Access key id.")
     section.key("secret_key", \.secretKey, .secret(bytes: 1...1024), "Secret access key.")
     section.constraint(
       "s3 requires an endpoint and a bucket", \.store, \.endpoint, \.bucket

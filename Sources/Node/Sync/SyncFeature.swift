@@ -205,7 +205,7 @@ struct SyncFeature: NodeFeature {
       }
       let address = try BucketAddress(name, endpoint: endpoint, region: files.region)
       let key = files.accessKey.flatMap { id in
-        files.secretKey.map { AccessKey(id: id, secret: $0.reveal()) }
+        files.secretKey.map { AccessKey(id: id, secret: $0) }
       }
       let client = try HTTPClient.forObjects(name: "sync-files", on: scope.loops, metrics: scope.metrics)
       return BucketBlobStore(

@@ -106,11 +106,7 @@ package struct SyncFederationConfiguration: ConfigurationSection {
 
   /// nil without a secret: then no tokens are issued.
   private var tokens: SubscribeTokens? {
-    tokenSecret.map { secret in
-      SubscribeTokens(
-        secret: SecretBytes(utf8: secret.reveal()),
-        previous: previousTokenSecret.map { SecretBytes(utf8: $0.reveal()) })
-    }
+    tokenSecret.map { SubscribeTokens(following: $0, previous: previousTokenSecret) }
   }
 }
 

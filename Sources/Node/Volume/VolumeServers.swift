@@ -32,7 +32,7 @@ struct VolumeServers: Sendable {
   /// Nil if none are configured.
   init?(_ configuration: VolumeServersConfiguration, on loops: EventLoopGroup) throws {
     if configuration.urls.isEmpty { return nil }
-    guard let token = configuration.token?.reveal(), token.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7f }) else {
+    guard let token = configuration.token, token.isBearerToken else {
       throw CommandFailure(
         .configuration, "volume_servers.token must be set to printable ASCII without spaces")
     }

@@ -102,6 +102,8 @@ extension CommandFailure: CustomStringConvertible {
 public enum ExitCode: Int32, CaseIterable, Hashable, Sendable {
   /// The command succeeded.
   case success = 0
+  /// A health check has failed. Container engines accept no other code for that.
+  case unhealthy = 1
   /// A check has found problems.
   case found = 3
   /// A check has found lost data.
@@ -127,6 +129,7 @@ public enum ExitCode: Int32, CaseIterable, Hashable, Sendable {
   public var meaning: String {
     switch self {
     case .success: "success"
+    case .unhealthy: "the health check failed"
     case .found: "problems were found"
     case .lost: "data is lost"
     case .usage: "invalid arguments"

@@ -18,6 +18,8 @@ public final class GRPCChannel: GRPCTransport {
     public var serverName: String?
     /// Metadata of every call, such as tokens, sent before the call's own.
     public var metadata = GRPCMetadata()
+    /// The bearer token of every call. It must be valid in a header.
+    public var token: Secret?
     /// Includes the TLS handshake.
     public var connectTimeout = Duration.seconds(10)
     /// The delay after the first failed connection attempt, doubled for each further one.
@@ -89,6 +91,7 @@ struct GRPCCallRequest: Sendable {
     if options.compression != .identity { fields.append("grpc-encoding", options.compression.rawValue) }
     if let timeout = options.timeout { fields.append("grpc-timeout", GRPCTimeout.field(timeout)) }
     configuration.metadata.write(to: &fields)
+    if let token = configuration.token { fields.append("authorization", "Bearer \(token.reveal())") }
     options.metadata.write(to: &fields)
     let authority = configuration.serverName ?? configuration.address
     head = HTTPRequestHead(

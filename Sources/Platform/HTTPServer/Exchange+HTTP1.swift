@@ -82,7 +82,8 @@ extension Exchange {
       guard let upgradeHandler = httpStream.upgradeHandler, let id else {
         preconditionFailure("an upgrade has a handler")
       }
-      return ConnectionUpgrade(httpStream.transport, id, upgradeHandler)
+      let trace = httpStream.current.trace
+      return ConnectionUpgrade(httpStream.transport, id, trace, upgradeHandler)
     case .http2:
       let context = httpStream.context
       await HTTP2Connection.serve(httpStream.transport, context)
@@ -253,7 +254,7 @@ extension Exchange {
     let http1 = http1
     let context = http1.pointee.context
     id = acceptedID ?? context.ids.next()
-    http1.pointee.current.id = id
+    http1.pointee.current.begin(id, trace: trace)
     recordForwarding()
     context.metrics.requestsInFlight.increment()
     var failure: HTTPError?
@@ -345,23 +346,25 @@ extension Exchange {
 final class ConnectionUpgrade {
   private var transport: Transport?
   private let id: RequestID
+  private let trace: TraceParent?
   private let body: @Sendable (consuming Transport) async -> Void
 
   /// - Parameters:
   ///   - id: the request that upgraded the connection, for the log.
   ///   - body: runs the other protocol.
   init(
-    _ transport: consuming Transport, _ id: RequestID,
+    _ transport: consuming Transport, _ id: RequestID, _ trace: TraceParent?,
     _ body: @escaping @Sendable (consuming Transport) async -> Void
   ) {
     self.transport = consume transport
     self.id = id
+    self.trace = trace
     self.body = body
   }
 
   /// Runs the other protocol until the connection ends. Must be called only once.
   func run() async {
-    await LoggingContext.with(requestID: id) {
+    await LoggingContext.with(requestID: id, trace: trace) {
       if let transport = transport.take() { await body(transport) }
     }
   }

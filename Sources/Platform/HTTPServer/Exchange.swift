@@ -259,6 +259,9 @@ extension Exchange {
     return accepted ?? nil
   }
 
+  /// The client's trace context, when it is valid.
+  var trace: TraceParent? { request.fields.withValue(of: "traceparent") { TraceParent($0) } ?? nil }
+
   /// Sends an error response, or aborts a response that has begun.
   mutating func sendErrorResponse(_ error: HTTPError) async {
     guard status == nil, error.connection != .lost else {

@@ -276,7 +276,7 @@ extension Exchange {
     exchange.request = httpStream.stream.request
     if let id = exchange.acceptedID { exchange.id = id }
     exchange.recordForwarding()
-    httpStream.current.id = exchange.id
+    httpStream.current.begin(exchange.id, trace: exchange.trace)
     await exchange.runHandler(httpStream)
   }
 

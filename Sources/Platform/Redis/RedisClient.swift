@@ -41,14 +41,19 @@ public struct RedisAddress: Hashable, Sendable {
 public final class RedisClient: @unchecked Sendable {
   private static let timeout = Duration.seconds(10)
 
-  private let address: RedisAddress
+  private let address: @Sendable () -> RedisAddress
   private let tls: TLSClientContext?
   private let loop: EventLoop
   private let mutex = AsyncMutex()
   private var transport: Transport?
 
   /// - Parameter tls: nil for a connection without TLS.
-  public init(_ address: RedisAddress, tls: TLSClientContext? = nil, on loop: EventLoop) {
+  public convenience init(_ address: RedisAddress, tls: TLSClientContext? = nil, on loop: EventLoop) {
+    self.init(tls: tls, on: loop) { address }
+  }
+
+  /// - Parameter address: called for each connection, since the password may have changed.
+  public init(tls: TLSClientContext?, on loop: EventLoop, address: @escaping @Sendable () -> RedisAddress) {
     self.address = address
     self.tls = tls
     self.loop = loop
@@ -90,6 +95,7 @@ public final class RedisClient: @unchecked Sendable {
   }
 
   private func connect(until deadline: MonotonicInstant) async throws(RedisError) -> Transport {
+    let address = address()
     var created: Transport
     do throws(NetworkError) {
       let connection = try await loop.connect(toHost: address.host, port: address.port, until: deadline)

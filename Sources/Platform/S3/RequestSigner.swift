@@ -1,4 +1,4 @@
-import Core
+public import Core
 public import Crypto
 public import Runtime
 
@@ -68,10 +68,10 @@ public struct RequestSigner: Sendable {
   }
 
   private func signingKey(of day: Substring) -> Digest<SHA256> {
-    let prefix = ByteBuffer("AWS4")
-    let secret = SecretBytes(count: prefix.count + key.secret.count) { target in
+    let (prefix, current) = (ByteBuffer("AWS4"), key.secret)
+    let secret = SecretBytes(count: prefix.count + current.count) { target in
       prefix.withReadableBytes { target.copyBytes(from: $0) }
-      key.secret.withUnsafeBytes {
+      current.withUnsafeBytes {
         UnsafeMutableRawBufferPointer(rebasing: target[prefix.count...]).copyBytes(from: $0)
       }
     }
@@ -100,14 +100,18 @@ public struct SigningTime: Hashable, Sendable {
 
 /// The credentials for an S3 service.
 public struct AccessKey: Sendable {
-  public let id: String
-  public let secret: SecretBytes
+  private let parts: (id: Secret, secret: Secret)
+  public var id: String { parts.id.reveal() }
+  public var secret: SecretBytes { SecretBytes(utf8: parts.secret.reveal()) }
   /// The token of temporary credentials.
   public let sessionToken: String?
 
   public init(id: String, secret: String, sessionToken: String? = nil) {
-    self.id = id
-    self.secret = SecretBytes(utf8: secret)
+    self.init(id: Secret(id), secret: Secret(secret), sessionToken: sessionToken)
+  }
+
+  public init(id: Secret, secret: Secret, sessionToken: String? = nil) {
+    parts = (id, secret)
     self.sessionToken = sessionToken
   }
 }

@@ -11,14 +11,14 @@ public struct Meilisearch: Sendable {
   private static let responseBytesMaximum = 4 << 20
 
   private let url: String
-  private let key: String
+  private let key: Secret?
   private let client: HTTPClient
   private let time: any TimeSource
 
   /// - Parameters:
   ///   - url: of the server, such as `http://127.0.0.1:7700`.
-  ///   - key: empty for a server without keys.
-  public init(url: String, key: String, client: HTTPClient, time: any TimeSource) {
+  ///   - key: nil for a server without keys.
+  public init(url: String, key: Secret?, client: HTTPClient, time: any TimeSource) {
     self.url = url.hasSuffix("/") ? String(url.dropLast()) : url
     self.key = key
     self.client = client
@@ -34,7 +34,7 @@ public struct Meilisearch: Sendable {
     let (status, bytes): (Int, ByteBuffer)
     do {
       var fields: HTTPFields = ["content-type": "application/json"]
-      if !key.isEmpty { fields.set("authorization", "Bearer \(key)") }
+      if let key = key?.reveal() { fields.set("authorization", "Bearer \(key)") }
       let request = try HTTPClientRequest(
         method, url + path, fields: fields, body: body.map { .bytes($0) } ?? .none)
       let response = try await client.execute(request)

@@ -101,6 +101,9 @@ public struct Scrubber: Sendable {
   public func deepPassIfDue() async throws(FileOperationError) {
     var cursor = try await service.read { queries throws(DatabaseError) in try await queries.scrubCursor() }
     if cursor.last == .start {
+      if cursor.began > 0 {
+        service.scrub.recallSuccess(at: Timestamp(seconds: cursor.began / 1000, nanoseconds: 0))
+      }
       guard .milliseconds(time.wall.milliseconds - cursor.began) >= policy.interval else { return }
       cursor.began = time.wall.milliseconds
     }

@@ -17,6 +17,9 @@ let telemetryFuzz = FuzzTarget(name: "telemetry") { bytes in
       precondition((try? LogLevels(parsing: levels.description)) == levels)
     }
   case 1:
+    if let trace = TraceParent(text.utf8) {
+      precondition(TraceParent(trace.description.utf8) == trace && trace.traceID.utf8.count == 32)
+    }
     let fromBytes = RequestID(accepting: rest.bytes)
     let fromText = RequestID(accepting: text)
     precondition(fromBytes == fromText)

@@ -164,7 +164,8 @@ struct APIFixture {
         operation.bound(to: bench), members, from: origin, input: input, output: output)
     }
     let client = AdminClient(
-      url, socket: way == .socket ? socket : nil, token: way == .port ? token : nil, on: group)
+      url, socket: way == .socket ? socket : nil, token: way == .port ? token.map(Secret.init) : nil,
+      on: group)
     return try await client.perform(operation.route, members, input: input, output: output)
   }
 

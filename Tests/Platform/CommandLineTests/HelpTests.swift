@@ -64,6 +64,7 @@ import Testing
 
       Exit codes:
         0   success
+        1   the health check failed
         3   problems were found
         4   data is lost
         64  invalid arguments

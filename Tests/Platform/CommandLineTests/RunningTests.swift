@@ -82,7 +82,7 @@ private func run(
   }
 
   @Test func exitCodeNumbers() {
-    #expect(ExitCode.allCases.map(\.rawValue) == [0, 3, 4, 64, 65, 69, 70, 73, 74, 75, 77, 78])
+    #expect(ExitCode.allCases.map(\.rawValue) == [0, 1, 3, 4, 64, 65, 69, 70, 73, 74, 75, 77, 78])
     #expect(Set(ExitCode.allCases.map(\.meaning)).count == ExitCode.allCases.count)
   }
 }

@@ -1,3 +1,4 @@
+import Core
 import Crypto
 import TLS
 import TestKit
@@ -22,13 +23,13 @@ import Testing
       _ = try await connection.execute("CREATE USER \(user)@'%' IDENTIFIED \(identified)")
     }
     var settings = server.settings
-    (settings.user, settings.password) = (user, "pass é")
+    (settings.user, settings.password) = (user, Secret("pass é"))
     // The second time, the server knows the password already.
     for _ in 0..<2 {
       let name = try await server.connected(settings) { try await $0.query("SELECT CURRENT_USER()") }
       #expect(name == [["\(user)@%"]])
     }
-    settings.password = "wrong"
+    settings.password = Secret("wrong")
     let refused = settings
     await #expect(throws: MySQLError.self) { () async throws -> Void in
       _ = try await server.connected(refused) { connection in try await connection.query("SELECT 1") }

@@ -95,11 +95,11 @@ import Testing
     let current = CurrentRequest()
     await LoggingContext.with(current) {
       log.info("a")
-      current.id = RequestID(accepting: "first")
+      current.begin(RequestID(accepting: "first"))
       log.info("b")
       async let child: Void = log.info("c")
       await child
-      current.id = RequestID(accepting: "second")
+      current.begin(RequestID(accepting: "second"))
       log.info("d")
       if let own = RequestID(accepting: "own") { await LoggingContext.with(requestID: own) { log.info("e") } }
     }

@@ -69,7 +69,8 @@ import Testing
   @Test("Files in a bucket") func bucket() throws {
     let files = try load(Self.bucket).sync.files
     #expect(files.store == .s3 && files.endpoint == "https://minio:9000" && files.region == "us-east-1")
-    #expect(files.bucket == "files" && files.accessKey == "id" && files.secretKey?.reveal() == "secret")
+    #expect(
+      files.bucket == "files" && files.accessKey?.reveal() == "id" && files.secretKey?.reveal() == "secret")
     func endpoint(_ changes: [String: String]) throws -> String? {
       try load(Self.bucket.merging(changes) { $1 }).sync.files.endpoint
     }

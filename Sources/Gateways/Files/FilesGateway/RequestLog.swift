@@ -1,6 +1,7 @@
 import Disk
 import FilesProtocol
 import Namespace
+import Observability
 import Runtime
 
 /// The numbered requests of a session. One that the client repeats, because it lost the response, gets the first response.
@@ -47,8 +48,9 @@ final class RequestLog: Sendable {
       switch claim(number) {
       case .new:
         return try await suspend { waiter in
-          loop.spawn {
-            let result = await Result { () async throws(FileOperationError) in try await body() }
+          loop.spawn { [provenance = Provenance.current] in
+            let result = await Result { () async throws(FileOperationError) in try await provenance.bind(body)
+            }
             self.finish(number, result.map { $0 as any Sendable })
             waiter.resume(returning: result)
           }

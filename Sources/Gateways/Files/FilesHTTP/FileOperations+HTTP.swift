@@ -3,6 +3,7 @@ import Disk
 import FileInterface
 import HTTP
 import Namespace
+import Observability
 import Runtime
 
 /// The amounts that a request holds in memory.
@@ -15,7 +16,8 @@ enum Batch {
 /// Runs `body` to its end, although HTTP/2 cancels the task of a request when its stream is reset.
 func uncancelled(_ body: @escaping @Sendable () async throws -> Void) async -> Result<Void, any Error> {
   guard let loop = EventLoop.current else { preconditionFailure("requests run on an event loop") }
-  return await Result { try await loop.runUncancelled(body) }
+  let provenance = Provenance.current
+  return await Result { try await loop.runUncancelled { try await provenance.bind(body) } }
 }
 
 extension FileOperations {

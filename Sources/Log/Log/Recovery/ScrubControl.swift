@@ -17,6 +17,8 @@ public final class ScrubControl: Sendable {
     public fileprivate(set) var isPaused = false
     /// The latest pass of this process.
     public fileprivate(set) var pass: Pass?
+    /// The time of the latest complete pass, if one is known.
+    public fileprivate(set) var lastSuccess: Timestamp?
   }
 
   /// The longest time until a scrubber notices a change.
@@ -52,7 +54,17 @@ public final class ScrubControl: Sendable {
     }
   }
 
-  public func endPass() { state.withLock { $0.pass?.ended = time.wall } }
+  public func endPass() {
+    state.withLock { status in
+      status.pass?.ended = time.wall
+      status.lastSuccess = time.wall
+    }
+  }
+
+  /// Records a complete pass of an earlier process.
+  public func recallSuccess(at time: Timestamp?) {
+    state.withLock { $0.lastSuccess = $0.lastSuccess ?? time }
+  }
 
   /// Waits for as long as reading `bytes` may take. Returns false if the task was cancelled.
   public func pace(bytes: Int, secondsMinimum: Double = 0) async -> Bool {

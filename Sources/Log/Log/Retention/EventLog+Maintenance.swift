@@ -228,9 +228,21 @@ extension EventLog {
       "varve_log_partition_stopped", help: "1 if a partition refuses appends.",
       labels: ["topic", "partition"]
     ) { [weak self] in
-      self?.partitions.prefix(MetricLimits.seriesMaximum).map {
-        ([$0.id.topic.text, String($0.id.index)], $0.status == .open ? 0 : 1)
-      } ?? []
+      // The limit on series must not hide a stopped one from alerts.
+      let all = self?.partitions.map { (id: $0.id, isOpen: $0.status == .open) } ?? []
+      return (all.filter { !$0.isOpen } + all.filter(\.isOpen)).prefix(MetricLimits.seriesMaximum).map {
+        ([$0.id.topic.text, String($0.id.index)], $0.isOpen ? 0 : 1)
+      }
+    }
+    registry.gauge("varve_log_size_bytes", help: "Size of the segments of a topic.", labels: ["topic"]) {
+      [weak self] in
+      var sizes: [String: Int] = [:]
+      for partition in self?.partitions ?? [] {
+        sizes[partition.id.topic.text, default: 0] += partition.storedBytes
+      }
+      return sizes.sorted { $0.value > $1.value }.prefix(MetricLimits.seriesMaximum).map {
+        ([$0.key], Double($0.value))
+      }
     }
     registry.gauge(
       "varve_log_partition_damaged", help: "1 for each partition with records that cannot be read.",

@@ -182,6 +182,13 @@ public struct ReplicationTiming: Hashable, Sendable {
 
   public init() {}
 
+  /// Scales all times after which a node gives up on another one, or on its disk.
+  public init(electionTimeout: Duration) {
+    let factor = electionTimeout / self.electionTimeout
+    self.electionTimeout = electionTimeout
+    (acknowledgement, blockage, diskStall) = (acknowledgement * factor, blockage * factor, diskStall * factor)
+  }
+
   /// A slow etcd gets more time after some failures.
   public func requestTimeout(afterFailures failures: Int) -> Duration {
     request * min(max(1, failures - 3), 10)

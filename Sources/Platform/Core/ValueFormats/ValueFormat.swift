@@ -1,3 +1,5 @@
+import Synchronization
+
 /// The text format of a type, shared by configuration keys and command-line options: the accepted input,
 /// parsing and printing.
 public struct ValueFormat<Value: Sendable>: Sendable {
@@ -312,16 +314,25 @@ extension ValueFormat where Value == ListenAddress {
 public typealias FieldPath<Root, Value> = any WritableKeyPath<Root, Value> & Sendable
 
 /// A text that printing, interpolating, dumping and reflecting show as a mask. Only `reveal()` returns it.
+///
+/// Copies share the text, so a client that reveals it for each use follows a rotation.
 public struct Secret: Sendable, CustomStringConvertible, CustomDebugStringConvertible, CustomReflectable {
   public static let mask = "(secret)"
 
-  private let text: String
+  private final class Storage: Sendable {
+    let text = Mutex("")
+  }
 
-  public init(_ text: String) { self.text = text }
+  private let storage = Storage()
 
-  public func reveal() -> String { text }
+  public init(_ text: String) { rotate(to: text) }
 
-  public var byteCount: Int { text.utf8.count }
+  public func reveal() -> String { storage.text.withLock { $0 } }
+
+  /// Changes the text in all copies.
+  public func rotate(to text: String) { storage.text.withLock { $0 = text } }
+
+  public var byteCount: Int { reveal().utf8.count }
 
   public var description: String { Self.mask }
   public var debugDescription: String { Self.mask }

@@ -19,7 +19,7 @@ struct Login {
 
   init(_ settings: MySQLSettings, _ greeting: Greeting) {
     user = settings.user
-    password = settings.password
+    password = settings.password.reveal()
     isEncrypted = settings.tls != nil
     var capabilities: Capabilities = [
       .longPassword, .longFlag, .protocol41, .transactions, .secureConnection, .authenticationPlugins,

@@ -7,7 +7,7 @@ public struct MySQLSettings: Sendable {
   public var host: String
   public var port: UInt16
   public var user: String
-  public var password: String
+  public var password: Secret
   /// Nil: a connection without TLS.
   public var tls: TLSClientContext?
   /// Time for connecting and authenticating.
@@ -24,7 +24,7 @@ public struct MySQLSettings: Sendable {
     self.host = host
     self.port = port
     self.user = user
-    self.password = password
+    self.password = Secret(password)
     self.tls = tls
   }
 }

@@ -14,6 +14,13 @@ public enum HealthState: Comparable, Sendable {
   /// The state of a new component.
   public static let starting = HealthState.notReady(reason: "starting")
 
+  public var reason: String? {
+    switch self {
+    case .ready: nil
+    case .degraded(let reason), .notReady(let reason), .failed(let reason): reason
+    }
+  }
+
   public var isReady: Bool {
     switch self {
     case .ready, .degraded: true

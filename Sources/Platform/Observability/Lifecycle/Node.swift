@@ -21,6 +21,7 @@ public final class Node: Sendable {
   let health: Health
   let limits: Limits
   let handlesSignals: Bool
+  let manager: ServiceManager?
   let eventQueue: LifecycleEventQueue
   private let reloadHandlers = LockedValue<[ReloadHandler]>([])
   private let readyHandlers = LockedValue<[@Sendable () -> Void]>([])
@@ -35,7 +36,7 @@ public final class Node: Sendable {
   ///   - handlesSignals: false in tests, which call `stop()`.
   public init(
     services: [any Service], logs: LoggingPipeline, health: Health = Health(), limits: Limits = Limits(),
-    handlesSignals: Bool = true
+    handlesSignals: Bool = true, manager: ServiceManager? = nil
   ) throws(LifecycleError) {
     precondition(
       Set(services.map(\.name)).union(["node"]).count == services.count + 1,
@@ -44,6 +45,7 @@ public final class Node: Sendable {
     self.logs = logs
     self.health = health
     self.limits = limits
+    self.manager = manager
     self.handlesSignals = handlesSignals
     eventQueue = try LifecycleEventQueue()
     onReload("logs") { try logs.reopen() }

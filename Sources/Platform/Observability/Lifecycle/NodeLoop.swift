@@ -21,6 +21,9 @@ final class NodeLoop {
   private var nodeSince: MonotonicInstant
   private var deadline: MonotonicInstant?
   private var status: NodeExit?
+  private var reaper = OrphanReaper()
+  /// Nil if there is no periodic work.
+  private var nextTick: MonotonicInstant?
 
   init(node: Node) throws(LifecycleError) {
     self.node = node
@@ -45,6 +48,7 @@ final class NodeLoop {
 
   func run() -> NodeExit {
     handle(.begun)
+    tick()
     while true {
       if let status { return status }
       waitForEvents()
@@ -54,7 +58,15 @@ final class NodeLoop {
       }
       for event in node.eventQueue.take() { handle(event) }
       if let deadline, time.monotonic >= deadline { handle(.deadlinePassed) }
+      if let nextTick, time.monotonic >= nextTick { tick() }
     }
+  }
+
+  private func tick() {
+    guard node.manager != nil || reaper != nil else { return }
+    node.manager?.tick(node.health.report)
+    reaper?.reap()
+    nextTick = time.monotonic.advanced(by: node.manager?.interval ?? .seconds(1))
   }
 
   // MARK: Waiting
@@ -63,7 +75,7 @@ final class NodeLoop {
     var entries = [pollfd(fd: node.eventQueue.descriptor, events: Int16(POLLIN), revents: 0)]
     if let signals { entries.append(pollfd(fd: signals, events: Int16(POLLIN), revents: 0)) }
     var timeout: Int32 = -1
-    if let deadline {
+    if let deadline = [deadline, nextTick].compactMap(\.self).min() {
       // Rounded up to avoid a busy loop in the last millisecond.
       let remaining = deadline.since(time.monotonic).wholeNanoseconds
       timeout = Int32(clamping: (remaining + 999_999) / 1_000_000)
@@ -86,6 +98,7 @@ final class NodeLoop {
   // MARK: Actions
 
   private func handle(_ event: LifecycleStateMachine.Event) {
+    if event == .reloaded { node.manager?.announceReady() }
     for action in machine.handle(event) { perform(action) }
   }
 
@@ -96,6 +109,7 @@ final class NodeLoop {
     case .announceReady:
       nodeHealth.state = .ready
       log.info("node ready", ["services": .int(node.services.count), "took": took(since: nodeSince)])
+      node.manager?.announceReady()
       node.callReadyHandlers()
     case .beginStopping(let signal): beginStopping(signal)
     case .cancelStart(let index): startTasks[index]?.cancel()
@@ -169,6 +183,7 @@ final class NodeLoop {
   }
 
   private func reload() {
+    node.manager?.announceReload(at: time.monotonic)
     let handlers = node.currentReloadHandlers
     let eventQueue = node.eventQueue
     let log = log
@@ -193,6 +208,7 @@ final class NodeLoop {
     var fields: LoggingFields = ["within": .duration(node.limits.stopWithin)]
     if let signal { fields.append("signal", .string(ProcessSignals.name(signal))) }
     log.info("stopping", fields)
+    node.manager?.announceStop(within: node.limits.stopWithin + node.limits.flushWithin)
   }
 
   // MARK: Exit

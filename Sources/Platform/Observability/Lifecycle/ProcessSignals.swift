@@ -59,3 +59,23 @@ public enum CrashReport {
     guard result == 0 else { throw .cannotHandleFatalSignals(errno: result) }
   }
 }
+
+/// The duty of process 1 in a container: it becomes the parent of all orphans, which stay zombies until it waits for them.
+struct OrphanReaper {
+  private var lastZombie: pid_t = 0
+
+  /// Returns nil in any other process.
+  init?() {
+    if getpid() != 1 { return nil }
+  }
+
+  /// Call it periodically. The node's own children, such as etcd, have code that waits for their exit status, so a zombie counts as
+  /// an orphan only if the previous call has seen it too.
+  mutating func reap() {
+    var child = siginfo_t()
+    let zombie =
+      waitid(P_ALL, 0, &child, WEXITED | WNOHANG | WNOWAIT) == 0 ? child._sifields._sigchld.si_pid : 0
+    guard exchange(&lastZombie, with: zombie) == zombie, zombie != 0 else { return }
+    while waitpid(-1, nil, WNOHANG) > 0 {}
+  }
+}

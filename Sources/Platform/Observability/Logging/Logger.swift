@@ -153,6 +153,9 @@ public struct LoggingContext: Sendable {
   public var fields: LoggingFields
   /// The current request of a task that serves one after another, when `requestID` is nil.
   public var serving: CurrentRequest?
+  var boundProvenance: Provenance?
+
+  var provenance: Provenance { boundProvenance ?? Provenance(trace: serving?.trace) }
 
   public init(requestID: RequestID? = nil, fields: LoggingFields = [:]) {
     self.requestID = requestID
@@ -172,12 +175,19 @@ public struct LoggingContext: Sendable {
 
   /// Runs `operation` and adds the request id to every line logged by it.
   public static func with<Result, Failure: Error>(
-    requestID: RequestID, _ operation: () async throws(Failure) -> Result
+    requestID: RequestID, trace: TraceParent? = nil, _ operation: () async throws(Failure) -> Result
   ) async throws(Failure) -> Result {
     var context = current ?? LoggingContext()
     context.requestID = requestID
+    if let trace { context.boundProvenance = Provenance(trace: trace) }
+    return try await context.bind(operation)
+  }
+
+  func bind<Result, Failure: Error>(_ operation: () async throws(Failure) -> Result) async throws(Failure)
+    -> Result
+  {
     // `withValue` rethrows untyped errors; a `Result` keeps the error's type.
-    let outcome: Swift.Result<Result, Failure> = await $current.withValue(context) {
+    let outcome: Swift.Result<Result, Failure> = await Self.$current.withValue(self) {
       do throws(Failure) { return .success(try await operation()) } catch { return .failure(error) }
     }
     return try outcome.get()
@@ -187,13 +197,13 @@ public struct LoggingContext: Sendable {
 /// The current request of a task that serves many, such as a connection's. Binding a task-local value per
 /// request costs too much, so it is bound once per connection and this reference changes.
 public final class CurrentRequest: Sendable {
-  private let current = LockedValue<RequestID?>(nil)
+  private let current = LockedValue<(id: RequestID?, trace: TraceParent?)>((nil, nil))
 
   public init() {}
 
   /// Nil before the first request; keeps the previous request until the next one begins.
-  public var id: RequestID? {
-    get { current.withLock { $0 } }
-    set { current.withLock { $0 = newValue } }
-  }
+  public var id: RequestID? { current.withLock { $0.id } }
+  public var trace: TraceParent? { current.withLock { $0.trace } }
+
+  public func begin(_ id: RequestID?, trace: TraceParent? = nil) { current.withLock { $0 = (id, trace) } }
 }

@@ -180,12 +180,14 @@ final class LoggingCore: Sendable {
   func emit(_ level: LogLevel, module: String, _ message: String, _ fields: LoggingFields, of logger: Logger)
   {
     let context = LoggingContext.current
+    var contextFields = context?.fields ?? [:]
+    if let trace = context?.provenance.trace { contextFields.append("trace_id", .string(trace.traceID)) }
     LineBuffer.with { line in
       renderer.render(
         LoggingRecord(
           time: time.wall, level: level, module: module, message: message,
           requestID: logger.requestID ?? context?.requestID ?? context?.serving?.id,
-          contextFields: context?.fields ?? [:], loggerFields: logger.fields, fields: fields),
+          contextFields: contextFields, loggerFields: logger.fields, fields: fields),
         into: &line)
       line.withReadableBytes { queue.append($0, level: level) }
     }

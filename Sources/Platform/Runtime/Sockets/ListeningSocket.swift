@@ -52,6 +52,12 @@ public final class ListeningSocket: Sendable {
     }
   }
 
+  init(_ inherited: InheritedSocket) throws(NetworkError) {
+    let duplicate = fcntl(inherited.descriptor, F_DUPFD_CLOEXEC, 0)
+    guard duplicate >= 0 else { throw .cannotListen(inherited.address, .last("fcntl")) }
+    (descriptor, address, file) = (duplicate, inherited.address, nil)
+  }
+
   deinit {
     // While the socket is open its inode is not reused, so equal numbers identify our file.
     if let file, let current = FileIdentity(file.path), current.inode == file.inode,

@@ -63,7 +63,7 @@ public final class SocketServer: Sendable {
   /// Starts listening.
   ///
   /// An IP address gets one socket per loop, and the kernel spreads connections over them. For a Unix socket
-  /// the first loop accepts and distributes the connections round-robin.
+  /// or an `InheritedSocket`, the first loop accepts and distributes the connections round-robin.
   ///
   /// - Parameter name: lists the connections under this name in `EventLoopGroup.acceptedConnections`, unless it is the admin port.
   public init(
@@ -111,6 +111,7 @@ public final class SocketServer: Sendable {
   private static func listen(
     at address: SocketAddress, _ options: ListeningSocket.Options, count: Int
   ) throws(NetworkError) -> [ListeningSocket] {
+    if let inherited = InheritedSocket.at(address) { return [try ListeningSocket(inherited)] }
     guard case .ip(let ip, let port) = address, count > 1 else {
       return [try ListeningSocket(address, options)]
     }

@@ -7,7 +7,12 @@ public import Runtime
 public final class TLSClientContext: Sendable {
   public let configuration: TLSClientConfiguration
 
-  private let context: OpenSSLContext
+  private struct Reference { weak var context: TLSClientContext? }
+
+  /// The contexts of this process that have read files of their own.
+  private static let reloadable = LockedValue<[Reference]>([])
+
+  private let current = LockedValue<OpenSSLContext?>(nil)
   /// The identity of the pre-shared key, at an address that does not change.
   fileprivate let identityBytes: SecretBytes
   let resumption = TLSSessionCache()
@@ -16,7 +21,25 @@ public final class TLSClientContext: Sendable {
   public init(_ configuration: TLSClientConfiguration = TLSClientConfiguration()) throws(TLSError) {
     self.configuration = configuration
     identityBytes = SecretBytes(utf8: configuration.preSharedKey?.identity ?? "")
-    context = try OpenSSLContext(.client, minimumVersion: configuration.minimumVersion)
+    try load()
+    var hasFiles = configuration.identity != nil
+    if case .authorities = configuration.trust { hasFiles = true }
+    if hasFiles {
+      Self.reloadable.withLock { $0 = $0.filter { $0.context != nil } + [Reference(context: self)] }
+    }
+  }
+
+  /// Reads the files of all contexts again, for new sessions. A context with an invalid file stays as it is. Blocks.
+  public static func reloadAll() throws(TLSError) {
+    var failure: TLSError?
+    for reference in reloadable.withLock({ $0 }) {
+      do { try reference.context?.load() } catch { failure = error }
+    }
+    if let failure { throw failure }
+  }
+
+  private func load() throws(TLSError) {
+    let context = try OpenSSLContext(.client, minimumVersion: configuration.minimumVersion)
     let pointer = context.pointer
     switch configuration.trust {
     case .system:
@@ -40,6 +63,9 @@ public final class TLSClientContext: Sendable {
       copenssl_set_session_cache(pointer, Int(SSL_SESS_CACHE_OFF))
     }
     if configuration.preSharedKey != nil { SSL_CTX_set_psk_use_session_callback(pointer, offerKey) }
+    current.withLock { $0 = context }
+    // A resumed session would skip the check against the new authorities.
+    resumption.removeAll()
   }
 
   /// Creates a session.
@@ -50,6 +76,9 @@ public final class TLSClientContext: Sendable {
   public func makeSession(
     host: String, applicationProtocols: [String] = []
   ) throws(TLSConnectionError) -> TLSSession {
+    guard let context = current.withLock({ $0 }) else { preconditionFailure("the initializer has loaded it") }
+    // OpenSSL counts the session's own reference, so a reload may drop this one afterwards.
+    defer { withExtendedLifetime(context) {} }
     let session = TLSSession(
       context.pointer, role: .client, handshakeBytesMaximum: configuration.handshakeBytesMaximum, owner: self)
     // A trailing dot names the same host; certificates have names without it.
@@ -190,6 +219,8 @@ final class TLSSessionCache: Sendable {
     // Refused when the session has expired: then the handshake is a full one.
     if SSL_set_session(ssl, copy) != 1 { TLSErrorQueue.clear() }
   }
+
+  func removeAll() { sessions.withLock { $0 = [:] } }
 
   var count: Int { sessions.withLock { $0.values.reduce(0) { $0 + $1.count } } }
 }

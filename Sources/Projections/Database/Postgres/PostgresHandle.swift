@@ -319,7 +319,7 @@ extension PostgresSettings {
       "keepalives_count": "3",
       "tcp_user_timeout": String(unacknowledgedTimeout.wholeMilliseconds),
     ]
-    for (name, value) in parameters { all[name] = value }
+    for (name, value) in currentParameters { all[name] = value }
     // Not configurable, since values are decoded as UTF-8.
     all["client_encoding"] = "UTF8"
     for (name, value) in [("host", endpoint.host), ("hostaddr", endpoint.hostaddr), ("port", endpoint.port)] {

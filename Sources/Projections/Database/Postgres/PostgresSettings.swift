@@ -1,4 +1,5 @@
 import CPostgres
+public import Core
 import Glibc
 
 /// The connection settings of a PostgreSQL store. The connection string is libpq's; the properties hold
@@ -71,6 +72,9 @@ public struct PostgresSettings: Sendable {
   /// Refuses a server that does not ask for the password, since it has then trusted this machine instead.
   private(set) var requiresPassword = false
 
+  /// The connection string from which each new connection takes its password, if that may change.
+  public var passwordSource: Secret?
+
   /// Parses a connection string in one of libpq's forms, such as
   /// `postgres://user:password@host:port/database?sslmode=verify-full`. Missing parameters come from libpq's
   /// environment variables and files.
@@ -104,6 +108,17 @@ public struct PostgresSettings: Sendable {
     // Before version 16, libpq withholds the user's certificate and Kerberos ticket only if it cannot find them.
     (parameters["sslcert"], parameters["krbsrvname"]) = ("/dev/null/none", "none")
     requiresPassword = true
+  }
+
+  /// The parameters for a new connection.
+  var currentParameters: [String: String] {
+    // The string is validated before it is rotated.
+    guard let passwordSource, let current = try? Self.parse(passwordSource.reveal()) else {
+      return parameters
+    }
+    var parameters = parameters
+    parameters["password"] = current["password"]
+    return parameters
   }
 
   private static func parse(_ connectionString: String) throws(DatabaseError) -> [String: String] {

@@ -330,7 +330,8 @@ extension CommandProcessor {
     }
     let encoded: EncodedCommand
     do throws(ProtobufError) {
-      encoded = try EncodedCommand(newEvents, reply, id: pending.id, key: pending.key, at: now)
+      encoded = try EncodedCommand(
+        newEvents, reply, id: pending.id, key: pending.key, provenance: pending.provenance, at: now)
     } catch {
       throw .inconsistent(reason: "an event cannot be encoded: \(error)")
     }

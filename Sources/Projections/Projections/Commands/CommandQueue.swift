@@ -1,4 +1,5 @@
 import Core
+import Observability
 import Runtime
 
 /// A bounded queue of commands with round-robin scheduling between keys, so that a key with thousands of
@@ -81,6 +82,8 @@ class PendingCommand: @unchecked Sendable {
   let key: ByteBuffer
   /// The time of arrival.
   let since: MonotonicInstant
+  /// Read in the task that submits the command.
+  let provenance = Provenance.current
 
   init(id: ByteBuffer?, key: ByteBuffer, since: MonotonicInstant) {
     self.id = id

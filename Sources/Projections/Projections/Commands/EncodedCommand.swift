@@ -1,11 +1,14 @@
 package import Core
 package import Log
+import Observability
 package import Protobuf
 import Runtime
 
-/// The log records of one accepted command. Their headers hold the event type and the command id, and the
-/// last one the reply.
+/// The log records of one accepted command. Their headers hold the event type, the command id and the provenance,
+/// and the last one the reply.
 package struct EncodedCommand {
+  private static let actorHeader = "varve_actor"
+
   let records: [Record]
   /// The encoded reply; nil without a command id, as no retry can ask for it.
   let reply: ByteBuffer?
@@ -16,7 +19,8 @@ package struct EncodedCommand {
   ///   - key: the command's key, for the record of a command without events.
   ///   - now: the time of the decision, in milliseconds since 1970.
   init<Event: DomainEvent>(
-    _ events: [NewEvent<Event>], _ reply: some Message, id: ByteBuffer?, key: ByteBuffer, at now: Int64
+    _ events: [NewEvent<Event>], _ reply: some Message, id: ByteBuffer?, key: ByteBuffer,
+    provenance: Provenance, at now: Int64
   ) throws(ProtobufError) {
     let encodedReply = id == nil ? nil : try reply.serializedBytes()
     var (encoded, bytes): ([Record], Int) = ([], 0)
@@ -28,8 +32,14 @@ package struct EncodedCommand {
     }
     for index in events.indices {
       let isLast = index == events.count - 1
-      let record = try Self.record(
+      var record = try Self.record(
         events[index].key, events[index].event.message, id: id, reply: isLast ? encodedReply : nil, at: now)
+      if let trace = provenance.trace {
+        record.headers.append(RecordHeader(key: TraceParent.headerName, value: ByteBuffer(trace.description)))
+      }
+      if let actor = provenance.actor {
+        record.headers.append(RecordHeader(key: Self.actorHeader, value: ByteBuffer(actor)))
+      }
       bytes += Self.byteCount(record)
       encoded.append(record)
     }

@@ -94,7 +94,7 @@ enum ConfigurationPage {
     "reload-certificates", "Reload certificates", NodeOperations.reloadCertificates
   ) { _, form in
     form.text =
-      "<p>The node reads its certificates and keys again, as on SIGHUP. Open connections are not affected.</p>"
+      "<p>The node reads its certificates, tokens and other secrets again, as on SIGHUP. Clients whose token has changed lose their access.</p>"
     form.done = { _ in Done("The certificates have been reloaded.") }
   }
 

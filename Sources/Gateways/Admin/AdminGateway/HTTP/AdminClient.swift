@@ -13,14 +13,14 @@ public final class AdminClient: Sendable {
   private static let forever = Duration.seconds(365 * 86_400)
 
   private let base: String
-  private let token: String?
+  private let token: Secret?
   private let client: HTTPClient
 
   /// - Parameters:
   ///   - url: the admin port, with the prefix under which a proxy serves it.
   ///   - socket: the address to connect to instead of the host of the URL.
   public init(
-    _ url: HTTPClientURL, socket: SocketAddress? = nil, token: String? = nil, tls: TLSClientContext? = nil,
+    _ url: HTTPClientURL, socket: SocketAddress? = nil, token: Secret? = nil, tls: TLSClientContext? = nil,
     on group: EventLoopGroup
   ) {
     base = url.description.hasSuffix("/") ? String(url.description.dropLast()) : url.description
@@ -75,7 +75,7 @@ public final class AdminClient: Sendable {
   private func request(_ route: OperationRoute, _ request: JSONValue) throws -> HTTPClientRequest {
     let (target, json) = try route.request(with: request)
     var (fields, body) = (HTTPFields(), HTTPRequestBody.none)
-    if let token { fields.append("Authorization", "Bearer \(token)") }
+    if let token { fields.append("Authorization", "Bearer \(token.reveal())") }
     if let json {
       fields.append("Content-Type", "application/json")
       body = .bytes(ByteBuffer(json.text()))

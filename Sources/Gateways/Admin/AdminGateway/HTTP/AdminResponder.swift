@@ -292,11 +292,4 @@ extension HealthState {
     case .failed: "failed"
     }
   }
-
-  fileprivate var reason: String? {
-    switch self {
-    case .ready: nil
-    case .degraded(let reason), .notReady(let reason), .failed(let reason): reason
-    }
-  }
 }

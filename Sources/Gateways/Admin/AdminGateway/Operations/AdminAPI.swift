@@ -202,7 +202,9 @@ public final class AdminAPI: Sendable {
           // The work is not optimized and may take long, so it must not hold up the connections of a loop.
           let result = await withTaskExecutorPreference(globalConcurrentExecutor) {
             if let repeated { return await compareLines(of: call, with: repeated) }
-            return await run(call, work)
+            return await Provenance(trace: call.origin.trace, actor: caller.name).bind {
+              await run(call, work)
+            }
           }
           finish(call, job: job?.id, key: job == nil && repeated == nil ? key(of: call) : nil, result)
         }

@@ -3,6 +3,7 @@ public import Core
 import Crypto
 public import JSON
 import Log
+public import Observability
 import Runtime
 
 /// The node, the caller and the streams that the work of an operation uses.
@@ -110,6 +111,7 @@ public struct RequestOrigin: Sendable {
   public let id: String
   public var idempotencyKey: String?
   public var position: String?
+  public var trace = Provenance.current.trace
 
   public init(_ caller: Caller, id: String) {
     self.caller = caller

@@ -43,7 +43,7 @@ public struct Problem: Error, Codable, Equatable, Sendable {
       case .data: (422, "refused")
       case .inputOutput, .cannotCreate: (500, "storage")
       case .internalError, .success: (500, "internal")
-      case .unavailable, .temporary: (503, "unavailable")
+      case .unavailable, .temporary, .unhealthy: (503, "unavailable")
       }
     self.init(
       failure, failure.reason.flatMap { Self.statuses[$0] } ?? status, code: failure.reason ?? code,

@@ -1,6 +1,7 @@
 import Bangumi
 public import BangumiWorkers
 public import GRPC
+import Observability
 public import Runtime
 
 /// Bangumi's older gRPC service for timeline entries, defined in Schemas/bangumi/timeline.proto.
@@ -23,7 +24,9 @@ public struct TimelineService: Sendable {
       user: Int64(clamping: user), createdAt: time.wall.milliseconds / 1000, source: 5, kind: kind)
     do {
       let rules = try TimelineServiceRules(action)
-      try await loop.run { [store] in try await store.apply(rules, of: action.user) }
+      try await loop.run { [store, provenance = Provenance.current] in
+        try await provenance.bind { try await store.apply(rules, of: action.user) }
+      }
     } catch {
       // The clients know no other codes.
       throw GRPCStatus(.unknown, "\(error)")

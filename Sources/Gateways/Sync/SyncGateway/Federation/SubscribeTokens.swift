@@ -1,4 +1,4 @@
-import Core
+public import Core
 public import Crypto
 public import Sync
 
@@ -35,12 +35,18 @@ public struct SubscribeTokens: Sendable {
   private static let byteCount = 105
   private static let codeCount = 32
 
+  private let secrets: @Sendable () -> [SecretBytes]
   /// The current key and the previous one.
-  private let keys: [HMAC<SHA256>]
+  private var keys: [HMAC<SHA256>] { secrets().map { HMAC(key: Self.key(from: $0)) } }
 
   /// - Parameter previous: a former secret, whose tokens stay valid.
   public init(secret: SecretBytes, previous: SecretBytes? = nil) {
-    keys = ([secret] + (previous.map { [$0] } ?? [])).map { HMAC(key: Self.key(from: $0)) }
+    secrets = { [secret, previous].compactMap { $0 } }
+  }
+
+  /// Follows the rotation of both secrets.
+  public init(following secret: Secret, previous: Secret?) {
+    secrets = { [secret, previous].compactMap { $0 }.map { SecretBytes(utf8: $0.reveal()) } }
   }
 
   /// Derives the HMAC key.

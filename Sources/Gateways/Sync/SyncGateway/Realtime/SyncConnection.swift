@@ -34,6 +34,8 @@ public final class SyncConnection: @unchecked Sendable {
   public let id: UUID
   public let loop: EventLoop
 
+  /// The trace of the request that has opened the connection.
+  private let trace = Provenance.current.trace
   let hub: ConnectionHub
   let remote: RemoteKind
   let socket: WebSocket
@@ -201,7 +203,7 @@ public final class SyncConnection: @unchecked Sendable {
         handleNotification(ClientNotification(method: method, parameters: parameters))
         step = machine.finished()
       case .begin(let work):
-        worker = loop.spawn { await self.work(on: work) }
+        worker = loop.spawn { await Provenance(trace: self.trace).bind { await self.work(on: work) } }
         return
       }
     }
