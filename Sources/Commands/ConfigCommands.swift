@@ -42,6 +42,26 @@ struct ConfigShowCommand: DataCommand {
   }
 }
 
+struct ConfigCheckCommand: DataCommand {
+  static let about = CommandDescription(
+    "check", "Check that this program accepts a configuration.",
+    purpose: """
+      Checks keys, values, the files of secrets, and the combination of services. It changes nothing, so it can \
+      run beside a node. It does not open certificates, ports or disks, and connects to no other server.
+      """,
+    examples: [CommandExample("varve config check -c varve.yaml", "Check a file before a restart.")],
+    exitCodes: [.configuration])
+
+  var options = ConfigurationOptions()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
+
+  func execute(_ console: Console) async throws {
+    try options.load(console).value.checkForStart()
+    try console.print("the configuration is valid")
+  }
+}
+
 struct ConfigSchemaCommand: Command {
   enum Format: String, CaseIterable, Sendable {
     case text, markdown, json

@@ -35,7 +35,7 @@ struct ServeCommand: Command {
   func run(_ console: Console) async throws {
     var options = options
     try options.adoptInheritedSockets()
-    try NodeRun(started: try options.loadWithSources(console), isQuiet: isQuiet).run(console)
+    try await NodeRun(started: try options.loadWithSources(console), isQuiet: isQuiet).run(console)
   }
 }
 
@@ -47,8 +47,10 @@ struct NodeRun {
   var notice: (@Sendable (Console, [SocketAddress]) -> String)?
 
   /// Runs the node and exits the process.
-  func run(_ console: Console) throws {
+  func run(_ console: Console) async throws {
     let configuration = started.value
+    try requireAccess(to: configuration.dataPath)
+    guard try await enterCluster(console) else { return }
     let data = try openDataDirectory(configuration)
     let features = try Features(of: configuration)
     features.context.adopt(started)
@@ -66,6 +68,16 @@ struct NodeRun {
     try data.release()
     if end == .stopped { features.context.provided(ProcessRestart.self).first?.finishTransfer() }
     node.exit(with: end)
+  }
+
+  /// Returns false if the process was stopped while it waited for the other nodes.
+  private func enterCluster(_ console: Console) async throws -> Bool {
+    do {
+      guard let bootstrap = try ClusterBootstrap(started.value) else { return true }
+      return try await bootstrap.run { try console.note("varve: \(TerminalText.sanitized($0))") }
+    } catch {
+      throw CommandFailure(describing: error) ?? error
+    }
   }
 
   private func printBannerWhenReady(
@@ -89,7 +101,12 @@ struct NodeRun {
 
   /// Explains the usual failure of a first start: the directory, or a file in it, was made by another user.
   private func requireAccess(to data: FilePath) throws {
-    for path in [data, data / DataDirectory.lockName, data / DataDirectory.logDirectoryName] {
+    // A missing directory has to be created in its parent, such as the new volume of a container.
+    let isMissing = access(data.string, F_OK) != 0
+    let creation = isMissing ? "mkdir -p \(data.string.quotedForShell) && " : ""
+    for path in [
+      isMissing ? data.parent : data, data / DataDirectory.lockName, data / DataDirectory.logDirectoryName,
+    ] {
       var status = stat()
       guard stat(path.string, &status) == 0, status.st_uid != geteuid(),
         access(path.string, R_OK | W_OK) != 0, errno == EACCES
@@ -99,13 +116,12 @@ struct NodeRun {
         .cannotCreate,
         "\(path) belongs to user \(status.st_uid)\(name), and the node runs as user \(geteuid())",
         hint:
-          "run the node as the owner, or run as root: chown -R \(geteuid()):\(getegid()) \(data.string.quotedForShell)"
+          "run the node as the owner, or run as root: \(creation)chown -R \(geteuid()):\(getegid()) \(data.string.quotedForShell)"
       )
     }
   }
 
   private func openDataDirectory(_ configuration: NodeConfiguration) throws -> DataDirectory {
-    try requireAccess(to: configuration.dataPath)
     // A node of a cluster restarts by itself, and a command may take the lock in that moment.
     for _ in 0..<(configuration.isInCluster ? 100 : 0) {
       if let data = try? DataDirectory(LocalFileSystem(), at: configuration.dataPath, time: SystemTime()) {

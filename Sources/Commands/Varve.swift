@@ -71,7 +71,10 @@ package enum Varve {
       .command(AuditCommand.self),
       .group(
         "config", "Show the configuration and its keys.",
-        [.command(ConfigShowCommand.self), .command(ConfigSchemaCommand.self)]),
+        [
+          .command(ConfigShowCommand.self), .command(ConfigSchemaCommand.self),
+          .command(ConfigCheckCommand.self),
+        ]),
       .command(ManCommand.self),
     ]
     + BangumiCommands.originalNames.map {

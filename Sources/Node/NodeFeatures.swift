@@ -44,8 +44,7 @@ extension Features {
 
   /// Creates the features that a configuration turns on. They start with `context.node(services)`.
   package convenience init(of configuration: NodeConfiguration) throws {
-    try configuration.checkCombinations()
-    try configuration.requireEtcdEndpoints()
+    try configuration.checkForStart()
     let context = try NodeContext(configuration)
     context.logger("node").warnIfExposed(context.data)
     let enabled =

@@ -89,6 +89,13 @@ extension LogPlace {
 }
 
 extension NodeConfiguration {
+  /// The checks of a start that open nothing, and so can be made beside a running node.
+  package func checkForStart() throws {
+    try checkCombinations(inCluster: cluster.bootstrap.secret != nil)
+    try requireEtcdEndpoints()
+    _ = try defaultTopicSettings()
+  }
+
   /// Throws if features are on that do not work with the place of the log, and names each with its reason.
   ///
   /// - Parameter inCluster: true for a node that is about to become part of a cluster.

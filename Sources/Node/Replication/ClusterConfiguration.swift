@@ -10,6 +10,7 @@ package struct ClusterConfiguration: ConfigurationSection {
   var catchUpRate = 0
   var electionTimeout = ReplicationTiming().electionTimeout
   var etcd = EtcdConfiguration()
+  var bootstrap = BootstrapConfiguration()
 
   package init() {}
 
@@ -27,6 +28,9 @@ package struct ClusterConfiguration: ConfigurationSection {
       "Silence of the leader after which another node takes over. A follower leaves the in-sync set after half of it. Use the same value on all nodes."
     )
     section.section("etcd", \.etcd, "The etcd in which the cluster elects its leader.")
+    section.section(
+      "bootstrap", \.bootstrap,
+      "Forming a cluster at the first start, without `varve cluster init` and `join`.")
   }
 
   /// The address on which a node with the given advertised address listens.
@@ -48,6 +52,31 @@ package struct ClusterConfiguration: ConfigurationSection {
     throw CommandFailure(
       .unavailable, "the advertised host \(advertised.host) cannot be resolved: \(problem)",
       hint: "cluster.listen names the address to listen on")
+  }
+}
+
+struct BootstrapConfiguration: ConfigurationSection {
+  var name = "varve"
+  var nodes: [String: String] = [:]
+  var node: String?
+  var secret: Secret?
+
+  static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key("name", \.name, .string(bytes: 1...63), "Name of a new cluster.")
+    section.map(
+      "nodes", \.nodes, of: .string(bytes: 1...300), count: 0...32,
+      "HOST or HOST:PORT of all nodes, by name. Each uses five ports, by default 4001 to 4005.")
+    section.key("node", \.node, .string(bytes: 1...63), "Name of this node.")
+    section.key(
+      "secret", \.secret, .secret(bytes: 32...4096),
+      "Random text that all nodes share. Its holder can join, and gets all data and keys.")
+    section.constraint(
+      "node, secret and two or more nodes are set together, and node is one of them", \.node, \.nodes,
+      \.secret
+    ) {
+      guard let node = $0.node else { return $0.nodes.isEmpty && $0.secret == nil }
+      return $0.nodes.count >= 2 && $0.nodes[node] != nil && $0.secret != nil
+    }
   }
 }
 

@@ -47,7 +47,7 @@ struct ClusterJoin: Sendable {
     return try await DataDirectory.withLock(of: configuration.dataPath) {
       var message = JoinRequest()
       message.replaces = request.replace
-      (message.node, message.formerID) = (node.entry, try formerID(isRepeated: isRepeated)?.description ?? "")
+      (message.node, message.formerID) = (node.entry, try formerID()?.description ?? "")
       try files.createDirectories(unfinished.path)
       try unfinished.store(key.seed, as: .key)
       let response = try await ask(message, as: isRepeated ? [key, token.key] : [token.key], from: address)
@@ -66,12 +66,19 @@ struct ClusterJoin: Sendable {
   }
 
   /// The id of a node that has belonged to this cluster; nil for a directory without data. Throws for any other.
-  private func formerID(isRepeated: Bool) throws -> PeerID? {
+  private func formerID() throws -> PeerID? {
     if try current.exists, try current.clusterID() == token.cluster { return try current.node().id }
+    try Self.requireNoData(in: current.data)
+    return nil
+  }
+
+  static func requireNoData(in data: FilePath) throws {
+    let files = LocalFileSystem()
+    let isRepeated = try files.exists(ClusterDirectory(unfinishedIn: data)[.key])
     let names = [ClusterDirectory.name] + Self.history + (isRepeated ? [] : JoinFiles.shared)
-    guard let found = try names.first(where: { try files.exists(current.data / $0) }) else { return nil }
+    guard let found = try names.first(where: { try files.exists(data / $0) }) else { return }
     throw CommandFailure(
-      .data, "\(current.data) has data already: \(found)",
+      .data, "\(data) has data already: \(found)",
       hint: "a node joins with an empty data directory, and copies everything from the leader")
   }
 

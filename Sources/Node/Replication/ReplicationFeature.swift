@@ -80,6 +80,16 @@ package struct ReplicationFeature: NodeFeature {
     for watched in [loop, replicator.loop] { scope.provide(watched) }
     scope.onStop { _ in await replicator.stop(successor: restart.successor) }
     try await replicator.start()
+    if let secret = configuration.bootstrap.secret {
+      let server = try BootstrapPort(secret).open(
+        for: own, at: address, on: scope.loops, logger: scope.logger
+      ) {
+        do { return .token(try await control.createToken().text()) } catch {
+          return .unavailable(reason: "\(error)")
+        }
+      }
+      scope.onStop { _ in _ = await server.drain(within: .zero) }
+    }
 
     scope.spawn(on: loop) { [logger = scope.logger] in
       await remember(

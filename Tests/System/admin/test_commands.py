@@ -27,7 +27,7 @@ LOCAL = {
         *["bangumi serve", "bangumi worker canal", "bangumi worker timeline", "server", "worker canal", "worker timeline"],
     ],
     "describes the program, and needs no node": ["config schema", "man", "completions"],
-    "works on local files alone": ["projections test"],
+    "works on local files alone": ["config check", "projections test"],
     "needs the node stopped": ["log repair", "log migrate", "files recover"],
 }
 # The operations that no token may use, by the reason.

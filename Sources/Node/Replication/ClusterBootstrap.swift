@@ -1,0 +1,225 @@
+import Cluster
+import CommandLine
+import Core
+import Crypto
+import Disk
+import Glibc
+import LibP2P
+import LogReplication
+import Observability
+import Runtime
+import TLS
+
+/// Runs `cluster init` or `cluster join` before the first start of a node, for containers and other unattended machines.
+package struct ClusterBootstrap: Sendable {
+  /// The state of another node, as its bootstrap port reports it.
+  enum Response: Equatable {
+    /// It belongs to no cluster, and has no data unless it is the founder.
+    case waiting
+    case token(String)
+    case unavailable(reason: String)
+  }
+
+  enum Step: Equatable {
+    case found
+    case join(token: String)
+    case wait(reason: String)
+  }
+
+  private static let pause = Duration.milliseconds(500)
+
+  private let configuration: NodeConfiguration
+  private let settings: BootstrapConfiguration
+  private let own: Roster.Node
+  private let others: [Roster.Node]
+  private let port: BootstrapPort
+
+  /// Nil if the node is in a cluster already, or is not meant to be in one.
+  package init?(_ configuration: NodeConfiguration) throws {
+    let settings = configuration.cluster.bootstrap
+    guard let secret = settings.secret, !configuration.isInCluster else { return nil }
+    // The IDs are not known yet, and are not used.
+    let id = PeerID(try Ed25519.PrivateKey().publicKey)
+    let nodes = try settings.nodes.map { name, address in
+      try Roster.Node(id: id, name: name, advertised: address, isWitness: false)
+    }
+    guard let own = nodes.first(where: { $0.name == settings.node }) else {
+      throw CommandFailure(.configuration, "cluster.bootstrap.node must be a name in cluster.bootstrap.nodes")
+    }
+    (self.configuration, self.settings, self.own) = (configuration, settings, own)
+    others = nodes.filter { $0.name != own.name }
+    port = try BootstrapPort(secret)
+  }
+
+  /// The founder needs a response from every other node. A majority would not do: a founder that has lost its disk would create a
+  /// second, empty cluster while the last node with data is away.
+  static func step(of node: String, given responses: [String: Response]) -> Step {
+    let sorted = responses.sorted { $0.key < $1.key }
+    var obstacles: [String] = []
+    for (name, response) in sorted {
+      if case .token(let token) = response { return .join(token: token) }
+      if case .unavailable(let reason) = response { obstacles.append("\(name): \(reason)") }
+    }
+    if !obstacles.isEmpty { return .wait(reason: obstacles.joined(separator: "; ")) }
+    guard let founder = sorted.first?.key, founder < node else { return .found }
+    return .wait(reason: "\(founder) has not created the cluster yet")
+  }
+
+  /// Returns true when the data directory belongs to the cluster, and false if a signal has asked the process to stop.
+  package func run(report: (String) throws -> Void) async throws -> Bool {
+    if others.contains(where: { $0.name < own.name }) {
+      try ClusterJoin.requireNoData(in: configuration.dataPath)
+    }
+    let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
+    return try await withCleanup {
+      let address = try await configuration.checkForCluster(as: own, on: group.loops[0])
+      let server = try port.open(for: own, at: address, on: group) { .waiting }
+      return try await withCleanup {
+        try await repeatSteps(on: group.loops[0], report: report)
+      } cleanup: {
+        _ = await server.drain(within: .zero)
+      }
+    } cleanup: {
+      await group.shutdown()
+    }
+  }
+
+  private func repeatSteps(on loop: EventLoop, report: (String) throws -> Void) async throws -> Bool {
+    var last: String?
+    while !Self.isAskedToStop {
+      guard let obstacle = try await takeStep(on: loop) else { return true }
+      if exchange(&last, with: obstacle) != obstacle { try report("waiting for the cluster: \(obstacle)") }
+      try await loop.time.sleep(for: Self.pause)
+    }
+    return false
+  }
+
+  /// Returns the reason why the node is not in the cluster yet.
+  private func takeStep(on loop: EventLoop) async throws -> String? {
+    var responses: [String: Response] = [:]
+    for node in others where !Self.isAskedToStop {
+      responses[node.name] = await port.ask(node, on: loop)
+      if case .token = responses[node.name] { break }
+    }
+    if Self.isAskedToStop { return "the node is stopping" }
+    let advertised = own.address.description
+    switch Self.step(of: own.name, given: responses) {
+    case .wait(let reason): return reason
+    case .found:
+      let files = configuration.files
+      let policy = ErasureCoding(
+        dataShards: files.dataChunks, parityShards: files.parityChunks, stripeBytes: files.stripeBytes)
+      _ = try await ClusterFounding(configuration, on: loop).found(
+        settings.name, policy: policy, advertised: advertised, nodeName: own.name)
+    case .join(let token):
+      try ClusterJoin.requireNoData(in: configuration.dataPath)
+      let request = ReplicationAPI.Joining(token: token, advertise: advertised, name: own.name, replace: true)
+      do {
+        _ = try await ClusterJoin(configuration, token: token).run(request, on: loop)
+      } catch let failure as CommandFailure {
+        // The leader refuses while it still counts on the node that had this name.
+        return "\(failure)"
+      }
+    }
+    return nil
+  }
+
+  /// The signals are blocked until the node reads them. Unblocking them would not help process 1, which has no default actions.
+  private static var isAskedToStop: Bool {
+    var pending = sigset_t()
+    sigpending(&pending)
+    return sigismember(&pending, SIGTERM) == 1 || sigismember(&pending, SIGINT) == 1
+  }
+}
+
+/// The port at which nodes with the same `cluster.bootstrap.secret` get join tokens from each other.
+///
+/// The secret is the pre-shared key of TLS, which authenticates both sides. The server sends one response and closes the connection.
+struct BootstrapPort: Sendable {
+  private static let identity = "varve-bootstrap-1"
+  private static let waiting = "waiting"
+  private static let tokenPrefix = "token "
+  private static let responseBytesMaximum = 8 << 10
+  private static let connectionsMaximum = 64
+  private static let timeout = Duration.seconds(5)
+
+  private let key: SecretBytes
+  private let client: TLSClientContext
+
+  init(_ secret: Secret) throws {
+    let label = ByteBuffer(Self.identity)
+    key = HMAC<SHA256>.code(of: label.readable, key: SecretBytes(utf8: secret.reveal())).withBytes {
+      SecretBytes(copying: $0)
+    }
+    var tls = TLSClientConfiguration(trust: .preSharedKeyOnly)
+    tls.preSharedKey = try TLSPreSharedKey(identity: Self.identity, key: key)
+    client = try TLSClientContext(tls)
+  }
+
+  private static func number(of node: Roster.Node) throws -> UInt16 {
+    if let port = UInt16(exactly: Int(node.address.port) + Int(Roster.Node.portCount)) { return port }
+    throw CommandFailure(.configuration, "\(node.address) leaves no port for cluster.bootstrap")
+  }
+
+  func open(
+    for node: Roster.Node, at address: IPAddress, on group: EventLoopGroup, logger: Logger = .disabled,
+    respond: @escaping @Sendable () async -> ClusterBootstrap.Response
+  ) throws -> SocketServer {
+    var tls = TLSServerConfiguration()
+    tls.preSharedKeys = { [key] in $0 == Self.identity ? key : nil }
+    tls.resumesSessions = false
+    let context = try TLSServerContext(tls)
+    var limits = SocketServer.Limits()
+    limits.connectionsMaximum = Self.connectionsMaximum
+    let address = SocketAddress.ip(address, port: try Self.number(of: node))
+    do {
+      return try SocketServer(listeningAt: address, on: group, limits: limits) { connection in
+        let loop = connection.loop
+        do {
+          var transport = try await Transport.accept(connection, context)
+          let text =
+            switch await respond() {
+            case .waiting: "\(node.name) \(Self.waiting)"
+            case .token(let token): Self.tokenPrefix + token
+            case .unavailable(let reason): "no token: \(reason)"
+            }
+          transport.write(ByteBuffer(text))
+          try await transport.finishWriting(until: loop.deadline(in: Self.timeout))
+        } catch {
+          logger.debug("bootstrap request failed", ["cause": .error(error)])
+        }
+      }
+    } catch {
+      throw CommandFailure(.unavailable, "opening \(address) for cluster.bootstrap failed: \(error)")
+    }
+  }
+
+  func ask(_ node: Roster.Node, on loop: EventLoop) async -> ClusterBootstrap.Response {
+    let text: String
+    do {
+      text = try await loop.run { try await read(from: node, on: loop) }
+    } catch NetworkError.tls(let cause) {
+      return .unavailable(reason: "it may have another cluster.bootstrap.secret (\(cause))")
+    } catch {
+      return .unavailable(reason: "\(error)")
+    }
+    // With the name, an outdated DNS entry cannot make one empty node count for another that has data.
+    if text == "\(node.name) \(Self.waiting)" { return .waiting }
+    if text.hasPrefix(Self.tokenPrefix) { return .token(String(text.dropFirst(Self.tokenPrefix.count))) }
+    return .unavailable(reason: text)
+  }
+
+  private func read(from node: Roster.Node, on loop: EventLoop) async throws -> String {
+    let (host, deadline) = (node.address.host, loop.deadline(in: Self.timeout))
+    var transport = try await Transport.connect(
+      loop.connect(toHost: host, port: Self.number(of: node), until: deadline), client, host: host,
+      until: deadline)
+    let end = loop.deadline(in: MembershipProtocol.timeout)
+    while try await transport.receive(until: end) > 0 {
+      if transport.input.count > Self.responseBytesMaximum {
+        throw ReplicationError("its response is too long")
+      }
+    }
+    return String(validating: transport.input) ?? ""
+  }
+}
