@@ -136,6 +136,16 @@ extension HTTPRequestHead {
   /// True if a script has sent the request, and needs only the page's `main` element.
   var isFromScript: Bool { fields.contains("x-varve-script") }
 
+  var acceptsGzip: Bool {
+    fields.list(of: "accept-encoding")?.split { $0 == "," || $0 == " " }.contains("gzip") ?? false
+  }
+
+  /// True for a page that the user has opened. Someone who can put text beside a secret could guess it from the sizes of many compressed
+  /// responses (BREACH). So pages that another site requests, pages that refresh themselves and results of forms are not compressed.
+  fileprivate var allowsCompressedPage: Bool {
+    method == .get && acceptsGzip && !isFromScript && fields.contains("sec-fetch-site") && !isFromOtherSite
+  }
+
   func link() throws -> Link { Link(segments: try pathSegments(), query: try queryParameters()) }
 
   /// The value of a cookie that holds a preference or a message. A page can do without it if the header is malformed.
@@ -151,7 +161,7 @@ extension Exchange {
     try await collect(limit: bytesMaximum).withReadableBytes { try HTTPQuery($0) }
   }
 
-  /// Sends a page. It is not compressed, because its size could then reveal the session's token (BREACH).
+  /// Sends a page.
   mutating func respond(_ view: View, _ gate: ConsoleGate, visitor: Visitor?, entry: MenuEntry? = nil)
     async throws(HTTPError)
   {
@@ -162,7 +172,12 @@ extension Exchange {
       setCookie("varve-done", nil)
       setCookie("varve-position", nil)
     }
-    let body = (request.isFromScript ? layout.main : layout.document).rendered(root: request.root)
+    var body = (request.isFromScript ? layout.main : layout.document).rendered(root: request.root)
+    // A page that cannot be compressed is sent as it is.
+    if request.allowsCompressedPage, let packed = try? ContentEncoder.encode(body, as: .gzip, level: 1) {
+      body = packed
+      fields.append("Content-Encoding", "gzip")
+    }
     try await respond(HTTPResponse(view.status, contentType: "text/html; charset=utf-8", body: body))
   }
 

@@ -111,7 +111,7 @@ enum JobCommands {
     [
       .command(JobListCommand.self), .command(JobWaitCommand.self), .command(JobStopCommand.self),
       .command(PeriodicJobsCommand.self), .command(WorkerListCommand.self), .command(WorkerPauseCommand.self),
-      .command(WorkerResumeCommand.self),
+      .command(WorkerResumeCommand.self), .command(WorkerRetryCommand.self),
     ])
 
   /// Waits for the end of a job, and prints it.

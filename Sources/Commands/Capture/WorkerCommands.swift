@@ -74,3 +74,24 @@ struct WorkerResumeCommand: DataCommand {
     }
   }
 }
+
+struct WorkerRetryCommand: DataCommand {
+  static let about = CommandDescription(
+    "retry", "Give a worker of Bangumi its dead letters again.",
+    examples: [CommandExample("varve jobs retry bangumi-timeline", "Process the messages that have failed.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var worker = Worker.timeline
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.argument("WORKER", \.worker, .choice, "Name of the worker.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await options.report(WorkerOperations.retry, .init(worker), console) {
+      "\($0.retried.counted("letter")) retried, \($0.skipped) skipped"
+    }
+  }
+}

@@ -190,7 +190,7 @@ struct FileCheckRun: ArgumentGroup {
         "\(last.lostStripes.counted("stripe has", "stripes have")) lost more chunks than parity can replace"
           + (removesOrphans ? "; no orphans were removed, since they may be these chunks" : ""),
         hint:
-          "bring back missing disks; \(Self.remountHint); \(FileDiskAddCommand.mergeHint); if the log was damaged or restored, stop the node and run: varve files recover (in a cluster: varve files repair, on its leader)"
+          "bring back missing disks; \(Self.remountHint); \(FilesOperations.mergeHint); if the log was damaged or restored, stop the node and run: varve files recover (in a cluster: varve files repair, on its leader)"
       )
     }
     if unrepaired == 0 { return }

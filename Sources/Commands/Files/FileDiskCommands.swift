@@ -52,10 +52,6 @@ struct FileDiskAddCommand: DataCommand {
     examples: [CommandExample("varve files disk add d /mnt/d/chunks", "Add a disk.")],
     exitCodes: ExitCodes.projections)
 
-  static let mergeHint =
-    "if a replaced disk returns, it and its replacement both have chunks: "
-    + "see \"If a replaced disk returns\" in docs/guides/files/overview.md"
-
   var options = FilesOptions()
   var minFreeBytes = FileDiskConfiguration().minFreeBytes
   var name = ""
@@ -72,22 +68,20 @@ struct FileDiskAddCommand: DataCommand {
     let disk = FilesAPI.NewDisk(
       name: name, path: options.node.url == nil ? try FilePath(absolute: path).string : path,
       minFreeBytes: minFreeBytes)
-    // The list serves only the warning, and the next call reports a node that refuses or cannot be reached.
-    let before = try? await options.perform(FilesOperations.listDisks, Nothing(), console) { client in
-      FilesAPI.Disks(try await client.getClusterStatus(Wormfs_Empty()))
-    }
-    let absent = (before?.disks ?? []).filter { $0.state != "online" }.map(\.name)
     try await options.perform(FilesOperations.addDisk, disk, console) { client in
+      // gRPC has no warnings. The list serves only this one, and the next call reports a node that refuses.
+      let before = try? FilesAPI.Disks(await client.getClusterStatus(Wormfs_Empty()))
+      let absent = (before?.disks ?? []).filter { $0.state != "online" }.map(\.name)
       var request = Wormfs_AddDiskRequest()
       (request.name, request.path, request.minFreeBytes) = (name, disk.path, UInt64(minFreeBytes))
       _ = try await client.addDisk(request)
+      if let warning = FilesOperations.warning(ofAdding: name, absent: absent) {
+        try console.note("warning: \(warning)")
+      }
       return Nothing()
     }
     if !options.isJSON { try console.print("disk \(name) added") }
-    guard absent.contains(name) else { return }
-    try console.note(
-      "warning: disk \(name) was replaced, with \(absent.count.counted("disk")) missing. Parity may not cover "
-        + "the loss, so keep the former disk until `varve files repair` succeeds; \(Self.mergeHint)")
+
   }
 }
 

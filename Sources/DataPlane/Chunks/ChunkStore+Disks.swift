@@ -4,6 +4,12 @@ import Observability
 import Runtime
 
 extension ChunkStore {
+  /// The counts of the local disks, by their names. In a cluster, the holders have them.
+  public var transfers: [String: DiskTransfers] {
+    let local = state.withLock { $0.disks }.values.compactMap { $0 as? LocalChunkDisk }
+    return local.reduce(into: [:]) { $0[$1.name] = $1.transfers }
+  }
+
   /// Creates the `ChunkDisk` for a disk of the monitor.
   func attach(_ disk: DiskConfiguration) throws(ChunkError) {
     let local = try LocalChunkDisk(

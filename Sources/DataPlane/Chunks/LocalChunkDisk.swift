@@ -3,6 +3,12 @@ import Disk
 import Observability
 import Runtime
 
+/// The numbers of reads and writes of content that a disk has been given since it was opened.
+public struct DiskTransfers: Sendable {
+  public fileprivate(set) var reads = 0
+  public fileprivate(set) var writes = 0
+}
+
 /// A disk that is a directory of this machine. All calls of its file system run on its own `DiskQueue`.
 final class LocalChunkDisk: ChunkDisk {
   private struct State {
@@ -12,6 +18,7 @@ final class LocalChunkDisk: ChunkDisk {
     var syncFailure: ChunkError?
     var isProbing = false
     var hasCreatedChunk = false
+    var transfers = DiskTransfers()
   }
 
   let root: FilePath
@@ -49,6 +56,8 @@ final class LocalChunkDisk: ChunkDisk {
   deinit { queue.stop() }
 
   var isBusy: Bool { queue.isBusy }
+  var name: String { marker.diskID }
+  var transfers: DiskTransfers { state.withLock { $0.transfers } }
 
   /// One `sync` covers all disks of a device. Nil after `close`.
   var device: UInt64? { state.withLock { $0.root?.device } }
@@ -59,7 +68,11 @@ final class LocalChunkDisk: ChunkDisk {
     mustRun: Bool = false,
     _ body: @escaping @Sendable (DiskQueue.Progress) throws(FileError) -> Output
   ) async throws(ChunkError) -> Output {
-    try await queue.run(lane, patience, bytes: bytes, mustRun: mustRun) { progress throws(ChunkError) in
+    if bytes > 0 {
+      state.withLock { if lane == .read { $0.transfers.reads += 1 } else { $0.transfers.writes += 1 } }
+    }
+    return try await queue.run(lane, patience, bytes: bytes, mustRun: mustRun) {
+      progress throws(ChunkError) in
       do throws(FileError) { return try body(progress) } catch { throw .file(error) }
     }
   }

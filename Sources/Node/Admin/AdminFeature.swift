@@ -83,6 +83,8 @@ extension FeatureScope {
   ) async throws {
     var http = http
     http.connections.isAdmin = true
+    // The reserve for probes is a part of the connections that the port really gets.
+    http.connections.connectionsMaximum = min(http.connections.connectionsMaximum, loops.descriptors.admin)
     let responder = AdminResponder(
       for: http, health: context.health, metrics: metrics,
       version: BuildVersion(release: VarveVersion.text, swift: VarveVersion.swift), time: time,

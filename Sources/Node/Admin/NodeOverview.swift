@@ -42,6 +42,8 @@ package struct NodeOverview: Codable, Sendable {
 
   /// The name in the cluster, or else that of the machine.
   package let name: String?
+  /// The names of the nodes that `X-Varve-Node` can choose; empty outside a cluster, and on a witness.
+  package let dataNodes: [String]
   package let version: String
   package let startedAt: Timestamp
   package let ready: Bool
@@ -66,6 +68,7 @@ package struct NodeOverview: Codable, Sendable {
   init(_ node: OperatedNode, jobs: JobTable? = nil) async throws {
     let features = try node.requireRunning()
     name = features.nodeName
+    dataNodes = features.dataNodeNames
     let (context, path) = (features.context, node.dataPath)
     let space = try await node.blocking { try LocalFileSystem().space(at: path) }
     let (report, engine) = (context.health.report, features.started(ProjectionsFeature.self)?.engine)

@@ -26,6 +26,7 @@ package final class OperatedNode: Sendable {
   package let serving: Features?
   let separateLog: SeparateLog?
   let startedAt = SystemTime().wall
+  let topicIndex = LockedValue<TopicIndex?>(nil)
   private let locked = LockedValue<Features?>(nil)
   private let openLog = LockedValue<EventLog?>(nil)
   /// The audit entries of a command that has not opened the log yet.
@@ -177,7 +178,10 @@ extension OperationCall where Host == OperatedNode {
 
 extension AdminAPI {
   package convenience init(for node: OperatedNode, logger: Logger, health: HealthComponent? = nil) {
-    self.init(on: node.loop, time: SystemTime(), logger: logger, health: health, confirm: node.confirm) {
+    self.init(
+      on: node.loop, time: SystemTime(), logger: logger, health: health,
+      auditsReads: node.serving != nil && node.configuration.console.audit == .all, confirm: node.confirm
+    ) {
       entry in
       try await node.audit(entry)
     } describe: { error in

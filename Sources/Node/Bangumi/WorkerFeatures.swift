@@ -36,7 +36,7 @@ struct CanalWorkerFeature: NodeFeature {
     }
   }
 
-  func start(_ scope: FeatureScope) async throws {
+  func start(_ scope: FeatureScope) async throws -> (worker: CanalWorker, loop: EventLoop) {
     try scope.requireLeadership()
     let input: CanalWorker.Source
     let deadLetters: any DeadLetterStore
@@ -62,6 +62,7 @@ struct CanalWorkerFeature: NodeFeature {
       services, reading: input, metrics: scope.metrics, health: scope.health, logger: scope.logger,
       time: scope.time, isPaused: try Worker.canal.pauseCheck(in: scope))
     scope.run(worker, on: loop)
+    return (worker, loop)
   }
 }
 

@@ -1,5 +1,7 @@
 package import AdminGateway
+import BangumiWorkers
 import CommandLine
+import Core
 import HTTP
 import Log
 import MySQLCapture
@@ -31,7 +33,7 @@ package enum Worker: String, Codable, CaseIterable, Sendable {
 
 /// The operations on the capture and on Bangumi's workers.
 package enum WorkerOperations {
-  static let all: [AnyNodeOperation] = [list, pause, resume]
+  static let all: [AnyNodeOperation] = [list, pause, resume, retry, searchIndexes]
 
   package struct WorkerName: Codable, Sendable {
     let worker: Worker
@@ -53,7 +55,7 @@ package enum WorkerOperations {
     package var processed: Int?
     /// The offsets that it has yet to read; null unless it reads this node's log.
     package var backlog: Int64?
-    /// The messages that could not be processed; null unless they are in this node's log.
+    /// The messages that could not be processed and have not been retried; null unless they are in this node's log.
     package var deadLetters: Int64?
     package var deadLetterTopic: String?
     /// For the capture: the time of the last change in the source, and how long it took to become an event.
@@ -98,6 +100,91 @@ package enum WorkerOperations {
     let (log, marker) = (try await call.node.log(), try request.worker.marker)
     if log.position(of: marker, in: try AuditTopic.partition) != nil { try await log.removeConsumer(marker) }
     return Nothing()
+  }
+
+  package struct Retry: Codable, Sendable {
+    package var retried = 0
+    /// Letters that were cut short, or that no attempt can change.
+    package var skipped = 0
+  }
+
+  package static let retry = NodeOperation(
+    "jobs retry", .post, "/workers/{worker}/retry", right: .manage,
+    "Give a worker its dead letters again. Those that fail again become new letters.",
+    example: WorkerName(.timeline), kind: .job
+  ) { (request, call) -> Retry in
+    let (features, worker) = (try call.node.requireRunning(), request.worker)
+    if let refusal = call.node.notLeader { throw refusal }
+    let log = try await call.node.log()
+    let status = try status(of: worker, features, log, call.node.configuration)
+    guard let topic = try status.deadLetterTopic.map({ try TopicName($0) }) else {
+      throw CommandFailure(
+        .configuration, "\(worker.rawValue) keeps no dead letters in this node's log",
+        hint: status.keyToEnable.map { "it is off; set \($0)" }
+          ?? "the capture has none, and with bangumi.kafka they are in that cluster")
+    }
+    var result = Retry()
+    if status.deadLetters == 0 { return result }
+    let (letters, consumer) = (try log.partition(PartitionID(topic, 0)), try ConsumerName(worker.consumer))
+    let extent = letters.extent()
+    let first = max(extent.first, log.position(of: consumer, in: letters.id)?.position ?? .zero)
+    let progress = call.progress(
+      ProgressState("retrying", unit: .items("letters"), total: Int(extent.end.value - first.value)))
+    var subscription = try await letters.subscribe(from: .offset(first))
+    while let batch = try await subscription.nextIfAny() {
+      for stored in try batch.records() where stored.offset >= first.value {
+        // Later letters include those that have just failed again.
+        if stored.offset >= extent.end.value { return result }
+        try Task.checkCancellation()
+        if try await give(stored.record, to: worker, call.node) {
+          result.retried += 1
+        } else {
+          result.skipped += 1
+        }
+        // A job that is stopped here must not leave the letter to be given again.
+        _ = try await call.node.loop.runUncancelled {
+          try await log.commit(consumer, letters.id, position: LogOffset(stored.offset + 1))
+        }
+        progress.advance(by: 1)
+      }
+    }
+    return result
+  }
+
+  /// Returns false if the worker has no use for the letter.
+  private static func give(_ letter: Record, to worker: Worker, _ node: OperatedNode) async throws -> Bool {
+    if worker == .canal { return try await withCanalWorker(of: node) { try await $0.retry(letter) } }
+    guard let message = DeadLetter.message(in: letter) else { return false }
+    let topic = try await node.log().topic(try TopicName(BangumiConfiguration.timelineTopic))
+    try await (message.key.map(topic.partition(forKey:)) ?? topic.partitions[0]).append(message)
+    return true
+  }
+
+  package struct SearchIndex: Codable, Sendable {
+    /// The state is `ready`, `building`, `failed` or `missing`.
+    package let index, state: String
+    package let documents: Int64?
+  }
+
+  package static let searchIndexes = NodeOperation(
+    "bangumi search-indexes", .get, "/bangumi/search-indexes", right: .describe,
+    "List the search indexes that the canal worker keeps.", example: ListRequest()
+  ) { (request, call) -> Page<SearchIndex> in
+    _ = try call.node.requireRunning()
+    if let refusal = call.node.notLeader { throw refusal }
+    let indexes = try await withCanalWorker(of: call.node) { try await $0.indexes() }
+    return try Page(
+      indexes.map { SearchIndex(index: $0.index, state: $0.state.rawValue, documents: $0.documents) },
+      request, sortedBy: \.index)
+  }
+
+  private static func withCanalWorker<Output: Sendable>(
+    of node: OperatedNode, _ body: @escaping @Sendable (CanalWorker) async throws -> Output
+  ) async throws -> Output {
+    let (worker, loop) = try await node.running(CanalWorkerFeature.self)
+    do { return try await loop.run { try await body(worker) } } catch let error as any ConsumerError {
+      throw CommandFailure(.unavailable, "\(error)")
+    }
   }
 
   private static func keyToEnable(_ worker: Worker, in configuration: NodeConfiguration) -> String? {

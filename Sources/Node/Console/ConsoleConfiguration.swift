@@ -5,13 +5,18 @@ import Log
 
 /// The permission that a link or a proxy's user gets, on all topics.
 package enum ConsoleRight: String, CaseIterable, Codable, Sendable {
-  case read, append, manage, node
+  case observe, read, append, manage, node
 
   var permission: LogAccess.Permission { LogAccess.Permission(rawValue: rawValue) ?? .none }
 }
 
 package struct ConsoleConfiguration: ConfigurationSection {
+  package enum Audit: String, CaseIterable, Sendable {
+    case changes, all
+  }
+
   package var isEnabled = true
+  package var audit = Audit.changes
   package var hasLocalSignIn = true
   package var hosts: [String] = []
   package var identityField: String?
@@ -38,6 +43,10 @@ package struct ConsoleConfiguration: ConfigurationSection {
     section.map(
       "rights", \.rights, of: .choice, count: 0...1000,
       "Rights of the users in identity_field, as in `{anna: manage, '*': read}`; `*` stands for all others.")
+    section.key(
+      "audit", \.audit, .choice,
+      "Operations that the audit records. all: also reads of records, rows and files through the console and the admin API."
+    )
   }
 
   func check(proxies: ProxyConfiguration) throws {

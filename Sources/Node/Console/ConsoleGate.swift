@@ -178,8 +178,9 @@ package final class ConsoleGate: AdminConsole {
 
   private func visitor(of session: Session) async throws -> Visitor? {
     guard let caller = try await caller(of: session) else { return nil }
+    let key = await key()
     return Visitor(
-      caller: caller, csrfToken: await key().code(of: session.id, for: .csrf), session: session, gate: self)
+      caller: caller, csrfToken: key.csrfToken(of: session), key: key, session: session, gate: self)
   }
 
   /// Returns nil if the principal behind the session has been revoked or changed.
@@ -319,9 +320,7 @@ package final class ConsoleGate: AdminConsole {
     let caller = try await tokens.caller(with: secret, from: address) { [features] in
       try await features.running(AccessFeature.self).rules(for: $0)
     }
-    return SessionGrant(
-      method: .token, actor: caller.name, principal: caller.name,
-      fingerprint: caller.rights?.principal.map(key.fingerprint))
+    return SessionGrant(of: caller, key)
   }
 
   private func begin(_ grant: SessionGrant, _ exchange: inout Exchange) async throws -> Visitor {

@@ -6,6 +6,7 @@ import HTTP
 import JSON
 import LibP2P
 import Log
+import LogReplication
 import Observability
 import Projections
 import Protobuf
@@ -33,6 +34,8 @@ package enum OperationMessage: Codable, Sendable {
 /// Runs the operations of the console's users on the leader if a follower cannot, so that a browser may use any node. The leader
 /// checks the rights again, and writes the audit.
 ///
+/// It also passes operations that concern one node, such as its jobs, to the node that the caller names.
+///
 /// `Forwarding` carries one request and one response, while an operation may stream a file of any size.
 final class OperationForwarding: Sendable {
   private typealias Call = OperationCall<Void>
@@ -51,8 +54,57 @@ final class OperationForwarding: Sendable {
 
   func bind(_ operation: AnyNodeOperation) -> BoundOperation {
     let bound = operation.bound(to: node)
-    return features.isInCluster
-      ? bound.wrapped { [self] in try await run(bound.route, $0, $1, here: $2) } : bound
+    return bound.wrapped { [self] request, call, work in
+      if let name = call.origin.node, name != features.nodeName {
+        return try await run(bound.route, request, call, on: name)
+      }
+      return features.isInCluster ? try await run(bound.route, request, call, here: work) : try await work()
+    }
+  }
+
+  // MARK: For a named node
+
+  private func run(_ route: OperationRoute, _ request: JSONValue, _ call: Call, on name: String) async throws
+    -> JSONValue
+  {
+    guard route.concernsOneNode else {
+      throw CommandFailure(
+        .usage, "\(route.name) cannot be passed to another node", hint: "leave out X-Varve-Node")
+    }
+    guard let relay = features.started(RelayFeature.self) ?? nil,
+      let gate = features.context.provided(ConsoleGate.self).first,
+      let other = relay.replicator.status.leadership.roster.dataNodes.first(where: { $0.name == name })
+    else {
+      throw CommandFailure.notFound(
+        "this node knows no data node \(Quoting.quoted(name.prefix(64)))",
+        hint: "`varve cluster status` lists the nodes")
+    }
+    let key = await gate.key()
+    let session =
+      (call.caller.session as? ActiveSession)?.session
+      ?? Session(
+        grant: SessionGrant(of: call.caller, key), address: call.caller.address, startedAt: gate.now,
+        usedAt: gate.now)
+    let first = OperationMessage.Call(
+      operation: route.name, request: request.text(), requestID: call.origin.id,
+      idempotencyKey: call.origin.idempotencyKey, position: nil, session: session,
+      traceparent: call.origin.trace?.description)
+    let last: OperationMessage
+    do {
+      last = try await relay.withStream(to: other.id, protocol: Self.protocolName, within: .seconds(2)) {
+        stream in
+        try await stream.sendMessage(.call(first))
+        return try await stream.receiveMessage(
+          until: stream.loop.deadline(in: JobTable.waitMaximum + .seconds(5)))
+      }
+    } catch {
+      throw CommandFailure(
+        .unavailable, "the node \(name) does not respond", hint: "the request failed with: \(error)")
+    }
+    guard let response = try Self.response(in: last, to: call) else {
+      throw CommandFailure(.unavailable, "the node \(name) is starting, or runs an earlier release")
+    }
+    return response
   }
 
   // MARK: On a follower
@@ -112,6 +164,10 @@ final class OperationForwarding: Sendable {
         .unavailable, "the request to the leader of the cluster failed: \(error)",
         hint: route.method == .get ? nil : "the change may have been made, so check before you repeat it")
     }
+    return try Self.response(in: last, to: call)
+  }
+
+  private static func response(in last: OperationMessage, to call: Call) throws -> JSONValue? {
     switch last {
     case .succeeded(let response, let position, let warnings):
       call.leaveAuditToLeader()
@@ -176,7 +232,7 @@ final class OperationForwarding: Sendable {
     return job.result ?? .null
   }
 
-  // MARK: On the leader
+  // MARK: On the node that does the work
 
   private func accept(_ stream: PeerStream) async throws {
     guard case .call(let call) = try await stream.receiveMessage() else { throw Self.unexpectedMessage }
@@ -190,16 +246,17 @@ final class OperationForwarding: Sendable {
   }
 
   private func perform(_ call: OperationMessage.Call, _ stream: PeerStream) async throws -> OperationMessage {
-    guard features.isLeading, let gate = features.context.provided(ConsoleGate.self).first,
+    guard let gate = features.context.provided(ConsoleGate.self).first,
       !gate.api.isStarting
     else { return .notLeader }
     let operations = Features.all.flatMap { $0.operations }.lazy.map { [node] in $0.bound(to: node) }
     guard let operation = operations.first(where: { $0.route.name == call.operation }) else {
       throw Self.unexpectedMessage
     }
+    guard features.isLeading || operation.route.concernsOneNode else { return .notLeader }
     guard let caller = try await gate.caller(of: call.session) else {
       throw CommandFailure(
-        .permission, "the leader of the cluster does not know the token of \(call.session.grant.actor)",
+        .permission, "the node \(features.nodeName) does not know the token of \(call.session.grant.actor)",
         hint: "give all nodes the same access.tokens")
     }
     var origin = RequestOrigin(caller, id: call.requestID)
@@ -234,6 +291,13 @@ final class OperationForwarding: Sendable {
     hint: "run the same release on both")
 }
 
+extension OperationRoute {
+  /// True if each node of a cluster has its own response, and a caller may choose the node.
+  package var concernsOneNode: Bool {
+    ["jobs", "periodic-jobs", "series", "logs", "connections"].contains(path.dropFirst().prefix { $0 != "/" })
+  }
+}
+
 extension PeerStream {
   fileprivate func sendMessage(_ message: OperationMessage) async throws {
     var frame = Google_Protobuf_BytesValue()
@@ -241,10 +305,11 @@ extension PeerStream {
     try await send(frame)
   }
 
-  fileprivate func receiveMessage() async throws -> OperationMessage {
+  fileprivate func receiveMessage(until deadline: MonotonicInstant = .never) async throws -> OperationMessage
+  {
     guard
       let frame = try await receive(
-        Google_Protobuf_BytesValue.self, bytesMaximum: ForwardedMessage.bytesMaximum)
+        Google_Protobuf_BytesValue.self, bytesMaximum: ForwardedMessage.bytesMaximum, until: deadline)
     else {
       throw PeerError.streamReset
     }

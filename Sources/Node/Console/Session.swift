@@ -95,6 +95,17 @@ package struct ConsoleKey: Sendable {
     HMAC<SHA256>.code(of: ByteBuffer("\(purpose.rawValue) \(text)").readable, key: secret).description
   }
 
+  /// A token for the forms of a session. Each page gets another, so the sizes of compressed pages reveal nothing about it (BREACH).
+  func csrfToken(of session: Session, salt: String = Session.newID()) -> String {
+    salt + code(of: "\(salt.utf8.count) \(salt) \(session.id)", for: .csrf)
+  }
+
+  func accepts(csrfToken token: String, of session: Session) -> Bool {
+    let codeLength = 64
+    let salt = String(decoding: token.utf8.dropLast(codeLength), as: UTF8.self)
+    return SecretBytes(utf8: token) == SecretBytes(utf8: csrfToken(of: session, salt: salt))
+  }
+
   func fingerprint(of principal: Principal) -> String {
     let parts =
       [principal.digest?.description ?? "", principal.permission.rawValue] + (principal.topics ?? ["*"])
@@ -127,5 +138,20 @@ struct ActiveSession: CallerSession {
   /// The principal of the grant.
   let principal: PrincipalTable.Entry?
 
+  var account: String? {
+    session.grant.method == .local ? nil : session.grant.principal ?? session.grant.actor
+  }
   var hasEnded: Bool { principal?.isRevoked == true || store[session.id]?.hasEnded == true }
+}
+
+extension SessionGrant {
+  /// The grant of a caller that has shown a token, or is the owner.
+  init(of caller: AdminGateway.Caller, _ key: ConsoleKey) {
+    self =
+      caller.rights.map {
+        SessionGrant(
+          method: .token, actor: caller.name, principal: caller.name,
+          fingerprint: $0.principal.map(key.fingerprint))
+      } ?? .local
+  }
 }

@@ -22,6 +22,8 @@ final class SessionStore: Sendable {
   private let sessions = LockedValue<[String: Session]>([:])
   /// The sessions that have ended on this node while the log took no appends.
   private let unrecordedEnds = LockedValue<[String: Session]>([:])
+  /// Gets a permit for each of those.
+  private let failedEnds = AsyncSemaphore(permits: 0)
   /// The offset of the next record; nil until the console is first used.
   private let position = LockedValue<LogOffset?>(nil)
   /// Keeps two browsers from using one link at the same time.
@@ -33,9 +35,7 @@ final class SessionStore: Sendable {
   }
 
   func start(_ scope: FeatureScope) async throws {
-    scope.every(.seconds(5), "ends of sessions") { [self] in
-      for session in unrecordedEnds.withLock({ $0.values }) { try await end(session) }
-    }
+    scope.spawn { [self] in await recordEnds(time: scope.time) }
     guard let forwarding else { return }
     try await forwarding.start(scope) { [self] session, _ in try await append(session) }
     // A stream must also end when its user signs out on another node.
@@ -103,14 +103,28 @@ final class SessionStore: Sendable {
     var ended = session
     ended.hasEnded = true
     remember(ended)
-    unrecordedEnds.withLock { [ended] in $0[ended.id] = ended }
     do { try await save(ended) } catch {
+      if unrecordedEnds.withLock({ [ended] in $0.updateValue(ended, forKey: ended.id) }) == nil {
+        failedEnds.release()
+      }
       throw CommandFailure(
         .temporary, "the session has ended only on this node so far, because the log takes no appends",
         hint:
           "the node keeps trying; if it restarts before it succeeds, run `varve console end \(session.id)`")
     }
-    unrecordedEnds.withLock { $0[session.id] = nil }
+  }
+
+  /// Repeats the ends that could not be recorded, until its task is cancelled.
+  private func recordEnds(time: any TimeSource) async {
+    while true {
+      do { try await failedEnds.acquire() } catch { return }
+      guard let session = unrecordedEnds.withLock({ $0.values.first }) else { continue }
+      // `save` logs its error.
+      while (try? await save(session)) == nil {
+        do { try await time.sleep(for: .seconds(5)) } catch { return }
+      }
+      unrecordedEnds.withLock { $0[session.id] = nil }
+    }
   }
 
   private func append(_ session: Session) async throws -> Bool {

@@ -1,7 +1,6 @@
 package import AdminGateway
 import CommandLine
 package import Core
-import Crypto
 package import HTTP
 package import HTTPServer
 package import JSON
@@ -11,14 +10,14 @@ package struct Visitor: Sendable {
   package let caller: AdminGateway.Caller
   /// Proves that a request comes from a page that this session has loaded.
   package let csrfToken: String
+  let key: ConsoleKey
   let session: Session
   let gate: ConsoleGate
 
   package var name: String { caller.name }
   package var right: String { caller.permissionName }
   package var sessionID: String { session.id }
-  /// The principal or the user whom limits apply to. The guests of a principal count for it. Nil for the owner.
-  package var account: String? { session.grant.method == .local ? nil : session.grant.principal ?? name }
+
   /// False for the user of a proxy, who signs out there.
   package var canSignOut: Bool { session.grant.method != .proxy }
   package var hasEnded: Bool { caller.isRevoked }
@@ -37,7 +36,7 @@ package struct Visitor: Sendable {
   package func requireOwnPage(_ request: HTTPRequestHead, token: String?) throws {
     if request.isFromOtherSite || !request.fields.contains("origin") { throw CommandFailure.otherSite }
     guard let token = token ?? request.fields["x-varve-csrf"],
-      SecretBytes(utf8: token) == SecretBytes(utf8: csrfToken)
+      key.accepts(csrfToken: token, of: session)
     else {
       throw CommandFailure(
         .permission, "the request does not have the token of this session",
@@ -48,7 +47,7 @@ package struct Visitor: Sendable {
   /// Runs an operation as the API would. Throws a `Problem`, or the error of `input` or `output`.
   package func perform(
     _ operation: AnyNodeOperation, _ request: JSONValue, requestID: String, idempotencyKey: String? = nil,
-    position: String? = nil,
+    position: String? = nil, node: String? = nil,
     input: () async throws -> ByteBuffer? = { nil }, output: (ByteBuffer) async throws -> Void = { _ in }
   ) async throws -> OperationOutcome {
     guard (1...128).contains(idempotencyKey?.utf8.count ?? 1) else {
@@ -56,6 +55,7 @@ package struct Visitor: Sendable {
     }
     var origin = RequestOrigin(caller, id: requestID)
     (origin.idempotencyKey, origin.position) = (idempotencyKey, position)
+    origin.node = node
     return try await gate.api.perform(
       gate.operations.bind(operation), request, from: origin, input: input, output: output)
   }

@@ -23,7 +23,7 @@ package enum ContentOperations {
 
   package static let list = NodeOperation(
     "files list", .get, "/files", right: .node, "List the files by path, now or as they were in the past.",
-    example: FilesAPI.Listing(prefix: "/videos/", asOf: nil), kind: .writesLines
+    example: FilesAPI.Listing(prefix: "/videos/", asOf: nil), kind: .writesLines, subject: ["prefix"]
   ) { (request, call) -> Nothing in
     let prefix = request.prefix ?? ""
     guard let asOf = request.asOf else {
@@ -63,7 +63,8 @@ package enum ContentOperations {
   }
 
   package static let size = NodeOperation(
-    "files size", .get, "/files/size", right: .node, "Get the size of a file.", example: example
+    "files size", .get, "/files/size", right: .node, "Get the size of a file.", example: example,
+    subject: ["file"]
   ) { request, call in
     try await call.withFiles(about: request.file) {
       FilesAPI.FileSize(size: try await $0.client.attributes(of: try await $0.inode(of: request.file)).size)
@@ -72,7 +73,7 @@ package enum ContentOperations {
 
   package static let retrieve = NodeOperation(
     "files retrieve", .get, "/files/content", right: .node, "Get the content of a file, or a range of it.",
-    example: FilesAPI.FileRange(file: example.file), kind: .writesLines
+    example: FilesAPI.FileRange(file: example.file), kind: .writesLines, subject: ["file"]
   ) { (request, call) -> Nothing in
     try await call.withFiles(about: request.file) { files in
       let inode = try await files.inode(of: request.file)
@@ -104,7 +105,7 @@ package enum ContentOperations {
 
   package static let archive = NodeOperation(
     "files archive", .get, "/files/archive", right: .node, "Get a directory as a tar archive.",
-    example: TreeAPI.Path("/videos"), kind: .writesLines
+    example: TreeAPI.Path("/videos"), kind: .writesLines, subject: ["path"]
   ) { (request, call) -> Nothing in
     try await call.withFiles(about: request.path) { files in
       let writer = TarWriter(files: files, loop: call.node.loop) {

@@ -12,6 +12,7 @@ package struct FilesConfiguration: ConfigurationSection {
   package static let disksMaximum = 255
 
   package var disks: [EntryName: FileDiskConfiguration] = [:]
+  package var diskRoot: String?
   package var cluster = "varve"
   package var node: String?
   package var dataChunks = 4
@@ -45,6 +46,10 @@ package struct FilesConfiguration: ConfigurationSection {
     section.sections(
       "disks", \.disks, by: .entryName, placeholder: "<disk>", count: 0...disksMaximum,
       "Disks by name. The file system runs if there is one.")
+    section.key(
+      "disk_root", \.diskRoot, .directory,
+      "Directory whose empty subdirectories may become disks through the console and the admin port. Not in a cluster."
+    )
     section.key(
       "cluster", \.cluster, .string(bytes: 1...63), "Name of the cluster that the first start creates.")
     section.key(

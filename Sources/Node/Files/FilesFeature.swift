@@ -102,6 +102,7 @@ package struct FilesFeature: NodeFeature {
       return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
     }
     service.addMetrics(to: scope.metrics)
+    scope.provide(DiskCounter { chunks.transfers })
     logger.info("file system open", ["disks": .int(chunks.disks.count)])
     return Running(service: service, administrator: administrator, uploads: openUploads(to: service, scope))
   }

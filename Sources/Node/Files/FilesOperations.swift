@@ -1,4 +1,5 @@
 package import AdminGateway
+import Chunks
 import Cluster
 import CommandLine
 package import Core
@@ -10,6 +11,7 @@ import FilesProtocol
 import GRPC
 import HTTP
 import JSON
+import Log
 import Namespace
 import Runtime
 
@@ -79,15 +81,38 @@ package enum FilesOperations {
 
   /// It is a job, because a disk that hangs is given minutes to respond.
   package static let addDisk = NodeOperation(
-    "files disk add", .post, "/files/disks", right: .owner, "Add a disk, or replace one.",
+    "files disk add", .post, "/files/disks", right: .node,
+    "Add a disk, or replace one. Over the network, a new disk must be an empty directory in files.disk_root.",
     example: FilesAPI.NewDisk(name: "d", path: "/mnt/d/chunks", minFreeBytes: nil), kind: .job,
     audit: .attempted, subject: ["name"]
   ) { (request, call) -> Nothing in
     let disk = NewDisk(
       name: request.name, path: request.path,
       minFreeBytes: request.minFreeBytes ?? FileDiskConfiguration().minFreeBytes)
-    try await call.withFiles { try await $0.administrator.addDisk(disk) }
+    try await call.withFiles { files in
+      let before = await files.administrator.checkedDisks()
+      let isKnown = before.contains { $0.id == disk.name && $0.configuration.path.string == disk.path }
+      // The nodes of a cluster accept only the paths of their own configurations.
+      if call.caller.rights != nil && !isKnown && !call.node.configuration.isInCluster {
+        try await call.node.configuration.files.requireOffered(disk.path)
+      }
+      try await files.administrator.addDisk(disk)
+      if let warning = warning(ofAdding: disk.name, absent: before.filter { $0.state != .online }.map(\.id)) {
+        call.warn(warning)
+      }
+    }
     return Nothing()
+  }
+
+  package static let mergeHint =
+    "if a replaced disk returns, it and its replacement both have chunks: "
+    + "see \"If a replaced disk returns\" in docs/guides/files/overview.md"
+
+  /// - Parameter absent: the disks that were not online before.
+  package static func warning(ofAdding name: String, absent: [String]) -> String? {
+    guard absent.contains(name) else { return nil }
+    return "disk \(name) was replaced, with \(absent.count.counted("disk")) missing. Parity may not cover "
+      + "the loss, so keep the former disk until `varve files repair` succeeds; \(mergeHint)"
   }
 
   package static let retireDisk = NodeOperation(
@@ -254,6 +279,31 @@ extension NodeCall {
 }
 
 extension FilesConfiguration {
+  /// Throws unless the administrator of the machine has set a directory aside for a disk. The node writes and deletes files in a disk,
+  /// so a remote caller must not choose any other.
+  fileprivate func requireOffered(_ path: String) async throws {
+    let hint = "on the node's machine, `varve files disk add` takes any path"
+    guard let root = try diskRoot.map({ try FilePath(absolute: $0) }) else {
+      throw CommandFailure(.permission, "adding a disk over the network needs files.disk_root", hint: hint)
+    }
+    let isOffered = try await readUnlessStalled {
+      Result {
+        let files = LocalFileSystem()
+        // The entries of the root include neither `..` nor the targets of symbolic links.
+        guard
+          try files.list(root).contains(where: { $0.kind == .directory && (root / $0.name).string == path })
+        else { return false }
+        return try files.list(FilePath(path)).allSatisfy { $0.name == "lost+found" }
+      }
+    }?.get()
+    guard let isOffered else {
+      throw CommandFailure(.inputOutput, "\(root) or the disk in it does not respond")
+    }
+    if !isOffered {
+      throw CommandFailure(.permission, "the path is not that of an empty directory in \(root)", hint: hint)
+    }
+  }
+
   package func requireEnabled() throws {
     if !isEnabled { throw CommandFailure(.configuration, "there is no file system", hint: "set files.disks") }
   }

@@ -27,7 +27,7 @@ package enum TreeOperations {
   package static let list = NodeOperation(
     "files directory list", .get, "/files/directory", right: .node,
     "List, search and sort the entries of a directory.",
-    example: TreeAPI.Listing(path: "/")
+    example: TreeAPI.Listing(path: "/"), subject: ["path"]
   ) { (request, call) -> TreeAPI.Directory in
     let limit = try ListRequest(limit: request.limit).checkedLimit()
     return try await call.withFiles(about: request.path) { files in
@@ -67,7 +67,7 @@ package enum TreeOperations {
   package static let show = NodeOperation(
     "files show", .get, "/files/entry", right: .node,
     "Get the attributes and the earlier versions of a path.",
-    example: TreeAPI.Path("/")
+    example: TreeAPI.Path("/"), subject: ["path"]
   ) { (request, call) -> TreeAPI.Details in
     try await call.withFiles(about: request.path) { files in
       let (file, inspector) = (try await files.attributes(at: request.path), FileInspector(files.service))
@@ -91,7 +91,7 @@ package enum TreeOperations {
   package static let layout = NodeOperation(
     "files layout", .get, "/files/layout", right: .node,
     "List the stripes of a file with the disks of their chunks.",
-    example: TreeAPI.LayoutRequest(path: "/videos/holiday.mp4", firstStripe: nil)
+    example: TreeAPI.LayoutRequest(path: "/videos/holiday.mp4", firstStripe: nil), subject: ["path"]
   ) { (request, call) -> TreeAPI.Layout in
     try await call.withFiles(about: request.path) { files in
       let (file, inspector) = (try await files.attributes(at: request.path), FileInspector(files.service))

@@ -429,10 +429,3 @@ package enum RecordOperations {
     }
   }
 }
-
-extension ReservedNames {
-  /// True for the topics of the node's events, and for those in which it keeps the state of its clients.
-  func isWrittenByNode(_ topic: TopicName) -> Bool {
-    contains(topic: topic.text) || internalTopics.contains(topic.text)
-  }
-}

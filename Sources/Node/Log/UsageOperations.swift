@@ -3,7 +3,6 @@ import CommandLine
 import Configuration
 import Core
 import HTTP
-import JSON
 import Log
 import Runtime
 
@@ -91,36 +90,15 @@ package enum UsageOperations {
   ) { request, call in
     if let topic = request.topic { try call.caller.require(.describe, on: .topic(topic)) }
     let (log, reserved) = (try await call.node.segments(), call.node.configuration.reservedNames)
-    return try await call.node.blocking { [caller = call.caller] in
+    return try await call.node.blocking { [node = call.node] in
       let selected = try request.topic.map { try TopicName(allowingInternal: $0) }
-      var topics: [Topic] =
-        try selected.map { $0.isInternal ? [] : [try log.topic($0)] } ?? log.unsortedTopics
-      // An operator may describe every topic.
-      if caller.rights?.principal?.isOperator != true {
-        topics.removeAll { !caller.allows(.describe, on: .topic($0.name.text)) }
+      let now = node.loop.time.monotonic
+      let kept = node.topicIndex.withLock {
+        selected == nil && $0?.isCurrent(for: log, at: now) == true ? $0 : nil
       }
-      // The internal topic is no `Topic`, and has the index after theirs.
-      let hasInternal =
-        selected?.isInternal != false && caller.allows(.describe, on: .topic(TopicName.metadata.text))
-      let count = topics.count
-      func name(_ index: Int) -> TopicName { index < count ? topics[index].name : .metadata }
-      func parts(_ index: Int) -> [Partition] { index < count ? topics[index].partitions : [log.topicList] }
-      return try Page<TopicUsage>(count: hasInternal ? count + 1 : count, request) { index in
-        // The topics of users come first.
-        let topic = name(index)
-        return reserved.isSystem(topic) ? "~" + topic.text : topic.text
-      } member: { index, member in
-        switch member {
-        case "topic": .string(name(index).text)
-        case "bytes": .integer(parts(index).bytes)
-        case "records": .integer(parts(index).records)
-        case "partitions": .integer(parts(index).count)
-        case "is_system": .bool(reserved.isSystem(name(index)))
-        default: nil
-        }
-      } item: {
-        TopicUsage(parts($0), id: $0 < count ? topics[$0].id : nil, reserved)
-      }
+      let index = try kept ?? TopicIndex(of: log, only: selected, reserved, at: now)
+      if selected == nil { node.topicIndex.withLock { $0 = index.isWorthKeeping ? index : nil } }
+      return try index.page(request, for: call.caller) { TopicUsage($0, id: $1, reserved) }
     }
   }
 
@@ -190,20 +168,4 @@ package enum UsageOperations {
       return expiry
     }
   }
-}
-
-extension [Partition] {
-  fileprivate var records: Int {
-    count == 1 ? self[0].extent().count : reduce(0) { $0.addingOffsets($1.extent().count) }
-  }
-  fileprivate var bytes: Int { count == 1 ? self[0].storedBytes : reduce(0) { $0 + $1.storedBytes } }
-}
-
-extension Int {
-  /// Adds two numbers of offsets. Gaps can make each as large as an offset, so the sum saturates.
-  func addingOffsets(_ other: Int) -> Int { other > 0 ? Swift.min(self, .max - other) + other : self }
-}
-
-extension ReservedNames {
-  fileprivate func isSystem(_ topic: TopicName) -> Bool { topic.isInternal || isWrittenByNode(topic) }
 }

@@ -44,6 +44,7 @@ final class Monitor: Sendable {
   private static let shortageReminder = Duration.seconds(3600)
 
   let webhook: Webhook?
+  let traffic: TrafficMeter
   /// The newest records of the active topics. They are read again only when a topic has changed.
   let latestRecords = LockedValue<[LogSummary.ActiveTopic: [RecordPreview]]>([:])
   private let node: OperatedNode
@@ -77,6 +78,7 @@ final class Monitor: Sendable {
   private init(_ node: OperatedNode, _ scope: FeatureScope) throws {
     (self.node, features, logger) = (node, scope.features, scope.logger)
     webhook = try Webhook(for: node, scope)
+    traffic = TrafficMeter(scope)
   }
 
   // MARK: Samples
@@ -84,6 +86,7 @@ final class Monitor: Sendable {
   var samples: Samples { state.withLock { $0.samples } }
 
   private func sample() throws {
+    traffic.sample()
     let space = try LocalFileSystem().space(at: context.data)
     state.withLock {
       ($0.freeBytes, $0.totalBytes) = (Double(space.availableBytes), Double(space.totalBytes))
@@ -234,27 +237,9 @@ final class Monitor: Sendable {
 
   /// Returns the reports of the connected data nodes by their names. A node that does not respond in time is left out.
   func reportsOfOthers() async -> [String: Report] {
-    guard let relay = features.started(RelayFeature.self) ?? nil else { return [:] }
-    let status = relay.replicator.status
-    return await withTaskGroup(of: (String, Report?).self) { group in
-      for other in status.leadership.roster.dataNodes where status.connected.contains(other.id) {
-        group.addTask { [logger] in
-          do {
-            let message = try await relay.withStream(
-              to: other.id, protocol: Self.protocolName, within: .seconds(1)
-            ) {
-              try await $0.receiveToEnd(until: $0.loop.deadline(in: .seconds(1)))
-            }
-            return (other.name, try ForwardedMessage.decode(Report.self, from: message))
-          } catch {
-            logger.debug("requesting a report failed", ["node": .string(other.name), "cause": .error(error)])
-            return (other.name, nil)
-          }
-        }
-      }
-      var reports: [String: Report] = [:]
-      for await (name, report) in group { reports[name] = report }
-      return reports
+    await features.requestFromOthers(Self.protocolName, logger: logger) {
+      try ForwardedMessage.decode(
+        Report.self, from: try await $0.receiveToEnd(until: $0.loop.deadline(in: .seconds(1))))
     }
   }
 

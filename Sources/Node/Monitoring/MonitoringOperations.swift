@@ -8,7 +8,7 @@ package import Runtime
 /// The operations with which operators watch a running node: its numbers, its log lines, its connections and its alerts.
 package enum MonitoringOperations {
   static let all: [AnyNodeOperation] = [
-    activity, series, logLines, logLevels, setLogLevels, connections, closeConnections, testAlert,
+    activity, traffic, series, logLines, logLevels, setLogLevels, connections, closeConnections, testAlert,
   ]
 
   package static let activity = NodeOperation(
@@ -16,6 +16,12 @@ package enum MonitoringOperations {
     "Show the totals of the node, and the findings of the other nodes.",
     example: Nothing(), isAlwaysAvailable: true
   ) { _, call in try await NodeActivity(call.node) }
+
+  package static let traffic = NodeOperation(
+    "traffic", .get, "/traffic", right: .describe,
+    "List the data nodes with their round trips, and the reads and writes of their disks.",
+    example: ListRequest(), isAlwaysAvailable: true
+  ) { request, call in try Page(await call.node.monitor().traffic.measure(), request, sortedBy: \.node) }
 
   package static let testAlert = NodeOperation(
     "alerts test", .post, "/alerts/test", right: .manage, "Post a test notice to the webhook.",

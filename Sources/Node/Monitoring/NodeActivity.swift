@@ -59,6 +59,10 @@ extension Features {
     started(ReplicationFeature.self)??.node.name ?? LockHolder.current(time: context.time).host
   }
 
+  var dataNodeNames: [String] {
+    started(RelayFeature.self)??.replicator.status.leadership.roster.dataNodes.map(\.name).sorted() ?? []
+  }
+
   /// The names of the nodes of the cluster to which this one has no connection.
   var unreachableNodes: [String] {
     guard let replicator = started(ReplicationFeature.self)??.replicator else { return [] }

@@ -33,7 +33,7 @@ package enum QueryOperations {
   package static let query = NodeOperation(
     "query", .post, "/query", right: .read, scope: .checkedByWork,
     "Read a page of a published table, of a declared query, or of one select.", example: Request(),
-    audit: .never
+    audit: .never, subject: ["projection", "name"]
   ) { request, call -> Response in
     try await call.withQueries { try await respond(to: request, from: $0, for: $1) }
   }

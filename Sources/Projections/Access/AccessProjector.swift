@@ -70,7 +70,9 @@ extension Principal {
 
 extension Varve_Access_V1_Right {
   /// The permissions by their numbers in events and tables.
-  fileprivate static let permissions: [LogAccess.Permission] = [.none, .read, .append, .manage, .node]
+  fileprivate static let permissions: [LogAccess.Permission] = [
+    .none, .read, .append, .manage, .node, .observe,
+  ]
 
   fileprivate var permission: LogAccess.Permission? {
     Self.permissions.indices.contains(Int(number)) ? Self.permissions[Int(number)] : nil
@@ -91,7 +93,7 @@ extension AccessDomain {
       let lists = [event.topics, event.groups, event.transactionalIds, event.vouchedTopics].map {
         JSONValue.array($0.map { .string($0) }).text()
       }
-      let files = event.files
+      let (files, observes) = (event.files, event.right.permission == .observe)
       var projections = JSONObject()
       for grant in event.projections { projections[grant.name] = .string(grant.right) }
       // A name is used again only after its revocation, even if a repair has lost that.
@@ -101,12 +103,13 @@ extension AccessDomain {
         INSERT INTO principals (name, log_right, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids,
           certificate, subject, digest, salt, added_by, added_ms, vouched_topics)
         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16)
-        """, event.name, event.right.number, lists[0], lists[1], lists[2], files.right.number, files.uid,
+        """, event.name, observes ? 0 : event.right.number, lists[0], lists[1], lists[2], files.right.number,
+        files.uid,
         files.gid, JSONValue.array(files.gids.map { .integer($0) }).text(), event.certificate, event.subject,
         event.digest, event.salt, event.actor, position.time, lists[3])
       try tables.write(
-        "UPDATE principals SET projections = ?2 WHERE name = ?1", event.name,
-        JSONValue.object(projections).text())
+        "UPDATE principals SET projections = ?2, observes = ?3 WHERE name = ?1", event.name,
+        JSONValue.object(projections).text(), observes ? 1 : 0)
     case .revoked(let event): try tables.write("DELETE FROM principals WHERE name = ?1", event.name)
     }
   }
@@ -136,7 +139,7 @@ extension StoredPrincipal {
   public static func all(in tables: TableReader) async throws(DatabaseError) -> [StoredPrincipal] {
     let rows = try await tables.rows(
       """
-      SELECT name, log_right, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids, certificate, subject,
+      SELECT name, log_right, observes, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids, certificate, subject,
         digest, salt, added_by, added_ms, vouched_topics, projections
       FROM principals
       """
@@ -145,8 +148,8 @@ extension StoredPrincipal {
   }
 
   private static func read(_ row: inout SQLRow) throws(DatabaseError) -> StoredPrincipal {
-    let (name, right): (String, Int) = (try row.take(), try row.take())
-    var principal = Principal(Varve_Access_V1_Right.permissions[right], name: name)
+    let (name, right, observes): (String, Int, Int) = (try row.take(), try row.take(), try row.take())
+    var principal = Principal(observes == 1 ? .observe : Varve_Access_V1_Right.permissions[right], name: name)
     principal.source = .log
     principal.topics = try list(row.take(), \.string)
     principal.groups = try list(row.take(), \.string)

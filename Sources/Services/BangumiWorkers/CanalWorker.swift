@@ -52,6 +52,19 @@ public final class CanalWorker: BangumiWorker {
     }
   }
 
+  public struct IndexStatus: Sendable {
+    public enum State: String, Sendable {
+      case ready, building, failed, missing
+    }
+
+    public let index: String
+    public let state: State
+    public let documents: Int64?
+
+  }
+
+  /// The outcomes of the builds that have ended.
+  private let builds = LockedValue<[SearchIndex: IndexStatus.State]>([:])
   private let services: Services
   private let source: Source
   private let search: SearchUpdater?
@@ -90,8 +103,12 @@ public final class CanalWorker: BangumiWorker {
     }
     if let search {
       for index in SearchIndex.allCases {
-        do { try await build(index, search) } catch {
+        do {
+          try await build(index, search)
+          builds.withLock { $0[index] = .ready }
+        } catch {
           if Task.isCancelled { return }
+          builds.withLock { $0[index] = .failed }
           logger.error(
             "building the search index failed", ["index": .string(index.rawValue), "cause": .error(error)])
         }
@@ -106,6 +123,34 @@ public final class CanalWorker: BangumiWorker {
   }
 
   public func stop() { consumer.stop() }
+
+  /// Requests the sizes of the indexes from the search engine. Empty without one.
+  public func indexes() async throws -> [IndexStatus] {
+    guard let search else { return [] }
+    var statuses: [IndexStatus] = []
+    for index in SearchIndex.allCases {
+      let build = builds.withLock { $0[index] } ?? .building
+      let documents = try await search.engine.documentCount(index)
+      let state = build == .ready && documents == nil ? .missing : build
+      statuses.append(IndexStatus(index: index.rawValue, state: state, documents: documents))
+    }
+    return statuses
+  }
+
+  /// Indexes the row of a dead letter as it is now, on the worker's loop. If the engine refuses it again, it becomes a new letter.
+  ///
+  /// - Returns: false for a letter that concerns no index. Its own content is at fault, so it would fail again.
+  public func retry(_ letter: Record) async throws -> Bool {
+    guard let search, let change = RowChange(letter: letter), SearchSource(table: change.table) != nil else {
+      return false
+    }
+    do { try await search.apply([change]) } catch let error as any ConsumerError where error.isPermanent {
+      try await consumer.reject([
+        DeadLetter(DeadLetter.message(in: letter) ?? Record(key: letter.key, value: nil), cause: "\(error)")
+      ])
+    }
+    return true
+  }
 
   /// Fills an index that is missing or empty, or any if the settings demand it.
   private func build(_ index: SearchIndex, _ search: SearchUpdater) async throws {

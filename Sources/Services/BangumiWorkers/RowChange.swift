@@ -93,6 +93,13 @@ extension RowChange {
     }
   }
 
+  /// Reads the key of a dead letter of a captured change. Nil if it names no row.
+  init?(letter: Record) {
+    let parts = letter.key.flatMap { String(validating: $0) }?.split { $0 == "." || $0 == ":" } ?? []
+    guard parts.count >= 3, let id = Int64(parts[parts.count - 1]) else { return nil }
+    self.init(table: String(parts[parts.count - 2]), operation: .read, id: id, record: letter)
+  }
+
   private static func row(_ values: [ColumnValue]?, _ table: Varve_Canal_V1_TableDescribed) -> NamedRow {
     var row: NamedRow = [:]
     for (column, value) in zip(table.columns, values ?? []) {

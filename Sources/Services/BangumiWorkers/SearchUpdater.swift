@@ -12,11 +12,15 @@ struct SearchUpdater: Sendable {
   let database: MySQLClient
   let engine: Meilisearch
   let logger: Logger
+  /// Keeps a repeated letter from replacing the document of a later change with an older one.
+  private let turn = AsyncSemaphore(permits: 1)
 
   // MARK: Changes
 
   /// Updates the documents of changed rows. Several changes of a row need one update, since the row is read now.
   func apply(_ changes: ArraySlice<RowChange>) async throws {
+    try await turn.acquire()
+    defer { turn.release() }
     for index in SearchIndex.allCases {
       let (changed, deleted) = Self.documents(of: index, after: changes)
       try await update(changed, in: index)

@@ -1,4 +1,4 @@
-import Chunks
+public import Chunks
 public import Cluster
 public import Core
 import Database
@@ -146,6 +146,11 @@ public struct FileAdministrator: FileAdministration {
     if node == disks.node {
       throw FileOperationError(.invalid, "this node stores files: run `varve files disk add` on its machine")
     }
+  }
+
+  public func checkedDisks() async -> [DiskInfo] {
+    await service.chunks.checkDisks()
+    return service.chunks.disks
   }
 
   public func addDisk(_ disk: NewDisk) async throws(FileOperationError) {

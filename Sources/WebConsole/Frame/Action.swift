@@ -106,7 +106,8 @@ extension PageCall {
   private func link(to action: Action, _ parameters: [String: String]) -> Link {
     let sorted = parameters.sorted { $0.key < $1.key }
     let target = sorted.reduce(Link("actions", action.name)) { $0.with($1.key, $1.value) }
-    return target.with("_back", self["_back"] ?? link.target)
+    return target.with("on", parameters["on"] ?? (action.route.concernsOneNode ? node : nil)).with(
+      "_back", self["_back"] ?? link.target)
   }
 
   /// The session's token, and the key by which a form that is sent twice is recognized.
@@ -320,7 +321,8 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
 
   /// The command and the request that do the same as the form.
   private func equivalents() async -> Markup {
-    let command = form.command.map { template in
+    // A command would act on the node on whose machine it runs.
+    let command = (request.node == nil ? form.command : nil).map { template in
       Markup.block(ShellCommand.varve(template, fields: form.fields, values: values) { request[$0] })
     }
     // A form with its own steps is more than one request, and a secret must not come back.
@@ -330,7 +332,9 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
     do {
       let members = try JSONValue(encoding: try await typedRequest())
       let lines = try await form.input?()
-      let curl = try ShellCommand.curl(operation.route, members, lines: lines, origin: request.origin)
+      let curl =
+        try ShellCommand.curl(operation.route, members, lines: lines, origin: request.origin)
+        + (request.node.map { " -H \("X-Varve-Node: \($0)".quotedForShell)" } ?? "")
       return "\(command)\(Markup.block(curl))"
     } catch {
       return "\(command)<small>The request to the API appears here once the fields are valid.</small>"

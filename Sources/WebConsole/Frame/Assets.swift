@@ -37,8 +37,7 @@ enum Assets {
 
   private static func respond(to exchange: inout Exchange) async throws {
     let path = try exchange.request.pathSegments()
-    let codings = exchange.request.fields.list(of: "accept-encoding")?.split { $0 == "," || $0 == " " }
-    let (name, acceptsGzip) = (path[2], codings?.contains("gzip") ?? false)
+    let (name, acceptsGzip) = (path[2], exchange.request.acceptsGzip)
     guard let body = try (acceptsGzip ? compressed.get() : files)[name] else { throw HTTPError.notFound() }
     // During an upgrade, a load balancer may send the request for another release's asset here. That must not be cached.
     if path[1] == digest { exchange.fields.set("Cache-Control", "public, max-age=31536000, immutable") }

@@ -10,7 +10,7 @@ final class EventStream: Sendable {
   /// The ID of the last event that the page has received before it had to reconnect.
   let lastID: String?
   fileprivate let session: String
-  fileprivate let account: String?
+  fileprivate let caller: Caller
   fileprivate let channel = AsyncChannel<ByteBuffer>()
   private let root: String
   /// The handler and the keepalive take turns, since a channel has one sender.
@@ -18,7 +18,7 @@ final class EventStream: Sendable {
 
   fileprivate init(_ request: PageCall) {
     lastID = request.head.fields["last-event-id"] ?? request["last_event_id"]
-    (session, account, root) = (request.visitor.sessionID, request.visitor.account, request.head.root)
+    (session, caller, root) = (request.visitor.sessionID, request.caller, request.head.root)
   }
 
   /// Sends an event. There is no queue: this waits while the reader is slow.
@@ -109,9 +109,9 @@ final class StreamTable: Sendable {
   private func admit(_ stream: EventStream) -> Bool {
     streams.withLock { streams in
       let own = streams.count { $0.session == stream.session }
-      // An account may hold only fewer streams than are free, so that it cannot lock the others out.
-      let held = streams.count { $0.account != nil && $0.account == stream.account }
-      guard held < Self.streamsMaximum - streams.count, own < 2 * Self.sessionStreamsMaximum else {
+      guard stream.caller.hasShare(of: Self.streamsMaximum, heldBy: streams.map(\.caller)),
+        own < 2 * Self.sessionStreamsMaximum
+      else {
         return false
       }
       streams.append(stream)

@@ -30,6 +30,8 @@ struct PageCall: Sendable {
   let time: any TimeSource
   let logger: Logger
   var posted: HTTPQuery?
+  /// The node whose jobs, log lines, samples and connections are meant; nil for the one that serves the page.
+  var node: String?
   private let path: [String: String]
   private let query: HTTPQuery
   private let state: LockedValue<State>
@@ -44,6 +46,7 @@ struct PageCall: Sendable {
     origin = "\(exchange.scheme.rawValue)://\(head.authority ?? "localhost")"
     let isRead = head.method == .get || head.method == .head
     state = LockedValue(State(isVerified: isRead, position: head.cookie("varve-position")))
+    node = self["on"]
   }
 
   var caller: Caller { visitor.caller }
@@ -171,7 +174,8 @@ struct PageCall: Sendable {
     }
     let outcome = try await visitor.perform(
       operation, members, requestID: id, idempotencyKey: before.formKey.map { "\($0)-\(before.changes)" },
-      position: before.position, input: input, output: output)
+      position: before.position, node: operation.route.concernsOneNode ? node : nil, input: input,
+      output: output)
     state.withLock { state in
       state.position = outcome.position ?? state.position
       state.warnings += outcome.warnings.filter { !before.warnings.contains($0) }

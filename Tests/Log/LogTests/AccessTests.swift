@@ -59,7 +59,7 @@ import Testing
     try check(
       Self.access(),
       [
-        ("", .describe, .cluster, .lacks(.read)),
+        ("", .describe, .cluster, .lacks(.observe)),
         ("reader", .read, .topic("orders"), nil),
         ("reader", .append, .topic("orders"), .lacks(.append)),
         ("reader", .append, .transactionalID("t"), .lacks(.append)),

@@ -10,6 +10,7 @@ import shutil
 import signal
 import sqlite3
 import time
+import urllib.request
 
 import confluent_kafka
 import confluent_kafka.admin
@@ -18,6 +19,8 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from ..capture.node import CaptureNode
+from ..console.client import Client
+from ..console.test_storage import showing
 from ..harness import PATIENCE, ROOT, VARVE, Process, free_port, get, run, wait
 from ..harness.debezium import PREFIX
 from ..harness.meilisearch import Meilisearch
@@ -215,6 +218,37 @@ def test_effects_of_changed_rows_arrive_after_an_outage(folder, database, durati
     site.node.stop()
 
 
+@pytest.mark.long
+def test_a_row_that_the_search_engine_has_refused_is_indexed_by_a_retry(folder, database):
+    site = Site(folder, database)
+    site.redis.start()
+    site.search.start()
+    site.node.settings["bangumi.canal"] = True
+    console = Client(site.node.start_streaming())
+    showing(console, "/catalogue?tab=search", "subjects ready")
+    showing(console, "/catalogue?tab=search", "persons ready")
+
+    def set_primary_key(name):
+        """The engine runs its tasks in order, so later documents meet the new key."""
+        body, headers = json.dumps({"primaryKey": name}).encode(), {"Content-Type": "application/json"}
+        urllib.request.urlopen(
+            urllib.request.Request(f"{site.search.url}/indexes/persons", body, headers, method="PATCH")
+        ).close()
+
+    set_primary_key("absent")
+    site.sql("INSERT INTO chii_persons (prsn_id, prsn_name) VALUES (3, 'Jun')")
+    showing(console, "/catalogue", "Failed 1")
+    assert "1 letter retried" in site.node.run("jobs", "retry", "bangumi-canal").stdout
+    assert "Failed 1" in console.get("/catalogue").text
+    set_primary_key("id")
+    site.node.run("jobs", "retry", "bangumi-canal")
+    assert site.search.document("persons", 3) and "Failed 0" in console.get("/catalogue").text
+    assert [row[-1] for row in console.get("/catalogue?tab=search").rows] == ["0", "1", "0"]
+    site.search.kill()
+    assert "the search engine" in console.get("/catalogue?tab=search").text
+    site.node.stop()
+
+
 # The timeline
 
 
@@ -376,6 +410,7 @@ def test_a_message_of_the_largest_size_becomes_a_dead_letter(folder, database):
     produce(site, "x" * 3_000_000, **{"message.max.bytes": 4_000_000})
     produce(site, post("after"))
     site.node.wait_until("the next post", lambda: posts(site) == ["after"])
+    assert "0 letters retried, 1 skipped" in site.node.run("jobs", "retry", "bangumi-timeline").stdout
     site.node.stop()
     assert "varve_truncated" in site.node.run("log", "cat", "timeline.dead-letters", "--json").stdout
 

@@ -31,7 +31,7 @@ class Response(HTMLParser):
         self.html = self.body.decode(errors="replace")
         self.text, self.links, self.rows, self.forms = "", [], [], []
         self._fields, self._control, self._start = {}, None, 0
-        if self.headers.get_content_type() == "text/html":
+        if self.headers.get_content_type() == "text/html" and "Content-Encoding" not in self.headers:
             self.feed(self.html[max(0, self.html.find("<aside")) :].partition("</main>")[0])
         self.text = " ".join(self.text.split())
         self.rows = [row for row in self.rows if row]

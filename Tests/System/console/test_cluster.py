@@ -1,11 +1,13 @@
 """The picture of a cluster of three nodes, and the changes that begin there."""
 
+import json
 import os
 import shlex
 
 import pytest
 from playwright.sync_api import expect
 
+from ..admin.api import PREFIX, send
 from ..cluster.files import STRIPE, FilesCluster
 from ..harness import VARVE, run, wait
 from .client import Client, url
@@ -41,12 +43,12 @@ def test_an_open_page_follows_the_loss_of_the_leader_and_its_replacement(cluster
     assert page.evaluate("window.isSameDocument")
 
     card(page, lost).get_by_role("link", name="Replace").click()
-    expect(page.locator("main pre")).to_have_count(3)
-    create, join, _ = (shlex.split(text)[1:] for text in page.locator("main pre").all_inner_texts())
+    expect(page.locator("main pre")).to_have_count(2)
+    pasted = page.locator("main pre").first.inner_text()
 
     def follow_the_steps():
-        token = run([VARVE, *create]).stdout.strip()
-        return lost.run(*(token if word == "TOKEN" else word for word in join[: join.index("--config")]), *lost.arguments())
+        join = shlex.split(run(["sh", "-c", f'varve() {{ "{VARVE}" "$@"; }}; {pasted}']).stdout)
+        return lost.run(*join[1 : join.index("--config")], *lost.arguments())
 
     wait("the join", follow_the_steps, ignoring=AssertionError)
     lost.launch()
@@ -97,3 +99,39 @@ def test_disks_stay_with_their_node_when_it_takes_the_name_of_another(cluster):
     showing(client, "/cluster", f"{lost.name}:a online")
     replace = next(target for target in client.get(f"/cluster/nodes/{kept.name}").links if "replace-disk" in target)
     assert f"Replace the disk {lost.name}:a" in client.get(replace).text
+
+
+def test_any_node_shows_the_jobs_logs_and_charts_of_all(cluster):
+    leader, (watched, other) = cluster.leader(), cluster.followers()
+    client = Client(watched)
+    Client(other).act("check-files")
+    wait("one row for the job", lambda: [row[1:3] for row in client.get("/jobs").rows] == [[leader.name, "has a result"]])
+    job = next(target for target in client.get("/jobs").links if "/jobs/" in target)
+    showing(client, job.partition("?")[0], f"on {leader.name}")
+
+    client.act("change-log-levels", {"on": other.name}, levels="info,kafka=debug")
+    assert "The levels are" in client.get(f"/logs?on={other.name}").text
+    assert "The levels are" not in client.get(f"/logs?on={watched.name}").text
+    wait("lines of all nodes", lambda: len({row[1] for row in client.get("/logs?text=node+ready").rows}) == 3)
+    showing(client, f"/charts?on={other.name}", f"The node {other.name} samples")
+
+    secret = json.loads(cluster.command("access", "add", "watcher", "--right=observe", "--json"))["secret"]
+
+    def through(path, name):
+        return send(watched.admin_port, "GET", PREFIX + path, headers={"Authorization": f"Bearer {secret}", "X-Varve-Node": name})
+
+    wait("the samples of another node", lambda: through("/series", other.name).json.get("node") == other.name)
+    assert [through(*case).status for case in [("/logs", other.name), ("/topics", other.name), ("/jobs", "x")]] == [403, 400, 404]
+    other.kill()
+    assert showing(client, "/jobs", f"leaves out {other.name}").rows
+
+
+def test_round_trips_and_the_rates_of_all_disks_are_shown(cluster):
+    client = Client(cluster.followers()[0])
+
+    def nodes_that_write():
+        cluster.store("/film", os.urandom(2 * STRIPE))
+        return {row[0].partition(":")[0] for row in client.get("/cluster").rows if row[7] not in ("0", "–")}
+
+    wait("writes on all nodes", lambda: len(nodes_that_write()) == 3)
+    wait("the round trips", lambda: client.get("/cluster").text.count("round trip") == 2)

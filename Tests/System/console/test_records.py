@@ -261,7 +261,7 @@ def test_large_records_are_previewed_and_downloaded_whole(node):
 
 
 @pytest.mark.long
-def test_a_long_search_is_stopped_and_continued(node, folder, page):
+def test_a_long_search_is_stopped_continued_and_abandoned(node, folder, page):
     create(node, "haystack")
     append(node, "haystack", ['{"n": 1}'])
     (folder / "hay").write_text('{"n": 0}\n' * 10_000_000)
@@ -278,6 +278,24 @@ def test_a_long_search_is_stopped_and_continued(node, folder, page):
         page.get_by_role("button", name="Continue").click()
     expect(shown(page)).to_have_text(['{"n": 1}'], timeout=5 * PATIENCE * 1000)
     expect(page.locator("#tail-state")).to_have_text("Following")
+
+    def bytes_read():
+        with open(f"/proc/{node.process.pid}/io") as file:
+            return int(file.readline().split()[1])
+
+    readings = []
+
+    def has_stopped_reading():
+        readings.append(bytes_read())
+        return node.is_ready() and len(readings) > 20 and readings[-1] - readings[-20] < 100_000
+
+    # Closing the page ends a search. Its many terms make this one far slower than the first.
+    whole = bytes_read()
+    page.goto(url(node, "/topics/haystack?q=" + "+".join(["n<1"] * 15 + ["n>0"])))
+    expect(page.get_by_label("Progress of the search")).to_be_visible()
+    page.close()
+    wait("the end of the search", has_stopped_reading)
+    assert 100_000 < bytes_read() - whole < whole / 2
 
 
 # Following
@@ -356,6 +374,37 @@ def test_a_flood_is_thinned_out_and_old_rows_are_dropped(node, page):
     expect(page.locator("#records tr")).to_have_count(300)
     page.get_by_role("link", name="records left out").first.click()
     expect(shown(page)).to_have_count(100)
+
+
+@pytest.mark.long
+def test_the_events_of_an_hour_of_following_do_not_fill_the_page(node, page):
+    """An event of the node with 25 rows is repeated as often as 100 records a second cause one in an hour."""
+    create(node, "steady")
+    page.add_init_script("""window.EventSource = class extends EventSource {
+      constructor(url) { super(url); this.addEventListener("rows", event => { if (event.data) window.latest = event; }); }
+    }""")
+    page.goto(url(node, "/topics/steady"))
+    append_batch(Client(node), "steady", [{"value": f"order {number}"} for number in range(25)])
+    expect(shown(page)).to_have_count(25)
+    tools = page.context.new_cdp_session(page)
+
+    def memory_after(events):
+        # The rows are hidden meanwhile, since their layout would take most of the time.
+        repeat = """count => {
+          const {target, data} = latest, rows = document.getElementById("records");
+          rows.hidden = true;
+          while (count--) target.dispatchEvent(new MessageEvent("rows", {data: data.replaceAll("order", `order ${count}`)}));
+          rows.hidden = false;
+          latest = {target, data};
+        }"""
+        page.evaluate(repeat, events)
+        tools.send("HeapProfiler.collectGarbage")
+        usage = tools.send("Runtime.getHeapUsage")
+        return usage["usedSize"] + usage["embedderHeapUsedSize"]
+
+    before = memory_after(0)
+    assert memory_after(4 * 3600) - before < 20 << 20
+    expect(page.locator("#records tr")).to_have_count(300)
 
 
 # Consumers

@@ -14,6 +14,7 @@ from ..harness.postgres import Postgres
 from ..sync.device import share
 from ..sync.world import World
 from .client import Client
+from .test_storage import showing
 
 
 def test_a_paused_worker_stays_paused_through_a_restart_and_then_catches_up(folder):
@@ -31,6 +32,11 @@ def test_a_paused_worker_stays_paused_through_a_restart_and_then_catches_up(fold
         node.run("jobs", "resume", "bangumi-timeline")
         expected = "running Pause Backlog 0 Processed 2 since the start Failed 1"
         node.wait_until("the worker to catch up", lambda: expected in client.get("/catalogue").text)
+
+        assert "1 letter retried" in node.run("jobs", "retry", "bangumi-timeline").stdout
+        showing(client, "/catalogue", "Backlog 0 Processed 3 since the start Failed 1")
+        showing(client, client.act("retry-letters", {"worker": "bangumi-timeline"}).url, "Retried 1 Skipped 0")
+        showing(client, "/catalogue", "Backlog 0 Processed 4 since the start Failed 1")
 
 
 @pytest.mark.long

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 
 import pytest
 
@@ -239,3 +240,20 @@ def test_the_volumes_of_running_servers_are_shown_without_an_import(folder):
         wait("its page", lambda: client.get("/volumes/1", status=None).rows)
         server.process.stop()
         assert f"{port} is left out" in client.get("/volumes").text
+
+
+def test_a_browser_adds_only_the_disks_that_were_set_aside(folder):
+    root = folder / "spare"
+    for path in ("new", "used/1", "../outside"):
+        (root / path).mkdir(parents=True)
+    (root / "link").symlink_to(folder / "outside")
+    with files_node(folder, "abc", {"files.disk_root": root}).start() as node:
+        client = Client(node)
+        for path in ("used", "used/1", "link", "../outside", "missing"):
+            showing(client, client.act("add-file-disk", name="d", path=f"{root}/{path}").url, "not that of an empty directory")
+        assert not os.listdir(folder / "outside")
+        showing(client, client.act("add-file-disk", name="d", path=root / "new").url, "succeeded")
+        replace = next(link for link in showing(client, "/cluster", ":d online").links if "replace-disk?disk=d" in link)
+        shutil.rmtree(root / "new")
+        showing(client, client.submit(client.get(replace), {"_confirmation": "d"}).url, "disk d was replaced")
+        assert os.listdir(root / "new")

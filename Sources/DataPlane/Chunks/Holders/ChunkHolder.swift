@@ -48,6 +48,11 @@ public final class ChunkHolder: Sendable {
     }
   }
 
+  /// The counts of the disks, by their names.
+  public var transfers: [String: DiskTransfers] {
+    entries.reduce(into: [:]) { $0[$1.disk.name] = $1.disk.transfers }
+  }
+
   /// The disks that hang, or have failed their last check.
   public var problems: [String] {
     entries.compactMap { entry in

@@ -32,17 +32,18 @@ struct OfferedCalls: Sendable {
     offer(4...18, .init(topic: .read)) { (broker, request: FetchRequest, context) in
       await broker.fetch(request, context)
     }
-    offer(1...11, .init(topic: .read)) { (broker, request: ListOffsetsRequest, context) in
+    offer(1...11, .init(topic: .describe)) { (broker, request: ListOffsetsRequest, context) in
       await broker.listOffsets(request, context)
     }
-    offer(0...13, .init(topic: .read)) { (broker, request: MetadataRequest, context) in
+    offer(0...13, .init(topic: .describe)) { (broker, request: MetadataRequest, context) in
       await broker.metadata(request, context)
     }
     // Sarama sends version 1 of OffsetCommit and version 0 of DescribeConfigs without asking.
     offer(1...9, .init(topic: .read, group: .read)) { (broker, request: OffsetCommitRequest, context) in
       await broker.commitOffsets(request, context)
     }
-    offer(1...9, .init(topic: .read, group: .describe)) { (broker, request: OffsetFetchRequest, context) in
+    offer(1...9, .init(topic: .describe, group: .describe)) {
+      (broker, request: OffsetFetchRequest, context) in
       await broker.fetchOffsets(request, context)
     }
     offer(0...6, .init(cluster: .describe)) { (broker, request: FindCoordinatorRequest, context) in
@@ -117,13 +118,13 @@ struct OfferedCalls: Sendable {
     offer(1...3, .init(cluster: .describe)) { (broker, request: DescribeAclsRequest, context) in
       broker.describeACLs(request, context)
     }
-    offer(0...4, .init(topic: .read)) { (broker, request: DescribeConfigsRequest, context) in
+    offer(0...4, .init(topic: .describe)) { (broker, request: DescribeConfigsRequest, context) in
       await broker.describeConfigs(request, context)
     }
     offer(0...2, .init(topic: .manage)) { (broker, request: AlterConfigsRequest, context) in
       await broker.alterConfigs(request, context)
     }
-    offer(1...4, .init(topic: .read)) { (broker, request: DescribeLogDirsRequest, context) in
+    offer(1...4, .init(topic: .describe)) { (broker, request: DescribeLogDirsRequest, context) in
       broker.describeLogDirs(request, context)
     }
     offer(0...2, .init(cluster: nil)) { (broker, request: SaslAuthenticateRequest, context) in
@@ -154,10 +155,10 @@ struct OfferedCalls: Sendable {
     offer(0...1, .init(group: .describe)) { (broker, request: ConsumerGroupDescribeRequest, context) in
       broker.describeConsumerGroups(request, context)
     }
-    offer(0...1, .init(topic: .read)) { (broker, request: ListConfigResourcesRequest, context) in
+    offer(0...1, .init(topic: .describe)) { (broker, request: ListConfigResourcesRequest, context) in
       broker.listConfigResources(request, context)
     }
-    offer(0...0, .init(topic: .read)) { (broker, request: DescribeTopicPartitionsRequest, context) in
+    offer(0...0, .init(topic: .describe)) { (broker, request: DescribeTopicPartitionsRequest, context) in
       await broker.describeTopicPartitions(request, context)
     }
   }

@@ -5,6 +5,8 @@ public struct LogAccess: Sendable {
   /// acting as any user and administering it.
   public enum Permission: String, CaseIterable, Comparable, Sendable {
     case none
+    /// See the names, settings and numbers of topics, groups and the node, but no records.
+    case observe
     /// Read topics, records and positions, and consume in groups.
     case read
     /// Append records, use transactions and commit positions.
@@ -19,10 +21,11 @@ public struct LogAccess: Sendable {
     private var rank: Int {
       switch self {
       case .none: 0
-      case .read: 1
-      case .append: 2
-      case .manage: 3
-      case .node: 4
+      case .observe: 1
+      case .read: 2
+      case .append: 3
+      case .manage: 4
+      case .node: 5
       }
     }
   }

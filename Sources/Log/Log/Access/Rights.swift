@@ -33,7 +33,8 @@ public enum LogOperation: Sendable {
 
   public var permission: LogAccess.Permission {
     switch self {
-    case .describe, .read: .read
+    case .describe: .observe
+    case .read: .read
     case .append: .append
     case .manage: .manage
     }
@@ -134,6 +135,8 @@ extension LogAccess {
 
     /// Nil for anonymous clients.
     public var principal: Principal? { entry?.principal }
+
+    public var onlyObserves: Bool { entry?.principal.permission ?? anonymous.permission == .observe }
 
     /// True once the principal has been revoked. All requests are then denied, and connections and streams should end.
     public var isRevoked: Bool { entry?.isRevoked ?? false }

@@ -7,6 +7,8 @@ public struct DeadLetter: Error, CustomStringConvertible, Sendable {
   private static let causeBytesMaximum = 1024
   /// The encoded lengths of a header's name and value.
   private static let headerOverheadBytes = 10
+  private static let causeHeader = "varve_error"
+  private static let truncationHeader = "varve_truncated"
 
   /// The record for the topic of dead letters.
   public let record: Record
@@ -29,10 +31,17 @@ public struct DeadLetter: Error, CustomStringConvertible, Sendable {
       }
       record = Record(
         key: message.key.map(shortened), value: message.value.map(shortened),
-        headers: [RecordHeader(key: "varve_truncated", value: ByteBuffer("\(bytes)"))])
+        headers: [RecordHeader(key: Self.truncationHeader, value: ByteBuffer("\(bytes)"))])
     }
-    record.headers.append(RecordHeader(key: "varve_error", value: ByteBuffer(self.cause)))
+    record.headers.append(RecordHeader(key: Self.causeHeader, value: ByteBuffer(self.cause)))
     self.record = record
+  }
+
+  /// The message in the record of a letter; nil if it was too large to be kept whole.
+  public static func message(in letter: Record) -> Record? {
+    if letter.headers.contains(where: { $0.key == truncationHeader }) { return nil }
+    return Record(
+      key: letter.key, value: letter.value, headers: letter.headers.filter { $0.key != causeHeader })
   }
 }
 

@@ -391,7 +391,7 @@ extension Partition {
   public var producers: [ProducerSnapshot.Entry] { queue.withLock { $0.producers.snapshot } }
 
   /// The size of all segments.
-  public var storedBytes: Int { table.segments.reduce(0) { $0 + $1.bytes } }
+  public var storedBytes: Int { table.storedBytes }
 
   public var segmentCount: Int { table.segments.count }
 

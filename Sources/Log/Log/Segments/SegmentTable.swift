@@ -185,6 +185,8 @@ final class SegmentTable: BatchSource {
   /// Oldest first.
   var segments: [SegmentInfo] { state.withLock { Array($0.segments) } }
 
+  var storedBytes: Int { state.withLock { $0.segments.reduce(0) { $0 + $1.bytes } } }
+
   // MARK: For the writer
 
   /// Records up to `end` are written; the active segment has `bytes` bytes.

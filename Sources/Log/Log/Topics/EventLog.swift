@@ -47,7 +47,8 @@ public final class EventLog: Sendable {
 
   struct State {
     var catalogue: EventLogCatalogue
-    var topics: [TopicName: Topic] = [:] { didSet { namesByID = nil } }
+    var topics: [TopicName: Topic] = [:] { didSet { (namesByID, topicsVersion) = (nil, topicsVersion + 1) } }
+    var topicsVersion = 0
     /// An index of `topics`, which the first lookup after a change builds.
     var namesByID: [UUID: TopicName]?
     /// Topics whose deletion has begun. The catalogue has them until it is finished.
@@ -183,6 +184,9 @@ public final class EventLog: Sendable {
   public var topicCount: Int { state.withLock { $0.topics.count } }
 
   public var unsortedTopics: [Topic] { Array(state.withLock { $0.topics }.values) }
+
+  /// A number that grows whenever a topic is created, changed or deleted.
+  public var topicsVersion: Int { state.withLock { $0.topicsVersion } }
 
   public func hasTopic(_ name: TopicName) -> Bool { state.withLock { $0.topics[name] != nil } }
 

@@ -38,6 +38,7 @@ struct HolderFeature: Feature {
     guard let relay = try await scope.need(RelayFeature.self) else { throw scope.standby }
     let principals = try await scope.need(AccessFeature.self).rules.principals
     let holder = try await openHolder(scope)
+    scope.provide(DiskCounter { holder.transfers })
     scope.reportHealth {
       let problems = holder.problems
       return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))

@@ -44,5 +44,11 @@ enum AccessMigrations {
         -- The rights on projections, as a JSON object: {"orders": "tables"}.
         ALTER TABLE principals ADD COLUMN projections TEXT NOT NULL DEFAULT '{}';
         """#),
+    Migration(
+      4, "observers",
+      #"""
+        -- 1 for the right observe, for which the check of log_right has no number. log_right is then 0.
+        ALTER TABLE principals ADD COLUMN observes INTEGER NOT NULL DEFAULT 0;
+        """#),
   ]
 }

@@ -14,6 +14,8 @@ public enum Varve_Access_V1_Right: Protobuf.Enum, CaseIterable {
   case append // = 2
   case manage // = 3
   case node // = 4
+  /// Between none and read.
+  case observe // = 5
   case UNRECOGNIZED(Int)
 
   public init() { self = .none }
@@ -25,6 +27,7 @@ public enum Varve_Access_V1_Right: Protobuf.Enum, CaseIterable {
     case 2: self = .append
     case 3: self = .manage
     case 4: self = .node
+    case 5: self = .observe
     default: self = .UNRECOGNIZED(Int(number))
     }
   }
@@ -36,11 +39,12 @@ public enum Varve_Access_V1_Right: Protobuf.Enum, CaseIterable {
     case .append: 2
     case .manage: 3
     case .node: 4
+    case .observe: 5
     case .UNRECOGNIZED(let number): Int32(truncatingIfNeeded: number)
     }
   }
 
-  public static var allCases: [Self] { [.none, .read, .append, .manage, .node] }
+  public static var allCases: [Self] { [.none, .read, .append, .manage, .node, .observe] }
 }
 
 /// A principal as a user of the file system.

@@ -81,7 +81,8 @@ enum AccessPage {
   /// The rights that the visitor may give.
   private static func rights(_ request: PageCall) -> [(String, String)] {
     let all = [
-      ("read", "read: see the node and its records"), ("append", "append: also write records"),
+      ("observe", "observe: see names and numbers, but no contents"),
+      ("read", "read: also see records and tables"), ("append", "append: also write records"),
       ("manage", "manage: also change topics, the cluster and access"),
       ("node", "node: also see files and all private data"),
     ]
@@ -91,7 +92,7 @@ enum AccessPage {
   private static let add = Action("add-principal", "Add principal", AccessOperations.add) { request, form in
     form.fields = [
       .text("name", "Name", help: "Letters, digits, dashes and underscores.", isRequired: true),
-      .choice("right", "Right", rights(request)),
+      .choice("right", "Right", rights(request), value: "read"),
       .text(
         "topics", "Only these topics",
         help: "A topic, or a pattern such as `shop.*`. `varve access add` takes several.",
@@ -122,7 +123,7 @@ enum AccessPage {
     form.text = "<p>The link signs in the first browser that opens it.</p>"
     form.submit = "Make the link"
     form.fields = [
-      .choice("right", "Right", rights(request)),
+      .choice("right", "Right", rights(request), value: "read"),
       .choice(
         "valid_seconds", "Must be opened within",
         [("900", "15 minutes"), ("28800", "8 hours"), ("604800", "7 days")]),

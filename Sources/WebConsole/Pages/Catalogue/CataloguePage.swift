@@ -6,7 +6,7 @@ import Runtime
 /// Change data capture, and Bangumi's catalogue with its workers.
 enum CataloguePage {
   static let section = Section(
-    .catalogue, routes: [.page("/catalogue", show)], actions: [pause, resume, readAgain])
+    .catalogue, routes: [.page("/catalogue", show)], actions: [pause, resume, retry, readAgain])
 
   private static let countedTables = [
     ("Subjects", "chii_subjects"), ("Episodes", "chii_episodes"), ("Characters", "chii_characters"),
@@ -18,7 +18,14 @@ enum CataloguePage {
       "Catalogue",
       summary: "Changes captured from MySQL, and the catalogue and workers of Bangumi that are built on them."
     )
-    view.body = request.tabs([("workers", "Capture and workers"), ("contents", "Contents")])
+    view.body = request.tabs([
+      ("workers", "Capture and workers"), ("contents", "Contents"), ("search", "Search index"),
+    ])
+    if request["tab"] == "search" {
+      view.body += await request.part { try await searchIndexes(request) }
+      view.refreshSeconds = 5
+      return view
+    }
     if request["tab"] == "contents" {
       view.body += try await contents(request)
       return view
@@ -30,7 +37,7 @@ enum CataloguePage {
       view.body += panel(capture, position, request)
     }
     view.body += .columns(
-      workers.filter { $0.worker != .capture }.map { panel($0, progress(of: $0), request) })
+      workers.filter { $0.worker != .capture }.map { panel($0, progress(of: $0, request), request) })
     view.refreshSeconds = 2
     return view
   }
@@ -58,6 +65,28 @@ enum CataloguePage {
       + .facts(facts + [("Tables", .link("\(tables.count) in the projection catalogue", to: link))])
   }
 
+  private static func searchIndexes(_ request: PageCall) async throws -> Markup {
+    let purpose: Markup = "The canal worker keeps subjects, characters and persons searchable in Meilisearch."
+    if let off = try await request.offState(service: Worker.canal.rawValue, purpose) { return off }
+    let states: [String: (tone: Tone, text: Markup)] = [
+      "ready": (.good, "It has all changes but those in the canal worker's backlog."),
+      "building": (.busy, "Searches find only some of its entries so far."),
+      "failed": (
+        .bad,
+        "The engine refused its build. The <a href='\(Link("logs").with("text", "search index"))'>log</a> has the reason."
+      ),
+      "missing": (.bad, "The engine has lost it. The worker builds it when the node starts again."),
+    ]
+    var table = Table<WorkerOperations.SearchIndex>("Search indexes")
+    table.column("Index") { .text($0.index) }
+    table.column("State", style: .wide) {
+      "\(Markup.state(states[$0.state]?.tone ?? .info, $0.state)) <small>\(states[$0.state]?.text)</small>"
+    }
+    table.column("Documents", style: .number) { "\(number: $0.documents)" }
+    table.empty = .off(purpose, key: "bangumi.search_url")
+    return table.markup(try await request.call(WorkerOperations.searchIndexes, ListRequest()).items)
+  }
+
   // MARK: Workers
 
   private static func panel(_ status: WorkerOperations.Status, _ details: Markup, _ request: PageCall)
@@ -79,14 +108,16 @@ enum CataloguePage {
     return .panel(worker.title, "\(reason)\(details)", note: worker.purpose, actions: [state, button])
   }
 
-  private static func progress(of status: WorkerOperations.Status) -> Markup {
+  private static func progress(of status: WorkerOperations.Status, _ request: PageCall) -> Markup {
     let processed: (String, Markup) = ("Processed", "\(number: status.processed) since the start")
     guard let topic = status.deadLetterTopic else {
       return .facts([processed, ("Reads", "a Kafka cluster")])
     }
     let letters: Markup =
       status.deadLetters == 0
-      ? "0" : .link("\(number: status.deadLetters) in \(topic)", to: Link("topics", topic))
+      ? "0"
+      : .link("\(number: status.deadLetters) in \(topic)", to: Link("topics", topic)) + " "
+        + request.button(retry, ["worker": status.worker.rawValue], style: .small)
     return .facts([("Backlog", "\(number: status.backlog)"), processed, ("Failed", letters)])
   }
 
@@ -134,6 +165,14 @@ enum CataloguePage {
     form.fields = [.hidden("worker")]
     form.command = "jobs resume {worker}"
     form.done = { _ in Done("\(name) continues where it stopped.", at: Link("catalogue")) }
+  }
+
+  private static let retry = Action("retry-letters", "Retry", WorkerOperations.retry) { request, form in
+    form.title = "Retry the failed messages of \(try request.required("worker"))"
+    form.text =
+      "<p>Remove the cause first, which each message has in its header <code>varve_error</code>. Those that fail again are counted again.</p>"
+    form.fields = [.hidden("worker")]
+    form.command = "jobs retry {worker}"
   }
 
   private static let readAgain = Action("read-table-again", "Read again", CaptureOperations.snapshot) {

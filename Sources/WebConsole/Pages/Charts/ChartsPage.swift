@@ -55,21 +55,22 @@ enum ChartsPage {
     return (try await request.call(MonitoringOperations.series, query), span.label)
   }
 
-  private static func view(_ title: String, _ summary: Markup, _ request: PageCall) -> View {
+  private static func view(_ title: String, _ summary: Markup, _ request: PageCall) async throws -> View {
     var view = View(title, summary: summary)
     view.refreshSeconds = 10
     view.body = request.tabs(spans.map { ($0.name, $0.label) }, parameter: "span")
+    view.body += try await NodeChoice(request).links(offersAll: false)
     return view
   }
 
   private static func list(_ request: PageCall) async throws -> View {
     let (report, span) = try await samples(of: charts, request)
-    var view = view(
+    var view = try await view(
       "Charts",
       "The node \(report.node) samples its metrics every 10 seconds. Open a chart for its numbers and its PromQL.",
       request)
     let cards = charts.map { chart -> Markup in
-      let link = Link("charts", chart.name).with("span", request["span"])
+      let link = Link("charts", chart.name).with("span", request["span"]).with("on", request.node)
       return
         "<section class='card'><h2><a href='\(link)'>\(chart.title)</a></h2>\(chart.markup(report, span: span))</section>"
     }
@@ -81,10 +82,11 @@ enum ChartsPage {
     guard var chart = charts.first(where: { $0.name == request["chart"] }) else {
       throw CommandFailure.notFound("there is no such chart")
     }
-    var view = view(chart.title, .text(chart.explanation), request)
+    var view = try await view(chart.title, .text(chart.explanation), request)
     if chart.lines.count > 1 {
       let choices = [("", "all")] + chart.lines.map { ($0.series, $0.label) }
-      view.body += request.filters([.choice("series", "Series", choices)], submit: "Show", keeping: ["span"])
+      view.body += request.filters(
+        [.choice("series", "Series", choices)], submit: "Show", keeping: ["span", "on"])
     }
     if let line = chart.lines.first(where: { $0.series == request["series"] }) { chart.lines = [line] }
     let (report, span) = try await samples(of: [chart], request)

@@ -2,12 +2,14 @@ import AdminGateway
 import CommandLine
 import Core
 import FileService
+import JSON
 import Node
 
 /// The changes of nodes and disks. Those that move or give up data show their consequences first.
 enum ClusterActions {
   static let all = [
-    create, recordNode, setFailureDomain, transfer, drain, reactivate, remove, addDisk, replaceDisk,
+    create, recordNode, setFailureDomain, transfer, drain, reactivate, remove, recordDisk, addFileDisk,
+    replaceDisk,
     retireDisk,
   ]
 
@@ -29,7 +31,9 @@ enum ClusterActions {
     } else if cluster.members.count > 1 && member.peer?.witness != true {
       buttons.append(request.button(drain, parameters, style: style))
     }
-    return buttons + [request.button(cluster.members.count > 1 ? remove : addDisk, parameters, style: style)]
+    return buttons + [
+      request.button(cluster.members.count > 1 ? remove : addDisk(in: cluster), parameters, style: style)
+    ]
   }
 
   // MARK: Nodes
@@ -162,7 +166,33 @@ enum ClusterActions {
 
   // MARK: Disks
 
-  static let addDisk = Action("add-disk", "Add a disk", ClusterOperations.addDisk) { request, form in
+  static func addDisk(in cluster: ClusterState) -> Action {
+    cluster.hasFiles && cluster.replication == nil ? addFileDisk : recordDisk
+  }
+
+  private static let addFileDisk = Action("add-file-disk", "Add a disk", FilesOperations.addDisk) {
+    request, form in
+    let entries = try await request.call(NodeOperations.configuration, .init(format: nil)).entries
+    guard let root = entries.first(where: { $0.key == "files.disk_root" })?.value.string else {
+      let data = try await request.call(NodeOperations.overview, Nothing()).data.quotedForShell
+      form.instructions = """
+        <p>Mount the empty disk, and run this command on the machine of this node.</p>\
+        \(Markup.block("varve files disk add NAME PATH --data \(data)"))\
+        <p>To add disks here instead, set <code>files.disk_root</code> to the directory in which you mount them.</p>
+        """
+      return
+    }
+    form.text =
+      "<p>Mount the empty disk at a directory in \(Markup.code(root)). It then gets its chunks in the background.</p>"
+    form.fields = [
+      .text("name", "Name", isRequired: true),
+      .text("path", "Path", placeholder: "\(root)/d", isRequired: true),
+    ]
+    form.command = "files disk add {name} {path}"
+  }
+
+  private static let recordDisk = Action("add-disk", "Add a disk", ClusterOperations.addDisk) {
+    request, form in
     let cluster = try await ClusterState(request)
     let member = try await cluster.member(of: request)
     form.title = "Add a disk to \(member.name)"
@@ -171,8 +201,6 @@ enum ClusterActions {
         <p>Mount the disk, add it to the configuration of \(member.name), and restart that node. Chunks then spread to the disk by \
         themselves.</p>\(Markup.block("files:\n  disks:\n    NAME: {path: /srv/NAME/chunks}"))
         """
-    } else if cluster.hasFiles {
-      form.instructions = try await diskCommand(["NAME", "PATH"], request)
     }
     form.text = .when(
       form.instructions == nil,
@@ -185,7 +213,7 @@ enum ClusterActions {
     form.done = { _ in Done("The disk has been added.", at: member.link) }
   }
 
-  static let replaceDisk = Action("replace-disk", "Replace", ClusterOperations.addDisk) { request, form in
+  static let replaceDisk = Action("replace-disk", "Replace", FilesOperations.addDisk) { request, form in
     let (name, cluster) = (try request.required("disk"), try await ClusterState(request))
     guard let disk = try await cluster.member(of: request).disks.first(where: { $0.name == name }) else {
       throw CommandFailure.notFound("the node has no disk \(name)", hint: "its page lists its disks")
@@ -193,22 +221,10 @@ enum ClusterActions {
     let place = cluster.place(of: disk)
     form.title = "Replace the disk \(place)"
     form.text = await request.part { losses(try await departure(of: place, request), at: place) }
-    form.instructions = try await diskCommand(
-      [place, disk.path],
-      isOnLeader: cluster.replication != nil, request)
-  }
-
-  /// Only the owner of the data directory may make a node write to a path of its machine.
-  private static func diskCommand(_ arguments: [String], isOnLeader: Bool = false, _ request: PageCall)
-    async throws -> Markup
-  {
-    let data = isOnLeader ? "DIRECTORY" : try await request.call(NodeOperations.overview, Nothing()).data
-    let command = ShellCommand.varve(
-      ["files disk add"] + arguments.map(\.quotedForShell), options: ["--data", data.quotedForShell])
-    return """
-      <p>Mount the empty disk, and run this command on the machine of \(isOnLeader ? "the leader" : "this node"). The disk then gets \
-      its chunks in the background.</p>\(Markup.block(command))
-      """
+    form.text +=
+      "<p>First mount the empty disk at \(Markup.code(disk.path)). Its chunks are then written in the background.</p>"
+    form.fields = [.hidden("name", value: place), .hidden("path", value: disk.path)]
+    (form.command, form.confirmation) = ("files disk add {name} {path}", place)
   }
 
   static let retireDisk = Action("retire-disk", "Retire", FilesOperations.retireDisk) { request, form in

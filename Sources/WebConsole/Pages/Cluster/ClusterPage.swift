@@ -171,6 +171,12 @@ enum ClusterPage {
     table.column("Size", style: .number) { "\(bytes: $0.totalBytes == 0 ? nil : $0.totalBytes)" }
     table.column("Free", style: .number) { "\(bytes: $0.totalBytes == 0 ? nil : $0.freeBytes)" }
     table.column("Reserved", style: .number) { "\(bytes: $0.minFreeBytes)" }
+    table.column("Reads/s", style: .number) {
+      "\(rate: isInUse($0) ? cluster.rates(of: $0)?.readsPerSecond : nil)"
+    }
+    table.column("Writes/s", style: .number) {
+      "\(rate: isInUse($0) ? cluster.rates(of: $0)?.writesPerSecond : nil)"
+    }
     table.column("", style: .actions) { disk in
       guard isInUse(disk) else { return "" }
       let replace = request.button(
@@ -203,6 +209,7 @@ enum ClusterPage {
       }
       let facts: [(String, Markup)] = [
         ("Address", .code(peer.address)),
+        ("Round trip from \(status.node)", cluster.roundTrip(to: member) ?? "–"),
         ("In the in-sync set", status.inSync.contains(peer.name) ? "yes" : "no"),
         ("Records behind", "\(number: peer.lag)"), ("In etcd", .text(vote ?? "no member")),
       ]
@@ -223,7 +230,7 @@ enum ClusterPage {
     view.body += .columns(panels)
     view.body += .panel(
       "Disks", cluster.problem.map(Markup.problem) ?? table(of: member.disks, in: cluster, request),
-      actions: [request.button(ClusterActions.addDisk, parameters, style: .small)])
+      actions: [request.button(ClusterActions.addDisk(in: cluster), parameters, style: .small)])
     return view
   }
 

@@ -62,7 +62,8 @@ struct ClusterPicture {
     } else {
       text = "waits for the leader"
     }
-    return "<p class='wire'>\(text)</p>"
+    let distance = cluster.roundTrip(to: member).map { time -> Markup in " · round trip \(time)" }
+    return "<p class='wire'>\(text)\(distance)</p>"
   }
 
   private func loss(of member: ClusterState.Member) -> Markup {

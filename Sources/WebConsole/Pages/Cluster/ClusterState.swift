@@ -27,12 +27,16 @@ struct ClusterState {
   /// Nil if the log is not replicated.
   let replication: ReplicationAPI.Status?
   let hasFiles: Bool
+  private let traffic: [NodeTraffic]
   private(set) var members: [Member] = []
   /// The reason why the tables could not be read. The replication is shown all the same, since it matters most then.
   private(set) var problem: Problem?
 
   init(_ request: PageCall) async throws {
+    // Both wait for a node that hangs.
+    async let measured = request.call(MonitoringOperations.traffic, ListRequest())
     replication = try await request.call(ReplicationOperations.status, Nothing()).replication
+    traffic = try await measured.items
     hasFiles = try await request.filesOffState() == nil
     var records: [ClusterAPI.Node] = []
     do {
@@ -67,6 +71,15 @@ struct ClusterState {
     // This finds a node by its ID, and has the error for an unknown one.
     let record = try await request.call(ClusterOperations.showNode, ClusterAPI.NodeName(node: name))
     return members.first { $0.record?.id == record.id } ?? Member(name: record.id, peer: nil, record: record)
+  }
+
+  /// From the node that serves the page; nil for that node, for a witness, and for a node that does not respond.
+  func roundTrip(to member: Member) -> Markup? {
+    traffic.first { $0.node == member.name }?.roundTripMicroseconds.map { "\(Double($0) / 1000) ms" }
+  }
+
+  func rates(of disk: ClusterAPI.Disk) -> NodeTraffic.Disk? {
+    traffic.first { replication == nil || $0.node == holder(of: disk)?.name }?.disks[disk.name]
   }
 
   func leads(_ member: Member) -> Bool { replication?.leader == member.name && !member.isUnreachable }

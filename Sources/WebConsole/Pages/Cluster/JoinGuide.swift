@@ -21,30 +21,48 @@ enum JoinGuide {
       return view
     }
     let cluster = try await ClusterState(request)
-    var options = "--name NAME --advertise HOST"
-    var advice: Markup = "With <code>--witness</code> it keeps no data, and only votes."
+    var (name, address, options): (String?, String?, [String]) = (
+      request["name"], request["address"], request["witness"] == nil ? [] : ["--witness"]
+    )
+    var fields: [Field] = [
+      .text("name", "Name", placeholder: "delta", isRequired: true), .checkbox("witness", "Only votes"),
+    ]
     if let lost = request["replace"].flatMap({ cluster[$0]?.peer }) {
       view = View("Replace \(lost.name)", summary: "A new node takes the place of one that is gone for good.")
-      options =
-        "--replace --name \(lost.name.quotedForShell) --advertise \(lost.address.quotedForShell)"
-      if lost.witness { options += " --witness" }
-      advice = "Change the address if the machine has another."
+      (name, address, fields) = (lost.name, address ?? lost.address, [])
+      options = lost.witness ? ["--replace", "--witness"] : ["--replace"]
       view.body +=
         lost.connected
         ? .notice(.good, "\(lost.name) is running.")
         : .notice(.info, "If the data directory of \(lost.name) is intact, just start it again.")
     }
     view.refreshSeconds = 2
-    view.body += steps(
-      "Steps",
-      [
-        "<p>On the machine of \(cluster.replication?.node), create a token. It works once, within an hour. Treat it like a password.</p>"
-          + .block("varve cluster token --data \(data)"),
-        "<p>On the new machine, join with an empty data directory and a configuration like that of the others. \(advice)</p>"
-          + .block("varve cluster join TOKEN \(options) --config FILE"),
-        "<p>Start the node. It appears below, copies the log, and gets its share of the chunks.</p>"
-          + .block("varve serve --config FILE"),
-      ])
+    let file = request["config"] ?? "/etc/varve/varve.yaml"
+    fields.insert(
+      contentsOf: [
+        .text(
+          "address", "Address that the others reach", value: address, placeholder: "10.0.0.4",
+          isRequired: true),
+        .text("config", "Configuration file", value: file),
+      ], at: min(1, fields.count))
+    view.body += .panel(
+      "The new node", request.filters(fields, submit: "Show the commands", keeping: ["replace"]),
+      note: "It needs an empty data directory, and a configuration like that of the others.")
+    if let name, let address {
+      let words = (options + ["--name", name, "--advertise", address, "--config", file]).map(\.quotedForShell)
+        .joined(separator: " ")
+      let command =
+        #"token=$(varve cluster token --data \#(data)) && printf 'varve cluster join %s %s\n' "$token" \#(words.quotedForShell)"#
+      view.body += steps(
+        "Steps",
+        [
+          "<p>Paste this on the machine of \(cluster.replication?.node), as the user who runs the node.</p>"
+            + .block(command),
+          "<p>It prints a command. Paste that on the new machine. It works once, within an hour, and is as secret as a password.</p>",
+          "<p>Start the node. It appears below, copies the log, and gets its share of the chunks.</p>"
+            + .block("varve serve --config \(file.quotedForShell)"),
+        ])
+    }
     view.body += ClusterPicture(cluster: cluster, request: request).markup(
       cluster.members.filter { $0.peer != nil })
     return view

@@ -13,16 +13,20 @@ enum ConnectionsPage {
       MonitoringOperations.connections, request.list(query, searching: "user"))
     var view = View(
       "Connections",
-      summary: "The clients that are connected to this node, through any gateway but the admin port.")
+      summary:
+        "The clients that are connected to \(request.node ?? "this node"), through any gateway but the admin port."
+    )
     view.state = .tag("\(page.total) open")
     // Each refresh looks at all connections.
     view.refreshSeconds = min(30, 1 + page.total / 50)
-    if request["gateway"] != nil { view.actions = [.button("All gateways", to: Link("connections"))] }
+    if request["gateway"] != nil {
+      view.actions = [.button("All gateways", to: Link("connections").with("on", request.node))]
+    }
 
     var table = Table<MonitoringOperations.Connection>("Connections")
     table.search = "Filter by user, or address~10.0."
     table.column("Gateway", order: "gateway") {
-      .link(.text($0.gateway), to: Link("connections").with("gateway", $0.gateway))
+      .link(.text($0.gateway), to: Link("connections").with("gateway", $0.gateway).with("on", request.node))
     }
     table.column("User and client", style: .wide, order: "user") {
       "\($0.user ?? "anonymous") <small>\($0.client)</small>"
@@ -41,7 +45,7 @@ enum ConnectionsPage {
       "No connections",
       "Kafka, gRPC, sync and file clients appear here while they are connected. The overview has their addresses.",
       action: .button("See the services", to: Link()))
-    view.body = table.markup(page, request)
+    view.body = try await NodeChoice(request).links(offersAll: false) + table.markup(page, request)
     return view
   }
 

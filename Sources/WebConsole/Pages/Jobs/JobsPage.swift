@@ -20,20 +20,30 @@ enum JobsPage {
     var view = View(
       "Jobs",
       summary:
-        "Long operations continue after you leave their page. This node remembers its last \(JobTable.endedMaximum); the \(audit) has older changes."
+        "Long operations continue after you leave their page. A node remembers its last \(JobTable.endedMaximum); the \(audit) has older changes."
     )
     view.refreshSeconds = 2
     view.body = request.tabs([("jobs", "Started by users"), ("periodic", "Periodic")])
-    view.body += request["tab"] == "periodic" ? try await periodic(request) : try await jobs(request)
+    let nodes = try await NodeChoice(request)
+    let isPeriodic = request["tab"] == "periodic"
+    view.body += nodes.links(offersAll: !isPeriodic)
+    view.body += await request.part {
+      isPeriodic ? try await periodic(request) : try await jobs(of: nodes, request)
+    }
     return view
   }
 
-  private static func jobs(_ request: PageCall) async throws -> Markup {
+  private static func jobs(of nodes: NodeChoice, _ request: PageCall) async throws -> Markup {
     var query = ListRequest()
     query.order = "-started_at"
-    let page = try await request.call(NodeOperations.listJobs, request.list(query))
+    let (rows, missing) = try await nodes.jobs()
+    let places = rows.reduce(into: [String: String]()) { $0[$1.item.id] = $1.node }
+    let page = try Page(rows.map(\.item), request.list(query), sortedBy: \.id)
     var table = Table<Job>("Jobs")
-    table.column("Job", order: "operation") { .link(.text($0.title), to: Link("jobs", $0.id)) }
+    table.column("Job", order: "operation") {
+      .link(.text($0.title), to: Link("jobs", $0.id).with("on", places[$0.id]))
+    }
+    if nodes.showsAll { table.column("Node") { "\(places[$0.id])" } }
     table.column("State", style: .wide, order: "state") { job in
       if job.state == .succeeded && job.isCheck { return .state(.info, "has a result") }
       return "\(Markup.progress(job)) <small>\(job.problem.map { String($0.detail.prefix(200)) })</small>"
@@ -41,11 +51,11 @@ enum JobsPage {
     table.column("Started", order: "started_at") { "\($0.startedAt)" }
     table.column("By", order: "actor") { .text($0.actor) }
     table.column("Duration", style: .number) { $0.duration(now: request.now) }
-    table.column("Actions", style: .actions) { button(for: $0, request, style: .small) }
+    table.column("Actions", style: .actions) { button(for: $0, on: places[$0.id], request, style: .small) }
     table.empty = .empty(
       "No jobs", "Rebuilds, verifications, scrubs and repairs appear here with their progress.",
       action: .button("Choose a projection to verify", to: Link("projections")))
-    return table.markup(page, request)
+    return missing + table.markup(page, request)
   }
 
   private static func periodic(_ request: PageCall) async throws -> Markup {
@@ -63,8 +73,12 @@ enum JobsPage {
     return table.markup(page, request)
   }
 
-  private static func button(for job: Job, _ request: PageCall, style: ButtonStyle) -> Markup {
-    if job.state == .running { return request.button(stop, ["id": job.id], style: style) }
+  private static func button(for job: Job, on node: String?, _ request: PageCall, style: ButtonStyle)
+    -> Markup
+  {
+    if job.state == .running {
+      return request.button(stop, ["id": job.id, "on": node].compactMapValues { $0 }, style: style)
+    }
     guard let (action, subject) = repeatable.first(where: { $0.action.route.name == job.operation }) else {
       return ""
     }
@@ -72,13 +86,28 @@ enum JobsPage {
   }
 
   private static func show(_ request: PageCall) async throws -> View {
+    let id = try request.required("id")
+    let job: Job
     // A short job then appears with its result, instead of jumping to it a moment later.
-    let job = try await request.job(request.required("id"), waitMs: 200)
+    do { job = try await request.job(id, waitMs: 200) } catch let problem as Problem
+      where problem.status == 404 && request.node == nil
+    {
+      // A load balancer may have sent the browser to another node than the form.
+      let all = try await NodeChoice(request).collect {
+        try await $0.allItems(NodeOperations.listJobs, ListRequest())
+      }
+      guard let node = all.rows.first(where: { $0.item.id == id })?.node else { throw problem }
+      var there = request
+      there.node = node
+      return try await show(there)
+    }
     let took: Markup =
       "\(job.state == .running ? "running for" : "ended after") \(job.duration(now: request.now))"
-    var view = View(job.title, summary: "Started by \(job.actor) at \(job.startedAt), \(took).")
+    var view = View(
+      job.title,
+      summary: "Started by \(job.actor)\(request.node.map { " on \($0)" }) at \(job.startedAt), \(took).")
     view.state = .state(of: job)
-    view.actions = [button(for: job, request, style: .plain)]
+    view.actions = [button(for: job, on: request.node, request, style: .plain)]
     if job.projectionVerb != nil {
       view.actions.append(.button("Open the tables", to: Link("projections", job.subject)))
     }
@@ -229,6 +258,21 @@ extension Job {
       return try result.decoded(as: [LogAPI.Verification].self).contains(where: \.summary.damaged)
     default: return false
     }
+  }
+}
+
+extension NodeChoice {
+  /// A job that a follower has passed to the leader runs on both, and is listed once.
+  fileprivate func jobs() async throws -> (rows: [(node: String?, item: Job)], missing: Markup) {
+    let (rows, missing) = try await collect { try await $0.allItems(NodeOperations.listJobs, ListRequest()) }
+    var seen = Set<[String]>()
+    let latestFirst = rows.sorted { $0.item.startedAt > $1.item.startedAt }
+    return (
+      latestFirst.filter {
+        !showsAll
+          || seen.insert([$0.item.requestID ?? $0.item.id, $0.item.operation, $0.item.subject]).inserted
+      }, missing
+    )
   }
 }
 

@@ -12,13 +12,19 @@ enum LogsPage {
   private static func show(_ request: PageCall) async throws -> View {
     let levels = try await request.call(MonitoringOperations.logLevels, Nothing())
     let isPaused = request["paused"] != nil || request["cursor"] != nil
+    let nodes = try await NodeChoice(request)
     var view = View(
-      "Logs", summary: "The latest 10,000 log lines of the node \(levels.node), the newest first.")
+      "Logs",
+      summary: nodes.showsAll
+        ? "The latest log lines of all nodes. Choose a node to see older lines, or to change its levels."
+        : "The latest 10,000 log lines of the node \(levels.node), the newest first.")
+    view.body = nodes.links(offersAll: true)
     view.state = isPaused ? .state(.off, "paused") : .state(.busy, "live")
     view.refreshSeconds = isPaused ? nil : 3
     let toggled = request.link.with("cursor", nil).with("paused", isPaused ? nil : "true")
-    view.actions = [.button(isPaused ? "Follow" : "Pause", to: toggled), request.button(changeLevels)]
-    if let until = levels.until {
+    view.actions = [.button(isPaused ? "Follow" : "Pause", to: toggled)]
+    if !nodes.showsAll { view.actions.append(request.button(changeLevels)) }
+    if let until = levels.until, !nodes.showsAll {
       view.actions.append(request.submitButton(resetLevels))
       view.body += .notice(
         .info,
@@ -30,28 +36,38 @@ enum LogsPage {
       .choice("level", "Lowest level", [("", "all")] + tones.dropFirst().map { ($0.key, $0.key) }),
       .choice("module", "Module", [("", "all")] + levels.modules.map { ($0, $0) }),
     ]
-    view.body += request.filters(fields, keeping: ["paused"])
-    view.body += await request.part { try await lines(request) }
+    view.body += request.filters(fields, keeping: ["paused", "on"])
+    view.body += await request.part { try await lines(of: nodes, request) }
     return view
   }
 
-  private static func lines(_ request: PageCall) async throws -> Markup {
+  private static func lines(of nodes: NodeChoice, _ request: PageCall) async throws -> Markup {
     var query = MonitoringOperations.LogQuery()
     (query.text, query.requestID) = (request["text"], request["request_id"])
     (query.level, query.module, query.cursor) = (request["level"], request["module"], request["cursor"])
-    let page = try await request.call(MonitoringOperations.logLines, query)
-    var table = Table<MonitoringOperations.LogLine>("Log lines")
-    table.column("Time") { "\(time: $0.time)" }
-    table.column("Level") { line in .state(tones.first { $0.key == line.level }?.value ?? .info, line.level) }
-    table.column("Module") { .text($0.module) }
-    table.column("Message", style: .wide) { line in
+    let (pages, missing) = try await nodes.collect { [query] in
+      [try await $0.call(MonitoringOperations.logLines, query)]
+    }
+    var rows = pages.flatMap { node, page in page.items.map { (node: node, line: $0) } }
+    if nodes.showsAll { rows.sort { $0.line.time?.nanoseconds ?? 0 > $1.line.time?.nanoseconds ?? 0 } }
+    var table = Table<(node: String?, line: MonitoringOperations.LogLine)>("Log lines")
+    table.column("Time") { "\(time: $0.line.time)" }
+    if nodes.showsAll { table.column("Node") { "\($0.node)" } }
+    table.column("Level") { _, line in
+      .state(tones.first { $0.key == line.level }?.value ?? .info, line.level)
+    }
+    table.column("Module") { .text($0.line.module) }
+    table.column("Message", style: .wide) { _, line in
       let fields = line.fields.map { "\($0.key)=\($0.value)" }.sorted().joined(separator: "  ")
       let link = line.requestID.map { Markup.link(.text($0), to: Link("logs").with("request_id", $0)) }
       return "\(line.message) <span class='mono muted'>\(fields) \(link)</span>"
     }
     table.empty = .empty(
       "No lines match", "Each node keeps its own lines, and only those that it has logged since its start.")
-    return table.markup(page.items, next: page.next, request)
+    return missing
+      + table.markup(
+        Array(rows.prefix(try query.checkedLimit())), next: nodes.showsAll ? nil : pages.first?.item.next,
+        request)
   }
 
   private static let changeLevels = Action(

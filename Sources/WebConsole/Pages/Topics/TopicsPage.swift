@@ -73,11 +73,11 @@ enum TopicsPage {
     if !topic.isSystem {
       view.actions = [request.button(AppendForm.action, ["topic": topic.topic], style: .primary)]
     }
-    view.body = request.tabs([
-      ("records", "Records"), ("partitions", "Partitions"), ("consumers", "Consumers"),
-      ("settings", "Settings"),
-    ])
-    switch request["tab"] {
+    var tabs = [("partitions", "Partitions"), ("consumers", "Consumers"), ("settings", "Settings")]
+    // An observer would otherwise begin with a refusal.
+    if request.caller.rights?.onlyObserves != true { tabs.insert(("records", "Records"), at: 0) }
+    view.body = request.tabs(tabs)
+    switch request["tab"] ?? tabs[0].0 {
     case "partitions":
       view.body += try await partitions(of: topic, request)
       view.refreshSeconds = 2

@@ -100,6 +100,7 @@ public final class APIResponder: HTTPHandler {
   ) async throws -> HTTPResponse? {
     var origin = RequestOrigin(try await caller(of: &exchange), id: exchange.id.description)
     origin.position = exchange.request.fields["x-varve-position"]
+    origin.node = exchange.request.fields["x-varve-node"]
     origin.idempotencyKey = exchange.request.fields["idempotency-key"]
     guard (1...128).contains(origin.idempotencyKey?.utf8.count ?? 1) else {
       throw CommandFailure(.usage, "an Idempotency-Key has 1 to 128 bytes")

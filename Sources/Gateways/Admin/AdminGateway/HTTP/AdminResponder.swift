@@ -39,6 +39,7 @@ public struct CertificateReport: Sendable {
 /// The pages are read-only, and need no authentication. On a node, all other paths belong to the console.
 public struct AdminResponder: HTTPHandler {
   private let router: Router
+  private let reserve: ProbeReserve
   private let api: @Sendable () -> APIResponder?
   /// True if only programs on this machine are meant to reach the port.
   private let isLocal: Bool
@@ -56,6 +57,7 @@ public struct AdminResponder: HTTPHandler {
       health: health, metrics: metrics, version: version, time: time, certificates: certificates,
       servicesOff: servicesOff, started: time.monotonic)
     self.api = api
+    reserve = ProbeReserve(connections: listener.connections.connectionsMaximum)
     var routes = pages.routes
     let document = LockedValue<ByteBuffer?>(nil)
     routes.get("/openapi.json") { _, _ in
@@ -72,7 +74,7 @@ public struct AdminResponder: HTTPHandler {
   public func respond(to exchange: inout Exchange) async throws(HTTPError) {
     let api = api()
     if let console = api?.console, Self.isForConsole(exchange.request) {
-      return try await console.respond(to: &exchange)
+      return try await reserve.pass(&exchange, to: console)
     }
     if isLocal, exchange.peer?.ip != nil, let host = exchange.request.hostName,
       api?.console?.isOwn(host: host) != true
@@ -82,7 +84,7 @@ public struct AdminResponder: HTTPHandler {
         "an admin port on the loopback interface must be called localhost or by its address")
     }
     if exchange.request.path.hasPrefix("/api/"), let api {
-      return try await api.respond(to: &exchange)
+      return try await reserve.pass(&exchange, to: api)
     }
     if exchange.bodyLength != .none { _ = try await exchange.collect(limit: 0) }
     try await router.respond(to: &exchange)

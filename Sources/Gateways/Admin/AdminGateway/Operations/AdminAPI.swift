@@ -18,6 +18,8 @@ public final class AdminAPI: Sendable {
   /// The number of changes a minute that a principal may try in vain, if only their work checks its right.
   public static let failedAttemptsMaximum = 30
   private static let repeatableFor = Duration.seconds(86_400)
+  /// Pages refresh themselves and follow topics, so the same read is audited only once in this time.
+  private static let readAuditInterval = Duration.seconds(600)
   private static let tickInterval = Duration.seconds(2)
 
   private static var keyReused: CommandFailure {
@@ -40,6 +42,7 @@ public final class AdminAPI: Sendable {
     var phase = Phase.starting
     var calls: [ObjectIdentifier: RunningCall] = [:]
     var repeatables = BoundedCache<[String], Repeatable>(capacity: 4096)
+    var auditedReads = BoundedCache<[String], MonotonicInstant>(capacity: 4096)
     /// Keeps a client without rights from filling the disk with refusals.
     var refusals = TokenBucket(RateLimit(burst: 100, perSecond: 1))
     var attempts = FailureLimit<[String]>(perMinute: AdminAPI.failedAttemptsMaximum)
@@ -52,6 +55,7 @@ public final class AdminAPI: Sendable {
   private let time: any TimeSource
   private let logger: Logger
   private let health: HealthComponent?
+  private let auditsReads: Bool
   private let audit: @Sendable (AuditEntry) async throws -> Void
   private let confirm: @Sendable (Caller, OperationRoute) async throws -> Void
   private let describe: @Sendable (any Error) -> CommandFailure?
@@ -65,6 +69,7 @@ public final class AdminAPI: Sendable {
   ///   - describe: gives the message and the exit code for an error of the work; nil if it is unexpected.
   public init(
     on loop: EventLoop, time: any TimeSource, logger: Logger, health: HealthComponent? = nil,
+    auditsReads: Bool = false,
     confirm: @escaping @Sendable (Caller, OperationRoute) async throws -> Void = { _, _ in },
     audit: @escaping @Sendable (AuditEntry) async throws -> Void,
     describe: @escaping @Sendable (any Error) -> CommandFailure?
@@ -74,6 +79,7 @@ public final class AdminAPI: Sendable {
     self.time = time
     self.logger = logger
     self.health = health
+    self.auditsReads = auditsReads
     self.confirm = confirm
     self.audit = audit
     self.describe = describe
@@ -151,7 +157,7 @@ public final class AdminAPI: Sendable {
       try call.origin.caller.requireRight(to: call.route, topic: call.topic)
     } catch {
       let isRecorded =
-        call.route.audit != .never
+        isAudited(call.route)
         && state.withLock { $0.phase == .running && $0.refusals.take(at: time.monotonic) }
       if isRecorded { _ = await record(.refused, of: call) }
       throw error
@@ -179,7 +185,7 @@ public final class AdminAPI: Sendable {
       let caller = call.origin.caller
       if isAttempt(call) && state.attempts.isBlocked(caller.identity, at: time.monotonic) {
         throw CommandFailure(
-          .temporary, "too many changes by \(caller.name) have failed", hint: "try again in a minute",
+          .temporary, "too many requests by \(caller.name) have failed", hint: "try again in a minute",
           reason: "too_many_requests")
       }
       let holders = state.calls.values.map(\.origin.caller)
@@ -217,21 +223,22 @@ public final class AdminAPI: Sendable {
     call.route.method == .get ? nil : call.origin.idempotencyKey.map { [$0] + call.origin.caller.identity }
   }
 
-  /// True if a call is audited before it is known whether the caller has the right, so that its failures could fill the audit.
+  /// True if a call is audited although the caller may have no right to change anything, so that its failures could fill the audit.
   private func isAttempt(_ call: RunningCall) -> Bool {
-    call.route.scope == .checkedByWork && call.route.audit != .never
+    (call.route.scope == .checkedByWork || call.route.readsContents) && isAudited(call.route)
       && call.origin.caller.rights?.principal?.isOperator == false
   }
 
   private func run(_ call: RunningCall, _ work: BoundOperation.Work) async -> Result<
     OperationOutcome, Problem
   > {
-    let isAudited = call.route.audit != .never
+    let isAudited = isAudited(call.route) && !isRecentRead(call)
     if isAudited, let error = await record(.begun, of: call) {
       // The owner could change the files without any audit, and must never be locked out of freeing space.
       guard call.route.audit == .attempted || call.origin.caller.rights == nil else {
         let failure = CommandFailure(
-          .temporary, "nothing was changed, because \(describeAudit(error))",
+          .temporary,
+          "nothing was \(call.route.readsContents ? "read" : "changed"), because \(describeAudit(error))",
           hint: "on the node's machine, commands with --data work without it", reason: describe(error)?.reason
         )
         return .failure(problem(failure, of: call))
@@ -254,6 +261,9 @@ public final class AdminAPI: Sendable {
       if isAudited, let error = await record(.succeeded, of: call) {
         let text = describeAudit(error)
         call.state.withLock { if !$0.warnings.contains(text) { $0.warnings.append(text) } }
+      }
+      if isAudited && call.route.readsContents {
+        state.withLock { $0.auditedReads[readKey(of: call)] = time.monotonic }
       }
       return .success(
         call.state.withLock {
@@ -319,6 +329,19 @@ public final class AdminAPI: Sendable {
   }
 
   // MARK: Audit
+
+  private func isAudited(_ route: OperationRoute) -> Bool {
+    route.audit != .never || auditsReads && route.readsContents
+  }
+
+  private func readKey(of call: RunningCall) -> [String] {
+    [call.route.name, call.subject, call.origin.caller.address] + call.origin.caller.identity
+  }
+
+  private func isRecentRead(_ call: RunningCall) -> Bool {
+    guard let last = state.withLock({ $0.auditedReads[readKey(of: call)] }) else { return false }
+    return time.monotonic.since(last) < Self.readAuditInterval
+  }
 
   private func describeAudit(_ error: any Error) -> String {
     "the audit cannot be written: \(describe(error)?.messages.first ?? "\(error)")"

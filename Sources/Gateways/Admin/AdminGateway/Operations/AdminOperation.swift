@@ -116,7 +116,7 @@ public struct OperationRoute: Sendable {
     case required
     /// It begins even if the audit topic cannot be written, because it frees space, repairs the log or ends an access.
     case attempted
-    /// For reads, and for appends of records, which no other port audits either.
+    /// For appends of records, which no other port audits either, and for reads, unless the node audits those.
     case never
   }
 
@@ -136,6 +136,9 @@ public struct OperationRoute: Sendable {
   var content: [String] = []
 
   var parameters: [String] { Self.parameters(of: path) }
+
+  /// True for reads of records, rows and files. The node's log lines do not count, since they explain an audit that cannot be written.
+  var readsContents: Bool { audit == .never && (right == .read || right == .node) && !isAlwaysAvailable }
   var hasJSONBody: Bool { kind != .readsLines && [.post, .put, .patch].contains(method) }
 
   fileprivate static func parameters(of path: String) -> [String] {

@@ -4,7 +4,7 @@ public import Log
 
 /// The right that an operation needs.
 public enum OperationRight: String, Sendable {
-  /// See names, settings and numbers. The permission `read` grants it.
+  /// See names, settings and numbers. The permission `observe` grants it.
   case describe
   /// Read records.
   case read
@@ -32,6 +32,8 @@ public enum OperationRight: String, Sendable {
 /// A sign-in to the console, which may end while its principal still exists.
 public protocol CallerSession: Sendable {
   var hasEnded: Bool { get }
+  /// The principal or the user whom limits apply to. The guests of a principal count for it. Nil for the owner.
+  var account: String? { get }
 }
 
 /// The client of an operation.
@@ -61,10 +63,12 @@ public struct Caller: Sendable {
     return [name, principal.digest?.description ?? "", permissionName] + (principal.topics ?? ["*"])
   }
 
+  private var account: String? { if let session { session.account } else { rights == nil ? nil : name } }
+
   /// True if the caller may take one more of `maximum` places. A principal may only while it holds fewer than are free, so that it
   /// cannot lock the others out.
-  func hasShare(of maximum: Int, heldBy holders: [Caller]) -> Bool {
-    let held = rights == nil ? 0 : holders.count { $0.rights != nil && $0.name == name }
+  public func hasShare(of maximum: Int, heldBy holders: [Caller]) -> Bool {
+    let held = account.map { account in holders.count { $0.account == account } } ?? 0
     return held < maximum - holders.count
   }
 

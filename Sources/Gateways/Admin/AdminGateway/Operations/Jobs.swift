@@ -23,6 +23,8 @@ public struct Job: Codable, Sendable {
   public let operation: String
   public let subject: String
   public let actor: String
+  /// A follower that has passed a job to the leader shows it too, with the same request ID. Earlier releases leave it out.
+  public let requestID: String?
   public fileprivate(set) var state = State.running
   public let startedAt: Timestamp
   public fileprivate(set) var endedAt: Timestamp?
@@ -147,7 +149,7 @@ public final class JobTable: Sendable {
     let job = Job(
       id: String(UInt64.random(in: 1 << 44..<1 << 48), radix: 16), operation: call.route.name,
       subject: call.subject,
-      actor: call.origin.caller.name, startedAt: time.wall)
+      actor: call.origin.caller.name, requestID: call.origin.id, startedAt: time.wall)
     try entries.withLock { entries in
       let running = entries.map(\.job).filter { $0.state == .running }
       if let same = running.first(where: { $0.operation == job.operation && $0.subject == job.subject }) {

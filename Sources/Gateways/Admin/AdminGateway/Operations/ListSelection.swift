@@ -64,15 +64,7 @@ struct ListSelection {
 
   /// True if the item with these members passes the filter.
   func admits(_ member: (String) throws -> JSONValue) rethrows -> Bool {
-    var left = conditions.count
-    while left > 0 {
-      left -= 1
-      let condition = conditions[left]
-      guard Self.holds(try member(condition.member), condition.comparison, condition.operand) else {
-        return false
-      }
-    }
-    return true
+    try conditions.allSatisfy { Self.holds(try member($0.member), $0.comparison, $0.operand) }
   }
 
   /// The `value` of an item's place.
@@ -100,6 +92,7 @@ struct ListSelection {
 
   func place(ofCursor text: String) throws -> Place {
     guard isOrdered else { return Place(value: .null, key: text) }
+    // The cursor of a list without an order is not JSON, and the message below covers that.
     guard let parts = try? JSONValue(parsing: text), !parts.hasTooManyMarks, let value = parts[0],
       let key = parts[1]?.string
     else {
@@ -134,10 +127,18 @@ struct ListSelection {
     }
   }
 
-  /// C's search is many times as fast as that of `String`, but ends at a NUL.
+  /// Compares bytes, which is many times as fast as the search of `String`.
   private static func contains(_ part: String, in text: String) -> Bool {
-    guard strlen(text) == text.utf8.count, strlen(part) == part.utf8.count else { return text.contains(part) }
-    return strstr(text, part) != nil
+    var (part, text) = (part, text)
+    return part.withUTF8 { part in
+      text.withUTF8 { text in
+        guard let wanted = part.baseAddress, let first = part.first else { return true }
+        guard let base = text.baseAddress, part.count <= text.count else { return false }
+        return (0...text.count - part.count).contains {
+          base[$0] == first && memcmp(base + $0, wanted, part.count) == 0
+        }
+      }
+    }
   }
 
   /// Returns -1, 0 or 1. Null comes before numbers, and these before texts.
@@ -148,6 +149,7 @@ struct ListSelection {
     switch (left, right) {
     case (.null, .null): return 0
     case (.number(let left), .number(let right)):
+      if left == right { return 0 }
       if let left = left.int64, let right = right.int64 { return sign(left, right) }
       if let left = Int128(left.text), let right = Int128(right.text) { return sign(left, right) }
       return sign(Double(left.text) ?? 0, Double(right.text) ?? 0)
@@ -155,6 +157,7 @@ struct ListSelection {
     case (_, .null): return 1
     case (.number, _): return -1
     case (_, .number): return 1
+    case (.string(let left), .string(let right)): return sign(left, right)
     default: return sign(text(of: left), text(of: right))
     }
   }

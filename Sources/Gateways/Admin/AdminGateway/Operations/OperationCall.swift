@@ -112,6 +112,8 @@ public struct RequestOrigin: Sendable {
   public var idempotencyKey: String?
   public var position: String?
   public var trace = Provenance.current.trace
+  /// The node of the cluster that is to respond, from `X-Varve-Node`.
+  public var node: String?
 
   public init(_ caller: Caller, id: String) {
     self.caller = caller

@@ -36,6 +36,7 @@ extension PageRequest {
   /// The key of the last item of the page before; nil for the first page.
   public func lastKey() throws -> String? {
     guard let cursor else { return nil }
+    // Cursors are opaque, so the reason why one cannot be decoded would not help its sender.
     guard let key = (try? Base64.url.decode(cursor)).flatMap({ String(validating: $0) }),
       !CombiningMarks.exceedLimit(in: key)
     else {
@@ -91,7 +92,7 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
       first = Array(first.sorted { selection.precedes($0.place, $1.place) }.prefix(limit + 1))
       if first.count > limit { bound = first[limit].place }
     }
-    var (index, left) = (0, count)
+    var index = 0
     var encoded: JSONValue?
     func value(_ name: String) throws -> JSONValue {
       if let value = member(index, name) { return value }
@@ -100,11 +101,12 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
       return ListSelection.member(name, of: members)
     }
     let (isFiltered, isOrdered) = (selection.isFiltered, selection.isOrdered)
-    // This module is not optimized, so the loop avoids iterators and other generic code.
-    while left > 0 {
-      left -= 1
-      // Steps of a large prime scatter the items, so that most are dropped after one comparison even if they come in reverse.
-      index = left * 2_654_435_761 % count
+    // Steps of a large prime scatter the items, so that most are dropped after one comparison even if they come in reverse. Short
+    // runs stay together for the CPU's caches.
+    let (runLength, runs) = (32, (count + 31) / 32)
+    for step in 0..<runs * runLength {
+      index = step / runLength * 2_654_435_761 % runs * runLength + step % runLength
+      if index >= count { continue }
       encoded = nil
       if isFiltered, try !selection.admits(value) { continue }
       total += 1

@@ -16,7 +16,10 @@ enum ACLOperation: Int32 {
 
   static func bits(ofTopic name: String, _ rights: LogAccess.Rights) -> Int32 {
     var operations: [ACLOperation] = []
-    if rights.allows(.read, on: .topic(name)) { operations += [.read, .describe, .describeConfigs] }
+    if rights.allows(.read, on: .topic(name)) { operations.append(.read) }
+    if rights.allows(rights.topicVisibility, on: .topic(name)) {
+      operations += [.describe, .describeConfigs]
+    }
     if rights.allows(.append, on: .topic(name)) { operations.append(.write) }
     if rights.allows(.manage, on: .topic(name)) { operations += [.create, .delete, .alter, .alterConfigs] }
     return bits(operations)
@@ -58,6 +61,12 @@ struct CallOperations: Sendable {
   }
 }
 
+extension LogAccess.Rights {
+  /// The operation that makes a topic visible. Consumers subscribe by pattern to the topics that they see, so a client that may read
+  /// at all sees only those that it may read.
+  fileprivate var topicVisibility: LogOperation { onlyObserves ? .describe : .read }
+}
+
 extension KafkaBroker {
   /// Topics that only the coordinators write.
   public static let internalTopics: Set<String> = [GroupStorage.topicName, TransactionCoordinator.topicName]
@@ -71,7 +80,8 @@ extension KafkaBroker {
       case .group: .groupAuthorizationFailed
       case .transactionalID: .transactionalIDAuthorizationFailed
       }
-    guard let operation = context.operations.operation(on: resource) else { return CallFailure(error) }
+    guard var operation = context.operations.operation(on: resource) else { return CallFailure(error) }
+    if case .topic = resource, operation == .describe { operation = context.rights.topicVisibility }
     let denial = context.rights.denial(of: operation, on: resource) {
       switch resource {
       case .group(let id): Set(groups.offsets(of: id).keys.map(\.topic))
@@ -137,7 +147,9 @@ extension KafkaBroker {
   /// - Parameter id: used instead of the name if it is not zero.
   func topic(_ name: String, id: UUID = .zero, _ context: CallContext) -> Result<Topic, CallFailure> {
     if id != .zero {
-      guard let topic = log.topic(id: id), context.rights.allows(.read, on: .topic(topic.name.text)) else {
+      guard let topic = log.topic(id: id),
+        context.rights.allows(context.rights.topicVisibility, on: .topic(topic.name.text))
+      else {
         return .failure(CallFailure(.unknownTopicID))
       }
       return denial(.topic(topic.name.text), context).map { .failure($0) } ?? .success(topic)

@@ -1,0 +1,82 @@
+"""The right observe, the audit of reads, the reserve for probes, and the compression of pages."""
+
+import contextlib
+import gzip
+import json
+import socket
+
+import pytest
+from confluent_kafka import Consumer, KafkaError, TopicPartition
+
+from ..admin.api import PREFIX, operations, principals, send, token
+from ..harness import PATIENCE, Node, free_port, wait
+from .client import Client
+from .data import start_full_node
+from .test_access import TOKENS, csrf, link, sign_in
+
+
+def test_an_observer_of_the_log_sees_numbers_but_no_records(folder):
+    kafka = f"127.0.0.1:{free_port()}"
+    with Node(folder, TOKENS | {"kafka.listen": kafka, "kafka.anonymous": "observe"}).start() as node:
+        node.run("log", "topic", "create", "orders")
+        node.run("log", "append", "orders", input="confidential\n")
+        secret = json.loads(node.run("access", "add", "watcher", "--right=observe", "--json").stdout)["secret"]
+        client = sign_in(node, secret)
+        assert client.get("/topics").rows[0][:3] == ["orders", "1", "1"]
+        assert "confidential" not in client.get("/").html + client.get("/topics/orders?tab=records").html
+        client.get("/topics/orders/0/0", status=403)
+        with contextlib.closing(Consumer({"bootstrap.servers": kafka, "group.id": "lag", "log_level": 0})) as consumer:
+            assert consumer.get_watermark_offsets(TopicPartition("orders", 0), PATIENCE) == (0, 1)
+            consumer.assign([TopicPartition("orders", 0, 0)])
+            assert consumer.poll(PATIENCE).error().code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
+
+
+@pytest.mark.long
+def test_no_page_and_no_operation_gives_contents_to_an_observer(folder):
+    with start_full_node(folder) as node:
+        for page in sign_in(node, link(node, "--right=observe")).crawl():
+            assert page.status in (200, 403) and not any(word in page.html for word in ("Turku", "cocoa", "lake.jpg")), page.url
+        node.stop()
+        node.settings["access.tokens"] = principals(watcher={"right": "observe"})
+        for operation in operations(node.start().admin_port):
+            if operation.right != "describe":
+                target, body = operation.target(operation.example), operation.example.get("body")
+                assert send(node.admin_port, operation.method, target, "watcher", body).status == 403, operation.name
+
+
+def test_reads_of_contents_are_audited_once_if_that_is_configured(folder, full_node):
+    def audited_reads(node):
+        client = sign_in(node, token("reader"))
+        for path in ["/topics", "/topics/orders"] * 2:
+            client.get(path)
+        found = send(node.admin_port, "GET", f"{PREFIX}/audit?filter=actor=reader,operation~log,outcome=succeeded", "manager")
+        return [(entry["operation"], entry["subject"]) for entry in found.json["items"]]
+
+    assert audited_reads(full_node) == []
+    with Node(folder, TOKENS | {"console.audit": "all"}).start() as node:
+        node.run("log", "topic", "create", "orders")
+        assert audited_reads(node) == [("log search", "orders")]
+
+
+def test_probes_are_served_while_streams_want_every_connection(folder):
+    with Node(folder, TOKENS | {"admin.connections.maximum": 8}).start() as node:
+        node.run("log", "topic", "create", "orders")
+        node.run("log", "append", "orders", input="first\n")
+        head = f"Host: localhost\r\nAuthorization: Bearer {token('reader')}\r\n\r\n"
+        with contextlib.ExitStack() as streams:
+            statuses = []
+            for _ in range(8):
+                stream = streams.enter_context(socket.create_connection((node.admin_host, node.admin_port), PATIENCE))
+                stream.sendall(f"GET {PREFIX}/topics/orders/records?follow=true HTTP/1.1\r\n{head}".encode())
+                statuses.append(int(stream.recv(12, socket.MSG_WAITALL).split()[1]))
+            assert statuses == [200] * 6 + [503] * 2
+            assert [send(node.admin_port, "GET", path).status for path in ("/healthz", "/metrics")] == [200, 200]
+        wait("a free connection", lambda: send(node.admin_port, "GET", f"{PREFIX}/jobs", "reader").status == 200)
+
+
+def test_only_pages_that_the_user_opens_are_compressed(full_node):
+    client, accepted = Client(full_node), {"Accept-Encoding": "gzip"}
+    assert csrf(client) != csrf(client)
+    assert b"orders" in gzip.decompress(client.request("GET", "/topics", headers=accepted).body)
+    for headers in {"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": None}, {"X-Varve-Script": "refresh"}:
+        assert "orders" in client.request("GET", "/topics", headers=accepted | headers).text
