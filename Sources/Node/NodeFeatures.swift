@@ -34,6 +34,7 @@ extension Features {
     GRPCFeature.self,
     KafkaFeature.self,
     BridgesFeature.self,
+    HistoryFeature.self,
     // It is last, so that operations find all others started.
     OperationsFeature.self,
   ]
@@ -95,7 +96,7 @@ extension Features {
       return Set(
         try projections.filter(\.needsCompleteTopic).map(\.topic.text) + [
           OperatorDecision.topic.text, DeclarationHistory.topicText,
-        ])
+        ] + HistoryConfiguration().limits.keys.map { TopicName.baselinePrefix + $0 })
     } catch {
       preconditionFailure("the topics of projections have valid names: \(error)")
     }

@@ -6,6 +6,8 @@ public import Runtime
 /// A topic of which disks keep copies.
 public enum CopiedTopic: String, CaseIterable, Sendable {
   case cluster, files
+  /// It exists only where the history of `files` is limited.
+  case baselines = "varve.baseline.files"
 }
 
 /// Bytes for a segment of a topic's copy.
@@ -74,6 +76,13 @@ public struct DiskLogCopy: Sendable {
   public func remove(_ topic: CopiedTopic) async throws(ChunkError) {
     try await disk.run(.change) { progress throws(FileError) in
       try directory.remove(topic) { progress.record() }
+    }
+  }
+
+  /// Removes the segments that begin before an offset.
+  public func removeSegments(of topic: CopiedTopic, before start: Int64) async throws(ChunkError) {
+    try await disk.run(.sync) { progress throws(FileError) in
+      try directory.removeSegments(of: topic, before: start) { progress.record() }
     }
   }
 
@@ -200,6 +209,14 @@ public struct LogCopyDirectory: Sendable {
       progress()
     }
     _ = try FileError.nilIfNotFound { () throws(FileError) in try files.removeTree(path / topic.rawValue) }
+  }
+
+  /// Each removal is durable before the next, so that an interruption leaves a copy without a hole.
+  func removeSegments(of topic: CopiedTopic, before start: Int64, progress: () -> Void) throws(FileError) {
+    for base in try segments(of: topic) where base < start {
+      try files.removeDurably(path(base, of: topic))
+      progress()
+    }
   }
 
   // MARK: The data directory

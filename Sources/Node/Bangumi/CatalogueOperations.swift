@@ -55,7 +55,7 @@ package enum CatalogueOperations {
     let summary = try await withCleanup {
       try await beforeAnyChange { try await dumps.check(database: database) }
       return try await service.withCommandsPaused {
-        try await dumps.append(to: partition, database: database)
+        try await dumps.append(to: partition, of: node.log(), database: database)
       }
     } cleanup: {
       try await dumps.spool.close()
@@ -248,11 +248,12 @@ private struct ReceivedDumps: Sendable {
     if !hasTables { throw CommandFailure(.data, "the input has no CREATE TABLE") }
   }
 
-  func append(to partition: Partition, database: String) async throws -> DumpImport.Summary {
+  func append(to partition: Partition, of log: EventLog, database: String) async throws -> DumpImport.Summary
+  {
     // Reading and parsing block the thread.
     try await TemporaryEventLoop.with { loop in
       try await loop.run {
-        try await DumpImport.run(to: partition, on: loop, time: SystemTime()) { target in
+        try await DumpImport.run(to: partition, of: log, on: loop, time: SystemTime()) { target in
           try await read(database) { try await target.append($0) }
         }
       }

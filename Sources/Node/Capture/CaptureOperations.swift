@@ -128,10 +128,7 @@ package enum CaptureOperations {
       } else {
         DirectoryEventSource(try node.segmentFiles(), pool: node.loop.pool)
       }
-    var captured = CapturedTables()
-    let first = try await source.extent(of: partition).first
-    try await captured.follow(try await source.subscribe(to: partition, from: first), of: partition)
-    return captured
+    return try await CapturedTables(of: partition, in: source)
   }
 
   private static func refuse(replacing captured: CapturedTables) throws {

@@ -48,6 +48,12 @@ package struct Combination: Sendable {
     Combination("grpc.listen", GRPCFeature.self, onUnusedLog),
     Combination("bridges", BridgesFeature.self, onUnusedLog),
     Combination("projections.changes", if: { !$0.projections.changes.isEmpty }, onUnusedLog),
+    Combination(
+      "history", if: { $0.history.isLimited },
+      [
+        .followedNode: "the node with the log deletes its events; set it there, and this node follows",
+        .kafka: "the node cannot make the brokers remove records from their disks",
+      ]),
     Combination("topics", if: { !$0.topics.isEmpty }, onUnusedLog),
     Combination("projections.folder", if: { $0.projections.folder != nil }, outside(DeclaredFeature.refusal)),
     Combination("projections.store: postgres", if: { $0.projections.store == .postgres }, [:]),

@@ -21,6 +21,7 @@ package struct NodeConfiguration: ConfigurationSection {
   package var topicDefaults = TopicChange()
   package var eventLog = EventLogConfiguration()
   package var projections = ProjectionsConfiguration()
+  var history = HistoryConfiguration()
   package var runtime = RuntimeConfiguration()
   package var admin = ListenerConfiguration.admin
   package var console = ConsoleConfiguration()
@@ -55,6 +56,10 @@ package struct NodeConfiguration: ConfigurationSection {
     )
     section.section("event_log", \.eventLog, "The event log.")
     section.section("projections", \.projections, "Storage of the read models.")
+    section.section(
+      "history", \.history,
+      "Time for which each domain keeps its events. Older ones are replaced by the rows that they have led to, and cannot be brought back."
+    )
     section.section("runtime", \.runtime, "Threads and queues.")
     section.section(
       "admin", \.admin,

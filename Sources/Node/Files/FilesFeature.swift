@@ -39,9 +39,11 @@ package struct FilesFeature: NodeFeature {
   private static let heartbeatInterval = Duration.milliseconds(500)
 
   private let configuration: FilesConfiguration
+  private let limitsHistory: Bool
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) {
     configuration = node.effectiveFiles
+    limitsHistory = node.history.files != .unlimited
     if node.isInCluster { return }
     context.provide(RecoveryAdvice(projections: ["cluster", "files"], text: Self.recoveryAdvice))
   }
@@ -138,6 +140,8 @@ package struct FilesFeature: NodeFeature {
         nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: own), scope)
     await chunks.checkDisks()
     for disk in chunks.disks where !disk.isStalled { scope.logger.warnIfExposed(disk.configuration.path) }
+    // The copies have the topics that exist now.
+    if limitsHistory { try await HistoryTrimmer.prepare(TopicName(NamespaceDomain.topicText), in: log) }
     let logCopies = try LogCopies(
       of: log, data: try FilePath(absolute: scope.data.string), on: chunks, group: scope.loops,
       time: scope.time,

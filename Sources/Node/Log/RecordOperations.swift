@@ -1,4 +1,5 @@
 package import AdminGateway
+import Capture
 import CommandLine
 import Configuration
 import Core
@@ -7,6 +8,7 @@ import EventFields
 import HTTP
 import JSON
 import Log
+import Projections
 import RecordStreams
 import Runtime
 
@@ -108,6 +110,10 @@ package enum RecordOperations {
       let ranges = try await ranges(
         of: partitions, from: request.from, to: request.to, last: request.last, follows: request.follow, call)
       lines = RecordLines(ranges, decodes: !request.undecoded, limit: request.limit ?? .max)
+      if !request.undecoded, CaptureTopic(rawValue: request.topic) != nil {
+        let source = DirectoryEventSource(try call.node.segmentFiles(), pool: call.node.loop.pool)
+        lines.captured = try await CapturedJSON(of: TopicName(request.topic), in: source)
+      }
       if let filter = request.filter {
         lines.search = try await call.node.blocking { [node = call.node] in
           (try RecordQuery(filter: filter), try node.configuration.projections.eventSchemas().payloads)

@@ -291,7 +291,7 @@ extension TopicChange {
 
 extension ValueFormat where Value: Hashable {
   /// Accepts a word for no limit besides the values of this format.
-  fileprivate func orUnlimited(_ word: String) -> ValueFormat<Limit<Value>> {
+  func orUnlimited(_ word: String) -> ValueFormat<Limit<Value>> {
     let (read, write) = (read, write)
     return ValueFormat<Limit<Value>>(
       name: name, accepted: "\(accepted), or \(word)", placeholder: placeholder, role: role,

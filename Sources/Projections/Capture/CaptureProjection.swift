@@ -68,6 +68,10 @@ public struct CaptureProjection: Projection {
     try await mirrors(reading: tables).map(\.table.shape)
   }
 
+  public func restorableTables(reading tables: TableReader) async throws(DatabaseError) -> [RestorableTable] {
+    try await mirrors(reading: tables).flatMap(\.table.restorableTables)
+  }
+
   func mirrors(reading tables: TableReader) async throws(DatabaseError) -> [(
     id: UInt32, table: MirroredTable
   )] {

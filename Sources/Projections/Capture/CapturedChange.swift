@@ -70,7 +70,7 @@ public struct CapturedChangeSource: ConsumerSource {
   @discardableResult
   public func start() async throws -> LogOffset {
     if let stored { return stored }
-    if purpose == .copy { return .zero }
+    if purpose == .copy { return try await log.start(of: consumer, in: partition) }
     let end = try log.partition(partition).extent().end
     try await log.commit(consumer, partition, position: end)
     return end

@@ -1,6 +1,7 @@
 import Core
 import JSON
 public import Log
+public import Projections
 import Protobuf
 
 /// Translates the changes in a captured topic to JSON with the names of tables and columns:
@@ -14,6 +15,14 @@ public struct CapturedJSON: Sendable {
   private var tables: [UInt32: Varve_Canal_V1_TableDescribed] = [:]
 
   public init() {}
+
+  /// Begins with the descriptions whose events a limit of history has deleted.
+  public init(of topic: TopicName, in source: any EventSource) async throws {
+    guard CaptureTopic(rawValue: topic.text) != nil else { return }
+    for (_, table) in try await Baseline.current(of: topic, in: source)?.descriptions() ?? [] {
+      tables[table.table] = table
+    }
+  }
 
   /// Keeps the descriptions that a batch has. It does not decode rows.
   public mutating func learn(from batch: RecordBatch, of partition: PartitionID) throws(LogError) {

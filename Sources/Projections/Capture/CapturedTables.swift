@@ -80,12 +80,7 @@ public struct CapturedTables: Sendable {
       row throws(DatabaseError) in
       (isCurrent: try row.take(Int.self) == 1, bytes: try row.take(ByteBuffer.self))
     }
-    for row in rows {
-      let description: Varve_Canal_V1_TableDescribed = try CaptureProjection.decode(row.bytes)
-      nextTable = max(nextTable, description.table + 1)
-      names[description.table] = Name(description.database, description.name)
-      if row.isCurrent { self.tables[Name(description.database, description.name)] = description }
-    }
+    for row in rows { add(try CaptureProjection.decode(row.bytes), isCurrent: row.isCurrent) }
     position = try await Self.position(reading: tables)
     requests = try await tables.rows(
       "SELECT event_offset, event FROM varve_canal_requests ORDER BY event_offset"
@@ -93,6 +88,32 @@ public struct CapturedTables: Sendable {
       row throws(DatabaseError) in
       (offset: try row.take(), event: try CaptureProjection.decode(try row.take()))
     }
+  }
+
+  /// Reads them from a topic alone.
+  public init(of partition: PartitionID, in source: any EventSource) async throws {
+    if let baseline = try await Baseline.current(of: partition.topic, in: source) {
+      for (row, description) in try await baseline.descriptions() {
+        add(description, isCurrent: row["is_current"] == .integer(1))
+      }
+      position = try await baseline.messages(Varve_Canal_V1_PositionReached.self, in: "varve_canal_position")
+        .first?.message
+      for (row, event) in try await baseline.messages(
+        Varve_Canal_V1_SnapshotRequested.self, in: "varve_canal_requests")
+      {
+        if case .integer(let offset) = row["event_offset"] { requests.append((offset, event)) }
+      }
+      next = baseline.offset
+    } else {
+      next = try await source.extent(of: partition).first
+    }
+    try await follow(try await source.subscribe(to: partition, from: next), of: partition)
+  }
+
+  private mutating func add(_ description: Varve_Canal_V1_TableDescribed, isCurrent: Bool) {
+    nextTable = max(nextTable, description.table + 1)
+    names[description.table] = Name(description.database, description.name)
+    if isCurrent { tables[Name(description.database, description.name)] = description }
   }
 
   /// The position in the source; nil if nothing was captured.
@@ -228,4 +249,23 @@ public struct CapturedTables: Sendable {
 
   /// Counts events that the caller has appended itself.
   public mutating func advance(to next: LogOffset) { self.next = next }
+}
+
+extension Baseline {
+  func descriptions() async throws -> [(row: [String: SQLValue], message: Varve_Canal_V1_TableDescribed)] {
+    try await messages(Varve_Canal_V1_TableDescribed.self, in: "varve_canal_tables", column: "description")
+  }
+
+  fileprivate func messages<Stored: Message>(_: Stored.Type, in table: String, column: String = "event")
+    async throws
+    -> [(row: [String: SQLValue], message: Stored)]
+  {
+    guard let topic = CaptureTopic(rawValue: topic.text) else { return [] }
+    return try await rows(of: table, in: CaptureProjection(topic).name).map { row in
+      guard case .bytes(let bytes) = row[column] else {
+        throw DatabaseError.inconsistent(reason: "the baseline lacks \(table).\(column)")
+      }
+      return (row, try CaptureProjection.decode(bytes))
+    }
+  }
 }

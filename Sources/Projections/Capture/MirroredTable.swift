@@ -382,7 +382,28 @@ final class MirroredTable: Sendable {
   }
 
   /// The table's shape, for comparisons with a replay. A decimal with many digits is compared by its exact text.
-  var shape: SchemaShape.Table {
+  var shape: SchemaShape.Table { shape(named: name) }
+
+  /// The table itself, and the copy that a snapshot fills.
+  var restorableTables: [RestorableTable] {
+    // A rounded number is computed from the exact text, as it is for an event.
+    let stored = fields.filter { !$0.isRounded }
+    let sources =
+      fields.compactMap { field in
+        stored.firstIndex(of: field) ?? stored.lastIndex { $0.source == field.source }
+      }
+      + (key.isEmpty ? [stored.count] : [])
+    func insert(_ statements: Statements) -> RestorableTable.Insert {
+      { row, writer throws(DatabaseError) in try writer.write(statements.insert, sources.map { row[$0] }) }
+    }
+    return [
+      RestorableTable(shape, create: create(in:), insert: insert(table)),
+      RestorableTable(
+        shape(named: Self.snapshotName(name)), create: beginSnapshot(in:), insert: insert(snapshot)),
+    ]
+  }
+
+  private func shape(named name: String) -> SchemaShape.Table {
     SchemaShape.Table(
       name: name, columns: fields.filter { !$0.isRounded }.map(\.name) + (key.isEmpty ? [rowColumn] : []),
       key: key.isEmpty ? [rowColumn] : identifying.map(\.name),

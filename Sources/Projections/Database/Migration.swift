@@ -184,21 +184,20 @@ extension Store {
 }
 
 extension TableReader {
-  /// True if `varve_migrations` exists. A schema that another node is creating, or has dropped, has no
-  /// tables.
-  func hasMigrationTable() async throws(DatabaseError) -> Bool {
+  /// A schema that another node is creating, or has dropped, has no tables.
+  public func hasTable(_ name: String) async throws(DatabaseError) -> Bool {
     switch session {
     case .sqlite(let connection):
       var isThere = false
       let query: StaticString =
-        "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = 'varve_migrations'"
-      try connection.statement(query).query([]) { (_: borrowing SQLiteRow) throws(DatabaseError) in
+        "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?1"
+      try connection.statement(query).query([.text(name)]) { (_: borrowing SQLiteRow) throws(DatabaseError) in
         isThere = true
       }
       return isThere
     case .postgres(let connection):
       let found = try await connection.query(
-        "SELECT 1::bigint WHERE to_regclass('varve_migrations') IS NOT NULL", [])
+        "SELECT 1::bigint WHERE to_regclass($1) IS NOT NULL", [.text(DynamicSQL.quoted(name))])
       return !found.isEmpty
     }
   }

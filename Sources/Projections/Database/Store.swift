@@ -214,7 +214,7 @@ public final class ReadOnlyStore: Sendable {
       let run: [AppliedMigration]
       do {
         run = try await read { tables throws(DatabaseError) in
-          guard try await tables.hasMigrationTable() else { return [] }
+          guard try await tables.hasTable("varve_migrations") else { return [] }
           return try await AppliedMigration.all(of: schema.name, tables)
         }
       } catch {

@@ -129,14 +129,20 @@ extension TableReader {
   func page(
     of table: SchemaShape.Table, after start: [SQLValue]?, rows count: Int
   ) async throws(DatabaseError) -> [[SQLValue]] {
+    var rows: [[SQLValue]] = []
+    try await stream(table, after: start, rows: count) { rows.append($0) }
+    return rows
+  }
+
+  func stream(
+    _ table: SchemaShape.Table, after start: [SQLValue]?, rows count: Int, each row: ([SQLValue]) -> Void
+  ) async throws(DatabaseError) {
     var sql = table.select
     if let start {
       let placeholders = start.indices.map { "?\($0 + 1)" }.joined(separator: ", ")
       sql += " WHERE (\(table.list(table.order))) > (\(placeholders))"
     }
     sql += " ORDER BY \(table.list(table.order)) LIMIT \(count)"
-    var rows: [[SQLValue]] = []
-    try await stream(dynamic: sql, start ?? []) { rows.append($0) }
-    return rows
+    try await stream(dynamic: sql, start ?? []) { row($0) }
   }
 }

@@ -120,7 +120,7 @@ public struct DeclarationPlan: Sendable {
       if topic.partitions.contains(where: { $0.extent().first > .zero }) {
         warnings.append("the first events of \(name) are deleted, so the tables begin with those that remain")
       }
-      if topic.settings.expiresEvents {
+      if topic.settings.expiresEvents || log.hasBaselines(of: name) {
         warnings.append(
           "\(name) has a retention limit: once it has deleted events, these tables cannot be rebuilt or verified"
         )

@@ -95,6 +95,7 @@ final class HandlerDecoder {
       !prepared.contains(partition)
     else { return }
     var earlier = try await log.partition(partition).subscribe(from: .beginning)
+    captured[input] = try await CapturedJSON(of: partition.topic, in: log.events)
     while let batch = try await earlier.nextIfAny(), batch.header.baseOffset < offset {
       try Task.checkCancellation()
       try captured[input]?.learn(from: batch, of: partition)

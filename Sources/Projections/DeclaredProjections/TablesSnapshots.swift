@@ -178,7 +178,8 @@ extension EventLog {
   }
 
   func removesEvents(of revision: Revision) -> Bool {
-    compactsEvents(of: revision) || sources(of: revision).contains { $0.settings.expiresEvents }
+    compactsEvents(of: revision)
+      || sources(of: revision).contains { $0.settings.expiresEvents || hasBaselines(of: $0.id.topic) }
   }
 
   func compactsEvents(of revision: Revision) -> Bool {

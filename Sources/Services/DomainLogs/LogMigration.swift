@@ -35,6 +35,14 @@ package struct LogMigration {
     var report: Report = []
     var moved: [OperatorDecision] = []
     for domain in domains where try await source.contains(domain.topic) {
+      guard let start = try await source.boundedStart(of: domain.topic) else { continue }
+      throw CommandFailure(
+        .data,
+        "a limit of history has replaced the events of \(domain.topic) before offset \(start) by a baseline",
+        hint: "such a log cannot be moved: the baseline refers to offsets, and the copy would have other ones"
+      )
+    }
+    for domain in domains where try await source.contains(domain.topic) {
       try await prepare(domain.topic, domain.topicSettings)
       let partition = PartitionID(domain.topic, 0)
       let copied = try await copy(partition)

@@ -145,6 +145,12 @@ final class Checkpointer: Sendable {
     }
   }
 
+  /// Syncs and records that even if nothing has changed, so that the last record can be deleted.
+  func repeatRecord() async throws(FileOperationError) {
+    state.withLock { $0.recorded = 0 }
+    try await sync()
+  }
+
   /// Call it after the commit of a write that has replaced or removed stripes.
   func noteOverwrite(of inode: InodeNumber) { state.withLock { $0.overwritten[inode] = $0.begun } }
 

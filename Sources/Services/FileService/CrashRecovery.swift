@@ -340,7 +340,9 @@ extension FileService {
   ) async throws(FileOperationError) {
     guard let partition = namespace.positions.first?.partition else { return }
     do {
-      var feed = try namespace.events(from: ConsistencyToken(partition, next: LogOffset(offsets.lowerBound)))
+      // The last record of an idle node may point to leaks before the limit of its history, which were removed long ago.
+      let first = max(LogOffset(offsets.lowerBound), try await namespace.firstOffset(in: partition))
+      var feed = try namespace.events(from: ConsistencyToken(partition, next: first))
       while true {
         for entry in try await feed.next() {
           if entry.eventPosition.offset >= offsets.upperBound { return }

@@ -49,6 +49,8 @@ extension FileAdministrator {
     let (check, start) = (MarkCheck(mark: mark), service.state.withLock { $0.startOffset })
     guard mark.end < start, let partition = service.namespace.positions.first?.partition else { return false }
     do {
+      // Without the events nothing proves it.
+      if try await service.namespace.firstOffset(in: partition).value > check.first { return false }
       var feed = try service.namespace.events(from: ConsistencyToken(partition, next: LogOffset(check.first)))
       while true {
         for entry in try await feed.next() where entry.eventPosition.offset >= check.first {

@@ -2,6 +2,7 @@ import Capture
 import Core
 public import Log
 public import MySQL
+import Projections
 public import Runtime
 
 /// Appends the tables of SQL dumps to the topic `canal`, as if a server had been captured. They replace existing tables of the same
@@ -28,9 +29,10 @@ public final class DumpImport {
   public private(set) var summary = Summary()
 
   /// - Parameter partition: of the topic `canal`. Nobody else may append to it.
-  public init(to partition: Partition, on loop: EventLoop, time: any TimeSource) async throws {
-    var captured = CapturedTables()
-    try await captured.follow(partition)
+  public init(to partition: Partition, of log: EventLog, on loop: EventLoop, time: any TimeSource)
+    async throws
+  {
+    let captured = try await CapturedTables(of: partition.id, in: log.events)
     if let server = captured.position?.server, !server.isEmpty {
       throw DumpImportError.captured(server: server)
     }
@@ -45,10 +47,10 @@ public final class DumpImport {
 
   /// Imports the items that `body` appends. Even after an error, no append is still in progress.
   public static func run(
-    to partition: Partition, on loop: EventLoop, time: any TimeSource,
+    to partition: Partition, of log: EventLog, on loop: EventLoop, time: any TimeSource,
     _ body: (DumpImport) async throws -> Void
   ) async throws -> Summary {
-    let target = try await DumpImport(to: partition, on: loop, time: time)
+    let target = try await DumpImport(to: partition, of: log, on: loop, time: time)
     do {
       try await body(target)
       return try await target.finish()

@@ -1,4 +1,4 @@
-import Capture
+package import Capture
 package import Core
 package import Log
 
@@ -31,7 +31,7 @@ package struct RecordLines: Sendable {
   /// The ranges whose ends the partitions have not reached yet.
   private var unfinished: [Range] = []
   private var reader: RecordReader?
-  private var captured = CapturedJSON()
+  package var captured = CapturedJSON()
   /// The offset up to which earlier batches have been searched for the descriptions of captured tables.
   private var searched: LogOffset?
   private var failure: LogError?

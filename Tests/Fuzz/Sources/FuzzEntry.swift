@@ -16,6 +16,7 @@ let allTargets: [FuzzTarget] = [
   accessControlListFuzz,
   adminRequestFuzz,
   appliedRangeFuzz,
+  baselineRowsFuzz,
   base58Fuzz,
   base64Fuzz,
   binlogFuzz,

@@ -48,15 +48,17 @@ import Testing
     try await fixture.withDomain { domain, log in
       let partition = try log.topic(domain.domain.topic).partitions[0]
       try await withLoop(pool: pool) { loop in
-        try await loop.run { try await Self.load(dump, into: partition, on: loop) }
+        try await loop.run { try await Self.load(dump, into: partition, of: log, on: loop) }
       }
     }
     try await fixture.withDomain(body)
     #expect(try await fixture.verify().holds)
   }
 
-  private static func load(_ dump: String, into partition: Partition, on loop: EventLoop) async throws {
-    let target = try await DumpImport(to: partition, on: loop, time: SystemTime())
+  private static func load(_ dump: String, into partition: Partition, of log: EventLog, on loop: EventLoop)
+    async throws
+  {
+    let target = try await DumpImport(to: partition, of: log, on: loop, time: SystemTime())
     var reader = DumpReader(database: "bangumi", now: "2024-01-01 00:00:00")
     var blocks = [ByteBuffer(dump)]
     reader.begin { blocks.popLast() }

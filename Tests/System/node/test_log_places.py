@@ -31,6 +31,7 @@ EXAMPLES = ROOT / "docs/examples"
 TOKEN = "a-token-for-this-test"
 PLACES = ("own", "follower", "kafka", "cluster")
 NOBODY = "127.0.0.1:1"
+HISTORY = {"history.sync": "1s"}
 CHANGES = {"projections.changes": ["cluster.storage_policies"]}
 
 
@@ -266,6 +267,14 @@ def check_changes(cell):
     )
 
 
+def check_history(cell):
+    cell.settings |= HISTORY
+    client = SyncClient(cell, "none")
+    client.push(b"note")
+    cell.node.wait_for_lines("tables renewed")
+    cell.verify("sync")
+
+
 def check_topics(cell):
     node = cell.prepare(Node(cell.folder / "node", {"topics": {"orders": {}}}))
     cell.start()
@@ -289,6 +298,7 @@ ROWS = {
     "grpc.listen": (check_grpc_port, {"grpc.listen": "127.0.0.1:0"}),
     "bridges": (check_bridges, {"bridges": {"orders": {"direction": "in", "brokers": [NOBODY], "topics": ["orders"]}}}),
     "projections.changes": (check_changes, CHANGES),
+    "history": (check_history, HISTORY),
     "topics": (check_topics, {"topics": {"orders": {}}}),
     "projections.folder": (check_declarations, {"projections.folder": "."}),
     "projections.store: postgres": (None, POSTGRES),

@@ -110,7 +110,9 @@ extension Partition {
   private func perform(_ operation: ReplicaOperation) async throws(LogError) {
     let failure: LogError? = await suspend { (waiter: Waiter<LogError?>) in
       let refusal = queue.withLock { queue -> LogError? in
-        precondition(queue.leaderEpoch == nil, "a leader takes no records of others, and gives up none")
+        precondition(
+          queue.leaderEpoch == nil || shared.replica == nil,
+          "a leader takes no records of others, and gives up none")
         if case .refusing(let error) = queue.status { return error }
         queue.updateWriterRequests {
           precondition($0.replica == nil, "a follower makes one change at a time")

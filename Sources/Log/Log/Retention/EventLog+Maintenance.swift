@@ -59,9 +59,20 @@ extension EventLog {
   func retain(_ partition: Partition, force: Bool, now: Int64? = nil) -> Result<
     RetentionReport.Part, LogError
   >? {
+    var settings = partition.settings
+    if isComplete(partition) {
+      // Only a limit of history deletes its records. An earlier version may have stored a retention limit for it.
+      let first = partition.extent().first
+      if first == .zero { return nil }
+      (settings.retentionAge, settings.retentionBytes) = (nil, nil)
+      // A follower learns of its leader's new segment only with the next record.
+      if partition.segmentStart(of: partition.nextOffset) < first {
+        partition.updateWriterRequests { $0.seal = true }
+      }
+    }
     let part = maintain(partition) { history throws(LogError) in
       let retention = PartitionRetention(
-        table: partition.table, settings: partition.settings, now: now ?? shared.time.wall.milliseconds,
+        table: partition.table, settings: settings, now: now ?? shared.time.wall.milliseconds,
         lowest: lowestPosition(in: partition), force: force, shouldStop: { self.mustStop(partition) },
         onDelete: { partition.metrics.deletedBytes.increment(by: UInt64($0)) })
       do throws(FileError) { return try retention.run(&history) } catch { throw .file(error) }
@@ -96,6 +107,7 @@ extension EventLog {
   private func compact(
     _ partition: Partition, isRequested: Bool, now: Int64? = nil
   ) -> Result<CompactionReport.Part, LogError>? {
+    if isComplete(partition) { return nil }
     let part = maintain(partition) { history throws(LogError) in
       try PartitionCompaction(
         table: partition.table, settings: partition.settings, now: now ?? shared.time.wall.milliseconds,
@@ -170,8 +182,6 @@ extension EventLog {
     _ partition: Partition, _ body: (inout PartitionMaintenance.History) throws(LogError) -> Part?
   ) -> Result<Part, LogError>? {
     shared.scheduler.runShortJobs()
-    // An earlier version may have stored a retention limit for it.
-    if configuration.completeTopics.contains(partition.id.topic.text) { return nil }
     if state.withLock({ $0.held.contains(partition.id.topic) }) { return nil }
     do throws(LogError) {
       let part = try partition.maintenance.perform { history throws(LogError) -> Part? in
@@ -184,6 +194,10 @@ extension EventLog {
         ["partition": .string(partition.id.description), "cause": .error(error)])
       return .failure(error)
     }
+  }
+
+  private func isComplete(_ partition: Partition) -> Bool {
+    configuration.completeTopics.contains(partition.id.topic.text)
   }
 
   /// True if the log is closing, or the partition was deleted or has stopped.

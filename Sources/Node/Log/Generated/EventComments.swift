@@ -242,6 +242,17 @@ enum EventComments {
     varve.projections.v1.EventSkipped.cause The error that the projection had reported.
     varve.projections.v1.EventSkipped.topic_id The ID of the topic. Only declared projections have it, since their topics can be deleted and created again.
     varve.projections.v1.EventSkipped.rows_fingerprint Set if the event has exceeded a limit of time or memory. Declarations with this fingerprint reject it without trying.
+    varve.projections.v1.BaselineRows A piece of a table in a baseline, which takes the place of a domain's deleted events. Stored in the topic varve.baseline.TOPIC.
+    varve.projections.v1.BaselineRows.previous The offset of the last BaselineCompleted before this record; -1 if there is none.
+    varve.projections.v1.BaselineRows.data Encoded rows. A row may continue in the next record.
+    varve.projections.v1.BaselineCompleted A baseline was read back from the log and verified.
+    varve.projections.v1.BaselineCompleted.offset The rows are the result of the domain's events before this offset.
+    varve.projections.v1.BaselineCompleted.time_ms The time of the last of these events.
+    varve.projections.v1.BaselineProjection The tables of one projection in a baseline.
+    varve.projections.v1.BaselineProjection.migrations The number of migrations that its tables had.
+    varve.projections.v1.BaselineProjection.tables Those of the schema come before those that events have created.
+    varve.projections.v1.BaselineTable The description of a table in a baseline.
+    varve.projections.v1.BaselineTable.first_record The offset of its first BaselineRows, and the one after its last.
     varve.sync.v1.PersonalSpaceCreated A user's personal space was created on first access. It cannot be shared, so it has no root key.
     varve.sync.v1.PersonalSpaceCreated.client_id The application that it belongs to.
     varve.sync.v1.SpaceCreated A shared space was created.

@@ -48,6 +48,7 @@ public struct BangumiDomain: Domain {
 
   public var name: ProjectionName { projection.name }
   public var version: Int { projection.version }
+  public var oldestBaselineVersion: Int { projection.oldestBaselineVersion }
   public var topic: TopicName { projection.topic }
   public var schema: Schema { projection.schema }
   public var topicSettings: TopicSettings { projection.topicSettings }
@@ -58,6 +59,10 @@ public struct BangumiDomain: Domain {
 
   public func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {
     try await projection.dynamicTables(reading: tables)
+  }
+
+  public func restorableTables(reading tables: TableReader) async throws(DatabaseError) -> [RestorableTable] {
+    try await projection.restorableTables(reading: tables)
   }
 
   public func apply(

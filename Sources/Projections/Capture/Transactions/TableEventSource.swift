@@ -23,7 +23,7 @@ public struct TableEventSource<Decider: Domain>: ConsumerSource where Decider.Ev
     var start = domain.positions[0]
     let partition = start.partition
     if let (log, consumer) = store {
-      start = ConsistencyToken(partition, next: log.position(of: consumer, in: partition)?.position ?? .zero)
+      start = ConsistencyToken(partition, next: try await log.start(of: consumer, in: partition))
     }
     var feed = try domain.events(from: start)
     if store == nil { try await send(.idle) }

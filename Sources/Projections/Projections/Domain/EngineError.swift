@@ -23,6 +23,10 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
   case behind(PartitionID, tables: LogOffset, log: LogOffset)
   /// The log lacks events of a past moment. That says nothing about the tables in use.
   case momentGone(reason: String)
+  /// The first events of a topic are deleted, and the rows that take their place are incomplete.
+  case baseline(TopicName, reason: String)
+  /// Those rows are intact, but of no use to this release. The reason includes the advice.
+  case baselineVersion(ProjectionName, reason: String)
   /// The settings of a topic would keep tables from being rebuilt.
   case unsuitableTopic(TopicName, obstacles: [String])
   /// The log lacks a topic that is known to have had events. The reason includes the advice.
@@ -71,6 +75,8 @@ extension EngineError {
     }
   }
 
+  var isBehindLog: Bool { if case .behind = self { true } else { false } }
+
   var isAheadOfLog: Bool { if case .ahead = self { true } else { false } }
 
   /// The same error in the build of a past moment, where advice on restoring the tables would mislead.
@@ -112,7 +118,11 @@ extension EngineError: CustomStringConvertible {
     case .lost(let projection, let loss):
       "\(loss). The tables of \(projection) are left as they are. Restore the complete log, or give up the missing events: `varve replay --projection \(projection) --accept-loss` builds tables without them, and keeps the old ones"
     case .behind(let partition, let tables, let log):
-      "the tables need \(partition) from offset \(tables), but the log starts at \(log): restore a snapshot"
+      "the tables need \(partition) from offset \(tables), but the log starts at \(log): restore a snapshot, or try again if a limit of history has just deleted those records"
+    case .baseline(let topic, let reason):
+      "the first events of \(topic) are deleted, and the baseline that replaces them \(reason). Unless this node is still copying the log, see \"If a baseline is damaged\" in docs/operating/history.md"
+    case .baselineVersion(let projection, let reason):
+      "the first events of \(projection) are deleted, and the baseline that replaces them \(reason)"
     case .momentGone(let reason): "the log no longer has the events of that moment: \(reason)"
     case .unsuitableTopic(let topic, let obstacles):
       "the topic \(topic) \(obstacles.joined(separator: ", and "))"

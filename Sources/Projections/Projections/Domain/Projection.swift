@@ -12,6 +12,9 @@ public protocol Projection: Sendable {
   /// The version of the tables' content. A new version makes the engine rebuild the tables next to the old
   /// ones.
   var version: Int { get }
+  /// The oldest version whose rows the migrations turn into those of this one. Where history is limited, a new version is built
+  /// from such rows, since their events are gone.
+  var oldestBaselineVersion: Int { get }
   var topic: TopicName { get }
   /// The settings with which a missing topic is created.
   var topicSettings: TopicSettings { get }
@@ -25,6 +28,9 @@ public protocol Projection: Sendable {
 
   /// The tables that events have created, in addition to those of the schema.
   func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table]
+
+  /// The tables that events may have created, with those that are still being filled. A baseline has those that exist.
+  func restorableTables(reading tables: TableReader) async throws(DatabaseError) -> [RestorableTable]
 
   /// The views that other programs may read; a relation without a query stands for the table of that name. The engine calls this
   /// every second, and replaces the views that differ.
@@ -57,6 +63,13 @@ extension Projection {
   public var topicSettings: TopicSettings { TopicSettings() }
 
   public var needsCompleteTopic: Bool { true }
+
+  public var oldestBaselineVersion: Int { version }
+
+  /// None.
+  public func restorableTables(reading tables: TableReader) async throws(DatabaseError) -> [RestorableTable] {
+    []
+  }
 
   /// Nothing.
   public func prepare(reading tables: TableReader) async throws(DatabaseError) {}

@@ -1,4 +1,4 @@
-import Log
+public import Log
 import Runtime
 
 /// An event with its position.
@@ -39,6 +39,12 @@ public struct EventFeed<Event: DomainEvent>: Sendable {
 
   /// The position after the events that were returned.
   public var position: ConsistencyToken { ConsistencyToken(partition, next: LogOffset(next)) }
+
+  /// Continues at a later offset.
+  public mutating func skip(to offset: LogOffset) {
+    next = offset.value
+    reader.reset()
+  }
 
   /// Waits for the next batch of the log and returns its events, even if the tables lack them: for a change that must hold while
   /// the tables cannot be written. Gaps and undecodable events are passed.

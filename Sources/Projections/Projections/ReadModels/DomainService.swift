@@ -198,6 +198,11 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     try tables.events(from: position, in: source)
   }
 
+  /// The offset of the oldest event that the log still has.
+  public func firstOffset(in partition: PartitionID) async throws(LogError) -> LogOffset {
+    try await source.extent(of: partition).first
+  }
+
   /// The position of each partition.
   public var positions: [ConsistencyToken] { tables.tokens }
 

@@ -194,7 +194,7 @@ public final class ProjectionEngine: Sendable {
       try await check.requireAppliedRanges()
       do {
         return try await currentTables(of: projection, check, from: source, on: loop)
-      } catch let cause where cause.isDamageOfTables || cause.isAheadOfLog {
+      } catch let cause where cause.isDamageOfTables || cause.isAheadOfLog || cause.isBehindLog {
         _ = try await rebuild(projection, from: source, on: loop, because: cause)
         return try await currentTables(of: projection, check, from: source, on: loop)
       }
@@ -214,6 +214,8 @@ public final class ProjectionEngine: Sendable {
     let isFirstAttempt = rebuilding.withLock { $0.insert(projection.name).inserted }
     if isFirstAttempt, let cause, cause.isDamageOfTables {
       logger.warning("rebuilding damaged read model", ["projection": name, "cause": .error(cause)])
+    } else if isFirstAttempt, cause?.isBehindLog == true {
+      logger.info("building read model from the baseline", ["projection": name])
     } else if isFirstAttempt {
       logger.warning("rebuilding read model ahead of the log", ["projection": name])
     }
@@ -227,6 +229,8 @@ public final class ProjectionEngine: Sendable {
     of projection: some Projection, _ check: LossCheck, from source: any EventSource, on loop: EventLoop
   ) async throws(EngineError) -> ActiveReadModel {
     let current = try await readModels.current(of: projection.name)
+    let (partition, start) = (check.partitions[0], try await source.boundedStart(of: projection.topic))
+    if current == nil, let start { throw .behind(partition, tables: .zero, log: start) }
     let generation: Generation
     if let current {
       guard current.version == projection.version else {
@@ -240,10 +244,13 @@ public final class ProjectionEngine: Sendable {
       }
     }
     let store = try await readModels.open(generation, on: loop)
-    do {
+    do throws(EngineError) {
       try await Self.migrate(store, for: projection)
       if current == nil { try await readModels.makeCurrent(generation) }
       let positions = try await Self.positions(in: store, of: check.partitions)
+      if let start, let position = positions[partition], position < start.value {
+        throw EngineError.behind(partition, tables: LogOffset(position), log: start)
+      }
       // Tables ahead of the log must be detected before new events take the same offsets.
       if log.segments != nil && check.hasAppliedRanges {
         // The log has all that it is known to have synced, so a power failure explains the difference.

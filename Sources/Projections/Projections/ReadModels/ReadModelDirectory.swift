@@ -168,13 +168,18 @@ public struct ReadModelDirectory: ReadModels {
     of projection: ProjectionName, on loop: EventLoop, _ body: (Store) async throws(EngineError) -> Output
   ) async throws(EngineError) -> Output {
     let folder = try EngineError.wrapFileErrors { () throws(FileError) in
-      try files.createTemporaryDirectory(in: path / projection.text, prefix: "verify-")
+      // A projection without tables must not get a directory, by which it would be listed.
+      let parent = try files.exists(path / projection.text) ? path / projection.text : path
+      try removeAbandonedScratches(in: parent)
+      return try files.createTemporaryDirectory(in: parent, prefix: Self.scratchPrefix)
     }
+    let lock: FileLock
+    do { lock = try self.lock(folder) } catch { throw .file(error) }
     let outcome: Result<Output, EngineError>
     do throws(EngineError) {
       let store: Store
       do {
-        store = try await Store.openSQLite((folder / "replayed.sqlite").string, on: loop)
+        store = try await Store.openSQLite((folder / Self.scratchName).string, on: loop)
       } catch {
         throw EngineError.database(error)
       }
@@ -183,7 +188,31 @@ public struct ReadModelDirectory: ReadModels {
       outcome = .failure(error)
     }
     try EngineError.wrapFileErrors { () throws(FileError) in try files.removeTree(folder) }
+    do { try lock.release() } catch { throw .file(error) }
     return try outcome.get()
+  }
+
+  private static let (scratchPrefix, scratchName) = ("verify-", "replayed.sqlite")
+
+  private func lock(_ scratch: FilePath) throws(FileError) -> FileLock {
+    try FileLock(files, at: scratch / "lock", as: .current(time: SystemTime()))
+  }
+
+  func removeAbandonedScratches(in directory: FilePath) throws(FileError) {
+    for entry in try files.list(directory, entriesMaximum: Self.entriesMaximum)
+    where entry.name.hasPrefix(Self.scratchPrefix) {
+      let folder = directory / entry.name
+      do {
+        // Its owner takes the lock before it creates the tables.
+        guard try files.exists(folder / Self.scratchName) else { continue }
+        try lock(folder).release()
+        try files.removeTree(folder)
+      } catch .locked {
+        continue
+      } catch {
+        if !error.isNotFound { throw error }
+      }
+    }
   }
 
   public var snapshotStore: (any SnapshotStore)? { self }

@@ -76,6 +76,8 @@ public protocol SnapshotStore: Sendable {
   func prune(_ projection: ProjectionName, keep: Int) throws(EngineError) -> [Snapshot]
   /// Restores a generation's tables from the newest snapshot of its version; false if there is none.
   func restore(_ generation: Generation) throws(EngineError) -> Bool
+  /// Deletes all snapshots, also those that were set aside, and the temporary tables of processes that were killed.
+  func removeCopies(of projection: ProjectionName) throws(EngineError)
   /// Keeps the snapshots that were taken before a generation from being restored.
   func setAsideSnapshots(before generation: Generation) throws(EngineError)
 }

@@ -14,7 +14,7 @@ public struct RebuiltTables: Hashable, Sendable {
 
 /// The origin of a rebuild's tables.
 public enum RebuildStart: Sendable {
-  /// The first event.
+  /// The first event, or the baseline if history is limited.
   case beginning
   /// The newest snapshot if it is usable, and otherwise the first event.
   case snapshot
@@ -101,6 +101,9 @@ extension ReadModels {
       } catch {
         // The next attempt begins with less, and the last one with nothing.
         if !isEmpty && (error.isDamageOfTables || error.isAheadOfLog) { continue }
+        if !isEmpty && error.isBehindLog, try await source.boundedStart(of: projection.topic) != nil {
+          continue
+        }
         if start == .beginning, case .lost = error { try await drop(generation) }
         throw error
       }
@@ -145,7 +148,7 @@ extension Store {
     } catch {
       throw .database(error)
     }
-    try await ProjectionEngine.migrate(self, for: projection, isBuilding: true)
+    try await prepare(for: projection, from: source)
     let positions = try await ProjectionEngine.positions(in: self, of: check.partitions)
     try await source.requireEnds(positions)
     try check.requireEvents(after: positions)

@@ -40,7 +40,7 @@ public struct Replay<Replayed: Projection>: Sendable {
     into store: Store, to end: ReplayEnd = .newest,
     progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
   ) async throws(EngineError) -> [PartitionID: LogOffset] {
-    try await ProjectionEngine.migrate(store, for: projection, isBuilding: true)
+    try await store.prepare(for: projection, from: source, to: end)
     let partitions = try await source.partitionList(of: projection.topic)
     let positions = try await ProjectionEngine.positions(in: store, of: partitions)
     let ends = try await ends(of: partitions, end)
@@ -154,6 +154,32 @@ public struct Replay<Replayed: Projection>: Sendable {
   }
 }
 
+extension Store {
+  /// Creates or migrates the tables for a replay. If a limit of history has deleted events, empty tables get the baseline.
+  func prepare(for projection: some Projection, from source: any EventSource, to end: ReplayEnd = .newest)
+    async throws(EngineError)
+  {
+    if let start = try await source.boundedStart(of: projection.topic) {
+      let partition = PartitionID(projection.topic, 0)
+      let position: Int64
+      do {
+        position = try await read { tables throws(DatabaseError) in
+          try await tables.hasTable("varve_positions") ? EngineTables.position(partition, tables) ?? 0 : 0
+        }
+      } catch {
+        throw .database(error)
+      }
+      if position == 0, let baseline = try await Baseline.current(of: projection.topic, in: source) {
+        try baseline.require(end)
+        try await baseline.restore(projection, into: self)
+      } else if position < start.value {
+        throw .behind(partition, tables: LogOffset(position), log: start)
+      }
+    }
+    try await ProjectionEngine.migrate(self, for: projection, isBuilding: true)
+  }
+}
+
 /// The end position of a replay.
 public enum ReplayEnd: Hashable, Sendable {
   /// The end of the log when the replay starts.
@@ -232,8 +258,11 @@ struct ReadAhead<Event: DomainEvent> {
 extension ReadModels {
   /// Verifies that a replay of the log gives the same tables as live processing did. It compares a snapshot,
   /// and does not block a running node. It throws if the tables could not take the events after them.
+  ///
+  /// - Parameter begun: tables with which the replay continues; nil for new ones.
   public func verify(
-    _ projection: some Projection, from source: any EventSource, on loop: EventLoop,
+    _ projection: some Projection, from source: any EventSource, continuing begun: Store? = nil,
+    on loop: EventLoop,
     progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
   ) async throws(EngineError) -> Verification {
     guard let generation = try await current(of: projection.name) else {
@@ -258,7 +287,7 @@ extension ReadModels {
       } catch {
         throw .database(error)
       }
-      return try await withScratch(of: projection.name, on: loop) { replayed throws(EngineError) in
+      func compare(with replayed: Store) async throws(EngineError) -> Verification {
         // Catches up before taking the snapshot, so that the snapshot is held only briefly.
         let positions = try await live.positions(of: partitions)
         try await replay.run(into: replayed, to: .positions(positions), progress: progress)
@@ -270,6 +299,8 @@ extension ReadModels {
         }
         return verification
       }
+      if let begun { return try await compare(with: begun) }
+      return try await withScratch(of: projection.name, on: loop, compare)
     }
   }
 }

@@ -138,6 +138,18 @@ extension ReadModelDirectory: SnapshotStore {
     try files.renameDurably(temporary, to: target)
   }
 
+  public func removeCopies(of projection: ProjectionName) throws(EngineError) {
+    try EngineError.wrapFileErrors { () throws(FileError) in
+      let directory = path / projection.text
+      for parent in [path, directory] { try removeAbandonedScratches(in: parent) }
+      for entry in try files.list(directory, entriesMaximum: Self.entriesMaximum)
+      where entry.name.hasPrefix("snapshots") {
+        try files.removeTree(directory / entry.name)
+      }
+      try files.syncDirectory(directory)
+    }
+  }
+
   public func setAsideSnapshots(before generation: Generation) throws(EngineError) {
     let folder = snapshots(of: generation.projection)
     try EngineError.wrapFileErrors { () throws(FileError) in
@@ -214,8 +226,7 @@ extension ProjectionEngine {
   }
 
   /// Removes the consumers of deleted snapshots.
-  private func removeConsumers(of projection: ProjectionName, except kept: [Snapshot]) async throws(LogError)
-  {
+  func removeConsumers(of projection: ProjectionName, except kept: [Snapshot]) async throws(LogError) {
     guard let log = log.segments else { return }
     var names: Set<ConsumerName> = []
     for snapshot in kept { names.insert(try snapshot.consumer) }
@@ -262,12 +273,13 @@ extension ProjectionEngine {
 
   /// The offset after the last gap of each partition that has one. In a cluster, a start that the retention of an earlier
   /// release has removed counts as a gap, since new nodes need a snapshot for that too.
-  private func gapEnds(in partitions: [PartitionID]) async throws(LogError) -> [PartitionID: LogOffset] {
+  func gapEnds(in partitions: [PartitionID]) async throws(LogError) -> [PartitionID: LogOffset] {
     guard log.segments != nil else { return [:] }
     var ends: [PartitionID: LogOffset] = [:]
     for partition in partitions {
       var end = try await log.events.history(of: partition)?.gaps.last?.upperBound ?? .zero
-      if log.replicated != nil { end = max(end, try await log.events.extent(of: partition).first) }
+      let first = try await log.events.extent(of: partition).first
+      if log.replicated?.hasBaselines(of: partition.topic) == false { end = max(end, first) }
       if end > .zero { ends[partition] = end }
     }
     return ends

@@ -52,8 +52,10 @@ public struct DirectoryEventSource: EventSource {
 
   public func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {
     try await onPool { directory throws(LogError) in
-      try PartitionHistory(
-        topicID: try directory.topic(partition.topic).id, try directory.partition(partition).directory)
+      let (id, inspector) = (try directory.topic(partition.topic).id, try directory.partition(partition))
+      return try PartitionHistory(topicID: id, inspector.directory) { () throws(LogError) in
+        try inspector.extent().first
+      }
     }
   }
 

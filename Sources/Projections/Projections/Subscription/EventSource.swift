@@ -44,10 +44,14 @@ public struct PartitionHistory: Sendable {
 
   public init(topicID: UUID) { self.topicID = topicID }
 
-  /// Reads the gaps from a partition's directory.
-  init(topicID: UUID, _ directory: SegmentDirectory) throws(LogError) {
+  /// Reads the gaps after a partition's first offset from its directory.
+  init(topicID: UUID, _ directory: SegmentDirectory, first: () throws(LogError) -> LogOffset) throws(LogError)
+  {
     self.topicID = topicID
     do { gaps = try KnownGaps.load(directory).gaps.ranges } catch { throw .file(error) }
+    if gaps.isEmpty { return }
+    let first = try first()
+    gaps.removeAll { $0.upperBound <= first }
   }
 }
 
@@ -148,7 +152,9 @@ public struct LocalEventSource: EventSource {
 
   public func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {
     let open = try log.partition(partition)
-    var history = try PartitionHistory(topicID: try log.topic(partition.topic).id, open.directory)
+    var history = try PartitionHistory(topicID: try log.topic(partition.topic).id, open.directory) {
+      open.extent().first
+    }
     if case .readOnly(let error) = open.status, case .damaged = error { history.damage = error }
     return history
   }

@@ -313,7 +313,7 @@ struct RetryState {
     // The followed node may get its complete log back.
     case .lost(_, .gap): return true
     case .lost, .behind, .unsuitableTopic, .missingTopic, .otherVersion, .damagedCatalogue, .noSnapshots,
-      .momentGone, .unknown, .inUse, .migration, .closed:
+      .momentGone, .baseline, .baselineVersion, .unknown, .inUse, .migration, .closed:
       return false
     }
   }

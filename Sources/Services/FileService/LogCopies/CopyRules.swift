@@ -28,6 +28,17 @@ struct SegmentCursor {
   }
 
   mutating func skip(_ batch: RecordBatch) { position += batch.bytes.count }
+
+  /// Returns the bytes of a segment from an offset on; nil unless it has intact batches up to there, and goes on.
+  static func suffix(of bytes: ByteBuffer, base: Int64, from start: Int64) -> ByteBuffer? {
+    var (cursor, next) = (SegmentCursor(bytes), base)
+    while next < start, let batch = cursor.batch(at: next) {
+      cursor.skip(batch)
+      next = batch.header.nextOffset
+    }
+    guard next == start, !cursor.isAtEnd else { return nil }
+    return bytes.slice(from: cursor.position, count: bytes.count - cursor.position)
+  }
 }
 
 extension RecordBatch {
@@ -132,8 +143,8 @@ public struct CopyMerger {
   /// - Parameters:
   ///   - segments: the base offsets of each copy's segments. Where copies have different events, the first one counts.
   ///   - logEnd: the end of the log that is to be continued. Reading begins before it, so that each copy is compared with it.
-  public init(segments: [[Int64]], logEnd: Int64) {
-    let start = segments.compactMap { bases in bases.last { $0 < logEnd } }.min() ?? 0
+  public init(segments: [[Int64]], logStart: Int64 = 0, logEnd: Int64) {
+    let start = segments.compactMap { bases in bases.last { $0 < logEnd } }.min() ?? logStart
     next = start
     copies = segments.map { bases in Copy(bases: bases.drop { $0 < start }) }
   }

@@ -36,6 +36,13 @@ struct DamagedPartition {
     return try repair.run().lost
   }
 
+  /// True if its events cannot be continued from an offset, as in a backup that is older than the limit of history.
+  func ends(before start: Int64) throws -> Bool {
+    guard start > 0, try files.exists(log / id.directoryName), try !isBeingReplaced else { return false }
+    let extent = try LogDirectory(path: log, files: files).partition(id).extent()
+    return extent.first < extent.end && extent.end.value < start
+  }
+
   func moveAway() throws {
     let lock = try FileLock(files, at: log / LogDirectory.lockName, as: .current(time: time))
     try files.createDirectories(moved.parent)

@@ -72,7 +72,10 @@ package struct FileLogCopies {
     for topic in CopiedTopic.allCases {
       let partition = try DamagedPartition(topic, in: path, time: time)
       let lost = try partition.lostOffsets()
-      for offsets in lost where await !recovery.has(offsets, of: topic) {
+      let start = await recovery.start(of: topic) ?? 0
+      for offsets in lost where offsets.end.value > start {
+        let needed = OffsetRange(first: max(offsets.first, LogOffset(start)), end: offsets.end)
+        if await recovery.has(needed, of: topic, from: start) { continue }
         throw CommandFailure(
           .data,
           "the offsets \(offsets.first) to \(offsets.end.value - 1) of \(partition.id) are damaged, and the copies on "
@@ -81,7 +84,7 @@ package struct FileLogCopies {
             "mount all disks and list them in files.disks, or restore the partition from a backup; otherwise "
             + "`varve log repair \(partition.id.topic) --ignore-copies` shows what is to be given up")
       }
-      if !lost.isEmpty { try partition.moveAway() }
+      if try !lost.isEmpty || partition.ends(before: start) { try partition.moveAway() }
       try partition.createReplacement()
     }
   }
@@ -101,6 +104,9 @@ package struct FileLogCopies {
     try await requireOwnDisks(ofLogAt: path, isForced: isForced)
     try await log.prepareTopic(of: try ClusterDomain())
     try await log.prepareTopic(of: try NamespaceDomain())
+    if await recovery.start(of: .baselines) != nil {
+      try await HistoryTrimmer.prepare(NamespaceDomain().topic, in: log)
+    }
     var (damaged, salvaged) = ([DamagedPartition](), [CopiedTopic: PartitionInspector]())
     for topic in CopiedTopic.allCases {
       let partition = try DamagedPartition(topic, in: log.path, time: time)

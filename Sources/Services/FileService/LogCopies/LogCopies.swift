@@ -5,6 +5,7 @@ import FileInterface
 public import Log
 import Namespace
 public import Observability
+import Projections
 public import Runtime
 
 /// Keeps copies of the topics `files` and `cluster` on the disks of the chunks, so that names survive the loss of the data
@@ -66,7 +67,7 @@ public final class LogCopies: Sendable {
     of log: EventLog, data: FilePath, on chunks: ChunkStore, group: EventLoopGroup,
     time: any TimeSource, logger: Logger
   ) throws(LogError) {
-    partitions = try CopiedTopic.allCases.map { topic throws(LogError) in
+    partitions = try log.copiedTopics.map { topic throws(LogError) in
       (topic, try log.partition(of: topic))
     }
     self.chunks = chunks
@@ -101,6 +102,11 @@ public final class LogCopies: Sendable {
   var shortage: String? {
     let (current, wanted) = (current, wanted)
     if current < wanted { return "\(current) of \(wanted) copies of the log are current" }
+    if state.withLock({ $0.current }).values.joined().contains(where: {
+      $0.topic == .baselines && $0.logFailure != nil
+    }) {
+      return "the baseline of files is not copied to the disks, since it cannot be read"
+    }
     return logFailure == nil
       ? nil : "only the topic files is copied to the disks, since cluster cannot be read"
   }
@@ -162,6 +168,17 @@ public final class LogCopies: Sendable {
     guard state.withLock({ $0.current }).values.contains(where: Self.lags) else { return }
     await append()
     _ = await syncDisks()
+  }
+
+  /// Returns when as many copies as there should be have all durable records of the log, also after a power failure.
+  func requireDurable() async throws {
+    await updating.lock()
+    defer { updating.unlock() }
+    if let shortage { throw HistoryObstacle(shortage) }
+    await append()
+    try await chunks.sync()
+    await changeCurrent(where: { _ in false }) { _, _ in }
+    if let shortage { throw HistoryObstacle(shortage) }
   }
 
   private func syncDisks() async -> Bool {
@@ -244,7 +261,9 @@ public final class LogCopies: Sendable {
     await updating.lock()
     defer { updating.unlock() }
     await markFailure()
-    await changeCurrent(where: { _ in false }) { _, _ in }
+    await changeCurrent(where: { $0.contains(where: \.hasDeletedEvents) }) { _, copy in
+      for index in copy.indices { try await copy[index].trim() }
+    }
     let online = onlineDisks
     await compareNewDisks(online)
     await retryStoppedTopics(online)
@@ -274,7 +293,9 @@ public final class LogCopies: Sendable {
   private func compareNewDisks(_ online: [DiskInfo]) async {
     let now = time.monotonic
     let (unknown, failed) = state.withLock { state in
-      state.behind = state.behind.filter { entry in online.contains { $0.number == entry.key } }
+      state.behind = state.behind.filter { entry in
+        online.contains { $0.number == entry.key } && !entry.value.contains(where: \.hasDeletedEvents)
+      }
       let unknown = online.map(\.number).filter {
         state.current[$0] == nil && state.behind[$0] == nil && state.failures[$0]?.retry ?? now <= now
       }
@@ -330,9 +351,11 @@ public final class LogCopies: Sendable {
     let (files, bytes) = (try chunks.logCopy(on: disk), online.first { $0.number == disk }?.totalBytes ?? 0)
     do {
       let end = try await end(of: topic, partition, on: disk)
-      return TopicCopy(
+      var copy = TopicCopy(
         topic, of: partition, in: files, diskBytes: bytes,
         end: isDoubtful ? CopyEnd(segment: end.segment) : end)
+      try await copy.trim()
+      return copy
     } catch let failure as LogError {
       var copy = TopicCopy(topic, of: partition, in: files, diskBytes: bytes, end: CopyEnd(segment: 0))
       try copy.stop(after: failure)
@@ -349,7 +372,7 @@ public final class LogCopies: Sendable {
       if topic == .files {
         state.withLock { state in
           state.agreeing.insert(disk)
-          if end.next > 0 { state.hasMatched = true }
+          if end.next > partition.extent().first.value { state.hasMatched = true }
         }
       }
       return end
@@ -396,7 +419,7 @@ public final class LogCopies: Sendable {
     let surplus = state.withLock { state in
       state.current.merging(state.behind) { first, _ in first }.filter { disk, copy in
         // After a failure, the end leaves out the last segment, which may be the only one.
-        !chosen.contains(disk) && (state.failures[disk] != nil || copy.contains { $0.end.next > 0 })
+        !chosen.contains(disk) && (state.failures[disk] != nil || copy.contains(where: \.hasEvents))
       }
     }
     guard !surplus.isEmpty, await syncDisks() else { return }

@@ -33,8 +33,9 @@ public struct LogRecovery {
 
   private struct Source {
     let disk: String
-    let files: DiskLogCopy
-    let bases: [Int64]
+    let segments: CopySegments
+
+    var bases: [Int64] { segments.bases }
   }
 
   private let copies: [(disk: String, files: DiskLogCopy)]
@@ -52,14 +53,14 @@ public struct LogRecovery {
   ///   other changes of files than the log, and later ones.
   func disksNewer(than log: EventLog) async throws(LogError) -> (ahead: [String], diverged: [String]) {
     var (ahead, diverged) = (Set<String>(), [String]())
-    for topic in CopiedTopic.allCases {
+    for topic in log.copiedTopics {
       let partition = try log.partition(of: topic)
       for (disk, files) in copies {
         do {
           let comparison = try await partition.compare(withCopy: files, of: topic)
           if comparison == .ahead { ahead.insert(disk) }
           guard comparison == .diverged, topic == .files else { continue }
-          let source = Source(disk: disk, files: files, bases: try await files.segments(of: topic))
+          let source = Source(disk: disk, segments: try await CopySegments(of: topic, in: files, from: 0))
           if try await isLater(source, than: partition) { diverged.append(disk) }
         } catch {
           warn(of: disk, error)
@@ -70,19 +71,35 @@ public struct LogRecovery {
   }
 
   private func isLater(_ source: Source, than files: Partition) async throws(LogError) -> Bool {
-    var reader = TopicReader(files, from: max(0, files.extent().end.value - 1))
+    var reader = TopicReader(files, from: max(files.extent().first.value, files.extent().end.value - 1))
     // A log that ends with a gap was repaired by an operator who chose to ignore the copies.
     guard let last = try await reader.nextBatch(), !TopicReader.isFillers(last) else { return false }
-    return await latestTime(of: .files, in: source) > last.header.maxTimestamp
+    return await latestTime(in: source) > last.header.maxTimestamp
   }
 
-  /// Returns true if the copies have all events in a range.
-  public func has(_ offsets: OffsetRange, of topic: CopiedTopic) async -> Bool {
-    let sources = await sources(of: topic)
+  /// The offset from which the copies restore a topic; nil if no disk has it.
+  ///
+  /// Where history is limited, the copies may begin at different offsets, and that of a disk that was away may end before the others
+  /// begin. This is the earliest start from which they have no hole.
+  func start(of topic: CopiedTopic) async -> Int64? {
+    let starts = await sources(of: topic).compactMap(\.bases.first).sorted()
+    guard let latest = starts.last else { return nil }
+    guard topic != .cluster, await !sources(of: .baselines).isEmpty else { return 0 }
+    for first in starts where first < latest {
+      if await has(OffsetRange(first: LogOffset(first), end: LogOffset(latest)), of: topic, from: first) {
+        return first
+      }
+    }
+    return latest
+  }
+
+  /// Returns true if the copies have all events in a range. Those before `start` are not read.
+  public func has(_ offsets: OffsetRange, of topic: CopiedTopic, from start: Int64) async -> Bool {
+    let sources = await sources(of: topic, from: start)
     var merger = CopyMerger(segments: sources.map(\.bases), logEnd: offsets.first.value + 1)
     while merger.next < offsets.end.value {
       for index in merger.due {
-        merger.load(await read(merger.next, of: topic, sources[index]), ofCopy: index)
+        merger.load(await read(merger.next, in: sources[index]), ofCopy: index)
       }
       if merger.nextBatch() == nil { return false }
     }
@@ -96,6 +113,9 @@ public struct LogRecovery {
   public func run(into log: EventLog, salvaged: [CopiedTopic: PartitionInspector]) async throws(Failure)
     -> Report
   {
+    if log.copiedTopics.contains(.baselines) {
+      _ = try await restore(.baselines, into: log, salvaged: salvaged[.baselines])
+    }
     var report = try await restore(.files, into: log, salvaged: salvaged[.files])
     report.givenUp += try await restore(.cluster, into: log, salvaged: salvaged[.cluster]).givenUp
     return report
@@ -105,17 +125,21 @@ public struct LogRecovery {
     async throws(Failure) -> Report
   {
     let partition = try await Self.logged { () throws(LogError) in try log.partition(of: topic) }
-    let sources = await sources(of: topic)
-    if sources.isEmpty { return Report() }
+    guard let start = await start(of: topic) else { return Report() }
+    if partition.extent().end.value < start {
+      try await Self.logged { () async throws(LogError) in try await partition.begin(at: LogOffset(start)) }
+    }
+    let logStart = partition.extent().first.value
+    let sources = await sources(of: topic, from: logStart)
     let logEnd = partition.extent().end.value
-    var merger = CopyMerger(segments: sources.map(\.bases), logEnd: logEnd)
+    var merger = CopyMerger(segments: sources.map(\.bases), logStart: logStart, logEnd: logEnd)
     var (reader, report) = (TopicReader(partition, from: merger.next), Report())
     report.hasCopy = true
     let appender = BatchAppender(partition)
     var intact = try await Self.logged { () throws(LogError) in try salvaged.map(SalvagedBatches.init) }
     while true {
       for index in merger.due {
-        merger.load(await read(merger.next, of: topic, sources[index]), ofCopy: index)
+        merger.load(await read(merger.next, in: sources[index]), ofCopy: index)
       }
       let offset = merger.next
       // The disks can be taken over into another cluster, but names cannot be merged, and only the operator knows which
@@ -167,25 +191,25 @@ public struct LogRecovery {
   }
 
   /// Returns the copies of a topic, the one with the latest event first.
-  private func sources(of topic: CopiedTopic) async -> [Source] {
+  private func sources(of topic: CopiedTopic, from start: Int64 = 0) async -> [Source] {
     var found: [(source: Source, latest: Int64)] = []
     for (disk, files) in copies {
       let source: Source
       do throws(ChunkError) {
-        source = Source(disk: disk, files: files, bases: try await files.segments(of: topic))
+        source = Source(disk: disk, segments: try await CopySegments(of: topic, in: files, from: start))
       } catch {
         warn(of: disk, error)
         continue
       }
-      if !source.bases.isEmpty { found.append((source, await latestTime(of: topic, in: source))) }
+      if !source.bases.isEmpty { found.append((source, await latestTime(in: source))) }
     }
     return found.sorted { $0.latest > $1.latest }.map(\.source)
   }
 
   /// The time of the last intact batch in the last segment of a copy, in milliseconds since 1970.
-  private func latestTime(of topic: CopiedTopic, in source: Source) async -> Int64 {
+  private func latestTime(in source: Source) async -> Int64 {
     guard var next = source.bases.last else { return .min }
-    var (cursor, latest) = (SegmentCursor(await read(next, of: topic, source)), Int64.min)
+    var (cursor, latest) = (SegmentCursor(await read(next, in: source)), Int64.min)
     while let batch = cursor.batch(at: next) {
       cursor.skip(batch)
       (next, latest) = (batch.header.nextOffset, batch.header.maxTimestamp)
@@ -194,8 +218,8 @@ public struct LogRecovery {
   }
 
   /// Returns no bytes for a segment that cannot be read, so that the other copies bridge it.
-  private func read(_ base: Int64, of topic: CopiedTopic, _ source: Source) async -> ByteBuffer {
-    do throws(ChunkError) { return try await source.files.read(base, of: topic) } catch {
+  private func read(_ base: Int64, in source: Source) async -> ByteBuffer {
+    do throws(ChunkError) { return try await source.segments.read(base) } catch {
       warn(of: source.disk, error)
       return ByteBuffer()
     }

@@ -71,8 +71,37 @@ struct TopicReader: Sendable {
 }
 
 extension EventLog {
+  var copiedTopics: [CopiedTopic] {
+    CopiedTopic.allCases.filter { copied in
+      copied != .baselines || topics.contains { $0.name.text == copied.rawValue }
+    }
+  }
+
   func partition(of topic: CopiedTopic) throws(LogError) -> Partition {
     try partition(PartitionID(try TopicName(topic.rawValue), 0))
+  }
+}
+
+/// The segments of a copy from an offset on. The copy itself may still have earlier events, which a limit of history has deleted
+/// from the log.
+struct CopySegments {
+  private(set) var bases: [Int64]
+  /// The rest of a segment that begins before the offset, which stands in for the first one.
+  private var head: ByteBuffer?
+  private let files: DiskLogCopy
+  private let topic: CopiedTopic
+
+  init(of topic: CopiedTopic, in files: DiskLogCopy, from start: Int64) async throws(ChunkError) {
+    let all = try await files.segments(of: topic)
+    (self.topic, self.files, bases) = (topic, files, all.filter { $0 >= start })
+    guard bases.first != start, let base = all.last(where: { $0 < start }) else { return }
+    head = SegmentCursor.suffix(of: try await files.read(base, of: topic), base: base, from: start)
+    if head != nil { bases.insert(start, at: 0) }
+  }
+
+  func read(_ base: Int64) async throws(ChunkError) -> ByteBuffer {
+    if let head, base == bases.first { return head }
+    return try await files.read(base, of: topic)
   }
 }
 
@@ -87,6 +116,8 @@ struct TopicCopy: Sendable {
   private let segmentBytes: Int
   private var reader: TopicReader
   private(set) var end: CopyEnd
+  /// The copy has no events before this offset.
+  private var start: Int64 = 0
   /// Set if the topic could not be read from the log. The copy then stays as it is.
   private(set) var logFailure: LogError?
 
@@ -96,7 +127,7 @@ struct TopicCopy: Sendable {
     self.topic = topic
     self.files = files
     self.end = end
-    let share = topic == .files ? Int(clamping: diskBytes / 1024) : 0
+    let share = topic != .cluster ? Int(clamping: diskBytes / 1024) : 0
     segmentBytes = min(max(share, Self.segmentBytesMinimum), Self.blockBytes)
     reader = TopicReader(partition, from: end.next)
   }
@@ -104,7 +135,30 @@ struct TopicCopy: Sendable {
   /// The end of the log's durable events, as far as they can be copied.
   var logEnd: Int64 { logFailure == nil ? reader.end : end.next }
 
-  /// Stops the copy of `cluster`, so that the names are still copied. Without those a copy is of no use, and this throws.
+  var hasEvents: Bool { end.next > start }
+
+  private var logStart: Int64 { reader.partition.extent().first.value }
+
+  var hasDeletedEvents: Bool { logFailure == nil && start < logStart }
+
+  /// Removes the events that a limit of history has deleted from the log. The segment with the new start is written first.
+  mutating func trim() async throws {
+    guard hasDeletedEvents else { return }
+    let first = logStart
+    let bases = try await files.segments(of: topic)
+    if end.segment < first || end.segment == first && !bases.contains(first) {
+      let limit = end.next
+      (end, reader) = (CopyEnd(segment: first), TopicReader(reader.partition, from: first))
+      while end.next < limit && logFailure == nil { try await appendBlock(before: limit) }
+      if let logFailure { throw logFailure }
+    } else if let next = bases.first(where: { $0 >= first }), next > first {
+      try await rewrite(first..<next)
+    }
+    try await files.removeSegments(of: topic, before: first)
+    start = first
+  }
+
+  /// Stops the copy of another topic than `files`, so that the names are still copied. Without those a copy is of no use, and this throws.
   mutating func stop(after failure: LogError) throws(LogError) {
     if topic == .files { throw failure }
     logFailure = failure
@@ -140,7 +194,8 @@ struct TopicCopy: Sendable {
   /// Reads all segments, and returns the offsets of those that differ from the log.
   func damagedSegments() async throws -> [Range<Int64>] {
     if logFailure != nil { return [] }
-    let bases = [0] + (try await files.segments(of: topic)).filter { $0 > 0 && $0 < end.next }
+    let first = logStart
+    let bases = [first] + (try await files.segments(of: topic)).filter { $0 > first && $0 < end.next }
     var damaged: [Range<Int64>] = []
     for (base, next) in zip(bases, bases.dropFirst() + [end.next]) where base < next && !Task.isCancelled {
       let bytes: ByteBuffer
@@ -174,11 +229,13 @@ extension Partition {
 
   /// Compares the end of a copy with the log. That takes one segment, whatever the length of the copy.
   func compare(withCopy files: DiskLogCopy, of topic: CopiedTopic) async throws -> CopyComparison {
-    let bases = try await files.segments(of: topic)
+    let first = extent().first.value
+    let segments = try await CopySegments(of: topic, in: files, from: first)
+    let bases = segments.bases
     guard let base = bases.last(where: { $0 <= extent().end.value }) else {
-      return bases.isEmpty ? .contained(CopyEnd(segment: 0)) : .ahead
+      return bases.isEmpty ? .contained(CopyEnd(segment: first)) : .ahead
     }
-    let comparison = try await compare(try await files.read(base, of: topic), base: base)
+    let comparison = try await compare(try await segments.read(base), base: base)
     return comparison == .diverged || base == bases.last ? comparison : .ahead
   }
 }

@@ -1,6 +1,7 @@
 import Core
 import Crypto
 import Database
+import Log
 import Observability
 public import Projections
 public import Sync
@@ -27,13 +28,25 @@ public struct ChangeNotifier: Sendable {
   /// Sends notifications until the task is cancelled or the spaces are closed.
   public mutating func notify() async throws(EngineError) {
     while true {
-      for entry in try await events.next() {
+      for entry in try await nextEvents() {
         if case .epochCompleted(let event) = entry.event {
           await notifyOfNewKey(event)
         } else {
           notify(entry.event)
         }
       }
+    }
+  }
+
+  private mutating func nextEvents() async throws(EngineError) -> [FeedEvent<SyncEvent>] {
+    do { return try await events.next() } catch {
+      // A limit of history has deleted events while this node was cut off. Clients pull those changes when they reconnect.
+      guard case .log(.offsetOutOfRange(_, let next, let first, _)) = error, next < first,
+        spaces.positions[0].next >= first
+      else { throw error }
+      events.skip(to: spaces.positions[0].next)
+      hub.broker.disconnectAllSubscribers()
+      return []
     }
   }
 

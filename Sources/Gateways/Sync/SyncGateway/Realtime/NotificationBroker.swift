@@ -78,6 +78,8 @@ final class NotificationBroker: Sendable {
   /// Disconnects the subscribers of a space after all earlier notifications.
   func disconnectSubscribers(of space: SpaceID) { for loop in loops { loop.enqueueDisconnect(from: space) } }
 
+  func disconnectAllSubscribers() { loopMasks.withLock { Array($0.keys) }.forEach(disconnectSubscribers) }
+
   /// Notifies the subscribers of a space, in the order of the calls.
   ///
   /// - Parameters:

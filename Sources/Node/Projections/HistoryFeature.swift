@@ -1,0 +1,178 @@
+import Bangumi
+import Capture
+import Configuration
+import FileService
+import Log
+import Namespace
+import Observability
+import Projections
+import Runtime
+import Sync
+import Volumes
+
+/// The time for which each domain keeps its events.
+struct HistoryConfiguration: ConfigurationSection {
+  var sync = Limit<Duration>.unlimited
+  var files = Limit<Duration>.unlimited
+  var canal = Limit<Duration>.unlimited
+  var timeline = Limit<Duration>.unlimited
+  var volumes = Limit<Duration>.unlimited
+
+  static func declare(_ section: inout SectionDeclaration<Self>) {
+    let format = ValueFormat<Duration>.duration(.seconds(1) ... .seconds(3650 * 86_400)).orUnlimited("all")
+    section.key("sync", \.sync, format, "History of the sync server.")
+    section.key("files", \.files, format, "History of the file system's names and attributes.")
+    section.key("canal", \.canal, format, "History of captured tables and of Bangumi's catalogue.")
+    section.key("timeline", \.timeline, format, "History of Bangumi's timeline.")
+    section.key(
+      "volumes", \.volumes, format, "History of the volume map that volume servers report to this node.")
+  }
+
+  /// The topics whose history can be limited.
+  var limits: [String: Limit<Duration>] {
+    [
+      SyncDomain.topicText: sync, NamespaceDomain.topicText: files, CaptureTopic.canal.rawValue: canal,
+      CaptureTopic.separate.rawValue: canal, TimelineDomain.topicText: timeline,
+      VolumesDomain.topicText: volumes,
+    ]
+  }
+
+  var isLimited: Bool { limits.values.contains { $0 != .unlimited } }
+}
+
+/// Deletes the events that are older than `history` allows, and their traces in the tables. It also runs without that setting,
+/// because the node whose log this one follows may have it.
+struct HistoryFeature: NodeFeature {
+  static let name = "history"
+  static let loggingModule = "projections"
+
+  private let configuration: NodeConfiguration
+  private let histories = LockedValue<[TopicHistory]>([])
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+    self.configuration = configuration
+    context.metrics.gauge(
+      "varve_history_held_back",
+      help: "1 while events or tables are kept beyond the limit of a topic's history.",
+      labels: ["topic"]
+    ) { [histories] in histories.withLock { $0 }.map { ([$0.topic.text], $0.problems.isEmpty ? 0 : 1) } }
+  }
+
+  func start(_ scope: FeatureScope) async throws {
+    guard scope.isServing, configuration.logPlace != .kafka else { return }
+    let all = try configuration.history.limits.sorted { $0.key < $1.key }.map { topic, limit in
+      TopicHistory(of: try TopicName(topic), limit: limit.amount.map(HistoryLimit.init), scope)
+    }
+    histories.withLock { $0 = all }
+    scope.every(.seconds(1), "history") {
+      guard let projections = scope.features.started(ProjectionsFeature.self) else { return }
+      for history in all { await history.maintain(projections) }
+    }
+    scope.reportHealth {
+      let problems = all.flatMap(\.problems)
+      return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
+    }
+  }
+}
+
+/// The schedule of the work on one topic.
+private final class TopicHistory: Sendable {
+  private enum Work: CaseIterable {
+    case check, trim, renewal
+  }
+
+  private struct Failure {
+    let reason: String
+    let count: Int
+    let retry: MonotonicInstant
+  }
+
+  let topic: TopicName
+  private let limit: HistoryLimit?
+  private let scope: FeatureScope
+  private let failures = LockedValue<[Work: Failure]>([:])
+  /// The start of the log for which all tables are renewed.
+  private let renewed = LockedValue(LogOffset.zero)
+
+  init(of topic: TopicName, limit: HistoryLimit?, _ scope: FeatureScope) {
+    (self.topic, self.limit, self.scope) = (topic, limit, scope)
+  }
+
+  var problems: [String] {
+    failures.withLock { failures in Work.allCases.compactMap { failures[$0]?.reason } }
+  }
+
+  @Sendable private func projections() throws -> [any Projection] {
+    try Features.projections.filter { $0.topic == topic }
+  }
+
+  func maintain(_ open: OpenProjections) async {
+    if let limit, let log = open.engine.log.segments, scope.mayLead, log.hasTopic(topic) {
+      await trim(
+        HistoryTrimmer(of: topic, to: limit, in: log, engine: open.engine, projections: projections), open)
+    }
+    // The projections report a log that cannot be reached.
+    guard open.engine.statuses.contains(where: { $0.partition.topic == topic }),
+      let start = try? await open.engine.log.events.boundedStart(of: topic), start != renewed.withLock({ $0 })
+    else { return }
+    await attempt(.renewal, Backoff(.seconds(1), upTo: .seconds(600))) {
+      var isComplete = true
+      for projection in try projections() {
+        let isRenewed = try await onOwnThread {
+          try await open.engine.renewTables(of: projection, from: start, on: $0)
+        }
+        isComplete = isComplete && isRenewed
+      }
+      if isComplete { renewed.withLock { $0 = start } } else { try await open.maintain() }
+    }
+  }
+
+  private func trim(_ trimmer: HistoryTrimmer, _ open: OpenProjections) async {
+    var due: HistoryTrimmer.Work?
+    await attempt(.check, Backoff(.seconds(1), upTo: .seconds(4))) {
+      // No feature opens this domain before a volume server reports.
+      if topic.text == VolumesDomain.topicText {
+        _ = try await open.open(try VolumesDomain(), isShared: true)
+      }
+      due = try await trimmer.due(dependent: dependent())
+      if due == nil { failures.withLock { $0[.trim] = nil } }
+    }
+    guard let due else { return }
+    // An attempt reads all rows several times, and may leave records behind.
+    await attempt(.trim, Backoff(trimmer.limit.step / 8, upTo: trimmer.limit.age)) {
+      let dependent = try dependent()
+      try await onOwnThread { try await trimmer.run(due, dependent: dependent, on: $0) }
+    }
+  }
+
+  private func dependent() throws -> (any HistoryDependent)? {
+    guard topic.text == NamespaceDomain.topicText else { return nil }
+    guard let files = scope.features.started(FilesFeature.self) else {
+      throw HistoryObstacle("the file system is not running")
+    }
+    return files.service
+  }
+
+  private func onOwnThread<Output: Sendable>(_ body: @escaping @Sendable (EventLoop) async throws -> Output)
+    async throws
+    -> Output
+  {
+    try await TemporaryEventLoop.with { loop in try await loop.run { try await body(loop) } }
+  }
+
+  private func attempt(_ work: Work, _ backoff: Backoff, _ body: () async throws -> Void) async {
+    let earlier = failures.withLock { $0[work] }
+    if let earlier, scope.time.monotonic < earlier.retry { return }
+    do {
+      try await body()
+      failures.withLock { $0[work] = nil }
+    } catch {
+      if Task.isCancelled { return }
+      let reason = "old \(work == .renewal ? "tables" : "events") of \(topic) are kept: \(error)"
+      let count = (earlier?.count ?? 0) + 1
+      let retry = scope.time.monotonic.advanced(by: backoff.delay(after: count))
+      failures.withLock { $0[work] = Failure(reason: reason, count: count, retry: retry) }
+      if reason != earlier?.reason { scope.logger.warning("history held back", ["cause": .string(reason)]) }
+    }
+  }
+}

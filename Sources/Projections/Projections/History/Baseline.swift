@@ -1,0 +1,276 @@
+import Core
+public import Database
+public import Log
+import Protobuf
+public import Runtime
+
+/// The records of a topic with baselines.
+enum BaselineEvent: DomainEvent {
+  case rows(Varve_Projections_V1_BaselineRows)
+  case completed(Varve_Projections_V1_BaselineCompleted)
+
+  static let types = EventTypes(
+    .init(Varve_Projections_V1_BaselineRows.self) { BaselineEvent.rows($0) },
+    .init(Varve_Projections_V1_BaselineCompleted.self) { BaselineEvent.completed($0) })
+
+  var message: any Message {
+    switch self {
+    case .rows(let message): message
+    case .completed(let message): message
+    }
+  }
+}
+
+/// A table with the statements that restore it from a baseline.
+public struct RestorableTable: Sendable {
+  public typealias Insert = @Sendable ([SQLValue], TableWriter) throws(DatabaseError) -> Void
+
+  let shape: SchemaShape.Table
+  /// Leaves the table empty.
+  let create: @Sendable (TableWriter) throws(DatabaseError) -> Void
+  let insert: Insert
+
+  public init(
+    _ shape: SchemaShape.Table, create: @escaping @Sendable (TableWriter) throws(DatabaseError) -> Void,
+    insert: @escaping Insert
+  ) {
+    self.shape = shape
+    self.create = create
+    self.insert = insert
+  }
+
+  /// A table of a schema, into which a migration may have put rows.
+  fileprivate init(migrated table: Varve_Projections_V1_BaselineTable) throws(DatabaseError) {
+    let name = DynamicSQL.quoted(table.name)
+    let columns = table.columns.map(DynamicSQL.quoted).joined(separator: ", ")
+    let parameters = table.columns.indices.map { "?\($0 + 1)" }.joined(separator: ", ")
+    let insert = try DynamicSQL("INSERT INTO \(name) (\(columns)) VALUES (\(parameters))")
+    self.init(
+      SchemaShape.Table(name: table.name, columns: table.columns, key: []),
+      create: { writer throws(DatabaseError) in try writer.write(try DynamicSQL("DELETE FROM \(name)")) },
+      insert: { row, writer throws(DatabaseError) in try writer.write(insert, row) })
+  }
+}
+
+/// The rows of a topic's projections at an offset, stored as records of the log. They take the place of the events before that
+/// offset. docs/internals/bounded-history.md explains the design.
+public struct Baseline: Sendable {
+  private static let originSchema = Schema("baseline", BaselineMigrations.migrations)
+
+  public let topic: TopicName
+  let source: any EventSource
+  let contents: Varve_Projections_V1_BaselineCompleted
+
+  /// The offset of the first event that the rows do not contain.
+  public var offset: LogOffset { LogOffset(contents.offset) }
+
+  /// The time of the last event that they contain.
+  public var time: Timestamp { Timestamp(nanoseconds: contents.timeMs &* 1_000_000) }
+
+  // MARK: Finding
+
+  /// Returns the baseline with which a replay of a topic begins; nil if no events were deleted in favour of one.
+  public static func current(of topic: TopicName, in source: any EventSource) async throws(EngineError)
+    -> Baseline?
+  {
+    let partition = PartitionID(topic, 0)
+    guard let first = try await source.boundedStart(of: topic) else { return nil }
+    var records = try BaselineRecords(of: topic, in: source)
+    guard let found = try await records.lastCompleted(),
+      case .completed(let contents) = try await records.read(found)
+    else { throw .baseline(topic, reason: "is missing") }
+    let end = try await source.ends(of: [partition])[partition] ?? first
+    guard first.value <= contents.offset, contents.offset <= end.value else {
+      throw .baseline(
+        topic, reason: "ends at offset \(contents.offset), but the log has the offsets \(first) to \(end)")
+    }
+    return Baseline(topic: topic, source: source, contents: contents)
+  }
+
+  /// Throws if a replay is to end before the baseline.
+  func require(_ end: ReplayEnd) throws(EngineError) {
+    let isEarlier =
+      switch end {
+      case .newest: false
+      case .offset(let end): end < offset
+      case .positions(let ends): ends[PartitionID(topic, 0)] ?? .zero < offset
+      case .time(let end): end <= contents.timeMs
+      }
+    if isEarlier {
+      throw .momentGone(
+        reason: "the history of \(topic) is limited, and begins at offset \(offset), after \(time)")
+    }
+  }
+
+  // MARK: Reading
+
+  private func part(of projection: ProjectionName) throws(EngineError)
+    -> Varve_Projections_V1_BaselineProjection
+  {
+    guard let part = contents.projections.first(where: { $0.name == projection.text }) else {
+      throw .baseline(topic, reason: "has no tables of \(projection)")
+    }
+    return part
+  }
+
+  /// Returns the rows of a small table, with their values by column.
+  public func rows(of name: String, in projection: ProjectionName) async throws -> [[String: SQLValue]] {
+    var rows: [[String: SQLValue]] = []
+    for table in try part(of: projection).tables where table.name == name {
+      try await read(table) { rows.append(Dictionary(zip(table.columns, $0)) { first, _ in first }) }
+    }
+    return rows
+  }
+
+  private func read(_ table: Varve_Projections_V1_BaselineTable, _ body: ([SQLValue]) async throws -> Void)
+    async throws
+  {
+    var records = try BaselineRecords(of: topic, in: source)
+    var (decoder, count) = (RowDecoder(columns: table.columns.count), Int64(0))
+    for offset in stride(from: table.firstRecord, to: table.endRecord, by: 1) {
+      if Task.isCancelled { throw LogError.cancelled }
+      guard case .rows(let piece) = try await records.read(offset) else { break }
+      for row in try decoder.add(piece.data) {
+        try await body(row)
+        count += 1
+      }
+    }
+    guard count == table.rows, !decoder.isWithinRow else {
+      throw EngineError.baseline(topic, reason: "has \(count) of the \(table.rows) rows of \(table.name)")
+    }
+  }
+
+  // MARK: Restoring
+
+  /// Fills an empty store in one transaction. Its tables are those of the release that wrote the baseline, so the caller runs the
+  /// later migrations.
+  func restore(_ projection: some Projection, into store: Store) async throws(EngineError) {
+    let (part, migrations) = (try part(of: projection.name), projection.schema.migrations)
+    guard part.version <= projection.version, part.migrations <= migrations.count else {
+      throw .baselineVersion(projection.name, reason: "was written by a newer release: upgrade this program")
+    }
+    guard part.version >= projection.oldestBaselineVersion else {
+      throw .baselineVersion(
+        projection.name,
+        reason:
+          "has version \(part.version), from which version \(projection.version) cannot be computed: run the release that wrote it"
+      )
+    }
+    let schemas = [
+      EngineTables.schema, Schema(projection.schema.name, Array(migrations.prefix(Int(part.migrations)))),
+    ]
+    do {
+      let migrated = Set(try SchemaShape(of: schemas).tables.map(\.name))
+      try await store.loop.run {
+        try await store.migrate(schemas + [Self.originSchema])
+        try await store.write(orThrow: { $0 as any Error }) { tables in
+          // Another process may be building the same generation.
+          guard try await EngineTables.lockPosition(PartitionID(topic, 0), tables) == 0 else { return }
+          for table in part.tables where migrated.contains(table.name) {
+            try await restore(table, as: RestorableTable(migrated: table), in: tables)
+          }
+          try await projection.prepare(reading: tables.reader)
+          let known = try await projection.restorableTables(reading: tables.reader)
+          for table in part.tables where !migrated.contains(table.name) {
+            guard
+              let target = known.first(where: {
+                $0.shape.name == table.name && $0.shape.columns == table.columns
+              })
+            else { throw EngineError.baseline(topic, reason: "has the unknown table \(table.name)") }
+            try await restore(table, as: target, in: tables)
+          }
+          try tables.writer.write("INSERT INTO varve_baseline (next_offset) VALUES (?1)", offset.value)
+        }
+      }
+    } catch MigrationError.newer {
+      // An interrupted rebuild has left empty tables of a later schema. The next generation has none.
+      throw .behind(PartitionID(topic, 0), tables: .zero, log: offset)
+    } catch {
+      throw EngineError(error)
+    }
+  }
+
+  private func restore(
+    _ table: Varve_Projections_V1_BaselineTable, as target: RestorableTable, in tables: Tables
+  )
+    async throws
+  {
+    try target.create(tables.writer)
+    try await read(table) { row in
+      try target.insert(row, tables.writer)
+      try await tables.flushIfFull()
+    }
+  }
+
+  /// The offset of the baseline from which some tables were built; 0 if they were built from events alone.
+  static func origin(of tables: TableReader) async throws(DatabaseError) -> LogOffset {
+    guard try await tables.hasTable("varve_baseline") else { return .zero }
+    return try await tables.first("SELECT next_offset FROM varve_baseline") { row throws(DatabaseError) in
+      LogOffset(try row.take())
+    } ?? .zero
+  }
+}
+
+/// A reader of the topic with a domain's baselines, in which each batch has one record.
+struct BaselineRecords {
+  private let topic: TopicName
+  private let partition: PartitionID
+  private let source: any EventSource
+  private var reader: EventBatchReader<BaselineEvent>
+  private var next: Int64 = 0
+
+  init(of topic: TopicName, in source: any EventSource) throws(EngineError) {
+    (self.topic, self.source) = (topic, source)
+    do { partition = PartitionID(try topic.baselines, 0) } catch { throw .log(error) }
+    reader = EventBatchReader(partition, of: source, gaps: .passAll)
+  }
+
+  /// The offset of the last `BaselineCompleted`. The records of an unfinished baseline point to it.
+  mutating func lastCompleted() async throws(EngineError) -> Int64? {
+    let extent: OffsetRange
+    do { extent = try await source.extent(of: partition) } catch { throw .log(error) }
+    if extent.first == extent.end { return nil }
+    guard case .rows(let rows) = try await read(extent.end.value - 1) else { return extent.end.value - 1 }
+    return rows.previous < extent.first.value ? nil : rows.previous
+  }
+
+  mutating func read(_ offset: Int64) async throws(EngineError) -> BaselineEvent {
+    if offset != next { reader.reset() }
+    var batch = EventBatch<BaselineEvent>(from: max(0, offset))
+    do { try await reader.read(into: &batch, maximum: 1, waiting: false) } catch {
+      throw EngineError(reading: error)
+    }
+    next = batch.next
+    if let failure = batch.failure { throw .event(failure) }
+    guard batch.positions.first?.offset == offset else {
+      throw .baseline(topic, reason: "lacks the record at offset \(offset) of \(partition)")
+    }
+    return batch.events[0]
+  }
+}
+
+extension EventSource {
+  /// The first offset of a topic whose earlier events a limit of history has deleted; nil for any other topic.
+  public func boundedStart(of topic: TopicName) async throws(EngineError) -> LogOffset? {
+    do {
+      let first = try await extent(of: PartitionID(topic, 0)).first
+      guard first > .zero, try await contains(topic.baselines) else { return nil }
+      return first
+    } catch {
+      throw .log(error)
+    }
+  }
+}
+
+extension EngineError {
+  init(_ error: any Error) {
+    switch error {
+    case let error as EngineError: self = error
+    case let error as DatabaseError: self = .database(error)
+    case let error as MigrationError: self = .migration(error)
+    case let error as LogError: self = .log(error)
+    case is CancellationError: self = .log(.cancelled)
+    default: self = .database(.inconsistent(reason: "\(error)"))
+    }
+  }
+}

@@ -1,0 +1,206 @@
+import Core
+import Database
+import Disk
+import Log
+import Protobuf
+import Runtime
+
+/// The reason why old events are not deleted at present.
+public struct HistoryObstacle: Error, CustomStringConvertible {
+  public let description: String
+
+  public init(_ description: String) { self.description = description }
+}
+
+/// Writes one baseline to the log, and completes it if it has passed the verification. It deletes nothing.
+struct BaselineWriter {
+  private static let recordBytes = 512 << 10
+
+  let engine: ProjectionEngine
+  let events: Partition
+  let records: Partition
+  /// Returns new values of the topic's projections, since a value may remember the events that it has applied.
+  let projections: @Sendable () throws -> [any Projection]
+  let loop: EventLoop
+
+  private var source: any EventSource { engine.log.events }
+  private var models: any ReadModels { engine.readModels }
+
+  /// The rows of one projection, which are in the log.
+  private struct Part: Sendable {
+    let offset: LogOffset
+    let time: Int64
+    var contents = Varve_Projections_V1_BaselineProjection()
+    var digests: [(shape: SchemaShape.Table, digest: TableDigest)] = []
+  }
+
+  /// Writes the baseline of the events before `offset`, and returns the offset of its first record.
+  func write(at offset: LogOffset) async throws -> LogOffset {
+    var reader = try BaselineRecords(of: events.id.topic, in: source)
+    let previous = try await reader.lastCompleted() ?? -1
+    // The records of a failed attempt stay until one succeeds, so a lasting difference must not add more of them.
+    if previous + 1 < records.extent().end.value {
+      for projection in try projections() where engine.isOpen(projection.name) {
+        try await require(models.verify(projection, from: source, on: loop), of: projection.name)
+      }
+    }
+    try await records.seal()
+    let start = records.nextOffset
+    var parts: [Part] = []
+    for projection in try projections() {
+      parts.append(try await replay(projection, to: offset, after: previous))
+    }
+    try await complete(parts)
+    return start
+  }
+
+  /// The same with the rows of the tables in use, for a log whose last baseline has lost records.
+  func writeFromTables() async throws -> LogOffset {
+    var reader = try BaselineRecords(of: events.id.topic, in: source)
+    // Its last record may be among the lost ones.
+    let previous = (try? await reader.lastCompleted()) ?? -1
+    try await records.seal()
+    let start = records.nextOffset
+    var parts: [Part] = []
+    for projection in try projections() {
+      guard let generation = engine.generationInUse(of: projection.name) else { continue }
+      let store = try await models.openForReading(generation, on: loop, allowsLongQueries: true)
+      let part = try await withCleanup {
+        try await store.read { tables throws(DatabaseError) in
+          try tables.checkIntegrity()
+          try await projection.prepare(reading: tables)
+          return await Result<Part, any Error> { try await append(tables, of: projection, after: previous) }
+        }.get()
+      } cleanup: {
+        try await store.close()
+      }
+      parts.append(part)
+    }
+    guard let offset = parts.first?.offset, parts.allSatisfy({ $0.offset == offset }) else {
+      throw HistoryObstacle(
+        "its projections are at different offsets; pause the changes until the baseline is replaced")
+    }
+    for projection in try projections()
+    where !parts.contains(where: { $0.contents.name == projection.name.text }) {
+      parts.append(try await replay(projection, to: offset, after: previous))
+    }
+    try await complete(parts)
+    return start
+  }
+
+  // MARK: Writing
+
+  private func replay(_ projection: some Projection, to offset: LogOffset, after previous: Int64) async throws
+    -> Part
+  {
+    // Tables in use show whether a gap has cost anything that an operator has not given up.
+    let gaps =
+      engine.isOpen(projection.name)
+      ? .passAll : try await LossCheck(of: projection, in: models, against: source).gapRule
+    return try await withScratch(of: projection.name) { store in
+      let reached = try await Replay(projection, from: source).stopping(by: gaps).run(
+        into: store, to: .offset(offset))
+      guard reached[events.id] == offset else {
+        throw HistoryObstacle("the replay of \(projection.name) has not reached offset \(offset)")
+      }
+      return try await store.read { tables in
+        await Result<Part, any Error> { try await append(tables, of: projection, after: previous) }
+      }.get()
+    }
+  }
+
+  private func append(_ tables: TableReader, of projection: some Projection, after previous: Int64)
+    async throws -> Part
+  {
+    // Records that have filled the disk could not be taken back.
+    let needed = 3 * (try await tables.size())
+    let free = try records.directory.files.space(at: records.directory.path).availableBytes
+    if free < needed {
+      throw HistoryObstacle(
+        "a baseline may need \(needed) bytes, but the disk of the log has only \(free) free")
+    }
+    let offset = LogOffset(try await EngineTables.position(events.id, tables) ?? 0)
+    try await source.awaitEnds([events.id: offset.value])
+    var part = Part(
+      offset: offset, time: max(0, try await time(before: offset) ?? engine.time.wall.milliseconds))
+    (part.contents.name, part.contents.version) = (projection.name.text, UInt32(projection.version))
+    part.contents.migrations = UInt32(projection.schema.migrations.count)
+    let created = try await projection.restorableTables(reading: tables).map(\.shape)
+    for shape in try Verification.shape(of: projection).tables + created
+    where try await tables.hasTable(shape.name) {
+      let digest = try await tables.digest(of: shape)
+      var table = Varve_Projections_V1_BaselineTable()
+      (table.name, table.columns, table.rows) = (shape.name, shape.columns, Int64(digest.rows))
+      table.firstRecord = records.nextOffset.value
+      var encoder = RowEncoder(shape)
+      while var page = try await encoder.nextPage(in: tables) {
+        while !page.isEmpty {
+          var piece = Varve_Projections_V1_BaselineRows()
+          (piece.previous, piece.data) = (previous, page.split(min(page.count, Self.recordBytes)))
+          try await append(piece, at: part.time)
+        }
+      }
+      table.endRecord = records.nextOffset.value
+      part.contents.tables.append(table)
+      part.digests.append((shape, digest))
+    }
+    return part
+  }
+
+  private func time(before offset: LogOffset) async throws -> Int64? {
+    guard offset > events.extent().first else { return nil }
+    var batches = try await events.subscribe(from: .offset(offset.advanced(by: -1)))
+    return try await batches.nextIfAny()?.header.maxTimestamp
+  }
+
+  /// The records have the time of the state that they describe, so that a log which is restored to a later moment has them.
+  private func append(_ message: any Message, at time: Int64) async throws {
+    try Task.checkCancellation()
+    try await records.append(EncodedCommand.record(ByteBuffer(events.id.topic.text), message, at: time))
+  }
+
+  // MARK: Verifying
+
+  /// Reads the rows back from the log. They must be those that were written, and with the later events must give the tables in use.
+  private func complete(_ parts: [Part]) async throws {
+    var contents = Varve_Projections_V1_BaselineCompleted()
+    (contents.offset, contents.timeMs, contents.projections) = (
+      parts[0].offset.value, parts[0].time, parts.map(\.contents)
+    )
+    let baseline = Baseline(topic: events.id.topic, source: source, contents: contents)
+    for projection in try projections() {
+      try await withScratch(of: projection.name) { store in
+        try await baseline.restore(projection, into: store)
+        for (shape, digest) in parts.filter({ $0.contents.name == projection.name.text }).flatMap(\.digests) {
+          let found = try await store.read { tables throws(DatabaseError) in
+            try await tables.digest(of: shape)
+          }
+          if found != digest {
+            throw HistoryObstacle("the rows of \(shape.name) have changed on their way through the log")
+          }
+        }
+        guard engine.isOpen(projection.name) else { return }
+        try await require(
+          models.verify(projection, from: source, continuing: store, on: loop), of: projection.name)
+      }
+    }
+    try await append(contents, at: contents.timeMs)
+  }
+
+  private func require(_ verification: Verification, of projection: ProjectionName) throws {
+    guard let table = verification.tables.first(where: { !$0.isSame }) else { return }
+    throw HistoryObstacle(
+      "the table \(table.live.table) differs from a replay; see `varve replay --verify --projection \(projection)`"
+    )
+  }
+
+  private func withScratch<Output: Sendable>(
+    of projection: ProjectionName, _ body: (Store) async throws -> Output
+  )
+    async throws -> Output
+  {
+    try await models.withScratch(of: projection, on: loop) { store in
+      await Result<Output, any Error> { try await body(store) }
+    }.get()
+  }
+}

@@ -1,0 +1,70 @@
+import Database
+public import Log
+import Observability
+public import Runtime
+
+/// Tables keep traces of deleted rows: SQLite in unused parts of pages and in its write-ahead log, PostgreSQL in old row versions.
+/// So each node builds its tables again when the log has got a new start, and deletes the former ones.
+extension ProjectionEngine {
+  public func isOpen(_ projection: ProjectionName) -> Bool { generationInUse(of: projection) != nil }
+
+  func generationInUse(of projection: ProjectionName) -> Generation? {
+    running.withLock { $0.first { $0.name == projection } }?.tables.storage.generation
+  }
+
+  /// Takes the next step towards tables that have seen no event before `start`, and returns true if no step is left.
+  /// `adoptCurrentTables` has to run between the calls.
+  ///
+  /// - Parameter projection: a new value, not the one that is open.
+  public func renewTables(of projection: some Projection, from start: LogOffset, on loop: EventLoop)
+    async throws -> Bool
+  {
+    let name = projection.name
+    // Tables of another version were built for the release that is about to run.
+    guard let current = try await readModels.current(of: name), current.version == projection.version else {
+      return true
+    }
+    guard generationInUse(of: name) ?? current == current else { return false }
+    if try await origin(of: current, on: loop) < start {
+      // An interrupted rebuild from an earlier start would be resumed.
+      for generation in try await readModels.generations(of: name)
+      where generation.number > current.number && generation.version == current.version {
+        let origin = try await origin(of: generation, on: loop)
+        if .zero < origin && origin < start { try await readModels.drop(generation) }
+      }
+      _ = try await readModels.rebuild(projection, from: log.events, on: loop)
+      return false
+    }
+    var outdated: [Generation] = []
+    for generation in try await readModels.generations(of: name) where generation.number < current.number {
+      if try await origin(of: generation, on: loop) < start { outdated.append(generation) }
+    }
+    if outdated.isEmpty { return true }
+    // After a repair of the log, a snapshot may have the only copy of later events' effects.
+    if try await gapEnds(in: [PartitionID(projection.topic, 0)]).isEmpty {
+      try readModels.snapshotStore?.removeCopies(of: name)
+      try await removeConsumers(of: name, except: [])
+    }
+    for generation in outdated { try await readModels.drop(generation) }
+    logger.info("tables renewed", ["projection": .string(name.text), "first": .int(Int(start.value))])
+    return true
+  }
+
+  /// Damaged tables count as the oldest.
+  private func origin(of generation: Generation, on loop: EventLoop) async throws(EngineError) -> LogOffset {
+    do {
+      let store = try await readModels.openForReading(generation, on: loop, allowsLongQueries: false)
+      return try await store.closing { () throws(EngineError) in
+        do throws(DatabaseError) {
+          return try await store.read { tables throws(DatabaseError) in try await Baseline.origin(of: tables)
+          }
+        } catch {
+          throw .database(error)
+        }
+      }
+    } catch {
+      if error.isDamageOfTables { return .zero }
+      throw error
+    }
+  }
+}

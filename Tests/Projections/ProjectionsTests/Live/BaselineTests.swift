@@ -1,0 +1,146 @@
+import AccountsDomain
+import Core
+import Database
+import Log
+import Runtime
+import TestKit
+import Testing
+
+@testable import Projections
+
+/// A later release of the accounts, whose migration changes the rows.
+private struct DoubledAccounts: Projection {
+  let accounts: Accounts
+  let version = 2
+  let oldestBaselineVersion: Int
+
+  var name: ProjectionName { accounts.name }
+  var topic: TopicName { accounts.topic }
+  var schema: Schema {
+    Schema(
+      "accounts",
+      accounts.schema.migrations + [Migration(2, "doubled", "UPDATE accounts SET balance = 2 * balance")])
+  }
+
+  func apply(_ event: Accounts.Event, at position: EventPosition, to tables: TableWriter)
+    throws(DatabaseError)
+  {
+    try accounts.apply(event, at: position, to: tables)
+  }
+}
+
+private struct Refusal: HistoryDependent {
+  func release(before offset: LogOffset) throws { throw HistoryObstacle("not yet") }
+}
+
+extension EngineFixture {
+  fileprivate func trim(
+    before offset: LogOffset, _ engine: ProjectionEngine, _ log: EventLog,
+    dependent: (any HistoryDependent)? = nil
+  ) async throws {
+    let trimmer = HistoryTrimmer(of: topic, to: HistoryLimit(.seconds(1)), in: log, engine: engine) {
+      [domain] in [domain]
+    }
+    try await withLoop { try await trimmer.run(.trim(before: offset), dependent: dependent, on: $0) }
+  }
+}
+
+@Suite struct BaselineTests {
+  @Test(arguments: StoreKind.allCases)
+  func rebuildsFromWhateverAnInterruptedStepLeaves(_ kind: StoreKind) async throws {
+    let fixture = try EngineFixture(kind)
+    try await fixture.withEngine { engine, log in
+      let accounts = try await engine.open(fixture.domain)
+      try await accounts.submit(.open("a", balance: 10), id: ByteBuffer("once"))
+      try await accounts.submit(.open("b", balance: 0))
+      try await accounts.submit(.move(from: "a", to: "b", cents: 4))
+      try await fixture.trim(before: 1, engine, log)
+      // This baseline is completed, but its events stay.
+      await #expect(throws: HistoryObstacle.self) {
+        try await fixture.trim(before: 2, engine, log, dependent: Refusal())
+      }
+      #expect(try log.topic(fixture.topic).partitions[0].extent().first == 1)
+      // And this one is unfinished.
+      let records = try await HistoryTrimmer.prepare(fixture.topic, in: log)
+      var piece = Varve_Projections_V1_BaselineRows()
+      (piece.previous, piece.data) = (records.nextOffset.value - 1, ByteBuffer("torn"))
+      try await records.append(EncodedCommand.record(ByteBuffer("accounts"), piece))
+      #expect(try await Baseline.current(of: fixture.topic, in: log.events)?.offset == 2)
+    }
+    try await fixture.rebuild(fixture.domain)
+    try await fixture.withEngine { engine, log in
+      let accounts = try await engine.open(fixture.domain)
+      #expect(try await accounts.balances() == ["a": 6, "b": 4])
+      #expect(try await accounts.submit(.open("a", balance: 10), id: ByteBuffer("once")).isRepeated)
+      try await fixture.trim(before: 3, engine, log)
+    }
+    #expect(try await fixture.verify().holds)
+  }
+
+  @Test func keepsEventsWhileTheTablesDiffer() async throws {
+    let fixture = try EngineFixture()
+    try await fixture.withEngine { engine, log in
+      let accounts = try await engine.open(fixture.domain)
+      try await accounts.submit(.open("a", balance: 10))
+      let store = accounts.tables.store
+      try await store.loop.run {
+        try await store.write { tables throws(DatabaseError) in
+          try tables.writer.write("UPDATE accounts SET balance = 11")
+        }
+      }
+      let records = try await HistoryTrimmer.prepare(fixture.topic, in: log)
+      await #expect(throws: HistoryObstacle.self) { try await fixture.trim(before: 1, engine, log) }
+      let end = records.nextOffset
+      await #expect(throws: HistoryObstacle.self) { try await fixture.trim(before: 1, engine, log) }
+      #expect(records.nextOffset == end)
+      #expect(try log.topic(fixture.topic).partitions[0].extent().first == .zero)
+    }
+  }
+
+  @Test func laterVersionMigratesTheRowsOrRefusesThem() async throws {
+    let fixture = try EngineFixture()
+    try await fixture.withEngine { engine, log in
+      try await engine.open(fixture.domain).submit(.open("a", balance: 10))
+      try await fixture.trim(before: 1, engine, log)
+      try await fixture.withLoop { loop in
+        let store = try await Store.openInMemory(on: loop)
+        let refusing = try await Replay(
+          DoubledAccounts(accounts: fixture.domain, oldestBaselineVersion: 2), from: log.events)
+        let refusal = await #expect(throws: EngineError.self) { try await refusing.run(into: store) }
+        #expect(refusal?.description.contains("run the release that wrote it") == true)
+        try await Replay(
+          DoubledAccounts(accounts: fixture.domain, oldestBaselineVersion: 1), from: log.events
+        ).run(into: store)
+        let balances = try await store.read { tables throws(DatabaseError) in
+          try await tables.rows("SELECT balance FROM accounts") { row throws(DatabaseError) in
+            try row.take(Int.self)
+          }
+        }
+        #expect(balances == [20])
+        try await store.close()
+      }
+    }
+  }
+
+  @Test func decodesRowsThatAreDividedAnywhere() throws {
+    let row: [SQLValue] = [
+      .null, .integer(.min), .real(0.1), .text("茶"), .text(""), .bytes(ByteBuffer("tea")),
+    ]
+    var bytes = ByteBuffer()
+    RowEncoder.append(row, to: &bytes)
+    for cut in 0...bytes.count {
+      var (decoder, rest) = (RowDecoder(columns: row.count), bytes)
+      let rows = try decoder.add(rest.split(cut)) + decoder.add(rest)
+      #expect(rows == [row] && !decoder.isWithinRow)
+    }
+  }
+
+  @Test(
+    arguments: [
+      [5, 0, 0, 0, 0, 0, 0, 0, 0], [4, 255, 0, 0, 0, 0, 0, 0, 0], [3, 0, 0, 0, 0, 0, 0, 0, 1, 255],
+    ] as [[UInt8]])
+  func refusesMalformedValues(_ bytes: [UInt8]) {
+    var decoder = RowDecoder(columns: 1)
+    #expect(throws: DatabaseError.self) { try decoder.add(ByteBuffer(bytes)) }
+  }
+}
