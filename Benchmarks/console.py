@@ -55,6 +55,12 @@ def traffic(kafka, per_second):
 
 
 def first_visit(node, browser):
+    paints = []
+    for _ in range(3):
+        with open_page(browser) as page:
+            page.goto(url(node, "/version"))
+            paints.append(page.evaluate(FIRST_PAINT))
+    print(f"the browser needs {statistics.median(paints):.0f} ms to paint one line of text")
     for name, link, limit in [("loopback", None, 200), ("1.6 Mbit/s and 150 ms", SLOW_LINK, 1000)]:
         paints = []
         for _ in range(3):

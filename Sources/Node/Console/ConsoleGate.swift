@@ -271,8 +271,7 @@ package final class ConsoleGate: AdminConsole {
     let listeners = listener?.addresses ?? []
     // The pool fails only if the request is cancelled, or the node stops.
     let isOwner = try? await node.blocking {
-      guard let socket = LocalUser.socket(of: peer, connectedTo: listeners) else { return false }
-      return !isSigningIn || !LocalUser.isOfServer(socket)
+      LocalUser.owns(peer, connectedTo: listeners, excludesServers: isSigningIn)
     }
     if isOwner == true { ownerConnections.withLock { $0[peer] = connection } }
     return isOwner == true

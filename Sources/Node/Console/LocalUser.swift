@@ -36,18 +36,24 @@ enum LocalUser {
   /// The number that the kernel reports for all users outside the node's user namespace.
   private static let unmappedUser: uid_t = 65_534
 
-  /// Returns the inode of the client's socket, if it is the user's.
-  static func socket(of peer: SocketAddress, connectedTo listeners: [SocketAddress]) -> UInt64? {
-    guard let ip = peer.ip, let port = peer.port else { return nil }
+  /// True if the client's socket is the user's.
+  ///
+  /// - Parameter excludesServers: also requires that its process cannot be connecting on behalf of others.
+  static func owns(_ peer: SocketAddress, connectedTo listeners: [SocketAddress], excludesServers: Bool)
+    -> Bool
+  {
+    guard let ip = peer.ip, let port = peer.port else { return false }
     let digits = String(0x10000 + Int(port), radix: 16, uppercase: true).dropFirst()
     // The table is read in pieces, and a row can be missed while other sockets close.
     for _ in 0..<5 {
-      let found = connections(
-        in: rows(containing: ":\(digits) "), from: .ip(ip.canonical, port: port), to: listeners)
+      // The kernel walks its whole hash table for each reading, so one serves both checks.
+      let rows = rows(containing: ":\(digits) ", orListening: excludesServers)
+      let found = connections(in: rows, from: .ip(ip.canonical, port: port), to: listeners)
       if found.isEmpty { continue }
-      return found.allSatisfy { $0.user == geteuid() && $0.user != unmappedUser } ? found[0].inode : nil
+      return found.allSatisfy { $0.user == geteuid() && $0.user != unmappedUser }
+        && !(excludesServers && isOfServer(found[0].inode, among: rows))
     }
-    return nil
+    return false
   }
 
   /// Both ends must match, because sockets of different users can have the same local address.
@@ -62,23 +68,27 @@ enum LocalUser {
 
   /// True if the socket belongs to a process that may connect on behalf of others: the node itself, or a server on the network. A
   /// process whose descriptors the node cannot see counts as one: servers have capabilities, change their user, or run in containers.
-  static func isOfServer(_ socket: UInt64) -> Bool {
+  private static func isOfServer(_ socket: UInt64, among rows: [SocketRow]) -> Bool {
     if sockets(ofProcess: "self").contains(socket) { return true }
     let processes = numbers(in: "/proc").reversed().lazy.map(sockets(ofProcess:))
     guard let held = processes.first(where: { $0.contains(socket) }) else { return true }
-    return rows(containing: " 0A ").contains {
+    return rows.contains {
       $0.isListening && $0.local.ip?.isLoopback == false && held.contains($0.inode)
     }
   }
 
-  private static func rows(containing text: String) -> [SocketRow] {
+  private static func rows(containing text: String, orListening: Bool) -> [SocketRow] {
     var (rows, line) = ([SocketRow](), [CChar](repeating: 0, count: 512))
     for path in ["/proc/net/tcp", "/proc/net/tcp6"] {
       // A kernel without IPv6 lacks the second table.
       guard let file = fopen(path, "re") else { continue }
       defer { fclose(file) }
       while fgets(&line, Int32(line.count), file) != nil {
-        if strstr(line, text) != nil, let row = SocketRow(line.withUnsafeBytes(string)) { rows.append(row) }
+        if strstr(line, text) != nil || orListening && strstr(line, " 0A ") != nil,
+          let row = SocketRow(line.withUnsafeBytes(string))
+        {
+          rows.append(row)
+        }
       }
     }
     return rows

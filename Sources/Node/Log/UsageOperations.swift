@@ -27,7 +27,7 @@ package enum UsageOperations {
     package let problems: Int
     package let settings: [String: String]
 
-    fileprivate init(_ topic: [Partition], id: UUID?, _ reserved: ReservedNames) {
+    fileprivate init(_ topic: [Partition], id: UUID?, settings: [String: String], _ reserved: ReservedNames) {
       self.id = id?.description
       let usage = topic.map(PartitionUsage.init)
       (self.topic, isSystem) = (topic[0].id.topic.text, reserved.isSystem(topic[0].id.topic))
@@ -35,7 +35,7 @@ package enum UsageOperations {
       recordsPerSecond = usage.reduce(0) { $0 + $1.recordsPerSecond }
       newestTimestamp = usage.compactMap(\.newestTimestamp).max()
       problems = usage.count { $0.problem != nil }
-      settings = TopicChange(topic[0].settings).textsByKey
+      self.settings = settings
     }
   }
 
@@ -98,7 +98,14 @@ package enum UsageOperations {
       }
       let index = try kept ?? TopicIndex(of: log, only: selected, reserved, at: now)
       if selected == nil { node.topicIndex.withLock { $0 = index.isWorthKeeping ? index : nil } }
-      return try index.page(request, for: call.caller) { TopicUsage($0, id: $1, reserved) }
+      // Most topics have the same settings, whose formatting would take a quarter of the time.
+      var formatted: [TopicSettings: [String: String]] = [:]
+      return try index.page(request, for: call.caller) { partitions, id in
+        let settings = partitions[0].settings
+        let texts = formatted[settings] ?? TopicChange(settings).textsByKey
+        formatted[settings] = texts
+        return TopicUsage(partitions, id: id, settings: texts, reserved)
+      }
     }
   }
 

@@ -11,7 +11,7 @@ import urllib.parse
 
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, NewTopic
 from playwright.sync_api import expect
 
 from ..harness import PATIENCE, Node, free_port, wait
@@ -150,6 +150,22 @@ def test_long_lists_are_filtered_ordered_and_paged(folder):
             listed += [row[0] for row in page.rows]
             address = link(page, "cursor=")
         assert listed == ["many-333", *names[:333], *names[334:]]
+
+
+@pytest.mark.long
+def test_the_kept_index_of_many_topics_hides_no_change(folder):
+    kafka = f"127.0.0.1:{free_port()}"
+    with Node(folder, {"kafka.listen": kafka}).start() as node:
+        console, admin = Client(node), AdminClient({"bootstrap.servers": kafka})
+        for first in range(0, 5000, 100):
+            for created in admin.create_topics([NewTopic(f"many-{first + n}", 1) for n in range(100)]).values():
+                created.result()
+        assert console.get("/topics?q=late").rows == []
+        create(node, "late")
+        assert console.get("/topics?q=late").rows[0][:3] == ["late", "1", "0"]
+        append(node, "late", range(100))
+        assert console.get("/topics?q=late").rows[0][2] == "100"
+        wait("the new order", lambda: console.get("/topics?q=is_system=false,records>0").rows)
 
 
 # Records

@@ -78,12 +78,12 @@ enum IntegrityPage {
 
   private static func checks(_ request: PageCall) async throws -> Markup {
     var rows: [(job: Job, outcome: Markup)] = []
-    let jobs = try await request.allItems(NodeOperations.listJobs, ListRequest()).filter {
-      checkNames[$0.operation] != nil
-    }
-    for listed in jobs.sorted(by: { $0.startedAt > $1.startedAt }) {
+    let jobs = try await NodeChoice(request).jobs().rows
+    for (node, listed) in jobs where checkNames[listed.operation] != nil {
       if rows.contains(where: { $0.job.operation == listed.operation }) { continue }
-      let job = try await request.job(listed.id)
+      var there = request
+      there.node = node
+      let job = try await there.job(listed.id)
       rows.append((job, try outcome(of: job)))
     }
     var table = Table<(job: Job, outcome: Markup)>("Latest checks")

@@ -262,8 +262,8 @@ extension Job {
 }
 
 extension NodeChoice {
-  /// A job that a follower has passed to the leader runs on both, and is listed once.
-  fileprivate func jobs() async throws -> (rows: [(node: String?, item: Job)], missing: Markup) {
+  /// The latest first. A job that a follower has passed to the leader runs on both, and is listed once.
+  func jobs() async throws -> (rows: [(node: String?, item: Job)], missing: Markup) {
     let (rows, missing) = try await collect { try await $0.allItems(NodeOperations.listJobs, ListRequest()) }
     var seen = Set<[String]>()
     let latestFirst = rows.sorted { $0.item.startedAt > $1.item.startedAt }

@@ -66,7 +66,7 @@ private final class ValueDecoder: Decoder, SingleValueDecodingContainer {
     ValueDecoder(value[name] ?? .null, at: path.isEmpty ? name : "\(path).\(name)", isStrict: isStrict)
   }
 
-  func decodeNil() -> Bool { value == .null }
+  func decodeNil() -> Bool { if case .null = value { true } else { false } }
 
   func decode<T: Decodable>(_ type: T.Type) throws -> T {
     if let scalar = try scalar(type) as? T { return scalar }
@@ -161,7 +161,7 @@ private final class ValueDecoder: Decoder, SingleValueDecodingContainer {
 
     private func member(_ key: Key) -> ValueDecoder {
       let name = decoder.hasFixedKeys ? key.memberName : key.stringValue
-      decoder.knownMembers.insert(name)
+      if decoder.isStrict { decoder.knownMembers.insert(name) }
       return decoder.member(name)
     }
 
