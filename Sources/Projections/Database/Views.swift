@@ -46,7 +46,10 @@ extension Tables {
       var alias = relation
       alias.hidesRows = false
       let table = "\(DynamicSQL.quoted(source)).\(DynamicSQL.quoted(relation.name))"
-      alias.query = DialectSQL(sqlite: "", postgres: "SELECT \(relation.columnList) FROM \(table)")
+      // A security barrier lets comparisons pass, and one with a subquery that fails reveals whether a hidden row has matched the
+      // others. No condition passes an offset.
+      let fence = relation.hidesRows ? " OFFSET 0" : ""
+      alias.query = DialectSQL(sqlite: "", postgres: "SELECT \(relation.columnList) FROM \(table)\(fence)")
       return alias
     }
     try await PostgresViews(aliases, in: target, readableBy: role).create(on: connection)
