@@ -7,7 +7,7 @@ export PREFIX DESTDIR
 TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
+.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-backup bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
@@ -75,6 +75,10 @@ bench: ## run all benchmarks, shortened
 bench-erasure: ## measure erasure coding; ARGUMENTS='--dir DISK volume' selects a disk and a part
 	@scripts/setup
 	@scripts/bench bench-erasure $(ARGUMENTS)
+
+bench-backup: ## measure a backup and a restore beside cp; ARGUMENTS='--gigabytes 1' shortens it
+	@scripts/setup
+	@scripts/bench bench-backup $(ARGUMENTS)
 
 bench-canal: ## measure change data capture beside mysqlbinlog and Debezium
 	@scripts/setup

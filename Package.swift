@@ -260,6 +260,9 @@ let projections: [Target] = [
 
 let services: [Target] = [
   library(
+    "Backup", in: "Services", .size,
+    ["CommandLine", "Core", "CXXHash", "Disk", "Log", "Needles", "Runtime", "S3"]),
+  library(
     "DomainLogs", in: "Services", .size,
     ["CommandLine", "Core", "Disk", "KafkaClient", "KafkaLog", "Log", "LogClient", "Projections"]),
   library("FileInterface", in: "Services", .speed, ["Cluster", "Core", "Disk", "Namespace", "Runtime"]),
@@ -359,7 +362,8 @@ let node: [Target] = [
   library(
     "Node", .off,
     [
-      "Access", "AdminGateway", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers", "Capture",
+      "Access", "AdminGateway", "Backup", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers",
+      "Capture",
       "CBOR", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database",
       "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "Etcd", "EventFields", "FileInterface",
       "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol",
@@ -385,7 +389,8 @@ let programs: [Target] = [
   library(
     "Commands", .off,
     [
-      "AdminGateway", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database",
+      "AdminGateway", "Backup", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto",
+      "Database",
       "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "EventFields", "FileService",
       "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "JSON",
       "KafkaBridge", "Log", "LogClient", "Mount", "Namespace", "Node", "Observability", "Projections",
@@ -628,6 +633,8 @@ let suites: [Target] = [
       "Core", "Database", "Disk", "EventFields", "HTTP", "HTTPServer", "JSON", "Log", "Observability",
       "Projections", "Publishing", "Runtime", "SQLSubset", "TablesGateway", "TestKit",
     ]),
+  tests(
+    "BackupTests", in: "Services", ["Backup", "CommandLine", "Core", "Disk", "Runtime", "SimulatedDisk"]),
   support("TestKit", .off, ["Core", "Disk", "Log", "Observability", "Runtime"]),
   support("EchoService", .speed, ["Core", "GRPC", "Protobuf", "Runtime"]),
   support(
@@ -663,7 +670,8 @@ let suites: [Target] = [
     "websocket-probe", "WebSocketProbe", .off,
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
-    "AdminGateway", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto",
+    "AdminGateway", "Backup", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core",
+    "Crypto",
     "Database", "Declarations", "DeclaredProjections", "Disk", "EventFields", "FileService", "FilesHTTP",
     "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
     "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture", "Namespace",

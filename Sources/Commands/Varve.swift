@@ -63,6 +63,7 @@ package enum Varve {
       SyncCommands.node,
       AccessCommands.node,
       ConsoleCommands.node,
+      BackupCommands.node,
       JobCommands.node,
       ScrubCommands.node,
       MonitoringCommands.connections,

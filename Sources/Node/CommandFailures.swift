@@ -1,5 +1,6 @@
 import Access
 import AdminGateway
+import Backup
 import Cluster
 package import CommandLine
 import Database
@@ -10,9 +11,12 @@ import KafkaBridge
 import KafkaClient
 import Log
 import MySQLCapture
+import Namespace
 import Projections
 import Runtime
+import S3
 import Sync
+import SyncGateway
 import Volumes
 
 extension CommandFailure {
@@ -30,6 +34,13 @@ extension CommandFailure {
         Self.code(of: cause), cause.description, hint: Self.hint(for: effect), reason: Self.reason(for: cause)
       )
     case let error as DumpImportError: self.init(.data, error.description)
+    case let error as BackupDamage:
+      self.init(
+        .data, error.description,
+        hint: "`varve backup verify` names all damage, and --backup chooses another backup")
+    case let error as ObjectStorageError: self.init(.unavailable, error.description)
+    case let error as FileOperationError: self.init(.inputOutput, "\(error)")
+    case let error as BlobError: self.init(.inputOutput, error.description)
     case let error as BridgeError: self.init(error)
     case let error as KafkaClientError: self.init(BridgeError.kafka(error))
     case let error as FileError: self.init(LogError.file(error))

@@ -1,3 +1,4 @@
+import Backup
 import CommandLine
 import DeclaredProjections
 import Log
@@ -35,6 +36,7 @@ extension Features {
     KafkaFeature.self,
     BridgesFeature.self,
     HistoryFeature.self,
+    BackupFeature.self,
     // It is last, so that operations find all others started.
     OperationsFeature.self,
   ]
@@ -46,6 +48,7 @@ extension Features {
   /// Creates the features that a configuration turns on. They start with `context.node(services)`.
   package convenience init(of configuration: NodeConfiguration) throws {
     try configuration.checkForStart()
+    try RestoreTarget.requireFinished(configuration.dataPath)
     let context = try NodeContext(configuration)
     context.logger("node").warnIfExposed(context.data)
     let enabled =

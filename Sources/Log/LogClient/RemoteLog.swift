@@ -2,12 +2,15 @@ import Core
 public import GRPC
 public import Log
 import Protobuf
+import Runtime
 
 /// A client for the event log of another process, with the methods and errors of `EventLog`.
 public struct RemoteLog: Sendable {
   /// Timeout of unary calls.
   public var timeout = Duration.seconds(30)
   let client: Varve_Log_V1_LogServiceClient
+  /// The restore epoch of each topic that was used, and the error since one of them has risen.
+  private let restores = LockedValue<(epochs: [TopicName: Int32], failure: LogError?)>(([:], nil))
 
   public init(_ transport: any GRPCTransport) { client = Varve_Log_V1_LogServiceClient(transport) }
 
@@ -26,6 +29,7 @@ public struct RemoteLog: Sendable {
   public struct Topic: Sendable {
     public let description: TopicDescription
     public var name: TopicName { description.name }
+    public let restoreEpoch: Int32
     /// By index. `trouble` is the reason why a partition refuses appends.
     public let partitions: [(extent: OffsetRange, trouble: String?)]
   }
@@ -52,11 +56,33 @@ public struct RemoteLog: Sendable {
   }
 
   private func listing(_ name: TopicName) async throws(LogError) -> Varve_Log_V1_TopicListing {
+    let response = try await mapError { () throws(GRPCStatus) in try await listings(of: name) }
+    guard let listing = response.first else { throw .unknownTopic(name) }
+    try note(listing)
+    return listing
+  }
+
+  func listings(of name: TopicName) async throws(GRPCStatus) -> [Varve_Log_V1_TopicListing] {
     var request = Varve_Log_V1_TopicsRequest()
     request.topic = name.text
-    let response = try await mapError { () throws(GRPCStatus) in try await client.topics(request, options) }
-    guard let listing = response.topics.first else { throw .unknownTopic(name) }
-    return listing
+    return try await client.topics(request, options).topics
+  }
+
+  func note(_ listing: Varve_Log_V1_TopicListing) throws(LogError) {
+    let name = try TopicName(allowingInternal: listing.name)
+    restores.withLock { seen in
+      guard let before = seen.epochs.updateValue(listing.restoreEpoch, forKey: name),
+        before < listing.restoreEpoch
+      else { return }
+      seen.failure = .remote(
+        "the log was restored from a backup, and may lack records that were read; restart this process")
+    }
+    try requireNoRestore()
+  }
+
+  /// Throws once the log is known to have been restored while this client was using it.
+  public func requireNoRestore() throws(LogError) {
+    if let failure = restores.withLock({ $0.failure }) { throw failure }
   }
 
   @discardableResult
@@ -114,6 +140,7 @@ public struct RemoteLog: Sendable {
   public func append(
     _ records: [Record], to partition: PartitionID, _ options: AppendOptions = .durable
   ) async throws(LogError) -> AppendReceipt {
+    try requireNoRestore()
     var request = Varve_Log_V1_AppendRequest()
     request.topic = partition.topic.text
     request.partition = UInt32(partition.index)
@@ -168,7 +195,7 @@ public struct RemoteLog: Sendable {
       throw .offsetOutOfRange(partition, requested: offset, first: extent.first, end: extent.end)
     }
     return RemoteSubscription(
-      client, partition, from: offset, lossesMaximum: lossesMaximum, controlBatches: controlBatches)
+      self, partition, from: offset, lossesMaximum: lossesMaximum, controlBatches: controlBatches)
   }
 
   // MARK: Positions
@@ -225,6 +252,7 @@ extension RemoteLog.Topic {
     description = TopicDescription(
       name: try TopicName(allowingInternal: listing.name), id: id,
       settings: try TopicSettings(listing.settings, topic: listing.name))
+    restoreEpoch = listing.restoreEpoch
     partitions = try listing.partitions.map { partition throws(LogError) in
       (try OffsetRange(partition.extent), partition.trouble.isEmpty ? nil : partition.trouble)
     }

@@ -8,7 +8,7 @@ import Runtime
 public struct RemoteSubscription: Sendable {
   private static let backoff = Backoff(.milliseconds(100), upTo: .seconds(10))
 
-  private let client: Varve_Log_V1_LogServiceClient
+  private let log: RemoteLog
   private let partition: PartitionID
   private let lossesMaximum: Int?
   private let controlBatches: Bool
@@ -21,10 +21,10 @@ public struct RemoteSubscription: Sendable {
   private var losses = 0
 
   init(
-    _ client: Varve_Log_V1_LogServiceClient, _ partition: PartitionID, from offset: LogOffset,
+    _ log: RemoteLog, _ partition: PartitionID, from offset: LogOffset,
     lossesMaximum: Int?, controlBatches: Bool
   ) {
-    self.client = client
+    self.log = log
     self.partition = partition
     self.lossesMaximum = lossesMaximum
     self.controlBatches = controlBatches
@@ -85,11 +85,14 @@ public struct RemoteSubscription: Sendable {
   /// Receives one response, or waits before a retry.
   private mutating func receive() async throws(LogError) {
     let response: Varve_Log_V1_ReadResponse
+    var listings: [Varve_Log_V1_TopicListing] = []
     do throws(GRPCStatus) {
       let call = try await open()
       guard let received = try await call.next() else {
         throw GRPCStatus(.unavailable, "the node ended the call")
       }
+      // The node that has come back may have been restored, and have other records at these offsets.
+      if losses > 0 { listings = try await log.listings(of: partition.topic) }
       response = received
     } catch {
       responses = nil
@@ -98,6 +101,7 @@ public struct RemoteSubscription: Sendable {
       if let lossesMaximum, losses > lossesMaximum { throw LogError(error) }
       return try await awaitRetry()
     }
+    for listing in listings { try log.note(listing) }
     losses = 0
     buffer = response.batches
     knownEnd = max(knownEnd, try LogOffset(received: response.extent.end))
@@ -113,7 +117,7 @@ public struct RemoteSubscription: Sendable {
     request.controlBatches = controlBatches
     var options = GRPCCallOptions()
     options.limits.receivedMessageBytesMaximum = RemoteLog.messageBytesMaximum
-    let call = try await client.tail(request, options)
+    let call = try await log.client.tail(request, options)
     responses = call
     return call
   }

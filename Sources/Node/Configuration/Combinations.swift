@@ -54,6 +54,7 @@ package struct Combination: Sendable {
         .followedNode: "the node with the log deletes its events; set it there, and this node follows",
         .kafka: "the node cannot make the brokers remove records from their disks",
       ]),
+    Combination("backup.interval", if: { $0.backup.interval != nil }, onUnusedLog),
     Combination("topics", if: { !$0.topics.isEmpty }, onUnusedLog),
     Combination("projections.folder", if: { $0.projections.folder != nil }, outside(DeclaredFeature.refusal)),
     Combination("projections.store: postgres", if: { $0.projections.store == .postgres }, [:]),

@@ -36,6 +36,7 @@ package struct NodeConfiguration: ConfigurationSection {
   package var bangumi = BangumiConfiguration()
   package var files = FilesConfiguration()
   package var volumeServers = VolumeServersConfiguration()
+  package var backup = BackupConfiguration()
   package var alerts = AlertsConfiguration()
   package var shutdown = ShutdownConfiguration()
 
@@ -89,6 +90,7 @@ package struct NodeConfiguration: ConfigurationSection {
     section.section(
       "files", \.files, "The file system: erasure-coded files over several disks.")
     section.section("volume_servers", \.volumeServers, "The volume servers whose volumes the node shows.")
+    section.section("backup", \.backup, "Backups.")
     section.section("alerts", \.alerts, "Alerts about what needs attention.")
     section.section("shutdown", \.shutdown, "Shutdown.")
   }

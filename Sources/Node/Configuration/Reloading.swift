@@ -117,6 +117,8 @@ extension NodeConfiguration {
     var secrets = secretsInHeaders
     secrets["alerts.webhook"] = alerts.webhook
     secrets["bangumi.images.secret_key"] = bangumi.images.secretKey
+    secrets["backup.access_key"] = backup.accessKey
+    secrets["backup.secret_key"] = backup.secretKey
     secrets["bangumi.kafka.password"] = bangumi.kafka.cluster.password
     secrets["bangumi.mysql.password"] = bangumi.mysql.password
     secrets["bangumi.redis"] = bangumi.redis

@@ -166,12 +166,13 @@ package struct FilesConfiguration: ConfigurationSection {
 
 extension NodeConfiguration {
   /// `files`, with the defaults of a cluster.
-  var effectiveFiles: FilesConfiguration {
-    guard isInCluster else { return files }
+  var effectiveFiles: FilesConfiguration { isInCluster ? filesInCluster : files }
+
+  var filesInCluster: FilesConfiguration {
     var files = files
     // Writes go on while a node is away. Blobs alone are stored on as few nodes as the log's records.
     files.parityChunksMinimum = files.parityChunksMinimum ?? (files.isEnabled ? 1 : 0)
-    if !files.isEnabled && sync.isEnabled && blobStore == .cluster {
+    if !files.isEnabled && sync.isEnabled && sync.files.store ?? .cluster == .cluster {
       var disk = FileDiskConfiguration()
       disk.path = (dataPath / "chunks").string
       files.disks = [EntryName(text: "data"): disk]

@@ -1,3 +1,4 @@
+import Backup
 import Cluster
 import CommandLine
 import Core
@@ -44,6 +45,7 @@ struct ClusterFounding: Sendable {
     let node = try Roster.Node(
       id: PeerID(key.publicKey), name: nodeName, advertised: advertised, isWitness: false)
     try ClusterCommand.create(name: name, policy: policy).check()
+    try RestoreTarget.requireFinished(current.data)
     if try current.exists {
       throw CommandFailure(
         .data, "\(current.data) belongs to the cluster \(try current.leadership().roster.name) already",
@@ -65,7 +67,8 @@ struct ClusterFounding: Sendable {
       try unfinished.store(key.seed, as: .key)
       try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
       try unfinished.store(node, of: cluster)
-      try await begin(record, roster: roster, epoch: 0, version: 1, at: address, in: unfinished)
+      let epoch = try RestoredLog.epoch(of: current.log, files: files)
+      try await begin(record, roster: roster, epoch: epoch, version: 1, at: address, in: unfinished)
       try JoinFiles(current).createKeys(for: configuration)
       // In the other order, a crash would leave a cluster whose only log is taken for one that has lost records.
       try record.store(in: current.log, files: files)

@@ -48,7 +48,18 @@ struct JoinFiles {
     }
     if try directory.usesExistingEtcd { own[.existingEtcd] = ByteBuffer() }
     var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
-    for name in node.isWitness ? [] : Self.shared where try files.exists(directory.data / name) {
+    if !node.isWitness { contents += try sharedFiles() }
+    return contents.map { path, content in
+      var file = JoinResponse.File()
+      (file.path, file.content) = (path, content)
+      return file
+    }
+  }
+
+  /// The contents of the files in `shared`, with their paths in the data directory.
+  func sharedFiles() throws -> [(String, ByteBuffer)] {
+    var contents: [(String, ByteBuffer)] = []
+    for name in Self.shared where try files.exists(directory.data / name) {
       let paths =
         name == Self.identities
         ? try files.list(directory.data / name).filter { $0.kind == .file }.map { "\(name)/\($0.name)" }
@@ -58,11 +69,7 @@ struct JoinFiles {
           (path, try files.contents(of: directory.data / path, bytesMaximum: Self.fileBytesMaximum)))
       }
     }
-    return contents.map { path, content in
-      var file = JoinResponse.File()
-      (file.path, file.content) = (path, content)
-      return file
-    }
+    return contents
   }
 
   func store(_ received: [JoinResponse.File]) throws {

@@ -96,6 +96,7 @@ struct SyncFeature: NodeFeature {
 
     let files = try await openFiles(scope)
     let garbageCollector = files.map { BlobGarbageCollector(of: spaces, in: $0, logger: logger) }
+    if let garbageCollector { scope.provide(garbageCollector) }
     let following = AsyncStream.makeStream(of: Never.self)
     try await scope.whenLeading { following.continuation.finish() }
     scope.run {
@@ -192,26 +193,10 @@ struct SyncFeature: NodeFeature {
 
   private func openFiles(_ scope: FeatureScope) async throws -> (any BlobStore)? {
     let files = configuration.files
-    let path = files.path.map { FilePath($0) } ?? scope.data / "files"
-    switch blobStore {
-    case .none: return nil
-    case .cluster: return try await openClusterBlobs(formerlyAt: path, scope)
-    case .disk:
-      if files.path != nil { scope.logger.warnIfExposed(path) }
-      return try await DiskBlobStore(path, files: scope.context.fileSystem)
-    case .s3:
-      guard let endpoint = files.endpoint, let name = files.bucket else {
-        preconditionFailure("the configuration requires both for s3")
-      }
-      let address = try BucketAddress(name, endpoint: endpoint, region: files.region)
-      let key = files.accessKey.flatMap { id in
-        files.secretKey.map { AccessKey(id: id, secret: $0) }
-      }
-      let client = try HTTPClient.forObjects(name: "sync-files", on: scope.loops, metrics: scope.metrics)
-      return BucketBlobStore(
-        Bucket(
-          .init(address, region: files.region, key: key), client: client, on: scope.loops, time: scope.time))
-    }
+    let path = files.directory(in: scope.data)
+    if blobStore == .cluster { return try await openClusterBlobs(formerlyAt: path, scope) }
+    if blobStore == .disk && files.path != nil { scope.logger.warnIfExposed(path) }
+    return try await files.open(blobStore, in: scope.context, metrics: scope.metrics)
   }
 
   private func openClusterBlobs(formerlyAt path: FilePath, _ scope: FeatureScope) async throws
@@ -271,6 +256,28 @@ struct SyncFeature: NodeFeature {
       }
       await garbageCollector?.run()
       try expiry.get()
+    }
+  }
+}
+
+extension SyncFilesConfiguration {
+  fileprivate func directory(in data: FilePath) -> FilePath { path.map { FilePath($0) } ?? data / "files" }
+
+  /// Returns nil unless the store is a directory or a bucket.
+  func open(_ store: Store, in context: NodeContext, metrics: MetricRegistry?) async throws -> (
+    any BlobStore
+  )? {
+    switch store {
+    case .none, .cluster: return nil
+    case .disk: return try await DiskBlobStore(directory(in: context.data), files: context.fileSystem)
+    case .s3:
+      guard let endpoint, let bucket else { preconditionFailure("the configuration requires both for s3") }
+      let address = try BucketAddress(bucket, endpoint: endpoint, region: region)
+      let key = accessKey.flatMap { id in secretKey.map { AccessKey(id: id, secret: $0) } }
+      let client = try HTTPClient.forObjects(name: "sync-files", on: context.loops, metrics: metrics)
+      return BucketBlobStore(
+        Bucket(
+          .init(address, region: region, key: key), client: client, on: context.loops, time: context.time))
     }
   }
 }

@@ -49,27 +49,12 @@ package enum SyncOperations {
     example: Nothing(), kind: .job
   ) { (_, call) -> Renewal in
     let spaces = try await call.spaces.service(call)
-    // No space has had a change for each millisecond since 1970. Unlike a fixed step, the time is also later than the cursors of
-    // an earlier renewal that the log has lost.
-    let now = SystemTime().wall.milliseconds
     let progress = call.progress(ProgressState("renewing", unit: .items("spaces"), total: nil))
-    var (count, last): (Int, SpaceID?) = (0, nil)
-    while true {
-      let previous = last
-      let page = try await spaces.read { tables throws(DatabaseError) in
-        try await SyncQueries(tables).spaces(after: previous)
-      }
-      if page.isEmpty { return Renewal(spaces: count) }
-      for space in page where space.isOrphaned && !space.id.isDerived { warn(ofOrphan: space, call) }
-      for space in page where space.homeServer == nil {
-        try Task.checkCancellation()
-        let cursor = SpaceCursor(max(now, space.cursor.value + 1))
-        try await spaces.submit(.change(space.id, .renewCursors(after: cursor), by: .init()))
-        count += 1
-        progress.advance(to: count)
-      }
-      last = page.last?.id
+    let count = try await spaces.renewCursors { space in
+      if space.isOrphaned && !space.id.isDerived { warn(ofOrphan: space, call) }
+      progress.advance(by: 1)
     }
+    return Renewal(spaces: count)
   }
 
   private static func warn(ofOrphan space: StoredSpace, _ call: NodeCall) {
@@ -361,5 +346,31 @@ extension NodeCall {
     try node.configuration.requireOwnEvents()
     let file = kekFile
     return try await node.blocking { try file.loadOrGenerate() }
+  }
+}
+
+extension DomainService<SyncDomain> {
+  /// Gives all records and files of this server's own spaces later cursors, and returns the number of those spaces.
+  func renewCursors(visit: (StoredSpace) -> Void = { _ in }) async throws -> Int {
+    // No space has had a change for each millisecond since 1970. Unlike a fixed step, the time is also later than the cursors of
+    // an earlier renewal that the log has lost.
+    let now = SystemTime().wall.milliseconds
+    var (count, last): (Int, SpaceID?) = (0, nil)
+    while true {
+      let previous = last
+      let page = try await read { tables throws(DatabaseError) in
+        try await SyncQueries(tables).spaces(after: previous)
+      }
+      if page.isEmpty { return count }
+      for space in page {
+        try Task.checkCancellation()
+        visit(space)
+        if space.homeServer != nil { continue }
+        let cursor = SpaceCursor(max(now, space.cursor.value + 1))
+        try await submit(.change(space.id, .renewCursors(after: cursor), by: .init()))
+        count += 1
+      }
+      last = page.last?.id
+    }
   }
 }

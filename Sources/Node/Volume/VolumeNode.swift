@@ -1,3 +1,4 @@
+import Backup
 import CommandLine
 import Configuration
 package import Disk
@@ -26,6 +27,9 @@ package struct VolumeNode: Sendable {
 
   package init(_ options: VolumeOptions, environment: [String: String], files: any FileSystem) throws {
     (self.options, self.environment, self.files) = (options, environment, files)
+    for directory in options.locations.map(\.path) + [options.indexDirectory].compactMap(\.self) {
+      try RestoreTarget.requireFinished(directory, in: files)
+    }
     var logging = LoggingConfiguration()
     logging.level = LogLevels(options.verbosity == 0 ? .info : options.verbosity < 3 ? .debug : .trace)
     let context = try NodeContext(logging: logging)

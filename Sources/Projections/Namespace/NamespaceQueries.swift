@@ -227,6 +227,13 @@ public struct NamespaceQueries {
     } ?? 0
   }
 
+  /// Returns the offset of the first event that the tables lack.
+  public func nextOffset() async throws(DatabaseError) -> Int64 {
+    try await tables.first("SELECT next_offset FROM varve_positions") { row throws(DatabaseError) in
+      try row.take()
+    } ?? 0
+  }
+
   /// Returns the clients on other machines that may hold locks.
   public func lockHolders() async throws(DatabaseError) -> [UUID] {
     try await tables.rows("SELECT client FROM lock_holders") { row throws(DatabaseError) in try row.take() }

@@ -1,3 +1,4 @@
+import Core
 public import Log
 public import LogClient
 public import Projections
@@ -50,6 +51,8 @@ public struct RemoteDomainLog: DomainLog {
   public func append(_ records: [Record], to partition: PartitionID) async throws(LogError) {
     _ = try await log.append(records, to: partition)
   }
+
+  public func checkConnection(to partition: PartitionID) throws(LogError) { try log.requireNoRestore() }
 
   public func disconnect() async { await close() }
 }
@@ -106,7 +109,11 @@ package struct RemoteEventSource: EventSource {
   }
 
   package func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {
-    PartitionHistory(topicID: try await log.topic(partition.topic).description.id)
+    // A restored topic counts as another one, since tables may have applied events that it has lost.
+    let topic = try await log.topic(partition.topic)
+    let id = topic.description.id
+    return PartitionHistory(
+      topicID: UUID(high: id.high, low: id.low ^ UInt64(truncatingIfNeeded: topic.restoreEpoch)))
   }
 }
 

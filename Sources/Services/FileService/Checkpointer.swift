@@ -208,6 +208,8 @@ final class Checkpointer: Sendable {
       return garbage.add(entries)
     }
     await chunks.remove(entries)
+    // A crash would leak the chunks that a backup keeps, so the next start has to look that far back.
+    if garbage.isHeld { return }
     state.withLock { $0.recentEnds = ($0.recentEnds + [end]).suffix(Self.checkpointsUntilRemoved) }
   }
 

@@ -113,6 +113,29 @@ package struct FileDisks {
     return (registry, disks)
   }
 
+  /// Takes the nodes and disks of a restored log out of service, and adds this node in their place. Call it before `register`.
+  package func replaceLostNodes() async throws {
+    let (name, reason) = (configuration.node ?? Self.hostName, "restored from a backup")
+    let members = try await cluster.query { queries throws(DatabaseError) in try await queries.nodes() }
+    let disks = try await allDisks()
+    // The last member cannot be removed, and may have the name that the new one needs.
+    var random = SystemRandomNumberGenerator()
+    let own = NodeID(UUID(version4: &random))
+    try await cluster.change(
+      .join(NewNode(id: own, name: "restored-\(own.uuid)", addresses: ["/dns4/\(name)/tcp/4001"])))
+    for node in members
+    where node.id.isDerived || node.name == name || disks.contains(where: { $0.node == node.id }) {
+      for disk in disks where disk.node == node.id {
+        try await cluster.change(.retireDisk(node.id, disk.id, reason: DiskLineage.drainedReason))
+      }
+      try await cluster.change(.remove(node.id, reason: reason, isForced: true))
+    }
+    try await cluster.change(.updateNode(own, NodeChange(name: name)))
+    // The start would otherwise find no chunks of the latest writes, and roll them back as torn.
+    let end = try log.partition(PartitionID(namespace.domain.topic, 0)).extent().end
+    _ = try await namespace.submit(.recordSync(SyncRecord(offset: end.value)))
+  }
+
   /// Gives the chunk store of a cluster's leader the disks of all nodes.
   package func register(
     asLeader node: NodeID, in chunks: ChunkStore, membership: @escaping ClusterDisks.MembershipSource

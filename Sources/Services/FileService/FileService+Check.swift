@@ -275,7 +275,7 @@ extension FileService {
       isRemoved = !isLacked && damage.count <= listed.stripe.parityChunks
     }
     // The next start may need the former version of a readable stripe, since a file is rolled back as a whole.
-    guard isRemoved, refusal == nil, namespace.refusal == nil else { return false }
+    guard isRemoved, !garbage.isHeld, refusal == nil, namespace.refusal == nil else { return false }
     // Neither a power failure nor the rollback after it must bring back a stripe that refers to it.
     let changed = try await read { queries throws(DatabaseError) in
       try await queries.inode(id.inode)?.attributes.changed

@@ -144,7 +144,7 @@ extension FileService {
     if free == 0 && !hasFullDisk && !lacksDisks(for: coding) { return }
     // Deleted files give way when the disks are full, and so does the content that is being replaced.
     var reclaimable: UInt64 = 0
-    if hasAllDisks {
+    if canReclaimSpace {
       reclaimable = try await read(isBrief: false) { queries throws(DatabaseError) in
         try await queries.deletedBytes()
       }
@@ -247,15 +247,13 @@ extension FileService {
     let (version, attributes, coding) = file.withBuffer {
       (chunks.isInCluster ? proposed : $0.version(of: index, proposed: proposed), $0.attributes, $0.coding)
     }
-    // Without its ACL, the mode of a file may permit the group and the others more than they had.
-    let mode = attributes.accessACL == nil ? attributes.mode : attributes.mode & 0o7700
     let stripe = NewStripe(
       fileID: file.fileID, folder: file.folder, index: index, version: version,
       offset: index * UInt64(coding.stripeBytes),
       coding: FolderHash.isPrefix(file.folder) ? coding.reduced(for: buffer.count) : coding,
       description: FileDescription(
         path: path, fileBytes: cut?.size ?? attributes.size,
-        owner: .init(mode: mode, user: attributes.user, group: attributes.group),
+        owner: attributes.ownerInChunks,
         modified: cut?.time ?? attributes.modified, stripeBytes: UInt64(coding.stripeBytes),
         stripeVersion: version))
     let stored: FileStripe

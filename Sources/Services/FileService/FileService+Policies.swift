@@ -61,13 +61,14 @@ extension FileService {
       || Set(usable.map(\.node)).count < chunks.placement.nodesMinimum
   }
 
-  /// True if all disks work. Content gives way only then: while a disk is away, that may not help, and its return may.
-  var hasAllDisks: Bool { chunks.disks.allSatisfy { $0.takesWrites || $0.isDraining } }
+  /// True if all disks work. Content gives way only then: while a disk is away, that may not help, and its return may. Nor does it help
+  /// while a backup keeps the chunks.
+  var canReclaimSpace: Bool { !garbage.isHeld && chunks.disks.allSatisfy { $0.takesWrites || $0.isDraining } }
 
   /// True if all disks work, and some of them are full.
   func lacksOnlySpace(for coding: StripeCoding) -> Bool {
     let working = chunks.disks.filter { !$0.isDraining }
-    return hasAllDisks && working.count >= disksMinimum(for: coding)
+    return canReclaimSpace && working.count >= disksMinimum(for: coding)
       && working.contains { $0.isFull(for: coding.stripeBytes) }
   }
 

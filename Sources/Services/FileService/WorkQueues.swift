@@ -1,4 +1,5 @@
 import Chunks
+import Log
 import Namespace
 import Runtime
 
@@ -7,14 +8,27 @@ import Runtime
 final class GarbageQueue: Sendable {
   private let entries = LockedValue<[StoredStripe]>([])
 
+  let hold = Hold()
+
+  var isHeld: Bool { hold.isHeld }
+
   func add(_ stripes: [StoredStripe]) {
     if !stripes.isEmpty { entries.withLock { $0 += stripes } }
   }
 
   var count: Int { entries.withLock { $0.count } }
 
+  /// Returns the last location of this version of a stripe.
+  func find(_ stripe: StoredStripe) -> StoredStripe? {
+    entries.withLock { $0 }.last {
+      ($0.fileID, $0.index, $0.version) == (stripe.fileID, stripe.index, stripe.version)
+    }
+  }
+
+  /// Returns nothing while it is held.
   func takeAll() -> [StoredStripe] {
     entries.withLock { entries in
+      if isHeld { return [] }
       defer { entries = [] }
       return entries
     }

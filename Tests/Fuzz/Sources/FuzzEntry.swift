@@ -17,6 +17,7 @@ let allTargets: [FuzzTarget] = [
   adminRequestFuzz,
   appliedRangeFuzz,
   baselineRowsFuzz,
+  backupManifestFuzz,
   base58Fuzz,
   base64Fuzz,
   binlogFuzz,

@@ -275,6 +275,15 @@ def check_history(cell):
     cell.verify("sync")
 
 
+BACKUPS = {"backup.location": "backups", "backup.interval": "1h"}
+
+
+def check_backups(cell):
+    node = cell.prepare(Node(cell.folder / "node", BACKUPS), ("cluster", "init", "lake"))
+    node.start().wait_for_lines("backup complete")
+    assert "cluster replayed" in command(node, "backup", "verify")
+
+
 def check_topics(cell):
     node = cell.prepare(Node(cell.folder / "node", {"topics": {"orders": {}}}))
     cell.start()
@@ -299,6 +308,7 @@ ROWS = {
     "bridges": (check_bridges, {"bridges": {"orders": {"direction": "in", "brokers": [NOBODY], "topics": ["orders"]}}}),
     "projections.changes": (check_changes, CHANGES),
     "history": (check_history, HISTORY),
+    "backup.interval": (check_backups, BACKUPS),
     "topics": (check_topics, {"topics": {"orders": {}}}),
     "projections.folder": (check_declarations, {"projections.folder": "."}),
     "projections.store: postgres": (None, POSTGRES),

@@ -148,6 +148,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     var listing = Varve_Log_V1_TopicListing()
     listing.name = topic.name.text
     topic.id.append(to: &listing.topicID)
+    listing.restoreEpoch = topic.restoreEpoch
     listing.settings = topic.settings.event
     listing.partitions = topic.partitions.map { partition in
       var listing = Varve_Log_V1_PartitionListing()

@@ -317,9 +317,11 @@ final class PartitionWriter {
     try durableEndFile?.write(end)
     let ended = uncommittedEnds.prefix { $0.marker < end }
     uncommittedEnds.removeFirst(ended.count)
-    let woken = table.recordDurable(
-      end: end, firstOpenTransaction: producers.firstOpenTransaction(despite: uncommittedEnds),
-      ended.compactMap(\.aborted))
+    let firstOpen = producers.firstOpenTransaction(despite: uncommittedEnds)
+    let aborted = ended.compactMap(\.aborted)
+    let woken = shared.committing.withLock { [table] _ in
+      table.recordDurable(end: end, firstOpenTransaction: firstOpen, aborted)
+    }
     // A caller that is acknowledged may read on a follower next, whose barrier must find this commit.
     shared.replica?.noteProgress(of: partition)
     EventLoop.coalescingWakeups { for notification in woken { notification.send() } }
@@ -446,7 +448,7 @@ final class PartitionWriter {
     table.recordTruncation()
     let recovered = try PartitionRecovery(
       directory: directory, settings: settings, logger: shared.logger, cutAt: cutAt,
-      committed: isReplicated ? committed : nil
+      committed: isReplicated ? committed : nil, restoredEpoch: shared.restoredEpoch
     ).run()
     if let damage = recovered.damage {
       queue.withLock { $0.status = .refusing(.damaged(damage)) }

@@ -47,11 +47,12 @@ public final class Partition: Sendable {
     // Only committed records of the topic list are applied.
     let committed = shared.replica?.record.withLock { directory.partition.topic.isInternal ? $0.applied : 0 }
     let recovery = PartitionRecovery(
-      directory: directory, settings: settings, logger: shared.logger, committed: committed)
+      directory: directory, settings: settings, logger: shared.logger, committed: committed,
+      restoredEpoch: shared.restoredEpoch)
     let recovered = isRequired ? try recovery.run() : recovery.runOrStop()
     var queue = AppendQueue(
       directory.partition, settings: settings, nextOffset: recovered.end, producers: recovered.producers,
-      leaderEpoch: shared.replica == nil ? 0 : nil)
+      leaderEpoch: shared.replica == nil ? shared.restoredEpoch : nil)
     if let damage = recovered.damage { queue.status = .refusing(.damaged(damage)) }
     if let failure = recovered.failure { queue.status = .refusing(failure) }
     self.queue = LockedValue(queue)

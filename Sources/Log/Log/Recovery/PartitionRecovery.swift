@@ -50,6 +50,8 @@ struct PartitionRecovery {
   var cutAt: Int64?
   /// An offset before which the records are known to be committed. Nil outside a cluster, where all synced records are.
   var committed: Int64?
+  /// The leader epoch of a log outside a cluster.
+  var restoredEpoch: Int32 = 0
 
   private var files: any FileSystem { directory.files }
 
@@ -81,6 +83,7 @@ struct PartitionRecovery {
       "the writer continues at the end of the last segment")
     assert(recovered.damage == nil, "a damaged partition has no writer")
     assert(recovered.first <= recovered.end && writer.base <= recovered.end, "the end is in the last segment")
+    try beginRestoredEpoch(in: &recovered)
     // From the first append on, other processes read up to the published high watermark.
     try HighWatermark.publish(recovered.highWatermark, directory)
     try writer.closeFile()
@@ -120,6 +123,16 @@ struct PartitionRecovery {
       recovered.history.epochs = try LeaderEpochCheckpoint(scanning: recovered.segments, in: directory)
       try recovered.history.epochs.store(in: directory)
     }
+  }
+
+  /// Records where the restored records end, by which a Kafka consumer notices that it has read further.
+  private func beginRestoredEpoch(in recovered: inout RecoveredPartition) throws(FileError) {
+    guard restoredEpoch > 0 else { return }
+    let stored = try LeaderEpochCheckpoint.read(directory)
+    let known =
+      if let stored { stored } else { try LeaderEpochCheckpoint(scanning: recovered.segments, in: directory) }
+    recovered.history.epochs = known.adding(restoredEpoch, at: recovered.end)
+    if recovered.history.epochs != stored { try recovered.history.epochs.store(in: directory) }
   }
 
   private func storeDerivedFiles(of recovered: RecoveredPartition, _ old: PartitionManifest?)

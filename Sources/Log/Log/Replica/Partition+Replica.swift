@@ -53,7 +53,7 @@ enum ReplicaOperation: Sendable {
 extension Partition {
   public var progress: ReplicaProgress { table.progress }
 
-  /// The epoch in which this node appends to the partition; nil while it does not lead. It is 0 outside a cluster.
+  /// The epoch in which this node appends to the partition; nil while it does not lead. Outside a cluster only a restore raises it.
   public var leaderEpoch: Int32? { queue.withLock { $0.leaderEpoch } }
 
   /// Lets the high watermark rise up to an offset, as far as this node has synced the records.

@@ -182,7 +182,9 @@ extension EventLog {
     _ partition: Partition, _ body: (inout PartitionMaintenance.History) throws(LogError) -> Part?
   ) -> Result<Part, LogError>? {
     shared.scheduler.runShortJobs()
-    if state.withLock({ $0.held.contains(partition.id.topic) }) { return nil }
+    if state.withLock({ $0.held.contains(partition.id.topic) }) || shared.maintenanceHold.isHeld {
+      return nil
+    }
     do throws(LogError) {
       let part = try partition.maintenance.perform { history throws(LogError) -> Part? in
         mustStop(partition) ? nil : try body(&history)

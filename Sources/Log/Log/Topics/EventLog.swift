@@ -152,6 +152,7 @@ public final class EventLog: Sendable {
     _ configuration: Configuration, _ replica: ReplicaState?, files: any FileSystem, pool: BlockingPool,
     time: any TimeSource, logger: Logger, registry: MetricRegistry
   ) throws(LogError) -> EventLogDependencies {
+    let epoch = replica == nil ? try RestoredLog.epoch(of: configuration.path, files: files) : 0
     let metrics = EventLogMetrics(registry)
     let (threads, half) = (max(1, configuration.writerThreads), configuration.openFilesMaximum / 2)
     var writers: [WriterThread] = []
@@ -167,7 +168,7 @@ public final class EventLog: Sendable {
       return EventLogDependencies(
         files: files, time: time, pool: pool, logger: logger, writers: writers, scheduler: scheduler,
         metrics: metrics, readerFiles: ReaderFiles(maximum: half, openFiles: metrics.openFiles),
-        replica: replica)
+        replica: replica, restoredEpoch: epoch)
     } catch {
       for writer in writers { writer.stop() }
       throw .thread(error)
@@ -352,7 +353,9 @@ extension EventLog {
           reason: "it cannot be decreased from \(old.settings.partitions)")
       }
       if settings == old.settings { return try self.topic(name) }
-      let entry = TopicEntry(name: name, id: old.id, settings: settings, revision: old.revision + 1)
+      let entry = TopicEntry(
+        name: name, id: old.id, settings: settings, revision: old.revision + 1, restoreEpoch: old.restoreEpoch
+      )
       let topic = try await self.set(entry, keeping: try self.topic(name).partitions)
       let isCorrection =
         settings.retentionAge != old.settings.retentionAge
@@ -434,7 +437,7 @@ extension EventLog {
   }
 
   /// Nil for a topic whose deletion has begun.
-  private func entry(_ name: TopicName) throws(LogError) -> TopicEntry? {
+  func entry(_ name: TopicName) throws(LogError) -> TopicEntry? {
     if name.isInternal { throw .internalTopic(name) }
     return try state.withLock { state throws(LogError) in
       if state.isClosed { throw .closed }
@@ -443,7 +446,7 @@ extension EventLog {
   }
 
   /// Prepares a new or changed topic, commits it, and makes it visible. Nothing can fail after the commit.
-  private func set(_ entry: TopicEntry, keeping open: [Partition]) async throws(LogError) -> Topic {
+  func set(_ entry: TopicEntry, keeping open: [Partition]) async throws(LogError) -> Topic {
     // A stopped partition may still hold the record of an earlier attempt, whose directories must stay.
     switch metadata.status {
     case .open: break
@@ -479,7 +482,7 @@ extension EventLog {
     state.withLock { $0.catalogue.apply(change, at: receipt.first.value) }
   }
 
-  private func changeTopics<Result: Sendable>(
+  func changeTopics<Result: Sendable>(
     _ body: () async throws(LogError) -> Result
   ) async throws(LogError) -> Result {
     try await withLock { () throws(LogError) in

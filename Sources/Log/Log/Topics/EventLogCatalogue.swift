@@ -39,6 +39,8 @@ struct TopicEntry: Hashable, Sendable {
   var settings: TopicSettings
   /// Counts the changes of the topic, so that its record and the copy of it can be ordered.
   var revision = 0
+  /// See `Topic.restoreEpoch`.
+  var restoreEpoch: Int32 = 0
 
   var partitions: [PartitionID] { (0..<settings.partitions).map { PartitionID(name, $0) } }
 }
@@ -164,6 +166,7 @@ extension EventLogCatalogue.Change {
   private static let topicPrefix = "topic/"
   private static let consumerPrefix = "consumer/"
   private static let revisionHeader = "revision"
+  private static let restoreHeader = "restore_epoch"
   private static let topicIDHeader = "topic_id"
 
   /// The key names the topic or the consumer's position, the value is its complete new state, and a tombstone
@@ -179,6 +182,10 @@ extension EventLogCatalogue.Change {
       event.settings = entry.settings.event
       var record = try Self.record(Self.key(entry.name), event)
       record.headers.append(RecordHeader(key: Self.revisionHeader, value: ByteBuffer(String(entry.revision))))
+      if entry.restoreEpoch != 0 {
+        record.headers.append(
+          RecordHeader(key: Self.restoreHeader, value: ByteBuffer(String(entry.restoreEpoch))))
+      }
       return record
     case .topicDeleted(let name, let id):
       var record = Self.tombstone(Self.key(name))
@@ -243,7 +250,8 @@ extension EventLogCatalogue.Change {
           TopicEntry(
             name: try TopicName(event.name), id: id,
             settings: try TopicSettings(event.settings, topic: event.name),
-            revision: header(Self.revisionHeader).flatMap { Int($0) } ?? 0))
+            revision: header(Self.revisionHeader).flatMap { Int($0) } ?? 0,
+            restoreEpoch: header(Self.restoreHeader).flatMap { Int32($0) } ?? 0))
       } else if key.hasPrefix(Self.consumerPrefix) {
         self = .consumerSet(try Self.position(Varve_Log_V1_ConsumerSet(serializedBytes: value)))
       } else {

@@ -175,6 +175,8 @@ struct EventLogOpener {
 
 extension Topic {
   init(_ entry: TopicEntry, partitions: [Partition]) {
-    self.init(name: entry.name, id: entry.id, settings: entry.settings, partitions: partitions)
+    self.init(
+      name: entry.name, id: entry.id, settings: entry.settings, partitions: partitions,
+      restoreEpoch: entry.restoreEpoch)
   }
 }

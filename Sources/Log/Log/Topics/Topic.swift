@@ -7,6 +7,8 @@ public struct Topic: Sendable {
   public let id: UUID
   public let settings: TopicSettings
   public let partitions: [Partition]
+  /// The leader epoch that the last restore from a backup began, or 0. When it changes, known offsets may have other records.
+  public internal(set) var restoreEpoch: Int32 = 0
 
   /// Kafka's producers choose the same partition.
   public func partition(forKey key: ByteBuffer) -> Partition {

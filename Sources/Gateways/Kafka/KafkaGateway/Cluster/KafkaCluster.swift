@@ -36,7 +36,9 @@ public struct BrokerList: Sendable {
   }
 
   /// The list of a node that is not part of a cluster.
-  init(only address: HostPort) { self.init([Broker(id: 1, address: address)], own: 1, leaderID: 1, epoch: 0) }
+  init(only address: HostPort, epoch: Int32) {
+    self.init([Broker(id: 1, address: address)], own: 1, leaderID: 1, epoch: epoch)
+  }
 
   typealias Endpoint = (id: Int32, address: HostPort)
 
@@ -63,7 +65,7 @@ public struct BrokerList: Sendable {
 extension KafkaBroker {
   /// The brokers as this node has last seen them.
   func brokers(_ context: CallContext) -> BrokerList {
-    cluster?.brokers ?? BrokerList(only: context.session.advertised)
+    cluster?.brokers ?? BrokerList(only: context.session.advertised, epoch: log.topicList.leaderEpoch ?? 0)
   }
 
   /// The brokers, once the log has all changes of topics that were committed before. A leader that was replaced is never named.

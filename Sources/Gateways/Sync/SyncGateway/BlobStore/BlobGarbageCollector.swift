@@ -1,4 +1,5 @@
 import Database
+public import Log
 public import Observability
 public import Projections
 public import Runtime
@@ -10,8 +11,10 @@ public import Sync
 /// next run.
 public struct BlobGarbageCollector: Sendable {
   private let spaces: DomainService<SyncDomain>
-  private let files: any BlobStore
+  public let files: any BlobStore
   private let logger: Logger
+  /// Keeps the contents of deleted files, and their rows among the purges.
+  public let deletions = Hold()
 
   public init(of spaces: DomainService<SyncDomain>, in files: any BlobStore, logger: Logger) {
     (self.spaces, self.files, self.logger) = (spaces, files, logger)
@@ -55,7 +58,7 @@ public struct BlobGarbageCollector: Sendable {
         let page = try await spaces.read { tables throws(DatabaseError) in
           try await SyncQueries(tables).purges(after: previous)
         }
-        if page.isEmpty { break }
+        if page.isEmpty || deletions.isHeld { break }
         last = page.last
         for (space, purges) in Dictionary(grouping: page, by: \.space) {
           for purge in purges { try await files.remove(BlobName(space: space.uuid, file: purge.file)) }

@@ -1,0 +1,294 @@
+import Backup
+import CommandLine
+import Configuration
+import Core
+import Disk
+import Log
+import Node
+import Runtime
+
+enum BackupCommands {
+  static let node = CommandNode.group(
+    "backup", "Back up a node, a cluster or a volume server, and restore it.",
+    [
+      .command(BackupCreateCommand.self), .command(BackupListCommand.self),
+      .command(BackupVerifyCommand.self),
+      .command(BackupRestoreCommand.self), .command(BackupPruneCommand.self),
+    ])
+}
+
+/// The arguments that name the backups.
+struct BackupOptions: ArgumentGroup {
+  var configuration = ConfigurationOptions()
+  var location: String?
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.configuration)
+    arguments.argument(
+      "LOCATION", \.location, .path, "A directory, or s3://BUCKET/FOLDER; default: backup.location.")
+  }
+
+  func withRepository<Output: Sendable>(_ console: Console, _ body: (BackupRepository) async throws -> Output)
+    async throws -> Output
+  {
+    try await console.observing {
+      try await configuration.load(console).value.backup.withRepository(at: location, $0, body)
+    }
+  }
+}
+
+struct BackupCreateCommand: DataCommand {
+  static let about = CommandDescription(
+    "create", "Copy all that the last backup lacks.",
+    purpose: """
+      The backup has every record and file that was acknowledged before it began. A running node writes it itself, and goes on \
+      serving. In a cluster, run the command on the leader.
+      """,
+    examples: [
+      CommandExample("varve backup create /mnt/backup --keep 14", "Make a backup, and keep the newest 14."),
+      CommandExample("varve backup create /mnt/volumes --volumes /srv/volumes", "Back up a volume server."),
+    ], exitCodes: ExitCodes.projections)
+
+  var options = BackupOptions()
+  var request = BackupOperations.Request()
+  var volumes: [String] = []
+  var isJSON = false
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.option(
+      "rate", \.request.bytesPerSecond, .bytes(BackupConfiguration.rates),
+      "Bytes to read in a second; default: backup.rate.")
+    arguments.option(
+      "keep", \.request.keep, .integer(BackupConfiguration.counts), "Then remove all but so many backups.")
+    arguments.flag("with-secrets", \.request.withSecrets, "Include the secret keys in the data directory.")
+    arguments.flag("full", \.request.full, "Copy everything again, and share nothing with earlier backups.")
+    arguments.repeatedOption(
+      "volumes", \.volumes, .directory, "Back up this directory of a volume server instead of a node.")
+    arguments.flag("json", \.isJSON, "Print JSON.")
+    arguments.rule("--volumes excludes --with-secrets") { $0.volumes.isEmpty || !$0.request.withSecrets }
+  }
+
+  func execute(_ console: Console) async throws {
+    var request = request
+    request.location = try options.location.map(BackupConfiguration.absolute)
+    let summary: BackupOperations.Summary
+    if volumes.isEmpty {
+      summary = try await NodeOptions(configuration: options.configuration).call(
+        BackupOperations.create, request, console)
+    } else {
+      let backup = VolumeBackup(volumes.map { FilePath($0) })
+      summary = try await console.observing { observer in
+        try await request.run(options.configuration.load(console).value.backup, observer) {
+          try await backup.create(in: $0, $1)
+        }
+      }
+    }
+    if isJSON { return try console.printJSON(summary) }
+    try console.print(
+      "backup \(summary.id) has \(size(summary.bytes)), of which \(size(summary.copiedBytes)) are new")
+  }
+}
+
+struct BackupListCommand: DataCommand {
+  static let about = CommandDescription(
+    "list", "List the backups, oldest first.",
+    examples: [CommandExample("varve backup list /mnt/backup", "Show the backups in a directory.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = BackupOptions()
+  var isJSON = false
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.flag("json", \.isJSON, "Print JSON, one object per line.")
+  }
+
+  func execute(_ console: Console) async throws {
+    var table = TextTable(
+      .text("BACKUP"), .text("SOURCE"), .number("SIZE"), .number("NEW"), .text("SECRETS"), .text("STATE"))
+    try await options.withRepository(console) { repository in
+      for id in try await repository.requireBackups() {
+        guard let backup = try await repository.intactManifest(of: id).map(BackupOperations.Summary.init)
+        else { continue }
+        if isJSON { try console.printJSON(backup) }
+        table.append(
+          backup.id, backup.source, size(backup.bytes), size(backup.copiedBytes),
+          backup.withSecrets ? "yes" : "no",
+          backup.complete ? "complete" : "incomplete")
+      }
+    }
+    if !isJSON { try console.print(table) }
+  }
+}
+
+struct BackupVerifyCommand: DataCommand {
+  static let about = CommandDescription(
+    "verify", "Read every byte of the backups, and name the files that are damaged.",
+    purpose:
+      "It then computes the tables of a projection from the newest of them, in a temporary directory. It needs no node.",
+    examples: [
+      CommandExample(
+        "varve backup verify /mnt/backup --replay files", "Verify all, and replay the file system.")
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = BackupOptions()
+  var backup: BackupID?
+  var projections: [String] = []
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.option("backup", \.backup, .backup, "Verify only this backup.")
+    arguments.repeatedOption(
+      "replay", \.projections, .string(bytes: 1...64).placeholder("PROJECTION"),
+      "A built-in projection; default: cluster.")
+  }
+
+  func execute(_ console: Console) async throws {
+    for name in projections { _ = try Features.projection(named: name) }
+    let text = try await options.withRepository(console) { repository in
+      let ids = if let backup { [backup] } else { try await repository.requireBackups() }
+      let (problems, bytes) = try await repository.verify(ids)
+      guard problems.isEmpty else {
+        throw CommandFailure(
+          .data, messages: problems,
+          hint: "`varve backup create --full` makes a backup that needs no earlier file")
+      }
+      let (source, text) = (
+        try await RestoreSource(from: repository, backup: ids.last),
+        "\(ids.count.counted("backup")) intact, \(size(bytes)) read"
+      )
+      if source.last.source == .volumes { return text }
+      let replayed = try await NodeRestore.replay(projections.isEmpty ? ["cluster"] : projections, of: source)
+      if let missing = projections.first(where: { !replayed.contains($0) }) {
+        throw CommandFailure(.data, "the backup \(source.last.id) has no events of \(missing)")
+      }
+      return ([text] + replayed.map { "\($0) replayed" }).joined(separator: "; ")
+    }
+    try console.print(text)
+  }
+}
+
+struct BackupRestoreCommand: DataCommand {
+  static let about = CommandDescription(
+    "restore", "Fill an empty data directory and empty disks from a backup.",
+    purpose: """
+      Pass the configuration of the new node. Its disks may differ from the former ones. The backup of a cluster gives a single \
+      node, with which `varve cluster init` begins a new cluster.
+      """,
+    examples: [
+      CommandExample("varve backup restore /mnt/backup -c node.yaml", "Restore the newest backup."),
+      CommandExample(
+        "varve backup restore /mnt/backup -c node.yaml --to 2026-03-01T12:00:00Z", "Return to a moment."),
+    ], exitCodes: [.lost, .cannotCreate] + ExitCodes.projections)
+
+  var options = BackupOptions()
+  var backup: BackupID?
+  var moment: ReadBound?
+  var acceptsLoss = false
+  var volumes: [String] = []
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.option("backup", \.backup, .backup, "Restore this backup instead of the newest.")
+    arguments.option("to", \.moment, .moment, "Leave out the records after this moment.")
+    arguments.flag("accept-loss", \.acceptsLoss, "Go on without what is damaged or missing, and name it.")
+    arguments.repeatedOption(
+      "volumes", \.volumes, .directory, "Restore this directory of a volume server instead of a node.")
+    arguments.rule("--volumes excludes --to") { $0.volumes.isEmpty || $0.moment == nil }
+  }
+
+  func execute(_ console: Console) async throws {
+    let time: Int64? =
+      if case .time(let time)? = moment?.readEnd(now: SystemTime().wall) { time } else { nil }
+    let source = try await options.withRepository(console) { repository in
+      let source = try await RestoreSource(
+        from: repository, backup: backup, moment: time, acceptsLoss: acceptsLoss)
+      if volumes.isEmpty {
+        try await NodeRestore(source, into: options.configuration.load(console).value).run()
+      } else {
+        try await VolumeBackup(volumes.map { try FilePath(absolute: $0) }).restore(source)
+      }
+      return source
+    }
+    try console.print(
+      "restored \(source.last.id)" + (time.map { " up to \(BackupID(milliseconds: $0).time)" } ?? ""))
+    if volumes.isEmpty && source.last.entries(of: .secret).isEmpty {
+      try console.print(
+        "it has no secret keys: if you have kept them, copy them into the data directory before the start")
+    }
+    if source.last.source == .cluster {
+      try console.print("run `varve cluster init` before the start, and then let the other nodes join")
+    }
+    if source.losses > 0 {
+      throw CommandFailure(.lost, "the restore has finished without the data that is named above")
+    }
+  }
+}
+
+struct BackupPruneCommand: DataCommand {
+  static let about = CommandDescription(
+    "prune", "Remove old backups, and the data that only they need.",
+    examples: [CommandExample("varve backup prune /mnt/backup --keep 7", "Keep the newest seven.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = BackupOptions()
+  var keep = 1
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.requiredOption(
+      "keep", \.keep, .integer(BackupConfiguration.counts), "Number of complete backups that stay.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let removed = try await options.withRepository(console) { try await $0.prune(keeping: keep) }
+    try console.print("removed \(removed.backups.count.counted("backup")) and \(size(removed.bytes))")
+  }
+}
+
+private func size(_ bytes: Int) -> String { ByteSize(bytes: max(0, bytes)).approximate }
+
+extension Console {
+  /// Shows the progress and the warnings of `body`.
+  fileprivate func observing<Output>(_ body: (BackupObserver) async throws -> Output) async throws -> Output {
+    let shown = LockedValue<ProgressReporter?>(nil)
+    defer { shown.withLock { $0 }?.stop() }
+    let observer = BackupObserver { step, bytes in
+      let reporter = ProgressReporter(ProgressState(step, unit: .bytes, total: bytes), console: self)
+      shown.withLock { exchange(&$0, with: reporter) }?.stop()
+      return { reporter.advance(by: $0) }
+    } warn: {
+      // A closed terminal must not end a restore.
+      try? self.note("varve: warning: \(TerminalText.sanitized($0))")
+    }
+    return try await body(observer)
+  }
+}
+
+extension ValueFormat where Value == BackupID {
+  fileprivate static var backup: ValueFormat {
+    ValueFormat(
+      name: "backup", accepted: "a name that `varve backup list` shows", placeholder: "BACKUP",
+      read: { text throws(ValueFormatError) in
+        guard let id = BackupID(text) else { throw .malformed("is not the name of a backup") }
+        return id
+      }, write: { $0.description })
+  }
+}
+
+extension ValueFormat where Value == ReadBound {
+  fileprivate static var moment: ValueFormat {
+    ValueFormat(
+      name: "moment", accepted: "a time such as 2026-03-01T12:00:00Z, or an age such as 15m",
+      placeholder: "MOMENT",
+      read: { text throws(ValueFormatError) in
+        let bound = try readBound.read(text)
+        switch bound {
+        case .time, .ago: return bound
+        case .beginning, .end, .offset: throw .malformed("is not a moment")
+        }
+      }, write: { $0.text })
+  }
+}

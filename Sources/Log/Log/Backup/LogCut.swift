@@ -1,0 +1,131 @@
+public import Core
+public import Disk
+import Runtime
+
+/// The durable records of a partition at one instant, for a backup.
+public struct PartitionCut: Sendable {
+  /// The facts about the records that their batches do not show.
+  public struct Extent: Hashable, Sendable {
+    public let topicID: UUID
+    public let index: Int
+    public let first: Int64
+    public var end: Int64
+    public let gaps: KnownGaps
+
+    public init(topicID: UUID, index: Int, first: Int64, end: Int64, gaps: KnownGaps = .none) {
+      (self.topicID, self.index, self.first, self.end, self.gaps) = (topicID, index, first, end, gaps)
+    }
+  }
+
+  public struct Segment: Sendable {
+    public let base: Int64
+    public let path: FilePath
+    /// The last segment may have batches after the end of the cut.
+    public let bytes: Int
+  }
+
+  public let partition: Partition
+  let topicID: UUID
+  let first: Int64
+  public var end: Int64
+
+  /// True if the topic has been deleted since. Its paths may belong to a new topic then.
+  public var isDeleted: Bool { partition.table.isRetired }
+
+  /// They stay as they are only within `EventLog.withoutMaintenance`.
+  public var segments: [Segment] {
+    let directory = partition.directory
+    let all = partition.table.segments
+    let start = all.last { $0.base <= first }?.base ?? 0
+    return all.filter { $0.base >= start && $0.base < end }.map {
+      Segment(
+        base: $0.base, path: $0.isSwap ? directory.swap($0.base) : directory.log($0.base), bytes: $0.bytes)
+    }
+  }
+
+  /// Blocks.
+  public func extent() throws(FileError) -> Extent {
+    Extent(
+      topicID: topicID, index: partition.id.index, first: min(end, first), end: end,
+      gaps: try KnownGaps.load(partition.directory).gaps)
+  }
+}
+
+/// Suspends a kind of deletion for as long as a backup may still have to read the data.
+public struct Hold: Sendable {
+  private let holders = LockedValue(0)
+
+  public init() {}
+
+  public var isHeld: Bool { holders.withLock { $0 > 0 } }
+
+  public static func during<Output>(_ holds: [Hold], _ body: () async throws -> Output) async rethrows
+    -> Output
+  {
+    for hold in holds { hold.holders.withLock { $0 += 1 } }
+    defer { for hold in holds { hold.holders.withLock { $0 -= 1 } } }
+    return try await body()
+  }
+}
+
+extension EventLog {
+  /// Runs `body` while neither retention nor compaction changes a segment.
+  public func withoutMaintenance<Output>(_ body: () async throws -> Output) async rethrows -> Output {
+    try await Hold.during([shared.maintenanceHold]) {
+      // This waits for the work that has begun.
+      await suspend { (waiter: Waiter<Void>) in
+        shared.scheduler.submitLong {
+          waiter.resume(returning: ())
+        } orElse: {
+          waiter.resume(returning: ())
+        }
+      }
+      return try await body()
+    }
+  }
+
+  /// Returns the ends of all partitions at one instant, with every record that was acknowledged before the call. The topic list is first.
+  ///
+  /// A power failure could leave the same ends, so transactions and consumers recover from them as they do after a crash.
+  public func cut() async throws(LogError) -> [PartitionCut] {
+    try await passBarrier()
+    for partition in partitions
+    where partition.status == .open && partition.extent().end < partition.nextOffset {
+      do { try await partition.sync() } catch {
+        guard case .unknownTopic = error else { throw error }
+      }
+    }
+    return shared.committing.withLock { _ in
+      let topics = [(EventLogOpener.metadataID, [metadata])] + unsortedTopics.map { ($0.id, $0.partitions) }
+      return topics.flatMap { id, partitions in
+        partitions.map {
+          PartitionCut(partition: $0, topicID: id, first: $0.extent().first.value, end: $0.extent().end.value)
+        }
+      }
+    }
+  }
+}
+
+/// Divides the bytes of a segment into batches as they arrive, and verifies their checksums. It does no I/O.
+public struct BatchSplitter: Sendable {
+  private var pending = ByteBuffer()
+
+  public init() {}
+
+  public var isWithinBatch: Bool { !pending.isEmpty }
+
+  /// Returns the batches that these bytes complete, with their headers.
+  @discardableResult
+  public mutating func add(_ bytes: ByteBuffer) throws(RecordError) -> (
+    bytes: ByteBuffer, headers: [RecordBatchHeader]
+  ) {
+    if pending.isEmpty { pending = bytes } else { pending.append(bytes) }
+    var (rest, headers) = (pending, [RecordBatchHeader]())
+    while rest.count >= RecordBatchHeader.byteCount {
+      let length = try RecordBatchHeader(parsing: rest.readable).totalBytes
+      if length > rest.count { break }
+      headers.append(try RecordBatch(validating: rest.split(length)).header)
+    }
+    return (headers.isEmpty ? ByteBuffer() : pending.split(pending.count - rest.count), headers)
+  }
+}

@@ -1,0 +1,144 @@
+public import Core
+public import Disk
+import Runtime
+
+/// The directory of a log that is being written from a backup. All calls block, and the caller syncs the file system at the end.
+public struct RestoredLog: Sendable {
+  public static let topicListID = EventLogOpener.metadataID
+  private static let epochName = "epoch"
+  private static let epochMagic: UInt32 = 0x564c_4531
+
+  private let directories: TopicDirectories
+
+  /// - Parameter epoch: the leader epoch of new records, which is above all that clients may have seen.
+  public init(creating path: FilePath, epoch: Int32, files: any FileSystem) throws(FileError) {
+    directories = TopicDirectories(path: path, files: files)
+    try files.createDirectories(path)
+    try files.replace(
+      atomically: path / Self.epochName, with: ChecksummedOffset.encode(Int64(epoch), magic: Self.epochMagic))
+  }
+
+  /// The leader epoch of a log outside a cluster, which is 0 unless the log was restored.
+  public static func epoch(of log: FilePath, files: any FileSystem) throws(LogError) -> Int32 {
+    let content = try LogError.wrapFileErrors { () throws(FileError) in
+      try ChecksummedOffset.load(log / epochName, magic: epochMagic, from: files)
+    }
+    if case .missing = content { return 0 }
+    if case .offset(let number) = content, let epoch = Int32(exactly: number) { return epoch }
+    throw .malformedFile(
+      path: log / epochName, reason: "is damaged. Remove it, and restart the Kafka clients of this node")
+  }
+
+  /// The topics of the list, which is restored first.
+  public func topics() throws(LogError) -> [TopicDescription] {
+    try LogDirectory(path: directories.path, files: directories.files).topics()
+  }
+
+  /// Begins an empty partition, in place of an earlier attempt.
+  ///
+  /// - Parameter moment: the partition ends before the first batch with a later time, in milliseconds since 1970.
+  public func begin(_ id: PartitionID, of topicID: UUID, at start: Int64, until moment: Int64) throws
+    -> RestoredPartition
+  {
+    let directory = directories.directory(of: id)
+    if try directory.files.exists(directory.path) { try directory.files.removeTree(directory.path) }
+    try directory.files.createDirectory(directory.path)
+    try directories.storeID(topicID, of: id)
+    return try RestoredPartition(directory, start: start, moment: moment)
+  }
+}
+
+extension EventLog {
+  /// Sets the `restoreEpoch` of all topics.
+  public func recordRestore() async throws(LogError) {
+    try await changeTopics { () throws(LogError) in
+      for topic in self.topics {
+        guard var entry = try self.entry(topic.name) else { continue }
+        (entry.revision, entry.restoreEpoch) = (entry.revision + 1, self.shared.restoredEpoch)
+        _ = try await self.set(entry, keeping: topic.partitions)
+      }
+    }
+  }
+}
+
+/// Writes batches to the segments of a partition, and derives its other files from them. All calls block.
+public struct RestoredPartition: Sendable {
+  public let start: Int64
+  public private(set) var end: Int64
+  public private(set) var hasReachedMoment = false
+  /// The end of the last batch in or before which records are missing, as after a compaction.
+  public private(set) var sparseEnd: Int64 = 0
+  private let directory: SegmentDirectory
+  private let moment: Int64
+  private var segment: (file: File, base: Int64, bytes: Int, index: IndexBuilder)
+  private var splitter = BatchSplitter()
+  private var epochs = LeaderEpochCheckpoint()
+  private var hasProducers = false
+
+  fileprivate init(_ directory: SegmentDirectory, start: Int64, moment: Int64) throws(FileError) {
+    (self.directory, self.start, end, self.moment) = (directory, start, start, moment)
+    segment = (
+      try directory.files.open(directory.log(start), [.write, .create]), start, 0, IndexBuilder(base: start)
+    )
+  }
+
+  /// Takes the next bytes of a segment. It skips the batches that it has, so a later backup can continue an earlier one.
+  public mutating func append(_ piece: ByteBuffer, before limit: Int64) throws {
+    var (bytes, headers) = try splitter.add(piece)
+    var length = 0
+    for header in headers where header.nextOffset <= limit && !hasReachedMoment {
+      if header.nextOffset <= end && length == 0 {
+        bytes.consume(header.totalBytes)
+      } else if header.maxTimestamp > moment {
+        hasReachedMoment = true
+      } else {
+        try note(header, at: segment.bytes + length)
+        length += header.totalBytes
+      }
+    }
+    if length == 0 { return }
+    try segment.file.write(bytes.split(length), at: segment.bytes)
+    try segment.file.startWriteBack(at: segment.bytes, length: length)
+    segment.bytes += length
+  }
+
+  private mutating func note(_ header: RecordBatchHeader, at position: Int) throws(RecordError) {
+    // The checksum of a batch does not cover its offset.
+    guard header.baseOffset >= end, header.lastOffset - segment.base <= IndexBuilder.relativeOffsetMaximum,
+      position < Int32.max
+    else { throw .malformedHeader("base offset \(header.baseOffset) where \(end) should be") }
+    segment.index.note(header, at: position)
+    if header.leaderEpoch > epochs.entries.last?.epoch ?? -1 {
+      epochs = epochs.adding(header.leaderEpoch, at: header.baseOffset)
+    }
+    if header.nextOffset - end != header.recordCount { sparseEnd = header.nextOffset }
+    hasProducers = hasProducers || header.producerID >= 0
+    end = header.nextOffset
+  }
+
+  /// Seals the segment, unless it is empty.
+  public mutating func endSegment() throws(FileError) {
+    splitter = BatchSplitter()
+    if segment.bytes == 0 { return }
+    segment.index.seal()
+    try IndexFiles.replace(directory, with: segment.index)
+    try segment.file.close()
+    segment = (
+      try directory.files.open(directory.log(end), [.write, .create]), end, 0, IndexBuilder(base: end)
+    )
+  }
+
+  /// - Parameter first: earlier records were deleted by a request.
+  public mutating func finish(first: Int64, gaps: KnownGaps) throws(FileError) {
+    try endSegment()
+    try segment.file.close()
+    try HighWatermark.replace(with: end, in: directory)
+    try epochs.store(in: directory)
+    if min(first, end) > start { try LogStart.replace(with: min(first, end), in: directory) }
+    if gaps != .none { try gaps.before(LogOffset(end)).store(in: directory) }
+    // Without this file, the start reads all segments for their producers and transactions.
+    if !hasProducers {
+      try ProducerSnapshots(directory: directory).write(ProducerTable(entriesMaximum: 1), at: end)
+    }
+  }
+}

@@ -1,0 +1,109 @@
+package import Backup
+import CommandLine
+package import Configuration
+import Core
+import Disk
+import HTTPClient
+import Runtime
+import S3
+
+/// The location and the schedule of backups.
+package struct BackupConfiguration: ConfigurationSection {
+  package static let rates = 1024...1 << 40
+  package static let counts = 1...100_000
+  private static let bucketScheme = "s3://"
+
+  package var location: String?
+  package var interval: Duration?
+  package var keep: Int?
+  package var rate: Int?
+  package var withSecrets = false
+  var endpoint: String?
+  var region = "us-east-1"
+  var accessKey: Secret?
+  var secretKey: Secret?
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key("location", \.location, .string(bytes: 1...1024), "A directory, or s3://BUCKET/FOLDER.")
+    section.key(
+      "interval", \.interval, .duration(.seconds(1) ... .seconds(365 * 86_400)),
+      "Time from one backup to the next, which the node or the leader of its cluster makes. Default: only by command."
+    )
+    section.key(
+      "keep", \.keep, .integer(counts), "Number of backups that stay after a new one. Default: all.")
+    section.key("rate", \.rate, .bytes(rates), "Bytes that a backup reads per second. Default: no limit.")
+    section.key("with_secrets", \.withSecrets, .bool, "Include the secret keys in the data directory.")
+    section.key("endpoint", \.endpoint, .string(bytes: 1...1024), "URL of the S3 service.")
+    section.key("region", \.region, .string(bytes: 1...64), "Region of the bucket, for request signatures.")
+    section.key("access_key", \.accessKey, .secret(bytes: 1...256), "Access key id.")
+    section.key("secret_key", \.secretKey, .secret(bytes: 1...1024), "Secret access key.")
+    section.constraint("an interval requires a location", \.interval, \.location) {
+      $0.interval == nil || $0.location != nil
+    }
+    section.constraint("a bucket requires an endpoint", \.location, \.endpoint) {
+      $0.location?.hasPrefix(bucketScheme) != true || $0.endpoint != nil
+    }
+    section.constraint("an access key and its secret must be set together", \.accessKey, \.secretKey) {
+      ($0.accessKey == nil) == ($0.secretKey == nil)
+    }
+  }
+
+  /// Returns a location that means the same in the process of the node.
+  package static func absolute(_ location: String) throws -> String {
+    isURL(location) ? location : try FilePath(absolute: location).string
+  }
+
+  private static func isURL(_ location: String) -> Bool { location.pathNames.first?.hasSuffix(":") == true }
+
+  /// Opens a repository with threads of its own, so that a slow one delays no client.
+  ///
+  /// - Parameter named: replaces the configured location.
+  package func withRepository<Output: Sendable>(
+    at named: String?, _ observer: BackupObserver, _ body: (BackupRepository) async throws -> Output
+  ) async throws -> Output {
+    guard let location = named ?? location, !location.isEmpty else {
+      throw CommandFailure(
+        .usage, "the backups have no location",
+        hint: "name a directory or s3://BUCKET/FOLDER, or set backup.location")
+    }
+    var loops = EventLoopGroup.Configuration(loops: 1)
+    loops.poolThreads = 4
+    let group = try EventLoopGroup(loops)
+    var client: HTTPClient?
+    return try await withCleanup {
+      let store: any BackupStore
+      if Self.isURL(location) {
+        let opened = try HTTPClient.forObjects(name: "backup", on: group)
+        client = opened
+        store = try bucket(at: location, opened, on: group)
+      } else {
+        store = DirectoryStore(try FilePath(absolute: location), files: LocalFileSystem(), pool: group.pool)
+      }
+      return try await body(BackupRepository(store, on: group.next(), observer: observer))
+    } cleanup: {
+      await client?.shutDown(within: .zero)
+      await group.shutdown()
+    }
+  }
+
+  private func bucket(at location: String, _ client: HTTPClient, on group: EventLoopGroup) throws
+    -> BucketStore
+  {
+    let names = location.pathNames.dropFirst()
+    guard location.hasPrefix(Self.bucketScheme), let name = names.first else {
+      throw CommandFailure(
+        .usage, "\(Quoting.quoted(location)) is neither a directory nor s3://BUCKET/FOLDER")
+    }
+    guard let endpoint else {
+      throw CommandFailure(
+        .configuration, "backup.endpoint is not set",
+        hint: "set it to the URL of the S3 service; a running node takes it from its own configuration")
+    }
+    let key = accessKey.flatMap { id in secretKey.map { AccessKey(id: id, secret: $0) } }
+    let settings = Bucket.Configuration(
+      try BucketAddress(name, endpoint: endpoint, region: region), region: region, key: key)
+    return BucketStore(Bucket(settings, client: client, on: group), folders: Array(names.dropFirst()))
+  }
+}

@@ -1,0 +1,187 @@
+import AdminGateway
+package import Backup
+import CommandLine
+import Core
+import Disk
+import HTTP
+import Observability
+package import Runtime
+
+/// Makes backups on a schedule, and reports the time of the last one.
+struct BackupFeature: NodeFeature {
+  static let name = "backup"
+  static var operations: [AnyNodeOperation] { [BackupOperations.create] }
+
+  private static let retryInterval = Duration.seconds(300)
+
+  private let configuration: NodeConfiguration
+  private let state: BackupState
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+    (self.configuration, state) = (configuration, BackupState(in: context.data))
+    context.metrics.gauge(
+      "varve_backup_last_success_timestamp_seconds",
+      help:
+        "Time at which this node began its last complete backup; 0 if backup.location is set and it has made none."
+    ) { [state] in state.last.map { Double($0.time.seconds) } ?? configuration.backup.location.map { _ in 0 }
+    }
+  }
+
+  func start(_ scope: FeatureScope) async throws -> BackupState {
+    guard scope.isServing, let interval = configuration.backup.interval else { return state }
+    let node = OperatedNode(configuration, on: scope.loops.next(), serving: scope.features)
+    let observer = BackupObserver(warn: { scope.logger.warning("backup warning", ["cause": .string($0)]) })
+    scope.every(.seconds(1), "backup") { [state] in
+      let age = Duration.milliseconds(abs(scope.time.wall.milliseconds - (state.last?.milliseconds ?? 0)))
+      guard age >= interval, node.notLeader == nil, scope.features.firstOnStandby == nil, !state.isRunning
+      else { return }
+      do {
+        _ = try await state.create(BackupOperations.Request(), of: node, observer)
+      } catch {
+        try Task.checkCancellation()
+        scope.logger.error("backup failed", ["cause": .error(error)])
+        try await scope.time.sleep(for: min(interval, Self.retryInterval))
+      }
+    }
+    return state
+  }
+}
+
+/// Lets a node make one backup at a time, and remembers the last one across restarts.
+final class BackupState: Sendable {
+  private let file: FilePath
+  private let state: LockedValue<(last: BackupID?, isRunning: Bool)>
+
+  fileprivate init(in data: FilePath) {
+    file = data / "last-backup"
+    // Without a valid file, the next backup is due at once.
+    let content = try? LocalFileSystem().contents(of: file, bytesMaximum: 64)
+    state = LockedValue((content.flatMap { String(validating: $0) }.flatMap { BackupID($0) }, false))
+  }
+
+  var last: BackupID? { state.withLock { $0.last } }
+  var isRunning: Bool { state.withLock { $0.isRunning } }
+
+  fileprivate func create(
+    _ request: BackupOperations.Request, of node: OperatedNode, _ observer: BackupObserver
+  )
+    async throws -> BackupOperations.Summary
+  {
+    if state.withLock({ exchange(&$0.isRunning, with: true) }) {
+      throw CommandFailure(
+        .temporary, "the node is making another backup", hint: "try again later", reason: "too_many_requests")
+    }
+    defer { state.withLock { $0.isRunning = false } }
+    let configuration = node.configuration.backup
+    let summary = try await request.run(configuration, observer) { repository, options in
+      let isConfigured = try request.isForLocation(of: configuration)
+      let withSecrets = request.withSecrets || (isConfigured && configuration.withSecrets)
+      let manifest = try await NodeBackup(of: node).write(to: repository, options, withSecrets: withSecrets)
+      guard manifest.omissions.isEmpty, isConfigured || configuration.location == nil else { return manifest }
+      state.withLock { $0.last = manifest.id }
+      do {
+        try await node.blocking { [file] in
+          try LocalFileSystem().replace(atomically: file, with: ByteBuffer("\(manifest.id)"))
+        }
+      } catch {
+        observer.warn("the time of this backup will be forgotten at a restart: \(error)")
+      }
+      return manifest
+    }
+    node.serving?.context.logger(BackupFeature.name).info(
+      "backup complete",
+      [
+        "backup": .string(summary.id), "bytes": .int(summary.bytes),
+        "copied_bytes": .int(summary.copiedBytes),
+      ])
+    return summary
+  }
+}
+
+package enum BackupOperations {
+  /// Members that are nil are taken from the section `backup` of the configuration.
+  package struct Request: Codable, Sendable {
+    package var location: String?
+    package var bytesPerSecond, keep: Int?
+    package var withSecrets = false, full = false
+
+    package init() {}
+
+    /// False for an extra backup, which must neither get the secrets unasked nor hide a failure of the regular ones.
+    fileprivate func isForLocation(of configuration: BackupConfiguration) throws -> Bool {
+      try location == nil || location == configuration.location.map(BackupConfiguration.absolute)
+    }
+
+    /// Lets `write` make a backup, and then prunes the earlier ones.
+    package func run(
+      _ configuration: BackupConfiguration, _ observer: BackupObserver,
+      write: (BackupRepository, BackupWriter.Options) async throws -> Manifest
+    ) async throws -> Summary {
+      guard bytesPerSecond.map(BackupConfiguration.rates.contains) != false else {
+        throw CommandFailure(.usage, "the rate must be from 1 KiB to 1 TiB a second")
+      }
+      guard keep.map(BackupConfiguration.counts.contains) != false else {
+        throw CommandFailure(.usage, "keep must be from 1 to \(BackupConfiguration.counts.upperBound)")
+      }
+      guard try location.map(BackupConfiguration.absolute) == location else {
+        throw CommandFailure(.usage, "the location must be an absolute path or s3://BUCKET/FOLDER")
+      }
+      var options = BackupWriter.Options()
+      (options.bytesPerSecond, options.isFull) = (bytesPerSecond ?? configuration.rate, full)
+      return try await configuration.withRepository(at: location, observer) { repository in
+        let manifest = try await write(repository, options)
+        guard manifest.omissions.isEmpty else {
+          throw CommandFailure(
+            .data,
+            messages: ["the backup \(manifest.id) was written, but is incomplete"] + manifest.omissions,
+            hint: "repair or delete what is named; until then no backup is pruned")
+        }
+        if let count = try keep ?? (isForLocation(of: configuration) ? configuration.keep : nil) {
+          _ = try await repository.prune(keeping: count)
+        }
+        return Summary(manifest)
+      }
+    }
+  }
+
+  package struct Summary: Codable, Sendable {
+    package let id: String
+    package let time: Timestamp
+    /// `node`, `cluster` or `volumes`.
+    package let source: String
+    /// The size of its content, and the part of it that no earlier backup had.
+    package let bytes, copiedBytes: Int
+    package let withSecrets, complete: Bool
+
+    package init(_ manifest: Manifest) {
+      (id, time, source) = ("\(manifest.id)", manifest.id.time, "\(manifest.source)")
+      (bytes, copiedBytes) = (manifest.entries.reduce(0) { $0 + $1.bytes }, manifest.copiedBytes)
+      (withSecrets, complete) = (!manifest.entries(of: .secret).isEmpty, manifest.omissions.isEmpty)
+    }
+  }
+
+  package static let create = NodeOperation(
+    "backup create", .post, "/backups", right: .owner, "Back up the log and the content of files.",
+    example: Request(), kind: .job, audit: .attempted
+  ) { (request, call) -> Summary in
+    try call.node.configuration.requireLogForBackups()
+    if let refusal = call.node.notLeader { throw refusal }
+    let observer = BackupObserver { step, bytes in
+      let progress = call.progress(ProgressState(step, unit: .bytes, total: bytes))
+      return { progress.advance(by: $0) }
+    } warn: {
+      call.warn($0)
+    }
+    return try await call.node.running(BackupFeature.self).create(request, of: call.node, observer)
+  }
+}
+
+extension NodeConfiguration {
+  func requireLogForBackups() throws {
+    try requireOwnEvents()
+    guard logPlace == .kafka else { return }
+    throw CommandFailure(
+      .configuration, "backups need the node's own log, but its events are in a Kafka cluster",
+      hint: "back up that cluster, or move the events with `varve log migrate`")
+  }
+}

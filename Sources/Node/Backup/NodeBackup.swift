@@ -1,0 +1,149 @@
+import Backup
+import Chunks
+import CommandLine
+import Core
+import Database
+import Disk
+import FileService
+import Log
+import Namespace
+import Projections
+import Runtime
+import Sync
+import SyncGateway
+
+/// Collects the data of a node, or of the cluster that it leads, while clients go on writing.
+///
+/// The order makes the parts fit together. Deletions of content are suspended first. Snapshots are copied before the log is cut, so
+/// that none is ahead of it. Content is listed after the cut, so that it includes all that the log names.
+struct NodeBackup {
+  /// Stripes are read ahead, from several disks and nodes at once.
+  private static let readAhead = (stripes: 16, bytes: 32 << 20)
+
+  private let node: OperatedNode
+  private let log: EventLog
+  private var stripes: StripeBackup?
+  private var blobs: BlobBackup?
+  private let files = LocalFileSystem()
+
+  init(of node: OperatedNode) async throws {
+    (self.node, log) = (node, try await node.log())
+    if log.hasTopic(try NamespaceDomain().topic) {
+      guard FilesFeature.isEnabled(in: node.configuration) else {
+        throw CommandFailure(
+          .configuration, "the log has a file system, but the configuration names no disks with its content",
+          hint: "set files.disks; for a stopped node, pass its configuration with --config")
+      }
+      stripes = StripeBackup(try await node.running(FilesFeature.self).service)
+    }
+    if log.hasTopic(try SyncDomain().topic) {
+      blobs = try await BlobBackup(in: node.features(), node.configuration)
+    }
+  }
+
+  func write(to repository: BackupRepository, _ options: BackupWriter.Options, withSecrets: Bool) async throws
+    -> Manifest
+  {
+    try await BackupWriter.write(
+      node.configuration.isInCluster ? .cluster : .node, origins: log.topics.map { "\($0.id)" },
+      to: repository,
+      options, time: node.loop.time
+    ) { writer in
+      let holds = [stripes?.deletions, blobs?.collector?.deletions].compactMap(\.self)
+      try await Hold.during(holds) {
+        let listed = try await log.withoutMaintenance { try await addLog(to: writer) }
+        try await add(listed, to: writer)
+        try await blobs?.add(to: writer)
+      }
+      if withSecrets { try await addSecrets(to: writer) }
+    }
+  }
+
+  /// Returns the stripes that the copied log names.
+  private func addLog(to writer: BackupWriter) async throws -> [StoredStripe] {
+    try await addSnapshots(to: writer)
+    var cuts = try await log.cut()
+    guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
+    writer.manifest.epoch = epoch
+    let listing = try await stripes?.list()
+    if let listing, let index = cuts.firstIndex(where: { $0.partition.id == listing.partition }) {
+      cuts[index].end = listing.end
+    }
+    try await writer.add(cuts)
+    return listing?.stripes ?? []
+  }
+
+  /// Snapshots shorten the start after a restore, and have the effects of the events that retention has deleted.
+  private func addSnapshots(to writer: BackupWriter) async throws {
+    let opened = try await node.blocking { [self] in try openSnapshots() }
+    writer.begin("copying snapshots", bytes: opened.reduce(0) { $0 + $1.status.bytes })
+    for (name, file, status) in opened {
+      try await writer.add(BackupEntry.Key(.tables, name), file: file, status)
+      // An applied range changes in place, and a restore to a moment must not take a later one.
+      writer.manifest.entries[writer.manifest.entries.count - 1].modified = try file.status().modified
+        .milliseconds
+    }
+  }
+
+  private func openSnapshots() throws -> [(name: String, file: File, status: FileStatus)] {
+    var names: [String] = []
+    for projection in try list(ReadModelStorage.directoryName, .directory) {
+      // These files list the gaps that an operator has accepted.
+      names += try list(projection, .file).filter { FilePath($0).name.hasPrefix("applied-") }
+      names += try list("\(projection)/snapshots", .file).filter { $0.hasSuffix(".sqlite") }
+    }
+    return try names.compactMap { name in
+      do throws(FileError) {
+        let file = try files.open(node.dataPath / name, .read)
+        return (name, file, try file.status())
+      } catch {
+        // A newer snapshot has taken its place.
+        if error.isNotFound { return nil }
+        throw error
+      }
+    }
+  }
+
+  /// Returns paths that are relative to the data directory, like `folder`.
+  private func list(_ folder: String, _ kind: FileKind) throws -> [String] {
+    guard try files.exists(node.dataPath / folder) else { return [] }
+    return try files.list(node.dataPath / folder).filter { $0.kind == kind }.map { "\(folder)/\($0.name)" }
+  }
+
+  private func add(_ listed: [StoredStripe], to writer: BackupWriter) async throws {
+    guard let stripes else { return }
+    writer.begin("copying files", bytes: listed.reduce(0) { $0 + $1.contentBytes })
+    let changed = listed.filter { !writer.reuse($0.backupKey, version: $0.backupVersion) }
+    let largest = changed.reduce(1) { max($0, $1.contentBytes) }
+    try await forEach(changed, ahead: min(Self.readAhead.stripes, 1 + Self.readAhead.bytes / largest)) {
+      try await stripes.content(of: $0)
+    } take: { stripe, outcome in
+      do {
+        try await writer.add(stripe.backupKey, version: stripe.backupVersion, content: outcome.get())
+      } catch let error as ChunkError {
+        if let path = try await stripes.path(of: stripe) { writer.omit("\(path) cannot be read: \(error)") }
+      }
+      return true
+    }
+  }
+
+  private func addSecrets(to writer: BackupWriter) async throws {
+    // In a pack of their own, they are pruned with the last backup that has them.
+    try await writer.endPack()
+    let directory = ClusterDirectory(in: node.dataPath)
+    for (name, content) in try await node.blocking({ try JoinFiles(directory).sharedFiles() }) {
+      try await writer.add(BackupEntry.Key(.secret, name), version: "", content: content)
+    }
+  }
+}
+
+extension StoredStripe {
+  var backupKey: BackupEntry.Key { BackupEntry.Key(.stripe, "\(fileID)/\(index)") }
+  var backupVersion: String { "\(version) \(checksum)" }
+
+  /// Returns the entry with this stripe's content, which another encoding of it has too.
+  func entry(among entries: [BackupEntry]) -> BackupEntry? {
+    entries.first { $0.version == backupVersion }
+      ?? entries.first { $0.bytes == contentBytes && $0.version.hasSuffix(" \(checksum)") }
+  }
+}

@@ -1,0 +1,178 @@
+package import Backup
+import Chunks
+import Cluster
+import CommandLine
+import Core
+import Disk
+import FileService
+import Glibc
+import Log
+import Namespace
+import Projections
+import Runtime
+import Sync
+import SyncGateway
+
+/// The steps of `varve backup restore`. The result is a single node with the disks of its configuration, also from the backup of a cluster.
+package struct NodeRestore {
+  private let source: RestoreSource
+  private var configuration: NodeConfiguration
+  private let data: FilePath
+  private var observer: BackupObserver { source.repository.observer }
+
+  package init(_ source: RestoreSource, into configuration: NodeConfiguration) throws {
+    guard source.last.source != .volumes else {
+      throw CommandFailure(
+        .usage, "\(source.repository.location) has the backups of a volume server",
+        hint: "name its directories with --volumes")
+    }
+    try configuration.requireLogForBackups()
+    (self.source, self.configuration, data) = (
+      source, configuration, try FilePath(absolute: configuration.data)
+    )
+    if source.last.source == .cluster {
+      self.configuration.files = configuration.filesInCluster
+      // One node may have too few disks for any parity. The cluster adds it when the others have joined.
+      self.configuration.files.parityChunksMinimum = 0
+    }
+  }
+
+  package func run() async throws {
+    guard configuration.files.isEnabled || source.last.entries(of: .stripe).isEmpty else {
+      throw Self.noDisks
+    }
+    let others =
+      configuration.files.disks.values.map(\.path).sorted()
+      + [configuration.sync.files.path].compactMap(\.self)
+    let target = try RestoreTarget([data] + others.map { try FilePath(absolute: $0) })
+    try await requireNoTables()
+    try await target.fill(observer) {
+      try await Features.with(configuration) { features in
+        try await requireEmptyBucket(features.context)
+        try await restoreLog { _ in true }
+        try await restoreSnapshots(hasLostRecords: source.losses > 0)
+        try await source.restore(
+          source.last.entries(of: .secret).map { ($0, data / $0.key.name) }, step: "restoring secrets")
+        let log = try await features.running(LogFeature.self)
+        try await log.recordRestore()
+        if log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(features, log) }
+        if log.hasTopic(try SyncDomain().topic) { try await restoreSpaces(features) }
+      }
+    }
+    if configuration.backup.interval != nil {
+      observer.warn(
+        "backup.interval is set: if the original node still runs, remove it before you start this one")
+    }
+  }
+
+  /// Computes the tables of built-in projections from a backup, in a temporary directory. Returns the names of those that it has.
+  package static func replay(_ names: [String], of source: RestoreSource) async throws -> [String] {
+    let (files, projections) = (LocalFileSystem(), try names.map { try Features.projection(named: $0) })
+    let temporary = FilePath(getenv("TMPDIR").map { String(cString: $0) } ?? "/tmp")
+    var configuration = NodeConfiguration()
+    configuration.data = try files.createTemporaryDirectory(in: temporary, prefix: "varve-backup-").string
+    return try await withCleanup {
+      let restore = try NodeRestore(source, into: configuration)
+      let topics = try await restore.restoreLog { topic in
+        projections.contains { $0.topic == topic || TopicName.baselinePrefix + $0.topic.text == topic.text }
+      }
+      let present = projections.filter { topics.contains($0.topic) }
+      for projection in present { try await restore.replay(projection) }
+      return present.map(\.name.text)
+    } cleanup: {
+      try files.removeTree(configuration.dataPath)
+    }
+  }
+
+  private func replay(_ projection: some Projection) async throws {
+    try await TemporaryEventLoop.with { loop in
+      try await DomainEvents.read(configuration, on: loop) { log in
+        _ = try await Replay(projection, from: log).build(
+          data / "\(projection.name).sqlite", to: .newest, on: loop)
+      }
+    }
+  }
+
+  // MARK: Empty places
+
+  private static let noDisks = CommandFailure(
+    .configuration, "the backup has a file system, but the configuration names no disks for it",
+    hint: "pass the configuration of the new node with --config")
+
+  private func requireNoTables() async throws {
+    let storage = try ReadModelStorage(configuration)
+    guard case .schemas = storage else { return }
+    try await TemporaryEventLoop.with { loop in
+      try await storage.with(.full, on: loop) { models in
+        for projection in try Features.projections
+        where try await !models.generations(of: projection.name).isEmpty {
+          throw CommandFailure(
+            .cannotCreate, "\(models.location) is not empty: it has tables of \(projection.name)",
+            hint: "set projections.postgres.schema to a new name")
+        }
+      }
+    }
+  }
+
+  /// The restored server would delete the later blobs as orphans, although the original server may still be using them.
+  private func requireEmptyBucket(_ context: NodeContext) async throws {
+    guard configuration.blobStore == .s3,
+      let store = try await configuration.sync.files.open(.s3, in: context, metrics: nil),
+      try await !store.list(storedBefore: Timestamp(nanoseconds: .max), from: nil).blobs.isEmpty
+    else { return }
+    throw CommandFailure(
+      .cannotCreate, "the bucket of sync.files is not empty", hint: "set sync.files.bucket to a new one")
+  }
+
+  // MARK: Parts
+
+  @discardableResult
+  private func restoreLog(where isNeeded: (TopicName) throws -> Bool) async throws -> [TopicName] {
+    let log = try LogRestore(source, into: data / DataDirectory.logDirectoryName, files: LocalFileSystem())
+    let topics = try await log.restoreTopicList().filter { try isNeeded($0.name) }
+    try await log.restore(topics, domains: Features.projections.map(\.topic))
+    return topics.map(\.name)
+  }
+
+  private func restoreSnapshots(hasLostRecords: Bool) async throws {
+    // A snapshot has no event that is newer than its file, apart from the coarse clock of file systems.
+    let latest = source.moment.map { $0 - 1000 } ?? .max
+    // Declared projections pass over a snapshot that is ahead of the log, but the others would stop.
+    let unusable =
+      hasLostRecords ? try Features.projections.map { "\(ReadModelStorage.directoryName)/\($0.name)/" } : []
+    let entries = source.entries(of: .tables).values.compactMap { versions in
+      versions.first { $0.modified <= latest && !unusable.contains(where: $0.key.name.hasPrefix) }
+    }
+    try await source.restore(entries.map { ($0, data / $0.key.name) }, step: "restoring snapshots")
+  }
+
+  private func restoreFiles(_ features: Features, _ log: EventLog) async throws {
+    guard configuration.files.isEnabled else { throw Self.noDisks }
+    let (context, projections) = (features.context, try await features.running(ProjectionsFeature.self))
+    try await FileDisks(
+      try configuration.files.fileDisks(data: data), cluster: try await projections.open(ClusterDomain()),
+      namespace: try await projections.open(NamespaceDomain(time: context.time)), log: log,
+      time: context.time,
+      logger: context.logger(FilesFeature.name)
+    ).replaceLostNodes()
+    let service = try await features.running(FilesFeature.self).service
+    let entries = source.entries(of: .stripe)
+    let advance = observer.begin("restoring files", entries.values.reduce(0) { $0 + $1[0].bytes })
+    let incomplete = try await StripeBackup(service).restore { [source] stripe in
+      guard let entry = stripe.entry(among: entries[stripe.backupKey.name] ?? []) else { return nil }
+      defer { advance(entry.bytes) }
+      do { return try await source.repository.content(of: entry) } catch let damage as BackupDamage {
+        source.repository.observer.warn(damage.description)
+        return nil
+      }
+    }
+    for path in incomplete { try source.lose("\(path): no backup has all the content that it had then") }
+  }
+
+  private func restoreSpaces(_ features: Features) async throws {
+    let blobs = try await BlobBackup(in: features, configuration)
+    try await blobs.restore(source)
+    // Apps have cursors of the changes after the backup, and would ignore new changes that get the same ones.
+    _ = try await blobs.spaces.renewCursors()
+  }
+}

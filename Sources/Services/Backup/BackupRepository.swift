@@ -1,0 +1,273 @@
+import CommandLine
+package import Core
+package import Disk
+package import Runtime
+import S3
+
+/// The receiver of progress and warnings: a job of a node, or the terminal of a command.
+package struct BackupObserver: Sendable {
+  package typealias Advance = @Sendable (_ bytes: Int) -> Void
+
+  package let begin: @Sendable (_ step: String, _ bytes: Int) -> Advance
+  package let warn: @Sendable (String) -> Void
+
+  package init(
+    begin: @escaping @Sendable (String, Int) -> Advance = { _, _ in { _ in } },
+    warn: @escaping @Sendable (String) -> Void
+  ) {
+    (self.begin, self.warn) = (begin, warn)
+  }
+}
+
+/// A file of a repository that is missing or has changed. Unlike after other errors, trying again does not help.
+package struct BackupDamage: Error, CustomStringConvertible {
+  package let description: String
+}
+
+/// The backups of one node, cluster or volume server. Each is a manifest that lists all its entries, and they share their packs.
+package struct BackupRepository: Sendable {
+  static let (manifestFolder, packFolder) = ("backups", "packs")
+  /// A pack ends with the length of its list of entries, and a checksum.
+  private static let trailerBytes = 8
+  private static let packBytesMaximum = 1 << 30
+  /// Pieces that are read at the same time, which hides the latency of a bucket.
+  private static let readsMaximum = 8
+
+  let store: any BackupStore
+  let loop: EventLoop
+  package let observer: BackupObserver
+
+  package init(_ store: any BackupStore, on loop: EventLoop, observer: BackupObserver) {
+    (self.store, self.loop, self.observer) = (store, loop, observer)
+  }
+
+  var pool: BlockingPool { loop.pool }
+  package var location: String { store.location }
+
+  static func path(_ id: BackupID) -> String { "\(manifestFolder)/\(id)" }
+  static func path(_ id: PackID) -> String { "\(packFolder)/\(id)" }
+
+  private func damage(_ path: String, _ problem: String) -> BackupDamage {
+    BackupDamage(description: "\(location)/\(path) \(problem)")
+  }
+
+  // MARK: Manifests
+
+  /// Oldest first.
+  package func backups() async throws -> [BackupID] {
+    try await store.list(Self.manifestFolder).keys.compactMap { BackupID($0) }.sorted()
+  }
+
+  package func requireBackups() async throws -> [BackupID] {
+    let all = try await backups()
+    if all.isEmpty {
+      throw CommandFailure(.data, "\(location) has no backup", hint: "`varve backup create` makes one")
+    }
+    return all
+  }
+
+  package func manifest(of id: BackupID) async throws -> Manifest {
+    let path = Self.path(id)
+    guard let bytes = try await store.list(Self.manifestFolder)[id.description] else {
+      throw CommandFailure(
+        .data, "\(location) has no backup \(id)", hint: "`varve backup list` shows its backups")
+    }
+    guard bytes <= Manifest.bytesMaximum else { throw damage(path, "is too large for a manifest") }
+    let content = try await store.read(path, 0..<bytes)
+    return try await pool.blocking {
+      let manifest: Manifest
+      do { manifest = try Manifest(parsing: content) } catch {
+        throw damage(path, "cannot be read: \(error)")
+      }
+      guard manifest.id == id else { throw damage(path, "is the manifest of \(manifest.id)") }
+      return manifest
+    }
+  }
+
+  /// Warns of a damaged manifest, and returns nil for it.
+  package func intactManifest(of id: BackupID) async throws -> Manifest? {
+    do { return try await manifest(of: id) } catch let damage as BackupDamage {
+      observer.warn(damage.description)
+      return nil
+    }
+  }
+
+  // MARK: Packs
+
+  /// The sizes of all packs.
+  func packs() async throws -> [PackID: Int] {
+    try await store.list(Self.packFolder).reduce(into: [:]) { packs, file in
+      if let id = PackID(file.key) { packs[id] = file.value }
+    }
+  }
+
+  /// - Parameter completed: the entries that end in this pack, from which a backup continues after an interruption.
+  func write(_ pieces: [ByteBuffer], completed: Manifest, as pack: PackID) async throws {
+    let parts = try await pool.blocking {
+      var trailer = completed.encoded()
+      trailer.append(bigEndian: UInt32(trailer.count))
+      trailer.append(bigEndian: (pieces + [trailer]).checksum)
+      return pieces + [trailer]
+    }
+    try await store.write(parts, to: Self.path(pack))
+  }
+
+  func completedEntries(in pack: PackID, bytes: Int) async throws -> [BackupEntry] {
+    let end = bytes - Self.trailerBytes
+    guard end >= 0, bytes <= Self.packBytesMaximum else { return [] }
+    let length = Int(try await store.read(Self.path(pack), end..<bytes).word(at: 0))
+    let list = try await store.read(Self.path(pack), max(0, end - length)..<end)
+    // The entries of a damaged pack are copied again.
+    return (try? Manifest(parsing: list))?.entries ?? []
+  }
+
+  // MARK: Entries
+
+  private func read(_ piece: Piece, of key: BackupEntry.Key) async throws -> ByteBuffer {
+    let (path, range) = (Self.path(piece.pack), piece.offset..<piece.offset + piece.bytes)
+    let content: ByteBuffer
+    do { content = try await store.read(path, range) } catch {
+      let isMissing = (error as? FileError)?.isNotFound ?? (error as? ObjectStorageError)?.isNotFound ?? false
+      if !isMissing, try await packs()[piece.pack] ?? 0 >= range.upperBound { throw error }
+      throw damage(path, "is missing or truncated, and with it the \(key)")
+    }
+    guard Piece.digest(of: content) == piece.digest else { throw damage(path, "is damaged in the \(key)") }
+    return content
+  }
+
+  /// Passes on the verified pieces of an entry in their order, for as long as `take` returns true.
+  package func read(_ entry: BackupEntry, _ take: (ByteBuffer) async throws -> Bool) async throws {
+    try await forEach(entry.pieces, ahead: Self.readsMaximum) {
+      try await read($0, of: entry.key)
+    } take: { _, content in
+      try await take(content.get())
+    }
+  }
+
+  package func content(of entry: BackupEntry) async throws -> ByteBuffer {
+    var parts: [ByteBuffer] = []
+    for piece in entry.pieces { parts.append(try await read(piece, of: entry.key)) }
+    return ByteBuffer(joining: parts)
+  }
+
+  /// Writes an entry to a file, which appears only when it is complete. The caller syncs the file system.
+  package func restore(_ entry: BackupEntry, to path: FilePath, _ advance: BackupObserver.Advance)
+    async throws
+  {
+    let files = LocalFileSystem()
+    let (file, temporary) = try await pool.blocking {
+      try files.createDirectories(path.parent)
+      return try files.createTemporaryFile(in: path.parent, for: "restore")
+    }
+    var position = 0
+    try await read(entry) { piece in
+      try await pool.blocking { [position] in try file.write(piece, at: position) }
+      position += piece.count
+      advance(piece.count)
+      return true
+    }
+    try await pool.blocking {
+      // Volumes expire by this time.
+      try file.setModified(Timestamp(nanoseconds: entry.modified * 1_000_000))
+      try file.close()
+      try files.rename(temporary, to: path)
+    }
+  }
+
+  // MARK: Verifying
+
+  /// Reads every byte of some backups, and returns a sentence for each file that is damaged or missing.
+  package func verify(_ ids: [BackupID]) async throws -> (problems: [String], bytes: Int) {
+    var (problems, needed) = ([String](), [PackID: [Piece: BackupEntry.Key]]())
+    for id in ids {
+      do {
+        let manifest = try await manifest(of: id)
+        problems += manifest.omissions.map { "the backup \(id) is incomplete: \($0)" }
+        for entry in manifest.entries {
+          for piece in entry.pieces { needed[piece.pack, default: [:]][piece] = entry.key }
+        }
+      } catch let damage as BackupDamage {
+        problems.append(damage.description)
+      }
+    }
+    let sizes = try await packs()
+    let total = needed.keys.reduce(0) { $0 + min(sizes[$1] ?? 0, Self.packBytesMaximum) }
+    let advance = observer.begin("verifying", total)
+    try await forEach(needed.sorted { $0.key < $1.key }, ahead: 3) {
+      try await problem(of: $0.key, bytes: sizes[$0.key], needed: $0.value)
+    } take: { pack, outcome in
+      if let problem = try outcome.get() { problems.append(damage(Self.path(pack.key), problem).description) }
+      advance(sizes[pack.key] ?? 0)
+      return true
+    }
+    return (problems, total)
+  }
+
+  private func problem(of pack: PackID, bytes: Int?, needed: [Piece: BackupEntry.Key]) async throws -> String?
+  {
+    guard let bytes else { return "is missing" }
+    guard bytes <= Self.packBytesMaximum else { return "is too large for a pack" }
+    let content = try await store.read(Self.path(pack), 0..<bytes)
+    for (piece, key) in needed.sorted(by: { $0.key.offset < $1.key.offset })
+    where piece.offset + piece.bytes > bytes
+      || Piece.digest(of: content.slice(from: piece.offset, count: piece.bytes)) != piece.digest
+    {
+      return "is damaged in the \(key)"
+    }
+    return content.endsWithChecksum ? nil : "is damaged in a part that no restore needs"
+  }
+
+  // MARK: Pruning
+
+  /// Removes the backups before the newest `count` complete ones, and the packs that only they need.
+  ///
+  /// It takes no lock. A running backup refers only to the packs of the newest manifest and to later ones, and all these stay.
+  package func prune(keeping count: Int) async throws -> (backups: [BackupID], bytes: Int) {
+    precondition(count > 0, "a backup is kept")
+    var older = try await requireBackups()
+    let newest = older[older.count - 1]
+    var (needed, kept) = (Set<PackID>(), 0)
+    while kept < count, let id = older.popLast() {
+      let manifest = try await manifest(of: id)
+      needed.formUnion(manifest.packs)
+      if manifest.omissions.isEmpty { kept += 1 }
+    }
+    // The manifests go first, so that every backup that is listed can be restored.
+    for id in older { try await store.remove(Self.path(id)) }
+    var freed = 0
+    for folder in [Self.manifestFolder, Self.packFolder] {
+      for (name, bytes) in try await store.list(folder) {
+        guard let writer = BackupID(name.prefix(newest.description.count)), writer < newest,
+          name.hasSuffix(DirectoryStore.partialSuffix) || PackID(name).map(needed.contains) == false
+        else { continue }
+        try await store.remove("\(folder)/\(name)")
+        freed += bytes
+      }
+    }
+    return (older, freed)
+  }
+}
+
+/// Loads up to `ahead` inputs at the same time, and passes the outcomes on in their order, for as long as `take` returns true.
+package func forEach<Input: Sendable, Output: Sendable>(
+  _ inputs: [Input], ahead: Int, load: @escaping @Sendable (Input) async throws -> Output,
+  take: (Input, Result<Output, any Error>) async throws -> Bool
+) async throws {
+  try await withThrowingTaskGroup(of: (Int, Result<Output, any Error>).self) { group in
+    defer { group.cancelAll() }
+    var (started, loaded) = (0, [Int: Result<Output, any Error>]())
+    for index in inputs.indices {
+      while started < min(inputs.count, index + ahead) {
+        group.addTask { [started] in (started, await Result { try await load(inputs[started]) }) }
+        started += 1
+      }
+      while loaded[index] == nil, let (position, outcome) = try await group.next() {
+        loaded[position] = outcome
+      }
+      try Task.checkCancellation()
+      guard let outcome = loaded.removeValue(forKey: index), try await take(inputs[index], outcome) else {
+        return
+      }
+    }
+  }
+}

@@ -1,0 +1,130 @@
+package import Core
+package import Disk
+package import Runtime
+package import S3
+
+/// The storage under a repository: files that appear completely or not at all, and never change.
+package protocol BackupStore: Sendable {
+  /// A path or a URL, for messages.
+  var location: String { get }
+
+  /// Returns the sizes of the files in a folder by their names. A missing folder has none.
+  func list(_ folder: String) async throws -> [String: Int]
+  func read(_ path: String, _ range: Range<Int>) async throws -> ByteBuffer
+  /// On return the file is durable.
+  func write(_ parts: [ByteBuffer], to path: String) async throws
+  func remove(_ path: String) async throws
+}
+
+package struct DirectoryStore: BackupStore {
+  /// Marks a file that is being written, or that an interrupted backup has left.
+  static let partialSuffix = ".partial"
+
+  private let root: FilePath
+  private let files: any FileSystem
+  private let pool: BlockingPool
+
+  package init(_ root: FilePath, files: any FileSystem, pool: BlockingPool) {
+    (self.root, self.files, self.pool) = (root, files, pool)
+  }
+
+  package var location: String { root.string }
+
+  package func list(_ folder: String) async throws -> [String: Int] {
+    try await pool.blocking {
+      var sizes: [String: Int] = [:]
+      for entry in try files.exists(root / folder) ? files.list(root / folder) : [] {
+        do throws(FileError) {
+          sizes[entry.name] = try files.status(of: root / folder / entry.name).bytes
+        } catch {
+          // A running backup renames its files.
+          if !error.isNotFound { throw error }
+        }
+      }
+      return sizes
+    }
+  }
+
+  package func read(_ path: String, _ range: Range<Int>) async throws -> ByteBuffer {
+    try await pool.blocking { try files.open(root / path, .read).contents(in: range) }
+  }
+
+  package func write(_ parts: [ByteBuffer], to path: String) async throws {
+    try await pool.blocking {
+      let partial = root / (path + Self.partialSuffix)
+      try files.createDirectories(partial.parent)
+      let file = try files.open(partial, [.write, .create, .truncate])
+      try file.write(gathering: parts, at: 0)
+      try file.syncData()
+      // A backup must not push the node's own data out of the page cache.
+      try file.advise(.dontNeed)
+      try file.close()
+      try files.renameDurably(partial, to: root / path)
+    }
+  }
+
+  package func remove(_ path: String) async throws {
+    try await pool.blocking { try files.removeDurably(root / path) }
+  }
+}
+
+package struct BucketStore: BackupStore {
+  private static let readBytesMaximum = 8 << 20
+
+  private let bucket: Bucket
+  /// Empty, or with a slash at its end.
+  private let prefix: String
+  package let location: String
+
+  package init(_ bucket: Bucket, folders: [String]) {
+    (self.bucket, prefix) = (bucket, folders.map { $0 + "/" }.joined())
+    location = "s3://" + ([bucket.configuration.address.name] + folders).joined(separator: "/")
+  }
+
+  package func list(_ folder: String) async throws -> [String: Int] {
+    let start = "\(prefix)\(folder)/"
+    var (sizes, next) = ([String: Int](), String?.none)
+    repeat {
+      let page = try await bucket.list(prefix: start, from: next)
+      for object in page.objects { sizes[String(object.key.dropFirst(start.count))] = object.bytes }
+      next = page.next
+    } while next != nil
+    return sizes
+  }
+
+  package func read(_ path: String, _ range: Range<Int>) async throws -> ByteBuffer {
+    if range.isEmpty { return ByteBuffer() }
+    return try await bucket.read(prefix + path, range, pieceBytes: Self.readBytesMaximum, concurrency: 2)
+  }
+
+  package func write(_ parts: [ByteBuffer], to path: String) async throws {
+    _ = try await bucket.put(ByteBuffer(joining: parts), as: prefix + path)
+  }
+
+  package func remove(_ path: String) async throws { try await bucket.remove(prefix + path) }
+}
+
+extension BlockingPool {
+  func blocking<Output: Sendable>(_ work: @escaping @Sendable () throws -> Output) async throws -> Output {
+    try await perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in try work() }
+  }
+}
+
+extension File {
+  func contents(in range: Range<Int>) throws -> ByteBuffer {
+    var bytes = ByteBuffer(capacity: range.count)
+    try read(exactly: range.count, into: &bytes, at: range.lowerBound)
+    return bytes
+  }
+}
+
+extension ByteBuffer {
+  init(joining parts: [ByteBuffer]) {
+    if parts.count == 1 {
+      self = parts[0]
+      return
+    }
+    self.init(capacity: parts.reduce(0) { $0 + $1.count })
+    for part in parts { append(part) }
+  }
+}

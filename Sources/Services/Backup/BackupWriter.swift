@@ -1,0 +1,252 @@
+import CommandLine
+package import Core
+package import Disk
+package import Runtime
+
+/// Writes one backup. It reads only the entries whose version has changed since the last one, and stores only their changed pieces.
+///
+/// The manifest is written last, so an interrupted backup does not exist. The next one takes over its packs.
+package final class BackupWriter {
+  package struct Options: Sendable {
+    /// Nil for no limit.
+    package var bytesPerSecond: Int?
+    /// Takes nothing from earlier backups.
+    package var isFull = false
+    package var packBytes = 16 << 20
+
+    package init() {}
+  }
+
+  /// Packs that are being written while the next one fills.
+  private static let uploadsMaximum = 2
+  private static let entriesPerPackMaximum = 16_384
+  private static let omissionsMaximum = 100
+
+  package let repository: BackupRepository
+  package var manifest: Manifest
+  private let options: Options
+  private let throttle: Throttle
+  private let predecessors: [BackupID]
+  private var known: [BackupEntry.Key: BackupEntry] = [:]
+  /// The sizes of the packs to which this backup may refer.
+  private var reusable: [PackID: Int] = [:]
+  private var pack = (number: 0, pieces: [ByteBuffer](), bytes: 0, completed: [BackupEntry]())
+  private var uploads: [Task<Void, Never>] = []
+  private let failure = LockedValue<(any Error)?>(nil)
+  private var readBytes = 0
+  private var advance: BackupObserver.Advance = { _ in }
+
+  /// Makes a backup of all that `body` adds.
+  ///
+  /// - Parameter origins: see `Manifest.origins`.
+  package static func write(
+    _ source: Manifest.Source, origins: [String], to repository: BackupRepository, _ options: Options,
+    time: any TimeSource, _ body: (BackupWriter) async throws -> Void
+  ) async throws -> Manifest {
+    let (backups, packs) = (try await repository.backups(), try await repository.packs())
+    // Pruning relies on the order of the names, also after the clock was set back.
+    let latest = (backups + packs.keys.map(\.backup)).max()?.milliseconds ?? 0
+    var manifest = Manifest(
+      id: BackupID(milliseconds: max(time.wall.milliseconds, latest + 1)), source: source)
+    manifest.origins = origins
+    let writer = BackupWriter(manifest, after: backups, in: repository, options, time: time)
+    do {
+      try await writer.loadPredecessor(packs)
+      try await body(writer)
+      return try await writer.finish()
+    } catch {
+      for upload in writer.uploads { upload.cancel() }
+      for upload in writer.uploads { await upload.value }
+      throw error
+    }
+  }
+
+  private init(
+    _ manifest: Manifest, after backups: [BackupID], in repository: BackupRepository, _ options: Options,
+    time: any TimeSource
+  ) {
+    (self.manifest, predecessors, self.repository, self.options) = (manifest, backups, repository, options)
+    throttle = Throttle(perSecond: options.bytesPerSecond, time: time)
+  }
+
+  private func loadPredecessor(_ packs: [PackID: Int]) async throws {
+    var entries: [BackupEntry] = []
+    if let id = predecessors.last, let last = try await repository.intactManifest(of: id) {
+      // Otherwise a new, empty node would prune the backups from which it should have been restored.
+      guard last.origins.isEmpty || !Set(last.origins).isDisjoint(with: manifest.origins) else {
+        throw CommandFailure(
+          .data, "\(repository.location) has the backups of other data",
+          hint: "restore from there first, or give these backups a location of their own")
+      }
+      entries = last.entries
+    }
+    if options.isFull { return }
+    var used: [PackID: Int] = [:]
+    for entry in entries {
+      for piece in entry.pieces {
+        used[piece.pack, default: 0] += piece.bytes + 2 * entry.key.name.utf8.count
+      }
+    }
+    // The rest of a pack that is mostly outdated is copied again, so that pruning can free it.
+    reusable = packs.filter { id, bytes in used[id].map { 2 * $0 >= bytes } ?? false }
+    for (id, bytes) in packs.sorted(by: { $0.key < $1.key })
+    where predecessors.last.map({ $0 < id.backup }) ?? true {
+      entries += try await repository.completedEntries(in: id, bytes: bytes)
+      reusable[id] = bytes
+    }
+    for entry in entries { known[entry.key] = entry }
+  }
+
+  private func isReusable(_ piece: Piece) -> Bool { piece.offset + piece.bytes <= reusable[piece.pack] ?? 0 }
+
+  // MARK: Entries
+
+  /// Begins a step of the progress.
+  package func begin(_ step: String, bytes: Int) { advance = repository.observer.begin(step, bytes) }
+
+  /// Takes an entry from the last backup. Returns false if that lacks this version.
+  package func reuse(_ key: BackupEntry.Key, version: String) -> Bool {
+    guard let entry = known[key], entry.version == version, entry.pieces.allSatisfy(isReusable) else {
+      return false
+    }
+    manifest.entries.append(entry)
+    advance(entry.bytes)
+    return true
+  }
+
+  /// - Parameter read: returns consecutive ranges of the content.
+  package func add(
+    _ key: BackupEntry.Key, version: String, modified: Int64 = 0, bytes: Int,
+    read: (Range<Int>) async throws -> ByteBuffer
+  ) async throws {
+    var entry = BackupEntry(key: key, version: version, modified: modified)
+    // With the same boundaries as before, a file that has grown needs only its new end.
+    var (former, position) = ((known[key]?.pieces ?? []).makeIterator(), 0)
+    while position < bytes {
+      try Task.checkCancellation()
+      let old = former.next()
+      let count = min(old?.bytes ?? Piece.bytesMaximum, bytes - position)
+      let content = try await read(position..<position + count)
+      guard content.count == count else { throw CommandFailure(.data, "the \(key) is shorter than expected") }
+      let digest = Piece.digest(of: content)
+      if let old, isReusable(old), (old.bytes, old.digest) == (count, digest) {
+        entry.pieces.append(old)
+      } else {
+        if pack.bytes >= options.packBytes || pack.completed.count >= Self.entriesPerPackMaximum {
+          try await endPack()
+        }
+        entry.pieces.append(Piece(pack: packID, offset: pack.bytes, bytes: count, digest: digest))
+        pack.pieces.append(content)
+        pack.bytes += count
+      }
+      position += count
+      readBytes += count
+      advance(count)
+      try await throttle.wait(after: readBytes)
+    }
+    manifest.entries.append(entry)
+    if entry.pieces.contains(where: { $0.pack.backup == manifest.id }) { pack.completed.append(entry) }
+  }
+
+  package func add(_ key: BackupEntry.Key, version: String, modified: Int64 = 0, content: ByteBuffer)
+    async throws
+  {
+    try await add(key, version: version, modified: modified, bytes: content.count) {
+      content.slice(from: $0.lowerBound, count: $0.count)
+    }
+  }
+
+  /// Adds the first `status.bytes` of a file.
+  ///
+  /// - Parameter check: sees each piece that is read, on a thread of the pool.
+  package func add(
+    _ key: BackupEntry.Key, file: File, _ status: FileStatus, version: String? = nil,
+    check: @escaping @Sendable (ByteBuffer) -> Void = { _ in }
+  ) async throws {
+    // Times of files are coarse, so one that has just changed may change again without getting a later one.
+    let isSettled = status.modified.milliseconds < manifest.id.milliseconds - 2000
+    let version =
+      version
+      ?? (isSettled ? "\(status.inode) \(status.modified.nanoseconds) \(status.bytes)" : "\(manifest.id)")
+    if reuse(key, version: version) { return }
+    try await add(key, version: version, modified: status.modified.milliseconds, bytes: status.bytes) {
+      range in
+      try await repository.pool.blocking {
+        let content = try file.contents(in: range)
+        check(content)
+        return content
+      }
+    }
+  }
+
+  /// Records that something could not be read. One damaged file must not keep all others from being backed up.
+  package func omit(_ sentence: String) {
+    if manifest.omissions.count < Self.omissionsMaximum && manifest.omissions.last != sentence {
+      manifest.omissions.append(sentence)
+    }
+  }
+
+  /// Makes the next backup read the last entry again, and so find its damage again.
+  func distrustLastEntry() {
+    guard let entry = manifest.entries.popLast() else { return }
+    pack.completed.removeAll { $0.key == entry.key }
+    manifest.entries.append(
+      BackupEntry(key: entry.key, version: "", modified: entry.modified, pieces: entry.pieces))
+  }
+
+  // MARK: Packs
+
+  private var packID: PackID { PackID(backup: manifest.id, number: pack.number) }
+
+  /// Starts writing the pieces so far. Later ones go to another pack.
+  package func endPack() async throws {
+    if pack.pieces.isEmpty { return }
+    try await awaitUploads(leaving: Self.uploadsMaximum - 1)
+    var completed = Manifest(id: manifest.id, source: manifest.source)
+    completed.entries = pack.completed
+    uploads.append(
+      repository.loop.spawn { [repository, failure, pieces = pack.pieces, completed, packID] in
+        do { try await repository.write(pieces, completed: completed, as: packID) } catch {
+          failure.withLock { $0 = $0 ?? error }
+        }
+      })
+    manifest.copiedBytes += pack.bytes
+    pack = (pack.number + 1, [], 0, [])
+  }
+
+  private func awaitUploads(leaving count: Int) async throws {
+    while uploads.count > count {
+      let upload = uploads.removeFirst()
+      await withTaskCancellationHandler {
+        await upload.value
+      } onCancel: {
+        upload.cancel()
+      }
+    }
+    if let error = failure.withLock({ $0 }) { throw error }
+  }
+
+  private func finish() async throws -> Manifest {
+    try await endPack()
+    try await awaitUploads(leaving: 0)
+    let bytes = try await repository.pool.blocking { [manifest] in manifest.encoded() }
+    guard bytes.count <= Manifest.bytesMaximum else {
+      throw CommandFailure(.data, "\(manifest.entries.count) entries are more than a backup can list")
+    }
+    let path = BackupRepository.path(manifest.id)
+    try await requireNoRival()
+    try await repository.store.write([bytes], to: path)
+    do { try await requireNoRival() } catch let failure as CommandFailure {
+      try await repository.store.remove(path)
+      throw failure
+    }
+    return manifest
+  }
+
+  /// Once another backup has finished, pruning may remove packs that this one needs.
+  private func requireNoRival() async throws {
+    if Set(try await repository.backups()).isSubset(of: predecessors + [manifest.id]) { return }
+    throw CommandFailure(
+      .temporary, "another backup was written to \(repository.location) at the same time", hint: "try again")
+  }
+}

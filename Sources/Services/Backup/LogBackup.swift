@@ -1,0 +1,213 @@
+import CommandLine
+import Core
+package import Disk
+package import Log
+import Runtime
+
+extension BackupWriter {
+  /// Adds the segments of a log. Its other files are derived from them when it is restored.
+  package func add(_ cuts: [PartitionCut]) async throws {
+    begin("copying the log", bytes: cuts.lazy.flatMap(\.segments).reduce(0) { $0 + $1.bytes })
+    for cut in cuts {
+      if let failure = cut.partition.openingFailure {
+        omit("\(cut.partition.id) is not open: \(failure)")
+        continue
+      }
+      let outcome = await Result<PartitionCut.Extent, any Error> { try await add(cut) }
+      if cut.isDeleted {
+        repository.observer.warn("\(cut.partition.id) was deleted during the backup, which lacks its records")
+      } else {
+        manifest.partitions.append(try outcome.get())
+      }
+    }
+  }
+
+  private func add(_ cut: PartitionCut) async throws -> PartitionCut.Extent {
+    let extent = try await repository.pool.blocking { try cut.extent() }
+    if let damage = cut.partition.damage { omit("\(damage)") }
+    for segment in cut.segments {
+      let (file, status) = try await repository.pool.blocking {
+        let file = try cut.partition.directory.files.open(segment.path, .read)
+        var status = try file.status()
+        status.bytes = min(status.bytes, segment.bytes)
+        return (file, status)
+      }
+      let check = LockedValue((splitter: BatchSplitter(), failure: String?.none))
+      try await add(BackupEntry.Key(.segment, "\(extent.folder)/\(segment.base)"), file: file, status) {
+        piece in
+        check.withLock { check in
+          if check.failure != nil { return }
+          do { try check.splitter.add(piece) } catch { check.failure = "\(error)" }
+        }
+      }
+      let isShort = status.bytes < segment.bytes || check.withLock { $0.splitter.isWithinBatch }
+      if let failure = check.withLock({ $0.failure }) ?? (isShort ? "it ends too early" : nil) {
+        omit("\(segment.path) is damaged: \(failure)")
+        distrustLastEntry()
+      }
+    }
+    return extent
+  }
+}
+
+extension PartitionCut.Extent {
+  fileprivate var folder: String { "\(topicID)/\(index)" }
+}
+
+/// Writes the log of a `RestoreSource`.
+package struct LogRestore {
+  /// A partition as one backup has it.
+  private struct Copy {
+    let backup: BackupID
+    let extent: PartitionCut.Extent
+    let segments: [(base: Int64, entry: BackupEntry)]
+
+    var start: Int64 { segments.first?.base ?? extent.end }
+  }
+
+  private let source: RestoreSource
+  private let log: RestoredLog
+  /// By their folders, the earlier backup first.
+  private var copies: [String: [Copy]] = [:]
+  private var pool: BlockingPool { source.repository.pool }
+
+  package init(_ source: RestoreSource, into path: FilePath, files: any FileSystem) throws {
+    (self.source, log) = (source, try RestoredLog(creating: path, epoch: source.epoch, files: files))
+    for manifest in source.manifests {
+      let folders = Dictionary(grouping: manifest.entries(of: .segment)) {
+        FilePath($0.key.name).parent.string
+      }
+      for extent in manifest.partitions {
+        let segments = (folders[extent.folder] ?? []).compactMap { entry in
+          Int64(FilePath(entry.key.name).name).flatMap { $0 < 0 ? nil : ($0, entry) }
+        }
+        copies[extent.folder, default: []].append(
+          Copy(backup: manifest.id, extent: extent, segments: segments))
+      }
+    }
+  }
+
+  /// Writes the list of topics, and returns them.
+  package func restoreTopicList() async throws -> [TopicDescription] {
+    try await restore(PartitionID(.metadata, 0), of: RestoredLog.topicListID) { _ in }
+    return try await pool.blocking { [log] in try log.topics() }
+  }
+
+  /// - Parameter domains: the topics from which tables are computed.
+  package func restore(_ topics: [TopicDescription], domains: [TopicName]) async throws {
+    let segments = topics.flatMap { topic in
+      topic.partitions.flatMap { copies["\(topic.id)/\($0.index)"]?.last?.segments ?? [] }
+    }
+    let advance = source.repository.observer.begin(
+      "restoring the log", segments.reduce(0) { $0 + $1.entry.bytes })
+    var remaining = topics
+    for topic in topics where source.moment != nil && domains.contains(topic.name) {
+      guard copies["\(topic.id)/0"]?.last?.extent.first ?? 0 > 0 else { continue }
+      let baselines = topics.first { $0.name.text == TopicName.baselinePrefix + topic.name.text }
+      try await restore(bounded: topic, with: baselines, advance)
+      remaining.removeAll { $0 == topic || $0 == baselines }
+    }
+    for topic in remaining {
+      for id in topic.partitions { try await restore(id, of: topic.id, advance) }
+    }
+  }
+
+  /// Restores a domain with a limit of history to a moment. Its events must begin in the backup from which its baseline is taken.
+  private func restore(
+    bounded topic: TopicDescription, with baselines: TopicDescription?, _ advance: BackupObserver.Advance
+  )
+    async throws
+  {
+    let events = copies["\(topic.id)/0"] ?? []
+    for (index, start) in events.enumerated().reversed() {
+      var hasBaseline = false
+      if let baselines {
+        // Its records have the time of the state that they describe.
+        let rows = (copies["\(baselines.id)/0"] ?? []).filter { $0.backup == start.backup }
+        let written = try await write(baselines.partitions[0], of: baselines.id, from: rows, advance)
+        hasBaseline = written.end > rows.first?.extent.first ?? 0
+      }
+      guard hasBaseline || start.extent.first == 0 else { continue }
+      let connected = events[index...].filter { $0.start <= start.extent.end }
+      let written = try await write(topic.partitions[0], of: topic.id, from: connected, advance)
+      if written.hasReachedMoment || connected.count == events.count - index { return }
+      return try source.lose(
+        "the events of \(topic.name) after the backup \(start.backup): its limit of history has deleted them before the next one"
+      )
+    }
+    throw CommandFailure(
+      .data, "the history of \(topic.name) is limited, and begins after that moment in the backups",
+      hint: "choose a later moment")
+  }
+
+  private func restore(_ id: PartitionID, of topicID: UUID, _ advance: BackupObserver.Advance) async throws {
+    let (all, warn) = (copies["\(topicID)/\(id.index)"] ?? [], source.repository.observer.warn)
+    var used = all
+    // Retention has deleted records between the two backups, so the moment lies on one side of them.
+    if all.count == 2 && all[1].start > all[0].extent.end { used = [all[1]] }
+    var partition = try await write(id, of: topicID, from: used, advance)
+    if partition.end == partition.start && used.count < all.count {
+      used = [all[0]]
+      partition = try await write(id, of: topicID, from: used, advance)
+    }
+    if used.isEmpty {
+      warn("\(id) is empty, because no backup has its records")
+    } else if let last = used.last, last.backup != source.last.id, !partition.hasReachedMoment {
+      warn("\(id) ends as in the backup \(last.backup): any later records were deleted before the next one")
+    } else if used.count < all.count && used[0].backup == source.last.id {
+      warn(
+        "\(id) begins at offset \(partition.start): earlier records were deleted before the backup \(source.last.id)"
+      )
+    } else if partition.hasReachedMoment && partition.sparseEnd > (used.count == 2 ? used[0].extent.end : 0) {
+      warn(
+        "\(id) may lack values that were current at that moment, because compaction has removed them since")
+    }
+  }
+
+  private func write(
+    _ id: PartitionID, of topicID: UUID, from copies: [Copy], _ advance: BackupObserver.Advance
+  )
+    async throws -> RestoredPartition
+  {
+    let partition = try await pool.blocking { [log, moment = source.moment] in
+      LockedValue(try log.begin(id, of: topicID, at: copies.first?.start ?? 0, until: moment ?? .max))
+    }
+    do {
+      for copy in copies { try await append(copy, to: partition, advance) }
+    } catch let error where error is BackupDamage || error is RecordError {
+      try source.lose("the records of \(id) from offset \(partition.withLock { $0.end }) on: \(error)")
+    }
+    return try await pool.blocking {
+      try partition.withLock { partition in
+        try partition.finish(first: copies.first?.extent.first ?? 0, gaps: copies.last?.extent.gaps ?? .none)
+        return partition
+      }
+    }
+  }
+
+  private func append(
+    _ copy: Copy, to partition: LockedValue<RestoredPartition>, _ advance: BackupObserver.Advance
+  )
+    async throws
+  {
+    let ends = copy.segments.dropFirst().map(\.base) + [copy.extent.end]
+    for (segment, end) in zip(copy.segments, ends)
+    where partition.withLock({ !$0.hasReachedMoment && $0.end < end }) {
+      try await source.repository.read(segment.entry) { piece in
+        advance(piece.count)
+        return try await pool.blocking {
+          try partition.withLock { partition in
+            try partition.append(piece, before: end)
+            return !partition.hasReachedMoment
+          }
+        }
+      }
+      try await pool.blocking { try partition.withLock { try $0.endSegment() } }
+      let (reached, isCut) = partition.withLock { ($0.end, $0.hasReachedMoment) }
+      guard isCut || reached == end || copy.extent.gaps.allow(LogOffset(end), after: LogOffset(reached))
+      else {
+        throw BackupDamage(description: "the \(segment.entry.key) ends before offset \(end)")
+      }
+    }
+  }
+}

@@ -1,0 +1,280 @@
+import CXXHash
+package import Core
+package import Log
+package import Runtime
+
+/// The name of a backup, which is the time at which it began: `2026-03-01T12-00-00.000Z`.
+package struct BackupID: Hashable, Comparable, Sendable, CustomStringConvertible {
+  /// The year 2255, which a `Timestamp` can still hold.
+  static let millisecondsMaximum: Int64 = 9_000_000_000_000
+
+  package let milliseconds: Int64
+
+  package init(milliseconds: Int64) {
+    self.milliseconds = min(max(0, milliseconds), Self.millisecondsMaximum)
+  }
+
+  package init?(_ text: some StringProtocol) {
+    guard
+      let time = Timestamp(rfc3339: text.prefix(11) + String(text.dropFirst(11).map { $0 == "-" ? ":" : $0 }))
+    else { return nil }
+    self.init(milliseconds: time.milliseconds)
+    if description != text { return nil }
+  }
+
+  package var time: Timestamp { Timestamp(nanoseconds: milliseconds * 1_000_000) }
+
+  package var description: String {
+    let seconds = String(time.description.prefix(19).map { $0 == ":" ? "-" : $0 })
+    return "\(seconds).\(String(1000 + milliseconds % 1000).dropFirst())Z"
+  }
+
+  package static func < (left: Self, right: Self) -> Bool { left.milliseconds < right.milliseconds }
+}
+
+/// The name of a pack, which is a file with pieces of many entries. It never changes once it is written.
+struct PackID: Hashable, Comparable, Sendable, CustomStringConvertible {
+  /// The backup that wrote it. Later ones may refer to it too.
+  let backup: BackupID
+  let number: Int
+
+  init(backup: BackupID, number: Int) { (self.backup, self.number) = (backup, number) }
+
+  init?(_ name: String) {
+    let parts = name.split(separator: "_")
+    guard parts.count == 2, let backup = BackupID(parts[0]), let number = Int(parts[1]) else { return nil }
+    self.init(backup: backup, number: number)
+    if description != name { return nil }
+  }
+
+  var description: String { "\(backup)_\(number)" }
+
+  static func < (left: Self, right: Self) -> Bool {
+    (left.backup, left.number) < (right.backup, right.number)
+  }
+}
+
+/// A range of an entry's bytes in a pack.
+package struct Piece: Hashable, Sendable {
+  package static let bytesMaximum = 1 << 20
+
+  let pack: PackID
+  let offset: Int
+  package let bytes: Int
+  let digest: UInt64
+
+  /// It guards against damage, not against forgery. Digests are only compared for the same range of the same entry, so a client
+  /// cannot displace the data of another one by a collision.
+  static func digest(of content: ByteBuffer) -> UInt64 {
+    content.withReadableBytes { XXH3_64bits($0.baseAddress, $0.count) }
+  }
+}
+
+/// A segment, a stripe, a blob or a file in a backup.
+package struct BackupEntry: Hashable, Sendable {
+  package enum Kind: UInt8, Sendable {
+    case segment = 1
+    case stripe, blob, tables, secret, volume
+  }
+
+  package struct Key: Hashable, Sendable, CustomStringConvertible {
+    package let kind: Kind
+    /// A relative path without `..`.
+    package let name: String
+
+    package init(_ kind: Kind, _ name: String) { (self.kind, self.name) = (kind, name) }
+
+    package var description: String { "\(kind) \(name)" }
+  }
+
+  package let key: Key
+  /// Changes whenever the content may have, so that the next backup need not read it otherwise.
+  package let version: String
+  /// Of a file, in milliseconds since 1970; otherwise 0.
+  package var modified: Int64
+  package var pieces: [Piece] = []
+
+  package var bytes: Int { pieces.reduce(0) { $0 + $1.bytes } }
+}
+
+/// The list of all that a backup contains. docs/reference/formats/backup.md describes its bytes.
+package struct Manifest: Hashable, Sendable {
+  package enum Source: UInt8, Sendable {
+    case node = 1
+    case cluster, volumes
+  }
+
+  /// More than ten million entries, whose list takes several times as much memory.
+  static let bytesMaximum = 2 << 30
+  /// The epochs that follow must not overflow.
+  private static let epochMaximum = Int64(Int32.max / 2)
+  private static let magic = ByteBuffer("varve backup 1\n")
+
+  package let id: BackupID
+  package var source: Source
+  package var epoch: Int32 = 0
+  /// The bytes that this backup has added to its repository.
+  package var copiedBytes = 0
+  /// True if the sync server's blobs are entries, rather than files of a cluster.
+  package var hasBlobs = false
+  /// The IDs of the topics, or of a volume server's directories, by which the next backup recognizes its predecessor.
+  package var origins: [String] = []
+  /// A sentence for each thing that could not be read. A backup without any is complete.
+  package var omissions: [String] = []
+  package var partitions: [PartitionCut.Extent] = []
+  package var entries: [BackupEntry] = []
+
+  package init(id: BackupID, source: Source) { (self.id, self.source) = (id, source) }
+
+  package func entries(of kind: BackupEntry.Kind) -> [BackupEntry] { entries.filter { $0.key.kind == kind } }
+
+  var packs: Set<PackID> { Set(entries.lazy.flatMap(\.pieces).map(\.pack)) }
+
+  package func encoded() -> ByteBuffer {
+    var bytes = Self.magic
+    func numbers(_ values: Int64...) { for value in values { bytes.append(varint: UInt64(clamping: value)) } }
+    func string(_ text: String) {
+      numbers(Int64(text.utf8.count))
+      bytes.append(text)
+    }
+    func list<Item>(_ items: [Item], _ write: (Item) -> Void) {
+      numbers(Int64(items.count))
+      for item in items { write(item) }
+    }
+    numbers(id.milliseconds, Int64(source.rawValue), Int64(epoch), Int64(copiedBytes), hasBlobs ? 1 : 0)
+    list(origins, string)
+    list(omissions, string)
+    list(partitions) { partition in
+      string(partition.topicID.description)
+      numbers(Int64(partition.index), partition.first, partition.end)
+      list(partition.gaps.ranges) { numbers($0.lowerBound.value, $0.upperBound.value) }
+    }
+    list(entries) { entry in
+      numbers(Int64(entry.key.kind.rawValue))
+      string(entry.key.name)
+      string(entry.version)
+      numbers(min(entry.modified, BackupID.millisecondsMaximum))
+      list(entry.pieces) { piece in
+        numbers(
+          piece.pack.backup.milliseconds, Int64(piece.pack.number), Int64(piece.offset), Int64(piece.bytes))
+        bytes.append(varint: piece.digest)
+      }
+    }
+    bytes.append(bigEndian: [bytes].checksum)
+    return bytes
+  }
+
+  package init(parsing bytes: ByteBuffer) throws {
+    guard bytes.endsWithChecksum else { throw FormatError("its checksum is wrong") }
+    var fields = Fields(rest: bytes.slice(from: 0, count: bytes.count - 4))
+    guard fields.rest.count >= Self.magic.count, fields.rest.split(Self.magic.count) == Self.magic else {
+      throw FormatError("its format is unknown, and may be that of a newer release")
+    }
+    (id, source) = (try fields.backup(), try fields.code())
+    (epoch, copiedBytes) = (Int32(try fields.number(upTo: Self.epochMaximum)), Int(try fields.number()))
+    hasBlobs = try fields.number(upTo: 1) == 1
+    origins = try fields.list { try $0.string() }
+    omissions = try fields.list { try $0.string() }
+    partitions = try fields.list { try $0.partition() }
+    entries = try fields.list { try $0.entry() }
+    guard fields.rest.isEmpty else { throw FormatError("it has bytes after its end") }
+  }
+}
+
+struct FormatError: Error, CustomStringConvertible {
+  let description: String
+
+  init(_ description: String) { self.description = description }
+}
+
+/// Reads the fields of a manifest, and checks their ranges.
+private struct Fields {
+  var rest: ByteBuffer
+
+  mutating func varint() throws -> UInt64 {
+    let bytes = rest
+    var reader = ByteReader(bytes.readable)
+    let value = try reader.readVarint()
+    rest.consume(bytes.count - reader.withRemainingBytes { $0.count })
+    return value
+  }
+
+  mutating func number(from minimum: Int64 = 0, upTo maximum: Int64 = .max / 2) throws -> Int64 {
+    let value = try varint()
+    guard value >= minimum, value <= maximum else { throw FormatError("the number \(value) is out of range") }
+    return Int64(value)
+  }
+
+  mutating func code<Code: RawRepresentable<UInt8>>() throws -> Code {
+    guard let code = Code(rawValue: UInt8(try number(upTo: 255))) else {
+      throw FormatError("it has content of an unknown kind, and may be from a newer release")
+    }
+    return code
+  }
+
+  mutating func backup() throws -> BackupID {
+    BackupID(milliseconds: try number(upTo: BackupID.millisecondsMaximum))
+  }
+
+  mutating func string() throws -> String {
+    let count = Int(try number())
+    guard count <= rest.count, let text = String(validating: rest.split(count)) else {
+      throw FormatError("a string is not valid")
+    }
+    return text
+  }
+
+  mutating func list<Item>(_ read: (inout Fields) throws -> Item) throws -> [Item] {
+    var items: [Item] = []
+    for _ in try 0..<number() { items.append(try read(&self)) }
+    return items
+  }
+
+  mutating func range() throws -> Range<LogOffset> {
+    let first = try number()
+    return try LogOffset(first)..<LogOffset(number(from: first))
+  }
+
+  mutating func partition() throws -> PartitionCut.Extent {
+    guard let topic = UUID(try string()) else { throw FormatError("a topic ID is not valid") }
+    let (index, offsets) = (Int(try number()), try range())
+    return PartitionCut.Extent(
+      topicID: topic, index: index, first: offsets.lowerBound.value, end: offsets.upperBound.value,
+      gaps: KnownGaps(try list { try $0.range() }))
+  }
+
+  mutating func entry() throws -> BackupEntry {
+    let key = BackupEntry.Key(try code(), try string())
+    // A restore must not write outside its directory.
+    let names = key.name.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)
+    guard !names.contains(where: { $0.isEmpty || $0.contains(0) || $0.elementsEqual("..".utf8) }) else {
+      throw FormatError("the name of an entry is not a relative path")
+    }
+    return BackupEntry(
+      key: key, version: try string(), modified: try number(upTo: BackupID.millisecondsMaximum),
+      pieces: try list { try $0.piece() })
+  }
+
+  private mutating func piece() throws -> Piece {
+    Piece(
+      pack: PackID(backup: try backup(), number: Int(try number())), offset: Int(try number()),
+      bytes: Int(try number(from: 1, upTo: Int64(Piece.bytesMaximum))), digest: try varint())
+  }
+}
+
+extension [ByteBuffer] {
+  var checksum: UInt32 {
+    var crc = CRC32C()
+    for part in self { crc.update(part.readable) }
+    return crc.value
+  }
+}
+
+extension ByteBuffer {
+  /// The big-endian number at an offset.
+  func word(at offset: Int) -> UInt32 { (offset..<offset + 4).reduce(0) { $0 << 8 | UInt32(self[$1]) } }
+
+  var endsWithChecksum: Bool {
+    count >= 4 && [slice(from: 0, count: count - 4)].checksum == word(at: count - 4)
+  }
+}

@@ -1,0 +1,138 @@
+import CommandLine
+import Core
+package import Disk
+import Runtime
+
+/// The backups from which a restore reads.
+///
+/// For a moment these are the two around it. The later one has the records up to the moment, and the earlier one has what was deleted,
+/// overwritten or compacted between them.
+package struct RestoreSource: Sendable {
+  /// The lost cluster may have had elections after its last backup. `varve cluster recover` skips as many epochs.
+  private static let skippedEpochs: Int32 = 1000
+
+  package let repository: BackupRepository
+  /// One or two, the earlier first.
+  package let manifests: [Manifest]
+  /// In milliseconds since 1970; nil for all that the backup has.
+  package let moment: Int64?
+  /// The leader epoch of the restored log.
+  package let epoch: Int32
+  private let acceptsLoss: Bool
+  private let lossCount = LockedValue(0)
+
+  /// - Parameter backup: nil for the newest one, or for those around the moment.
+  package init(
+    from repository: BackupRepository, backup: BackupID? = nil, moment: Int64? = nil,
+    acceptsLoss: Bool = false
+  )
+    async throws
+  {
+    let all = try await repository.requireBackups()
+    let newest = all[all.count - 1]
+    let last = try await repository.manifest(
+      of: backup ?? all.first { $0.milliseconds >= moment ?? .max } ?? newest)
+    var manifests = [last]
+    if let moment, moment > last.id.milliseconds {
+      repository.observer.warn(
+        "the backup \(last.id) is older than that moment, and lacks what was written in between")
+    } else if moment != nil, backup == nil, let id = all.last(where: { $0 < last.id }),
+      let earlier = try await repository.intactManifest(of: id)
+    {
+      // After a restore or a recovery, the same offsets have other records.
+      if 0..<Self.skippedEpochs ~= last.epoch - earlier.epoch { manifests = [earlier, last] }
+    }
+    let latest = last.id == newest ? last : try await repository.intactManifest(of: newest)
+    epoch = max(last.epoch, latest?.epoch ?? 0) + Self.skippedEpochs
+    (self.repository, self.manifests, self.moment, self.acceptsLoss) = (
+      repository, manifests, moment, acceptsLoss
+    )
+    for omission in last.omissions { try lose("what the backup could not read: \(omission)") }
+  }
+
+  package var last: Manifest { manifests[manifests.count - 1] }
+  package var losses: Int { lossCount.withLock { $0 } }
+
+  /// The entries of a kind by their names, those of the later backup first.
+  package func entries(of kind: BackupEntry.Kind) -> [String: [BackupEntry]] {
+    Dictionary(grouping: manifests.reversed().flatMap { $0.entries(of: kind) }, by: \.key.name)
+  }
+
+  /// Ends the restore, unless the operator has accepted losses.
+  package func lose(_ subject: String) throws {
+    guard acceptsLoss else {
+      throw CommandFailure(
+        .data, "cannot restore \(subject)",
+        hint: "choose another backup or moment, or restore all the rest with --accept-loss")
+    }
+    lossCount.withLock { $0 += 1 }
+    repository.observer.warn("not restored: \(subject)")
+  }
+
+  /// Writes entries to files.
+  package func restore(_ files: [(entry: BackupEntry, path: FilePath)], step: String) async throws {
+    if files.isEmpty { return }
+    let advance = repository.observer.begin(step, files.reduce(0) { $0 + $1.entry.bytes })
+    for (entry, path) in files {
+      do { try await repository.restore(entry, to: path, advance) } catch let damage as BackupDamage {
+        try lose("\(path): \(damage)")
+      }
+    }
+  }
+}
+
+/// The directories that a restore fills. All calls block.
+package struct RestoreTarget {
+  /// It exists until the restore has finished, and keeps a server from starting on a part of its data.
+  private static let markerName = "unfinished-restore"
+
+  private let directories: [FilePath]
+  private let files = LocalFileSystem()
+
+  /// Throws unless all of them are empty or missing. One may be inside another.
+  package init(_ directories: [FilePath]) throws {
+    self.directories = directories
+    for directory in directories { try requireEmpty(directory) }
+  }
+
+  private func requireEmpty(_ directory: FilePath) throws {
+    // The root of a new file system has `lost+found`.
+    for entry in try files.exists(directory) ? files.list(directory) : [] where entry.name != "lost+found" {
+      let path = directory / entry.name
+      guard directories.contains(where: { $0.components.starts(with: path.components) }) else {
+        throw CommandFailure(
+          .cannotCreate, "\(directory) is not empty: it has \(entry.name)",
+          hint: "a restore replaces nothing, so move its content away or choose another directory")
+      }
+      try requireEmpty(path)
+    }
+  }
+
+  /// Runs `body`, and makes all that it has written durable.
+  package func fill(_ observer: BackupObserver, _ body: () async throws -> Void) async throws {
+    let marker = directories[0] / Self.markerName
+    try files.createDirectories(marker.parent)
+    try files.open(marker, [.write, .create, .exclusive]).close()
+    try files.syncDirectory(marker.parent)
+    do { try await body() } catch {
+      observer.warn("before the next attempt, empty \(directories.map(\.string).joined(separator: ", "))")
+      throw error
+    }
+    for directory in directories where try files.exists(directory) {
+      try files.open(directory, [.read, .directory]).syncFileSystem()
+    }
+    try files.removeDurably(marker)
+  }
+
+  package static func requireFinished(_ directory: FilePath, in files: any FileSystem = LocalFileSystem())
+    throws
+  {
+    // If the directory cannot be searched, opening it reports that.
+    guard (try? files.exists(directory / markerName)) == true else { return }
+    throw CommandFailure(
+      .data, "the restore into \(directory) has not finished",
+      hint:
+        "if it is no longer running, empty the directories that it has written, and run `varve backup restore` again"
+    )
+  }
+}

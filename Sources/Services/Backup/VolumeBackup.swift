@@ -1,0 +1,89 @@
+import CommandLine
+import Core
+package import Disk
+import Needles
+import Runtime
+
+/// Backs up and restores the directories of a volume server. It needs no help from the server, which may be running.
+package struct VolumeBackup {
+  private static let identityName = "vol_dir.uuid"
+  private static let attemptsMaximum = 100
+
+  private let directories: [FilePath]
+  private let files = LocalFileSystem()
+
+  /// - Parameter directories: all those of the server, with that of its indexes. A restore needs them in the same order.
+  package init(_ directories: [FilePath]) { self.directories = directories }
+
+  package func create(in repository: BackupRepository, _ options: BackupWriter.Options) async throws
+    -> Manifest
+  {
+    let identities = try directories.enumerated().compactMap {
+      place, directory -> (place: Int, id: ByteBuffer)? in
+      let path = directory / Self.identityName
+      return try files.exists(path) ? (place, files.contents(of: path, bytesMaximum: 1024)) : nil
+    }
+    if identities.isEmpty {
+      throw CommandFailure(
+        .data, "\(directories[0]) is not a directory of a volume server: it has no \(Self.identityName)")
+    }
+    let origins = identities.compactMap { String(validating: $0.id) }
+    return try await BackupWriter.write(
+      .volumes, origins: origins, to: repository, options, time: SystemTime()
+    ) {
+      writer in
+      let pinned = try await pin()
+      try requireIndexes(of: pinned)
+      writer.begin("copying volumes", bytes: pinned.reduce(0) { $0 + $1.status.bytes })
+      for (place, id) in identities {
+        try await writer.add(
+          BackupEntry.Key(.volume, "\(place)/\(Self.identityName)"), version: "", content: id)
+      }
+      for part in pinned {
+        let key = BackupEntry.Key(.volume, "\(part.directory)/\(part.file.path.name)")
+        try await writer.add(key, file: part.file, part.status)
+        // This frees the space of a volume that was vacuumed or deleted meanwhile.
+        try part.file.close()
+      }
+    }
+  }
+
+  private func pin() async throws -> [PinnedVolumeFile] {
+    for _ in 0..<Self.attemptsMaximum {
+      if let pinned = try PinnedVolumeFile.pinAll(in: directories, files) { return pinned }
+      try await SystemTime().sleep(for: .milliseconds(100))
+    }
+    throw CommandFailure(
+      .temporary, "volumes keep being created, vacuumed or deleted",
+      hint: "try again; if the server has crashed during a vacuum, start it first")
+  }
+
+  private func requireIndexes(of pinned: [PinnedVolumeFile]) throws {
+    let names = pinned.map(\.file.path.name)
+    func has(_ kind: VolumeFile) -> Bool { names.contains { $0.hasSuffix(kind.rawValue) } }
+    guard has(.data) || has(.info), !has(.index), !has(.shardIndex) else { return }
+    throw CommandFailure(
+      .data, "the directories have volumes, but no indexes",
+      hint: "add the server's -dir.idx with another --volumes")
+  }
+
+  package func restore(_ source: RestoreSource) async throws {
+    guard source.last.source == .volumes else {
+      throw CommandFailure(
+        .usage, "\(source.repository.location) has the backups of a node", hint: "leave out --volumes")
+    }
+    let placed = try source.last.entries(of: .volume).map { entry in
+      let name = FilePath(entry.key.name)
+      guard let place = Int(name.parent.string), directories.indices.contains(place) else {
+        throw CommandFailure(
+          .usage, "the backup has more directories than were named",
+          hint: "repeat --volumes for each, in the order of `varve backup create`")
+      }
+      return (entry, directories[place] / name.name)
+    }
+    try await RestoreTarget(directories).fill(source.repository.observer) {
+      for directory in directories { try files.createDirectories(directory) }
+      try await source.restore(placed, step: "restoring volumes")
+    }
+  }
+}

@@ -1,0 +1,159 @@
+package import Chunks
+package import Core
+import Database
+import Disk
+import FileInterface
+package import Log
+import Namespace
+import Projections
+import Runtime
+
+/// The content of all files on its way to and from a backup. A backup has the content of stripes instead of their chunks, so it
+/// needs no space for parity, and can be restored to other disks.
+package struct StripeBackup: Sendable {
+  private static let stripesPerPage = 1000
+  /// A repair may move the chunks of a stripe again while they are read at their new place.
+  private static let readsMaximum = 4
+
+  private let service: FileService
+
+  package init(_ service: FileService) { self.service = service }
+
+  // MARK: Reading
+
+  /// Keeps the chunks of replaced and deleted stripes on their disks.
+  package var deletions: Hold { service.garbage.hold }
+
+  /// Returns the stripes of all files as of a durable position of their topic.
+  package func list() async throws -> (stripes: [StoredStripe], partition: PartitionID, end: Int64) {
+    let listing = try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      var (stripes, last) = ([StoredStripe](), StripeID.start)
+      while case let page = try await queries.stripes(after: last, maximum: Self.stripesPerPage),
+        let end = page.last
+      {
+        stripes += page.map { service.location(of: $0.stripe, in: $0.file) }
+        last = end.id
+      }
+      let end = try await queries.nextOffset()
+      return (stripes, end)
+    }
+    try await service.checkpointer.syncLog()
+    return (listing.0, PartitionID(service.namespace.domain.topic, 0), listing.1)
+  }
+
+  /// Reads a stripe of `list`, wherever its chunks are by now.
+  package func content(of listed: StoredStripe) async throws -> ByteBuffer {
+    var (stripe, reads) = (listed, 0)
+    while true {
+      do { return try await service.chunks.read(stripe).content } catch {
+        try Task.checkCancellation()
+        try await service.confirmLeadership()
+        reads += 1
+        guard reads < Self.readsMaximum, let moved = try await locate(stripe), moved != stripe else {
+          throw error
+        }
+        stripe = moved
+      }
+    }
+  }
+
+  private func locate(_ stripe: StoredStripe) async throws -> StoredStripe? {
+    let current = try await service.read { queries throws(DatabaseError) -> ListedStripe? in
+      guard let file = try await queries.inode(withID: stripe.fileID) else { return nil }
+      return try await queries.stripe(StripeID(inode: file.attributes.inode, index: stripe.index))
+    }
+    if let current, current.stripe.version == stripe.version {
+      return service.location(of: current.stripe, in: current.file)
+    }
+    return service.garbage.find(stripe)
+  }
+
+  /// Returns nil for a deleted file.
+  package func path(of stripe: StoredStripe) async throws -> String? {
+    try await service.read { queries throws(DatabaseError) -> String? in
+      guard let file = try await queries.inode(withID: stripe.fileID) else { return nil }
+      return try await queries.path(of: file.attributes.inode)
+    }
+  }
+
+  // MARK: Restoring
+
+  /// Writes all stripes that the log names to the disks of this node, and returns the paths of the files that lack content.
+  ///
+  /// - Parameter content: returns nil for a stripe that the backup lacks.
+  package func restore(from content: @escaping @Sendable (StoredStripe) async throws -> ByteBuffer?)
+    async throws
+    -> [String]
+  {
+    // Otherwise deleted files would expire while their stripes are written.
+    await service.reclaiming.lock()
+    defer { service.reclaiming.unlock() }
+    try await CrashRecovery(service).skipLostNumbers(hasCrashed: false, isRecovery: true)
+    var (last, incomplete) = (StripeID.start, Set<InodeNumber>())
+    while case let batch = try await service.batch(after: last), let end = batch.last {
+      try await withThrowingTaskGroup(of: InodeNumber?.self) { group in
+        for listed in batch {
+          group.addTask {
+            guard let bytes = try await content(service.location(of: listed.stripe, in: listed.file)) else {
+              return listed.id.inode
+            }
+            try await write(bytes, inPlaceOf: listed)
+            return nil
+          }
+        }
+        for try await case let inode? in group { incomplete.insert(inode) }
+      }
+      last = end.id
+    }
+    var paths: [String] = []
+    for inode in incomplete {
+      if let path = try await path(of: inode) {
+        paths.append(path)
+      } else {
+        try await service.removeDeleted([inode])
+      }
+    }
+    try await service.checkpointer.sync()
+    return paths.sorted()
+  }
+
+  private func path(of inode: InodeNumber) async throws(FileOperationError) -> String? {
+    try await service.read { queries throws(DatabaseError) in try await queries.path(of: inode) }
+  }
+
+  private func write(_ content: ByteBuffer, inPlaceOf listed: ListedStripe) async throws(FileOperationError) {
+    let (old, attributes) = (service.location(of: listed.stripe, in: listed.file), listed.file.attributes)
+    let coding: StripeCoding
+    do {
+      coding =
+        old.parityChunks == 0
+        ? try .unprotected(stripeBytes: listed.file.stripeBytes)
+        : try StripeCoding(
+          dataChunks: max(old.dataChunks, old.policyDataChunks), parityChunks: old.parityChunks,
+          stripeBytes: listed.file.stripeBytes)
+    } catch {
+      throw FileOperationError(.invalid, "\(error)")
+    }
+    let new = NewStripe(
+      fileID: old.fileID, folder: old.folder, index: old.index,
+      version: service.newVersion(after: old.version),
+      offset: old.offset, coding: coding,
+      description: FileDescription(
+        path: try await path(of: attributes.inode), fileBytes: attributes.size,
+        owner: attributes.ownerInChunks,
+        modified: attributes.modified))
+    let stored: StoredStripe
+    do { stored = try await service.chunks.write([content], of: new) } catch {
+      throw FileOperationError(error)
+    }
+    // The decider compares the checksums of the two versions.
+    _ = try await service.submit(.recodeStripe(FileStripe(stored), replacing: old.version, attributes.inode))
+  }
+}
+
+extension FileAttributes {
+  /// Without its ACL, the mode of a file may permit the group and the others more than they had.
+  var ownerInChunks: FileDescription.Owner {
+    FileDescription.Owner(mode: accessACL == nil ? mode : mode & 0o7700, user: user, group: group)
+  }
+}

@@ -1,0 +1,115 @@
+import Backup
+import CommandLine
+import Core
+import Disk
+import Runtime
+import SimulatedDisk
+import Testing
+
+/// A repository on a simulated disk, with a pack for each entry.
+private struct Fixture {
+  let repository: BackupRepository
+
+  init(_ files: any FileSystem, _ loop: EventLoop) {
+    repository = BackupRepository(
+      DirectoryStore("/backups", files: files, pool: loop.pool), on: loop,
+      observer: BackupObserver(warn: { Issue.record("\($0)") }))
+  }
+
+  static func content(_ name: String) -> ByteBuffer { ByteBuffer(String(repeating: name, count: 2000)) }
+
+  @discardableResult
+  func backUp(_ names: [String], meanwhile: () async throws -> Void = {}) async throws -> Manifest {
+    var options = BackupWriter.Options()
+    options.packBytes = 1
+    return try await BackupWriter.write(.node, origins: [], to: repository, options, time: SystemTime()) {
+      writer in
+      for name in names where !writer.reuse(BackupEntry.Key(.blob, name), version: "1") {
+        try await writer.add(BackupEntry.Key(.blob, name), version: "1", content: Self.content(name))
+      }
+      try await meanwhile()
+    }
+  }
+
+  /// Verifies all backups, and returns the names in the newest one.
+  func newest() async throws -> [String] {
+    let problems = try await repository.verify(repository.backups()).problems
+    #expect(problems == [])
+    let entries = try await RestoreSource(from: repository).last.entries
+    for entry in entries {
+      let content = try await repository.content(of: entry)
+      #expect(content == Self.content(entry.key.name))
+    }
+    return entries.map(\.key.name)
+  }
+}
+
+private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
+  var configuration = EventLoopGroup.Configuration(loops: 1)
+  configuration.poolThreads = 1
+  let group = try EventLoopGroup(configuration)
+  try await withCleanup({ try await body(group.next()) }, cleanup: { await group.shutdown() })
+}
+
+@Suite struct RepositoryTests {
+  @Test("After a power cut at any call, the last backup is intact and the next one succeeds")
+  func powerCut() async throws {
+    try await withLoop { loop in
+      let (disk, old, new) = (SimulatedFileSystem(), ["a", "b"], ["b", "c", "d"])
+      try await Fixture(disk, loop).backUp(old)
+      for run in CrashExplorer(of: disk) {
+        var isAcknowledged = false
+        try await run.attempt {
+          try await Fixture(run.files, loop).backUp(new)
+          isAcknowledged = true
+          _ = try await Fixture(run.files, loop).repository.prune(keeping: 1)
+        }
+        for survivor in run.survivors(random: 2) {
+          let fixture = Fixture(survivor.files, loop)
+          let found = try await fixture.newest()
+          #expect(found == new || (found == old && !isAcknowledged), "\(survivor)")
+          try await fixture.backUp(new)
+          _ = try await fixture.repository.prune(keeping: 1)
+          let next = try await fixture.newest()
+          #expect(next == new, "\(survivor)")
+        }
+      }
+    }
+  }
+
+  @Test("Pruning spares what a running backup needs") func pruningMeanwhile() async throws {
+    try await withLoop { loop in
+      let (fixture, names) = (Fixture(SimulatedFileSystem(), loop), ["b", "c", "d", "e", "f"])
+      try await fixture.backUp(["a", "b"])
+      try await fixture.backUp(["b"])
+      let manifest = try await fixture.backUp(names) { _ = try await fixture.repository.prune(keeping: 1) }
+      let found = try await fixture.newest()
+      #expect(found == names && manifest.copiedBytes == 4 * 2000)
+    }
+  }
+
+  @Test("A backup fails if another one has overtaken it") func rival() async throws {
+    try await withLoop { loop in
+      let fixture = Fixture(SimulatedFileSystem(), loop)
+      try await fixture.backUp(["a"])
+      await #expect(throws: CommandFailure.self) {
+        // The first pack is written by then, so the other backup gets a later name.
+        try await fixture.backUp(["a", "b", "c", "d", "e"]) {
+          try await fixture.backUp(["z"])
+        }
+      }
+      let found = try await fixture.newest()
+      #expect(found == ["z"])
+    }
+  }
+
+  @Test(
+    "A manifest with a name that leaves its directory is refused",
+    arguments: ["../a", "/a", "a/../../b", "a\0"])
+  func hostileName(name: String) async throws {
+    try await withLoop { loop in
+      let bytes = try await Fixture(SimulatedFileSystem(), loop).backUp([name]).encoded()
+      #expect(throws: (any Error).self) { try Manifest(parsing: bytes) }
+    }
+  }
+}

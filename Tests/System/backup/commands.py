@@ -1,0 +1,48 @@
+"""The commands `varve backup`, and what the tests compare."""
+
+import json
+import time
+from datetime import UTC, datetime
+
+from ..files.files_node import FilesNode
+from ..harness import wait
+
+NOT_EMPTY = 73
+
+
+def backup(node, *words, code=0):
+    __tracebackhide__ = True
+    return node.run("backup", *words, *node.arguments(), code=code)
+
+
+def create(node, *words):
+    __tracebackhide__ = True
+    return json.loads(backup(node, "create", "--json", *words).stdout)
+
+
+def listed(node, *words):
+    return [json.loads(line) for line in backup(node, "list", "--json", *words).stdout.splitlines()]
+
+
+def files_node(folder, disks=3, settings=None):
+    coding = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.stripe": 1 << 18, "files.checkpoint_interval": "100ms"}
+    return FilesNode.with_disks(folder, disks, coding | (settings or {}))
+
+
+def values(node, topic):
+    return [json.loads(line)["value"] for line in node.run("log", "cat", topic, "--json").stdout.splitlines()]
+
+
+def moment():
+    """A time that is not before any record so far, and in an earlier millisecond than all later ones."""
+    now = datetime.now(UTC)
+    wait("the next millisecond", lambda: time.time() > now.timestamp() + 0.001)
+    return now.isoformat()
+
+
+def verify_node(node):
+    __tracebackhide__ = True
+    node.run("log", "verify")
+    node.run("replay", "--verify", *node.arguments())
+    if "files.disks" in node.settings:
+        assert "no issues" in node.run("files", "verify", "--deep", *node.arguments()).stdout

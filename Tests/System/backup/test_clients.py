@@ -1,0 +1,200 @@
+"""Restored nodes, clusters and volume servers, as their clients see them."""
+
+import contextlib
+import os
+import shutil
+
+import pytest
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+
+from ..clients.sync_client_peer import User
+from ..cluster.files import FilesCluster
+from ..cluster.test_files import Blobs
+from ..harness import PATIENCE, VARVE, Cluster, Node, free_port, get, run, wait
+from ..harness.s3 import S3
+from ..harness.seaweedfs import Master, VolumeServer
+from ..sync.accounts import IdentityProvider
+from .commands import NOT_EMPTY, backup, create, moment, values, verify_node
+
+
+def lose_and_restore(node, *words):
+    node.kill()
+    shutil.rmtree(node.data)
+    backup(node, "restore", *words)
+
+
+def test_kafka_consumers_see_transactions_as_they_were_and_notice_lost_records(folder):
+    client = {"bootstrap.servers": f"127.0.0.1:{free_port()}"}
+    node = Node(folder / "node", {"kafka.listen": client["bootstrap.servers"], "topics": {"jobs": {}}}).start()
+    producer = Producer(client | {"transactional.id": "billing", "transaction.timeout.ms": 600_000})
+    producer.init_transactions(PATIENCE)
+    for value, end in ((b"aborted", producer.abort_transaction), (b"committed", producer.commit_transaction)):
+        producer.begin_transaction()
+        producer.produce("jobs", value)
+        producer.flush(PATIENCE)
+        end(PATIENCE)
+
+    def consumer(position):
+        opened = Consumer(client | {"group.id": "readers", "enable.auto.commit": False, "auto.offset.reset": "error"})
+        opened.assign([position])
+        return contextlib.closing(opened)
+
+    with consumer(TopicPartition("jobs", 0, 0)) as ahead:
+        assert ahead.poll(PATIENCE).value() == b"committed"
+        create(node, folder / "backups")
+        node.run("log", "append", "jobs", "lost")
+        assert ahead.poll(PATIENCE).value() == b"lost"
+        lose_and_restore(node, folder / "backups")
+        node.run("log", "append", "jobs", "in its place", "next")
+        node.start()
+        error = ahead.poll(PATIENCE).error()
+        assert error.code() == KafkaError._LOG_TRUNCATION, error
+    with consumer(TopicPartition("jobs", 0, 0)) as new:
+        assert [new.poll(PATIENCE).value() for _ in range(3)] == [b"committed", b"in its place", b"next"]
+    node.run("log", "verify")
+
+
+def test_a_follower_that_was_ahead_stops_although_the_log_has_grown_past_it(folder):
+    address, token = f"127.0.0.1:{free_port()}", "the-token-of-the-follower"
+    leader = Node(folder / "leader", {"grpc.listen": address, "access.tokens": {"node": {"token": token, "right": "node"}}})
+    leader.run("cluster", "init", "lake")
+    before = moment()
+    leader.start().run("cluster", "policy", "set", "/lost")
+    follower = Node(folder / "follower", {"follow.node": address, "follow.token": token}).start()
+
+    def policies():
+        return follower.run("cluster", "policy", "list", *follower.arguments(), code=None).stdout
+
+    wait("the event", lambda: "/lost" in policies())
+    create(leader, folder / "backups")
+    lose_and_restore(leader, folder / "backups", "--to", before)
+    for path in ("/first", "/second"):
+        leader.run("cluster", "policy", "set", path)
+    leader.start()
+    follower.wait_for_lines("restored from a backup")
+    wait("the follower to report it", lambda: not follower.is_ready())
+    assert "/second" not in policies()
+    follower.stop()
+    follower.launch().wait_for_lines("is not the one that the tables were computed from")
+    follower.stop()
+    shutil.rmtree(follower.data / "projections")
+    follower.start()
+    wait("the new events", lambda: "/second" in policies())
+    assert "/lost" not in policies()
+
+
+@pytest.fixture
+def blobs():
+    """A user of the sync server. `settings(node)` are those of a node that serves them."""
+    provider = IdentityProvider()
+    provider.open()
+
+    def settings(node):
+        node.sync = f"127.0.0.1:{free_port()}"
+        return {"sync.http.listen": node.sync, "sync.issuers": [provider.url]}
+
+    with contextlib.closing(provider):
+        user = User(provider.url, "alice")
+        client = Blobs(user.token(), user.space)
+        client.settings = settings
+        yield client
+
+
+@pytest.mark.parametrize("store", ["disk", pytest.param("s3", marks=pytest.mark.long)])
+def test_blobs_return_and_cursors_are_renewed(folder, blobs, store):
+    node = Node(folder / "node", {"sync.files.store": store})
+    node.settings |= blobs.settings(node)
+    if store == "s3":
+        s3 = S3(folder / "s3").start()
+        for bucket in ("old", "new"):
+            s3.client.create_bucket(Bucket=bucket)
+        node.settings |= {"sync.files.endpoint": s3.url, "sync.files.bucket": "old"}
+        node.settings |= {"sync.files.access_key": s3.access_key, "sync.files.secret_key": s3.secret_key}
+
+    def cursor():
+        with contextlib.closing(node.tables("sync")) as tables:
+            return tables.execute("SELECT cursor FROM spaces").fetchone()[0]
+
+    blobs.upload(node.start(), 1_500_000)
+    create(node, folder / "backups")
+    blobs.upload(node, 1)
+    assert create(node, folder / "backups")["copied_bytes"] < 100_000
+    blobs.push(b"lost")
+    seen = cursor()
+    if store == "s3":
+        backup(Node(folder / "drill", node.settings), "restore", folder / "backups", code=NOT_EMPTY)
+        node.settings["sync.files.bucket"] = "new"
+    lose_and_restore(node, folder / "backups")
+    blobs.check(node.start())
+    assert cursor() > seen
+    verify_node(node)
+
+
+def back_up(cluster, place):
+    return wait("a backup", lambda: create(cluster.leader(), place), ignoring=AssertionError)
+
+
+@pytest.mark.long
+def test_a_lost_cluster_is_restored_and_grown_to_three_nodes(folder, blobs):
+    place, content = folder / "backups", os.urandom(2_000_000)
+    with FilesCluster(folder / "lost", 3, blobs.settings) as lost:
+        lost.start().wait_for_disks()
+        lost.store("/video", content)
+        lost.command("log", "topic", "create", "jobs")
+        lost.command("log", "append", "jobs", "first")
+        blobs.upload(lost.nodes[1], 1_500_000)
+        back_up(lost, place)
+        lost.store("/note", b"note" * 10_000)
+        lost.leader().kill()
+        assert back_up(lost, place)["copied_bytes"] < 200_000
+    with FilesCluster(folder / "new", 3, blobs.settings) as new:
+        assert "varve cluster init" in backup(new.nodes[0], "restore", place).stdout
+        new.start().wait_for_disks()
+        assert new.settle()["epoch"] > 1000
+        new.store("/later", b"later")
+        new.verify()
+        new.nodes[0].kill()
+        new.settle()
+        assert [new.retrieve(path) for path in ("/video", "/note", "/later")] == [content, b"note" * 10_000, b"later"]
+        assert "first" in values(new.nodes[2], "jobs")
+        blobs.check(new.nodes[2])
+        back_up(new, place)
+        backup(new.nodes[1], "verify", place, "--replay=files", "--replay=sync")
+
+
+def test_a_cluster_without_disks_of_its_own_keeps_its_blobs(folder, blobs):
+    with Cluster(folder / "lost", 1, blobs.settings) as lost:
+        blobs.upload(lost.start().nodes[0], 300_000)
+        back_up(lost, folder / "backups")
+    with Cluster(folder / "new", 1, blobs.settings) as new:
+        backup(new.nodes[0], "restore", folder / "backups")
+        blobs.check(new.start().nodes[0])
+
+
+@pytest.mark.long
+def test_volumes_are_copied_beside_their_server_and_stay_writable(folder):
+    master, tool, files = Master(folder / "master"), Node(folder), {}
+    server = VolumeServer(folder / "old", [VARVE, "volume"], master, "-minFreeSpace=0")
+
+    def store(fid=None):
+        fid = fid or master.ask("/dir/assign")["fid"]
+        files[fid] = os.urandom(200_000)
+        run(["curl", "-sSf", "--noproxy", "*", "-F", "file=@-", f"http://{server.address}/{fid}"], input=files[fid], text=False)
+        return fid
+
+    for _ in range(10):
+        store()
+    create(tool, "backups", "--volumes", server.disk)
+    last = store()
+    # The beginning of a record whose write is under way.
+    with open(server.disk / f"{last.split(',')[0]}.dat", "ab") as data:
+        data.write(os.urandom(100))
+    assert 200_000 < create(tool, "backups", "--volumes", server.disk)["copied_bytes"] < 210_000
+    backup(tool, "verify", "backups")
+    backup(tool, "restore", "backups", "--volumes", server.disk, code=NOT_EMPTY)
+    server.process.kill()
+    wait("the master to notice", lambda: not master.lists(server))
+    backup(tool, "restore", "backups", "--volumes", folder / "new/volumes")
+    server = VolumeServer(folder / "new", [VARVE, "volume"], master, "-minFreeSpace=0")
+    assert all(get(server.port, f"/{fid}") == content for fid, content in files.items())
+    store(last)

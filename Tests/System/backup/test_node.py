@@ -1,0 +1,282 @@
+"""Backups of a single node: under load, interrupted, damaged, pruned, and restored to a moment."""
+
+import contextlib
+import itertools
+import os
+import random
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, TRY_LATER, read, write
+from ..harness import VARVE, Process, wait
+from ..harness.clock import Clock
+from ..harness.postgres import Postgres
+from ..harness.s3 import S3
+from .commands import NOT_EMPTY, backup, create, files_node, listed, moment, values, verify_node
+
+METRIC = "varve_backup_last_success_timestamp_seconds"
+
+
+def begin(node, *words):
+    return Process([VARVE, "backup", "create", *words], node.folder / "backup.log", cwd=node.folder)
+
+
+def flip(path, position):
+    content = bytearray(read(path))
+    content[position] ^= 1
+    write(path, content)
+
+
+class Load:
+    """Appends records, stores files and replaces one, and remembers what the node has acknowledged."""
+
+    def __init__(self, node):
+        self.node, self.records, self.files, self.numbers = node, [], {}, itertools.count()
+
+    def step(self):
+        number, content = next(self.numbers), os.urandom(300_000)
+        self.node.run("log", "append", "jobs", f"job {number}")
+        self.records.append(f"job {number}")
+        self.node.store(f"/{number}", content)
+        self.files[f"/{number}"] = content
+        self.node.store("/replaced", content, "--replace")
+
+    @contextlib.contextmanager
+    def running(self):
+        def work():
+            while not ended.is_set():
+                # A request fails when the node is killed.
+                with contextlib.suppress(AssertionError):
+                    self.step()
+
+        ended = threading.Event()
+        with ThreadPoolExecutor() as pool:
+            worker = pool.submit(work)
+            try:
+                yield
+            finally:
+                ended.set()
+            worker.result()
+
+
+def test_backups_under_load_and_kills_have_all_that_was_acknowledged(folder, seed, long):
+    chance, place = random.Random(seed), folder / "backups"
+    node = files_node(folder / "node", settings={"files.keep_deleted": "0s", "topics": {"jobs": {}}}).start()
+    load = Load(node)
+    load.step()
+    for turn in range(8 if long else 1):
+        with load.running():
+            records, files = list(load.records), dict(load.files)
+            create(node, place, "--keep=2", "--rate=2MiB")
+            doomed = begin(node, place, "--keep=2", "--full", "--rate=20MiB")
+            time.sleep(chance.random())
+            node.kill()
+            doomed.kill()
+        backup(node, "verify", place, "--replay=files")
+        with files_node(folder / f"restored-{turn}", disks=4) as restored:
+            backup(restored, "restore", place)
+            restored.start()
+            assert set(records) <= set(values(restored, "jobs"))
+            assert all(restored.retrieve(path) == content for path, content in files.items())
+            verify_node(restored)
+        node.start()
+
+
+def test_chunks_of_a_file_that_is_deleted_meanwhile_wait_for_the_backup(folder):
+    node, content = files_node(folder / "node", settings={"files.keep_deleted": "0s"}).start(), os.urandom(6 << 20)
+    node.store("/video", content)
+    running = begin(node, folder / "backups", "--rate=1MiB")
+    wait("the copying", lambda: "copying files" in node.run("jobs", "list", "--json").stdout or running.poll() is not None)
+    node.files("delete", "/video", "--force")
+    running.finish()
+    wait("the removal of the chunks", lambda: not node.chunks())
+    restored = files_node(folder / "restored")
+    backup(restored, "restore", folder / "backups")
+    assert restored.retrieve("/video") == content
+
+
+def test_only_new_data_is_copied_and_pruning_frees_the_old(folder):
+    node, place = files_node(folder / "node", settings={"files.keep_deleted": "0s"}).start(), folder / "backups"
+    node.store("/large", os.urandom(3 << 20))
+    assert METRIC not in node.metrics()
+    assert create(node, place)["copied_bytes"] > 3 << 20
+    node.store("/small", small := os.urandom(100_000))
+    assert 100_000 < create(node, place)["copied_bytes"] < 150_000
+    node.files("delete", "/large", "--force")
+    wait("the removal of the chunks", lambda: len(node.chunks()) == 3)
+    create(node, place)
+    last = create(node, place, "--keep=2")
+    assert "removed 1 backup " in backup(node, "prune", place, "--keep=1").stdout
+    assert listed(node, place) == [last]
+    assert sum(path.stat().st_size for path in place.glob("*/*")) < 300_000
+    success = node.metrics()[METRIC]
+    node.stop()
+    assert node.start().metrics()[METRIC] == success > 0
+    restored = files_node(folder / "restored")
+    backup(restored, "restore", place)
+    assert restored.retrieve("/small") == small
+
+
+@pytest.mark.long
+def test_the_backup_after_a_kill_takes_over_what_was_written(folder):
+    node, place, content = files_node(folder / "node").start(), folder / "backups", os.urandom(60 << 20)
+    node.store("/video", content)
+    begin(node, place, "--rate=2MiB")
+    wait("a pack", lambda: list(place.glob("packs/*_0")))
+    assert "another backup" in backup(node, "create", place, code=TRY_LATER).stderr
+    node.kill()
+    assert "has no backup" in backup(node, "list", place, code=BAD_DATA).stderr
+    assert create(node, place, "--keep=1")["copied_bytes"] < 45 << 20
+    restored = files_node(folder / "restored")
+    backup(restored, "restore", place)
+    assert restored.retrieve("/video") == content
+
+
+def test_a_changed_byte_is_named_and_costs_only_its_file(folder, seed):
+    node, place, chance = files_node(folder / "node"), folder / "backups", random.Random(seed)
+    node.store("/damaged", damaged := os.urandom(50_000))
+    node.store("/intact", b"intact")
+    create(node, place)
+    [pack], [manifest] = place.glob("packs/*"), place.glob("backups/*")
+    for path in (pack, manifest):
+        for position in (-9, chance.randrange(path.stat().st_size)):
+            flip(path, position)
+            assert str(path) in backup(node, "verify", place, code=BAD_DATA).stderr
+            flip(path, position)
+    assert "cluster replayed" in backup(node, "verify", place).stdout
+    flip(pack, read(pack).index(damaged))
+    refused, accepted = files_node(folder / "refused"), files_node(folder / "accepted")
+    assert "cannot restore /damaged" in backup(refused, "restore", place, code=BAD_DATA).stderr
+    assert "has not finished" in refused.launch().process.finish(BAD_DATA)
+    assert "/damaged" in backup(accepted, "restore", place, "--accept-loss", code=DATA_LOST).stderr
+    assert accepted.retrieve("/intact") == b"intact"
+    create(node, place, "--full", "--keep=1")
+    backup(node, "verify", place)
+
+
+def test_a_backup_of_damaged_data_fails_and_prunes_nothing(folder):
+    node, place = files_node(folder / "node"), folder / "backups"
+    node.store("/lost", b"content")
+    create(node, place)
+    for chunk in node.chunks():
+        os.remove(chunk)
+    assert "/lost cannot be read" in backup(node, "create", place, "--full", "--keep=1", code=BAD_DATA).stderr
+    backup(node, "prune", place, "--keep=1")
+    assert [entry["complete"] for entry in listed(node, place)] == [True, False]
+
+
+def test_nothing_is_overwritten_or_left_out_silently(folder):
+    node, other, place = files_node(folder / "node"), files_node(folder / "other"), folder / "backups"
+    node.store("/file", b"content")
+    assert "--config" in node.run("backup", "create", place, code=BAD_CONFIGURATION).stderr
+    create(node, place)
+    assert "data is not empty" in backup(node, "restore", place, code=NOT_EMPTY).stderr
+    assert "--config" in other.run("backup", "restore", place, code=BAD_CONFIGURATION).stderr
+    write(other.folder / "d1/notes", "mine")
+    assert "d1 is not empty" in backup(other, "restore", place, code=NOT_EMPTY).stderr
+    assert not other.data.exists()
+    other.run("log", "topic", "create", "jobs")
+    assert "backups of other data" in backup(other, "create", place, "--keep=1", code=BAD_DATA).stderr
+
+
+def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
+    node, place = files_node(folder / "node", settings={"files.keep_deleted": "0s"}).start(), folder / "backups"
+    for topic in ("jobs", "dropped"):
+        node.run("log", "topic", "create", topic)
+        node.run("log", "append", topic, "first")
+    node.store("/report", b"old")
+    create(node, place)
+    node.run("log", "append", "jobs", "second")
+    node.store("/between", b"between")
+    before_the_mistake = moment()
+    node.run("log", "append", "jobs", "third")
+    node.run("log", "topic", "delete", "dropped", "--yes")
+    node.run("log", "topic", "create", "later")
+    node.store("/report", b"new", "--replace")
+    wait(
+        "the removal of the old chunks",
+        lambda: not any(read(chunk).endswith(b"old") for chunk in node.chunks()),
+        ignoring=OSError,
+    )
+    create(node, place)
+    restored = files_node(folder / "restored")
+    assert "dropped-0 ends as in the backup" in backup(restored, "restore", place, "--to", before_the_mistake).stderr
+    restored.start()
+    assert (values(restored, "jobs"), values(restored, "dropped")) == (["first", "second"], ["first"])
+    assert "later" not in restored.run("log", "topic", "list").stdout
+    assert (restored.retrieve("/report"), restored.retrieve("/between")) == (b"old", b"between")
+    verify_node(restored)
+
+
+def test_a_log_with_limited_history_is_restored_from_its_baseline(folder):
+    node, place = files_node(folder / "node", settings={"history.files": "1h"}), folder / "backups"
+    clock = Clock(folder)
+    clock.control()
+    node.start(env=clock.environment).store("/old", b"old")
+    too_early = moment()
+    node.store("/trimmed", b"trimmed")
+    clock.advance(3 * 3600)
+    node.wait_for_lines("history trimmed", topic="files")
+    node.store("/new", b"new")
+    last = create(node, place)
+    backup(node, "verify", place, "--replay=files")
+    refused = backup(files_node(folder / "refused"), "restore", place, "--to", too_early, code=BAD_DATA)
+    assert "the history of files is limited" in refused.stderr
+    for name, options in (("whole", []), ("moment", ["--to", last["time"]])):
+        restored = files_node(folder / name)
+        backup(restored, "restore", place, *options)
+        restored.start()
+        assert (restored.retrieve("/old"), restored.retrieve("/new")) == (b"old", b"new")
+        verify_node(restored)
+
+
+def test_secrets_are_included_only_on_request(folder):
+    node, place = files_node(folder / "node").start(), folder / "backups"
+    node.run("access", "add", "billing", "--right=append")
+    secrets = {name: read(node.data / name) for name in ("access.key", "identities/local.psk")}
+
+    def found():
+        return [name for name, secret in secrets.items() if any(secret in read(path) for path in place.glob("*/*"))]
+
+    create(node, place)
+    assert not found()
+    assert create(node, place, "--with-secrets")["with_secrets"] and found() == list(secrets)
+    restored = files_node(folder / "restored")
+    backup(restored, "restore", place)
+    assert {name: read(restored.data / name) for name in secrets} == secrets
+    assert not any(path.stat().st_mode & 0o077 for path in [*place.rglob("*"), restored.data / "access.key"])
+    create(node, place, "--keep=1")
+    assert not found()
+
+
+def test_a_node_backs_up_to_a_bucket_on_its_schedule(folder):
+    s3 = S3(folder / "s3").start()
+    s3.client.create_bucket(Bucket="safe")
+    settings = {"backup.location": "s3://safe/lake", "backup.endpoint": s3.url, "backup.access_key": s3.access_key}
+    settings["backup.secret_key_file"] = write(folder / "secret", s3.secret_key)
+    node = files_node(folder / "node", settings=settings | {"backup.interval": "1s", "backup.keep": 1})
+    node.store("/file", content := os.urandom(1_500_000))
+    first, *_ = node.start().wait_for_lines("backup complete", count=2)
+    node.stop()
+    assert f"lake/backups/{first['backup']}" not in s3.keys("safe")
+    backup(node, "verify")
+    restored = files_node(folder / "restored", settings=settings)
+    backup(restored, "restore")
+    assert restored.retrieve("/file") == content
+
+
+@pytest.mark.long
+def test_tables_in_postgresql_are_computed_again_in_an_empty_schema(folder):
+    with Postgres(folder / "postgres") as postgres:
+        settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
+        node, restored = (files_node(folder / name, settings=settings) for name in ("node", "restored"))
+        node.start().store("/file", b"content")
+        create(node, folder / "backups")
+        assert "has tables of" in backup(restored, "restore", folder / "backups", code=NOT_EMPTY).stderr
+        restored.settings["projections.postgres.schema"] = "restored"
+        backup(restored, "restore", folder / "backups")
+        assert restored.start().retrieve("/file") == b"content"
+        verify_node(restored)
