@@ -7,7 +7,7 @@ export PREFIX DESTDIR
 TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-backup bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
+.PHONY: help run cluster varve build volume install uninstall test test-long soak crash-test test-sanitize lint format fuzz bench bench-backup bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
@@ -45,6 +45,10 @@ test: ## run the tests that every change must pass; PART=LogTests or PART=kafka 
 test-long: ## the same at full length, with kill loops, whole foreign suites and every MySQL release
 	@scripts/setup
 	@$(TEST) --long $(PART)
+
+soak: varve ## run all gateways of a cluster under load and faults for SOAK_SECONDS (default 7200), and check that nothing grows
+	@scripts/setup
+	@.venv/bin/pytest Tests/System/soak/test_soak.py --long --capture=no --seconds $(or $(SOAK_SECONDS),7200)
 
 crash-test: ## test the log and the projection engine with thousands of simulated and real crashes
 	@scripts/setup

@@ -38,6 +38,7 @@ def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the long tests too, and all tests at their full size")
     parser.addoption("--seed", type=int, help="repeat the random choices of an earlier run")
     parser.addoption("--seconds", type=int, help="how long the tests go on that run for a time")
+    parser.addoption("--upgrade-from", type=Path, help="the program of an earlier release, with which the rolling upgrade begins")
     parser.addoption("--mysql-option", action="append", default=[], help="a further option of the server in capture's workload")
     parser.addoption("--bangumi-sample", type=Path, help="a dump of Bangumi's sample database, to use instead of made-up rows")
     parser.addoption("--bangumi-token", help="the token with which test_modes.py changes that database")

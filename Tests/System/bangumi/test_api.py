@@ -7,7 +7,7 @@ import confluent_kafka
 import pytest
 
 from ..harness import PATIENCE, Node, free_port, get
-from ..harness.nginx import start_load_balancer
+from ..harness.balancer import Balancer
 from ..harness.redis import Redis
 from .checks import check_reads, check_writes
 from .servers import APIServer, wait_for_search
@@ -139,11 +139,12 @@ def test_health_is_on_the_port_of_the_api_and_metrics_are_on_another(folder, dat
     assert b'server="catalogue"' in get(admin, "/metrics")
 
 
-def test_no_request_fails_while_two_servers_behind_nginx_are_killed_in_turn(folder, database):
+def test_no_read_fails_and_no_change_is_lost_while_two_servers_behind_nginx_are_killed_in_turn(folder, database):
     database.fill().sql(*ADD_USERS)
     servers = [APIServer(folder / f"{name}.log", database).start() for name in ("first", "second")]
-    balancer = start_load_balancer(folder / "nginx", [f"127.0.0.1:{server.port}" for server in servers])
-    with writing(balancer, [7, 8]) as writers:
+    balancer = Balancer(folder, {"bangumi": [f"127.0.0.1:{server.port}" for server in servers]}).ports["bangumi"]
+    # nginx cannot know that these POST requests may be repeated.
+    with writing(balancer, [7, 8], retries="POST") as writers:
         for server in servers:
             wait_for_changes(writers)
             server.kill()

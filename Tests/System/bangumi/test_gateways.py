@@ -3,7 +3,7 @@
 import time
 
 from ..harness import ROOT, free_port, wait
-from ..harness.nginx import start_load_balancer
+from ..harness.balancer import Balancer
 from ..harness.postgres import Postgres
 from .servers import BangumiNode
 from .writers import ADD_USERS, wait_for_changes, writing
@@ -22,7 +22,7 @@ def test_no_change_is_lost_while_the_nodes_are_killed_in_turn(folder):
         leader.import_dumps(ROOT / "docs/examples/catalogue.sql", folder / "users.sql")
         leader.start()
         follower.start()
-        balancer = start_load_balancer(folder / "nginx", [f"127.0.0.1:{node.port}" for node in (leader, follower)])
+        balancer = Balancer(folder, {"bangumi": [f"127.0.0.1:{node.port}" for node in (leader, follower)]}).ports["bangumi"]
         with writing(balancer, SUBJECTS, retries=True) as writers:
             wait_for_changes(writers)
             follower.kill()

@@ -25,7 +25,7 @@ ADD_USERS = [
 
 
 class Writer:
-    """A user who reads each change back. With `retries`, the client repeats a request after an error of the server."""
+    """A user who reads each change back. After a server error it repeats all requests or one method, as `retries` says."""
 
     def __init__(self, user, port, subjects, retries, pause=0):
         self.user, self.client, self.subjects, self.retries = user, Client(port), subjects, retries
@@ -38,7 +38,7 @@ class Writer:
                 status, _, found = self.client(method, path, body, token=f"t{self.user}")
             except (OSError, http.client.HTTPException) as error:
                 status, found = 503, error
-            if status < 500 or not self.retries or time.monotonic() > deadline:
+            if status < 500 or self.retries not in (True, method) or time.monotonic() > deadline:
                 assert status == expected, f"{method} {path} {body}: {found}"
                 return found
             time.sleep(RETRY_SECONDS)

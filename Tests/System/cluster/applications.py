@@ -13,8 +13,8 @@ from ..bangumi.servers import MANY_REQUESTS
 from ..bangumi.writers import ADD_USERS, USERS, Writer
 from ..clients import sync_client_peer as sync
 from ..harness import ROOT, wait
+from ..harness.balancer import Balancer, gateways_of
 from ..harness.mysql import MARIADB, MySQL
-from ..harness.nginx import start_load_balancer
 from ..sync.accounts import IdentityProvider
 
 BANGUMI_PORT, SYNC_PORT = 3000, 5379
@@ -23,11 +23,17 @@ PAUSE_SECONDS = 0.1
 ORDERS = "SELECT id, changes FROM orders ORDER BY id"
 
 
+def import_catalogue(node):
+    users = node.folder / "users.sql"
+    users.write_text("".join(f"{statement};\n" for statement in ADD_USERS))
+    node.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql", users, *node.arguments())
+
+
 class Pusher:
     """Repeats each push under its id until it is confirmed, and pulls it through a new connection, which gets to another node."""
 
-    def __init__(self, port, issuer):
-        self.port, self.user, self.records = port, sync.User(issuer, "pusher"), []
+    def __init__(self, port, issuer, name="pusher", pause=PAUSE_SECONDS):
+        self.port, self.user, self.records, self.pause = port, sync.User(issuer, name), [], pause
 
     @property
     def changes(self):
@@ -54,7 +60,7 @@ class Pusher:
         def is_decided(result):
             return not isinstance(result, tuple) and result.get("error") != "internal"
 
-        while not is_over.wait(PAUSE_SECONDS):
+        while not is_over.wait(self.pause):
             record, cursor = sync.change(0, os.urandom(100)), len(self.records) + 1
             result, _ = self.call("push", is_decided, space=self.user.space, changes=[record], op_id=os.urandom(16))
             assert result == {"ok": True, "cursor": cursor}, "a push was lost or doubled"
@@ -103,21 +109,20 @@ class Applications:
             node.settings |= self.shop.settings | {"sync.files.store": "none", "sync.issuers": [self.provider.url]}
             node.settings |= {"sync.http.listen": f"{node.host}:{SYNC_PORT}", "bangumi.requests.maximum": MANY_REQUESTS}
             node.settings |= {"bangumi.http.listen": f"{node.host}:{BANGUMI_PORT}"}
-        first, users = cluster.nodes[0], folder / "users.sql"
-        users.write_text("".join(f"{statement};\n" for statement in ADD_USERS))
-        first.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql", users, *first.arguments())
+        import_catalogue(cluster.nodes[0])
 
-        def balance(port):
-            return start_load_balancer(folder / f"nginx-{port}", [f"{node.host}:{port}" for node in cluster.nodes])
-
-        self.collector = Writer(USERS[0], balance(BANGUMI_PORT), [1, 2, 3, 4], retries=True, pause=PAUSE_SECONDS)
-        self.pusher = Pusher(balance(SYNC_PORT), self.provider.url)
+        self.balancer = Balancer(folder, gateways_of(cluster.nodes))
+        self.collector = Writer(USERS[0], self.balancer.ports["bangumi"], [1, 2, 3, 4], retries=True, pause=PAUSE_SECONDS)
+        self.pusher = Pusher(self.balancer.ports["sync"], self.provider.url)
         self.clients, self.is_over = [self.collector, self.pusher, self.shop], threading.Event()
 
     def __enter__(self):
         self.pool = ThreadPoolExecutor(len(self.clients))
-        self.futures = [self.pool.submit(client.run, self.is_over) for client in self.clients]
+        self.futures = [self.pool.submit(self.run, client) for client in self.clients]
         return self
+
+    def run(self, client):
+        client.run(self.is_over)
 
     def __exit__(self, *error):
         self.is_over.set()

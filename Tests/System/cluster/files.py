@@ -1,5 +1,6 @@
 """A cluster whose nodes have disks, and its mounts."""
 
+import base64
 import json
 import os
 import shutil
@@ -9,6 +10,12 @@ from ..harness import VARVE, Process, free_port, wait
 from ..harness.cluster import Cluster
 
 STRIPE = 256 << 10
+
+
+def credentials(node):
+    """The header with which the administrator uses WebDAV."""
+    key = (node.data / "identities/local.psk").read_text().split()[0]
+    return {"Authorization": "Basic " + base64.b64encode(f"local:{key}".encode()).decode()}
 
 
 class FilesCluster(Cluster):

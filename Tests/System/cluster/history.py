@@ -37,7 +37,9 @@ class LogClient(Service):
 class History:
     """One writer and one reader for each address. No write is repeated, so only the cluster can double a value."""
 
-    def __init__(self, addresses):
+    def __init__(self, addresses, pause=0.02):
+        # The pause leaves the processor to the nodes.
+        self.pause = pause
         # (time of the response, offset, value) and (time of the request, end)
         self.writes, self.reads = [], []
         self.is_over, self.values = threading.Event(), itertools.count()
@@ -58,8 +60,7 @@ class History:
             thread.join()
 
     def repeat(self, step, client):
-        # The pause leaves the processor to the nodes.
-        while not self.is_over.wait(0.02):
+        while not self.is_over.wait(self.pause):
             try:
                 step(client)
             except grpc.RpcError:

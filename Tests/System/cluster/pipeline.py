@@ -23,10 +23,10 @@ class Pipeline:
     `copier` is the command of another program than librdkafka's. It gets the servers, and a file whose existence ends it.
     """
 
-    def __init__(self, folder, addresses, copier=None):
+    def __init__(self, folder, addresses, copier=None, pause=FEEDING_PAUSE_SECONDS):
         self.folder, self.servers = folder / "pipeline", ",".join(addresses)
         self.folder.mkdir()
-        self.feeder = self.client("feed", "stop-feeding", FEEDING_PAUSE_SECONDS)
+        self.feeder = self.client("feed", "stop-feeding", pause)
         self.reader = self.client("read", "stop", TARGET, "read_committed")
         if copier:
             self.copier = Process([*copier, self.servers, self.folder / "stop"], self.folder / "copier.log")

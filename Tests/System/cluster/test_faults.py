@@ -184,6 +184,32 @@ FAULTS += [kill_leader, kill_follower, cut_off_follower, lose_packets_to_leader,
 FAULTS += [fill_leader, fill_follower, pause_etcd, replace_follower, restart_leader]
 
 
+def inflict(fault, cluster, history, leader, followers):
+    """Returns when the cluster is whole again."""
+    fault(cluster, history, leader, followers)
+    cluster.network.heal()
+    for node in cluster.nodes:
+        if not node.is_running:
+            assert node.process.returncode == -signal.SIGKILL, node.process.describe_end()
+            node.launch()
+    if fault in (empty_leader, replace_follower):
+        # Writes resume once the former log has left the set.
+        history.wait_for_writes()
+        cluster.wait_for_copies()
+    cluster.settle()
+
+
+def check_logs(cluster, history):
+    def equal_records():
+        found = [node.run("log", "cat", TOPIC, "--json", code=None).stdout for node in cluster.nodes]
+        return len(set(found)) == 1 and found[0]
+
+    history.check([line["value"] for line in map(json.loads, wait("equal records", equal_records).splitlines())])
+    for node in cluster.nodes:
+        node.run("log", "verify")
+        node.run("replay", "--verify")
+
+
 @pytest.mark.parametrize(
     ("count", "copier"), [pytest.param(3, None, id="3"), pytest.param(5, java_copier("classic"), id="5", marks=pytest.mark.long)]
 )
@@ -203,29 +229,12 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
                 leader = cluster.leader()
                 fault = FAULTS[number] if number < len(FAULTS) else choices.choice(FAULTS)
                 print(f"{time.strftime('%T')} {fault.__name__}, led by {leader.name}, after {len(history.writes)} writes")
-                fault(cluster, history, leader, choices.sample([node for node in cluster.nodes if node is not leader], count - 1))
-                cluster.network.heal()
-                for node in cluster.nodes:
-                    if not node.is_running:
-                        assert node.process.returncode == -signal.SIGKILL, node.process.describe_end()
-                        node.launch()
-                if fault in (empty_leader, replace_follower):
-                    # Writes resume once the former log has left the set.
-                    history.wait_for_writes()
-                    cluster.wait_for_copies()
-                cluster.settle()
+                followers = choices.sample([node for node in cluster.nodes if node is not leader], count - 1)
+                inflict(fault, cluster, history, leader, followers)
             history.wait_for_writes()
         pipeline.check()
         applications.check()
-
-        def equal_records():
-            found = [node.run("log", "cat", TOPIC, "--json", code=None).stdout for node in cluster.nodes]
-            return len(set(found)) == 1 and found[0]
-
-        history.check([line["value"] for line in map(json.loads, wait("equal records", equal_records).splitlines())])
-        for node in cluster.nodes:
-            node.run("log", "verify")
-            node.run("replay", "--verify")
+        check_logs(cluster, history)
 
 
 @pytest.mark.long

@@ -27,7 +27,7 @@ from ..harness.web import WITHOUT_PROXIES
 from ..mount.programs import PROGRAMS
 from ..node.test_log_places import SyncClient
 from ..sync.accounts import IdentityProvider
-from .files import STRIPE, FilesCluster
+from .files import STRIPE, FilesCluster, credentials
 from .test_faults import Hosts, not_beside_the_console
 
 with_mounts = pytest.mark.needs("root", "fuse")
@@ -41,8 +41,7 @@ def cluster(folder):
 
 
 def download(node, path):
-    key = (node.data / "identities/local.psk").read_text().split()[0]
-    headers = {"Authorization": "Basic " + base64.b64encode(f"local:{key}".encode()).decode()}
+    headers = credentials(node)
     with WITHOUT_PROXIES.open(urllib.request.Request(f"http://{node.dav}{path}", headers=headers), timeout=PATIENCE) as response:
         return response.read()
 

@@ -9,8 +9,8 @@ import pytest
 from playwright.sync_api import expect
 
 from ..admin.api import token
-from ..harness import PATIENCE, free_port, run
-from ..harness.nginx import start_nginx
+from ..harness import PATIENCE, run
+from ..harness.balancer import Balancer, gateways_of
 from .browser import NARROW
 from .client import Client, url
 from .data import append
@@ -171,28 +171,24 @@ def test_streams_beyond_the_limits_are_parked(node):
 
 
 @pytest.mark.long
-def test_the_console_works_under_the_prefix_of_a_proxy(full_node, folder, page):
-    port, requested = free_port(), []
-    location = f"""
-        proxy_pass {url(full_node)}; proxy_http_version 1.1;
-        proxy_set_header Host $http_host; proxy_set_header X-Forwarded-For $remote_addr;
-    """
-    start_nginx(folder, port, f"server {{ listen 127.0.0.1:{port}; location /varve/ {{ {location} }} }}")
+@pytest.mark.parametrize("kind", ["nginx", "haproxy"])
+def test_the_console_works_under_the_prefix_of_a_proxy(full_node, folder, page, kind):
+    port, requested = Balancer(folder, gateways_of([full_node]), kind).ports["console"], []
     base = f"http://127.0.0.1:{port}/varve/"
     page.on("request", lambda request: requested.append(request.url))
     page.goto(base + "topics")
     page.get_by_label("Token").fill(full_node.run("console", "link", "--right=node").stdout.strip())
     page.get_by_role("button", name="Sign in").click()
     page.get_by_role("link", name="Create a topic").click()
-    page.get_by_label("Name", exact=True).fill("proxied")
+    page.get_by_label("Name", exact=True).fill(kind)
     page.get_by_role("button", name="Create").click()
-    page.get_by_role("link", name="proxied").click()
-    page.wait_for_url(base + "topics/proxied")
-    append(full_node, "proxied", ["through nginx"])
-    page.get_by_role("row").filter(has_text="through nginx").get_by_role("link").first.click()
-    page.wait_for_url(base + "topics/proxied/0/0")
+    page.get_by_role("link", name=kind).click()
+    page.wait_for_url(base + f"topics/{kind}")
+    append(full_node, kind, ["through the proxy"])
+    page.get_by_role("row").filter(has_text="through the proxy").get_by_role("link").first.click()
+    page.wait_for_url(base + f"topics/{kind}/0/0")
 
     page.goto(base + "files")
-    page.locator("[type=file]").set_input_files({"name": "proxied.txt", "mimeType": "text/plain", "buffer": b"contents"})
-    expect(page.get_by_role("table").first).to_contain_text("proxied.txt")
+    page.locator("[type=file]").set_input_files({"name": f"{kind}.txt", "mimeType": "text/plain", "buffer": b"contents"})
+    expect(page.get_by_role("table").first).to_contain_text(f"{kind}.txt")
     assert [address for address in requested if not address.startswith(base)] == []
