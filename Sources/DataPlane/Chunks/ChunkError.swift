@@ -90,6 +90,8 @@ public struct ChunkDamage: Hashable, Sendable {
 
   public let chunk: Int
   public let disk: DiskNumber?
+  /// Operators know disks by their names. Nil for a disk that is no longer in use.
+  let diskName: String?
   public let kind: Kind
 
   /// True if the chunk cannot be read now, which says nothing about its content.
@@ -99,17 +101,18 @@ public struct ChunkDamage: Hashable, Sendable {
     case .lost, .missing, .wrongLength, .corrupt, .foreign, .inconsistent: false
     }
   }
+}
 
-  public init(chunk: Int, disk: DiskNumber?, kind: Kind) {
-    self.chunk = chunk
-    self.disk = disk
-    self.kind = kind
+extension ChunkStore {
+  func chunkDamage(_ kind: ChunkDamage.Kind, at chunk: Int, of stripe: StoredStripe) -> ChunkDamage {
+    let disk = stripe.disks[chunk]
+    return ChunkDamage(chunk: chunk, disk: disk, diskName: disks.first { $0.number == disk }?.id, kind: kind)
   }
 }
 
 extension ChunkDamage: CustomStringConvertible {
   public var description: String {
-    let location = disk.map { "chunk \(chunk) on disk \($0)" } ?? "chunk \(chunk)"
+    let location = diskName.map { "chunk \(chunk) on disk \($0)" } ?? "chunk \(chunk)"
     return switch kind {
     case .lost: "\(location) is lost"
     case .diskOffline: "\(location) is offline"

@@ -56,7 +56,7 @@ extension ChunkStore {
       found.shards, codec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks)
     )
     guard found.count >= stripe.dataChunks else {
-      throw .tooFewChunks(needed: stripe.dataChunks, available: found.count, damage: found.damage)
+      throw .tooFewChunks(needed: stripe.dataChunks, available: found.count, damage: chunkDamage(in: found))
     }
     let content = try await compute(bytes: stripe.contentBytes) { () throws(ChunkError) in
       let content: ByteBuffer
@@ -71,7 +71,9 @@ extension ChunkStore {
     }
     // A chunk that was merely late is not damaged.
     let online = disks.filter { $0.state == .online }.map(\.number)
-    let damage = found.damage.filter { $0.kind != .diskOffline || !($0.disk.map(online.contains) ?? false) }
+    let damage = chunkDamage(in: found).filter {
+      $0.kind != .diskOffline || !($0.disk.map(online.contains) ?? false)
+    }
     return (content.slice(from: start, count: count), damage)
   }
 
@@ -95,11 +97,11 @@ extension ChunkStore {
     }
 
     var count: Int { shards.count { $0 != nil } }
+  }
 
-    var damage: [ChunkDamage] {
-      shards.indices.compactMap { chunk in
-        failures[chunk].map { ChunkDamage(chunk: chunk, disk: stripe.disks[chunk], kind: $0) }
-      }
+  func chunkDamage(in found: FoundShards) -> [ChunkDamage] {
+    found.shards.indices.compactMap { chunk in
+      found.failures[chunk].map { chunkDamage($0, at: chunk, of: found.stripe) }
     }
   }
 

@@ -30,7 +30,7 @@ extension ChunkStore {
     @Sendable func damaged(_ kind: ChunkDamage.Kind) -> ChunkError {
       .tooFewChunks(
         needed: 1, available: 0,
-        damage: [ChunkDamage(chunk: chunk, disk: stripe.disks[chunk], kind: kind)])
+        damage: [chunkDamage(kind, at: chunk, of: stripe)])
     }
     guard let number = stripe.disks[chunk] else { throw damaged(.lost) }
     let bytes: ByteBuffer

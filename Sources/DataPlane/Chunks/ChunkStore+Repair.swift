@@ -17,7 +17,8 @@ public enum CheckDepth: Hashable, Sendable {
 extension ChunkStore {
   /// Checks all chunks of a stripe, and returns those that are damaged.
   public func check(_ stripe: StoredStripe, _ depth: CheckDepth) async throws(ChunkError) -> [ChunkDamage] {
-    depth == .deep ? try await inspect(stripe).damage : try await examineAll(of: stripe, depth).damage
+    depth == .deep
+      ? try await inspect(stripe).damage : chunkDamage(in: try await examineAll(of: stripe, depth))
   }
 
   /// Returns a stripe with the disks on which its damaged chunks are intact, as far as there are any.
@@ -109,7 +110,7 @@ extension ChunkStore {
 
   private func compare(_ found: FoundShards) throws(ChunkError) -> Inspection {
     let stripe = found.stripe
-    var (shards, damage) = (found.shards, found.damage)
+    var (shards, damage) = (found.shards, chunkDamage(in: found))
     let codec = codec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks)
     let available = shards.count { $0 != nil }
     guard available >= stripe.dataChunks else {
@@ -127,7 +128,7 @@ extension ChunkStore {
       }
       for chunk in stripe.disks.indices where !damage.contains(where: { $0.chunk == chunk }) {
         if shards[chunk] != encoded.shards[chunk] {
-          damage.append(ChunkDamage(chunk: chunk, disk: stripe.disks[chunk], kind: .inconsistent))
+          damage.append(chunkDamage(.inconsistent, at: chunk, of: stripe))
         }
       }
       return Inspection(encoded: encoded, damage: damage)
@@ -172,7 +173,9 @@ extension ChunkStore {
     await examine(written, adding: &verified) { [self, repaired] chunk throws(ChunkError) in
       try await verify(chunk, of: repaired, .untilStalled)
     }
-    guard verified.damage.isEmpty else { throw verified.shortage ?? .notRepaired(verified.damage) }
+    guard verified.failures.isEmpty else {
+      throw verified.shortage ?? .notRepaired(chunkDamage(in: verified))
+    }
     return repaired
   }
 

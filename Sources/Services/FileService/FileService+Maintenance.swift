@@ -115,6 +115,8 @@ extension FileService {
   private func removeExpiredFiles() async {
     // The next start may have to give one of them its name back.
     if checkpointer.hasUnverifiedWrites || refusal != nil { return }
+    // A later log may have restored one of them, or finished its upload.
+    if logCopies?.doubtsLog == true { return }
     let until = time.wall.milliseconds - Int64(configuration.deletedFilesKept.wholeNanoseconds / 1_000_000)
     do {
       try await expireNames(until: until)

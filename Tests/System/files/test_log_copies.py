@@ -252,6 +252,23 @@ def test_an_outdated_copy_does_not_vouch_for_a_backup(folder, mount):
         assert node.lines("leaked chunks removed") == [] and node.chunks() == chunks
 
 
+def test_a_backup_without_the_copies_keeps_a_file_that_was_restored_later(folder, mount):
+    with start(folder, 5) as node:
+        fsync(write(mount / "file", randbytes(8 * STRIPE)))
+        wait_for_copies(node, "d0", "d1")
+        os.unlink(mount / "file")
+        node.stop()
+        shutil.copytree(folder / "data", folder / "backup")
+        node.files("restore", "/file")
+    move(folder, "backup", "data", "")
+    move(folder, "{}", "away-{}", "d0", "d1")
+    chunks = node.chunks()
+    with start(folder, 5, {"files.keep_deleted": "0s", "files.checkpoint_interval": "100ms"}) as node:
+        node.wait_until("the cleanup", lambda: node.metrics().get('varve_periodic_job_runs_total{name="files-cleanup"}', 0) > 2)
+        node.stop()
+        assert set(chunks) <= set(node.chunks())
+
+
 def test_recover_does_not_ignore_current_copies_that_return(folder, mount):
     with start(folder, 3) as node:
         write(mount / "old", b"content")

@@ -234,7 +234,10 @@ def test_a_collection_that_becomes_private_leaves_the_views_of_bangumi(folder, s
                 "create function pg_temp.peek(text) returns bool language plpgsql cost 0.0001"
                 " as $$ begin assert $1 <> 'seen'; return true; end $$"
             )
-            for probe in ("pg_temp.peek(comment)", "id between 1 and 9 and comment >= 'seen' and episodes >= (select 1 / (random() * 0)::int)"):
+            for probe in (
+                "pg_temp.peek(comment)",
+                "id between 1 and 9 and comment >= 'seen' and episodes >= (select 1 / (random() * 0)::int)",
+            ):
                 reader.execute(f"select id from {store['projections.postgres.schema']}_catalogue.collections where {probe}")
 
     # An import replaces the tables below the views.

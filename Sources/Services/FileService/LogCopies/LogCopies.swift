@@ -133,6 +133,15 @@ public final class LogCopies: Sendable {
     matchesLog && state.withLock { $0.agreeing }.isSuperset(of: chunks.disks.map(\.number))
   }
 
+  /// True if the log may be an old backup: all current copies may be on disks that have been away since the start, or a copy with
+  /// other events was set aside.
+  var doubtsLog: Bool {
+    let (agreeing, setAside) = state.withLock { ($0.agreeing, $0.setAside) }
+    let disks = chunks.disks.map(\.number)
+    return disks.count { !agreeing.contains($0) } >= wanted
+      || disks.contains { setAside[$0]?.isEmpty == false }
+  }
+
   /// True if a copy was found with events that the log lacks.
   var contradictsLog: Bool { state.withLock { $0.hasDiffered } }
 
