@@ -24,7 +24,8 @@ package struct NodeContext: Sendable {
     self.data = data
     _ = ProcessMetrics(registry: metrics)
     metrics.gauge(
-      "varve_build_info", help: "The release of the program; always 1.", labels: ["version", "swift"]
+      "varve_build_info", help: "The release of the program; always 1.", labels: ["version", "swift"],
+      naming: .foreign
     ) {
       [([VarveVersion.text, VarveVersion.swift], 1)]
     }
