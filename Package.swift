@@ -134,6 +134,7 @@ let systemLibraries: [Target] = [
   system("CPostgres", pkgConfig: "libpq", debian: "libpq-dev"),
   .systemLibrary(
     name: "CPgQuery", path: "Sources/Platform/System/CPgQuery", providers: [.apt(["libpg-query-dev"])]),
+  .systemLibrary(name: "CMalloc", path: "Sources/Platform/System/CMalloc"),
   .target(name: "CLinux", path: "Sources/Platform/System/CLinux"),
   .target(
     name: "CMappedCoding", dependencies: ["CIsal"], path: "Sources/Platform/System/CMappedCoding"),
@@ -364,7 +365,7 @@ let node: [Target] = [
     [
       "Access", "AdminGateway", "Backup", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers",
       "Capture",
-      "CBOR", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database",
+      "CBOR", "Chunks", "Cluster", "CMalloc", "CommandLine", "Configuration", "Core", "Crypto", "Database",
       "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "Etcd", "EventFields", "FileInterface",
       "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol",
       "GRPC",

@@ -1,3 +1,4 @@
+import CMalloc
 import Core
 import Disk
 import LibP2P
@@ -66,6 +67,9 @@ final class Monitor: Sendable {
       monitor.state.withLock { $0.totalBytes }
     }
     ScrubOperations.addMetrics(of: scope.features, node.configuration)
+    // glibc keeps freed memory in the arena of the thread that has allocated it. Each burst, such as a follower that catches up, may
+    // run on other threads, so the node would grow until every arena is as large as the largest burst.
+    scope.every(.seconds(30), "release-memory") { try await node.blocking { _ = malloc_trim(0) } }
     scope.onStop { _ in await monitor.save() }
     let job = PeriodicJob(
       "samples", every: .seconds(Samples.fineStep), after: .zero, includesRun: true, time: scope.time)
