@@ -144,3 +144,22 @@ import Testing
     #expect(limit.admit() == 3999)
   }
 }
+
+@Suite("Trace context") struct TraceParentTests {
+  static let trace = "4bf92f3577b34da6a3ce929d0e0e4736"
+  static let span = "00f067aa0ba902b7"
+
+  @Test(arguments: ["00-\(trace)-\(span)-01", "cc-\(trace)-\(span)-01", "cc-\(trace)-\(span)-01-later"])
+  func readsThisVersionAndLaterOnes(header: String) throws {
+    let parent = try #require(TraceParent(header.utf8))
+    #expect(parent.description == "00-\(Self.trace)-\(Self.span)-01")
+    #expect(parent.traceID == Self.trace)
+  }
+
+  @Test(arguments: [
+    "", "00-\(trace)-\(span)", "00-\(trace)-\(span)-01-later", "cc-\(trace)-\(span)-012", "ff-\(trace)-\(span)-01",
+    "00-\(trace.uppercased())-\(span)-01", "00-\(span)-\(trace)-01", "00-\(trace)-0000000000000000-01",
+    "00-00000000000000000000000000000000-\(span)-01", "00-\(trace)-\(span)-é",
+  ])
+  func ignoresAnInvalidHeader(header: String) { #expect(TraceParent(header.utf8) == nil) }
+}

@@ -18,6 +18,7 @@ from ..bangumi.writers import ADD_USERS
 from ..clients import sync_client_peer as sync
 from ..harness import PATIENCE, ROOT, free_port, wait
 from ..harness.cluster import Cluster
+from ..node.test_tracing import header_values, new_trace
 from ..sync.accounts import IdentityProvider
 from .history import TOPIC, LogClient
 
@@ -234,6 +235,20 @@ async def presence(port, alice, bob):
     for connection in (b, c):
         assert await connection.hear("presence.leave") == {"space": alice.space, "peer": present["peer"]}
         await connection.socket.close()
+
+
+def test_a_follower_passes_the_trace_of_a_request_to_the_leader(cluster):
+    async def push(node, user, trace):
+        connection = await sync.Connection.open(node.sync, user.token(), additional_headers={"traceparent": trace})
+        assert (await connection.call("push", space=user.space, changes=[sync.change(0, b"traced")]))["ok"]
+        await connection.socket.close()
+
+    def check(leader, one, other):
+        trace = new_trace()
+        asyncio.run(push(one, new_users(cluster)[0], trace))
+        assert trace in header_values(leader, "sync")
+
+    under_one_leader(cluster, check)
 
 
 def test_sync_clients_on_different_nodes_work_together(cluster):

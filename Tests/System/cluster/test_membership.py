@@ -86,7 +86,7 @@ def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
 
 
 def test_a_follower_does_not_report_the_cluster_complete_just_after_a_join(folder):
-    cluster = Cluster(folder, 2).start()
+    cluster = Cluster(folder, 2, is_patient=True).start()
     follower = cluster.followers()[0]
     cluster.join(cluster.new_node())
     assert cluster.status(follower)["unsettled"]
@@ -319,7 +319,7 @@ def test_cluster_of_one_goes_on_beside_a_damaged_topic_and_repairs_it(folder):
 
 @pytest.mark.long
 def test_new_node_copies_at_a_limited_rate_and_reports_its_progress(folder):
-    cluster = with_data(Cluster(folder, 2, {"cluster.catch_up_rate": "1MiB"}))
+    cluster = with_data(Cluster(folder, 2, {"cluster.catch_up_rate": "1MiB"}, is_patient=True))
     first, second = cluster.nodes
     first.run("log", "topic", "create", "large")
     first.run("log", "append", "large", "--batch=10", input=("x" * 10_000 + "\n") * 1500)

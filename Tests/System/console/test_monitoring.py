@@ -132,6 +132,7 @@ def test_a_filling_disk_is_forecast_and_its_alert_outlasts_failures_and_restarts
         console = Client(node.start())
         # Other tests change the free space meanwhile.
         wait("the forecast", lambda: re.search(r"are free, which last about \d+ \w+ at [\d.]+ \w+ a day", console.get("/").text))
+        node.wait_for_lines("disk space is running out", detail="which last about")
         wait("a refused notice", lambda: "responded with the status 500" in console.get("/").text)
         chart = console.get("/charts/space?span=2d")
         assert len(chart.rows) >= 12 and chart.html.count("class='start'") == 2 and "varve_data_free_bytes" in chart.text

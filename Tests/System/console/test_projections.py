@@ -318,7 +318,7 @@ def test_a_declaration_is_edited_after_a_preview_and_dropped_by_its_name(node):
 
 @pytest.mark.long
 def test_the_tour_works_on_a_follower(folder):
-    with Cluster(folder).start() as cluster:
+    with Cluster(folder, is_patient=True).start() as cluster:
         client = Client(cluster.followers()[0])
         client.act("create-sample")
         until(client, "/", lambda page: "Place an order" in page.text)

@@ -30,7 +30,7 @@ class Client:
     service = None
 
     def __init__(self, node, user):
-        self.node, self.user = node, user
+        self.node, self.user, self.metadata = node, user, []
         path = f"{node.folder}/{os.urandom(4).hex()}.socket"
         with socket.socket(socket.AF_UNIX) as listener:
             listener.bind(path)
@@ -60,7 +60,7 @@ class Client:
         request, response = map(message_factory.GetMessageClass, (method.input_type, method.output_type))
         call = self.channel.stream_stream(f"/{SERVICE}/{name}", response_deserializer=response.FromString)
         encoded = (fields if isinstance(fields, bytes) else request(**fields).SerializeToString() for fields in requests)
-        return call(encoded, timeout=PATIENCE, metadata=[("wormfs-session", session)] if session else [])
+        return call(encoded, timeout=PATIENCE, metadata=self.metadata + ([("wormfs-session", session)] if session else []))
 
     def call(self, name, *requests, session=None):
         try:

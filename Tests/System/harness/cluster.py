@@ -36,10 +36,13 @@ class Cluster:
 
     `settings` are those of all nodes, or a function that returns them for a node. Each `Node` also has `name`, `host` and
     `address`. Until `start`, the first node is an ordinary one, so a test can give it data.
+
+    Set `is_patient` in a test that never waits for the cluster to notice a failure. A machine that stalls then causes no election.
     """
 
-    def __init__(self, folder, count=3, settings=None):
+    def __init__(self, folder, count=3, settings=None, is_patient=False):
         self.folder, self.settings, self.nodes = Path(folder), settings or {}, []
+        self.timing = {"cluster.election_timeout": "30s"} if is_patient else {}
         for _ in range(count):
             self.new_node()
 
@@ -56,7 +59,7 @@ class Cluster:
     def new_node(self):
         """A further node, which has not joined yet."""
         number = len(self.nodes) + 1
-        node = Node(self.folder / f"n{number}", {"cluster.etcd.program": ETCD})
+        node = Node(self.folder / f"n{number}", {"cluster.etcd.program": ETCD} | self.timing)
         node.name, node.host = f"n{number}", f"127.0.0.{number}"
         node.address = f"{node.host}:{free_ports(PORTS_OF_A_NODE)}"
         node.settings |= self.settings(node) if callable(self.settings) else self.settings

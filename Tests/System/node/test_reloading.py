@@ -1,0 +1,104 @@
+"""Tokens, passwords and certificates change without a restart."""
+
+import json
+import signal
+
+import pytest
+
+from ..admin.api import PREFIX, send, token
+from ..harness import Node, free_port, run, wait
+from ..harness.postgres import Postgres
+
+
+def reload(node):
+    """Returns the line with the outcome for the secrets."""
+    before = len(node.lines("reload", what="secrets"))
+    node.process.send_signal(signal.SIGHUP)
+    return node.wait_for_lines("reload", before + 1, what="secrets")[-1]
+
+
+def admitted(node, *names):
+    return [name for name in names if send(node.admin_port, "GET", f"{PREFIX}/jobs", name).status == 200]
+
+
+def test_tokens_are_added_changed_and_removed(folder):
+    def configure(*names, **more):
+        tokens = {name: {"token_file": name, "right": "manage"} for name in names}
+        (folder / "varve.yaml").write_text(json.dumps({"access": {"tokens": tokens}} | more))
+
+    (folder / "ops").write_text(token("old"))
+    configure("ops")
+    with Node(folder, options=["--config=varve.yaml"]).start() as node:
+        (folder / "ops").write_text(token("new"))
+        configure("ops", "guest")
+        assert "guest" in reload(node)["cause"]
+        assert admitted(node, "old", "new") == ["old"]
+        assert node.metrics()["varve_secrets_reload_failed"] == 1 and "the last reload failed" in node.run("status").stdout
+
+        (folder / "guest").write_text(token("guest"))
+        assert reload(node)["msg"] == "reloaded" and not node.lines("need a restart")
+        assert admitted(node, "old", "new", "guest") == ["new", "guest"]
+        assert node.metrics()["varve_secrets_reload_failed"] == 0
+
+        configure("guest", runtime={"loops": 3})
+        assert send(node.admin_port, "POST", f"{PREFIX}/certificates/reload", "guest", {}).status == 200
+        assert admitted(node, "new", "guest") == ["guest"]
+        assert node.wait_for_lines("need a restart")[0]["keys"] == "runtime.loops"
+        assert token("new") not in node.process.output()
+
+
+def test_a_follower_changes_its_token_and_its_authority(folder):
+    def renew(name):
+        subject = ["-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1"]
+        run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", "key", "-out", "pem", *subject], cwd=folder)
+        (folder / "token").write_text(token(name))
+
+    renew("old")
+    address, tokens = f"127.0.0.1:{free_port()}", {"follower": {"token_file": "../token", "right": "node"}}
+    leader = Node(folder / "leader", {"grpc.listen": address, "grpc.tls.certificate_file": "../pem", "grpc.tls.key_file": "../key", "access.tokens": tokens})
+    follower = Node(folder / "follower", {"follow.node": address, "follow.token_file": "../token", "follow.ca_file": "../pem"})
+    with leader.start(), follower.start():
+        renew("new")
+        reload(follower)
+        leader.stop()
+        leader.start().run("access", "add", "anna", "--right=read")
+        wait("the follower to read the log", lambda: "anna" in follower.run("access", "list", code=None).stdout)
+
+
+@pytest.mark.long
+def test_new_connections_to_postgres_use_the_new_password(folder):
+    postgres = Postgres(folder / "postgres")
+    (postgres.data / "pg_hba.conf").write_text("host all node 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n")
+    with postgres, Node(folder, {"projections.store": "postgres", "projections.postgres.connection_file": "connection"}) as node:
+        postgres.query("create role node superuser login password 'old'")
+        (folder / "connection").write_text(postgres.address.replace("varve@", "node:old@"))
+        node.start().run("access", "add", "anna", "--right=read")
+
+        (folder / "connection").write_text(postgres.address.replace("varve@", "other:theirs@"))
+        reload(node)
+        assert node.lines("need a restart", keys="projections.postgres.connection") and not node.lines("secret changed")
+
+        postgres.query("alter role node password 'new'")
+        (folder / "connection").write_text(postgres.address.replace("varve@", "node:new@"))
+        reload(node)
+        postgres.query("select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = 'node'")
+        wait("a change", lambda: node.run("cluster", "init", "lake", code=None).returncode == 0)
+
+
+@pytest.mark.long
+def test_a_bridge_reconnects_with_the_new_password(folder):
+    (folder / "token").write_text(token("old"))
+    address, tokens = f"127.0.0.1:{free_port()}", {"bridge": {"token_file": "../token", "right": "manage"}}
+    bridge = {"direction": "in", "brokers": [address], "topics": ["jobs"], "user": "bridge", "password_file": "../token"}
+    broker = Node(folder / "broker", {"kafka.listen": address, "access.tokens": tokens, "topics": {"jobs": {}}})
+    with broker.start(), Node(folder / "node", {"bridges": {"jobs": bridge}}).start() as node:
+
+        def copy(value):
+            broker.run("log", "append", "jobs", value)
+            wait("the copy", lambda: value in node.run("log", "cat", "jobs", code=None).stdout)
+
+        copy("before")
+        (folder / "token").write_text(token("new"))
+        reload(broker)
+        reload(node)
+        copy("after")
