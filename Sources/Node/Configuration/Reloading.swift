@@ -117,7 +117,6 @@ extension NodeConfiguration {
     var secrets = secretsInHeaders
     secrets["alerts.webhook"] = alerts.webhook
     secrets["bangumi.images.secret_key"] = bangumi.images.secretKey
-    secrets["backup.access_key"] = backup.accessKey
     secrets["backup.secret_key"] = backup.secretKey
     secrets["bangumi.kafka.password"] = bangumi.kafka.cluster.password
     secrets["bangumi.mysql.password"] = bangumi.mysql.password
@@ -136,7 +135,7 @@ extension NodeConfiguration {
   private var secretsInHeaders: [String: Secret] {
     let tokens = [
       "alerts.token": alerts.token, "bangumi.search_key": bangumi.searchKey, "follow.token": follow.token,
-      "volume_servers.token": volumeServers.token,
+      "volume_servers.token": volumeServers.token, "backup.access_key": backup.accessKey,
       "bangumi.images.access_key": bangumi.images.accessKey, "sync.files.access_key": sync.files.accessKey,
     ]
     return tokens.compactMapValues { $0 }
@@ -149,6 +148,7 @@ extension NodeConfiguration {
     parts["projections.postgres.connection"] = try projections.postgres.connection.map {
       try PostgresSettings($0.reveal()).target
     }
+    parts["cluster.bootstrap.secret"] = cluster.bootstrap.secret?.reveal()
     parts["sync.identity_key"] = sync.identityKey?.reveal()
     return parts
   }

@@ -3,6 +3,7 @@ import Database
 import Disk
 import FileInterface
 import Namespace
+import Observability
 import Runtime
 
 /// Restores deleted files and trees. Each name is a command of its own, so the namespace decides all races, and an interruption
@@ -134,12 +135,14 @@ struct FileRestorer: Sendable {
   private func run(_ entries: [Int: PathResolver.Entry], of plan: RestorePlan, hasDestination: Bool) async
     -> [Int: Outcome]
   {
-    await (EventLoop.current ?? service.group.next()).runUncancelled {
+    await (EventLoop.current ?? service.group.next()).runUncancelled { [provenance = Provenance.current] in
       await withTaskGroup(of: (Int, Outcome).self) { group in
         for (index, entry) in entries {
           group.addTask {
             do throws(FileOperationError) {
-              let inode = try await place(index, of: plan, at: entry, hasDestination: hasDestination)
+              let inode = try await provenance.bind { () throws(FileOperationError) in
+                try await place(index, of: plan, at: entry, hasDestination: hasDestination)
+              }
               return (index, .placed(inode))
             } catch {
               return (index, .refused(error))

@@ -342,19 +342,26 @@ extension FileService {
     {
       throw Self.tooFewDisks
     }
+    let provenance = Provenance.current
     // The writes were acknowledged, perhaps to other clients than the one that has cancelled its call.
     try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
-      do throws(FileOperationError) { try await self.storeDirty(of: file) } catch {
-        // The new content may only fit in the place of the old one.
-        guard error.number == .noSpace, self.lacksOnlySpace(for: file.coding),
-          let truncation = file.withBuffer({ $0.beginCommitOfTruncation() }),
-          try await self.fitsInPlaceOfOldContent(file)
-        else { throw error }
-        try await self.commit(truncation, of: file)
-        try await self.storeDirty(of: file)
+      try await provenance.bind { () throws(FileOperationError) in
+        try await self.storeAndCommit(file)
       }
-      try await self.commit(file.withBuffer { $0.beginCommit() }, of: file)
     }
+  }
+
+  private func storeAndCommit(_ file: OpenFile) async throws(FileOperationError) {
+    do throws(FileOperationError) { try await storeDirty(of: file) } catch {
+      // The new content may only fit in the place of the old one.
+      guard error.number == .noSpace, lacksOnlySpace(for: file.coding),
+        let truncation = file.withBuffer({ $0.beginCommitOfTruncation() }),
+        try await fitsInPlaceOfOldContent(file)
+      else { throw error }
+      try await commit(truncation, of: file)
+      try await storeDirty(of: file)
+    }
+    try await commit(file.withBuffer { $0.beginCommit() }, of: file)
   }
 
   /// Keeps the beginning of a file that has outgrown the disks, as a local disk does: a recording cannot be written again. The

@@ -157,7 +157,8 @@ import Testing
   }
 
   @Test(arguments: [
-    "", "00-\(trace)-\(span)", "00-\(trace)-\(span)-01-later", "cc-\(trace)-\(span)-012", "ff-\(trace)-\(span)-01",
+    "", "00-\(trace)-\(span)", "00-\(trace)-\(span)-01-later", "cc-\(trace)-\(span)-012",
+    "ff-\(trace)-\(span)-01",
     "00-\(trace.uppercased())-\(span)-01", "00-\(span)-\(trace)-01", "00-\(trace)-0000000000000000-01",
     "00-00000000000000000000000000000000-\(span)-01", "00-\(trace)-\(span)-é",
   ])

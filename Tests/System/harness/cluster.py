@@ -37,7 +37,7 @@ class Cluster:
     `settings` are those of all nodes, or a function that returns them for a node. Each `Node` also has `name`, `host` and
     `address`. Until `start`, the first node is an ordinary one, so a test can give it data.
 
-    Set `is_patient` in a test that never waits for the cluster to notice a failure. A machine that stalls then causes no election.
+    Set `is_patient` in a test that never waits for the cluster to notice a failure. A stall then causes no election.
     """
 
     def __init__(self, folder, count=3, settings=None, is_patient=False):

@@ -41,15 +41,23 @@ class Manager:
         return [line.removesuffix("=1") for line in self.lines if line in ("READY=1", "RELOADING=1", "STOPPING=1")]
 
 
-@pytest.fixture
-def manager(folder):
+@contextlib.contextmanager
+def managing(folder):
     manager = Manager(folder)
     receiver = threading.Thread(target=manager.receive)
     receiver.start()
-    yield manager
-    manager.socket.shutdown(socket.SHUT_RD)
-    receiver.join()
-    manager.socket.close()
+    try:
+        yield manager
+    finally:
+        manager.socket.shutdown(socket.SHUT_RD)
+        receiver.join()
+        manager.socket.close()
+
+
+@pytest.fixture
+def manager(folder):
+    with managing(folder) as manager:
+        yield manager
 
 
 @contextlib.contextmanager
@@ -93,7 +101,10 @@ def test_a_long_recovery_is_reported_and_notifications_come_in_order(folder, man
             wait("the progress", lambda: any(line.startswith("STATUS=log: opening partition") for line in manager.lines))
             manager.wait_for(EXTENSION, manager.lines.count(EXTENSION) + 3)
             assert status(node.admin_port, "/healthz") == 200
-            assert "opening partition" in node.run("health", "--ready", f"--address=127.0.0.1:{node.admin_port}", "--timeout=1m", code=1).stderr
+            assert (
+                "opening partition"
+                in node.run("health", "--ready", f"--address=127.0.0.1:{node.admin_port}", "--timeout=1m", code=1).stderr
+            )
             assert WATCHDOG in manager.lines and manager.states == []
         manager.wait_for("STATUS=ready")
 
@@ -112,11 +123,14 @@ def test_a_long_recovery_is_reported_and_notifications_come_in_order(folder, man
 def test_a_loop_that_hangs_stops_the_watchdog(folder, manager):
     with Node(folder, {"runtime.loops": 2}).start(env=manager.env) as node:
         manager.wait_for(WATCHDOG)
-        with suspended_thread(node, "loop-1"):
-            # One probe may have been answered before, and the socket may still hold ten notifications.
-            limit = manager.lines.count(WATCHDOG) + 13
-            # Forty would be sent in this time.
-            time.sleep(1)
+        with suspended_thread(node, "varve-loop-1"):
+            manager.socket.sendto(b"suspended", manager.socket.getsockname())
+            manager.wait_for("suspended")
+            # One notification may be under way, and the probe for another may have run already.
+            limit = manager.lines.count(WATCHDOG) + 2
+            with Node(folder / "healthy") as healthy, managing(healthy.folder) as other:
+                healthy.launch(env=other.env)
+                other.wait_for(WATCHDOG, 40)
             assert manager.lines.count(WATCHDOG) <= limit
         manager.wait_for(WATCHDOG, limit + 1)
 
@@ -142,7 +156,9 @@ def test_health_works_over_tls_and_unix_sockets(folder):
     subject = ["-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1"]
     run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", "key", "-out", "pem", *subject], cwd=folder)
     address = f"127.0.0.1:{free_port()}"
-    with Node(folder, {"admin.listen": address, "admin.tls.certificate_file": "pem", "admin.tls.key_file": "key"}).start() as node:
+    with Node(
+        folder, {"admin.listen": address, "admin.tls.certificate_file": "pem", "admin.tls.key_file": "key"}
+    ).start() as node:
 
         def health(*options, code=0):
             return node.run("health", "--ready", "--timeout=1m", *options, code=code)
@@ -214,7 +230,9 @@ def test_a_data_directory_of_another_user_is_explained(folder):
     # The other user may not be able to reach the program by its path.
     with open(VARVE, "rb") as program:
         user = ["setpriv", "--reuid=10001", "--regid=10001", "--clear-groups"]
-        errors = run([*user, f"/proc/self/fd/{program.fileno()}", "serve"], code=73, cwd=folder, pass_fds=[program.fileno()]).stderr
+        errors = run(
+            [*user, f"/proc/self/fd/{program.fileno()}", "serve"], code=73, cwd=folder, pass_fds=[program.fileno()]
+        ).stderr
     assert "belongs to user 0 (root)" in errors and "chown -R 10001:10001 data" in errors
 
 

@@ -55,7 +55,10 @@ def test_a_follower_changes_its_token_and_its_authority(folder):
 
     renew("old")
     address, tokens = f"127.0.0.1:{free_port()}", {"follower": {"token_file": "../token", "right": "node"}}
-    leader = Node(folder / "leader", {"grpc.listen": address, "grpc.tls.certificate_file": "../pem", "grpc.tls.key_file": "../key", "access.tokens": tokens})
+    leader = Node(
+        folder / "leader",
+        {"grpc.listen": address, "grpc.tls.certificate_file": "../pem", "grpc.tls.key_file": "../key", "access.tokens": tokens},
+    )
     follower = Node(folder / "follower", {"follow.node": address, "follow.token_file": "../token", "follow.ca_file": "../pem"})
     with leader.start(), follower.start():
         renew("new")

@@ -9,7 +9,7 @@ import os
 from ..admin.api import PREFIX, principals, send
 from ..files.client import Client
 from ..files.files_node import FilesNode
-from ..harness import PATIENCE, Node, free_port
+from ..harness import PATIENCE, Node, free_port, wait
 
 
 def new_trace():
@@ -34,7 +34,12 @@ def test_events_of_an_operation_name_its_trace_and_its_actor(folder):
 
 def test_a_trace_belongs_to_one_request_of_a_connection(folder):
     port = free_port()
-    settings = {"files.http.listen": f"127.0.0.1:{port}", "files.data_chunks": 1, "files.parity_chunks": 1}
+    settings = {
+        "files.http.listen": f"127.0.0.1:{port}",
+        "files.data_chunks": 1,
+        "files.parity_chunks": 1,
+        "files.checkpoint_interval": "1h",
+    }
     with (
         FilesNode.with_disks(folder, 2, settings).start() as node,
         contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)) as web,
@@ -42,8 +47,15 @@ def test_a_trace_belongs_to_one_request_of_a_connection(folder):
     ):
         credentials = {"Authorization": "Basic " + base64.b64encode(f"local:{node.key('local')}".encode()).decode()}
         directory, upload, call = new_trace(), new_trace(), new_trace()
-        for method, path, trace in ("MKCOL", "/a", directory), ("MKCOL", "/b", None), ("MKCOL", "/c", "00-bad"), ("PUT", "/d", upload):
-            web.request(method, path, b"content" if method == "PUT" else None, credentials | ({"traceparent": trace} if trace else {}))
+        for method, path, trace in (
+            ("MKCOL", "/a", directory),
+            ("MKCOL", "/b", None),
+            ("MKCOL", "/c", "00-bad"),
+            ("PUT", "/d", upload),
+        ):
+            web.request(
+                method, path, b"content" if method == "PUT" else None, credentials | ({"traceparent": trace} if trace else {})
+            )
             response = web.getresponse()
             assert (response.status, response.read()) == (201, b"")
         rpc.metadata = [("traceparent", call)]
@@ -51,6 +63,9 @@ def test_a_trace_belongs_to_one_request_of_a_connection(folder):
         rpc.metadata = []
         rpc.Mkdir(parent=1, name=b"f", mode=0o755)
 
+        # A new name is acknowledged before its event is durable, and so readable.
+        wait("the events", lambda: call in header_values(node, "files")[:-1])
         traces = header_values(node, "files")
         assert set(traces) == {None, directory, upload, call}
         assert traces.count(directory) == traces.count(call) == 1
+        assert traces[header_values(node, "files", "ce_type").index("varve.files.ContentWritten.v1")] == upload
