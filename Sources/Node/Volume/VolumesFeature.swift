@@ -44,6 +44,7 @@ struct VolumesFeature: Feature {
       }
     }
     reportDamage(of: server, to: scope.health)
+    server.onScrubFinding { [health = scope.health] in reportDamage(of: $0, to: health) }
     scope.run {
       let interval = VolumeServer.remoteMaintenanceInterval
       await PeriodicJob("volume-maintenance", every: interval, after: .zero, time: scope.time).run {

@@ -610,14 +610,15 @@ def test_a_rebuild_loses_nothing_to_a_bit_in_the_superblock(folder, field):
     assert [server.ask("GET", fid) for fid in (MINE, THEIRS, THIRD)] == [(200, b"safe")] * 3
 
 
-@pytest.mark.parametrize(("offset", "mask"), [(7, 4), (12, 128)])
-def test_a_vacuum_notices_a_deletion_whose_row_is_damaged(folder, offset, mask):
+@pytest.mark.parametrize("flips", [{7: 4}, {7: 4, 12: 128}])
+def test_a_vacuum_notices_a_deletion_whose_row_is_damaged(folder, flips):
     server, volume = Server(folder), message((1, 1))
     server.put(MINE, b"gone")
     server.ask("DELETE", MINE)
     server.put(THEIRS, b"safe")
     server.call("VolumeUnmount", volume)
-    flip_bits(folder / "1.idx", 16 + offset, mask)
+    for offset, mask in flips.items():
+        flip_bits(folder / "1.idx", 16 + offset, mask)
     server.call("VolumeMount", volume)
     server.call("VolumeMarkWritable", volume)
     with pytest.raises(grpc.RpcError, match="tombstone of needle 1"):
@@ -654,6 +655,41 @@ def test_a_repair_corrects_rows_that_point_beyond_the_data(folder):
         server.call("VolumeMount", volume)
         server.call("VolumeMarkWritable", volume)
         assert server.ask("GET", MINE) == (200, b"new") and index.read_bytes() == intact
+
+
+def test_a_repair_brings_back_no_deleted_or_emptied_file(folder):
+    server, volume, index = Server(folder), message((1, 1)), folder / "1.idx"
+    server.put(MINE, b"deleted")
+    server.ask("DELETE", MINE)
+    for fid, content in ((THEIRS, b"emptied"), (THEIRS, b""), (THIRD, b"last")):
+        server.put(fid, content)
+    intact = index.read_bytes()
+    # The size and the offset in both rows.
+    for position, mask in ((16 + 12, 128), (16 + 8, 1), (48 + 12, 1), (48 + 8, 1)):
+        server.call("VolumeUnmount", volume)
+        flip_bits(index, position, mask)
+        server.call("VolumeMount", volume)
+        server.call("VolumeMarkWritable", volume)
+        assert (server.ask("GET", MINE)[0], server.ask("GET", THEIRS)) == (404, (200, b""))
+        index.write_bytes(intact)
+
+
+@pytest.mark.parametrize(("method", "name"), [("ScrubVolume", "1.dat"), ("ScrubEcVolume", "1.ec00")])
+def test_the_health_shows_what_a_scrub_has_found(folder, method, name):
+    def is_damaged_after(mode):
+        server.call(method, message((1, mode)))
+        return b"volume 1 is damaged" in wait("the health", lambda: get(metrics_port, "/readyz"), ignoring=OSError)
+
+    metrics_port, index, local = free_port(), 1, 3
+    server = Server(folder, f"-metricsPort={metrics_port}")
+    server.put(MINE, b"content")
+    if method == "ScrubEcVolume":
+        server.replace_by_shards()
+    position = (folder / name).read_bytes().index(b"content")
+    flip_bits(folder / name, position, 1)
+    assert [is_damaged_after(mode) for mode in (index, local, index)] == [False, True, True]
+    flip_bits(folder / name, position, 1)
+    assert not is_damaged_after(local)
 
 
 def test_a_query_that_would_occupy_a_thread_is_refused(folder):

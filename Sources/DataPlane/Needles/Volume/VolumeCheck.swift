@@ -156,8 +156,10 @@ struct VolumeCheck {
     for (index, row) in outside {
       let candidates = records[row.id] ?? []
       var corrected = row
-      if let record = candidates.first(where: { $0.isLive && $0.offset == row.offset }) {
-        corrected.size = record.size
+      if let record = candidates.first(where: { $0.offset == row.offset }) {
+        // A tombstone and an empty needle have the same record. The size in the row was all ones or all zeros.
+        let wasEmpty = !record.isLive && row.size.nonzeroBitCount < Int32.bitWidth / 2
+        corrected.size = wasEmpty ? 0 : record.size
       } else if let record = candidates.last(where: { max($0.size, 0) == max(row.size, 0) }) {
         corrected.offset = record.offset
       }

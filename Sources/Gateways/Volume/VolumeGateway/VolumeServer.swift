@@ -19,6 +19,9 @@ public final class VolumeServer: Sendable {
   private let stopping = LockedValue(false)
   /// Volumes that the start found and could not mount.
   private let unmounted = LockedValue<Set<VolumeID>>([])
+  /// The modes in which the last scrub of a volume found damage.
+  private let failedScrubs = LockedValue<[VolumeID: Set<VolumeServerPb_VolumeScrubMode>]>([:])
+  private let scrubObserver = LockedValue<(@Sendable (VolumeServer) -> Void)?>(nil)
 
   /// Opens the volumes and reads the persistent state. A master must have responded before.
   ///
@@ -111,10 +114,28 @@ extension VolumeServer {
       ids.subtract(mounted)
       return ids
     }
+    ids.formUnion(failedScrubs.withLock { Array($0.keys) }.filter { isMounted($0) })
     ids.formUnion(store.volumes.filter { $0.statistics.readOnly.contains(.damaged) }.map(\.id))
     ids.formUnion(store.volumes.filter { $0.expiry?.conflict != nil }.map(\.id))
     ids.formUnion(shards.open.map(\.volume).filter(\.hasInvalidExpiry).map(\.id))
     return ids.sorted()
+  }
+
+  /// Calls `body` whenever a scrub has changed what is known about damage.
+  public func onScrubFinding(_ body: @escaping @Sendable (VolumeServer) -> Void) {
+    scrubObserver.withLock { $0 = body }
+  }
+
+  /// A scrub without findings clears only those that it would have repeated.
+  func recordScrub(of id: VolumeID, _ mode: VolumeServerPb_VolumeScrubMode, isSound: Bool) {
+    let coversAll = mode != .index && shards.volume(id) == nil
+    let hasChanged = failedScrubs.withLock { failed in
+      let before = failed[id] ?? []
+      let after = isSound ? before.subtracting(coversAll ? before : [mode]) : before.union([mode])
+      failed[id] = after.isEmpty ? nil : after
+      return after != before
+    }
+    if hasChanged { scrubObserver.withLock { $0 }?(self) }
   }
 
   private func isMounted(_ id: VolumeID) -> Bool { store.volume(id) != nil || shards.volume(id) != nil }
