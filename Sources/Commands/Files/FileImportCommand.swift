@@ -134,7 +134,7 @@ private struct FolderImport {
   }
 
   private func isPresent(_ id: UUID) async throws -> Bool {
-    do { _ = try await transfer.size(of: id.description) } catch {
+    do { _ = try await transfer.attributes(of: id.description) } catch {
       if Self.failure(error)?.reason == "not_found" { return false }
       throw error
     }

@@ -9,12 +9,16 @@ enum FileTransfer {
   case grpc(FilesOptions.Client)
   case operations(NodeSession)
 
-  func size(of file: String) async throws -> UInt64 {
+  func attributes(of file: String) async throws -> (size: UInt64, mode: UInt32?) {
     var request = Wormfs_GetAttrRequest()
     request.ref = try Wormfs_Ref(naming: file)
     switch self {
-    case .grpc(let client): return try await client.getAttr(request).attr.size
-    case .operations(let node): return try await node.call(ContentOperations.size, .init(file: file)).size
+    case .grpc(let client):
+      let found = try await client.getAttr(request).attr
+      return (found.size, found.mode)
+    case .operations(let node):
+      let found = try await node.call(ContentOperations.size, .init(file: file))
+      return (found.size, found.mode)
     }
   }
 

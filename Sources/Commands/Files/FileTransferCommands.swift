@@ -52,6 +52,7 @@ struct FileStoreCommand: DataCommand {
     let progress = ProgressReporter(ProgressState("storing", unit: .bytes, total: bytes), console: console)
     var (new, offset, isAtEnd) = (FilesAPI.NewFile(path: path), 0, false)
     new.replaces = replaces
+    new.sourceMode = UInt32(try file.status().mode.rawValue & 0o777)
     // With the size, the node refuses at once what cannot fit. Bytes that are appended meanwhile are left out.
     let end = bytes > FileTransfer.partBytes ? bytes : nil
     new.size = end.map { UInt64($0) }
@@ -111,8 +112,12 @@ struct FileRetrieveCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
+    _ = try Wormfs_Ref(naming: file.value)
     if output.count == 0 || Self.isStandardOutput(FilePath(output.value)) {
-      return try await retrieve(console, showsProgress: false) { data, _ in try console.write(data.readable) }
+      return try await options.transfer(console, about: file.value) { transfer in
+        let bytes = Int(clamping: try await transfer.attributes(of: file.value).size)
+        try await retrieve(bytes, from: transfer) { data, _ in try console.write(data.readable) }
+      }
     }
     let output = output.value
     let files = LocalFileSystem()
@@ -122,9 +127,19 @@ struct FileRetrieveCommand: DataCommand {
     if let old, old.kind != .file || Self.namesDescriptor(FilePath(output)) {
       throw CommandFailure(.usage, "\(output) is not a regular file")
     }
-    let mode = old.map { FileMode(rawValue: $0.mode.rawValue & 0o777) } ?? .userFile
-    try await target.writeWhole(mode: mode) { local in
-      try await retrieve(console, showsProgress: true) { try local.write($0, at: $1) }
+    try await options.transfer(console, about: file.value) { transfer in
+      let stored = try await transfer.attributes(of: file.value)
+      let mode = old?.mode.rawValue ?? stored.mode ?? FileMode.userFile.rawValue
+      let bytes = Int(clamping: stored.size)
+      let progress = ProgressReporter(
+        ProgressState("retrieving", unit: .bytes, total: bytes), console: console)
+      try await target.writeWhole(mode: FileMode(rawValue: mode & 0o777)) { local in
+        try await retrieve(bytes, from: transfer) { data, offset in
+          try local.write(data, at: offset)
+          progress.advance(to: offset + data.count)
+        }
+      }
+      progress.finish()
     }
     if !options.isJSON { try console.print("\(file.value) written to \(output)") }
   }
@@ -141,24 +156,15 @@ struct FileRetrieveCommand: DataCommand {
   }
 
   private func retrieve(
-    _ console: Console, showsProgress: Bool, write: (ByteBuffer, _ offset: Int) throws -> Void
+    _ bytes: Int, from transfer: FileTransfer, write: (ByteBuffer, _ offset: Int) throws -> Void
   ) async throws {
-    _ = try Wormfs_Ref(naming: file.value)
-    try await options.transfer(console, about: file.value) { transfer in
-      let bytes = Int(clamping: try await transfer.size(of: file.value))
-      let progress =
-        showsProgress
-        ? ProgressReporter(ProgressState("retrieving", unit: .bytes, total: bytes), console: console) : nil
-      var offset = 0
-      try await transfer.retrieve(file.value) { data in
-        try write(data, offset)
-        offset += data.count
-        progress?.advance(to: offset)
-      }
-      progress?.finish()
-      if offset != bytes {
-        throw CommandFailure(.temporary, "the file has changed meanwhile", hint: "try again")
-      }
+    var offset = 0
+    try await transfer.retrieve(file.value) { data in
+      try write(data, offset)
+      offset += data.count
+    }
+    if offset != bytes {
+      throw CommandFailure(.temporary, "the file has changed meanwhile", hint: "try again")
     }
   }
 }

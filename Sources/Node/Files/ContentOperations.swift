@@ -63,11 +63,12 @@ package enum ContentOperations {
   }
 
   package static let size = NodeOperation(
-    "files size", .get, "/files/size", right: .node, "Get the size of a file.", example: example,
+    "files size", .get, "/files/size", right: .node, "Get the size and mode of a file.", example: example,
     subject: ["file"]
   ) { request, call in
     try await call.withFiles(about: request.file) {
-      FilesAPI.FileSize(size: try await $0.client.attributes(of: try await $0.inode(of: request.file)).size)
+      let file = try await $0.client.attributes(of: try await $0.inode(of: request.file))
+      return FilesAPI.FileSize(size: file.size, mode: file.mode)
     }
   }
 

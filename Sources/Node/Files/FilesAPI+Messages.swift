@@ -30,6 +30,7 @@ extension Wormfs_StoreFileRequest {
     (path, exclusive) = (file.path, !file.replaces)
     if let id = file.fileId { fileID = try FilesOperations.fileID(id).bytes }
     if let modified = file.modified { mtime = Wormfs_Time(modified) }
+    if let mode = file.sourceMode { sourceMode = mode }
     if let size = file.size { self.size = size }
     if let crc32 = file.crc32 { self.crc32 = crc32 }
   }

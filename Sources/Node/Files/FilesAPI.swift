@@ -49,6 +49,8 @@ package enum FilesAPI {
 
   package struct FileSize: Codable, Sendable {
     package let size: UInt64
+    /// The permissions. Older nodes do not send them.
+    package let mode: UInt32?
   }
 
   package struct NewFile: Codable, Sendable {
@@ -57,6 +59,8 @@ package enum FilesAPI {
     /// Null for a new one.
     package var fileId: String?
     package var modified: Timestamp?
+    /// The permissions of the original, for a file that replaces none.
+    package var sourceMode: UInt32?
     /// If these are set, other content is refused.
     package var size: UInt64?
     package var crc32: UInt32?

@@ -72,6 +72,19 @@ def request(node, method, target, headers=None):
         yield connection
 
 
+def test_a_private_file_stays_private(folder):
+    with FilesNode.with_disks(folder, 3, TOKENS | {"files.data_chunks": 2, "files.parity_chunks": 1}).start() as node:
+        source = node.source("secret")
+        for name, files in (("near", node.files), ("far", lambda *words: peer(node, "files", *words))):
+            # The second file replaces the first, and keeps its mode.
+            for mode in (0o600, 0o644):
+                os.chmod(source, mode)
+                files("store", source, f"/{name}", "--replace")
+                copy = folder / f"{name}-{mode:o}"
+                files("retrieve", f"/{name}", copy)
+                assert copy.stat().st_mode & 0o777 == 0o600
+
+
 def test_files_are_stored_and_changed_through_the_admin_port(folder):
     path, content = "/a b/ü+&%.bin", os.urandom((1 << 20) + 300_000)
     with FilesNode.with_disks(folder, 3, TOKENS | {"files.data_chunks": 2, "files.parity_chunks": 1}).start() as node:

@@ -97,6 +97,10 @@ public struct Upload: Sendable {
         predecessor = request.mode == 0 && old?.kind == .file ? old : nil
         let mode = predecessor == nil ? request.mode : 0o600
         var node = mode == 0 ? NewNode.standard(.file) : NewNode(.file, mode: mode)
+        if mode == 0 && request.hasSourceMode {
+          // A default ACL may let those write who could read the original.
+          (node.mode, node.maskedBits) = (request.sourceMode & 0o755, (request.sourceMode & 0o044) >> 1)
+        }
         (node.fileID, node.path) = (fileID, request.path)
         return try await files.createAndOpen(
           node, as: FileName.upload(of: fileID), in: entry.directory, [.write, .exclusive], as: caller)
