@@ -32,6 +32,9 @@ package final class OperatedNode: Sendable {
   /// The audit entries of a command that has not opened the log yet.
   private let pendingEntries = LockedValue<[AuditEntry]>([])
   private let mutex = AsyncMutex()
+  /// Started by the first read of records.
+  private let recordPool = LockedValue<BlockingPool?>(nil)
+  private static let recordThreads = 4
 
   package init(
     _ configuration: NodeConfiguration, on loop: EventLoop, serving: Features? = nil,
@@ -99,6 +102,19 @@ package final class OperatedNode: Sendable {
     -> Output
   {
     try await loop.pool.perform(body)
+  }
+
+  /// Runs a call that decodes or searches records. Clients decide what that costs, so it shares no threads with the log.
+  func readingRecords<Output: Sendable>(_ body: @escaping @Sendable () throws -> Output) async throws
+    -> Output
+  {
+    let pool = try recordPool.withLock { started throws -> BlockingPool in
+      let pool = try started ?? BlockingPool(name: "records", threads: Self.recordThreads, queueLimit: 0)
+      started = pool
+      return pool
+    }
+    // The limits on reads, searches and connections bound the callers that wait.
+    return try await pool.perform(body)
   }
 
   /// The absolute path of the data directory.

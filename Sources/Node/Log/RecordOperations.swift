@@ -173,7 +173,7 @@ package enum RecordOperations {
     let now = SystemTime().wall
     let start = try from.map { try ReadBound($0, member: "from").start(now: now) }
     let end = try to.flatMap { try ReadBound($0, member: "to").readEnd(now: now) }
-    return try await call.node.blocking {
+    return try await call.node.readingRecords {
       try partitions.map { partition in
         let extent = try partition.extent()
         return RecordLines.Range(
@@ -188,7 +188,7 @@ package enum RecordOperations {
     // If the pool got a copy, it would copy all unread records of a batch for each block.
     let shared = LockedValue(lines)
     lines = RecordLines([], decodes: false)
-    while let block = try await call.node.blocking({ try shared.withLock { try $0.next() } }) {
+    while let block = try await call.node.readingRecords({ try shared.withLock { try $0.next() } }) {
       try Task.checkCancellation()
       // A change topic closes to a reader when its projection gains a source that the reader may not read.
       try call.caller.require(.read, on: .topic(topic))

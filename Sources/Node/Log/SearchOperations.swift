@@ -154,7 +154,7 @@ package enum SearchOperations {
   ) { request, call in
     let partition = try await call.node.segments().partitions(of: request.topic, index: request.partition)[0]
     try await call.withReadPlace {
-      var value = try await call.node.blocking {
+      var value = try await call.node.readingRecords {
         try partition.record(at: request.offset).record.value ?? ByteBuffer()
       }
       while !value.isEmpty {
@@ -199,7 +199,7 @@ extension OperationCall where Host == OperatedNode {
   fileprivate func reading<Output: Sendable>(_ body: @escaping @Sendable () throws -> Output) async throws
     -> Output
   {
-    try await withPlace(in: .searches, waits: true) { try await node.blocking(body) }
+    try await withPlace(in: .searches, waits: true) { try await node.readingRecords(body) }
   }
 }
 

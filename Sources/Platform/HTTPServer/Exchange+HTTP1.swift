@@ -11,6 +11,8 @@ private enum NextStep {
   case nextRequest
   /// Close gracefully, after the client has received the response.
   case close
+  /// Close soon: the server is overloaded, and others wait for the place of this connection.
+  case shed
   /// Abort, so that the client does not take an incomplete response for a complete one.
   case abort
   /// Change to another protocol.
@@ -24,6 +26,7 @@ private enum NextStep {
 extension Exchange {
   /// Time without a request after which a client counts as idle.
   private static let idleTaskNanoseconds: UInt64 = 200_000_000
+  private static let shedLinger = Duration.milliseconds(20)
 
   /// Serves a connection that starts with HTTP/1.1 or the HTTP/2 preface.
   ///
@@ -87,7 +90,7 @@ extension Exchange {
     case .http2:
       let context = httpStream.context
       await HTTP2Connection.serve(httpStream.transport, context)
-    case .nextRequest, .idle, .close, .abort, .stream: break
+    case .nextRequest, .idle, .close, .shed, .abort, .stream: break
     }
     return nil
   }
@@ -161,6 +164,9 @@ extension Exchange {
         switch nextStep {
         case .nextRequest: continue
         case .idle, .abort, .upgrade, .stream, .http2: return nextStep
+        case .shed:
+          try await Self.lingerUntilClosed(http1, for: Self.shedLinger)
+          return .close
         case .close:
           try await Self.lingerUntilClosed(http1)
           return nextStep
@@ -271,7 +277,8 @@ extension Exchange {
     if http1.pointee.keepsAlive && !http1.pointee.hasReadBody { await discardBody() }
     context.metrics.requestsInFlight.decrement()
     record(began, failure)
-    return finishRequest()
+    let nextStep = finishRequest()
+    return nextStep == .close && failure?.status == 503 && failure?.connection == .close ? .shed : nextStep
   }
 
   /// Responds to a malformed request.
@@ -328,9 +335,10 @@ extension Exchange {
   /// Closing while the client still sends would cause a reset that can overtake the response: shut down the
   /// sending side and read until the client closes.
   @inline(never) private static func lingerUntilClosed(
-    _ http1: UnsafeMutablePointer<HTTP1ServerStream>
+    _ http1: UnsafeMutablePointer<HTTP1ServerStream>, for linger: Duration? = nil
   ) async throws(NetworkError) {
-    let deadline = http1.pointee.loop.deadline(in: http1.pointee.context.configuration.timeouts.linger)
+    let deadline = http1.pointee.loop.deadline(
+      in: linger ?? http1.pointee.context.configuration.timeouts.linger)
     try await http1.pointee.transport.finishWriting(until: deadline)
     http1.pointee.transport.input.clear()
     while try await http1.pointee.transport.receive(until: deadline, yieldsToDraining: true) > 0 {

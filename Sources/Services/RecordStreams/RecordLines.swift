@@ -63,8 +63,8 @@ package struct RecordLines: Sendable {
   }
 
   private mutating func fill(_ lines: inout ByteBuffer) throws(LogError) {
-    var skippedBytes = 0
-    while lines.count < Self.blockBytes, skippedBytes < 16 * Self.blockBytes, count < limit,
+    var searchCost = 0
+    while lines.count < Self.blockBytes, searchCost < 16 * Self.blockBytes, count < limit,
       var range = unread.first
     {
       let id = range.partition.id
@@ -73,9 +73,9 @@ package struct RecordLines: Sendable {
           try range.partition.reader(from: range.start), of: id, ends: range.ends, snapshot: range.snapshot)
       }
       if let record = try reader?.next() {
-        if let search, !search.query.matches(record.record, search.payloads) {
-          skippedBytes += record.record.contentBytes + MemoryLayout<StoredRecord>.stride
-          continue
+        if let search {
+          searchCost += search.query.cost(of: record.record) + MemoryLayout<StoredRecord>.stride
+          guard search.query.matches(record.record, search.payloads) else { continue }
         }
         let isCaptured = decodes && CaptureTopic(rawValue: id.topic.text) != nil
         let change = isCaptured ? try change(of: record, in: range.partition) : nil

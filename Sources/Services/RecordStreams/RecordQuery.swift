@@ -38,7 +38,7 @@ package struct RecordQuery: Sendable {
     case key(Pattern)
     case type(Pattern)
     case header(String, Pattern)
-    case field(path: [String], Comparison, operand: String, number: JSONNumber?)
+    case field(path: [PathStep], Comparison, Operand)
   }
 
   package static let bytesMaximum = 1024
@@ -73,6 +73,9 @@ package struct RecordQuery: Sendable {
     return "key:\"\(text)\""
   }
 
+  /// Estimates the work of `matches` in bytes. Each term may look at the whole record.
+  func cost(of record: Record) -> Int { record.searchedBytes * max(1, terms.count) }
+
   package func matches(_ record: Record, _ payloads: EventPayloads) -> Bool {
     var content = RecordContent(record, payloads)
     return terms.allSatisfy { Self.holds($0.term, &content) != $0.isNegated }
@@ -93,41 +96,86 @@ package struct RecordQuery: Sendable {
       guard let type = content.type else { return false }
       return pattern.matches(ByteBuffer(type))
         || type.utf8.split(separator: UInt8(ascii: ".")).contains { pattern.matches(ByteBuffer($0)) }
-    case .field(let path, let comparison, let operand, let number):
-      guard let json = content.json else { return false }
-      return json.contains(at: path[...]) { value in
-        guard let number else {
-          let text = value.string ?? value.text()
-          guard CombiningMarks.exceedLimit(in: text) || CombiningMarks.exceedLimit(in: operand) else {
-            return comparison.holds(text, operand)
-          }
-          let order = text.utf8.lexicographicallyPrecedes(operand.utf8) ? -1 : 1
-          return comparison.holds(text.hasSameBytes(as: operand) ? 0 : order, 0)
-        }
-        // The JSON of protobuf has 64-bit integers as strings.
-        guard let found = value.number ?? value.string.flatMap({ JSONNumber($0) }) else {
-          return comparison == .unequal
-        }
-        if let left = Int128(found.text), let right = Int128(number.text) {
-          return comparison.holds(left, right)
-        }
-        return comparison.holds(Double(found.text) ?? .nan, Double(number.text) ?? .nan)
-      }
+    case .field(let path, let comparison, let operand):
+      return content.json?.contains(at: path, from: 0) { operand.satisfies(comparison, with: $0) } ?? false
     }
   }
 }
 
+extension Record {
+  var searchedBytes: Int {
+    headers.reduce(contentBytes) {
+      $0 + MemoryLayout<RecordHeader>.stride + $1.key.utf8.count + ($1.value?.count ?? 0)
+    }
+  }
+}
+
+/// The right side of a comparison. It is parsed once, since one record may have half a million values to compare it with.
+private enum Operand {
+  case text([UInt8])
+  case number(integer: Int128?, Double)
+
+  init(_ text: String, isQuoted: Bool) {
+    let isNumber = !isQuoted && JSONNumber(text) != nil
+    self = isNumber ? .number(integer: Int128(text), Double(text) ?? .nan) : .text(Array(text.utf8))
+  }
+
+  func satisfies(_ comparison: RecordQuery.Comparison, with value: JSONValue) -> Bool {
+    switch self {
+    case .text(let bytes):
+      // A comparison of strings would normalize the operand again for each value.
+      let found = value.comparedText.utf8
+      return comparison.holds(
+        found.elementsEqual(bytes) ? 0 : found.lexicographicallyPrecedes(bytes) ? -1 : 1, 0)
+    case .number(let integer, let double):
+      // The JSON of protobuf has 64-bit integers as strings.
+      guard let found = value.number ?? value.string.flatMap({ JSONNumber($0) }) else {
+        return comparison == .unequal
+      }
+      if let integer, let left = found.wideInteger { return comparison.holds(left, integer) }
+      return comparison.holds(found.double ?? Double(found.text) ?? .nan, double)
+    }
+  }
+}
+
+extension JSONNumber {
+  fileprivate var wideInteger: Int128? {
+    // Parsing 128 bits is slow, and 18 digits always fit into 64.
+    text.utf8.count > 18 ? Int128(text) : int64.map { Int128($0) }
+  }
+}
+
+/// The name of a member, which may also be the index of an element.
+private struct PathStep {
+  let name: String
+  let index: Int?
+
+  init(_ name: String) { (self.name, index) = (name, Int(name)) }
+}
+
 extension JSONValue {
   /// True if a value at the path satisfies the condition. An array stands for each of its elements, unless the path has an index.
-  fileprivate func contains(at path: ArraySlice<String>, where holds: (JSONValue) -> Bool) -> Bool {
-    if let array {
-      guard let index = path.first.flatMap({ Int($0) }) else {
-        return array.contains { $0.contains(at: path, where: holds) }
+  fileprivate func contains(at path: [PathStep], from step: Int, where holds: (JSONValue) -> Bool) -> Bool {
+    if case .array(let array) = self {
+      guard step < path.count, let index = path[step].index else {
+        return array.contains { $0.contains(at: path, from: step, where: holds) }
       }
-      return array.indices.contains(index) && array[index].contains(at: path.dropFirst(), where: holds)
+      return self[index]?.contains(at: path, from: step + 1, where: holds) ?? false
     }
-    guard let name = path.first else { return holds(self) }
-    return self[name]?.contains(at: path.dropFirst(), where: holds) ?? false
+    guard step < path.count else { return holds(self) }
+    return self[path[step].name]?.contains(at: path, from: step + 1, where: holds) ?? false
+  }
+
+  /// The shortest values, of which a record can have the most, need no allocation.
+  fileprivate var comparedText: String {
+    switch self {
+    case .string(let text): text
+    case .number(let number): number.text
+    case .null: "null"
+    case .bool(let isTrue): isTrue ? "true" : "false"
+    case .object(let object) where object.members.isEmpty: "{}"
+    case .object, .array: text()
+    }
   }
 }
 
@@ -219,12 +267,12 @@ private struct TermScanner {
       throw mistake("a field is missing before \(comparison.rawValue); quote a word that contains it")
     }
     if take("=") || take("<") || take(">") { throw mistake("the comparisons are =, !=, <, <=, > and >=") }
-    let path = phrase.map { [$0] } ?? name.split(separator: ".").map(String.init)
+    let path = phrase.map { [PathStep($0)] } ?? name.split(separator: ".").map { PathStep(String($0)) }
     skipSpace()
-    if let text = try quoted() { return .field(path: path, comparison, operand: text, number: nil) }
+    if let text = try quoted() { return .field(path: path, comparison, Operand(text, isQuoted: true)) }
     let operand = bare()
     if operand.isEmpty { throw mistake("a value is missing after \(comparison.rawValue)") }
-    return .field(path: path, comparison, operand: operand, number: JSONNumber(operand))
+    return .field(path: path, comparison, Operand(operand, isQuoted: false))
   }
 
   private mutating func pattern() throws(Mistake) -> Pattern {

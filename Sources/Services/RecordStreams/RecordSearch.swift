@@ -51,7 +51,7 @@ package struct RecordSearch {
       if let match = lanes[index].matches.popFirst() {
         found.append(match)
       } else if cost < Self.windowCost || !isOverdue() {
-        lanes[index] = try readWindow(of: lanes[index], limit: limit - found.count)
+        lanes[index] = try readWindow(of: lanes[index], limit: limit - found.count, isOverdue: isOverdue)
       } else if found.isEmpty {
         // Matches that wait for another partition are returned early. Otherwise every slice might find and drop the same ones.
         mayRead = false
@@ -71,7 +71,8 @@ package struct RecordSearch {
     return best?.index
   }
 
-  private mutating func readWindow(of lane: Lane, limit: Int) throws(LogError) -> Lane {
+  private mutating func readWindow(of lane: Lane, limit: Int, isOverdue: () -> Bool) throws(LogError) -> Lane
+  {
     var lane = lane
     let extent = lane.partition.extent()
     // Retention may have deleted records since the search began.
@@ -85,7 +86,7 @@ package struct RecordSearch {
     var reader = RecordReader(
       try lane.partition.reader(from: .offset(LogOffset(window.lowerBound))), of: lane.partition.id,
       ends: [.offset(LogOffset(window.upperBound))], snapshot: extent.end)
-    var (matches, spent, reached) = ([StoredRecord](), 64 * Self.recordCost, Int64?.none)
+    var (records, spent) = ([StoredRecord](), 64 * Self.recordCost)
     defer { cost += spent }
     while let stored = try reader.next() {
       if spent > 16 * Self.windowCost {
@@ -93,21 +94,27 @@ package struct RecordSearch {
         (lane.windowLength, spent) = (max(1, length / 16), 0)
         return lane
       }
-      spent += stored.record.headers.reduce(Self.recordCost + stored.record.contentBytes) {
-        $0 + MemoryLayout<RecordHeader>.stride + $1.key.utf8.count + ($1.value?.count ?? 0)
-      }
-      if isForward || reached == nil { reached = stored.timestamp }
-      if query.matches(stored.record, payloads) { matches.append(stored) }
+      spent += Self.recordCost + stored.record.searchedBytes
+      records.append(stored)
     }
     spent += reader.uncommitted * Self.recordCost
 
-    if !isForward { matches.reverse() }
-    var edge = isForward ? window.upperBound : window.lowerBound
-    if matches.count > limit { edge = matches[limit].offset + (isForward ? 0 : 1) }
+    // Matching can take far longer than reading. It goes in the order of the search, so that it can stop at any record.
+    if !isForward { records.reverse() }
+    var (edge, matchingCost) = (isForward ? window.upperBound : window.lowerBound, 0)
+    for stored in records {
+      let stops = matchingCost >= Self.windowCost && isOverdue()
+      let isMatch = !stops && query.matches(stored.record, payloads)
+      if stops || isMatch && lane.matches.count == limit {
+        edge = stored.offset + (isForward ? 0 : 1)
+        break
+      }
+      if isMatch { lane.matches.append(RecordPreview(stored, partition: lane.partition.id.index, payloads)) }
+      matchingCost += Self.recordCost + query.cost(of: stored.record)
+      lane.time = stored.timestamp
+    }
     lane.unread = isForward ? edge..<high : low..<edge
-    lane.matches =
-      matches.prefix(limit).map { RecordPreview($0, partition: lane.partition.id.index, payloads) }[...]
-    lane.time = reached ?? lane.time
+    spent = max(spent, matchingCost)
     if spent < Self.windowCost { lane.windowLength = min(length, 1 << 56) * 4 }
     return lane
   }

@@ -19,6 +19,7 @@ import Testing
     (#"score < "10""#, false), ("score >= 9.0", true), ("id = 9223372036854775806", false),
     ("tags = aaab", true),
     ("tags.1 = aaab", false), ("tags.-1 = aaab", false), ("missing != 1", false),
+    ("id < 9223372036854775808", true), ("score < 1e999", true), (#"score = "9""#, true), ("tags > b", true),
   ])
   func aTermHoldsExactlyIfItsNegationDoesNot(term: String, holds: Bool) throws {
     #expect(try RecordQuery(parsing: term).matches(Self.record, EventPayloads()) == holds)

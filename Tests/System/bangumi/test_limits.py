@@ -1,7 +1,5 @@
 """Limits of Bangumi's API: those of the columns, in every place of the tables, and those that bound the work of a request."""
 
-from pathlib import Path
-
 import pytest
 
 from ..capture.node import CaptureNode
@@ -128,13 +126,6 @@ def test_lengths_and_counts_are_checked_before_the_work(world):
     world.check({"Limits": scenarios})
 
 
-def cpu_nanoseconds(node, prefix):
-    """The CPU time of the threads whose names begin with `prefix`."""
-    threads = Path(f"/proc/{node.process.pid}/task").iterdir()
-    own = [thread for thread in threads if (thread / "comm").read_text().startswith(prefix)]
-    return sum(int((thread / "schedstat").read_text().split()[0]) for thread in own)
-
-
 @pytest.mark.long
 def test_a_long_list_is_scanned_once_for_its_pages(folder, database):
     count = 50_050
@@ -154,11 +145,11 @@ def test_a_long_list_is_scanned_once_for_its_pages(folder, database):
     node.start()
 
     def cost(offset):
-        before = cpu_nanoseconds(node, "reader")
+        before = node.cpu_nanoseconds("reader")
         page = node.client.status(200, "GET", f"/v0/subjects?type=4&platform=pc&limit=2&offset={offset}")
         assert page["total"] == count
         assert [subject["id"] for subject in page["data"]] == list(range(1, count + 1))[offset : offset + 2]
-        return cpu_nanoseconds(node, "reader") - before
+        return node.cpu_nanoseconds("reader") - before
 
     assert cost(0) > cost(2) + cost(30_000) + cost(49_998)
     for offset in (49_999, count - 1, count):
@@ -167,7 +158,7 @@ def test_a_long_list_is_scanned_once_for_its_pages(folder, database):
 
 
 def test_searches_run_on_threads_of_their_own(world):
-    before = cpu_nanoseconds(world.node, "search-")
+    before = world.node.cpu_nanoseconds("search-")
     world.client.status(200, "POST", "/v0/search/subjects", {})
-    assert cpu_nanoseconds(world.node, "index-") > 0, "another thread has built the indexes"
-    wait("their time to grow", lambda: cpu_nanoseconds(world.node, "search-") > before)
+    assert world.node.cpu_nanoseconds("index-") > 0, "another thread has built the indexes"
+    wait("their time to grow", lambda: world.node.cpu_nanoseconds("search-") > before)

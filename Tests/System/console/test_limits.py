@@ -1,9 +1,11 @@
-"""The right observe, the audit of reads, the reserve for probes, and the compression of pages."""
+"""The right observe, the audit of reads, the reserve for probes, the cost of searches, and the compression of pages."""
 
 import contextlib
 import gzip
 import json
+import select
 import socket
+import urllib.parse
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
@@ -72,6 +74,35 @@ def test_probes_are_served_while_streams_want_every_connection(folder):
             assert statuses == [200] * 6 + [503] * 2
             assert [send(node.admin_port, "GET", path).status for path in ("/healthz", "/metrics")] == [200, 200]
         wait("a free connection", lambda: send(node.admin_port, "GET", f"{PREFIX}/jobs", "reader").status == 200)
+
+
+def test_probes_are_served_while_sign_ins_never_end(folder):
+    head = "POST /sign-in HTTP/1.1\r\nHost: localhost\r\nOrigin: http://localhost\r\nContent-Length: 900\r\n"
+    with Node(folder, TOKENS | {"admin.connections.maximum": 16}).start() as node, contextlib.ExitStack() as stack:
+        clients = []
+        for _ in range(120):
+            clients.append(stack.enter_context(socket.create_connection((node.admin_host, node.admin_port), PATIENCE)))
+            clients[-1].sendall(f"{head}Content-Type: application/x-www-form-urlencoded\r\n\r\nt".encode())
+        assert send(node.admin_port, "GET", "/healthz").status == 200
+        answered, _, _ = select.select(clients, [], [], 0)
+        assert {client.recv(12) for client in answered} == {b"HTTP/1.1 503"}, "the probe has waited for no timeout"
+
+
+def test_costly_searches_stop_between_records_and_leave_the_log_its_threads(folder):
+    def read(path, **query):
+        query["filter"] = "-a = 1 " * 15 + "a = 1"
+        return client.get(f"{PREFIX}/topics/arrays/{path}?{urllib.parse.urlencode(query)}").body
+
+    with Node(folder, TOKENS).start() as node:
+        node.run("log", "topic", "create", "arrays")
+        node.run("log", "append", "arrays", input=('{"a":[' + "0," * 490_000 + "0]}\n") * 8)
+        client, before = sign_in(node, token("reader")), node.cpu_nanoseconds("varve-io")
+        assert not read("records", to=1).strip()
+        assert node.cpu_nanoseconds("varve-io") - before < node.cpu_nanoseconds("records")
+        for is_forward in (True, False):
+            part = json.loads(read("search", oldest_first=json.dumps(is_forward)))
+            assert 0 < part["searched"] < 8
+            assert int(part["next"]) == part["searched" if is_forward else "remaining"]
 
 
 def test_only_pages_that_the_user_opens_are_compressed(full_node):

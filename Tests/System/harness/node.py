@@ -87,6 +87,12 @@ class Node:
             return False
         return True
 
+    def cpu_nanoseconds(self, prefix):
+        """The CPU time of the threads whose names begin with `prefix`."""
+        threads = Path(f"/proc/{self.process.pid}/task").iterdir()
+        own = [thread for thread in threads if (thread / "comm").read_text().startswith(prefix)]
+        return sum(int((thread / "schedstat").read_text().split()[0]) for thread in own)
+
     def metrics(self):
         """The value of each sample, by its name with the labels as they are printed."""
         lines = get(self.admin_port, "/metrics", self.admin_host).decode().splitlines()
