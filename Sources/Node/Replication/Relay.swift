@@ -44,6 +44,8 @@ final class Relay: Sendable {
   private static let protocolName = "/varve/relay/1"
   /// Shorter than the time for which other nodes let a connection wait.
   private static let drainMaximum = Duration.seconds(3)
+  /// The limit on the wait for a leader that is still draining or starting its servers. A load balancer cannot repeat an upload.
+  private static let handoverMaximum = Duration.seconds(20)
   /// The limit on the connections that one node relays.
   private static let connectionsMaximum = 16_384
   /// Silent connections must not keep the descriptors from other clients.
@@ -207,7 +209,8 @@ final class Relay: Sendable {
   private func forward(
     _ request: Varve_Replication_V1_Relay, _ pipe: RelayPipe, to local: HTTPServer?, on loop: EventLoop
   ) async {
-    let deadline = loop.deadline(in: Failover.waitMaximum)
+    var deadline = loop.deadline(in: Failover.waitMaximum)
+    let latest = loop.deadline(in: Self.handoverMaximum)
     // Until a leader has taken the connection, none of its bytes are sent, so another may get it instead.
     let isTaken = LockedValue(false)
     var cause = "the cluster has no leader"
@@ -218,7 +221,7 @@ final class Relay: Sendable {
           return try await connect(pipe, to: server, for: request)
         }
         if let leader = replicator.status.activeLeader, leader != replicator.id {
-          return try await withStream(to: leader, protocol: Self.protocolName) { stream in
+          return try await withStream(to: leader, protocol: Self.protocolName) { [deadline] stream in
             try await stream.send(request)
             guard try await stream.receive(Varve_Replication_V1_Relay.self, until: deadline) != nil else {
               throw ReplicationError(
@@ -231,6 +234,9 @@ final class Relay: Sendable {
       } catch {
         if isTaken.withLock({ $0 }) { return pipe.abort() }
         cause = "\(error)"
+      }
+      if replicator.status.activeLeader != nil {
+        deadline = min(latest, loop.deadline(in: Failover.waitMaximum))
       }
       do { try await loop.sleep(for: Failover.retryInterval) } catch { break }
     }

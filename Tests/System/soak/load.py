@@ -151,8 +151,8 @@ class Load(Applications):
                 "projections.http.listen": f"{node.host}:7480",
                 "access.tokens": principals(admin={"right": "manage"}),
             }
-            # A cache that takes hours to fill looks like a leak.
-            node.settings |= {"files.read_cache": "1MiB", "files.scrub.quick_interval": "1m"}
+            # A cache or a store of deleted files that takes an hour to fill looks like a leak.
+            node.settings |= {"files.read_cache": "1MiB", "files.keep_deleted": "2m", "files.scrub.quick_interval": "5m"}
         super().__init__(folder, cluster)
         cluster.start().wait_for_disks()
         self.mount, self.latencies = cluster.mount("mount", cluster.nodes), collections.defaultdict(list)
