@@ -35,7 +35,7 @@ struct ServeCommand: Command {
   func run(_ console: Console) async throws {
     var options = options
     try options.adoptInheritedSockets()
-    try await NodeRun(started: try options.loadWithSources(console), isQuiet: isQuiet).run(console)
+    try NodeRun(started: try options.loadWithSources(console), isQuiet: isQuiet).run(console)
   }
 }
 
@@ -47,10 +47,10 @@ struct NodeRun {
   var notice: (@Sendable (Console, [SocketAddress]) -> String)?
 
   /// Runs the node and exits the process.
-  func run(_ console: Console) async throws {
+  func run(_ console: Console) throws {
     let configuration = started.value
     try requireAccess(to: configuration.dataPath)
-    guard try await enterCluster(console) else { return }
+    guard try enterCluster(console) else { return }
     let data = try openDataDirectory(configuration)
     let features = try Features(of: configuration)
     features.context.adopt(started)
@@ -71,10 +71,10 @@ struct NodeRun {
   }
 
   /// Returns false if the process was stopped while it waited for the other nodes.
-  private func enterCluster(_ console: Console) async throws -> Bool {
+  private func enterCluster(_ console: Console) throws -> Bool {
     do {
       guard let bootstrap = try ClusterBootstrap(started.value) else { return true }
-      return try await bootstrap.run { try console.note("varve: \(TerminalText.sanitized($0))") }
+      return try bootstrap.run { try console.note("varve: \(TerminalText.sanitized($0))") }
     } catch {
       throw CommandFailure(describing: error) ?? error
     }

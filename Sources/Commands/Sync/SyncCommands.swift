@@ -73,7 +73,7 @@ struct SyncServeCommand: Command {
       throw CommandFailure(
         .configuration, "sync.http.listen is not set", hint: "set it to the address for clients")
     }
-    try await NodeRun(started: started, isQuiet: isQuiet).run(console)
+    try NodeRun(started: started, isQuiet: isQuiet).run(console)
   }
 }
 

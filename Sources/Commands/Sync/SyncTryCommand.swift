@@ -41,7 +41,7 @@ struct SyncTryCommand: Command {
     let notice = { @Sendable (console: Console, addresses: [SocketAddress]) in
       Self.notice(console, addresses, data: started.value.data)
     }
-    try await NodeRun(started: started, isQuiet: false, notice: notice).run(console)
+    try NodeRun(started: started, isQuiet: false, notice: notice).run(console)
   }
 
   private static func notice(_ console: Console, _ addresses: [SocketAddress], data: String) -> String {

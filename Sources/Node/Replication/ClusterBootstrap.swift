@@ -66,7 +66,26 @@ package struct ClusterBootstrap: Sendable {
   }
 
   /// Returns true when the data directory belongs to the cluster, and false if a signal has asked the process to stop.
-  package func run(report: (String) throws -> Void) async throws -> Bool {
+  ///
+  /// It blocks the main thread. If that were suspended instead, Swift's runtime would unblock the signals in it, and SIGTERM would
+  /// kill the node from then on.
+  package func run(report: @escaping @Sendable (String) throws -> Void) throws -> Bool {
+    let outcome = LockedValue<Result<Bool, any Error>?>(nil)
+    Task.detached {
+      do {
+        let hasEntered = try await enter(report: report)
+        outcome.withLock { $0 = .success(hasEntered) }
+      } catch {
+        outcome.withLock { $0 = .failure(error) }
+      }
+    }
+    while true {
+      if let outcome = outcome.withLock({ $0 }) { return try outcome.get() }
+      usleep(20_000)
+    }
+  }
+
+  private func enter(report: (String) throws -> Void) async throws -> Bool {
     if others.contains(where: { $0.name < own.name }) {
       try ClusterJoin.requireNoData(in: configuration.dataPath)
     }

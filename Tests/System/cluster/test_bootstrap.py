@@ -47,6 +47,7 @@ def test_cluster_forms_only_when_all_nodes_have_the_secret(cluster):
     third.wait_until("the record", lambda: "kept" in third.run("log", "cat", "jobs", code=None).stdout)
     for node in cluster.nodes:
         assert SECRET not in node.log.read_text() and "varve1." not in node.log.read_text()
+    third.stop()
 
 
 def test_only_the_first_node_may_have_data(cluster):
