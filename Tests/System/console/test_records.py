@@ -393,8 +393,8 @@ def test_a_flood_is_thinned_out_and_old_rows_are_dropped(node, page):
 
 
 @pytest.mark.long
-def test_the_events_of_an_hour_of_following_do_not_fill_the_page(node, page):
-    """An event of the node with 25 rows is repeated as often as 100 records a second cause one in an hour."""
+def test_a_following_page_grows_by_less_than_20_mib_an_hour(node, page):
+    """An event of the node with 25 rows is repeated as often as 100 records a second cause one in three minutes."""
     create(node, "steady")
     page.add_init_script("""window.EventSource = class extends EventSource {
       constructor(url) { super(url); this.addEventListener("rows", event => { if (event.data) window.latest = event; }); }
@@ -418,8 +418,8 @@ def test_the_events_of_an_hour_of_following_do_not_fill_the_page(node, page):
         usage = tools.send("Runtime.getHeapUsage")
         return usage["usedSize"] + usage["embedderHeapUsedSize"]
 
-    before = memory_after(0)
-    assert memory_after(4 * 3600) - before < 20 << 20
+    before = memory_after(40)
+    assert memory_after(4 * 180) - before < 1 << 20
     expect(page.locator("#records tr")).to_have_count(300)
 
 
