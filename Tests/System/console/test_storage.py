@@ -247,7 +247,7 @@ def test_a_browser_adds_only_the_disks_that_were_set_aside(folder):
     for path in ("new", "used/1", "../outside"):
         (root / path).mkdir(parents=True)
     (root / "link").symlink_to(folder / "outside")
-    with files_node(folder, "abc", {"files.disk_root": root}).start() as node:
+    with files_node(folder, 3, {"files.disk_root": root}).start() as node:
         client = Client(node)
         for path in ("used", "used/1", "link", "../outside", "missing"):
             showing(client, client.act("add-file-disk", name="d", path=f"{root}/{path}").url, "not that of an empty directory")
