@@ -7,7 +7,7 @@ export PREFIX DESTDIR
 TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster varve build volume install uninstall test test-long soak crash-test test-sanitize lint format fuzz bench bench-backup bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
+.PHONY: help run cluster varve build volume install uninstall package test test-long soak crash-test test-sanitize lint format fuzz bench bench-backup bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
@@ -37,6 +37,10 @@ install: varve ## install varve, its manual pages, completions and .proto files 
 
 uninstall: ## remove what `make install` installed
 	@ops/install --remove
+
+package: $(if $(BUILT_PROGRAMS),,varve) ## make a Debian package and a tarball in dist; BUILT_PROGRAMS=FOLDER takes varve from there
+	@rm -rf dist
+	@scripts/package $(or $(BUILT_PROGRAMS),bin)/varve dist
 
 test: ## run the tests that every change must pass; PART=LogTests or PART=kafka selects a folder, ONLY=word tests in it
 	@scripts/setup
@@ -149,4 +153,4 @@ schemas: ## generate Swift from Schemas/
 	@scripts/schemas
 
 clean: ## remove build products
-	rm -rf .build .build-* bin Benchmarks/.build Benchmarks/.build-*
+	rm -rf .build .build-* bin dist Benchmarks/.build Benchmarks/.build-*

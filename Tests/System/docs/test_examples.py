@@ -83,6 +83,8 @@ STEPS = {
 }
 LONG = ["docs/guides/capture.md", "docs/guides/bangumi/api.md", "docs/guides/files/overview.md", "docs/guides/files/mount.md"]
 LONG += ["docs/operating/replication.md"]
+# These need whole machines or containers, which the tests in `package` provide.
+ON_MACHINES = ["docs/operating/install.md", "docs/operating/upgrade.md", "docs/operating/containers.md"]
 
 
 def blocks(page, *languages):
@@ -162,7 +164,12 @@ def start_peers(page, folder):
 
 @pytest.mark.needs("root", "fuse")
 @pytest.mark.parametrize(
-    "page", [pytest.param(page, marks=[pytest.mark.long] * (page in LONG)) for page in filter(shell_blocks, PAGES)]
+    "page",
+    [
+        pytest.param(page, marks=[pytest.mark.long] * (page in LONG))
+        for page in filter(shell_blocks, PAGES)
+        if page not in ON_MACHINES
+    ],
 )
 def test_commands_succeed(page, desk):
     # `set -e` lets a list with && fail, which the last line of a block may be.

@@ -2,7 +2,7 @@
 
 import re
 
-from ..harness import ROOT
+from ..harness import ROOT, run
 
 INDEX = ROOT / "docs/README.md"
 DOCS = sorted((ROOT / "docs").rglob("*.md"))
@@ -36,3 +36,13 @@ def test_links_resolve():
 
 def test_index_names_every_page():
     assert set(DOCS) - {target for target, _ in links(INDEX)} == {INDEX}
+
+
+def test_files_of_ops_are_named_and_those_named_exist():
+    patterns = {name for page in DOCS for name in re.findall(r"`(ops/[\w.@/*{},-]+)`", prose(page))}
+    named = set(run(["bash", "-c", f"echo {' '.join(patterns)}"], cwd=ROOT).stdout.split())
+    assert [name for name in named if not (ROOT / name).exists()] == []
+    files = {
+        str(path.relative_to(ROOT)) for path in (ROOT / "ops").rglob("*") if path.is_file() and path.parent.name != "secrets"
+    }
+    assert files - named == set(), "docs/internals/packaging.md lists them"

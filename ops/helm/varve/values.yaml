@@ -1,0 +1,68 @@
+# docs/operating/containers.md explains the chart, and how far it is tested.
+
+image:
+  # Required: the place to which you have pushed the image.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# 1, or 3 to 7 for a cluster.
+replicas: 1
+
+# An existing Secret, whose keys become files in /run/secrets/varve. A cluster needs the key `cluster`.
+secretName: ""
+# An existing Secret of the type kubernetes.io/tls, for the admin port and all gateways.
+tlsSecretName: ""
+
+# The ports to open: bangumi (3000), webdav (4080), sync (5379), grpc (7411), tables (7480), kafka (9092), files (4010).
+# grpc needs `config.access`, sync needs `config.sync.issuers`, and webdav and files need `storage.disks`.
+gateways: []
+# Keys of the node's configuration. They override those that the chart sets, and must contain no secrets.
+config: {}
+# Further variables, in the form of a container's `env`.
+env: []
+
+shutdown:
+  drainDelaySeconds: 5
+  deadlineSeconds: 30
+# The pause between two pods of an upgrade, in which the restarted one catches up.
+minReadySeconds: 30
+
+# Kubernetes cannot change these after the installation.
+storage:
+  size: 20Gi
+  # The default is the cluster's default class.
+  className: ""
+  # The disks of the file system with their sizes, such as {a: 100Gi, b: 100Gi}. Each is a volume of each pod.
+  disks: {}
+
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+# On OpenShift, set all three to null.
+podSecurityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# Two pods on one host fail together. Turn it off only to try a cluster out.
+onePodPerHost: true
+
+service:
+  type: ClusterIP
+podDisruptionBudget:
+  enabled: true
+networkPolicy:
+  enabled: true
+  # The peers that may reach the admin port and the gateways, Prometheus included. The default is the pods of the namespace.
+  clients:
+    - podSelector: {}
+
+# These two need the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  tlsConfig: {}
+prometheusRule:
+  enabled: false
+  labels: {}
