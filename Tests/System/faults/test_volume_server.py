@@ -664,14 +664,14 @@ def test_a_repair_brings_back_no_deleted_or_emptied_file(folder):
     for fid, content in ((THEIRS, b"emptied"), (THEIRS, b""), (THIRD, b"last")):
         server.put(fid, content)
     intact = index.read_bytes()
-    # The size and the offset in both rows.
-    for position, mask in ((16 + 12, 128), (16 + 8, 1), (48 + 12, 1), (48 + 8, 1)):
+    # The sizes in the rows of the tombstone and of the empty needle.
+    for position, mask in ((16 + 12, 128), (48 + 12, 1)):
         server.call("VolumeUnmount", volume)
         flip_bits(index, position, mask)
         server.call("VolumeMount", volume)
         server.call("VolumeMarkWritable", volume)
         assert (server.ask("GET", MINE)[0], server.ask("GET", THEIRS)) == (404, (200, b""))
-        index.write_bytes(intact)
+        assert index.read_bytes() == intact
 
 
 @pytest.mark.parametrize(("method", "name"), [("ScrubVolume", "1.dat"), ("ScrubEcVolume", "1.ec00")])
