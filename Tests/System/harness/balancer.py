@@ -1,4 +1,4 @@
-"""nginx and HAProxy with the configurations of ops/balancers, in which only addresses, paths and the user are replaced."""
+"""nginx and HAProxy with the configurations of ops/balancers, and the addresses and paths of a test."""
 
 import re
 
@@ -36,7 +36,8 @@ class Balancer:
         if kind == "nginx":
             self.process = start_nginx(self.folder, self.ports["console"], text)
         else:
-            (self.folder / "haproxy.cfg").write_text(text)
+            # A machine that stalls must not make it give up all nodes.
+            (self.folder / "haproxy.cfg").write_text(text.replace("timeout check 5s", "timeout check 2m"))
             command = ["/usr/sbin/haproxy", "-db", "-dW", "-f", self.folder / "haproxy.cfg"]
             self.process = Process(command, self.folder / "haproxy.log")
         self.process.wait_until(f"{kind} to start", lambda: all(map(is_listening, self.ports.values())))

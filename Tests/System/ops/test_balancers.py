@@ -120,6 +120,7 @@ def test_a_request_whose_response_is_lost_is_repeated_only_if_its_method_allows_
 
     with Node(folder / "node").start() as node, socketserver.TCPServer(("127.0.0.1", 0), Dying) as server:
         threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
+        node.wait_until("the node to be ready", node.is_ready)
         node.settings["files.http.listen"] = f"127.0.0.1:{server.server_address[1]}"
         port = Balancer(folder, gateways_of([node, node]), kind).ports["files"]
         assert {send(port, method, "/").status for method in ("POST", "PATCH", "GET")} == {502}
