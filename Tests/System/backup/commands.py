@@ -25,7 +25,7 @@ def listed(node, *words):
 
 
 def files_node(folder, disks=3, settings=None):
-    coding = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.stripe": 1 << 18, "files.checkpoint_interval": "100ms"}
+    coding = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.stripe": 1 << 18, "files.checkpoint_interval": "500ms"}
     return FilesNode.with_disks(folder, disks, coding | (settings or {}))
 
 

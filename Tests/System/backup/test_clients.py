@@ -5,7 +5,7 @@ import os
 import shutil
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 from ..clients.sync_client_peer import User
 from ..cluster.files import FilesCluster
@@ -24,7 +24,7 @@ def lose_and_restore(node, *words):
 
 
 def test_kafka_consumers_see_transactions_as_they_were_and_notice_lost_records(folder):
-    client = {"bootstrap.servers": f"127.0.0.1:{free_port()}"}
+    client = {"bootstrap.servers": f"127.0.0.1:{free_port()}", "log_level": 0}
     node = Node(folder / "node", {"kafka.listen": client["bootstrap.servers"], "topics": {"jobs": {}}}).start()
     producer = Producer(client | {"transactional.id": "billing", "transaction.timeout.ms": 600_000})
     producer.init_transactions(PATIENCE)
@@ -45,10 +45,11 @@ def test_kafka_consumers_see_transactions_as_they_were_and_notice_lost_records(f
         node.run("log", "append", "jobs", "lost")
         assert ahead.poll(PATIENCE).value() == b"lost"
         lose_and_restore(node, folder / "backups")
-        node.run("log", "append", "jobs", "in its place", "next")
+        for value in ("in its place", "next"):
+            node.run("log", "append", "jobs", value)
         node.start()
         error = ahead.poll(PATIENCE).error()
-        assert error.code() == KafkaError._LOG_TRUNCATION, error
+        assert "log truncation detected" in error.str(), error
     with consumer(TopicPartition("jobs", 0, 0)) as new:
         assert [new.poll(PATIENCE).value() for _ in range(3)] == [b"committed", b"in its place", b"next"]
     node.run("log", "verify")

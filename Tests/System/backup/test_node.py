@@ -18,6 +18,8 @@ from ..harness.s3 import S3
 from .commands import NOT_EMPTY, backup, create, files_node, listed, moment, values, verify_node
 
 METRIC = "varve_backup_last_success_timestamp_seconds"
+# A node removes no deleted file during its first lease.
+DELETE_AT_ONCE = {"files.keep_deleted": "0s", "files.lease": "1s"}
 
 
 def begin(node, *words):
@@ -64,7 +66,7 @@ class Load:
 
 def test_backups_under_load_and_kills_have_all_that_was_acknowledged(folder, seed, long):
     chance, place = random.Random(seed), folder / "backups"
-    node = files_node(folder / "node", settings={"files.keep_deleted": "0s", "topics": {"jobs": {}}}).start()
+    node = files_node(folder / "node", settings=DELETE_AT_ONCE | {"topics": {"jobs": {}}}).start()
     load = Load(node)
     load.step()
     for turn in range(8 if long else 1):
@@ -86,11 +88,11 @@ def test_backups_under_load_and_kills_have_all_that_was_acknowledged(folder, see
 
 
 def test_chunks_of_a_file_that_is_deleted_meanwhile_wait_for_the_backup(folder):
-    node, content = files_node(folder / "node", settings={"files.keep_deleted": "0s"}).start(), os.urandom(6 << 20)
+    node, content = files_node(folder / "node", settings=DELETE_AT_ONCE).start(), os.urandom(6 << 20)
     node.store("/video", content)
     running = begin(node, folder / "backups", "--rate=1MiB")
     wait("the copying", lambda: "copying files" in node.run("jobs", "list", "--json").stdout or running.poll() is not None)
-    node.files("delete", "/video", "--force")
+    node.files("delete", "/video")
     running.finish()
     wait("the removal of the chunks", lambda: not node.chunks())
     restored = files_node(folder / "restored")
@@ -99,13 +101,13 @@ def test_chunks_of_a_file_that_is_deleted_meanwhile_wait_for_the_backup(folder):
 
 
 def test_only_new_data_is_copied_and_pruning_frees_the_old(folder):
-    node, place = files_node(folder / "node", settings={"files.keep_deleted": "0s"}).start(), folder / "backups"
+    node, place = files_node(folder / "node", settings=DELETE_AT_ONCE).start(), folder / "backups"
     node.store("/large", os.urandom(3 << 20))
     assert METRIC not in node.metrics()
     assert create(node, place)["copied_bytes"] > 3 << 20
     node.store("/small", small := os.urandom(100_000))
     assert 100_000 < create(node, place)["copied_bytes"] < 150_000
-    node.files("delete", "/large", "--force")
+    node.files("delete", "/large")
     wait("the removal of the chunks", lambda: len(node.chunks()) == 3)
     create(node, place)
     last = create(node, place, "--keep=2")
@@ -183,7 +185,7 @@ def test_nothing_is_overwritten_or_left_out_silently(folder):
 
 
 def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
-    node, place = files_node(folder / "node", settings={"files.keep_deleted": "0s"}).start(), folder / "backups"
+    node, place = files_node(folder / "node", settings=DELETE_AT_ONCE).start(), folder / "backups"
     for topic in ("jobs", "dropped"):
         node.run("log", "topic", "create", topic)
         node.run("log", "append", topic, "first")
