@@ -169,7 +169,12 @@ def test_values_reach_the_node(image, folder, hosts):
         "config": EVERY_GATEWAY["config"] | {"runtime": {"blocking_queue": 1_000_000}},
         "env": [{"name": "VARVE_RUNTIME_LOOPS", "value": "1"}],
     }
-    [pod] = StatefulSet(image, folder, hosts, values).start_all()
+    pods = StatefulSet(image, folder, hosts, values)
+    pod = pods.start(0)
+    pod.process.wait_until("its start", lambda: "node ready" in pod.process.output())
+    shutil.copy(ROOT / "docs/examples/catalogue.sql", folder / "lake-0/tmp")
+    pod.run("varve", "bangumi", "import", "/tmp/catalogue.sql")
+    pods.wait_until_ready(pod)
     shown = yaml.safe_load(pod.run("varve", "config", "show", "--format=yaml").stdout)
     assert (shown["runtime"]["loops"], shown["runtime"]["blocking_queue"]) == (1, 1_000_000)
     assert (shown["shutdown"]["drain_delay"], shown["shutdown"]["deadline"]) == ("1s", "41s")

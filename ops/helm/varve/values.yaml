@@ -18,6 +18,7 @@ tlsSecretName: ""
 
 # The ports to open: bangumi (3000), webdav (4080), sync (5379), grpc (7411), tables (7480), kafka (9092), files (4010).
 # grpc needs `config.access`, sync needs `config.sync.issuers`, and webdav and files need `storage.disks`.
+# With bangumi, a pod is not ready until its catalogue is imported or captured.
 gateways: []
 # Keys of the node's configuration. They override those that the chart sets, and must contain no secrets.
 config: {}
