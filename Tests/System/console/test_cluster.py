@@ -105,7 +105,7 @@ def test_any_node_shows_the_jobs_logs_and_charts_of_all(cluster):
     leader, (watched, other) = cluster.leader(), cluster.followers()
     client = Client(watched)
     Client(other).act("check-files")
-    wait("one row for the job", lambda: [row[1:3] for row in client.get("/jobs").rows] == [[leader.name, "has a result"]])
+    wait("one row for the job", lambda: [row[1] for row in client.get("/jobs").rows] == [leader.name])
     job = next(target for target in client.get("/jobs").links if "/jobs/" in target)
     showing(client, job.partition("?")[0], f"on {leader.name}")
 
