@@ -97,7 +97,8 @@ struct RepairCommand: DataCommand {
     + "`varve log export --data BACKUP` instead"
 
   private static func belongsToFileSystem(_ partition: PartitionInspector) throws -> Bool {
-    guard ["files", "cluster"].contains(partition.id.topic.text) else { return false }
+    let copied = ["files", "cluster", TopicName.baselinePrefix + "files"]
+    guard copied.contains(partition.id.topic.text) else { return false }
     return try LocalFileSystem().exists(partition.directory.path.parent / "files-0")
   }
 
