@@ -154,7 +154,12 @@ struct ReplayCommand: DataCommand {
         }
       }
     }
-    return try await replay(projection).values.reduce(0) { $0 + $1.value }
+    do {
+      return try await replay(projection).values.reduce(0) { $0 + $1.value }
+    } catch EngineError.momentGone(let reason) {
+      try LocalFileSystem().remove(output)
+      throw CommandFailure(.data, "\(EngineError.momentGone(reason: reason))", hint: "choose a later moment")
+    }
   }
 
   private func report(_ built: ProjectionAPI.Built, _ console: Console) throws {

@@ -116,15 +116,25 @@ private final class TopicHistory: Sendable {
       let start = try? await open.engine.log.events.boundedStart(of: topic), start != renewed.withLock({ $0 })
     else { return }
     await attempt(.renewal, Backoff(.seconds(1), upTo: .seconds(600))) {
-      var isComplete = true
-      for projection in try projections() {
-        let isRenewed = try await onOwnThread {
-          try await open.engine.renewTables(of: projection, from: start, on: $0)
-        }
-        isComplete = isComplete && isRenewed
-      }
-      if isComplete { renewed.withLock { $0 = start } } else { try await open.maintain() }
+      for projection in try projections() { try await renew(projection, from: start, open) }
+      renewed.withLock { $0 = start }
     }
+  }
+
+  /// It takes all steps before the next trim, or former tables would pile up on a node that trims all the time.
+  private func renew(_ projection: some Projection, from start: LogOffset, _ open: OpenProjections)
+    async throws
+  {
+    // An operator's rebuild may be waiting for its swap; then come this rebuild, and the removal of the former tables.
+    for _ in 0..<3 {
+      if try await onOwnThread({ try await open.engine.renewTables(of: projection, from: start, on: $0) }) {
+        return
+      }
+      try await open.maintain()
+      // Other nodes that share tables in PostgreSQL look for new ones every second.
+      if open.engine.readModels.snapshotStore == nil { try await scope.time.sleep(for: .seconds(2)) }
+    }
+    throw HistoryObstacle("\(projection.name) has not switched to its rebuilt tables")
   }
 
   private func trim(_ trimmer: HistoryTrimmer, _ open: OpenProjections) async {

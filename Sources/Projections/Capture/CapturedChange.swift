@@ -115,11 +115,24 @@ public struct CapturedChangeSource: ConsumerSource {
       }
       // The consumer of a cluster's next leader may have had the effects of later changes already.
       if purpose == .effects && !changes.isEmpty { try await log.passBarrier() }
-      try await send(
-        ConsumerBatch(changes) { [resumeOffset] in
-          if resumeOffset == stored ?? .zero { return }
-          try await log.commit(consumer, partition, position: resumeOffset, durability: .written)
-        })
+      let batch = ConsumerBatch(changes) { [resumeOffset] in
+        if resumeOffset == stored ?? .zero { return }
+        try await log.commit(consumer, partition, position: resumeOffset, durability: .written)
+      }
+      try await send(batch)
+      // A copy stores its position only now and then. On a quiet topic, an outdated one would hold back the limit of history.
+      while purpose == .copy, log.hasBaselines(of: partition.topic), stored != resumeOffset,
+        try await staysQuiet(at: events.position.next)
+      {
+        try await send(ConsumerBatch([], commit: batch.commit))
+      }
     }
+  }
+
+  private func staysQuiet(at end: LogOffset) async throws -> Bool {
+    let events = try log.partition(partition)
+    guard events.extent().end == end else { return false }
+    _ = try await events.subscription(from: end).waitForMore(atMost: .seconds(1))
+    return events.extent().end == end
   }
 }

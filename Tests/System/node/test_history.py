@@ -1,0 +1,372 @@
+"""A limit of history: the data directory stays flat, deleted data leaves it, and everything works from the baseline."""
+
+import base64
+import contextlib
+import json
+import random
+import shutil
+import signal
+import sys
+import time
+import uuid
+
+import pytest
+
+from ..bangumi.servers import BangumiNode
+from ..bangumi.test_workers import post
+from ..capture.node import CaptureNode
+from ..cluster.files import FilesCluster
+from ..files.files_node import FilesNode
+from ..harness import Node, free_port, run, wait
+from ..harness.clock import Clock
+from ..harness.mysql import MARIADB, MySQL
+from ..harness.postgres import Postgres
+from ..kafka.broker import Broker
+from .test_features import CODING, components
+from .test_log_places import EXAMPLES, TOKEN, SyncClient, command
+
+SECRET = "a-deleted-secret"
+QUICK = {"event_log.maintenance_interval": "1s"}
+FILES = QUICK | {"history.files": "4s", "files.keep_deleted": "1s", "files.checkpoint_interval": "1s"}
+DAY = 86400
+
+
+def files_with(text, *folders):
+    """Raises OSError if a file vanishes meanwhile."""
+    return [path for folder in folders for path in folder.rglob("*") if path.is_file() and text.encode() in path.read_bytes()]
+
+
+def wait_until_gone(text, *folders):
+    wait(f"`{text}` to be in no file", lambda: not files_with(text, *folders), ignoring=OSError)
+
+
+def first_segment(node, topic):
+    return min(int(path.stem) for path in (node.data / f"log/{topic}-0").glob("*.log"))
+
+
+def wait_for_trim(node, projection):
+    """Waits until all events so far are deleted, and the tables were built without them."""
+    end = node.metrics()[f'varve_projection_position{{projection="{projection}",partition="0"}}']
+    node.wait_until(
+        f"the renewal of {projection} at {end}",
+        lambda: any(line["first"] >= end for line in node.lines("tables renewed", projection=projection)),
+    )
+
+
+def stop_and_verify(node):
+    node.stop()
+    command(node, "log", "verify")
+    command(node, "replay", "--verify")
+
+
+def in_postgres(server):
+    return {"projections.store": "postgres", "projections.postgres.connection": server.address}
+
+
+class Notes(SyncClient):
+    """The records of one user, with what the server must have of them."""
+
+    def __init__(self, node):
+        self.address, self.expected, self.cursors = f"localhost:{free_port()}", {}, {}
+        node.settings |= {"sync.http.listen": self.address, "sync.trial_accounts": True, "sync.files.store": "none"}
+
+    def sign_in(self):
+        self.token = run([sys.executable, EXAMPLES / "sync-login.py", self.address, "alice"]).stdout.strip()
+        self.space = json.loads(base64.urlsafe_b64decode(self.token.split(".")[1] + "=="))["personal_space_id"]
+
+    def write(self, number, blob):
+        record = str(uuid.UUID(int=number, version=4))
+        change = {"id": record, "blob": blob, "expected_cursor": self.cursors.get(record, 0)}
+        result = self.call("push", space=self.space, changes=[change])[-1]["result"]
+        assert result["ok"], result
+        self.cursors[record], self.expected[record] = result["cursor"], blob
+
+    def check(self):
+        frames = self.call("pull", spaces=[{"id": self.space, "since": 0}])
+        records = [frame["data"] for frame in frames if frame.get("name") == "pull.record"]
+        found = {record["id"]: record["blob"] for record in records if record.get("blob")}
+        assert found == {record: blob for record, blob in self.expected.items() if blob}
+
+
+def test_months_with_an_hour_of_history_leave_the_directory_flat(folder, long):
+    clock, address = Clock(folder), f"127.0.0.1:{free_port()}"
+    clock.control()
+    access = {"grpc.listen": address, "access.tokens": {"node": {"token": TOKEN, "right": "node"}}}
+    node = Node(folder / "node", QUICK | access | {"history.sync": "1h"})
+    notes, sizes = Notes(node), []
+    node.start(env=clock.environment)
+
+    def size():
+        # The samples of the charts have a limit of their own, and zeros are space that is reserved for the next records.
+        paths = [path for path in node.data.rglob("*") if path.is_file() and not path.is_symlink() and path.name != "samples"]
+        return sum(len(path.read_bytes().rstrip(b"\0")) for path in paths)
+
+    for week in range(26 if long else 4):
+        notes.sign_in()
+        for number in [1, 2, 3] * 3:
+            notes.write(number, random.randbytes(200_000))
+        notes.write(100 + week, SECRET.encode() * 1000)
+        notes.write(100 + week, None)
+        assert wait("a look at all files", lambda: files_with(SECRET, node.data), ignoring=OSError)
+        assert len(node.lines("history trimmed")) == week, "events were deleted before their time"
+        clock.advance(7 * DAY)
+        wait_for_trim(node, "sync")
+        wait_until_gone(SECRET, node.data)
+        sizes.append(wait("the size", size, ignoring=OSError))
+    print("bytes in the data directory, by week:", sizes)
+    assert max(sizes) < 1.2 * sizes[0]
+
+    notes.sign_in()
+    notes.write(4, b"after the baseline")
+    notes.check()
+    past = ["replay", "--projection=sync", f"--output={folder}/past.sqlite"]
+    assert "the history of sync is limited" in node.run(*past, "--as-of=1", code=None).stderr
+    node.run(*past, f"--as-of={first_segment(node, 'sync')}")
+
+    follower = Node(folder / "follower", {"follow.node": address, "follow.token": TOKEN})
+    Notes(follower)
+    follower.start().wait_until("the follower", follower.is_ready)
+    verify = ["replay", "--verify", "--projection=sync", "--json"]
+    assert command(follower, *verify) == command(node, *verify)
+    stop_and_verify(node)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+def test_kills_during_steps_lose_nothing(folder, store, seed, duration):
+    with contextlib.ExitStack() as stack:
+        node, chance = Node(folder / "node", QUICK | {"history.sync": "1s"}), random.Random(seed)
+        if store == "postgres":
+            node.settings |= in_postgres(stack.enter_context(Postgres(folder / "postgres")))
+        notes, end = Notes(node), time.monotonic() + duration(20, 60)
+        node.start()
+        notes.sign_in()
+        notes.write(0, SECRET.encode())
+        notes.write(0, None)
+
+        def baseline_bytes():
+            return sum(path.stat().st_size for path in node.data.glob("log/varve.baseline.sync-0/*.log"))
+
+        while time.monotonic() < end:
+            before = wait("the size", lambda: [baseline_bytes()], ignoring=OSError)[0]
+            for _ in range(4):
+                notes.write(chance.randrange(1, 20), chance.randbytes(chance.choice([10, 700_000])))
+            node.wait_until("a step", lambda before=before: baseline_bytes() != before, ignoring=OSError)
+            time.sleep(chance.expovariate(3))
+            node.kill()
+            if store == "sqlite" and chance.random() < 0.3:
+                shutil.rmtree(node.data / "projections")
+            node.start().wait_until("the tables", node.is_ready)
+            notes.check()
+        notes.write(1, b"last")
+        wait_for_trim(node, "sync")
+        wait_until_gone(SECRET, node.data)
+        stop_and_verify(node)
+        # The baseline suits either store.
+        node.settings["projections.store"] = "sqlite"
+        node.start()
+        notes.check()
+
+
+def test_a_consumer_holds_events_back_and_a_damaged_baseline_is_replaced(folder):
+    node = Node(folder, QUICK | {"history.sync": "1s"})
+    notes = Notes(node)
+    node.start()
+    node.run("log", "consumers", "commit", "billing", "sync", "0")
+    notes.sign_in()
+    notes.write(1, b"the only copy")
+    node.wait_until("the report", lambda: "the consumer billing still needs" in (components(node)["history"] or ""))
+    assert node.is_ready() and first_segment(node, "sync") == 0
+    node.run("log", "consumers", "remove", "billing")
+    wait_for_trim(node, "sync")
+    node.stop()
+
+    for segment in files_with("the only copy", node.data / "log/varve.baseline.sync-0"):
+        segment.write_bytes(segment.read_bytes().replace(b"the only copy", b"the only cope"))
+    node.run("log", "repair", "varve.baseline.sync", "--yes")
+    assert "the baseline that replaces them lacks" in node.run("replay", "--projection=sync", code=None).stderr
+    node.start().wait_for_lines("damaged baseline replaced")
+    stop_and_verify(node)
+    shutil.rmtree(node.data / "projections")
+    node.start()
+    notes.check()
+
+
+@pytest.mark.parametrize("left", ["nothing", pytest.param("an old backup", marks=pytest.mark.long)])
+def test_files_are_recovered_from_trimmed_copies(folder, left):
+    node = FilesNode.with_disks(folder, 3, CODING | FILES).start()
+    node.store("/old", "old content")
+    node.store(f"/{SECRET}", "content")
+    if left == "an old backup":
+        node.wait_for_lines("history trimmed")
+        node.stop()
+        shutil.copytree(node.data, folder / "backup", symlinks=True)
+        node.start()
+    node.files("delete", f"/{SECRET}")
+    wait_until_gone(SECRET, node.data / "log", node.data / "projections", *folder.glob("d?"))
+    node.kill()
+    node.settings["history.files"] = "all"
+    node.start().store("/new", "new content")
+    node.verify_and_stop()
+
+    shutil.rmtree(node.data)
+    if left == "an old backup":
+        (folder / "backup").rename(node.data)
+    shutil.rmtree(next(folder.glob("d?/log-copy/files")).parent)
+    node.files("recover")
+    node.start()
+    assert first_segment(node, "files") > 0
+    assert [node.retrieve("/old"), node.retrieve("/new")] == [b"old content", b"new content"]
+    node.verify_and_stop()
+    node.command("log", "verify")
+
+
+@pytest.mark.long
+def test_an_outdated_copy_is_passed_over_and_the_others_repair_the_baseline(folder):
+    node = FilesNode.with_disks(folder, 3, CODING | FILES).start()
+    node.store(f"/{SECRET}", "content")
+    wait_for_trim(node, "files")
+    node.stop()
+    copy = next(folder.glob("d?/log-copy/files")).parent
+    shutil.copytree(copy, folder / "outdated")
+    node.start().store("/a-kept-name", "content")
+    node.files("delete", f"/{SECRET}")
+    wait_until_gone(SECRET, node.data / "log")
+    node.stop()
+
+    # The disk comes back as it was before those steps.
+    shutil.rmtree(copy)
+    (folder / "outdated").rename(copy)
+    segments = files_with("a-kept-name", node.data / "log/varve.baseline.files-0")
+    assert segments and files_with(SECRET, copy)
+    for segment in segments:
+        segment.write_bytes(segment.read_bytes().replace(b"a-kept-name", b"a-lost-name"))
+    shutil.rmtree(node.data / "projections")
+    node.settings["history.files"] = "all"
+    node.files("recover")
+    assert node.start().retrieve("/a-kept-name") == b"content"
+    wait_until_gone(SECRET, *folder.glob("d?"))
+    node.verify_and_stop()
+
+
+@pytest.mark.long
+def test_the_timeline_keeps_its_entries(folder):
+    node = Broker(folder, QUICK | {"bangumi.timeline": True, "history.timeline": "1s"}).start()
+    assert node.produce("timeline", "key", post("a teapot")) is None
+    node.wait_for_lines("tables renewed", projection="timeline")
+    assert "a teapot" in command(node, "projections", "show", "timeline", "chii_timeline")
+    stop_and_verify(node)
+
+
+@pytest.mark.long
+def test_the_catalogue_forgets_a_comment_and_takes_another_import(folder):
+    node = BangumiNode(
+        folder, QUICK | {"history.canal": "2s", "topics": {"timeline": {"retention_age": "1s", "segment_age": "1s"}}}
+    )
+    node.import_dumps(EXAMPLES / "catalogue.sql")
+    node.start()
+    for comment in (SECRET, "kept"):
+        node.client.status(202, "POST", "/v0/users/-/collections/1", {"type": 2, "comment": comment}, token="example-token")
+    wait_for_trim(node, "catalogue")
+    wait_until_gone(SECRET, node.data)
+    user = node.client.status(200, "GET", "/v0/me", token="example-token")["username"]
+    assert node.client.status(200, "GET", f"/v0/users/{user}/collections/1", token="example-token")["comment"] == "kept"
+    node.stop()
+    node.import_dumps(EXAMPLES / "catalogue.sql")
+    node.verify_replay()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+def test_captured_tables_and_their_readers_outlive_their_descriptions(folder, store):
+    with contextlib.ExitStack() as stack:
+        mysql = MySQL(folder / "mysql", MARIADB).start()
+        stack.callback(mysql.stop)
+        mysql.sql(
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.orders (id INT PRIMARY KEY, item TEXT, price DECIMAL(8, 2), exact DECIMAL(40, 20))",
+            "CREATE TABLE shop.Keyless (value DOUBLE, content BLOB)",
+            "INSERT INTO shop.orders VALUES (1, 'teapot', 19.99, 12345678901234567890.12345678901234567890), (2, '', NULL, NULL)",
+            "INSERT INTO shop.Keyless VALUES " + ", ".join(["(0.1, x'00ff'), (NULL, '')"] * 100),
+        )
+        settings = QUICK | {"history.canal": "2s", "canal.debezium_prefix": "dbz", "projections.changes": ["canal.orders"]}
+        settings |= {"projections.folder": ".", "projections.snapshot_interval": "1s"}
+        if store == "postgres":
+            settings |= in_postgres(stack.enter_context(Postgres(folder / "postgres")))
+        node = CaptureNode(folder / "node", mysql, ["shop.*"], settings).start_streaming()
+        mysql.sql("INSERT INTO shop.orders (id, item) VALUES (3, 'cup')")
+        node.wait_until("the row", lambda: "cup" in node.run("log", "cat", "dbz.shop.orders", code=None).stdout)
+        wait_for_trim(node, "canal")
+        node.stop()
+
+        node.settings["history.canal"] = "1h"
+        (node.folder / "items.sql").write_text(
+            "-- @from canal captured\ncreate table items (item text not null, primary key (item));\n"
+            "-- @on shop.orders.insert (after.item text)\ninsert into items (item) values (:item);\n"
+        )
+        node.start_streaming().wait_for_lines("declaration applied")
+        mysql.sql("INSERT INTO shop.orders (id, item) VALUES (4, 'saucer')", "DELETE FROM shop.Keyless LIMIT 3")
+        readers = [("log", "cat", topic) for topic in ("canal", "dbz.shop.orders", "changes.canal.orders")]
+        for words in [*readers, ("projections", "show", "items", "items")]:
+            node.wait_until(f"the row in {words}", lambda words=words: "saucer" in node.run(*words, code=None).stdout)
+        assert "12345678901234567890.12345678901234567890" in command(node, "log", "cat", "changes.canal.orders")
+        stop_and_verify(node)
+
+
+@pytest.mark.long
+def test_absent_and_new_nodes_of_a_cluster_begin_at_the_baseline(folder):
+    with FilesCluster(folder, 3, FILES).start() as cluster:
+        contents = {}
+
+        def store_and_trim(name):
+            contents[name] = random.randbytes(100)
+            cluster.store(name, contents[name])
+            wait_for_trim(cluster.leader(), "files")
+
+        cluster.store(f"/{SECRET}", "content")
+        store_and_trim("/first")
+        absent = cluster.followers()[0]
+        absent.kill()
+        cluster.command("files", "delete", f"/{SECRET}")
+        store_and_trim("/second")
+        absent.launch()
+        cluster.settle()
+
+        # This one has its tables open when it learns that the next events are gone.
+        frozen = cluster.followers()[0]
+        frozen.process.send_signal(signal.SIGSTOP)
+        cluster.nodes.remove(frozen)
+        for name in ("/third", "/fourth"):
+            store_and_trim(name)
+        cluster.nodes.append(frozen)
+        frozen.process.send_signal(signal.SIGCONT)
+        cluster.settle()
+
+        former = cluster.leader()
+        cluster.store("/fifth", contents.setdefault("/fifth", b"five"))
+        former.kill()
+        store_and_trim("/sixth")
+        former.launch()
+        cluster.settle()
+        new = cluster.new_node()
+        cluster.join(new)
+        new.launch()
+        cluster.settle()
+
+        wait_until_gone(
+            SECRET,
+            *(
+                node.data / part
+                for node in cluster.nodes
+                for part in ("log/files-0", "log/varve.baseline.files-0", "projections")
+            ),
+        )
+        for name, content in contents.items():
+            cluster.command("files", "retrieve", name, folder / name[1:])
+            assert (folder / name[1:]).read_bytes() == content
+        for table in ("inodes", "entries", "stripes"):
+            wait(
+                f"equal rows in {table}",
+                lambda table=table: len({node.run("projections", "show", "files", table).stdout for node in cluster.nodes}) == 1,
+                ignoring=AssertionError,
+            )
