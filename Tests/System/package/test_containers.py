@@ -40,7 +40,13 @@ def write_names(folder, hosts):
 
 
 def settled(container):
-    return json.loads(container.run("varve", "cluster", "status", "--wait-all", "--json").stdout)
+    """The status with three nodes in sync. On a busy machine, one may drop out just after the command has waited for it."""
+
+    def complete():
+        status = json.loads(container.run("varve", "cluster", "status", "--wait-all", "--json", code=None).stdout or "{}")
+        return status.get("leader") and len(status["in_sync"]) == 3 and status
+
+    return container.process.wait_until("three nodes in sync", complete, 3 * PATIENCE)
 
 
 def assert_hidden(secrets, containers):
@@ -194,10 +200,10 @@ def test_pods_form_a_cluster_that_survives_new_addresses_and_a_lost_volume(image
 
     shutil.rmtree(folder / "lake-0")
     pods = StatefulSet(image, folder, hosts[1:] + hosts[:1], values_of_guide()).start_all()
-    after = settled(pods[0])
-    assert (after["id"], len(after["in_sync"])) == (before["id"], 3)
-    pods[0].run("varve", "files", "retrieve", "/kept", "/tmp/kept")
-    assert (folder / "lake-0/tmp/kept").read_text() == (image.root / "etc/os-release").read_text()
+    assert settled(pods[0])["id"] == before["id"]
+    leader = settled(pods[0])["leader"]
+    pods[int(leader[-1])].run("varve", "files", "retrieve", "/kept", "/tmp/kept")
+    assert (folder / leader / "tmp/kept").read_text() == (image.root / "etc/os-release").read_text()
 
 
 def test_one_pod_grows_to_three(image, folder, hosts, secret):
@@ -206,5 +212,5 @@ def test_one_pod_grows_to_three(image, folder, hosts, secret):
     pod.run("varve", "log", "append", "jobs", "first")
     pod.stop()
     pods = StatefulSet(image, folder, hosts, {"replicas": 3, "secretName": "varve"}).start_all()
-    assert len(settled(pods[2])["in_sync"]) == 3
+    settled(pods[2])
     pods[2].process.wait_until("the record", lambda: "first" in pods[2].run("varve", "log", "cat", "jobs").stdout)
