@@ -13,6 +13,8 @@ public struct PlacementPolicy: Hashable, Sendable {
   public var parityChunksMinimum: Int?
   /// The number of nodes that must get chunks of a new stripe; 0 outside a cluster.
   public var nodesMinimum = 0
+  /// True while the files of a cluster are restored to its first node. The disks of the others then count as failed.
+  public var awaitsNodes = false
 
   public init() {}
 }

@@ -32,7 +32,8 @@ extension PlacementPolicy {
   func parityChunksRequired(of parityChunks: Int, on disks: [DiskInfo]) -> Int {
     // A cluster has too few disks from the removal of a failed node until its replacement.
     let isFailure =
-      (nodesMinimum > 0 || disks.count > parityChunks) && disks.count(where: \.takesWrites) <= parityChunks
+      (nodesMinimum > 0 || awaitsNodes || disks.count > parityChunks)
+      && disks.count(where: \.takesWrites) <= parityChunks
     return isFailure ? min(parityChunks, parityChunksMinimum ?? parityChunks) : parityChunks
   }
 

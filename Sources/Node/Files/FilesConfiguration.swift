@@ -39,6 +39,8 @@ package struct FilesConfiguration: ConfigurationSection {
   package var scrub = ScrubConfiguration()
   /// Takes over the disks of a lost data directory. Only `varve files recover` sets it.
   package var adoptsDisks = false
+  /// See `PlacementPolicy.awaitsNodes`. Only `varve backup restore` sets it.
+  var awaitsNodes = false
 
   package init() {}
 

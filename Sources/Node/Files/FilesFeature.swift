@@ -179,6 +179,7 @@ package struct FilesFeature: NodeFeature {
     var settings = disks
     settings.placement.allowsDegraded = configuration.allowsFewerDisks
     settings.placement.parityChunksMinimum = configuration.parityChunksMinimum
+    settings.placement.awaitsNodes = configuration.awaitsNodes
     settings.threadsPerDisk = configuration.threads
     settings.monitoring.checkInterval = configuration.diskCheckInterval
     settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
@@ -190,7 +191,7 @@ package struct FilesFeature: NodeFeature {
     for disk in disks where disk.state == .offline {
       logger.warning("disk offline", ["disk": .string(disk.id), "reason": .string(disk.lastError ?? "")])
     }
-    if disks.count >= coding.chunks { return }
+    if disks.count >= coding.chunks || configuration.awaitsNodes { return }
     let effect =
       chunks.hasDisks(forChunks: coding.chunks)
       ? "chunks share disks"

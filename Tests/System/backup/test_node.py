@@ -88,9 +88,9 @@ def test_backups_under_load_and_kills_have_all_that_was_acknowledged(folder, see
 
 
 def test_chunks_of_a_file_that_is_deleted_meanwhile_wait_for_the_backup(folder):
-    node, content = files_node(folder / "node", settings=DELETE_AT_ONCE).start(), os.urandom(6 << 20)
+    node, content = files_node(folder / "node", settings=DELETE_AT_ONCE).start(), os.urandom(12 << 20)
     node.store("/video", content)
-    running = begin(node, folder / "backups", "--rate=1MiB")
+    running = begin(node, folder / "backups", "--rate=2MiB")
     wait("the copying", lambda: "copying files" in node.run("jobs", "list", "--json").stdout or running.poll() is not None)
     node.files("delete", "/video")
     running.finish()
