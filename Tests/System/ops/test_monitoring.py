@@ -140,7 +140,7 @@ def test_dashboards_have_valid_queries_and_no_fixed_data_source(folder):
 class Prometheus:
     def __init__(self, folder, nodes):
         self.port, copy = free_port(), shutil.copytree(FOLDER, folder / "prometheus")
-        text = (copy / "prometheus.yml").read_text().replace("15s", "3s")
+        text = (copy / "prometheus.yml").read_text()
         for number, node in enumerate(nodes, 1):
             text = text.replace(f"10.0.0.{number}:7070", f"{node.admin_host}:{node.admin_port}")
         (copy / "prometheus.yml").write_text(text)

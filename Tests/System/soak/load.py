@@ -149,7 +149,7 @@ class Load(Applications):
         for node in cluster.nodes:
             node.settings |= {
                 "projections.http.listen": f"{node.host}:7480",
-                "access.tokens": principals(admin={"right": "manage"}),
+                "access.tokens": principals(admin={"right": "node"}),
             }
             # A cache or a store of deleted files that takes an hour to fill looks like a leak.
             node.settings |= {"files.read_cache": "1MiB", "files.keep_deleted": "2m", "files.scrub.quick_interval": "5m"}
