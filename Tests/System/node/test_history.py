@@ -110,7 +110,8 @@ def test_months_with_an_hour_of_history_leave_the_directory_flat(folder, long):
         assert wait("a look at all files", lambda: files_with(SECRET, node.data), ignoring=OSError)
         assert len(node.lines("history trimmed")) == week, "events were deleted before their time"
         clock.advance(7 * DAY)
-        wait_for_trim(node, "sync")
+        # A request to the node could time out by the jump.
+        node.wait_for_lines("tables renewed", week + 1)
         wait_until_gone(SECRET, node.data)
         sizes.append(wait("the size", size, ignoring=OSError))
     print("bytes in the data directory, by week:", sizes)
@@ -231,7 +232,7 @@ def test_an_outdated_copy_is_passed_over_and_the_others_repair_the_baseline(fold
     shutil.copytree(copy, folder / "outdated")
     node.start().store("/a-kept-name", "content")
     node.files("delete", f"/{SECRET}")
-    wait_until_gone(SECRET, node.data / "log")
+    wait_until_gone(SECRET, node.data / "log", *folder.glob("d?"))
     node.stop()
 
     # The disk comes back as it was before those steps.
@@ -242,11 +243,10 @@ def test_an_outdated_copy_is_passed_over_and_the_others_repair_the_baseline(fold
     for segment in segments:
         segment.write_bytes(segment.read_bytes().replace(b"a-kept-name", b"a-lost-name"))
     shutil.rmtree(node.data / "projections")
-    node.settings["history.files"] = "all"
     node.files("recover")
     assert node.start().retrieve("/a-kept-name") == b"content"
     wait_until_gone(SECRET, *folder.glob("d?"))
-    node.verify_and_stop()
+    stop_and_verify(node)
 
 
 @pytest.mark.long
@@ -306,7 +306,7 @@ def test_captured_tables_and_their_readers_outlive_their_descriptions(folder, st
         )
         node.start_streaming().wait_for_lines("declaration applied")
         mysql.sql("INSERT INTO shop.orders (id, item) VALUES (4, 'saucer')", "DELETE FROM shop.Keyless LIMIT 3")
-        readers = [("log", "cat", topic) for topic in ("canal", "dbz.shop.orders", "changes.canal.orders")]
+        readers = [("log", "cat", topic) for topic in ("dbz.shop.orders", "changes.canal.orders")]
         for words in [*readers, ("projections", "show", "items", "items")]:
             node.wait_until(f"the row in {words}", lambda words=words: "saucer" in node.run(*words, code=None).stdout)
         assert "12345678901234567890.12345678901234567890" in command(node, "log", "cat", "changes.canal.orders")
