@@ -128,7 +128,7 @@ def test_the_backup_after_a_kill_takes_over_what_was_written(folder):
     node.store("/video", content)
     begin(node, place, "--rate=2MiB")
     wait("a pack", lambda: list(place.glob("packs/*_0")))
-    assert "another backup" in backup(node, "create", place, code=TRY_LATER).stderr
+    assert "is running already" in backup(node, "create", place, code=TRY_LATER).stderr
     node.kill()
     assert "has no backup" in backup(node, "list", place, code=BAD_DATA).stderr
     assert create(node, place, "--keep=1")["copied_bytes"] < 45 << 20
