@@ -109,7 +109,11 @@ package final class FeatureScope: Sendable {
     do {
       return try await features.running(feature)
     } catch {
-      guard features.isWaiting(feature) else { throw error }
+      guard features.isWaiting(feature) else {
+        // It may have finished its start in between.
+        if let running = features.started(feature) { return running }
+        throw error
+      }
       throw Postponement(
         reason: "waiting for \(Needed.name)", cause: error, isStandby: features.isOnStandby(feature))
     }
