@@ -41,6 +41,7 @@ struct AdminFeature: NodeFeature {
     }
     try Monitor.start(for: node, scope)
     let api = AdminAPI(for: node, logger: scope.logger, health: scope.health)
+    await JobHistory.start(api.jobs, of: node, scope)
     let gate = ConsoleGate(node, api, features, certificates: http.tls)
     scope.provide(gate)
     func responder(_ authentication: APIResponder.Authentication) -> APIResponder {

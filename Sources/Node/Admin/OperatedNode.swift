@@ -26,6 +26,9 @@ package final class OperatedNode: Sendable {
   package let serving: Features?
   let separateLog: SeparateLog?
   let startedAt = SystemTime().wall
+  /// Set in the process of a volume server.
+  let localVolumes = LockedValue<LocalVolumes?>(nil)
+  let oldestRecords = OldestRecords()
   let topicIndex = LockedValue<TopicIndex?>(nil)
   private let locked = LockedValue<Features?>(nil)
   private let openLog = LockedValue<EventLog?>(nil)

@@ -22,6 +22,13 @@ package enum Worker: String, Codable, CaseIterable, Sendable {
 
   fileprivate var consumer: String { rawValue.replacing("-", with: ":") }
 
+  /// The messages or changed rows so far; nil if this process has not run the worker.
+  func processed(in features: Features) -> Int? {
+    if self == .capture { return features.started(CaptureFeature.self)?.state.rows }
+    let metric = self == .canal ? "varve_canal_worker_changes_total" : "varve_timeline_worker_actions_total"
+    return features.context.metrics.read([metric])[metric]?.first.map { Int($0.value) }
+  }
+
   /// Returns a function that checks whether the worker is paused. In a process without a log it never is.
   func pauseCheck(in scope: FeatureScope) throws -> @Sendable () -> Bool {
     let (log, marker, partition) = (
@@ -53,6 +60,8 @@ package enum WorkerOperations {
     package var keyToEnable: String?
     /// The messages or changed rows since the node began to run the worker.
     package var processed: Int?
+    /// Between the node's last two samples.
+    package var processedPerSecond: Double?
     /// The offsets that it has yet to read; null unless it reads this node's log.
     package var backlog: Int64?
     /// The messages that could not be processed and have not been retried; null unless they are in this node's log.
@@ -198,6 +207,8 @@ package enum WorkerOperations {
       return Status(worker: worker, state: .off, keyToEnable: key)
     }
     var status = Status(worker: worker)
+    status.processed = worker.processed(in: features)
+    status.processedPerSecond = features.context.provided(Monitor.self).first?.rate(of: worker)
     let capture = worker == .capture ? features.started(CaptureFeature.self)?.state : nil
     if log.position(of: try worker.marker, in: try AuditTopic.partition) != nil {
       status.state = .paused
@@ -212,22 +223,20 @@ package enum WorkerOperations {
       status.lastChange = Timestamp(nanoseconds: Int64(clamping: Int128(capture.lastChange) * 1_000_000))
       status.delayMs = capture.delay
     }
-    let (metric, topic, letters): (String, String, String)
+    let (topic, letters): (String, String)
     switch worker {
     case .capture:
-      status.processed = capture?.rows
       return status
     case .canal:
-      (metric, topic, letters) = (
-        "varve_canal_worker_changes_total", "canal", BangumiConfiguration.canalDeadLetterTopic
+      (topic, letters) = (
+        "canal", BangumiConfiguration.canalDeadLetterTopic
       )
     case .timeline:
-      (metric, topic, letters) = (
-        "varve_timeline_worker_actions_total", BangumiConfiguration.timelineTopic,
+      (topic, letters) = (
+        BangumiConfiguration.timelineTopic,
         BangumiConfiguration.timelineDeadLetterTopic
       )
     }
-    status.processed = features.context.metrics.read([metric])[metric]?.first.map { Int($0.value) }
     if configuration.bangumi.kafka.isEnabled { return status }
     let consumer = try ConsumerName(worker.consumer)
     func unread(_ topic: String) throws -> Int64 {

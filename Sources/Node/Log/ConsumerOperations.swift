@@ -5,6 +5,7 @@ import HTTP
 import JSON
 package import KafkaGateway
 import Log
+import Runtime
 
 /// The operations on a consumer as a whole, whether it is one of the log or a group of Kafka clients.
 package enum ConsumerOperations {
@@ -60,6 +61,7 @@ package enum ConsumerOperations {
     package var partition: Int?
     /// The new position: an offset, a time, an age, `beginning` or `end`.
     package var position: String?
+    var ifMatch: String?
 
     package init(consumer: String, isGroup: Bool, position: String? = nil) {
       (self.consumer, self.isGroup, self.position) = (consumer, isGroup, position)
@@ -80,12 +82,17 @@ package enum ConsumerOperations {
     package let summary: Summary
     package let members: [GroupMember]
     package let positions: [Position]
+    /// Of the selected positions. Earlier releases leave it out.
+    let etag: String?
   }
 
   package static let describe = NodeOperation(
     "log consumers describe", .get, "/consumers/{consumer}", right: .describe, scope: .checkedByWork,
     "Show the members and positions of a consumer, and where a reset to a position would move them.",
     example: Selection(consumer: "billing", isGroup: false), work: details)
+
+  /// Of two resets with the same `If-Match`, the second must see the positions that the first has set.
+  private static let resetMutex = AsyncMutex()
 
   package static let reset = NodeOperation(
     "log consumers reset", .post, "/consumers/{consumer}/reset", right: .manage,
@@ -95,6 +102,8 @@ package enum ConsumerOperations {
   ) { request, call in
     guard request.position != nil else { throw CommandFailure(.usage, "position is missing") }
     if let refusal = call.node.notLeader { throw refusal }
+    await resetMutex.lock()
+    defer { resetMutex.unlock() }
     let positions = try await details(request, call).positions
     var targets: [PartitionID: Int64] = [:]
     for moved in positions {
@@ -155,7 +164,13 @@ package enum ConsumerOperations {
           committedAt: state.committedAt,
           target: try bound.map { try log.partition(id).nearestOffset(to: $0) })
       }
-      return Details(summary: try Summary(own, &expired), members: members ?? [], positions: positions)
+      let tag = VersionTag(
+        of: positions.reduce(into: [:]) { $0["\($1.topic)-\($1.partition)"] = "\($1.position)" })
+      guard tag.satisfies(request.ifMatch) else {
+        throw CommandFailure.changed("the positions of \(request.consumer)")
+      }
+      return Details(
+        summary: try Summary(own, &expired), members: members ?? [], positions: positions, etag: tag.text)
     }
   }
 

@@ -23,6 +23,8 @@ package enum LogAPI {
     let settings: [String: JSONValue]
     /// For a creation: succeeds without a change if the topic exists.
     let ifMissing: Bool
+    /// For a change: the tag of the settings on which it is based.
+    package var ifMatch: String?
 
     package init(topic: String, _ change: TopicChange, ifMissing: Bool = false) {
       self.topic = topic
@@ -77,9 +79,12 @@ package enum LogAPI {
     package let settings: JSONValue
     package let partitions: [Partition]
     package let consumers: [Consumer]
+    /// Of the settings. Earlier releases leave it out.
+    let etag: String?
 
     init(_ state: TopicState, _ consumers: [Consumer]) {
       let summary = Topic(state.topic)
+      etag = state.topic.settings.tag.text
       (topic, id, settings, self.consumers) = (summary.topic, summary.id, summary.settings, consumers)
       partitions = state.extents.map {
         Partition(partition: $0.index, firstOffset: $1.first.value, endOffset: $1.end.value)

@@ -108,7 +108,8 @@ extension PartitionID {
 protocol LogWriter: Sendable {
   func topicDefaults() async throws -> TopicSettings
   func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws
-  func alterTopic(_ name: TopicName, _ change: TopicChange) async throws
+  func alterTopic(_ name: TopicName, applying change: @escaping @Sendable (inout TopicSettings) -> Void)
+    async throws
   func deleteTopic(_ name: TopicName) async throws
   func partitionCount(of topic: TopicName) async throws -> Int
   func append(
@@ -136,8 +137,10 @@ struct LocalLog: LogWriter {
     try await log.createTopic(name, settings)
   }
 
-  func alterTopic(_ name: TopicName, _ change: TopicChange) async throws {
-    _ = try await log.alterTopic(name) { change.apply(to: &$0) }
+  func alterTopic(_ name: TopicName, applying change: @escaping @Sendable (inout TopicSettings) -> Void)
+    async throws
+  {
+    _ = try await log.alterTopic(name, change)
   }
 
   func deleteTopic(_ name: TopicName) async throws { try await log.deleteTopic(name) }
@@ -183,8 +186,10 @@ extension RemoteLog: LogWriter {
     let _: Topic = try await createTopic(name, settings)
   }
 
-  func alterTopic(_ name: TopicName, _ change: TopicChange) async throws {
-    let _: Topic = try await alterTopic(name) { change.apply(to: &$0) }
+  func alterTopic(_ name: TopicName, applying change: @escaping @Sendable (inout TopicSettings) -> Void)
+    async throws
+  {
+    let _: Topic = try await alterTopic(name, change)
   }
 
   func partitionCount(of topic: TopicName) async throws -> Int {

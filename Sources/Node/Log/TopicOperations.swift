@@ -8,6 +8,7 @@ import KafkaGateway
 import Log
 import Projections
 import Publishing
+import Runtime
 
 /// The operations on the topics and consumers of the event log.
 package enum TopicOperations {
@@ -35,6 +36,9 @@ package enum TopicOperations {
   ) { request, call in
     let (name, change) = (try TopicName(request.topic), try request.change())
     try change.requireWritableAudit(ifAppliedTo: name)
+    if request.ifMatch != nil {
+      throw CommandFailure(.usage, "a new topic has nothing that If-Match could match")
+    }
     let log = try await call.node.logWriter(mayCreate: true)
     var settings = try await log.topicDefaults()
     if call.node.separateLog == nil {
@@ -75,7 +79,16 @@ package enum TopicOperations {
       change.apply(to: &settings)
       try settings.validateGrowth(topic: name.text, from: try await log.partitionCount(of: name))
     }
-    try await log.alterTopic(name, change)
+    // The comparison is a part of the change, so that no other change can come between them.
+    let isStale = LockedValue(false)
+    try await log.alterTopic(
+      name,
+      applying: { settings in
+        let matches = settings.tag.satisfies(request.ifMatch)
+        isStale.withLock { $0 = !matches }
+        if matches { change.apply(to: &settings) }
+      })
+    if isStale.withLock({ $0 }) { throw CommandFailure.changed("the settings of \(name)") }
     return Nothing()
   }
 
@@ -203,6 +216,10 @@ package enum TopicOperations {
         && topic.map { call.caller.allows(.describe, on: .topic($0)) } ?? true
     }
   }
+}
+
+extension TopicSettings {
+  var tag: VersionTag { VersionTag(of: TopicChange(self).textsByKey) }
 }
 
 extension TopicChange {

@@ -9,6 +9,7 @@ import Runtime
 /// The operations that report the size, activity and state of topics.
 package enum UsageOperations {
   static let all: [AnyNodeOperation] = [topics, partitions, expiry]
+  package static let writersMaximum = 10
 
   package struct TopicUsage: Codable, Sendable {
     package let topic: String
@@ -23,6 +24,10 @@ package enum UsageOperations {
     /// Over the last minute, by the timestamps of the records.
     package let recordsPerSecond: Double
     package let newestTimestamp: Int64?
+    /// The earliest among the first records of the partitions.
+    package fileprivate(set) var oldestTimestamp: Int64?
+    /// The first principals by name that may append. Null for a system topic, and unless the caller manages all topics.
+    package fileprivate(set) var writers: [String]?
     /// The number of partitions that have a problem.
     package let problems: Int
     package let settings: [String: String]
@@ -98,15 +103,33 @@ package enum UsageOperations {
       }
       let index = try kept ?? TopicIndex(of: log, only: selected, reserved, at: now)
       if selected == nil { node.topicIndex.withLock { $0 = index.isWorthKeeping ? index : nil } }
+      let clients = clients(call)
       // Most topics have the same settings, whose formatting would take a quarter of the time.
       var formatted: [TopicSettings: [String: String]] = [:]
       return try index.page(request, for: call.caller) { partitions, id in
         let settings = partitions[0].settings
         let texts = formatted[settings] ?? TopicChange(settings).textsByKey
         formatted[settings] = texts
-        return TopicUsage(partitions, id: id, settings: texts, reserved)
+        var usage = TopicUsage(partitions, id: id, settings: texts, reserved)
+        usage.oldestTimestamp = partitions.compactMap {
+          node.oldestRecords.timestamp(in: $0, topic: id, at: now)
+        }.min()
+        if let clients, !usage.isSystem {
+          let writers = clients.filter { $0.allows(.append, on: .topic(usage.topic)) }
+          usage.writers = writers.prefix(writersMaximum).map { $0.name ?? "anonymous clients" }
+        }
+        return usage
       }
     }
+  }
+
+  /// Nil if the caller may not know the names of principals.
+  private static func clients(_ call: NodeCall) -> [LogAccess.Rights]? {
+    guard call.caller.allows(NodeOperations.audit.route, topic: nil),
+      let rules = call.node.serving?.started(AccessFeature.self)?.rules
+    else { return nil }
+    return [rules.anonymousRights]
+      + rules.principals.clients.sorted { $0.principal.name < $1.principal.name }.map { rules.rights(of: $0) }
   }
 
   package static let partitions = NodeOperation(
@@ -174,5 +197,40 @@ package enum UsageOperations {
       }
       return expiry
     }
+  }
+}
+
+/// Remembers the time of each partition's first record, since reading it decompresses a batch, and lists refresh themselves.
+final class OldestRecords: Sendable {
+  private struct Key: Hashable {
+    let topic: UUID?
+    let partition: PartitionID
+    let first: Int64
+  }
+
+  /// Compaction can remove the record without changing the first offset.
+  private static let lifetime = Duration.seconds(300)
+
+  private let known = LockedValue(
+    BoundedCache<Key, (timestamp: Int64?, readAt: MonotonicInstant)>(capacity: 32_768))
+
+  /// It blocks.
+  func timestamp(in partition: Partition, topic: UUID?, at now: MonotonicInstant) -> Int64? {
+    let extent = partition.extent()
+    guard extent.count > 0 else { return nil }
+    let key = Key(topic: topic, partition: partition.id, first: extent.first.value)
+    if let kept = known.withLock({ $0[key] }), now < kept.readAt.advanced(by: Self.lifetime) {
+      return kept.timestamp
+    }
+    func read() throws -> Int64? {
+      var records = RecordReader(
+        try partition.reader(from: .offset(extent.first)), of: partition.id, ends: [.offset(extent.end)],
+        snapshot: extent.end)
+      return try records.next()?.record.timestamp
+    }
+    // Retention may just have deleted the segment, and a damaged partition must not hide the list of topics.
+    let timestamp = try? read()
+    known.withLock { $0[key] = (timestamp, now) }
+    return timestamp
   }
 }

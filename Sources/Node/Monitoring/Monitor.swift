@@ -37,6 +37,7 @@ final class Monitor: Sendable {
     /// The shortages of space that were logged, by their subjects.
     var shortages: [String: (severity: NodeOverview.Finding.Severity, time: MonotonicInstant)] = [:]
     var totals: Totals?
+    var workers: [Worker: (processed: Int, perSecond: Double)] = [:]
     var levelsReset: (task: Task<Void, Never>, time: Timestamp)?
   }
 
@@ -99,6 +100,7 @@ final class Monitor: Sendable {
     let now: Readings = (context.metrics.read(Set(Series.all.map(\.metric))), context.time.monotonic)
     guard let before = state.withLock({ exchange(&$0.readings, with: now) }) else { return }
     let (seconds, time) = (now.time.since(before.time) / .seconds(1), Int(context.time.wall.seconds))
+    sampleWorkers(after: seconds)
     let values = Series.all.map {
       $0.value(now.metrics[$0.metric] ?? [], after: before.metrics[$0.metric] ?? [], seconds: seconds)
     }
@@ -108,6 +110,18 @@ final class Monitor: Sendable {
       return state.unsaved
     }
     if unsaved >= Self.unsavedMaximum { try write() }
+  }
+
+  func rate(of worker: Worker) -> Double? { state.withLock { $0.workers[worker]?.perSecond } }
+
+  private func sampleWorkers(after seconds: Double) {
+    for worker in Worker.allCases {
+      let processed = worker.processed(in: features)
+      state.withLock { state in
+        let before = state.workers[worker]?.processed ?? 0
+        state.workers[worker] = processed.map { ($0, Double(max(0, $0 - before)) / max(1, seconds)) }
+      }
+    }
   }
 
   private func load() async {

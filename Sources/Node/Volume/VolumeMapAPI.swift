@@ -62,7 +62,9 @@ extension APIResponder {
     ofMapIn node: OperatedNode, _ api: AdminAPI, _ authentication: Authentication, _ logger: Logger
   ) {
     self.init(api, authentication, time: SystemTime(), logger: logger) {
-      (VolumeOperations.all + [NodeOperations.audit]).map { $0.bound(to: node) }
+      (VolumeOperations.all + [NodeOperations.audit, NodeOperations.showJob, NodeOperations.stopJob]).map {
+        $0.bound(to: node)
+      }
     }
   }
 }

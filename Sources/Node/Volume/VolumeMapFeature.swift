@@ -111,6 +111,7 @@ private final class VolumeMapRecorder: Sendable {
       configuration.data = directory.string
       (configuration.runtime.loops, configuration.runtime.blockingThreads) = (1, 2)
       let node = OperatedNode(configuration, on: loop)
+      node.localVolumes.withLock { $0 = LocalVolumes(server: server) }
       try await withCleanup({ try await record(server, in: node) }, cleanup: { try await node.close() })
     } catch {
       reportFailure("\(error)")

@@ -69,28 +69,98 @@ struct VolumeServers: Sendable {
     }
   }
 
+  /// Runs a job on the server that has a volume, and stops it when the task is cancelled.
+  func run(_ route: OperationRoute, _ target: some VolumeTarget, _ call: NodeCall) async throws -> JSONValue {
+    let client = try await holder(of: target, call)
+    @Sendable func send(
+      _ route: OperationRoute, _ request: some Encodable & Sendable, within timeout: Duration
+    ) async throws -> Job {
+      try await Self.within(timeout, call.node.loop.time) {
+        try await client.perform(route, try JSONValue(encoding: request)).response.decoded(as: Job.self)
+      }
+    }
+    var job: Job
+    do {
+      job = try await call.node.loop.runUncancelled {
+        try await send(route, target, within: Self.timeout * 3)
+      }
+      let id = job.id
+      do {
+        while job.state == .running {
+          job = try await send(
+            NodeOperations.showJob.route, NodeOperations.JobQuery(id: id, waitMs: 5000), within: .seconds(60))
+        }
+      } catch  where Task.isCancelled {
+        _ = try await call.node.loop.runUncancelled {
+          try await send(NodeOperations.stopJob.route, NodeOperations.JobName(id: id), within: Self.timeout)
+        }
+        throw error
+      }
+    } catch let problem as Problem {
+      throw problem.failure
+    } catch {
+      throw CommandFailure(
+        .unavailable, "\(target.server) does not respond: \(error)", hint: "the work may continue there")
+    }
+    if let problem = job.problem { throw problem.failure }
+    return job.result ?? .null
+  }
+
+  /// The name in a request only selects among the configured URLs. It is never used as an address, even if it looks like one.
+  private func holder(of target: some VolumeTarget, _ call: NodeCall) async throws -> AdminClient {
+    let holders = await withTaskGroup(of: AdminClient?.self) { group in
+      for (url, client) in clients {
+        group.addTask {
+          var one = self
+          one.clients = [url: client]
+          for route in [VolumeOperations.listVolumes.route, VolumeOperations.listShards.route] {
+            let places: [VolumeOperations.Server] = await one.items(of: route, volume: target.volume, call)
+            if places.contains(where: { $0.server == target.server }) { return client }
+          }
+          return nil
+        }
+      }
+      var holders: [AdminClient] = []
+      for await case let client? in group { holders.append(client) }
+      return holders
+    }
+    if holders.count == 1 { return holders[0] }
+    let place = "volume \(target.volume) on \(Quoting.quoted(target.server.prefix(200)))"
+    if holders.isEmpty { throw CommandFailure.notFound("no server of volume_servers.urls reports \(place)") }
+    throw CommandFailure(
+      .configuration, "several servers of volume_servers.urls report \(place)",
+      hint: "list each once, and give each its own -id")
+  }
+
   private static func items<Item: Codable & Sendable>(
     of route: OperationRoute, volume: UInt32?, from client: AdminClient, time: any TimeSource
   ) async throws -> [Item] {
-    try await withThrowingTaskGroup(of: [Item].self) { group in
-      group.addTask {
-        var (selection, items) = (VolumeOperations.Selection(volume: volume), [Item]())
-        selection.limit = ListRequest.limitMaximum
-        for _ in 0..<pagesMaximum {
-          let page = try await client.perform(route, try JSONValue(encoding: selection)).response.decoded(
-            as: Page<Item>.self)
-          items += page.items.prefix(ListRequest.limitMaximum)
-          if page.next == nil { return items }
-          selection.cursor = page.next
-        }
-        throw CommandFailure(.data, "its map has more than \(items.count) entries")
+    try await within(timeout, time) {
+      var (selection, items) = (VolumeOperations.Selection(volume: volume), [Item]())
+      selection.limit = ListRequest.limitMaximum
+      for _ in 0..<pagesMaximum {
+        let page = try await client.perform(route, try JSONValue(encoding: selection)).response.decoded(
+          as: Page<Item>.self)
+        items += page.items.prefix(ListRequest.limitMaximum)
+        if page.next == nil { return items }
+        selection.cursor = page.next
       }
+      throw CommandFailure(.data, "its map has more than \(items.count) entries")
+    }
+  }
+
+  private static func within<Output: Sendable>(
+    _ timeout: Duration, _ time: any TimeSource, _ body: @escaping @Sendable () async throws -> Output
+  ) async throws -> Output {
+    try await withThrowingTaskGroup(of: Output.self) { group in
+      group.addTask { try await body() }
       group.addTask {
         try await time.sleep(for: timeout)
         throw CommandFailure(.unavailable, "it has not responded in time")
       }
       defer { group.cancelAll() }
-      return try await group.next() ?? []
+      guard let first = try await group.next() else { throw CancellationError() }
+      return first
     }
   }
 }

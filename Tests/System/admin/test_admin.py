@@ -184,3 +184,34 @@ def test_a_full_disk_does_not_lock_the_operator_out(folder):
         node.wait_for_lines("writing audit entry failed", subject="zeta")
         (node.data / "filler").unlink()
         node.wait_until("a change to succeed", lambda: change().status == 200)
+
+
+def test_the_second_of_two_changes_with_one_tag_is_refused(folder):
+    def call(method, path, body=None, tag=None):
+        return send(node.admin_port, method, PREFIX + path, "ops", body, tag and {"If-Match": tag})
+
+    with Node(folder, {"access.tokens": TOKENS}).start() as node:
+        node.run("log", "topic", "create", "orders")
+        node.run("log", "append", "orders", "first")
+        tag = call("GET", "/topics/orders").getheader("ETag")
+        assert [call("PATCH", "/topics/orders", {"settings": {"partitions": n}}, tag).status for n in (2, 3)] == [200, 412]
+        assert call("DELETE", "/topics/orders", tag=tag).status == 400
+        assert call("GET", "/topics/orders").json["settings"]["partitions"] == 2
+
+        assert call("PUT", "/consumers/billing/positions", {"topic": "orders", "position": "end"}).status == 200
+        tag = call("GET", "/consumers/billing").getheader("ETag")
+        resets = [call("POST", "/consumers/billing/reset", {"position": to}, tag).status for to in ("beginning", "end")]
+        assert resets == [200, 412]
+
+
+def test_a_topic_shows_its_oldest_record_and_to_managers_who_may_append(folder):
+    def usage(name):
+        return send(node.admin_port, "GET", f"{PREFIX}/log/usage?topic=orders", name).json["items"][0]
+
+    with Node(folder, {"access.tokens": TOKENS, "access.anonymous": "read"}).start() as node:
+        node.run("log", "topic", "create", "orders")
+        assert (usage("ops")["writers"], usage("reader")["writers"], usage("ops")["oldest_timestamp"]) == (["ops"], None, None)
+        node.run("log", "append", "orders", "first")
+        first = send(node.admin_port, "GET", f"{PREFIX}/topics/orders/partitions", "ops").json["items"][0]["newest_timestamp"]
+        node.run("log", "append", "orders", "second")
+        assert usage("ops")["oldest_timestamp"] == first

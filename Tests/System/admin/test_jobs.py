@@ -1,11 +1,13 @@
-"""What `varve jobs wait` tells about checks that have run to their end."""
+"""What `varve jobs wait` tells about checks that have run to their end, and how long jobs are kept."""
 
+import json
 import os
 
 from ..faults.test_tables import change_with_checksums, flip
 from ..files.files_node import BAD_DATA, DATA_LOST, FilesNode
-from .api import principals
-from .test_admin import afar, objects
+from ..harness import Node
+from .api import PREFIX, principals, send
+from .test_admin import TOKENS, afar, objects
 
 
 def test_waiting_for_a_check_ends_like_its_command(folder):
@@ -43,3 +45,23 @@ def test_waiting_for_a_check_ends_like_its_command(folder):
         [segment] = node.data.glob("log/orders-0/*.log")
         flip(segment, segment.read_bytes().index(b"first order"))
         compare([DATA_LOST, DATA_LOST, BAD_DATA, BAD_DATA])
+
+
+def test_jobs_outlast_a_restart_unless_they_are_old_or_torn(folder):
+    with Node(folder, {"access.tokens": TOKENS}).start() as node:
+        node.run("log", "topic", "create", "orders")
+        for _ in range(3):
+            afar(node, "log", "retention", "orders")
+        kept, old, torn = (node.data / "jobs" / f"{job['id']}.json" for job in objects(node.run("jobs", "list", "--json")))
+        target = f"{PREFIX}/jobs/{kept.stem}"
+        before = send(node.admin_port, "GET", target, "ops").json
+        node.wait_until("the files", lambda: all(path.exists() for path in (kept, old, torn)))
+        node.kill()
+        record = json.loads(old.read_text())
+        record["job"]["ended_at"] = "2020" + record["job"]["ended_at"][4:]
+        old.write_text(json.dumps(record))
+        torn.write_text(torn.read_text()[:40])
+        node.start()
+        assert send(node.admin_port, "GET", target, "ops").json == before
+        assert [send(node.admin_port, "GET", target, name).status for name in ("reader", "shop")] == [404, 404]
+        assert list(kept.parent.iterdir()) == [kept]

@@ -40,6 +40,17 @@ def test_a_paused_worker_stays_paused_through_a_restart_and_then_catches_up(fold
 
 
 @pytest.mark.long
+def test_a_busy_worker_has_a_rate(folder):
+    def has_rate():
+        node.run("log", "append", "timeline", input="malformed\n" * 10)
+        return re.search(r"Rate [0.]*[1-9]\S* a second", client.get("/catalogue").text)
+
+    with Node(folder, {"bangumi.timeline": True}).start() as node:
+        client = Client(node)
+        node.wait_until("a rate", has_rate)
+
+
+@pytest.mark.long
 def test_the_binlog_position_moves_unless_the_capture_is_paused(folder):
     mysql = MySQL(folder / "mysql").start()
     mysql.sql("CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)")

@@ -226,7 +226,7 @@ def test_a_volume_shows_its_missing_shards_until_they_are_rebuilt(folder):
 
 
 @pytest.mark.long
-def test_the_volumes_of_running_servers_are_shown_without_an_import(folder):
+def test_the_volumes_of_running_servers_are_shown_and_maintained(folder):
     (folder / "token").write_text(token("ops"))
     master, port = Master(folder / "master", "-volumeSizeLimitMB=64"), free_port()
     flags = ["-id=one", f"-eventLog={folder}/events", f"-metricsPort={port}", f"-adminTokenFile={folder}/token"]
@@ -238,6 +238,35 @@ def test_the_volumes_of_running_servers_are_shown_without_an_import(folder):
         master.ask("/vol/grow?count=1&collection=demo")
         wait("the volume", lambda: "1 demo one writable" in client.get("/volumes").text)
         wait("its page", lambda: client.get("/volumes/1", status=None).rows)
+
+        def act(action, expected, on="one", **fields):
+            showing(client, client.act(action, {"server": on, "volume": 1}, **fields).url, expected)
+
+        def encode():
+            master.shell("ec.encode -collection=demo -volumeId=1 -force")
+            return not data.exists()
+
+        curl, address, data = ["curl", "--fail", "--noproxy", "*"], f"127.0.0.1:{server.port}", server.disk / "demo_1.dat"
+        for needle, content in (("01", "kept"), ("02", "unwanted")):
+            run([*curl, "-F", "file=@-", f"http://{address}/1,{needle}01020304"], input=content)
+        run([*curl, "-X", "DELETE", f"http://{address}/1,0201020304"])
+        act("vacuum-volume", "no server of", on=f"127.0.0.1:{port}")
+        assert b"unwanted" in data.read_bytes()
+        act("vacuum-volume", "succeeded")
+        assert b"unwanted" not in data.read_bytes()
+        act("scrub-volume", "Needles 1")
+        for state in ("read-only", "writable"):
+            act("mark-volume", "succeeded", state=state)
+            showing(client, "/volumes", f"1 demo one {state}")
+
+        wait("the encoding", encode)
+        server.process.stop()
+        wait("the master to forget the server", lambda: not master.lists(server))
+        (server.disk / "demo_1.ec03").unlink()
+        server = VolumeServer(folder / "server", [VARVE, "volume"], master, "-max=20", *flags)
+        showing(client, "/volumes?tab=coded", "1 shard missing")
+        act("rebuild-shards", "succeeded")
+        showing(client, "/volumes?tab=coded", "1 demo whole")
         server.process.stop()
         assert f"{port} is left out" in client.get("/volumes").text
 

@@ -268,8 +268,8 @@ OTHER_FILES = {
     "d0/*/*/*.dat": -1,
 }
 # Segments have their own test, nothing reads the copies of a repair, and a changed key is another key. The samples of the
-# charts exist only if the node has run for some seconds, and the console's tests damage them.
-NOT_FLIPPED = ["data/log/*/*.log", "data/log/*/aside/*/*", "data/identities/*", "data/samples"]
+# charts exist only if the node has run for some seconds, and the console's tests damage them. The tests of jobs damage those.
+NOT_FLIPPED = ["data/log/*/*.log", "data/log/*/aside/*/*", "data/identities/*", "data/samples", "data/jobs/*"]
 
 
 def test_every_kind_of_file_is_flipped(node):

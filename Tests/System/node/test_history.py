@@ -99,6 +99,7 @@ def test_months_with_an_hour_of_history_leave_the_directory_flat(folder, long):
     def size():
         # The samples of the charts have a limit of their own, and zeros are space that is reserved for the next records.
         paths = [path for path in node.data.rglob("*") if path.is_file() and not path.is_symlink() and path.name != "samples"]
+        paths = [path for path in paths if path.parent != node.data / "jobs"]
         return sum(len(path.read_bytes().rstrip(b"\0")) for path in paths)
 
     for week in range(26 if long else 4):

@@ -111,14 +111,21 @@ enum CataloguePage {
   private static func progress(of status: WorkerOperations.Status, _ request: PageCall) -> Markup {
     let processed: (String, Markup) = ("Processed", "\(number: status.processed) since the start")
     guard let topic = status.deadLetterTopic else {
-      return .facts([processed, ("Reads", "a Kafka cluster")])
+      return .facts([processed, ("Reads", "a Kafka cluster"), rate(of: status)])
     }
     let letters: Markup =
       status.deadLetters == 0
       ? "0"
       : .link("\(number: status.deadLetters) in \(topic)", to: Link("topics", topic)) + " "
         + request.button(retry, ["worker": status.worker.rawValue], style: .small)
-    return .facts([("Backlog", "\(number: status.backlog)"), processed, ("Failed", letters)])
+    return .facts([
+      ("Backlog", "\(number: status.backlog)"), processed, ("Failed", letters), rate(of: status),
+    ])
+  }
+
+  private static func rate(of status: WorkerOperations.Status) -> (String, Markup) {
+    guard let rate = status.processedPerSecond else { return ("Rate", "not measured yet") }
+    return ("Rate", "\(rate: rate) a second")
   }
 
   private static func source(of capture: WorkerOperations.Status, _ request: PageCall) async throws -> Markup
@@ -135,6 +142,7 @@ enum CataloguePage {
     let progress: [(String, Markup)] = [
       ("Tables", "\(number: status.tables)\(pending)"), ("Last change", "\(time: capture.lastChange)"),
       ("Delay", capture.delayMs == nil ? "\(number: capture.delayMs)" : "\(number: capture.delayMs) ms"),
+      rate(of: capture),
     ]
     var failures = Table<CaptureOperations.Status.FailedTable>("Failed tables")
     failures.column("Failed table") { .state(.bad, $0.table) }

@@ -20,7 +20,7 @@ enum JobsPage {
     var view = View(
       "Jobs",
       summary:
-        "Long operations continue after you leave their page. A node remembers its last \(JobTable.endedMaximum); the \(audit) has older changes."
+        "Long operations continue after you leave their page. A node remembers its last \(JobTable.endedMaximum) for \(JobTable.keptDays) days; the \(audit) has older changes."
     )
     view.refreshSeconds = 2
     view.body = request.tabs([("jobs", "Started by users"), ("periodic", "Periodic")])
@@ -129,7 +129,9 @@ enum JobsPage {
     } else if let result = job.result {
       if try job.hasFoundDamage() {
         view.state = .state(.bad, "damage found")
-        view.actions.append(.button("Go to Integrity", to: Link("integrity"), style: .primary))
+        if job.operation != VolumeMaintenance.scrub.route.name {
+          view.actions.append(.button("Go to Integrity", to: Link("integrity"), style: .primary))
+        }
       }
       let report = JobReport.markup(result, name: "Result")
       view.body += .when(!report.isEmpty, .panel("Result", report))
@@ -246,6 +248,7 @@ extension Job {
   /// A check that has run to its end has succeeded, whatever it has found.
   fileprivate var isCheck: Bool {
     operation.hasSuffix("verify") || operation == FilesOperations.repair.route.name
+      || operation == VolumeMaintenance.scrub.route.name
   }
 
   fileprivate func hasFoundDamage() throws -> Bool {
@@ -254,6 +257,8 @@ extension Job {
     case FilesOperations.verify.route.name, FilesOperations.repair.route.name:
       let summary = try result.decoded(as: FilesAPI.CheckResult.self).summary
       return summary.lostStripes > 0 || summary.issues > summary.repaired
+    case VolumeMaintenance.scrub.route.name:
+      return try result.decoded(as: VolumeMaintenance.Scrubbed.self).isDamaged
     case RecordOperations.verify.route.name:
       return try result.decoded(as: [LogAPI.Verification].self).contains(where: \.summary.damaged)
     default: return false

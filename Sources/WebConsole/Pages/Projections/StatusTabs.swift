@@ -205,6 +205,7 @@ struct VerificationResult {
   static func latest(_ request: PageCall) async throws -> [String: Markup] {
     var (query, latest) = (ListRequest(), [String: Markup]())
     query.filter = "operation=\(ProjectionOperations.verify.route.name),state=succeeded"
+    query.limit = JobTable.endedMaximum
     for job in try await request.call(NodeOperations.listJobs, query).items.reversed()
     where latest[job.subject] == nil {
       let state = try VerificationResult(await request.job(job.id))?.state

@@ -37,14 +37,24 @@ enum TopicsPage {
     table.column("Records", style: .number, order: "records") { "\(number: $0.records)" }
     table.column("Size", style: .number, order: "bytes") { "\(bytes: $0.bytes)" }
     table.column("Records/s", style: .number) { "\(rate: $0.recordsPerSecond)" }
+    table.column("Oldest record") { .recordTime($0.oldestTimestamp) }
     table.column("Newest record") { .recordTime($0.newestTimestamp) }
     table.column("Retention") { .text(retention(of: $0)) }
+    if page.items.contains(where: { $0.writers != nil }) {
+      table.column("May append") { .text(writers(of: $0)) }
+    }
     view.body += table.markup(page, request)
     return view
   }
 
   private static func marks(of topic: Usage) -> Markup {
     Markup.when(topic.isSystem, .tag("system")) + .when(topic.problems > 0, .state(.bad, "needs attention"))
+  }
+
+  private static func writers(of topic: Usage) -> String {
+    guard let names = topic.writers else { return "the node" }
+    if names.isEmpty { return "the owner" }
+    return names.joined(separator: ", ") + (names.count == UsageOperations.writersMaximum ? ", …" : "")
   }
 
   private static func retention(of topic: Usage) -> String {

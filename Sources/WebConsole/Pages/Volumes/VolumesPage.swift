@@ -3,10 +3,11 @@ import CommandLine
 import Core
 import Node
 
-/// The volume map. It only records what volume servers report; their master changes the volumes.
+/// The volume map, and the maintenance of single volumes.
 enum VolumesPage {
   static let section = Section(
-    .volumes, routes: [.page("/volumes", list), .page("/volumes/{volume}", show)], actions: [forget])
+    .volumes, routes: [.page("/volumes", list), .page("/volumes/{volume}", show)],
+    actions: [mark, vacuum, scrub, rebuild, forget])
 
   private static func list(_ request: PageCall) async throws -> View {
     var view = View(
@@ -105,15 +106,14 @@ enum VolumesPage {
     var view = View(
       "Volume \(number)", summary: "Its copies and shards, as their servers have last reported them.")
     (view.body, view.refreshSeconds) = (request.warnings, 5)
-    var commands: [(String, Markup)] = []
+    func buttons(_ actions: [Action], on server: String) -> Markup {
+      let target = ["server": server, "volume": String(number)]
+      return .buttons((actions + [forget]).map { request.button($0, target, style: .small) })
+    }
     if !copies.isEmpty {
       var table = copiesTable()
-      table.column("", style: .actions) { request.button(forget, ["server": $0.server], style: .small) }
+      table.column("", style: .actions) { buttons([mark, vacuum, scrub], on: $0.server) }
       view.body += .panel("Copies", table.markup(copies))
-      commands = [
-        ("Make it read-only", .block("volume.mark -node HOST:PORT -volumeId \(number) -readonly")),
-        ("Free deleted space", .block("volume.vacuum -volumeId \(number)")),
-      ]
     }
     if let volume = encodings.last {
       var table = Table<VolumeOperations.Shards>("Shards")
@@ -121,18 +121,58 @@ enum VolumesPage {
       table.column("Directory", style: .code) { .text($0.directory) }
       table.column("Shards") { .text($0.shards.map(String.init).joined(separator: ", ")) }
       table.column("Not mounted") { .text($0.unmountedShards.map(String.init).joined(separator: ", ")) }
-      table.column("", style: .actions) { request.button(forget, ["server": $0.server], style: .small) }
       let places = try await request.allItems(VolumeOperations.listShards, selection)
+      table.column("", style: .actions) { place in
+        let held = Set(places.filter { $0.server == place.server }.flatMap(\.shards))
+        return buttons(held.count >= place.dataShards ? [scrub, rebuild] : [scrub], on: place.server)
+      }
       view.state = state(of: volume)
       view.body += .panel(
         "Shards", encodings.map(shards).joined() + table.markup(places),
         note: "Any \(volume.dataShards) of the \(volume.shards.count) are enough to read it.")
-      commands.append(("Rebuild missing shards", .block("ec.rebuild -apply")))
+      view.body += .panel(
+        "Rebuilding across servers", .block("ec.rebuild -apply"),
+        note:
+          "If no server has \(volume.dataShards) shards, run this in <code>weed shell</code>, after <code>lock</code>."
+      )
     }
-    view.body += .panel(
-      "Maintenance", .facts(commands),
-      note: "The master manages volumes. Run these in <code>weed shell</code>, after <code>lock</code>.")
     return view
+  }
+
+  // MARK: Actions
+
+  private static var targetFields: [Field] { [.hidden("server"), .hidden("volume")] }
+
+  private static func title(_ verb: String, _ request: PageCall) throws -> String {
+    "\(verb) volume \(try request.required("volume")) on \(try request.required("server"))"
+  }
+
+  private static let mark = Action("mark-volume", "Mark", VolumeMaintenance.mark) { request, form in
+    form.title = try title("Mark", request)
+    form.text = "<p>A read-only copy takes neither writes nor deletions, also after a restart.</p>"
+    form.fields =
+      targetFields + [.choice("state", "State", [("read-only", "read-only"), ("writable", "writable")])]
+  }
+
+  private static let vacuum = Action("vacuum-volume", "Vacuum", VolumeMaintenance.vacuum) { request, form in
+    form.title = try title("Vacuum", request)
+    form.text =
+      "<p>This removes deleted needles for good. It needs free space for a second copy meanwhile.</p>"
+    form.fields = targetFields
+  }
+
+  private static let scrub = Action("scrub-volume", "Scrub", VolumeMaintenance.scrub) { request, form in
+    form.title = try title("Scrub", request)
+    form.text = "<p>This reads every needle and compares it with its checksum. It repairs nothing.</p>"
+    form.fields = targetFields
+  }
+
+  private static let rebuild = Action("rebuild-shards", "Rebuild shards", VolumeMaintenance.rebuild) {
+    request, form in
+    form.title = try title("Rebuild the shards of", request)
+    form.text =
+      "<p>The server computes every shard that it lacks or finds corrupt, including those that other servers have.</p>"
+    form.fields = targetFields
   }
 
   private static let forget = Action("forget-volume-server", "Forget the server", VolumeOperations.forget) {

@@ -32,6 +32,7 @@ extension Routes {
       for status: HTTPStatus in [400, 401, 403, 404, 409, 422, 429, 503] {
         described = described.responds(status, status.reason.description, problem)
       }
+      if operation.isConditional { described = described.responds(412, "Precondition Failed", problem) }
       on(route.method, RoutePattern(OperationRoute.prefix + route.path), described) { _, _ in nil }
     }
   }
@@ -62,6 +63,9 @@ extension BoundOperation {
       let schema = value.map(member.schema.example) ?? member.schema
       if route.parameters.contains(member.name) {
         operation = operation.path(member.name, "The \(member.name), percent-encoded.", schema)
+      } else if member.name == VersionTag.conditionMember {
+        operation = operation.parameter(
+          "If-Match", in: .header, .string(), "The ETag that must still be current.")
       } else if route.hasJSONBody {
         body.append(member)
         bodyExample[member.name] = value

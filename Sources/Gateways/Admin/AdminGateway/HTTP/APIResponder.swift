@@ -105,7 +105,7 @@ public final class APIResponder: HTTPHandler {
     guard (1...128).contains(origin.idempotencyKey?.utf8.count ?? 1) else {
       throw CommandFailure(.usage, "an Idempotency-Key has 1 to 128 bytes")
     }
-    let request = try await Self.members(operation.route, &exchange, context)
+    let request = try await Self.members(operation, &exchange, context)
     let deadline = time.monotonic.advanced(by: Self.startTimeout)
     while api.isStarting && !operation.route.isAlwaysAvailable && time.monotonic < deadline {
       try await time.sleep(for: .milliseconds(10))
@@ -138,8 +138,9 @@ public final class APIResponder: HTTPHandler {
 
   /// The members of a request, from its path, its query and its body.
   private static func members(
-    _ route: OperationRoute, _ exchange: inout Exchange, _ context: RouteContext
+    _ operation: BoundOperation, _ exchange: inout Exchange, _ context: RouteContext
   ) async throws -> JSONValue {
+    let route = operation.route
     var members = JSONObject()
     if route.kind == .readsLines {
       if case .exactly(let count) = exchange.bodyLength, count > route.bodyBytesMaximum {
@@ -158,6 +159,12 @@ public final class APIResponder: HTTPHandler {
     for name in Set(query.parameters.map(\.name)).sorted() {
       let values = query.values(of: name).map { JSONValue.string($0) }
       named.append((name, values.count == 1 ? values[0] : .array(values)))
+    }
+    let conditions = exchange.request.fields.values(of: "if-match")
+    if !conditions.isEmpty {
+      // Ignoring it would leave the client believing that its change is guarded.
+      guard operation.isConditional else { throw CommandFailure(.usage, "\(route.name) takes no If-Match") }
+      named.append((VersionTag.conditionMember, .string(conditions.joined(separator: ","))))
     }
     for (name, value) in named {
       guard members[name] == nil else {
@@ -227,6 +234,7 @@ public final class APIResponder: HTTPHandler {
   private static func response(_ outcome: OperationOutcome, isJob: Bool) -> HTTPResponse {
     var fields = fields("application/json", warnings: outcome.warnings)
     if let position = outcome.position { fields.append("X-Varve-Position", position) }
+    if let tag = outcome.response["etag"]?.string { fields.append("ETag", tag) }
     if isJob, let id = outcome.response["id"]?.string {
       fields.append("Location", "\(OperationRoute.prefix)/jobs/\(id)")
     }

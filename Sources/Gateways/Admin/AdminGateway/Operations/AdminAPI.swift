@@ -48,7 +48,7 @@ public final class AdminAPI: Sendable {
     var attempts = FailureLimit<[String]>(perMinute: AdminAPI.failedAttemptsMaximum)
   }
 
-  private let jobs: JobTable
+  public let jobs: JobTable
   private let memory = MemoryBudget(bytesMaximum: AdminAPI.requestBytesMaximum)
   private let places = PlaceTable()
   private let loop: EventLoop

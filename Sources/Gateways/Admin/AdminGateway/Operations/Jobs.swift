@@ -63,21 +63,50 @@ public final class JobStep: Sendable {
   }
 }
 
-/// The running and the latest ended jobs of a process. The audit keeps their outcomes beyond it.
+/// A job with the facts that decide who may see it.
+public struct JobRecord: Codable, Sendable {
+  private static let resultBytesMaximum = 64 << 10
+
+  public fileprivate(set) var job: Job
+  let topic: String?
+  /// The digest of the identity of the caller who started it.
+  let starter: String
+
+  /// The record as it is kept for long.
+  public var abridged: JobRecord {
+    guard let result = job.result, result.text().utf8.count > Self.resultBytesMaximum else { return self }
+    var record = self
+    record.job.result = nil
+    record.job.warnings.append("the result was too long to keep; run the job again to see what it finds")
+    return record
+  }
+}
+
+/// The running jobs of a process, and those that have ended in the last `keptDays`.
 public final class JobTable: Sendable {
   public static let runningMaximum = 8
-  public static let endedMaximum = 100
+  public static let endedMaximum = 500
+  public static let keptDays = 30
+  /// The number of the latest ended jobs whose results may have any length.
+  private static let unabridgedMaximum = 100
   /// The longest time for which a request may wait for the end of a job.
   public static let waitMaximum = Duration.seconds(20)
 
   private struct Entry {
-    var job: Job
-    let call: RunningCall
+    var record: JobRecord
+    let route: OperationRoute
+    /// Nil once the job has ended.
+    var call: RunningCall?
     /// Gets its permit when the job ends.
     let ended = AsyncSemaphore(permits: 0)
 
+    var job: Job {
+      get { record.job }
+      set { record.job = newValue }
+    }
+
     var current: Job {
-      if job.state != .running { return job }
+      guard let call else { return job }
       var job = job
       let state = call.state.withLock { $0 }
       (job.progress, job.warnings) = (state.step?.progress, state.warnings)
@@ -86,12 +115,12 @@ public final class JobTable: Sendable {
 
     /// A job shows as much as its operation, so it is for those who could have started it.
     func isVisible(to caller: Caller) -> Bool {
-      if call.route.scope == .checkedByWork && caller.rights != nil
-        && caller.identity != call.origin.caller.identity
+      if route.scope == .checkedByWork && caller.rights != nil
+        && RunningCall.digest(of: caller.identity) != record.starter
       {
         return false
       }
-      return caller.allows(call.route, topic: call.topic)
+      return caller.allows(route, topic: record.topic)
     }
   }
 
@@ -99,7 +128,14 @@ public final class JobTable: Sendable {
   private let entries = LockedValue<[Entry]>([])
   private let time: any TimeSource
 
-  init(time: any TimeSource) { self.time = time }
+  /// Yields when jobs have ended. Only one task may read it.
+  public let endings: AsyncStream<Void>
+  private let endingsSink: AsyncStream<Void>.Continuation
+
+  init(time: any TimeSource) {
+    self.time = time
+    (endings, endingsSink) = AsyncStream.makeStream(of: Void.self, bufferingPolicy: .bufferingNewest(1))
+  }
 
   public func all(for caller: Caller) -> [Job] {
     entries.withLock { $0 }.filter { $0.isVisible(to: caller) }.map { entry in
@@ -128,7 +164,7 @@ public final class JobTable: Sendable {
 
   /// Cancels the work of a job, which ends as soon as it can do so safely.
   public func stop(_ id: String, for caller: Caller) throws {
-    try entry(id, for: caller).call.cancel(
+    try entry(id, for: caller).call?.cancel(
       CommandFailure(.temporary, "the job was stopped by \(caller.name)", reason: "stopped"))
   }
 
@@ -137,10 +173,45 @@ public final class JobTable: Sendable {
       throw CommandFailure.notFound(
         "there is no job \(id.prefix(64))",
         hint:
-          "a node keeps its last \(Self.endedMaximum) jobs until it stops; `varve audit` has the outcomes of all"
+          "a node keeps its last \(Self.endedMaximum) jobs for \(Self.keptDays) days; `varve audit` has the outcomes of all"
       )
     }
     return entry
+  }
+
+  // MARK: History
+
+  /// Forgets the jobs that are too old, and returns the other ended ones.
+  public func history() -> [JobRecord] {
+    entries.withLock { entries in
+      prune(&entries)
+      return entries.filter { $0.call == nil }.map(\.record)
+    }
+  }
+
+  /// Adds the ended jobs of earlier processes. One of an unknown operation is left out, since nothing says who may see it.
+  public func restore(_ records: [JobRecord], routes: [OperationRoute]) {
+    let ended = records.filter { $0.job.state != .running }.sorted {
+      $0.job.startedAt.nanoseconds < $1.job.startedAt.nanoseconds
+    }
+    let restored = ended.compactMap { record in
+      routes.first { $0.name == record.job.operation }.map { Entry(record: record, route: $0) }
+    }
+    for entry in restored { entry.ended.release() }
+    entries.withLock { entries in
+      entries = restored + entries
+      prune(&entries)
+    }
+  }
+
+  private func prune(_ entries: inout [Entry]) {
+    let oldest = Int(time.wall.seconds) - Self.keptDays * 86_400
+    entries.removeAll { $0.call == nil && Int(($0.job.endedAt ?? $0.job.startedAt).seconds) < oldest }
+    let ended = entries.indices.filter { entries[$0].call == nil }
+    if let index = ended.dropLast(Self.unabridgedMaximum).last {
+      entries[index].record = entries[index].record.abridged
+    }
+    for index in ended.dropLast(Self.endedMaximum).reversed() { entries.remove(at: index) }
   }
 
   // MARK: For the API
@@ -158,14 +229,16 @@ public final class JobTable: Sendable {
           hint: "`varve jobs wait \(same.id)` follows it, `varve jobs stop \(same.id)` stops it",
           reason: "running")
       }
-      let holders = entries.filter { $0.job.state == .running }.map(\.call.origin.caller)
+      let holders = entries.compactMap { $0.call?.origin.caller }
       guard call.origin.caller.hasShare(of: Self.runningMaximum, heldBy: holders) else {
         throw CommandFailure(
           .temporary,
           "\(running.count) jobs are running, and \(job.actor) may start no more until one has ended",
           hint: "`varve jobs list` lists them", reason: "too_many_requests")
       }
-      entries.append(Entry(job: job, call: call))
+      let record = JobRecord(
+        job: job, topic: call.topic, starter: RunningCall.digest(of: call.origin.caller.identity))
+      entries.append(Entry(record: record, route: call.route, call: call))
     }
     return job
   }
@@ -181,14 +254,15 @@ public final class JobTable: Sendable {
       switch result {
       case .success(let outcome): (entry.job.state, entry.job.result) = (.succeeded, outcome.response)
       case .failure(let problem):
-        (entry.job.state, entry.job.problem) = (entry.call.cancellation == nil ? .failed : .stopped, problem)
+        (entry.job.state, entry.job.problem) = (entry.call?.cancellation == nil ? .failed : .stopped, problem)
       }
+      entry.call = nil
       // It goes to the end, so that a long job is not forgotten before those that ended earlier.
       entries.append(entry)
-      let old = entries.indices.filter { entries[$0].job.state != .running }
-      if old.count > Self.endedMaximum { entries.remove(at: old[0]) }
+      prune(&entries)
       return entry.ended
     }
     ended.release()
+    endingsSink.yield()
   }
 }

@@ -19,7 +19,7 @@ public struct Problem: Error, Codable, Equatable, Sendable {
   /// The statuses of the reasons that say more than their exit code.
   private static let statuses: [String: HTTPStatus] = [
     "unauthenticated": 401, "not_found": 404, "exists": 409, "running": 409, "stopped": 409,
-    "too_many_requests": 429,
+    "changed": 412, "too_many_requests": 429,
     "no_space": 507,
   ]
 
@@ -88,6 +88,13 @@ extension CommandFailure {
   /// The error for an object that does not exist: exit code 65, and status 404.
   public static func notFound(_ message: String, hint: String? = nil) -> CommandFailure {
     CommandFailure(.data, message, hint: hint, reason: "not_found")
+  }
+
+  /// The error for an `If-Match` that does not hold: exit code 65, and status 412.
+  public static func changed(_ things: String) -> CommandFailure {
+    CommandFailure(
+      .data, "\(things) have changed since they were read",
+      hint: "read them again, and repeat the change if it is still right", reason: "changed")
   }
 
   public static let nodeIsStopping = CommandFailure(
