@@ -109,8 +109,9 @@ struct BackupListCommand: DataCommand {
       .text("BACKUP"), .text("SOURCE"), .number("SIZE"), .number("NEW"), .text("SECRETS"), .text("STATE"))
     try await options.withRepository(console) { repository in
       for id in try await repository.requireBackups() {
-        guard let backup = try await repository.intactManifest(of: id).map(BackupOperations.Summary.init)
-        else { continue }
+        guard let manifest = try await repository.intactManifest(of: id) else { continue }
+        var backup = BackupOperations.Summary(manifest)
+        if try await !repository.hasPacks(of: manifest) { backup.complete = false }
         if isJSON { try console.printJSON(backup) }
         table.append(
           backup.id, backup.source, size(backup.bytes), size(backup.copiedBytes),

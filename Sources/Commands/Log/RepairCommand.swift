@@ -93,8 +93,8 @@ struct RepairCommand: DataCommand {
   }
 
   private static let backupAdvice =
-    "A backup may have them, but it lacks all later records: never copy it over a partition, and read it with "
-    + "`varve log export --data BACKUP` instead"
+    "A backup may have them, but it lacks all later records: never copy it over a partition. Restore it to another directory, "
+    + "and read that with `varve log export --data DIRECTORY`"
 
   private static func belongsToFileSystem(_ partition: PartitionInspector) throws -> Bool {
     let copied = ["files", "cluster", TopicName.baselinePrefix + "files"]

@@ -32,7 +32,7 @@ package struct BackupConfiguration: ConfigurationSection {
       "Time from one backup to the next, which the node or the leader of its cluster makes. Default: only by command."
     )
     section.key(
-      "keep", \.keep, .integer(counts), "Number of backups that stay after a new one. Default: all.")
+      "keep", \.keep, .integer(counts), "Number of backups that stay after a scheduled one. Default: all.")
     section.key("rate", \.rate, .bytes(rates), "Bytes that a backup reads per second. Default: no limit.")
     section.key("with_secrets", \.withSecrets, .bool, "Include the secret keys in the data directory.")
     section.key("endpoint", \.endpoint, .string(bytes: 1...1024), "URL of the S3 service.")

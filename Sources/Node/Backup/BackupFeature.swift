@@ -4,6 +4,7 @@ import CommandLine
 import Core
 import Disk
 import HTTP
+import Log
 import Observability
 package import Runtime
 
@@ -17,13 +18,16 @@ struct BackupFeature: NodeFeature {
   private let configuration: NodeConfiguration
   private let state: BackupState
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
-    (self.configuration, state) = (configuration, BackupState(in: context.data))
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+    let location = try configuration.backup.location.map(BackupConfiguration.absolute)
+    (self.configuration, state) = (
+      configuration, BackupState(in: context.data, location: location, time: context.time)
+    )
     context.metrics.gauge(
       "varve_backup_last_success_timestamp_seconds",
       help:
         "Time at which this node began its last complete backup; 0 if backup.location is set and it has made none."
-    ) { [state] in state.last.map { Double($0.time.seconds) } ?? configuration.backup.location.map { _ in 0 }
+    ) { [state] in state.last.map { Double($0 / 1000) } ?? configuration.backup.location.map { _ in 0 }
     }
   }
 
@@ -32,7 +36,7 @@ struct BackupFeature: NodeFeature {
     let node = OperatedNode(configuration, on: scope.loops.next(), serving: scope.features)
     let observer = BackupObserver(warn: { scope.logger.warning("backup warning", ["cause": .string($0)]) })
     scope.every(.seconds(1), "backup") { [state] in
-      let age = Duration.milliseconds(abs(scope.time.wall.milliseconds - (state.last?.milliseconds ?? 0)))
+      let age = Duration.milliseconds(abs(scope.time.wall.milliseconds - (state.last ?? 0)))
       guard age >= interval, node.notLeader == nil, scope.features.firstOnStandby == nil, !state.isRunning
       else { return }
       do {
@@ -40,7 +44,16 @@ struct BackupFeature: NodeFeature {
       } catch {
         try Task.checkCancellation()
         scope.logger.error("backup failed", ["cause": .error(error)])
-        try await scope.time.sleep(for: min(interval, Self.retryInterval))
+        return try await scope.time.sleep(for: min(interval, Self.retryInterval))
+      }
+      guard let count = configuration.backup.keep else { return }
+      do {
+        _ = try await configuration.backup.withRepository(at: nil, observer) {
+          try await $0.prune(keeping: count)
+        }
+      } catch {
+        try Task.checkCancellation()
+        scope.logger.error("backups not pruned", ["cause": .error(error)])
       }
     }
     return state
@@ -49,17 +62,30 @@ struct BackupFeature: NodeFeature {
 
 /// Lets a node make one backup at a time, and remembers the last one across restarts.
 final class BackupState: Sendable {
-  private let file: FilePath
-  private let state: LockedValue<(last: BackupID?, isRunning: Bool)>
+  private static let clockToleranceMilliseconds: Int64 = 60_000
 
-  fileprivate init(in data: FilePath) {
-    file = data / "last-backup"
+  /// It is held while the log is copied, when a trim of history could remove no segment.
+  let trims = Hold()
+  private let file: FilePath
+  private let location: String?
+  private let time: any TimeSource
+  private let state: LockedValue<(last: Int64?, isRunning: Bool)>
+
+  fileprivate init(in data: FilePath, location: String?, time: any TimeSource) {
+    (file, self.location, self.time) = (data / "last-backup", location, time)
     // Without a valid file, the next backup is due at once.
-    let content = try? LocalFileSystem().contents(of: file, bytesMaximum: 64)
-    state = LockedValue((content.flatMap { String(validating: $0) }.flatMap { BackupID($0) }, false))
+    let content = try? LocalFileSystem().contents(of: file, bytesMaximum: 8192)
+    let fields = content.flatMap { String(validating: $0) }?.split(separator: " ", maxSplits: 1) ?? []
+    let counts = fields.count == 2 && (location == nil || location == String(fields[1]))
+    state = LockedValue((counts ? Int64(fields[0]) : nil, false))
   }
 
-  var last: BackupID? { state.withLock { $0.last } }
+  /// In milliseconds since 1970. A time in the future does not count, because it would hide that backups have stopped.
+  var last: Int64? {
+    let latest = time.wall.milliseconds + Self.clockToleranceMilliseconds
+    return state.withLock { $0.last }.flatMap { $0 >= 0 && $0 <= latest ? $0 : nil }
+  }
+
   var isRunning: Bool { state.withLock { $0.isRunning } }
 
   fileprivate func create(
@@ -76,12 +102,14 @@ final class BackupState: Sendable {
     let summary = try await request.run(configuration, observer) { repository, options in
       let isConfigured = try request.isForLocation(of: configuration)
       let withSecrets = request.withSecrets || (isConfigured && configuration.withSecrets)
-      let manifest = try await NodeBackup(of: node).write(to: repository, options, withSecrets: withSecrets)
+      let manifest = try await NodeBackup(of: node).write(
+        to: repository, options, withSecrets: withSecrets, trims: trims)
       guard manifest.omissions.isEmpty, isConfigured || configuration.location == nil else { return manifest }
-      state.withLock { $0.last = manifest.id }
+      state.withLock { $0.last = manifest.time }
+      let line = "\(manifest.time) \(location ?? repository.location)"
       do {
         try await node.blocking { [file] in
-          try LocalFileSystem().replace(atomically: file, with: ByteBuffer("\(manifest.id)"))
+          try LocalFileSystem().replace(atomically: file, with: ByteBuffer(line))
         }
       } catch {
         observer.warn("the time of this backup will be forgotten at a restart: \(error)")
@@ -99,7 +127,7 @@ final class BackupState: Sendable {
 }
 
 package enum BackupOperations {
-  /// Members that are nil are taken from the section `backup` of the configuration.
+  /// A location or a rate that is nil is taken from the section `backup` of the configuration.
   package struct Request: Codable, Sendable {
     package var location: String?
     package var bytesPerSecond, keep: Int?
@@ -112,7 +140,7 @@ package enum BackupOperations {
       try location == nil || location == configuration.location.map(BackupConfiguration.absolute)
     }
 
-    /// Lets `write` make a backup, and then prunes the earlier ones.
+    /// Lets `write` make a backup, and then prunes the earlier ones if `keep` is set.
     package func run(
       _ configuration: BackupConfiguration, _ observer: BackupObserver,
       write: (BackupRepository, BackupWriter.Options) async throws -> Manifest
@@ -136,8 +164,13 @@ package enum BackupOperations {
             messages: ["the backup \(manifest.id) was written, but is incomplete"] + manifest.omissions,
             hint: "repair or delete what is named; until then no backup is pruned")
         }
-        if let count = try keep ?? (isForLocation(of: configuration) ? configuration.keep : nil) {
-          _ = try await repository.prune(keeping: count)
+        do {
+          if let keep { _ = try await repository.prune(keeping: keep) }
+        } catch {
+          try Task.checkCancellation()
+          throw CommandFailure(
+            .inputOutput, "the backup \(manifest.id) is complete, but pruning has failed: \(error)",
+            hint: "remove the cause, and run `varve backup prune`")
         }
         return Summary(manifest)
       }
@@ -151,10 +184,13 @@ package enum BackupOperations {
     package let source: String
     /// The size of its content, and the part of it that no earlier backup had.
     package let bytes, copiedBytes: Int
-    package let withSecrets, complete: Bool
+    package let withSecrets: Bool
+    package var complete: Bool
 
     package init(_ manifest: Manifest) {
-      (id, time, source) = ("\(manifest.id)", manifest.id.time, "\(manifest.source)")
+      (id, time, source) = (
+        "\(manifest.id)", Timestamp(nanoseconds: manifest.time * 1_000_000), "\(manifest.source)"
+      )
       (bytes, copiedBytes) = (manifest.entries.reduce(0) { $0 + $1.bytes }, manifest.copiedBytes)
       (withSecrets, complete) = (!manifest.entries(of: .secret).isEmpty, manifest.omissions.isEmpty)
     }

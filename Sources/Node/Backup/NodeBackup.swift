@@ -41,7 +41,9 @@ struct NodeBackup {
     }
   }
 
-  func write(to repository: BackupRepository, _ options: BackupWriter.Options, withSecrets: Bool) async throws
+  /// - Parameter trims: it is held while the log is copied.
+  func write(to repository: BackupRepository, _ options: BackupWriter.Options, withSecrets: Bool, trims: Hold)
+    async throws
     -> Manifest
   {
     try await BackupWriter.write(
@@ -51,7 +53,9 @@ struct NodeBackup {
     ) { writer in
       let holds = [stripes?.deletions, blobs?.collector?.deletions].compactMap(\.self)
       try await Hold.during(holds) {
-        let listed = try await log.withoutMaintenance { try await addLog(to: writer) }
+        let listed = try await Hold.during([trims]) {
+          try await log.withoutMaintenance { try await addLog(to: writer) }
+        }
         try await add(listed, to: writer)
         try await blobs?.add(to: writer)
       }
@@ -62,15 +66,30 @@ struct NodeBackup {
   /// Returns the stripes that the copied log names.
   private func addLog(to writer: BackupWriter) async throws -> [StoredStripe] {
     try await addSnapshots(to: writer)
+    try await checkBaselines(for: writer)
     var cuts = try await log.cut()
     guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
     writer.manifest.epoch = epoch
+    writer.manifest.timeline = log.topics.map(\.restoreEpoch).max() ?? 0
     let listing = try await stripes?.list()
     if let listing, let index = cuts.firstIndex(where: { $0.partition.id == listing.partition }) {
       cuts[index].end = listing.end
     }
     try await writer.add(cuts)
     return listing?.stripes ?? []
+  }
+
+  /// After a repair, all batches of a baseline are valid although it has lost rows.
+  private func checkBaselines(for writer: BackupWriter) async throws {
+    func check(_ topic: TopicName) async throws -> String? {
+      try await LogDirectory(of: log).baselineProblem(of: topic, reading: log.events, on: node.loop.pool)
+    }
+    for topic in Set(try Features.projections.map(\.topic)).sorted() where log.hasTopic(topic) {
+      // A trim that had already begun may replace the baseline during the first look.
+      guard try await check(topic) != nil, let problem = try await check(topic) else { continue }
+      writer.omit(
+        "the baseline of \(topic) \(problem); see \"If a baseline is damaged\" in docs/operating/history.md")
+    }
   }
 
   /// Snapshots shorten the start after a restore, and have the effects of the events that retention has deleted.
@@ -133,6 +152,29 @@ struct NodeBackup {
     let directory = ClusterDirectory(in: node.dataPath)
     for (name, content) in try await node.blocking({ try JoinFiles(directory).sharedFiles() }) {
       try await writer.add(BackupEntry.Key(.secret, name), version: "", content: content)
+    }
+  }
+}
+
+extension LogDirectory {
+  /// The reason why tables cannot be computed from the baseline of a topic; nil if they can, or if the topic needs none.
+  func baselineProblem(of topic: TopicName, reading events: any EventSource, on pool: BlockingPool)
+    async throws -> String?
+  {
+    do {
+      guard try await Baseline.current(of: topic, in: events) != nil else { return nil }
+      let records = PartitionID(try topic.baselines, 0)
+      let first = try await events.extent(of: records).first
+      let gaps = try await pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
+        () throws(any Error) in
+        try KnownGaps.load(partition(records).directory).gaps
+      }
+      return gaps.ranges.contains { $0.upperBound > first } ? "has lost records" : nil
+    } catch EngineError.baseline(_, let reason) {
+      return reason
+    } catch {
+      try Task.checkCancellation()
+      return "cannot be read: \(error)"
     }
   }
 }

@@ -48,7 +48,7 @@ package struct NodeRestore {
     let target = try RestoreTarget([data] + others.map { try FilePath(absolute: $0) })
     try await requireNoTables()
     try await target.fill(observer) {
-      try await Features.with(configuration) { features in
+      try await Features.with(configuration, isRestoring: true) { features in
         try await requireEmptyBucket(features.context)
         try await restoreLog { _ in true }
         try await restoreSnapshots(hasLostRecords: source.losses > 0)
@@ -128,10 +128,23 @@ package struct NodeRestore {
   // MARK: Parts
 
   @discardableResult
-  private func restoreLog(where isNeeded: (TopicName) throws -> Bool) async throws -> [TopicName] {
+  private func restoreLog(where isNeeded: (TopicName) -> Bool) async throws -> [TopicName] {
     let log = try LogRestore(source, into: data / DataDirectory.logDirectoryName, files: LocalFileSystem())
-    let topics = try await log.restoreTopicList().filter { try isNeeded($0.name) }
-    try await log.restore(topics, domains: Features.projections.map(\.topic))
+    let domains = Set(try Features.projections.map(\.topic)).sorted()
+    let topics = try await log.restore(domains: domains, where: isNeeded)
+    for topic in topics where source.losses > 0 && domains.contains(topic.name) {
+      let problem = try await TemporaryEventLoop.with { loop in
+        let directory = try LogDirectories(anyEngineIn: data).openForReading()
+        return try await directory.baselineProblem(
+          of: topic.name, reading: DirectoryEventSource(directory, pool: loop.pool), on: loop.pool)
+      }
+      guard let problem else { continue }
+      // The remaining events mean nothing without it, and would keep the node from starting.
+      try source.lose(
+        "all data of \(topic.name), because its baseline \(problem); an earlier backup may have it")
+      let names = [topic.name, try topic.name.baselines]
+      for lost in topics where names.contains(lost.name) { try await log.empty(lost) }
+    }
     return topics.map(\.name)
   }
 
@@ -150,8 +163,15 @@ package struct NodeRestore {
   private func restoreFiles(_ features: Features, _ log: EventLog) async throws {
     guard configuration.files.isEnabled else { throw Self.noDisks }
     let (context, projections) = (features.context, try await features.running(ProjectionsFeature.self))
+    let disks = try configuration.files.fileDisks(data: data)
+    let cluster = try await projections.open(ClusterDomain())
+    // The content is written to new disks anyway, so the loss of these events need not cost a file.
+    if try log.partition(PartitionID(cluster.domain.topic, 0)).extent().end == .zero {
+      try await cluster.submit(
+        .create(name: configuration.files.cluster, policy: configuration.files.clusterPolicy()))
+    }
     try await FileDisks(
-      try configuration.files.fileDisks(data: data), cluster: try await projections.open(ClusterDomain()),
+      disks, cluster: cluster,
       namespace: try await projections.open(NamespaceDomain(time: context.time)), log: log,
       time: context.time,
       logger: context.logger(FilesFeature.name)
@@ -159,7 +179,9 @@ package struct NodeRestore {
     let service = try await features.running(FilesFeature.self).service
     let entries = source.entries(of: .stripe)
     let advance = observer.begin("restoring files", entries.values.reduce(0) { $0 + $1[0].bytes })
+    let unnamed = LockedValue(Set(entries.keys.map { FilePath($0).parent.string }))
     let incomplete = try await StripeBackup(service).restore { [source] stripe in
+      unnamed.withLock { _ = $0.remove("\(stripe.fileID)") }
       guard let entry = stripe.entry(among: entries[stripe.backupKey.name] ?? []) else { return nil }
       defer { advance(entry.bytes) }
       do { return try await source.repository.content(of: entry) } catch let damage as BackupDamage {
@@ -167,7 +189,12 @@ package struct NodeRestore {
         return nil
       }
     }
-    for path in incomplete { try source.lose("\(path): no backup has all the content that it had then") }
+    if source.losses > 0, source.moment == nil, case let count = unnamed.withLock({ $0.count }), count > 0 {
+      try source.lose("the content of \(count.counted("file")), which the restored log does not name")
+    }
+    for path in incomplete {
+      try source.lose("\(path): its content is damaged or missing in the backups that were read")
+    }
   }
 
   private func restoreSpaces(_ features: Features) async throws {

@@ -1,3 +1,4 @@
+import Backup
 import CommandLine
 import Disk
 package import Observability
@@ -29,7 +30,8 @@ package final class Features: Sendable {
   }
 
   /// Locks the data directory for a command, until `close`. Only warnings are logged.
-  init(lockingForCommand configuration: NodeConfiguration) throws {
+  init(lockingForCommand configuration: NodeConfiguration, isRestoring: Bool = false) throws {
+    if !isRestoring { try RestoreTarget.requireFinished(configuration.dataPath) }
     try configuration.checkCombinations()
     var configuration = configuration
     configuration.log.level = LogLevels(.warning)
@@ -92,9 +94,9 @@ package final class Features: Sendable {
 
   /// Locks the data directory for a command, runs `body`, and stops the features that `body` has asked for.
   package static func with<Result: Sendable>(
-    _ configuration: NodeConfiguration, _ body: (Features) async throws -> Result
+    _ configuration: NodeConfiguration, isRestoring: Bool = false, _ body: (Features) async throws -> Result
   ) async throws -> Result {
-    let features = try Features(lockingForCommand: configuration)
+    let features = try Features(lockingForCommand: configuration, isRestoring: isRestoring)
     return try await withCleanup({ try await body(features) }, cleanup: { try await features.close() })
   }
 

@@ -130,11 +130,8 @@ package struct FilesConfiguration: ConfigurationSection {
   }
 
   func fileDisks(data: FilePath) throws -> FileDisks.Configuration {
-    let coding = try coding()
     var configuration = FileDisks.Configuration(
-      cluster: cluster,
-      policy: ErasureCoding(
-        dataShards: coding.dataChunks, parityShards: coding.parityChunks, stripeBytes: coding.stripeBytes),
+      cluster: cluster, policy: try clusterPolicy(),
       node: node,
       disks: try disks.map { name, disk in
         NewDisk(
@@ -143,6 +140,12 @@ package struct FilesConfiguration: ConfigurationSection {
     let data = try FilePath(absolute: data.string)
     configuration.reserved = [data / DataDirectory.logDirectoryName, data / ReadModelStorage.directoryName]
     return configuration
+  }
+
+  func clusterPolicy() throws -> ErasureCoding {
+    let coding = try coding()
+    return ErasureCoding(
+      dataShards: coding.dataChunks, parityShards: coding.parityChunks, stripeBytes: coding.stripeBytes)
   }
 
   /// The directory with the key files.

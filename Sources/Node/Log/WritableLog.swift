@@ -1,3 +1,4 @@
+import Backup
 import CommandLine
 package import Disk
 import DomainLogs
@@ -34,6 +35,7 @@ package struct DataDirectory: ~Copyable, Sendable {
     -> Result
   {
     guard let path else { return try await body() }
+    try RestoreTarget.requireFinished(path)
     let lock = HeldLock(try DataDirectory(LocalFileSystem(), at: path, time: SystemTime()))
     return try await withCleanup(body) { try lock.release() }
   }

@@ -145,6 +145,10 @@ private final class TopicHistory: Sendable {
         _ = try await open.open(try VolumesDomain(), isShared: true)
       }
       due = try await trimmer.due(dependent: dependent())
+      if case .trim? = due, scope.features.started(BackupFeature.self)?.trims.isHeld == true {
+        due = nil
+        throw HistoryObstacle("a backup is copying the log")
+      }
       if due == nil { failures.withLock { $0[.trim] = nil } }
     }
     guard let due else { return }

@@ -101,6 +101,23 @@ package struct BackupRepository: Sendable {
     }
   }
 
+  /// Warns and returns false if a pack of a backup is missing or too short. It reads no content.
+  package func hasPacks(of manifest: Manifest) async throws -> Bool {
+    hasPacks(of: manifest, among: try await packs())
+  }
+
+  private func hasPacks(of manifest: Manifest, among sizes: [PackID: Int]) -> Bool {
+    for entry in manifest.entries {
+      for piece in entry.pieces where piece.offset + piece.bytes > sizes[piece.pack] ?? 0 {
+        observer.warn(
+          damage(Self.path(piece.pack), "is missing or truncated, so the backup \(manifest.id) is incomplete")
+            .description)
+        return false
+      }
+    }
+    return true
+  }
+
   /// - Parameter completed: the entries that end in this pack, from which a backup continues after an interruption.
   func write(_ pieces: [ByteBuffer], completed: Manifest, as pack: PackID) async throws {
     let parts = try await pool.blocking {
@@ -227,10 +244,15 @@ package struct BackupRepository: Sendable {
     var older = try await requireBackups()
     let newest = older[older.count - 1]
     var (needed, kept) = (Set<PackID>(), 0)
+    let sizes = try await packs()
     while kept < count, let id = older.popLast() {
-      let manifest = try await manifest(of: id)
+      guard let manifest = try await intactManifest(of: id) else {
+        // A newer release may be able to read it, and it may refer to any pack up to its own.
+        needed.formUnion(sizes.keys.filter { $0.backup <= id })
+        continue
+      }
       needed.formUnion(manifest.packs)
-      if manifest.omissions.isEmpty { kept += 1 }
+      if manifest.omissions.isEmpty && hasPacks(of: manifest, among: sizes) { kept += 1 }
     }
     // The manifests go first, so that every backup that is listed can be restored.
     for id in older { try await store.remove(Self.path(id)) }

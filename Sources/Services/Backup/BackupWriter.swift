@@ -46,9 +46,10 @@ package final class BackupWriter {
     let (backups, packs) = (try await repository.backups(), try await repository.packs())
     // Pruning relies on the order of the names, also after the clock was set back.
     let latest = (backups + packs.keys.map(\.backup)).max()?.milliseconds ?? 0
+    let now = time.wall.milliseconds
     var manifest = Manifest(
-      id: BackupID(milliseconds: max(time.wall.milliseconds, latest + 1)), source: source)
-    manifest.origins = origins
+      id: BackupID(milliseconds: max(now, latest + 1)), source: source)
+    (manifest.time, manifest.origins) = (now, origins)
     let writer = BackupWriter(manifest, after: backups, in: repository, options, time: time)
     do {
       try await writer.loadPredecessor(packs)
@@ -71,14 +72,16 @@ package final class BackupWriter {
 
   private func loadPredecessor(_ packs: [PackID: Int]) async throws {
     var entries: [BackupEntry] = []
-    if let id = predecessors.last, let last = try await repository.intactManifest(of: id) {
+    for id in predecessors.reversed() {
+      guard let last = try await repository.intactManifest(of: id) else { continue }
       // Otherwise a new, empty node would prune the backups from which it should have been restored.
       guard last.origins.isEmpty || !Set(last.origins).isDisjoint(with: manifest.origins) else {
         throw CommandFailure(
           .data, "\(repository.location) has the backups of other data",
           hint: "restore from there first, or give these backups a location of their own")
       }
-      entries = last.entries
+      if id == predecessors.last { entries = last.entries }
+      break
     }
     if options.isFull { return }
     var used: [PackID: Int] = [:]
@@ -164,7 +167,7 @@ package final class BackupWriter {
     check: @escaping @Sendable (ByteBuffer) -> Void = { _ in }
   ) async throws {
     // Times of files are coarse, so one that has just changed may change again without getting a later one.
-    let isSettled = status.modified.milliseconds < manifest.id.milliseconds - 2000
+    let isSettled = status.modified.milliseconds < manifest.time - 2000
     let version =
       version
       ?? (isSettled ? "\(status.inode) \(status.modified.nanoseconds) \(status.bytes)" : "\(manifest.id)")

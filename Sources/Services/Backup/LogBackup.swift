@@ -17,7 +17,11 @@ extension BackupWriter {
       if cut.isDeleted {
         repository.observer.warn("\(cut.partition.id) was deleted during the backup, which lacks its records")
       } else {
-        manifest.partitions.append(try outcome.get())
+        let extent = try outcome.get()
+        manifest.partitions.append(extent)
+        if extent.topicID != RestoredLog.topicListID {
+          manifest.topicNames[extent.topicID] = cut.partition.id.topic
+        }
       }
     }
   }
@@ -67,12 +71,15 @@ package struct LogRestore {
 
   private let source: RestoreSource
   private let log: RestoredLog
+  private let path: FilePath
+  private let files: any FileSystem
   /// By their folders, the earlier backup first.
   private var copies: [String: [Copy]] = [:]
   private var pool: BlockingPool { source.repository.pool }
 
   package init(_ source: RestoreSource, into path: FilePath, files: any FileSystem) throws {
     (self.source, log) = (source, try RestoredLog(creating: path, epoch: source.epoch, files: files))
+    (self.path, self.files) = (path, files)
     for manifest in source.manifests {
       let folders = Dictionary(grouping: manifest.entries(of: .segment)) {
         FilePath($0.key.name).parent.string
@@ -87,14 +94,49 @@ package struct LogRestore {
     }
   }
 
-  /// Writes the list of topics, and returns them.
-  package func restoreTopicList() async throws -> [TopicDescription] {
+  /// Writes the list of topics and the records of those that are needed, and returns these.
+  ///
+  /// - Parameter domains: the topics from which tables are computed.
+  package func restore(domains: [TopicName], where isNeeded: (TopicName) -> Bool) async throws
+    -> [TopicDescription]
+  {
+    let losses = source.losses
     try await restore(PartitionID(.metadata, 0), of: RestoredLog.topicListID) { _ in }
-    return try await pool.blocking { [log] in try log.topics() }
+    let isListDamaged = source.losses > losses
+    let listed = try await pool.blocking { [log] in try log.topics() }
+    let topics = (isListDamaged ? completing(listed) : listed).filter { isNeeded($0.name) }
+    try await restore(topics, domains: domains)
+    guard isListDamaged else { return topics }
+    try source.lose(
+      "the positions of consumers and the changes of topics in those records of \(TopicName.metadata)")
+    let repair = TopicListRepair(try LogDirectory(path: path, files: files), hasLostRecords: true)
+    for restoration in try await repair.run(pool: pool) where !restoration.hasSettings {
+      try source.lose(
+        "the settings of \(restoration.topic.name), which keeps all records until you set them again")
+    }
+    return topics
   }
 
-  /// - Parameter domains: the topics from which tables are computed.
-  package func restore(_ topics: [TopicDescription], domains: [TopicName]) async throws {
+  /// Adds the topics that the manifests name to what is left of their list.
+  private func completing(_ listed: [TopicDescription]) -> [TopicDescription] {
+    var topics = Dictionary(listed.map { ($0.name, $0) }) { first, _ in first }
+    for manifest in source.manifests {
+      for (id, extents) in Dictionary(grouping: manifest.partitions, by: \.topicID) {
+        guard let name = manifest.topicNames[id] else { continue }
+        var settings = TopicSettings()
+        settings.partitions = extents.count
+        topics[name] = TopicDescription(name: name, id: id, settings: settings)
+      }
+    }
+    return topics.values.sorted { $0.name < $1.name }
+  }
+
+  /// Removes the restored records of a topic, which then begins at offset 0.
+  package func empty(_ topic: TopicDescription) async throws {
+    for id in topic.partitions { _ = try await write(id, of: topic.id, from: []) { _ in } }
+  }
+
+  private func restore(_ topics: [TopicDescription], domains: [TopicName]) async throws {
     let segments = topics.flatMap { topic in
       topic.partitions.flatMap { copies["\(topic.id)/\($0.index)"]?.last?.segments ?? [] }
     }
@@ -119,6 +161,7 @@ package struct LogRestore {
     async throws
   {
     let events = copies["\(topic.id)/0"] ?? []
+    let losses = source.losses
     for (index, start) in events.enumerated().reversed() {
       var hasBaseline = false
       if let baselines {
@@ -134,6 +177,10 @@ package struct LogRestore {
       return try source.lose(
         "the events of \(topic.name) after the backup \(start.backup): its limit of history has deleted them before the next one"
       )
+    }
+    if source.losses > losses {
+      try source.lose("all data of \(topic.name), because its baseline is damaged")
+      return try await empty(topic)
     }
     throw CommandFailure(
       .data, "the history of \(topic.name) is limited, and begins after that moment in the backups",
@@ -172,10 +219,19 @@ package struct LogRestore {
     let partition = try await pool.blocking { [log, moment = source.moment] in
       LockedValue(try log.begin(id, of: topicID, at: copies.first?.start ?? 0, until: moment ?? .max))
     }
-    do {
-      for copy in copies { try await append(copy, to: partition, advance) }
-    } catch let error where error is BackupDamage || error is RecordError {
-      try source.lose("the records of \(id) from offset \(partition.withLock { $0.end }) on: \(error)")
+    for (index, copy) in copies.enumerated() {
+      do {
+        try await append(copy, to: partition, advance)
+      } catch let error where error is BackupDamage || error is RecordError {
+        let end = partition.withLock { $0.end }
+        // The later backup may have the same records in another pack.
+        guard error is BackupDamage, index + 1 < copies.count, copies[index + 1].start <= end else {
+          try source.lose("the records of \(id) from offset \(end) on: \(error)")
+          break
+        }
+        source.repository.observer.warn("\(error); the backup \(copies[index + 1].backup) is read instead")
+        try await pool.blocking { try partition.withLock { try $0.endSegment() } }
+      }
     }
     return try await pool.blocking {
       try partition.withLock { partition in

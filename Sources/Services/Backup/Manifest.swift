@@ -3,7 +3,7 @@ package import Core
 package import Log
 package import Runtime
 
-/// The name of a backup, which is the time at which it began: `2026-03-01T12-00-00.000Z`.
+/// The name of a backup, such as `2026-03-01T12-00-00.000Z`. It is later than all before it, even if `Manifest.time` is not.
 package struct BackupID: Hashable, Comparable, Sendable, CustomStringConvertible {
   /// The year 2255, which a `Timestamp` can still hold.
   static let millisecondsMaximum: Int64 = 9_000_000_000_000
@@ -108,10 +108,16 @@ package struct Manifest: Hashable, Sendable {
   static let bytesMaximum = 2 << 30
   /// The epochs that follow must not overflow.
   private static let epochMaximum = Int64(Int32.max / 2)
-  private static let magic = ByteBuffer("varve backup 1\n")
+  private static let magic = ByteBuffer("varve backup 2\n")
 
   package let id: BackupID
   package var source: Source
+  /// The clock at its beginning, in milliseconds since 1970.
+  package var time: Int64
+  /// The epoch of the last restore that the log has been through, or 0.
+  package var timeline: Int32 = 0
+  /// With these, the topics can be restored even if their list is damaged.
+  var topicNames: [UUID: TopicName] = [:]
   package var epoch: Int32 = 0
   /// The bytes that this backup has added to its repository.
   package var copiedBytes = 0
@@ -124,7 +130,7 @@ package struct Manifest: Hashable, Sendable {
   package var partitions: [PartitionCut.Extent] = []
   package var entries: [BackupEntry] = []
 
-  package init(id: BackupID, source: Source) { (self.id, self.source) = (id, source) }
+  package init(id: BackupID, source: Source) { (self.id, self.source, time) = (id, source, id.milliseconds) }
 
   package func entries(of kind: BackupEntry.Kind) -> [BackupEntry] { entries.filter { $0.key.kind == kind } }
 
@@ -141,7 +147,12 @@ package struct Manifest: Hashable, Sendable {
       numbers(Int64(items.count))
       for item in items { write(item) }
     }
-    numbers(id.milliseconds, Int64(source.rawValue), Int64(epoch), Int64(copiedBytes), hasBlobs ? 1 : 0)
+    numbers(id.milliseconds, Int64(source.rawValue), time, Int64(timeline))
+    list(topicNames.sorted { $0.value < $1.value }) {
+      string($0.key.description)
+      string($0.value.text)
+    }
+    numbers(Int64(epoch), Int64(copiedBytes), hasBlobs ? 1 : 0)
     list(origins, string)
     list(omissions, string)
     list(partitions) { partition in
@@ -171,6 +182,11 @@ package struct Manifest: Hashable, Sendable {
       throw FormatError("its format is unknown, and may be that of a newer release")
     }
     (id, source) = (try fields.backup(), try fields.code())
+    time = try fields.number(upTo: BackupID.millisecondsMaximum)
+    timeline = Int32(try fields.number(upTo: Self.epochMaximum))
+    for (id, name) in try fields.list({ (try $0.topicID(), try $0.string()) }) {
+      topicNames[id] = try TopicName(allowingInternal: name)
+    }
     (epoch, copiedBytes) = (Int32(try fields.number(upTo: Self.epochMaximum)), Int(try fields.number()))
     hasBlobs = try fields.number(upTo: 1) == 1
     origins = try fields.list { try $0.string() }
@@ -235,9 +251,13 @@ private struct Fields {
     return try LogOffset(first)..<LogOffset(number(from: first))
   }
 
+  mutating func topicID() throws -> UUID {
+    guard let id = UUID(try string()) else { throw FormatError("a topic ID is not valid") }
+    return id
+  }
+
   mutating func partition() throws -> PartitionCut.Extent {
-    guard let topic = UUID(try string()) else { throw FormatError("a topic ID is not valid") }
-    let (index, offsets) = (Int(try number()), try range())
+    let (topic, index, offsets) = (try topicID(), Int(try number()), try range())
     return PartitionCut.Extent(
       topicID: topic, index: index, first: offsets.lowerBound.value, end: offsets.upperBound.value,
       gaps: KnownGaps(try list { try $0.range() }))

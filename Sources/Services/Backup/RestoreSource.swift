@@ -8,9 +8,6 @@ import Runtime
 /// For a moment these are the two around it. The later one has the records up to the moment, and the earlier one has what was deleted,
 /// overwritten or compacted between them.
 package struct RestoreSource: Sendable {
-  /// The lost cluster may have had elections after its last backup. `varve cluster recover` skips as many epochs.
-  private static let skippedEpochs: Int32 = 1000
-
   package let repository: BackupRepository
   /// One or two, the earlier first.
   package let manifests: [Manifest]
@@ -30,20 +27,32 @@ package struct RestoreSource: Sendable {
   {
     let all = try await repository.requireBackups()
     let newest = all[all.count - 1]
-    let last = try await repository.manifest(
-      of: backup ?? all.first { $0.milliseconds >= moment ?? .max } ?? newest)
-    var manifests = [last]
-    if let moment, moment > last.id.milliseconds {
-      repository.observer.warn(
-        "the backup \(last.id) is older than that moment, and lacks what was written in between")
-    } else if moment != nil, backup == nil, let id = all.last(where: { $0 < last.id }),
-      let earlier = try await repository.intactManifest(of: id)
-    {
-      // After a restore or a recovery, the same offsets have other records.
-      if 0..<Self.skippedEpochs ~= last.epoch - earlier.epoch { manifests = [earlier, last] }
+    let (now, warn) = (SystemTime().wall.milliseconds, repository.observer.warn)
+    var chosen = (earlier: BackupID?.none, later: backup ?? newest)
+    var stamps: [BackupStamp] = []
+    if let moment, backup == nil {
+      for id in all {
+        if let manifest = try await repository.intactManifest(of: id) { stamps.append(BackupStamp(manifest)) }
+      }
+      // Otherwise the moment needs the newest backup, whose damage is reported below.
+      if stamps.last?.id == newest || stamps.contains(where: { $0.time >= moment }) {
+        chosen = try BackupStamp.around(moment, in: stamps, warn: warn)
+      }
+    } else if chosen.later != newest, let latest = try await repository.intactManifest(of: newest) {
+      stamps = [BackupStamp(latest)]
     }
-    let latest = last.id == newest ? last : try await repository.intactManifest(of: newest)
-    epoch = max(last.epoch, latest?.epoch ?? 0) + Self.skippedEpochs
+    let last = try await repository.manifest(of: chosen.later)
+    var manifests = [last]
+    if let id = chosen.earlier { manifests.insert(try await repository.manifest(of: id), at: 0) }
+    if let moment, moment > last.time {
+      warn("the backup \(last.id) is older than that moment, and lacks what was written in between")
+    } else if moment != nil, last.time > now {
+      warn(
+        "the time of the backup \(last.id) is in the future, so it may lack records from before that moment")
+    }
+    // It is counted from the newest backup, so that a later restore gets a higher one whichever backup it takes.
+    let latest = stamps.last ?? BackupStamp(last)
+    epoch = latest.epoch(restoredAt: now) + max(0, last.epoch - latest.epoch)
     (self.repository, self.manifests, self.moment, self.acceptsLoss) = (
       repository, manifests, moment, acceptsLoss
     )

@@ -18,6 +18,7 @@ package struct VolumeBackup {
   package func create(in repository: BackupRepository, _ options: BackupWriter.Options) async throws
     -> Manifest
   {
+    for directory in directories { try RestoreTarget.requireFinished(directory) }
     let identities = try directories.enumerated().compactMap {
       place, directory -> (place: Int, id: ByteBuffer)? in
       let path = directory / Self.identityName

@@ -153,6 +153,8 @@ def test_a_changed_byte_is_named_and_costs_only_its_file(folder, seed):
     refused, accepted = files_node(folder / "refused"), files_node(folder / "accepted")
     assert "cannot restore /damaged" in backup(refused, "restore", place, code=BAD_DATA).stderr
     assert "has not finished" in refused.launch().process.finish(BAD_DATA)
+    assert "has not finished" in backup(refused, "create", place, "--keep=1", code=BAD_DATA).stderr
+    assert "has not finished" in refused.run("log", "topic", "create", "jobs", code=BAD_DATA).stderr
     assert "/damaged" in backup(accepted, "restore", place, "--accept-loss", code=DATA_LOST).stderr
     assert accepted.retrieve("/intact") == b"intact"
     create(node, place, "--full", "--keep=1")
@@ -235,6 +237,79 @@ def test_a_log_with_limited_history_is_restored_from_its_baseline(folder):
         verify_node(restored)
 
 
+def test_a_broken_baseline_costs_only_its_domain_and_prunes_nothing(folder):
+    node, place = files_node(folder / "node", settings={"history.files": "1h"}), folder / "backups"
+    node.run("log", "topic", "create", "jobs")
+    node.run("log", "append", "jobs", "first")
+    node.store("/in-the-baseline", b"old")
+    clock = Clock(folder)
+    clock.control()
+    node.start(env=clock.environment)
+    clock.advance(3 * 3600)
+    node.wait_for_lines("history trimmed", topic="files")
+    node.stop()
+    create(node, place)
+    for segment in node.data.glob("log/varve.baseline.files-0/*.log"):
+        write(segment, read(segment).replace(b"in-the-baseline", b"in-the-baselime"))
+    node.run("log", "repair", "varve.baseline.files", "--yes")
+    assert "the baseline of files" in backup(node, "create", place, "--keep=1", code=BAD_DATA).stderr
+    assert [entry["complete"] for entry in listed(node, place)] == [True, False]
+    restored = files_node(folder / "restored")
+    assert "all data of files" in backup(restored, "restore", place, "--accept-loss", code=DATA_LOST).stderr
+    assert values(restored.start(), "jobs") == ["first"]
+
+
+def test_a_damaged_list_of_topics_costs_no_record(folder):
+    node, restored, place = files_node(folder / "node"), files_node(folder / "restored"), folder / "backups"
+    node.run("log", "topic", "create", "invoices")
+    node.run("log", "append", "invoices", "first")
+    node.store("/file", b"content")
+    create(node, place)
+    [pack] = place.glob("packs/*")
+    flip(pack, read(pack).index(b"invoices"))
+    assert "the settings of invoices" in backup(restored, "restore", place, "--accept-loss", code=DATA_LOST).stderr
+    assert (values(restored, "invoices"), restored.retrieve("/file")) == (["first"], b"content")
+
+
+def test_damaged_events_of_the_cluster_cost_no_file(folder):
+    node, restored, place = files_node(folder / "node"), files_node(folder / "restored"), folder / "backups"
+    node.store("/file", b"content")
+    create(node, place)
+    [pack] = place.glob("packs/*")
+    flip(pack, read(pack).index(read(min(node.data.glob("log/cluster-0/*.log")))[:61]))
+    assert "the records of cluster-0" in backup(restored, "restore", place, "--accept-loss", code=DATA_LOST).stderr
+    assert restored.retrieve("/file") == b"content"
+
+
+def test_only_restorable_backups_count_and_a_command_prunes_only_on_request(folder):
+    place = folder / "backups"
+    node = files_node(folder / "node", settings={"backup.location": str(place), "backup.keep": 1})
+    node.run("log", "topic", "create", "jobs")
+    _, good, missing, short, damaged = (create(node, "--full")["id"] for _ in range(5))
+    os.remove(place / f"packs/{missing}_0")
+    os.truncate(place / f"packs/{short}_0", 1)
+    flip(place / f"backups/{damaged}", -9)
+    assert [entry["complete"] for entry in listed(node)] == [True, True, False, False]
+    assert "removed 1 backup " in backup(node, "prune", "--keep=1").stdout
+    backup(node, "verify", "--backup", good)
+    node.settings["backup.location"] = str(folder / "elsewhere")
+    assert node.start().metrics()[METRIC] == 0
+
+
+def test_a_moment_between_two_timelines_needs_a_choice(folder):
+    (old, new, chosen), place = (files_node(folder / name) for name in ("old", "new", "chosen")), folder / "backups"
+    old.run("log", "topic", "create", "jobs")
+    early = moment()
+    old.run("log", "append", "jobs", "first")
+    last = create(old, place)["id"]
+    late = moment()
+    backup(new, "restore", place, "--to", early)
+    create(new, place)
+    assert last in backup(chosen, "restore", place, "--to", late, code=BAD_DATA).stderr
+    backup(chosen, "restore", place, "--to", late, "--backup", last)
+    assert values(chosen, "jobs") == ["first"]
+
+
 def test_secrets_are_included_only_on_request(folder):
     node, place = files_node(folder / "node").start(), folder / "backups"
     node.run("access", "add", "billing", "--right=append")
@@ -261,7 +336,7 @@ def test_a_node_backs_up_to_a_bucket_on_its_schedule(folder):
     settings["backup.secret_key_file"] = write(folder / "secret", s3.secret_key)
     node = files_node(folder / "node", settings=settings | {"backup.interval": "1s", "backup.keep": 1})
     node.store("/file", content := os.urandom(1_500_000))
-    first, *_ = node.start().wait_for_lines("backup complete", count=2)
+    first, *_ = node.start().wait_for_lines("backup complete", count=3)
     node.stop()
     assert f"lake/backups/{first['backup']}" not in s3.keys("safe")
     backup(node, "verify")
