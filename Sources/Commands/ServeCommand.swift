@@ -49,7 +49,7 @@ struct NodeRun {
   /// Runs the node and exits the process.
   func run(_ console: Console) throws {
     let configuration = started.value
-    try requireAccess(to: configuration.dataPath)
+    try DataDirectory.requireAccess(to: configuration.dataPath)
     guard try enterCluster(console) else { return }
     let data = try openDataDirectory(configuration)
     let features = try Features(of: configuration)
@@ -96,28 +96,6 @@ struct NodeRun {
         // A closed standard output is no reason to stop.
         features.context.logger("node").debug("printing banner failed", ["cause": .error(error)])
       }
-    }
-  }
-
-  /// Explains the usual failure of a first start: the directory, or a file in it, was made by another user.
-  private func requireAccess(to data: FilePath) throws {
-    // A missing directory has to be created in its parent, such as the new volume of a container.
-    let isMissing = access(data.string, F_OK) != 0
-    let creation = isMissing ? "mkdir -p \(data.string.quotedForShell) && " : ""
-    for path in [
-      isMissing ? data.parent : data, data / DataDirectory.lockName, data / DataDirectory.logDirectoryName,
-    ] {
-      var status = stat()
-      guard stat(path.string, &status) == 0, status.st_uid != geteuid(),
-        access(path.string, R_OK | W_OK) != 0, errno == EACCES
-      else { continue }
-      let name = getpwuid(status.st_uid).map { " (\(String(cString: $0.pointee.pw_name)))" } ?? ""
-      throw CommandFailure(
-        .cannotCreate,
-        "\(path) belongs to user \(status.st_uid)\(name), and the node runs as user \(geteuid())",
-        hint:
-          "run the node as the owner, or run as root: \(creation)chown -R \(geteuid()):\(getegid()) \(data.string.quotedForShell)"
-      )
     }
   }
 

@@ -75,3 +75,27 @@ extension String {
     utf8.split(separator: UInt8(ascii: "/")).map { String(decoding: $0, as: UTF8.self) }.filter { $0 != "." }
   }
 }
+
+extension DataDirectory {
+  /// Explains the usual failure of a first start: the directory, or a file in it, was made by another user.
+  package static func requireAccess(to data: FilePath) throws {
+    // A missing directory has to be created in its parent, such as the new volume of a container.
+    let isMissing = access(data.string, F_OK) != 0
+    let creation = isMissing ? "mkdir -p \(data.string.quotedForShell) && " : ""
+    for path in [
+      isMissing ? data.parent : data, data / lockName, data / logDirectoryName,
+    ] {
+      var status = stat()
+      guard stat(path.string, &status) == 0, status.st_uid != geteuid(),
+        access(path.string, R_OK | W_OK) != 0, errno == EACCES
+      else { continue }
+      let name = getpwuid(status.st_uid).map { " (\(String(cString: $0.pointee.pw_name)))" } ?? ""
+      throw CommandFailure(
+        .cannotCreate,
+        "\(path) belongs to user \(status.st_uid)\(name), and the node runs as user \(geteuid())",
+        hint:
+          "run the node as the owner, or run as root: \(creation)chown -R \(geteuid()):\(getegid()) \(data.string.quotedForShell)"
+      )
+    }
+  }
+}
