@@ -2,6 +2,8 @@
 
 import concurrent.futures
 import contextlib
+import http.client
+import json
 import urllib.request
 
 import pytest
@@ -183,6 +185,22 @@ def test_a_topic_that_is_reserved_later_is_closed_to_earlier_declarations(folder
         node.wait_for_lines("projection stopped", cause="dbz.shop.members was reserved")
         node.wait_for_lines("projection maintenance failed", cause="dbz.shop.orders is reserved")
         assert "a new name" in declare(node, "reader", "dbz.shop.members", code=65)
+
+
+def test_a_revocation_aborts_an_export(folder):
+    with Node(folder, ports() | SETTINGS).start() as node:
+        Items(node, "wide", *(put(f"i{number}") for number in range(70))).get("tables/items")
+        secret = node.run("access", "add", "thief", "--projection", "wide=sql").stdout.strip()
+        # 49 MB are more than the buffers of the sockets hold.
+        body = json.dumps({"sql": "select :filler as filler from items, items a", "parameters": {"filler": "x" * 10_000}})
+        headers = {"Authorization": f"Bearer {secret}", "Content-Type": "application/json"}
+        connection = http.client.HTTPConnection(node.settings["projections.http.listen"], timeout=PATIENCE)
+        connection.request("POST", "/projections/wide/sql?_format=csv", body, headers)
+        with contextlib.closing(connection), connection.getresponse() as response:
+            assert response.status == 200 and response.length > 49_000_000
+            node.run("access", "revoke", "thief")
+            with pytest.raises((http.client.IncompleteRead, ConnectionResetError)):
+                response.read()
 
 
 def test_slow_exports_leave_connections_to_others(folder):

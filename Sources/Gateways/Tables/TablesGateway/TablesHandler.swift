@@ -15,6 +15,8 @@ public final class TablesHandler: HTTPHandler {
   public typealias Authenticator = @Sendable (_ token: String?) async throws -> LogAccess.Rights?
 
   private static let bodyBytesMaximum = 64 << 10
+  /// A revocation aborts a longer response at its next part.
+  private static let partBytes = 1 << 20
 
   private let service: QueryService
   private let changes: ChangeSource
@@ -198,9 +200,7 @@ public final class TablesHandler: HTTPHandler {
     guard let rows = result else { return try await exchange.respond(HTTPResponse(304)) }
     // The reservations and the file last until the client has the response.
     defer { withExtendedLifetime(rows) {} }
-    if client.rights?.isRevoked == true {
-      throw TablesError(401, "unauthenticated", "the token has been revoked")
-    }
+    try requireUnrevoked(client)
     let position = rows.positions.joined(separator: ",")
     exchange.fields.append("Varve-Position", position)
     if request.isLookup && rows.count == 0 {
@@ -209,11 +209,30 @@ public final class TablesHandler: HTTPHandler {
     exchange.fields.append("ETag", Self.entityTag(rows.version, position, request, client).description)
     exchange.fields.append(
       "Content-Type", request.format == .csv ? "text/csv; charset=utf-8" : request.format.mediaType)
-    guard let export = rows.file else { return try await exchange.respond(200, body: rows.bytes) }
-    try await exchange.start(HTTPResponseHead(), length: .exactly(export.byteCount + rows.bytes.count))
-    try await exchange.send(export.range)
-    try await exchange.write(rows.bytes)
+    if rows.file == nil && rows.bytes.count <= Self.partBytes {
+      return try await exchange.respond(200, body: rows.bytes)
+    }
+    try await exchange.start(
+      HTTPResponseHead(), length: .exactly((rows.file?.byteCount ?? 0) + rows.bytes.count))
+    if let file = rows.file?.range {
+      for start in stride(from: 0, to: file.count, by: Self.partBytes) {
+        try requireUnrevoked(client)
+        let count = min(Self.partBytes, file.count - start)
+        try await exchange.send(FileRange(descriptor: file.descriptor, offset: Int64(start), count: count))
+      }
+    }
+    for start in stride(from: 0, to: rows.bytes.count, by: Self.partBytes) {
+      try requireUnrevoked(client)
+      try await exchange.write(
+        rows.bytes.slice(from: start, count: min(Self.partBytes, rows.bytes.count - start)))
+    }
     try await exchange.finish()
+  }
+
+  private func requireUnrevoked(_ client: TablesClient) throws(TablesError) {
+    if client.rights?.isRevoked == true {
+      throw TablesError(401, "unauthenticated", "the token has been revoked")
+    }
   }
 
   /// The sum of the offsets grows with every event, so two states of the same tables never rely on the checksum to differ.
