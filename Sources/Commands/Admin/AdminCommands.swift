@@ -171,8 +171,9 @@ private struct JobWaitCommand: DataCommand {
     "wait", "Show the progress of a job until it ends.",
     purpose: """
       It prints the job's result, or reports its error. After `files verify`, `files repair`, `log verify` and \
-      `replay --verify` it exits as that command does; otherwise 0 only means that the job has run to its end. Ctrl-C \
-      leaves the job running.
+      `replay --verify` it exits as that command does; a volume scrub that has found damage, and a check whose \
+      result was too long to keep, fail too. Otherwise 0 only means that the job has run to its end. Ctrl-C leaves the \
+      job running.
       """,
     examples: [
       CommandExample("varve jobs wait 5d41402abc4b --json", "Wait for a job, and print it with its result.")
@@ -188,14 +189,25 @@ private struct JobWaitCommand: DataCommand {
       let started = try await node.call(NodeOperations.showJob, NodeOperations.JobQuery(id: options.id))
       let job = try await JobCommands.follow(started, in: node, options.report, console)
       if let problem = job.problem { throw problem.failure }
-      guard let result = job.result else { return }
-      if !options.report.isJSON { try console.print("result: \(TerminalText.sanitized(result.text()))") }
+      if let result = job.result, !options.report.isJSON {
+        try console.print("result: \(TerminalText.sanitized(result.text()))")
+      }
+      func result() throws -> JSONValue {
+        if let result = job.result { return result }
+        throw CommandFailure(
+          .unavailable, "the check may have found damage, but its result was too long to keep",
+          hint: "run it again")
+      }
       // A check succeeds as a job whatever it finds.
       switch job.operation {
-      case FilesOperations.verify.route.name: try FileCheckRun.judge(try node.decode(result), repairs: false)
-      case FilesOperations.repair.route.name: try FileCheckRun.judge(try node.decode(result), repairs: true)
-      case RecordOperations.verify.route.name: try VerifyCommand.judge(try node.decode(result))
-      case ProjectionOperations.verify.route.name: try ReplayCommand.judge(try node.decode(result))
+      case FilesOperations.verify.route.name:
+        try FileCheckRun.judge(try node.decode(result()), repairs: false)
+      case FilesOperations.repair.route.name: try FileCheckRun.judge(try node.decode(result()), repairs: true)
+      case RecordOperations.verify.route.name: try VerifyCommand.judge(try node.decode(result()))
+      case VolumeMaintenance.scrub.route.name:
+        let found: VolumeMaintenance.Scrubbed = try node.decode(result())
+        if found.isDamaged { throw CommandFailure(.data, "the volume is damaged") }
+      case ProjectionOperations.verify.route.name: try ReplayCommand.judge(try node.decode(result()))
       default: break
       }
     }

@@ -1,5 +1,6 @@
 import CommandLine
 package import Configuration
+import Crypto
 package import Log
 
 /// The principals that the configuration defines, and the rights of clients without a token.
@@ -99,6 +100,15 @@ package struct AccessConfiguration: ConfigurationSection {
       rule.certificate = grant.certificate
       rule.subject = grant.subject
       principals.append(rule)
+    }
+    // Of principals with the same credential the weakest counts. The table takes the first for a certificate or subject, and the last for a token.
+    func rank(_ principal: Principal) -> (LogAccess.Permission, Int, String) {
+      (principal.permission, principal.topics?.count ?? .max, principal.name)
+    }
+    principals.sort { rank($0) < rank($1) }
+    let holders = Dictionary(grouping: principals.indices) { principals[$0].digest }
+    for (digest, places) in holders where digest != nil {
+      principals.swapAt(places[0], places[places.count - 1])
     }
     access.principals.replace(.configuration, with: principals)
     return access

@@ -2,6 +2,7 @@ import Access
 import AdminGateway
 import CommandLine
 import Core
+import Crypto
 import DeclaredProjections
 import Disk
 import FilesGateway
@@ -54,7 +55,13 @@ package struct AccessFeature: NodeFeature {
     }
     guard scope.isServing else { return principals }
     scope.spawn { await principals.follow() }
-    try await scope.context.provided(ConsoleGate.self).first?.sessions.start(scope)
+    if let gate = scope.context.provided(ConsoleGate.self).first {
+      try await scope.loops.pool.run(whenFull: .wait) { [table = rules.principals] in
+        gate.withdrawnTokens.update(from: table)
+      }
+      try await gate.sessions.start(scope)
+    }
+    rules.principals.warnOfSharedTokens(scope.logger)
     // A follower does not read the owners.
     let current: @Sendable () -> HealthState = {
       max(scope.hasLeaderSteps ? .ready : health, principals.keyHealth)
@@ -106,6 +113,18 @@ package struct AccessFeature: NodeFeature {
       try await pool.perform(refusal: { FileError.notRun(.list, path: path, $0) }) { () throws(FileError) in
         try directory.reload()
       }
+    }
+  }
+}
+
+extension PrincipalTable {
+  func warnOfSharedTokens(_ logger: Logger) {
+    let holders = Dictionary(grouping: clients.map(\.principal), by: \.digest)
+    for (digest, group) in holders where digest != nil && group.count > 1 {
+      let names = group.map(\.name)
+      logger.warning(
+        "principals have the same token",
+        ["names": .string(names.sorted().joined(separator: " ")), "used": .string(names[names.count - 1])])
     }
   }
 }

@@ -86,20 +86,32 @@ package enum NodeOperations {
     return ConfigurationReport(entries: entries, certificates: certificates, document: document)
   }
 
+  package struct Reloaded: Codable, Sendable {
+    /// The keys that have changed, but keep their old values until a restart.
+    package var needRestart: [String] = []
+  }
+
   package static let reloadCertificates = NodeOperation(
     "certificates reload", .post, "/certificates/reload", right: .manage,
     "Read certificates, keys, tokens and other secrets again, as SIGHUP does.", example: Nothing(),
     audit: .attempted
   ) { _, call in
-    var failures: [String] = []
-    for step in try call.node.requireRunning().context.reloadSteps {
-      do { try await call.node.blocking { try step.run() } } catch {
+    let context = try call.node.requireRunning().context
+    let logger = context.logger("lifecycle")
+    var (reloaded, failures) = (Reloaded(), [String]())
+    for step in context.reloadSteps {
+      do {
+        reloaded.needRestart += try await call.node.blocking { try step.run() }
+        logger.info("reloaded", ["what": .string(step.name)])
+      } catch {
+        logger.error("reload failed", ["what": .string(step.name), "cause": .error(error)])
         failures.append("\(step.name): \(error)")
       }
     }
-    if failures.isEmpty { return Nothing() }
+    if failures.isEmpty { return reloaded }
     throw CommandFailure(
-      .configuration, failures.joined(separator: "; "), hint: "the earlier certificates stay in use")
+      .configuration, failures.joined(separator: "; "),
+      hint: "where the reload has failed, the earlier certificates, tokens and secrets stay in use")
   }
 
   package static let configurationSources = NodeOperation(

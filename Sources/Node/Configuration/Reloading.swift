@@ -10,17 +10,63 @@ import TLS
 /// A step of the reload that SIGHUP or the admin API requests. It blocks, and keeps what is in use if it fails.
 struct ReloadStep: Sendable {
   let name: String
-  let run: @Sendable () throws -> Void
+  /// Returns the changed keys that need a restart.
+  let run: @Sendable () throws -> [String]
+}
+
+extension ReloadStep {
+  private static let readingSeconds = 10
+  private static let readersMaximum = 32
+  private static let readers = LockedValue(0)
+
+  fileprivate init(name: String, reading work: @escaping @Sendable () throws -> Void) {
+    self.name = name
+    run = {
+      try Self.read(work)
+      return []
+    }
+  }
+
+  /// Nothing interrupts a read from a pipe or a dead mount, so it gets a thread that can be left behind.
+  fileprivate static func read<Value: Sendable>(_ work: @escaping @Sendable () throws -> Value) throws
+    -> Value
+  {
+    let (outcome, done) = (LockedValue<Result<Value, any Error>?>(nil), ThreadSemaphore())
+    try readers.withLock { count in
+      guard count < readersMaximum else {
+        throw CommandFailure(
+          .temporary, "\(count) earlier reloads still wait for their files; restart the node")
+      }
+      _ = try SystemThread.start(name: "reload") {
+        let result = Result(catching: work)
+        outcome.withLock { $0 = result }
+        readers.withLock { $0 -= 1 }
+        done.signal()
+      }
+      count += 1
+    }
+    done.wait(for: .seconds(readingSeconds))
+    guard let result = outcome.withLock({ $0 }) else {
+      throw CommandFailure(
+        .temporary,
+        "the files were not read within \(readingSeconds) s; one may be a pipe, or on a mount that hangs")
+    }
+    return try result.get()
+  }
 }
 
 extension NodeContext {
   var reloadSteps: [ReloadStep] {
-    provided(ListenerTLS.self).map { listener in
-      ReloadStep(name: "certificates of \(listener.name)") { try listener.reload() }
+    var steps = provided(ListenerTLS.self).map { listener in
+      ReloadStep(name: "certificates of \(listener.name)", reading: { try listener.reload() })
     }
-      + [ReloadStep(name: "client certificates") { try TLSClientContext.reloadAll() }]
-      + provided(SecretReloader.self).map { reloader in ReloadStep(name: "secrets") { try reloader.reload() }
-      }
+    steps.append(ReloadStep(name: "client certificates", reading: { try TLSClientContext.reloadAll() }))
+    for reloader in provided(SecretReloader.self) {
+      steps.append(
+        ReloadStep(
+          name: "secrets", run: { [self] in try reloader.reload(console: provided(ConsoleGate.self).first) }))
+    }
+    return steps
   }
 
   /// Provides the configuration to the operations, and lets a reload change its secrets.
@@ -37,7 +83,8 @@ final class SecretReloader: Sendable {
   private let started: StartedConfiguration
   private let principals: PrincipalTable?
   private let logger: Logger
-  private let isRunning = LockedValue(false)
+  /// The numbers of the latest reloads that have begun and ended.
+  private let numbers = LockedValue((begun: 0, ended: 0))
   private let failed = LockedValue(false)
 
   /// True if the last reload has failed.
@@ -54,28 +101,39 @@ final class SecretReloader: Sendable {
     }
   }
 
-  func reload() throws {
-    // The older of two readings could otherwise be applied last, and bring back a token.
-    if isRunning.withLock({ exchange(&$0, with: true) }) {
-      throw CommandFailure(.temporary, "another reload is running", hint: "try again")
+  /// Returns the changed keys that need a restart.
+  func reload(console: ConsoleGate?) throws -> [String] {
+    let number = numbers.withLock { numbers in
+      numbers.begun += 1
+      return numbers.begun
     }
-    defer { isRunning.withLock { $0 = false } }
-    do {
-      try apply(try started.sources.reload())
-      failed.withLock { $0 = false }
-    } catch {
-      failed.withLock { $0 = true }
-      throw error
+    let loaded = Result(catching: { try ReloadStep.read { [started] in try started.sources.reload() } })
+    return try numbers.withLock { numbers in
+      // The older of two readings could otherwise be applied last, and bring back a token.
+      guard number > numbers.ended else {
+        throw CommandFailure(.temporary, "a later reload has overtaken this one")
+      }
+      numbers.ended = number
+      do {
+        let postponed = try apply(try loaded.get())
+        if let principals { console?.withdrawnTokens.update(from: principals) }
+        failed.withLock { $0 = false }
+        return postponed
+      } catch {
+        failed.withLock { $0 = true }
+        throw error
+      }
     }
   }
 
-  private func apply(_ loaded: LoadedConfiguration<NodeConfiguration>) throws {
+  private func apply(_ loaded: LoadedConfiguration<NodeConfiguration>) throws -> [String] {
     let (running, wanted) = (started.value, loaded.value)
     let tokens = try wanted.access.access().principals.all
     try wanted.checkSecrets()
     let changed = try keysThatNeedRestart(loaded)
 
     principals?.replace(.configuration, with: tokens)
+    principals?.warnOfSharedTokens(logger)
     let secrets = wanted.rotatableSecrets
     var postponed = changed
     for (key, secret) in running.rotatableSecrets {
@@ -89,9 +147,11 @@ final class SecretReloader: Sendable {
         logger.info("secret changed", ["key": .string(key)])
       }
     }
-    if postponed.isEmpty { return }
-    logger.warning(
-      "changed keys need a restart", ["keys": .string(postponed.sorted().joined(separator: " "))])
+    let keys = postponed.sorted()
+    if !keys.isEmpty {
+      logger.warning("changed keys need a restart", ["keys": .string(keys.joined(separator: " "))])
+    }
+    return keys
   }
 
   private func keysThatNeedRestart(_ loaded: LoadedConfiguration<NodeConfiguration>) throws -> Set<String> {

@@ -24,6 +24,7 @@ package final class ConsoleGate: AdminConsole {
   package let tokens: TokenCheck
   let api: AdminAPI
   let sessions: SessionStore
+  let withdrawnTokens: WithdrawnTokens
   let operations: OperationForwarding
   private let features: Features
   private let certificates: TLSServerContext?
@@ -43,6 +44,7 @@ package final class ConsoleGate: AdminConsole {
     logger = context.logger("admin")
     tokens = TokenCheck(time: context.time, logger: logger)
     sessions = SessionStore(features, logger: logger)
+    withdrawnTokens = WithdrawnTokens(in: node.configuration.dataPath, time: context.time, logger: logger)
     operations = OperationForwarding(node, features)
     makePages = node.configuration.console.isEnabled ? context.provided(Pages.self).first : nil
   }
@@ -190,6 +192,8 @@ package final class ConsoleGate: AdminConsole {
     if let name = grant.principal {
       entry = try await principal(named: name)
       guard let entry, await key().fingerprint(of: entry.principal) == grant.fingerprint else { return nil }
+      let issuedAtMs = grant.issuedAtMs ?? session.startedAt * 1000
+      guard issuedAtMs >= withdrawnTokens.validSinceMs(entry.principal) else { return nil }
     }
     let active = ActiveSession(session: session, store: sessions, principal: entry)
     if let right = grant.right {
@@ -319,7 +323,23 @@ package final class ConsoleGate: AdminConsole {
     let caller = try await tokens.caller(with: secret, from: address) { [features] in
       try await features.running(AccessFeature.self).rules(for: $0)
     }
-    return SessionGrant(of: caller, key)
+    return await grant(of: caller)
+  }
+
+  /// The grant of a caller that has shown a token, or is the owner.
+  func grant(of caller: AdminGateway.Caller) async -> SessionGrant {
+    guard let rights = caller.rights else { return .local }
+    var grant = SessionGrant(method: .token, actor: caller.name, principal: caller.name)
+    if let principal = rights.principal { await tie(&grant, to: principal) }
+    return grant
+  }
+
+  /// Makes a grant end with the next change of a principal.
+  func tie(_ grant: inout SessionGrant, to principal: Principal) async {
+    grant.principal = principal.name
+    // The clock may have been set back since the last change.
+    grant.issuedAtMs = max(context.time.wall.milliseconds, withdrawnTokens.validSinceMs(principal))
+    grant.fingerprint = await key().fingerprint(of: principal)
   }
 
   private func begin(_ grant: SessionGrant, _ exchange: inout Exchange) async throws -> Visitor {

@@ -79,11 +79,11 @@ final class OperationForwarding: Sendable {
         "this node knows no data node \(Quoting.quoted(name.prefix(64)))",
         hint: "`varve cluster status` lists the nodes")
     }
-    let key = await gate.key()
+    let grant = await gate.grant(of: call.caller)
     let session =
       (call.caller.session as? ActiveSession)?.session
       ?? Session(
-        grant: SessionGrant(of: call.caller, key), address: call.caller.address, startedAt: gate.now,
+        grant: grant, address: call.caller.address, startedAt: gate.now,
         usedAt: gate.now)
     let first = OperationMessage.Call(
       operation: route.name, request: request.text(), requestID: call.origin.id,
@@ -257,7 +257,7 @@ final class OperationForwarding: Sendable {
     guard let caller = try await gate.caller(of: call.session) else {
       throw CommandFailure(
         .permission, "the node \(features.nodeName) does not know the token of \(call.session.grant.actor)",
-        hint: "give all nodes the same access.tokens")
+        hint: "give all nodes the same access.tokens, and sign in again")
     }
     var origin = RequestOrigin(caller, id: call.requestID)
     (origin.idempotencyKey, origin.position) = (call.idempotencyKey, call.position)

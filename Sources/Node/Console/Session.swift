@@ -22,6 +22,8 @@ package struct SessionGrant: Codable, Equatable, Sendable {
   var principal: String?
   /// Changes with the token or the permission of that principal.
   var fingerprint: String?
+  /// When that principal gave the grant. Earlier releases leave it out.
+  var issuedAtMs: Int64?
 
   static let local = SessionGrant(method: .local, actor: OperationRight.owner.rawValue, right: .node)
 
@@ -107,9 +109,7 @@ package struct ConsoleKey: Sendable {
   }
 
   func fingerprint(of principal: Principal) -> String {
-    let parts =
-      [principal.digest?.description ?? "", principal.permission.rawValue] + (principal.topics ?? ["*"])
-    return String(code(of: parts.joined(separator: " "), for: .principal).prefix(32))
+    String(code(of: principal.sessionTerms, for: .principal).prefix(32))
   }
 
   package func sign(_ value: some Encodable, for purpose: Purpose) throws -> String {
@@ -142,16 +142,4 @@ struct ActiveSession: CallerSession {
     session.grant.method == .local ? nil : session.grant.principal ?? session.grant.actor
   }
   var hasEnded: Bool { principal?.isRevoked == true || store[session.id]?.hasEnded == true }
-}
-
-extension SessionGrant {
-  /// The grant of a caller that has shown a token, or is the owner.
-  init(of caller: AdminGateway.Caller, _ key: ConsoleKey) {
-    self =
-      caller.rights.map {
-        SessionGrant(
-          method: .token, actor: caller.name, principal: caller.name,
-          fingerprint: $0.principal.map(key.fingerprint))
-      } ?? .local
-  }
 }

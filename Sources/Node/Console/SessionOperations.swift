@@ -70,7 +70,7 @@ package enum SessionOperations {
     let key = await gate.key()
     var grant = SessionGrant(method: .link, actor: "link:\(Session.newID().prefix(12))", right: right)
     let principal = if let active { active.principal?.principal } else { call.caller.rights?.principal }
-    (grant.principal, grant.fingerprint) = (principal?.name, principal.map(key.fingerprint))
+    if let principal { await gate.tie(&grant, to: principal) }
     let link = SignInLink(grant: grant, expiresAt: gate.now + seconds)
     let path = "sign-in#\(try key.sign(link, for: .link))"
     return Link(

@@ -76,7 +76,7 @@ package struct NodeContext: Sendable {
       logger: logger("lifecycle"))
     let node = try Node(
       services: [eventLoops] + services, logs: logs, health: health, limits: limits, manager: manager)
-    for step in reloadSteps { node.onReload(step.name) { try await loops.pool.perform(step.run) } }
+    for step in reloadSteps { node.onReload(step.name) { _ = try await loops.pool.perform(step.run) } }
     return node
   }
 

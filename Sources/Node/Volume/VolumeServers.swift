@@ -58,7 +58,7 @@ struct VolumeServers: Sendable {
           do {
             return try await Self.items(of: route, volume: volume, from: client, time: call.node.loop.time)
           } catch {
-            call.warn("the volume server at \(url) is left out: \((error as? Problem)?.detail ?? "\(error)")")
+            call.warn(Self.omission(of: url, error))
             return []
           }
         }
@@ -108,14 +108,20 @@ struct VolumeServers: Sendable {
 
   /// The name in a request only selects among the configured URLs. It is never used as an address, even if it looks like one.
   private func holder(of target: some VolumeTarget, _ call: NodeCall) async throws -> AdminClient {
+    let failures = LockedValue<[String]>([])
     let holders = await withTaskGroup(of: AdminClient?.self) { group in
       for (url, client) in clients {
         group.addTask {
-          var one = self
-          one.clients = [url: client]
-          for route in [VolumeOperations.listVolumes.route, VolumeOperations.listShards.route] {
-            let places: [VolumeOperations.Server] = await one.items(of: route, volume: target.volume, call)
-            if places.contains(where: { $0.server == target.server }) { return client }
+          do {
+            for route in [VolumeOperations.listVolumes.route, VolumeOperations.listShards.route] {
+              let places: [VolumeOperations.Server] = try await Self.items(
+                of: route, volume: target.volume, from: client, time: call.node.loop.time)
+              if places.contains(where: { $0.server == target.server }) { return client }
+            }
+          } catch {
+            let failure = Self.omission(of: url, error)
+            call.warn(failure)
+            failures.withLock { $0.append(failure) }
           }
           return nil
         }
@@ -126,10 +132,19 @@ struct VolumeServers: Sendable {
     }
     if holders.count == 1 { return holders[0] }
     let place = "volume \(target.volume) on \(Quoting.quoted(target.server.prefix(200)))"
+    if holders.isEmpty, let failure = failures.withLock({ $0.min() }) {
+      throw CommandFailure(.unavailable, "\(place) cannot be located, because \(failure)")
+    }
     if holders.isEmpty { throw CommandFailure.notFound("no server of volume_servers.urls reports \(place)") }
     throw CommandFailure(
       .configuration, "several servers of volume_servers.urls report \(place)",
       hint: "list each once, and give each its own -id")
+  }
+
+  private static func omission(of url: String, _ error: any Error) -> String {
+    let problem = error as? Problem
+    let cause = problem?.status == 401 ? "it rejects volume_servers.token" : problem?.detail ?? "\(error)"
+    return "the volume server at \(url) is left out: \(cause)"
   }
 
   private static func items<Item: Codable & Sendable>(

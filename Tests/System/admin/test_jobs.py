@@ -3,6 +3,8 @@
 import json
 import os
 
+import pytest
+
 from ..faults.test_tables import change_with_checksums, flip
 from ..files.files_node import BAD_DATA, DATA_LOST, FilesNode
 from ..harness import Node
@@ -65,3 +67,29 @@ def test_jobs_outlast_a_restart_unless_they_are_old_or_torn(folder):
         assert send(node.admin_port, "GET", target, "ops").json == before
         assert [send(node.admin_port, "GET", target, name).status for name in ("reader", "shop")] == [404, 404]
         assert list(kept.parent.iterdir()) == [kept]
+
+
+def finished_job(node, name, path):
+    job = send(node.admin_port, "POST", PREFIX + path, name, {}).json
+    while job["state"] == "running":
+        job = send(node.admin_port, "GET", f"{PREFIX}/jobs/{job['id']}?wait_ms=1000", name).json
+    return job["id"]
+
+
+def test_a_check_whose_result_was_not_kept_does_not_pass(folder):
+    with Node(folder, {"access.tokens": principals(ops={"right": "node"})}).start() as node:
+        node.run("log", "topic", "create", "orders")
+        path = node.data / "jobs" / f"{finished_job(node, 'ops', '/log/verification')}.json"
+        node.wait_until("the file", path.exists)
+        node.stop()
+        record = json.loads(path.read_text())
+        del record["job"]["result"]
+        path.write_text(json.dumps(record))
+        assert "too long to keep" in node.start().run("jobs", "wait", path.stem, code=69).stderr
+
+
+@pytest.mark.long
+def test_a_principal_pushes_out_only_its_own_jobs(folder):
+    with Node(folder, {"access.tokens": principals(ops={"right": "node"}, busy={"right": "node"})}).start() as node:
+        jobs = [finished_job(node, name, "/log/statistics") for name in ["ops"] + ["busy"] * 500]
+        assert [send(node.admin_port, "GET", f"{PREFIX}/jobs/{job}", "ops").status for job in jobs[:3]] == [200, 404, 200]

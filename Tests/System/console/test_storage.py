@@ -7,8 +7,10 @@ import shutil
 
 import pytest
 
-from ..admin.api import PREFIX, send, token
-from ..files.files_node import FilesNode, read, write
+from ..admin.api import PREFIX, principals, send, token
+from ..admin.test_jobs import finished_job
+from ..faults.test_tables import flip
+from ..files.files_node import BAD_DATA, FilesNode, read, write
 from ..harness import VARVE, Node, free_port, run, wait
 from ..harness.postgres import Postgres
 from ..harness.seaweedfs import Master, VolumeServer
@@ -269,6 +271,25 @@ def test_the_volumes_of_running_servers_are_shown_and_maintained(folder):
         showing(client, "/volumes?tab=coded", "1 demo whole")
         server.process.stop()
         assert f"{port} is left out" in client.get("/volumes").text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "code", "text"), [("ops", BAD_DATA, "is damaged"), ("wrong", 69, "rejects volume_servers.token")]
+)
+def test_waiting_for_a_scrub_reports_damage_and_a_rejected_token(folder, name, code, text):
+    (folder / "token").write_text(token("ops"))
+    master, port = Master(folder / "master", "-volumeSizeLimitMB=64"), free_port()
+    flags = ["-id=one", f"-eventLog={folder}/events", f"-metricsPort={port}", f"-adminTokenFile={folder}/token"]
+    server = VolumeServer(folder / "server", [VARVE, "volume"], master, "-max=20", *flags)
+    master.ask("/vol/grow?count=1")
+    run(["curl", "--fail", "--noproxy", "*", "-F", "file=@-", f"http://127.0.0.1:{server.port}/1,0101020304"], input="content")
+    flip(server.disk / "1.dat", (server.disk / "1.dat").read_bytes().index(b"content"))
+    wait("the volume", lambda: send(port, "GET", f"{PREFIX}/volumes", "ops").json.get("items"))
+    settings = {"volume_servers.urls": [f"http://127.0.0.1:{port}"], "volume_servers.token": token(name)}
+    with Node(folder / "node", settings | {"access.tokens": principals(ops={"right": "node"})}).start() as node:
+        job = finished_job(node, "ops", "/volume-servers/one/volumes/1/scrub")
+        assert text in node.run("jobs", "wait", job, code=code).stderr
 
 
 def test_a_browser_adds_only_the_disks_that_were_set_aside(folder):

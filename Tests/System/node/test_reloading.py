@@ -1,11 +1,13 @@
 """Tokens, passwords and certificates change without a restart."""
 
 import json
+import os
 import signal
 
 import pytest
 
-from ..admin.api import PREFIX, send, token
+from ..admin.api import PREFIX, principals, send, token
+from ..console.test_access import api_status, sign_in
 from ..harness import Node, free_port, run, wait
 from ..harness.postgres import Postgres
 
@@ -41,10 +43,66 @@ def test_tokens_are_added_changed_and_removed(folder):
         assert node.metrics()["varve_secrets_reload_failed"] == 0
 
         configure("guest", runtime={"loops": 3})
-        assert send(node.admin_port, "POST", f"{PREFIX}/certificates/reload", "guest", {}).status == 200
+        assert send(node.admin_port, "POST", f"{PREFIX}/certificates/reload", "guest", {}).json == {
+            "need_restart": ["runtime.loops"]
+        }
+        node.wait_for_lines("reloaded", 2, what="secrets")
         assert admitted(node, "new", "guest") == ["guest"]
         assert node.wait_for_lines("need a restart")[0]["keys"] == "runtime.loops"
         assert token("new") not in node.process.output()
+
+
+def write_tokens(folder, tokens):
+    (folder / "varve.yaml").write_text(json.dumps({"access": {"tokens": tokens}}))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_restored_token_does_not_restore_its_sessions(folder, restarts):
+    def restart(node):
+        node.stop()
+        node.start()
+
+    def link():
+        return send(node.admin_port, "POST", f"{PREFIX}/sign-in-links", "lowered", {}).json["path"].split("#")[1]
+
+    tokens = principals(kept={}, lowered={"right": "manage"}, removed={})
+    write_tokens(folder, tokens)
+    with Node(folder, options=["--config=varve.yaml"]).start() as node:
+        clients, unused = [sign_in(node, secret) for secret in (*map(token, tokens), link())], link()
+        for step in (principals(kept={}, lowered={}), tokens):
+            write_tokens(folder, step)
+            (restart if restarts else reload)(node)
+        clients += [sign_in(node, token("removed")), sign_in(node, link())]
+        assert list(map(api_status, clients)) == [200, 401, 401, 401, 200, 200]
+        sign_in(node, unused, 401)
+        restart(node)
+        assert list(map(api_status, clients)) == [200, 401, 401, 401, 200, 200]
+
+        (node.data / "console.tokens").write_text("{")
+        restart(node)
+        assert set(map(api_status, clients)) == {401}
+        assert api_status(sign_in(node, token("kept"))) == 200
+
+
+def test_a_shared_token_has_the_lowest_right(folder):
+    tokens = {name: {"token": token("same"), "right": "read" if name in "de" else "node"} for name in "abcdefgh"}
+    with Node(folder, {"access.tokens": tokens}).start() as node:
+        assert send(node.admin_port, "GET", f"{PREFIX}/sessions", "same").status == 403
+        assert node.wait_for_lines("principals have the same token")[0]["used"] == "d"
+
+
+@pytest.mark.long
+def test_a_reload_that_hangs_fails_and_lets_the_next_one_run(folder):
+    os.mkfifo(folder / "pipe")
+    write_tokens(folder, principals(old={}))
+    with Node(folder, options=["--config=varve.yaml"]).start() as node:
+        write_tokens(folder, {"stuck": {"token_file": "pipe"}})
+        assert "not read within" in reload(node)["cause"]
+        assert "the last reload failed" in node.run("status").stdout
+        write_tokens(folder, principals(new={}))
+        assert reload(node)["msg"] == "reloaded"
+        (folder / "pipe").write_text(token("stuck"))
+        assert admitted(node, "old", "stuck", "new") == ["new"]
 
 
 def test_a_follower_changes_its_token_and_its_authority(folder):

@@ -95,7 +95,11 @@ enum ConfigurationPage {
   ) { _, form in
     form.text =
       "<p>The node reads its certificates, tokens and other secrets again, as on SIGHUP. Clients whose token has changed lose their access.</p>"
-    form.done = { _ in Done("The certificates have been reloaded.") }
+    form.done = { reloaded in
+      let keys = reloaded.needRestart.joined(separator: ", ")
+      let rest = keys.isEmpty ? "" : " These keys need a restart: \(keys)."
+      return Done("The certificates, tokens and secrets have been reloaded.\(rest)")
+    }
   }
 
   private static let testAlert = Action("test-alert", "Send a test", MonitoringOperations.testAlert) {

@@ -135,6 +135,8 @@ enum JobsPage {
       }
       let report = JobReport.markup(result, name: "Result")
       view.body += .when(!report.isEmpty, .panel("Result", report))
+    } else if job.state == .succeeded && job.isCheck {
+      view.state = .state(.warning, "result not kept")
     }
     view.body += .details("Do the same from a shell", .block("varve jobs wait \(job.id)"))
     return view

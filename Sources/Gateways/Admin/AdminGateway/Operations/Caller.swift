@@ -63,7 +63,7 @@ public struct Caller: Sendable {
     return [name, principal.digest?.description ?? "", permissionName] + (principal.topics ?? ["*"])
   }
 
-  private var account: String? { if let session { session.account } else { rights == nil ? nil : name } }
+  var account: String? { if let session { session.account } else { rights == nil ? nil : name } }
 
   /// True if the caller may take one more of `maximum` places. A principal may only while it holds fewer than are free, so that it
   /// cannot lock the others out.

@@ -71,6 +71,8 @@ public struct JobRecord: Codable, Sendable {
   let topic: String?
   /// The digest of the identity of the caller who started it.
   let starter: String
+  /// The principal whose share of the history it takes, which for a link is its maker. Nil for the owner and in earlier releases.
+  let account: String?
 
   /// The record as it is kept for long.
   public var abridged: JobRecord {
@@ -211,7 +213,15 @@ public final class JobTable: Sendable {
     if let index = ended.dropLast(Self.unabridgedMaximum).last {
       entries[index].record = entries[index].record.abridged
     }
-    for index in ended.dropLast(Self.endedMaximum).reversed() { entries.remove(at: index) }
+    // The account with the most jobs loses its oldest, so that it cannot evict those of others.
+    for _ in ended.dropLast(Self.endedMaximum) {
+      let shares = Dictionary(grouping: entries.indices.filter { entries[$0].call == nil }) {
+        entries[$0].record.account
+      }
+      if let largest = shares.values.max(by: { ($0.count, $1[0]) < ($1.count, $0[0]) }) {
+        entries.remove(at: largest[0])
+      }
+    }
   }
 
   // MARK: For the API
@@ -237,7 +247,8 @@ public final class JobTable: Sendable {
           hint: "`varve jobs list` lists them", reason: "too_many_requests")
       }
       let record = JobRecord(
-        job: job, topic: call.topic, starter: RunningCall.digest(of: call.origin.caller.identity))
+        job: job, topic: call.topic, starter: RunningCall.digest(of: call.origin.caller.identity),
+        account: call.origin.caller.account)
       entries.append(Entry(record: record, route: call.route, call: call))
     }
     return job
