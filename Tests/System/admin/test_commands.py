@@ -28,11 +28,14 @@ LOCAL = {
     ],
     "describes the program, and needs no node": ["config schema", "man", "completions"],
     "works on local files alone": ["config check", "projections test"],
+    "works on a backup, also when the node is lost": ["backup list", "backup verify", "backup restore", "backup prune"],
+    "is only for the node's owner": ["backup create"],
+    "calls a probe, which needs no token": ["health"],
     "needs the node stopped": ["log repair", "log migrate", "files recover"],
 }
 # The operations that no token may use, by the reason.
 OWNERS_ONLY = {
-    "makes the node write to a directory of its machine": ["files_disk_add"],
+    "makes the node write to a directory of its machine": ["backup_create"],
     "gives the node's secrets or keys to commands on its machine": ["config_sources", "files_endpoint"],
     "gives a new node all data and keys": ["cluster_token"],
     "replaces the identity of a stopped node": ["cluster_join", "cluster_recover"],
@@ -211,9 +214,11 @@ def test_a_volume_server_serves_its_map_only_to_its_token(folder):
     wait("the report", lambda: servers() == ["new", "old"])
     served = operations(port)
     lists = {"volumes_list", "volumes_list_shards", "volumes_list_coded"}
-    assert {operation.name for operation in served} == lists | {"volumes_forget", "audit"}
+    jobs = {"volumes_mark", "volumes_vacuum", "volumes_scrub", "volumes_rebuild", "jobs_show", "jobs_stop"}
+    assert {operation.name for operation in served} == lists | jobs | {"volumes_forget", "audit"}
     for operation in served:
-        for name in (None, "unknown"):
+        # A wrong token for each of them would exceed the limit of failed attempts.
+        for name in [None] if operation.name in jobs - {"volumes_vacuum"} else [None, "unknown"]:
             assert send(port, operation.method, operation.target(operation.example), name).status == 401
     volumes("volumes", "forget", "old")
     assert "new" in volumes("volumes", "show", "1").stdout and servers() == ["new"]

@@ -251,7 +251,7 @@ def test_a_broken_baseline_costs_only_its_domain_and_prunes_nothing(folder):
     create(node, place)
     for segment in node.data.glob("log/varve.baseline.files-0/*.log"):
         write(segment, read(segment).replace(b"in-the-baseline", b"in-the-baselime"))
-    node.run("log", "repair", "varve.baseline.files", "--yes")
+    node.run("log", "repair", "varve.baseline.files", "--yes", "--ignore-copies")
     assert "the baseline of files" in backup(node, "create", place, "--keep=1", code=BAD_DATA).stderr
     assert [entry["complete"] for entry in listed(node, place)] == [True, False]
     restored = files_node(folder / "restored")
