@@ -269,6 +269,27 @@ def test_a_backup_without_the_copies_keeps_a_file_that_was_restored_later(folder
         assert set(chunks) <= set(node.chunks())
 
 
+def test_a_backup_is_refused_if_the_copies_have_moved_to_later_disks(folder, mount):
+    with start(folder, 2) as node:
+        wait_for_copies(node, "d0", "d1")
+        node.stop()
+        shutil.copytree(folder / "data", folder / "backup")
+        for disk in ("d2", "d3"):
+            node.files("disk", "add", disk, folder / disk, "--min-free=0")
+        move(folder, "{}", "away-{}", "d0", "d1")
+        wait_for_copies(node.start(), "d2", "d3")
+        write(mount / "new", b"new")
+        node.stop()
+        move(folder, "away-{}", "{}", "d0", "d1")
+        node.start().wait_until("the removal of the former copies", lambda: not list(folder.glob("d[01]/log-copy/files")))
+        node.stop()
+        move(folder, "backup", "data", "")
+        assert "on d0, d1 were moved to disks" in node.files("list", code=BAD_CONFIGURATION)
+        node.settings["files.disks"] |= {disk: {"path": disk, "min_free": 0} for disk in ("d2", "d3")}
+        node.files("recover")
+        assert node.retrieve("/new") == b"new"
+
+
 def test_recover_does_not_ignore_current_copies_that_return(folder, mount):
     with start(folder, 3) as node:
         write(mount / "old", b"content")

@@ -38,13 +38,33 @@ package struct FileLogCopies {
           + "and run `varve files recover`; to give up the later changes, rename \(DiskLogCopy.directoryName) on \(disks)"
       )
     }
-    if ahead.isEmpty { return }
+    if ahead.isEmpty { return try await requireKnownHolders() }
     throw CommandFailure(
       .configuration,
       "the disks \(ahead.joined(separator: ", ")) have newer changes of the file system than the data directory",
       hint:
         "is --data the directory that belongs to these disks? If that was lost, damaged or restored from a backup, "
         + "run `varve files recover`")
+  }
+
+  /// Refuses a log that is older than the disks to which the copies have moved: all its own disks are there, and none has one.
+  private func requireKnownHolders() async throws {
+    var formerHolders: [String] = []
+    for (name, copy) in copies {
+      // A disk that fails or is not mounted may have a copy. The chunk store reports it.
+      guard (try? await copy.segments(of: .files)) == [], let path = paths[name],
+        try await readUnlessStalled({ (try? DiskMarker(at: path, in: LocalFileSystem())) != nil }) == true
+      else { return }
+      if (try? await copy.dataDirectory()) != nil { formerHolders.append(name) }
+    }
+    if formerHolders.isEmpty { return }
+    let disks = formerHolders.sorted().joined(separator: ", ")
+    throw CommandFailure(
+      .configuration,
+      "the copies of the log on \(disks) were moved to disks that the data directory does not know",
+      hint:
+        "if it was restored from a backup, list the disks that were added since in files.disks, and run `varve files recover`; "
+        + "if those copies are lost or were given up, rename \(DiskLogCopy.directoryName) on \(disks)")
   }
 
   /// Refuses a log that was recovered without these copies, if one of them is newer.
