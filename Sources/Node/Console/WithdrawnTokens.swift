@@ -1,4 +1,5 @@
 import AdminGateway
+import CommandLine
 import Core
 import Crypto
 import Disk
@@ -14,6 +15,8 @@ final class WithdrawnTokens: Sendable {
   private static let fileBytesMaximum = 64 << 20
   /// Longer than a session lasts that has begun at the last moment of a link.
   private static let keptMs = (Session.lifeSeconds + SessionOperations.linkSecondsMaximum + 86_400) * 1000
+  /// The digest that stands for every token, also one that is not configured at present.
+  private static let all = "*"
 
   private struct Contents: Codable, Equatable {
     var present: Set<String> = []
@@ -39,7 +42,9 @@ final class WithdrawnTokens: Sendable {
   /// The time of the earliest grant of a principal that still holds.
   func validSinceMs(_ principal: Principal) -> Int64 {
     let digest = Self.digest(of: principal)
-    return contents.withLock { $0.withdrawn.last { $0.digest == digest } }.map { $0.atMs + 1 } ?? .min
+    return contents.withLock { $0.withdrawn.last { [digest, Self.all].contains($0.digest) } }.map {
+      $0.atMs + 1
+    } ?? .min
   }
 
   /// Notes the tokens that the table has lost since the last call, which an earlier process may have made. It blocks.
@@ -51,7 +56,7 @@ final class WithdrawnTokens: Sendable {
       if saved == nil {
         do { next = try read() } catch {
           logger.warning("earlier tokens not known, so their sessions end", ["cause": .error(error)])
-          lost = present
+          lost = [Self.all]
         }
         saved = next
       }
@@ -78,7 +83,11 @@ final class WithdrawnTokens: Sendable {
     let files = LocalFileSystem()
     guard try files.exists(path) else { return Contents() }
     let bytes = try files.contents(of: path, bytesMaximum: Self.fileBytesMaximum)
-    return try JSONValue(parsing: bytes.readable).decoded(as: Contents.self)
+    let contents = try JSONValue(parsing: bytes.readable).decoded(as: Contents.self)
+    guard contents.withdrawn.allSatisfy({ $0.atMs < .max / 2 }) else {
+      throw CommandFailure(.data, "\(path) has a time in the far future")
+    }
+    return contents
   }
 
   private static func digest(of principal: Principal) -> String {
