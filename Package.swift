@@ -349,7 +349,7 @@ let gateways: [Target] = [
     "SyncGateway", in: "Gateways/Sync", .speed,
     [
       "CBOR", "Core", "Crypto", "Database", "Disk", "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON",
-      "Observability", "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
+      "Log", "Observability", "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
     ]),
   library(
     "TablesGateway", in: "Gateways/Tables", .speed,

@@ -8,7 +8,8 @@ extension CaptureProjection: PublishedProjection {
 
   public func views(reading tables: TableReader) async throws(DatabaseError) -> [Relation] {
     try await mirrors(reading: tables).filter {
-      description(of: $0.id)?.name.hasPrefix(Self.unpublishedPrefix) == false
+      // Tools for online schema changes put underscores before the name of their copy.
+      description(of: $0.id)?.name.drop { $0 == "_" }.hasPrefix(Self.unpublishedPrefix) == false
     }.map(\.table.relation)
   }
 

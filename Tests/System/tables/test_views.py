@@ -255,6 +255,7 @@ def test_mirrored_tables_are_followed_through_changes_of_their_columns(folder, s
         "CREATE TABLE shop.orders (id INT PRIMARY KEY, price DECIMAL(5, 2))",
         "CREATE TABLE shop.notes (note TEXT)",
         "CREATE TABLE shop.chii_members (uid INT PRIMARY KEY, password_crypt TEXT)",
+        "CREATE TABLE shop._chii_members_new LIKE shop.chii_members",
     )
     node = CaptureNode(folder / "node", mysql, ["shop.*"], store | publishing("canal.orders", "canal.notes")).start_streaming()
     orders, notes = Copy("canal.orders"), Copy("canal.notes")
@@ -275,8 +276,9 @@ def test_mirrored_tables_are_followed_through_changes_of_their_columns(folder, s
     ]:
         mysql.sql(statement, database="shop")
         notes.follow(node, until=lambda copy, count=count: len(copy) == count)
-    with pytest.raises(OSError, match="404"):
-        fetch(node, "canal/tables/chii_members")
+    for name in ("chii_members", "_chii_members_new"):
+        with pytest.raises(OSError, match="404"):
+            fetch(node, f"canal/tables/{name}")
     node.run("replay", "--verify", "--projection=canal")
     node.stop()
     mysql.stop()
