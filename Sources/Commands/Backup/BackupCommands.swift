@@ -181,7 +181,7 @@ struct BackupRestoreCommand: DataCommand {
     examples: [
       CommandExample("varve backup restore /mnt/backup -c node.yaml", "Restore the newest backup."),
       CommandExample(
-        "varve backup restore /mnt/backup -c node.yaml --to 2026-03-01T12:00:00Z", "Return to a moment."),
+        "varve backup restore /mnt/backup -c node.yaml --as-of 2026-03-01T12:00:00Z", "Return to a moment."),
     ], exitCodes: [.lost, .cannotCreate] + ExitCodes.projections)
 
   var options = BackupOptions()
@@ -193,11 +193,11 @@ struct BackupRestoreCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("backup", \.backup, .backup, "Restore this backup instead of the newest.")
-    arguments.option("to", \.moment, .moment, "Leave out the records after this moment.")
+    arguments.option("as-of", \.moment, .moment, "Leave out the records after this moment.")
     arguments.flag("accept-loss", \.acceptsLoss, "Go on without what is damaged or missing, and name it.")
     arguments.repeatedOption(
       "volumes", \.volumes, .directory, "Restore this directory of a volume server instead of a node.")
-    arguments.rule("--volumes excludes --to") { $0.volumes.isEmpty || $0.moment == nil }
+    arguments.rule("--volumes excludes --as-of") { $0.volumes.isEmpty || $0.moment == nil }
   }
 
   func execute(_ console: Console) async throws {

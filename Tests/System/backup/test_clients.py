@@ -68,7 +68,7 @@ def test_a_follower_that_was_ahead_stops_although_the_log_has_grown_past_it(fold
 
     wait("the event", lambda: "/lost" in policies())
     create(leader, folder / "backups")
-    lose_and_restore(leader, folder / "backups", "--to", before)
+    lose_and_restore(leader, folder / "backups", "--as-of", before)
     for path in ("/first", "/second"):
         leader.run("cluster", "policy", "set", path)
     leader.start()

@@ -207,7 +207,7 @@ def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
     )
     create(node, place)
     restored = files_node(folder / "restored")
-    assert "dropped-0 ends as in the backup" in backup(restored, "restore", place, "--to", before_the_mistake).stderr
+    assert "dropped-0 ends as in the backup" in backup(restored, "restore", place, "--as-of", before_the_mistake).stderr
     restored.start()
     assert (values(restored, "jobs"), values(restored, "dropped")) == (["first", "second"], ["first"])
     assert "later" not in restored.run("log", "topic", "list").stdout
@@ -227,9 +227,9 @@ def test_a_log_with_limited_history_is_restored_from_its_baseline(folder):
     node.store("/new", b"new")
     last = create(node, place)
     backup(node, "verify", place, "--replay=files")
-    refused = backup(files_node(folder / "refused"), "restore", place, "--to", too_early, code=BAD_DATA)
+    refused = backup(files_node(folder / "refused"), "restore", place, "--as-of", too_early, code=BAD_DATA)
     assert "the history of files is limited" in refused.stderr
-    for name, options in (("whole", []), ("moment", ["--to", last["time"]])):
+    for name, options in (("whole", []), ("moment", ["--as-of", last["time"]])):
         restored = files_node(folder / name)
         backup(restored, "restore", place, *options)
         restored.start()
@@ -303,10 +303,10 @@ def test_a_moment_between_two_timelines_needs_a_choice(folder):
     old.run("log", "append", "jobs", "first")
     last = create(old, place)["id"]
     late = moment()
-    backup(new, "restore", place, "--to", early)
+    backup(new, "restore", place, "--as-of", early)
     create(new, place)
-    assert last in backup(chosen, "restore", place, "--to", late, code=BAD_DATA).stderr
-    backup(chosen, "restore", place, "--to", late, "--backup", last)
+    assert last in backup(chosen, "restore", place, "--as-of", late, code=BAD_DATA).stderr
+    backup(chosen, "restore", place, "--as-of", late, "--backup", last)
     assert values(chosen, "jobs") == ["first"]
 
 
