@@ -33,7 +33,9 @@ package struct BackupStamp: Sendable {
   ) {
     let first = all.firstIndex { $0.time >= moment } ?? all.count
     let index =
-      (first..<all.count).first { index in all[index...].allSatisfy { $0.time >= all[index].time } }
+      (first..<all.count).first { index in
+        all[index...].allSatisfy { $0.time >= max(moment, all[index].time) }
+      }
       ?? all.count - 1
     let chosen = all[index]
     let neighbor = all[max(0, first - 1)...index].last { !$0.sharesTimeline(with: chosen) }
