@@ -250,6 +250,6 @@ def test_no_request_fails_or_is_done_twice_while_the_nodes_are_upgraded_in_turn(
         # On a machine that stalls, an upload may outlast the seconds that a stopping leader gives it.
         cut = sum(node.log.read_text().count("connections cut at the deadline") for node in cluster.nodes)
         assert failed["GET"] == 0 and failed["PUT"] <= cut
-        stored = re.findall(r"once-\w+", cluster.command("log", "cat", "catalogue", "--json"))
+        stored = re.findall(r"once-\w+", cluster.command("log", "cat", "canal", "--json"))
         assert len(stored) == len(set(stored)) and set(stored) >= requests.titles > set()
         check_logs(cluster, history)
