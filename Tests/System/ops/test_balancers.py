@@ -250,6 +250,8 @@ def test_no_request_fails_or_is_done_twice_while_the_nodes_are_upgraded_in_turn(
         # On a machine that stalls, an upload may outlast the seconds that a stopping leader gives it.
         cut = sum(node.log.read_text().count("connections cut at the deadline") for node in cluster.nodes)
         assert failed["GET"] == 0 and failed["PUT"] <= cut
-        stored = re.findall(r"once-\w+", cluster.command("log", "cat", "canal", "--json"))
+        # `log cat` prints the rows of these events encoded.
+        segments = cluster.leader().data.glob("log/canal-0/*.log")
+        stored = re.findall("once-[0-9a-f]{32}", "".join(path.read_text("latin-1") for path in segments))
         assert len(stored) == len(set(stored)) and set(stored) >= requests.titles > set()
         check_logs(cluster, history)
