@@ -193,7 +193,7 @@ struct BackupRestoreCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("backup", \.backup, .backup, "Restore this backup instead of the newest.")
-    arguments.option("as-of", \.moment, .moment, "Leave out the records after this moment.")
+    arguments.option("as-of", \.moment, .pastTime, "Leave out the records after this moment.")
     arguments.flag("accept-loss", \.acceptsLoss, "Go on without what is damaged or missing, and name it.")
     arguments.repeatedOption(
       "volumes", \.volumes, .directory, "Restore this directory of a volume server instead of a node.")
@@ -276,20 +276,5 @@ extension ValueFormat where Value == BackupID {
         guard let id = BackupID(text) else { throw .malformed("is not the name of a backup") }
         return id
       }, write: { $0.description })
-  }
-}
-
-extension ValueFormat where Value == ReadBound {
-  fileprivate static var moment: ValueFormat {
-    ValueFormat(
-      name: "moment", accepted: "a time such as 2026-03-01T12:00:00Z, or an age such as 15m",
-      placeholder: "MOMENT",
-      read: { text throws(ValueFormatError) in
-        let bound = try readBound.read(text)
-        switch bound {
-        case .time, .ago: return bound
-        case .beginning, .end, .offset: throw .malformed("is not a moment")
-        }
-      }, write: { $0.text })
   }
 }

@@ -153,7 +153,7 @@ struct FileRestoreCommand: DataCommand {
 
 extension ValueFormat where Value == ReadBound {
   /// `2026-03-01T12:00:00Z`, `15m`.
-  fileprivate static var pastTime: ValueFormat {
+  static var pastTime: ValueFormat {
     ValueFormat(
       name: "time", accepted: "a time such as 2026-03-01T12:00:00Z, or an age such as 15m",
       placeholder: "TIME",
