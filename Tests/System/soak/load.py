@@ -18,7 +18,8 @@ from ..cluster.history import History
 from ..cluster.test_faults import KAFKA_PORT
 from ..console.test_access import sign_in
 from ..files.files_node import read
-from ..harness import PATIENCE, wait
+from ..harness import PATIENCE, VARVE, wait
+from ..harness.seaweedfs import Master, VolumeServer
 from ..tables.http_client import Follower, Items, put
 
 PAUSE_SECONDS = 1.5
@@ -102,6 +103,30 @@ class TableWriter(Worker):
         wait("the stream of changes", is_current, ignoring=(*OUTAGES, AssertionError))
 
 
+class NeedleWriter(Worker):
+    """Stores, reads and deletes needles on a volume server under SeaweedFS's master, which vacuums its volumes now and then."""
+
+    VACUUM_STEPS = 200
+
+    def __init__(self, folder):
+        self.master, self.needles = Master(folder / "master", "-volumeSizeLimitMB=64"), {}
+        self.server = VolumeServer(folder / "volume", [VARVE, "volume"], self.master, "-max=20")
+
+    def step(self, name):
+        if name in self.needles:
+            self.check(name)
+            request(self.server.port, "DELETE", f"/{self.needles.pop(name)[0]}")
+        assigned, content = self.master.ask("/dir/assign"), os.urandom(random.randrange(1, 200_000))
+        request(self.server.port, "POST", f"/{assigned['fid']}", content, {"Content-Type": "application/octet-stream"})
+        self.needles[name] = (assigned["fid"], content)
+        if self.changes % self.VACUUM_STEPS == len(self.needles):
+            self.master.ask("/vol/vacuum?garbageThreshold=0.1")
+
+    def check(self, name):
+        fid, content = self.needles[name]
+        assert request(self.server.port, "GET", f"/{fid}") == content, f"the needle {fid} is not as it was written"
+
+
 class Visitor(Worker):
     """Looks at pages of the console, on any node."""
 
@@ -158,8 +183,10 @@ class Load(Applications):
         self.mount, self.latencies = cluster.mount("mount", cluster.nodes), collections.defaultdict(list)
         self.files = FileWriter(self.balancer.ports["files"], cluster.nodes[0], self.mount.path)
         self.table = TableWriter(self.balancer.ports["tables"], cluster)
-        self.visitor = Visitor(cluster)
-        self.clients += [self.files, self.table, self.visitor]
+        self.needles, self.visitor = NeedleWriter(folder), Visitor(cluster)
+        self.clients += [self.files, self.table, self.needles, self.visitor]
+        # The processes beside the nodes, by their roles.
+        self.processes = {"mount": self.mount, "volume": self.needles.server.process}
 
     def run(self, client):
         client.run(Pace(self.is_over, self.latencies[type(client).__name__]))
@@ -169,4 +196,6 @@ class Load(Applications):
         self.table.check()
         for name in self.files.contents:
             self.files.check(name)
+        for name in self.needles.needles:
+            self.needles.check(name)
         self.mount.stop()

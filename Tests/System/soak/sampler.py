@@ -26,8 +26,8 @@ def size_of(process):
 class Sampler:
     """As a context, it takes samples in a thread. `latencies` has a list of seconds for each client, which it empties."""
 
-    def __init__(self, path, nodes, mount, latencies):
-        self.path, self.nodes, self.mount, self.latencies = path, nodes, mount, latencies
+    def __init__(self, path, nodes, processes, latencies):
+        self.path, self.nodes, self.processes, self.latencies = path, nodes, processes, latencies
         self.turns, self.lives = collections.Counter(), collections.Counter()
         self.is_over, self.thread = threading.Event(), threading.Thread(target=self.run, daemon=True)
 
@@ -51,7 +51,8 @@ class Sampler:
             # A fault may have ended the node.
             with contextlib.suppress(OSError, http.client.HTTPException):
                 yield self.sample_of(node)
-        yield {"name": "mount", "role": "mount", "life": 0} | size_of(self.mount)
+        for role, process in self.processes.items():
+            yield {"name": role, "role": role, "life": 0} | size_of(process)
         for name, latencies in list(self.latencies.items()):
             if taken := [1000 * latencies.pop() for _ in range(len(latencies))]:
                 figures = {"milliseconds": round(statistics.median(taken), 1), "slowest": round(max(taken)), "steps": len(taken)}

@@ -53,7 +53,7 @@ def test_nothing_grows_and_nothing_acknowledged_is_lost(folder, seed, duration, 
         load = Load(folder, cluster)
         pipeline = Pipeline(folder, [f"{node.host}:{faults.KAFKA_PORT}" for node in cluster.nodes], pause=PAUSE_SECONDS)
         history = TimedHistory([f"{node.host}:{faults.GRPC_PORT}" for node in cluster.nodes], load.latencies)
-        with history, load, Sampler(SAMPLES, cluster.nodes, load.mount, load.latencies):
+        with history, load, Sampler(SAMPLES, cluster.nodes, load.processes, load.latencies):
             start = time.monotonic()
             while (elapsed := time.monotonic() - start) < seconds:
                 leader, fault = cluster.leader(), next(quiet_faults if elapsed < QUIET_SHARE * seconds else all_faults)

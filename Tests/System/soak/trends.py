@@ -13,7 +13,7 @@ from typing import NamedTuple
 LIMITS = {"memory_mib": (1.05, 2), "descriptors": (1, 8), "threads": (1, 4), "tasks": (1, 16), "milliseconds": (2, 5)}
 # The share of the run that one process of each role must live through. A leak does not show in processes that keep restarting.
 LIFE_MINIMUM = 0.25
-ROLES = ("leader", "follower", "mount")
+ROLES = ("leader", "follower", "mount", "volume")
 
 
 class Finding(NamedTuple):
