@@ -18,6 +18,30 @@ package struct ClusterBootstrap: Sendable {
     case waiting
     case token(String)
     case unavailable(reason: String)
+
+    private static let tokenPrefix = "token "
+
+    /// With the name, an outdated DNS entry cannot make one empty node count for another that has data.
+    private static func waiting(_ node: String) -> String { "\(node) waiting" }
+
+    /// - Parameter node: the name of the node that was asked.
+    init(_ text: String, from node: String) {
+      if text == Self.waiting(node) {
+        self = .waiting
+      } else if text.hasPrefix(Self.tokenPrefix) {
+        self = .token(String(text.dropFirst(Self.tokenPrefix.count)))
+      } else {
+        self = .unavailable(reason: text)
+      }
+    }
+
+    func text(from node: String) -> String {
+      switch self {
+      case .waiting: Self.waiting(node)
+      case .token(let token): Self.tokenPrefix + token
+      case .unavailable(let reason): "no token: \(reason)"
+      }
+    }
   }
 
   enum Step: Equatable {
@@ -156,8 +180,6 @@ package struct ClusterBootstrap: Sendable {
 /// The secret is the pre-shared key of TLS, which authenticates both sides. The server sends one response and closes the connection.
 struct BootstrapPort: Sendable {
   private static let identity = "varve-bootstrap-1"
-  private static let waiting = "waiting"
-  private static let tokenPrefix = "token "
   private static let responseBytesMaximum = 8 << 10
   private static let connectionsMaximum = 64
   private static let timeout = Duration.seconds(5)
@@ -196,13 +218,7 @@ struct BootstrapPort: Sendable {
         let loop = connection.loop
         do {
           var transport = try await Transport.accept(connection, context)
-          let text =
-            switch await respond() {
-            case .waiting: "\(node.name) \(Self.waiting)"
-            case .token(let token): Self.tokenPrefix + token
-            case .unavailable(let reason): "no token: \(reason)"
-            }
-          transport.write(ByteBuffer(text))
+          transport.write(ByteBuffer(await respond().text(from: node.name)))
           try await transport.finishWriting(until: loop.deadline(in: Self.timeout))
         } catch {
           logger.debug("bootstrap request failed", ["cause": .error(error)])
@@ -222,10 +238,7 @@ struct BootstrapPort: Sendable {
     } catch {
       return .unavailable(reason: "\(error)")
     }
-    // With the name, an outdated DNS entry cannot make one empty node count for another that has data.
-    if text == "\(node.name) \(Self.waiting)" { return .waiting }
-    if text.hasPrefix(Self.tokenPrefix) { return .token(String(text.dropFirst(Self.tokenPrefix.count))) }
-    return .unavailable(reason: text)
+    return ClusterBootstrap.Response(text, from: node.name)
   }
 
   private func read(from node: Roster.Node, on loop: EventLoop) async throws -> String {

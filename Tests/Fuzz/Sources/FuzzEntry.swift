@@ -21,6 +21,7 @@ let allTargets: [FuzzTarget] = [
   base58Fuzz,
   base64Fuzz,
   binlogFuzz,
+  bootstrapFuzz,
   dumpFuzz,
   declarationFuzz, declaredRecordsFuzz,
   cborCodableFuzz,

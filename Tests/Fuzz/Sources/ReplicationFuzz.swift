@@ -72,6 +72,21 @@ let membershipFuzz = FuzzTarget(name: "membership") { bytes in
   try? readers[Int(first) % readers.count](message)
 }
 
+/// The response of another node's bootstrap port, and the step that follows from it.
+let bootstrapFuzz = FuzzTarget(name: "bootstrap") { bytes in
+  let text = String(validating: ByteBuffer(copying: bytes)) ?? ""
+  let response = ClusterBootstrap.Response(text, from: "n2")
+  switch ClusterBootstrap.step(of: "n1", given: ["n2": response]) {
+  case .found:
+    law(text == "n2 waiting", "only a node that waits under its own name lets a cluster be founded")
+  case .join(let token):
+    law(response.text(from: "n2") == text, "sent again, it is another response")
+    // A refusal is a valid outcome.
+    try? readToken(token)
+  case .wait: break
+  }
+}
+
 private func readToken(_ text: String) throws {
   let token = try JoinToken(parsing: text)
   law((try? JoinToken(parsing: token.text()).nodes) == token.nodes, "printed again, it names other nodes")
