@@ -79,7 +79,9 @@ struct BackupCreateCommand: DataCommand {
     } else {
       let backup = VolumeBackup(volumes.map { FilePath($0) })
       summary = try await console.observing { observer in
-        try await request.run(options.configuration.load(console).value.backup, observer) {
+        try await request.run(
+          options.configuration.load(console).value.backup, beside: FilePath(volumes[0]), observer
+        ) {
           try await backup.create(in: $0, $1)
         }
       }

@@ -2,7 +2,7 @@ package import Backup
 import CommandLine
 package import Configuration
 import Core
-import Disk
+package import Disk
 import HTTPClient
 import Runtime
 import S3
@@ -59,9 +59,12 @@ package struct BackupConfiguration: ConfigurationSection {
 
   /// Opens a repository with threads of its own, so that a slow one delays no client.
   ///
-  /// - Parameter named: replaces the configured location.
+  /// - Parameters:
+  ///   - named: replaces the configured location.
+  ///   - busy: the directory of a server whose clients have priority.
   package func withRepository<Output: Sendable>(
-    at named: String?, _ observer: BackupObserver, _ body: (BackupRepository) async throws -> Output
+    at named: String?, beside busy: FilePath? = nil, _ observer: BackupObserver,
+    _ body: (BackupRepository) async throws -> Output
   ) async throws -> Output {
     guard let location = named ?? location, !location.isEmpty else {
       throw CommandFailure(
@@ -69,7 +72,9 @@ package struct BackupConfiguration: ConfigurationSection {
         hint: "name a directory or s3://BUCKET/FOLDER, or set backup.location")
     }
     var loops = EventLoopGroup.Configuration(loops: 1)
-    loops.poolThreads = 4
+    loops.poolThreads = 1
+    let pool = try BlockingPool(
+      name: "backup", threads: 4, queueLimit: loops.poolQueueLimit, lowPriority: busy != nil)
     let group = try EventLoopGroup(loops)
     var client: HTTPClient?
     return try await withCleanup {
@@ -79,12 +84,14 @@ package struct BackupConfiguration: ConfigurationSection {
         client = opened
         store = try bucket(at: location, opened, on: group)
       } else {
-        store = DirectoryStore(try FilePath(absolute: location), files: LocalFileSystem(), pool: group.pool)
+        store = DirectoryStore(
+          try FilePath(absolute: location), beside: busy, files: LocalFileSystem(), pool: pool)
       }
-      return try await body(BackupRepository(store, on: group.next(), observer: observer))
+      return try await body(BackupRepository(store, on: group.next(), pool: pool, observer: observer))
     } cleanup: {
       await client?.shutDown(within: .zero)
       await group.shutdown()
+      await pool.shutdown()
     }
   }
 

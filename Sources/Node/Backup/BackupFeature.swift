@@ -2,7 +2,7 @@ import AdminGateway
 package import Backup
 import CommandLine
 import Core
-import Disk
+package import Disk
 import HTTP
 import Log
 import Observability
@@ -99,7 +99,8 @@ final class BackupState: Sendable {
     }
     defer { state.withLock { $0.isRunning = false } }
     let configuration = node.configuration.backup
-    let summary = try await request.run(configuration, observer) { repository, options in
+    let summary = try await request.run(configuration, beside: node.dataPath, observer) {
+      repository, options in
       let isConfigured = try request.isForLocation(of: configuration)
       let withSecrets = request.withSecrets || (isConfigured && configuration.withSecrets)
       let manifest = try await NodeBackup(of: node).write(
@@ -142,7 +143,7 @@ package enum BackupOperations {
 
     /// Lets `write` make a backup, and then prunes the earlier ones if `keep` is set.
     package func run(
-      _ configuration: BackupConfiguration, _ observer: BackupObserver,
+      _ configuration: BackupConfiguration, beside busy: FilePath, _ observer: BackupObserver,
       write: (BackupRepository, BackupWriter.Options) async throws -> Manifest
     ) async throws -> Summary {
       guard bytesPerSecond.map(BackupConfiguration.rates.contains) != false else {
@@ -156,7 +157,7 @@ package enum BackupOperations {
       }
       var options = BackupWriter.Options()
       (options.bytesPerSecond, options.isFull) = (bytesPerSecond ?? configuration.rate, full)
-      return try await configuration.withRepository(at: location, observer) { repository in
+      return try await configuration.withRepository(at: location, beside: busy, observer) { repository in
         let manifest = try await write(repository, options)
         guard manifest.omissions.isEmpty else {
           throw CommandFailure(

@@ -35,13 +35,13 @@ package struct BackupRepository: Sendable {
 
   let store: any BackupStore
   let loop: EventLoop
+  let pool: BlockingPool
   package let observer: BackupObserver
 
-  package init(_ store: any BackupStore, on loop: EventLoop, observer: BackupObserver) {
-    (self.store, self.loop, self.observer) = (store, loop, observer)
+  package init(_ store: any BackupStore, on loop: EventLoop, pool: BlockingPool, observer: BackupObserver) {
+    (self.store, self.loop, self.pool, self.observer) = (store, loop, pool, observer)
   }
 
-  var pool: BlockingPool { loop.pool }
   package var location: String { store.location }
 
   static func path(_ id: BackupID) -> String { "\(manifestFolder)/\(id)" }

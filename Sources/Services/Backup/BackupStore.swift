@@ -19,13 +19,17 @@ package protocol BackupStore: Sendable {
 package struct DirectoryStore: BackupStore {
   /// Marks a file that is being written, or that an interrupted backup has left.
   static let partialSuffix = ".partial"
+  /// A sync of the node waits for all that its disk has been given, so a backup to the same disk syncs after so many bytes.
+  private static let sharedDiskBytesMaximum = 512 << 10
 
   private let root: FilePath
+  private let busy: FilePath?
   private let files: any FileSystem
   private let pool: BlockingPool
 
-  package init(_ root: FilePath, files: any FileSystem, pool: BlockingPool) {
-    (self.root, self.files, self.pool) = (root, files, pool)
+  /// - Parameter busy: a directory in which clients wait for syncs.
+  package init(_ root: FilePath, beside busy: FilePath? = nil, files: any FileSystem, pool: BlockingPool) {
+    (self.root, self.busy, self.files, self.pool) = (root, busy, files, pool)
   }
 
   package var location: String { root.string }
@@ -54,12 +58,28 @@ package struct DirectoryStore: BackupStore {
       let partial = root / (path + Self.partialSuffix)
       try files.createDirectories(partial.parent)
       let file = try files.open(partial, [.write, .create, .truncate])
-      try file.write(gathering: parts, at: 0)
+      if let busy, try files.status(of: busy).device == file.status().device {
+        try Self.writeInSteps(parts, to: file)
+      } else {
+        try file.write(gathering: parts, at: 0)
+      }
       try file.syncData()
       // A backup must not push the node's own data out of the page cache.
       try file.advise(.dontNeed)
       try file.close()
       try files.renameDurably(partial, to: root / path)
+    }
+  }
+
+  private static func writeInSteps(_ parts: [ByteBuffer], to file: File) throws {
+    var position = 0
+    for var part in parts {
+      while !part.isEmpty {
+        let piece = part.split(min(part.count, sharedDiskBytesMaximum - position % sharedDiskBytesMaximum))
+        try file.write(piece, at: position)
+        position += piece.count
+        if position.isMultiple(of: sharedDiskBytesMaximum) { try file.syncData() }
+      }
     }
   }
 

@@ -21,6 +21,8 @@ package final class BackupWriter {
   private static let uploadsMaximum = 2
   private static let entriesPerPackMaximum = 16_384
   private static let omissionsMaximum = 100
+  /// Below this size a digest costs less than the way to another thread.
+  private static let digestInPlaceBytes = 128 << 10
 
   package let repository: BackupRepository
   package var manifest: Manifest
@@ -131,7 +133,10 @@ package final class BackupWriter {
       let count = min(old?.bytes ?? Piece.bytesMaximum, bytes - position)
       let content = try await read(position..<position + count)
       guard content.count == count else { throw CommandFailure(.data, "the \(key) is shorter than expected") }
-      let digest = Piece.digest(of: content)
+      // The caller's event loop serves clients too.
+      let digest =
+        count < Self.digestInPlaceBytes
+        ? Piece.digest(of: content) : try await repository.pool.blocking { Piece.digest(of: content) }
       if let old, isReusable(old), (old.bytes, old.digest) == (count, digest) {
         entry.pieces.append(old)
       } else {

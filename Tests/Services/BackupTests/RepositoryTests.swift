@@ -12,7 +12,7 @@ private struct Fixture {
 
   init(_ files: any FileSystem, _ loop: EventLoop) {
     repository = BackupRepository(
-      DirectoryStore("/backups", files: files, pool: loop.pool), on: loop,
+      DirectoryStore("/backups", beside: "/", files: files, pool: loop.pool), on: loop, pool: loop.pool,
       observer: BackupObserver(warn: { Issue.record("\($0)") }))
   }
 
