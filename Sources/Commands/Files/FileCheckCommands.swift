@@ -67,7 +67,8 @@ struct FileRecoverCommand: DataCommand {
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.configuration)
-    arguments.flag("force", \.isForced, "Go on without a copy of the log, although disks are missing.")
+    arguments.flag(
+      "force", \.isForced, "Go on without a current copy of the log, although disks may be missing.")
   }
 
   func execute(_ console: Console) async throws {

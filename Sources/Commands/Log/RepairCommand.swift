@@ -97,7 +97,7 @@ struct RepairCommand: DataCommand {
     + "and read that with `varve log export --data DIRECTORY`"
 
   private static func belongsToFileSystem(_ partition: PartitionInspector) throws -> Bool {
-    let copied = ["files", "cluster", TopicName.baselinePrefix + "files"]
+    let copied = ["files", "cluster"].flatMap { [$0, TopicName.baselinePrefix + $0] }
     guard copied.contains(partition.id.topic.text) else { return false }
     return try LocalFileSystem().exists(partition.directory.path.parent / "files-0")
   }

@@ -6,8 +6,20 @@ public import Runtime
 /// A topic of which disks keep copies.
 public enum CopiedTopic: String, CaseIterable, Sendable {
   case cluster, files
-  /// It exists only where the history of `files` is limited.
-  case baselines = "varve.baseline.files"
+  /// These exist only where the history of their topic is limited.
+  case clusterBaselines = "varve.baseline.cluster"
+  case filesBaselines = "varve.baseline.files"
+
+  /// The topic with this one's baselines; nil if it is such a topic itself.
+  public var baselines: CopiedTopic? {
+    switch self {
+    case .cluster: .clusterBaselines
+    case .files: .filesBaselines
+    case .clusterBaselines, .filesBaselines: nil
+    }
+  }
+
+  public var isOfBaselines: Bool { baselines == nil }
 }
 
 /// Bytes for a segment of a topic's copy.
@@ -24,6 +36,45 @@ public struct SegmentWrite: Equatable, Sendable {
     self.base = base
     self.position = position
     self.previous = previous
+  }
+}
+
+/// The last batch of the topic `files` that a disk has seen. Every disk records it, whether it has a copy or not.
+public struct LogEnd: Hashable, Sendable {
+  static let byteCount = 24
+
+  /// The offset after the batch.
+  public let next: Int64
+  /// The batch's CRC.
+  public let checksum: UInt32
+  /// The time of its last event, since 1970.
+  public let milliseconds: Int64
+
+  public init(next: Int64, checksum: UInt32, milliseconds: Int64) {
+    (self.next, self.checksum, self.milliseconds) = (next, checksum, milliseconds)
+  }
+
+  /// Returns nil for bytes that are torn or damaged.
+  public init?(parsing bytes: ByteBuffer) {
+    var reader = ByteReader(bytes.readable)
+    do throws(ByteReaderError) {
+      self.init(
+        next: try reader.readBigEndian(), checksum: try reader.readBigEndian(),
+        milliseconds: try reader.readBigEndian())
+    } catch {
+      return nil
+    }
+    guard next > 0, encoded == bytes else { return nil }
+  }
+
+  public var encoded: ByteBuffer {
+    var bytes = ByteBuffer(capacity: Self.byteCount)
+    bytes.append(bigEndian: next)
+    bytes.append(bigEndian: checksum)
+    bytes.append(bigEndian: milliseconds)
+    let own = CRC32C.checksum(of: bytes.readable)
+    bytes.append(bigEndian: own)
+    return bytes
   }
 }
 
@@ -96,6 +147,15 @@ public struct DiskLogCopy: Sendable {
     try await disk.run(.sync) { _ throws(FileError) in try directory.setDataDirectory(data) }
   }
 
+  public func logEnd() async throws(ChunkError) -> LogEnd? {
+    try await disk.run(.read) { _ throws(FileError) in try directory.logEnd() }
+  }
+
+  /// Replaces or removes the record durably.
+  public func setLogEnd(_ end: LogEnd?) async throws(ChunkError) {
+    try await disk.run(.sync) { _ throws(FileError) in try directory.setLogEnd(end) }
+  }
+
   /// Returns whether the disk has the mark that the node's log has failed a write.
   public func hasFailureMark() async throws(ChunkError) -> Bool {
     try await disk.run(.read) { _ throws(FileError) in try directory.hasFailureMark() }
@@ -121,6 +181,7 @@ public struct LogCopyDirectory: Sendable {
   /// Allocated space that becomes the next segment.
   private static let reserveName = "reserve"
   private static let dataDirectoryName = "data-directory"
+  private static let logEndName = "end"
   private static let failureMarkName = "log-failed"
   private static let (digits, suffix) = (20, ".log")
   /// A segment exceeds its usual size only if it is a single batch, and no batch is larger than this.
@@ -172,9 +233,7 @@ public struct LogCopyDirectory: Sendable {
       try file.close()
     }
     let directory = path / topic.rawValue
-    // Without its marker the disk is not mounted, and the copy would go to the disk below it.
-    _ = try files.status(of: root / DiskMarker.fileName)
-    try files.createDirectories(directory)
+    try createOnMountedDisk(directory)
     let reserve = directory / Self.reserveName
     let file = try files.open(reserve, [.write, .create])
     try file.write(write.bytes, at: 0)
@@ -185,6 +244,12 @@ public struct LogCopyDirectory: Sendable {
     try file.close()
     try files.renameDurably(reserve, to: path(write.base, of: topic))
     try allocate(segmentBytes, in: reserve)
+  }
+
+  private func createOnMountedDisk(_ directory: FilePath) throws(FileError) {
+    // Without its marker the disk is not mounted, and the copy would go to the disk below it.
+    _ = try files.status(of: root / DiskMarker.fileName)
+    try files.createDirectories(directory)
   }
 
   /// Sets space aside where that is possible, so that the copy can go on when chunks have filled the disk.
@@ -217,6 +282,33 @@ public struct LogCopyDirectory: Sendable {
       try files.removeDurably(path(base, of: topic))
       progress()
     }
+  }
+
+  // MARK: The end of the log
+
+  /// Returns nil if there is no intact record.
+  public func logEnd() throws(FileError) -> LogEnd? {
+    try FileError.nilIfNotFound { () throws(FileError) in
+      let file = try files.open(path / Self.logEndName, .read)
+      var bytes = ByteBuffer(capacity: LogEnd.byteCount)
+      try file.read(into: &bytes, count: LogEnd.byteCount, at: 0)
+      try file.close()
+      return bytes
+    }.flatMap(LogEnd.init(parsing:))
+  }
+
+  public func setLogEnd(_ end: LogEnd?) throws(FileError) {
+    let record = path / Self.logEndName
+    guard let end else { return try files.removeDurably(record) }
+    guard try files.exists(record) else {
+      try createOnMountedDisk(path)
+      return try files.replace(atomically: record, with: end.encoded)
+    }
+    // Overwriting a part of one sector needs neither free space nor a commit of the file system's journal.
+    let file = try files.open(record, .write)
+    try file.write(end.encoded, at: 0)
+    try file.syncData()
+    try file.close()
   }
 
   // MARK: The data directory

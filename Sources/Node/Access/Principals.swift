@@ -92,7 +92,7 @@ package final class Principals: Sendable {
     defer { mutex.unlock() }
     func append() async throws {
       try await projections.engine.appendWithoutTables(to: domain) {
-        try AccessDomain.revocation(of: name, after: $0, by: grantor)
+        try await AccessDomain.revocation(of: name, after: $0, $1, by: grantor)
       }
       remove(name)
     }
@@ -290,7 +290,13 @@ package final class Principals: Sendable {
     guard !features.isInCluster || canOpenInCluster else { throw features.notLeader }
     startFollowing()
     // Tables that are still catching up may have a principal that was revoked long ago.
-    let end = ConsistencyToken(partition, next: try await events.extent(of: partition).end)
+    let extent = try await events.extent(of: partition)
+    let end = ConsistencyToken(partition, next: extent.end)
+    // A limit of history has deleted events that this node has not seen, so only the tables can tell what they have revoked.
+    if let seen = revokedThrough.withLock({ $0 }), seen.next < extent.first {
+      removeAll()
+      revokedThrough.withLock { $0 = nil }
+    }
     let reader: Reader = { tables throws(DatabaseError) in try await StoredPrincipal.all(in: tables) }
     if isFollower {
       let replica = try await projections.follow(domain)

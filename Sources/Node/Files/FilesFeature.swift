@@ -39,11 +39,12 @@ package struct FilesFeature: NodeFeature {
   private static let heartbeatInterval = Duration.milliseconds(500)
 
   private let configuration: FilesConfiguration
-  private let limitsHistory: Bool
+  /// The copied topics whose history is limited.
+  private let limitedTopics: [CopiedTopic]
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) {
     configuration = node.effectiveFiles
-    limitsHistory = node.history.files != .unlimited
+    limitedTopics = CopiedTopic.allCases.filter { node.history.limits[$0.rawValue]?.amount != nil }
     if node.isInCluster { return }
     context.provide(RecoveryAdvice(projections: ["cluster", "files"], text: Self.recoveryAdvice))
   }
@@ -141,7 +142,7 @@ package struct FilesFeature: NodeFeature {
     await chunks.checkDisks()
     for disk in chunks.disks where !disk.isStalled { scope.logger.warnIfExposed(disk.configuration.path) }
     // The copies have the topics that exist now.
-    if limitsHistory { try await HistoryTrimmer.prepare(TopicName(NamespaceDomain.topicText), in: log) }
+    for topic in limitedTopics { try await HistoryTrimmer.prepare(TopicName(topic.rawValue), in: log) }
     let logCopies = try LogCopies(
       of: log, data: try FilePath(absolute: scope.data.string), on: chunks, group: scope.loops,
       time: scope.time,

@@ -17,7 +17,7 @@ package struct FilesRecovery {
   private let copies: FileLogCopies
   private let isForced: Bool
 
-  /// - Parameter isForced: goes on without a copy of the log, although disks are missing that may have one.
+  /// - Parameter isForced: goes on without a current copy of the log, although disks may be missing that have one.
   package static func with<Result: Sendable>(
     _ configuration: NodeConfiguration, isForced: Bool, _ body: (FilesRecovery) async throws -> Result
   ) async throws -> Result {

@@ -1,5 +1,7 @@
+import Access
 import Bangumi
 import Capture
+import Cluster
 import Configuration
 import FileService
 import Log
@@ -17,6 +19,8 @@ struct HistoryConfiguration: ConfigurationSection {
   var canal = Limit<Duration>.unlimited
   var timeline = Limit<Duration>.unlimited
   var volumes = Limit<Duration>.unlimited
+  var cluster = Limit<Duration>.unlimited
+  var access = Limit<Duration>.unlimited
 
   static func declare(_ section: inout SectionDeclaration<Self>) {
     let format = ValueFormat<Duration>.duration(.seconds(1) ... .seconds(3650 * 86_400)).orUnlimited("all")
@@ -26,6 +30,8 @@ struct HistoryConfiguration: ConfigurationSection {
     section.key("timeline", \.timeline, format, "History of Bangumi's timeline.")
     section.key(
       "volumes", \.volumes, format, "History of the volume map that volume servers report to this node.")
+    section.key("cluster", \.cluster, format, "History of nodes, disks and storage policies.")
+    section.key("access", \.access, format, "History of the principals that were added and revoked.")
   }
 
   /// The topics whose history can be limited.
@@ -33,7 +39,7 @@ struct HistoryConfiguration: ConfigurationSection {
     [
       SyncDomain.topicText: sync, NamespaceDomain.topicText: files, CaptureTopic.canal.rawValue: canal,
       CaptureTopic.separate.rawValue: canal, TimelineDomain.topicText: timeline,
-      VolumesDomain.topicText: volumes,
+      VolumesDomain.topicText: volumes, ClusterDomain.topicText: cluster, AccessDomain.topicText: access,
     ]
   }
 
@@ -160,11 +166,15 @@ private final class TopicHistory: Sendable {
   }
 
   private func dependent() throws -> (any HistoryDependent)? {
-    guard topic.text == NamespaceDomain.topicText else { return nil }
+    let isFiles = topic.text == NamespaceDomain.topicText
+    let isCopied =
+      topic.text == ClusterDomain.topicText
+      && scope.features.configuration.map(FilesFeature.isEnabled) == true
+    guard isFiles || isCopied else { return nil }
     guard let files = scope.features.started(FilesFeature.self) else {
       throw HistoryObstacle("the file system is not running")
     }
-    return files.service
+    return isFiles ? files.service : files.service.logCopies
   }
 
   private func onOwnThread<Output: Sendable>(_ body: @escaping @Sendable (EventLoop) async throws -> Output)

@@ -61,10 +61,17 @@ public struct AccessDomain: Domain {
   }
 
   /// Decides a revocation on all events so far, for the time in which the tables cannot be written.
-  public static func revocation(of name: String, after events: [AccessEvent], by grantor: Grantor)
-    throws(AccessError) -> NewEvent<AccessEvent>
-  {
+  ///
+  /// - Parameter baseline: the state before these events, if the history is limited.
+  public static func revocation(
+    of name: String, after baseline: Baseline?, _ events: [AccessEvent], by grantor: Grantor
+  ) async throws -> NewEvent<AccessEvent> {
     var existing: [String: Principal] = [:]
+    if let baseline {
+      for stored in try await StoredPrincipal.all(in: baseline) {
+        existing[stored.principal.name] = stored.principal
+      }
+    }
     for event in events {
       switch event {
       case .added(let added): existing[added.name] = Principal(rightsOf: added)

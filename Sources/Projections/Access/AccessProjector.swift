@@ -135,19 +135,28 @@ public struct StoredPrincipal: Equatable, Sendable {
 }
 
 extension StoredPrincipal {
+  private static let columns = [
+    "name", "log_right", "observes", "topics", "consumer_groups", "transactional_ids", "files_right", "uid",
+    "gid", "gids", "certificate", "subject", "digest", "salt", "added_by", "added_ms", "vouched_topics",
+    "projections",
+  ]
+
   /// Sorted by name. The table is small and rarely changes, so it is always read as a whole.
   public static func all(in tables: TableReader) async throws(DatabaseError) -> [StoredPrincipal] {
-    let rows = try await tables.rows(
-      """
-      SELECT name, log_right, observes, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids, certificate, subject,
-        digest, salt, added_by, added_ms, vouched_topics, projections
-      FROM principals
-      """
-    ) { row throws(DatabaseError) in try read(&row) }
-    return rows.sorted { $0.principal.name < $1.principal.name }
+    let query = "SELECT \(columns.joined(separator: ", ")) FROM principals"
+    return try await tables.rows(dynamic: query, []).rows.map(read).sorted {
+      $0.principal.name < $1.principal.name
+    }
   }
 
-  private static func read(_ row: inout SQLRow) throws(DatabaseError) -> StoredPrincipal {
+  public static func all(in baseline: Baseline) async throws -> [StoredPrincipal] {
+    try await baseline.rows(of: "principals", in: AccessDomain().name).map { row in
+      try read(columns.map { row[$0] ?? .null })
+    }
+  }
+
+  private static func read(_ values: [SQLValue]) throws(DatabaseError) -> StoredPrincipal {
+    var row = SQLRow(values, of: "principals")
     let (name, right, observes): (String, Int, Int) = (try row.take(), try row.take(), try row.take())
     var principal = Principal(observes == 1 ? .observe : Varve_Access_V1_Right.permissions[right], name: name)
     principal.source = .log

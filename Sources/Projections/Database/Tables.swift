@@ -168,7 +168,7 @@ public struct SQLRow {
   @usableFromInline var next = 0
 
   /// - Parameter sql: the statement, for errors.
-  init(_ values: [SQLValue], of sql: StaticString) {
+  public init(_ values: [SQLValue], of sql: StaticString) {
     self.values = values
     self.sql = sql
   }

@@ -207,6 +207,7 @@ final class Checkpointer: Sendable {
       }
       return garbage.add(entries)
     }
+    await logCopies?.ends.record(end)
     await chunks.remove(entries)
     // A crash would leak the chunks that a backup keeps, so the next start has to look that far back.
     if garbage.isHeld { return }

@@ -173,16 +173,19 @@ package struct FileDisks {
     let paths = listed.merging(unlisted) { path, _ in path }
     try await Self.checkUnused(paths)
     try await Self.checkOutsideCluster(paths)
+    let copies = try FileLogCopies(
+      on: configuration.adoptsDisks ? unlisted : paths, time: time, logger: logger)
     if configuration.adoptsDisks {
       // A recovery has taken all that it can from the copies on the other disks.
-      try await FileLogCopies(on: unlisted, time: time, logger: logger).requireRecovered(log)
+      try await copies.requireRecovered(log)
     } else {
-      try await FileLogCopies(on: paths, time: time, logger: logger).requireCurrent(log)
+      try await copies.requireCurrent(log)
       try await requireOwnMarkers(paths.filter { name, _ in !known.contains { $0.name == name } })
     }
     for disk in known where disk.state != .retired {
       if let path = paths[disk.name] { try await requireInService(disk.name, at: path, among: known) }
     }
+    if !configuration.adoptsDisks { try await copies.requireLatest(log) }
     return configuration.disks.filter { unlisted[$0.name] == nil }
   }
 

@@ -28,6 +28,13 @@ struct FileRestorer: Sendable {
     files = service.connect(as: client)
   }
 
+  /// Makes restored names durable, and tells every disk that a log without them is outdated.
+  private func sync() async throws(FileOperationError) {
+    let end = service.checkpointer.end
+    try await service.checkpointer.sync()
+    await service.logCopies?.ends.record(end)
+  }
+
   // MARK: Files by their IDs
 
   /// Returns the path that the file gets.
@@ -49,7 +56,7 @@ struct FileRestorer: Sendable {
         (directory: try await restoreDirectory(last.directory), name: last.name)
       }
     try await restore(inode, as: entry.name, in: entry.directory)
-    try await service.checkpointer.sync()
+    try await sync()
     return try await service.read { queries throws(DatabaseError) in try await queries.path(of: inode) } ?? ""
   }
 
@@ -119,7 +126,7 @@ struct FileRestorer: Sendable {
       }
       await send(report)
     }
-    try await service.checkpointer.sync()
+    try await sync()
   }
 
   private func plan(for request: RestoreRequest) async throws(FileOperationError) -> RestorePlan {

@@ -19,6 +19,11 @@ extension FileService: HistoryDependent {
       throw HistoryObstacle("the chunks that a crash has leaked are still being collected")
     }
     try await checkpointer.syncLog()
-    try await logCopies?.requireDurable()
+    try await logCopies?.release(before: offset)
   }
+}
+
+extension LogCopies: HistoryDependent {
+  /// A recovery needs the baseline on the disks, once the copies there lose the events.
+  public func release(before offset: LogOffset) async throws { try await requireDurable() }
 }

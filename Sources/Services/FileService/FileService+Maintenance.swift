@@ -153,7 +153,9 @@ extension FileService {
   /// Removes the oldest deleted files before their time, as many as make space for the stripes that can be under way. Returns
   /// false if it has removed none. The caller holds `reclaiming`.
   private func purge(forStripesOf bytes: Int) async -> Bool {
-    guard refusal == nil, !Task.isCancelled, canReclaimSpace else { return false }
+    guard refusal == nil, !Task.isCancelled, canReclaimSpace, logCopies?.doubtsLog != true else {
+      return false
+    }
     do {
       var needed = max(1, bytes) * configuration.encodedStripesMaximum
       let files = try await closedDeletedFiles(until: time.wall.milliseconds).prefix { file in

@@ -77,7 +77,7 @@ public final class FileService: Sendable {
   let garbage = GarbageQueue()
   let discarded = DiscardedWrites()
   let checkpointer: Checkpointer
-  let logCopies: LogCopies?
+  public let logCopies: LogCopies?
   let repairs = RepairState()
   /// Of the passes that read all chunks. Its rate also limits the moving of chunks.
   public let scrub: ScrubControl

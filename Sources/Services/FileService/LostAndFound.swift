@@ -97,6 +97,14 @@ struct LostAndFound {
     return true
   }
 
+  /// Takes in a file that the log has as deleted.
+  func keep(deleted file: FileAttributes, for path: String?) async throws(FileOperationError) {
+    let name = ByteBuffer("\(file.fileID).deleted")
+    _ = try await service.submit(
+      .restore(file.inode, name: name, in: try await directory(), former: nil, directoryModified: nil))
+    if let path { try await note(path, of: file.inode) }
+  }
+
   /// Gives a file its path. Returns false if that is taken or invalid, or leads through anything but directories.
   func move(_ name: String, to path: String) async throws(FileOperationError) -> Bool {
     let source = try await directory()

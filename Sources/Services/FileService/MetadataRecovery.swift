@@ -43,8 +43,13 @@ public struct MetadataRecovery {
   public static let directories = FolderHash.topDirectories
 
   private let service: FileService
+  /// True if the disks have seen later changes than the log has. These may have restored files that the log has as deleted.
+  private let isLogOutdated: Bool
 
-  public init(_ service: FileService) { self.service = service }
+  public init(_ service: FileService) {
+    self.service = service
+    isLogOutdated = service.logCopies?.ends.contradictLog == true
+  }
 
   /// - Parameter progress: called with the number of `directories` that are done.
   public func run(progress: (Int) -> Void) async throws(FileOperationError) -> Report {
@@ -55,7 +60,7 @@ public struct MetadataRecovery {
       do { found = try await service.chunks.recoverFiles(inTopDirectory: number) } catch {
         throw FileOperationError(error)
       }
-      for file in found where !removed.contains(file.fileID) {
+      for file in found where !removed.contains(file.fileID) || (isLogOutdated && file.lostStripes.isEmpty) {
         if let claim = try await recover(file, lostAndFound, &report) { claims.append(claim) }
       }
       progress(number)
@@ -68,6 +73,7 @@ public struct MetadataRecovery {
     }
     await service.checkpoint()
     try await service.checkpointer.sync()
+    do { try await service.logCopies?.ends.dismissAll() } catch { throw FileOperationError(error) }
     // The tables do not show that a disk was replaced by an empty one.
     report.unreadableStripes = try await service.check(FileCheckOptions(.quick), found: { _ in }).lostStripes
     report.hasUndecidedWrites = service.checkpointer.hasUndecidedWrites
@@ -105,8 +111,7 @@ public struct MetadataRecovery {
     if let (inode, path) = known, path != "\(lostAndFound.path)/\(file.fileID)" {
       let before = report.files
       try await update(inode, at: path, from: file, lostAndFound, &report)
-      if let path, try await lostAndFound.keep(upload: inode.attributes, at: path, for: file.description.path)
-      {
+      if try await rescue(inode.attributes, at: path, from: file, lostAndFound) {
         report.unnamedFiles += 1
         report.files = max(report.files, before + 1, report.unnamedFiles)
       }
@@ -135,6 +140,16 @@ public struct MetadataRecovery {
   }
 
   // MARK: Files that the log has
+
+  /// Takes a file in that a node would remove, although changes that the log lacks may have kept it. Returns whether it has.
+  private func rescue(
+    _ known: FileAttributes, at path: String?, from file: RecoveredFile, _ lostAndFound: LostAndFound
+  ) async throws(FileOperationError) -> Bool {
+    if let path { return try await lostAndFound.keep(upload: known, at: path, for: file.description.path) }
+    guard isLogOutdated, known.links == 0 else { return false }
+    try await lostAndFound.keep(deleted: known, for: file.description.path)
+    return true
+  }
 
   /// Deals with the stripes that were written after the end of the log, or that an earlier recovery has found lost.
   private func update(

@@ -52,6 +52,36 @@ import Testing
     }
   }
 
+  @Test("A power cut leaves the former or the new record of the log's end") func logEnd() throws {
+    let ends = (1...3).map { LogEnd(next: $0, checksum: 7, milliseconds: 1000 * $0) }
+    for run in CrashExplorer(of: try Self.disk()) {
+      var written = 0
+      try run.attempt {
+        for end in ends {
+          try LogCopyDirectory(onDisk: Self.root, in: run.files).setLogEnd(end)
+          written += 1
+        }
+      }
+      for survivor in run.survivors() {
+        let found = try LogCopyDirectory(onDisk: Self.root, in: survivor.files).logEnd()
+        #expect((written...written + 1).contains(Int(found?.next ?? 0)), "\(survivor)")
+      }
+    }
+  }
+
+  @Test("A record of the log's end with a flipped bit is not used") func damagedEnd() {
+    let end = LogEnd(next: 7, checksum: 0x1234_5678, milliseconds: 1_767_225_600_000)
+    let bytes = end.encoded
+    #expect(
+      bytes.count == 24 && bytes.slice(from: 20, count: 4) == ByteBuffer([0x93, 0x61, 0x22, 0xa9] as [UInt8]))
+    #expect(LogEnd(parsing: bytes) == end)
+    for index in 0..<bytes.count {
+      var damaged = bytes
+      damaged.withMutableReadableBytes { $0[index] ^= 1 }
+      #expect(LogEnd(parsing: damaged) == nil && LogEnd(parsing: bytes.slice(from: 0, count: index)) == nil)
+    }
+  }
+
   @Test("The reserve holds another segment after chunks have filled the disk") func reserve() throws {
     let files = try Self.disk()
     let copy = LogCopyDirectory(onDisk: Self.root, in: files)
@@ -69,6 +99,10 @@ import Testing
     let files = SimulatedFileSystem()
     #expect(throws: FileError.self) {
       try Self.writeSegment(0, to: LogCopyDirectory(onDisk: Self.root, in: files))
+    }
+    #expect(throws: FileError.self) {
+      try LogCopyDirectory(onDisk: Self.root, in: files).setLogEnd(
+        LogEnd(next: 1, checksum: 0, milliseconds: 0))
     }
     #expect(try !files.exists(Self.root))
   }

@@ -63,6 +63,7 @@ let wormFSConfigurationFuzz = FuzzTarget(name: "wormfs-configuration") { bytes i
 /// The two halves of the input are copies of one segment.
 let logCopyFuzz = FuzzTarget(name: "log-copy") { bytes in
   let (input, half) = (ByteBuffer(copying: bytes), bytes.count / 2)
+  if let end = LogEnd(parsing: input) { law(end.encoded == input, "the end of the log has one encoding") }
   let copies = [input.slice(from: 0, count: half), input.slice(from: half, count: input.count - half)]
   var merger = CopyMerger(segments: [[0], [0]], logEnd: 0)
   for index in merger.due { merger.load(copies[index], ofCopy: index) }

@@ -57,6 +57,15 @@ import Testing
     }
   }
 
+  @Test("A disk's record of the log's end contradicts a log that lacks its batch") func ends() throws {
+    let end = LogEnd(try Self.log("abc")[2])
+    let cases: [(logged: RecordBatch?, isContained: Bool)] = [
+      (try Self.log("abcd")[2], true), (nil, false), (try Self.log("abx")[2], false),
+      (try TopicReader.fillers(from: 2, before: 5), true),
+    ]
+    for (logged, expected) in cases { #expect(end.isContained(in: logged) == expected) }
+  }
+
   @Test("A torn copy ends with its last whole batch") func torn() throws {
     let (whole, log) = (try Self.segment("abc"), try Self.log("abc"))
     for count in 0...whole.count {

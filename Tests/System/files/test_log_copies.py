@@ -243,6 +243,8 @@ def test_an_outdated_copy_does_not_vouch_for_a_backup(folder, mount):
         move(folder, "backup", "data", "")
         move(folder, "away-{}", "{}", "d0")
         move(folder, "{}", "away-{}", "d1", "d2")
+        # As on disks that an earlier release has written.
+        lose(folder, "d3/log-copy", "d4/log-copy")
         chunks = node.chunks()
         node.start()
         # A node that collects leaks has finished long before it has read all chunks twice.
@@ -252,21 +254,89 @@ def test_an_outdated_copy_does_not_vouch_for_a_backup(folder, mount):
         assert node.lines("leaked chunks removed") == [] and node.chunks() == chunks
 
 
-def test_a_backup_without_the_copies_keeps_a_file_that_was_restored_later(folder, mount):
-    with start(folder, 5) as node:
-        fsync(write(mount / "file", randbytes(8 * STRIPE)))
+def restore_after_a_backup(folder, mount, content):
+    """Leaves a data directory that has /file as deleted, and five disks on which it was restored just before a crash."""
+    with start(folder, 5, NO_CHECKPOINTS) as node:
+        fsync(write(mount / "file", content))
         wait_for_copies(node, "d0", "d1")
         os.unlink(mount / "file")
         node.stop()
         shutil.copytree(folder / "data", folder / "backup")
-        node.files("restore", "/file")
+        node.start().files("restore", "/file")
     move(folder, "backup", "data", "")
-    move(folder, "{}", "away-{}", "d0", "d1")
-    chunks = node.chunks()
-    with start(folder, 5, {"files.keep_deleted": "0s", "files.checkpoint_interval": "100ms"}) as node:
-        node.wait_until("the cleanup", lambda: node.metrics().get('varve_periodic_job_runs_total{name="files-cleanup"}', 0) > 2)
+    node.settings |= {"files.keep_deleted": "0s", "files.checkpoint_interval": "100ms", "files.disk_check_interval": "100ms"}
+    return node
+
+
+def wait_for_cleanups(node):
+    def runs():
+        return node.metrics().get('varve_periodic_job_runs_total{name="files-cleanup"}', 0)
+
+    goal = runs() + 3
+    node.wait_until("the cleanup", lambda: runs() >= goal)
+
+
+@pytest.mark.parametrize("holders", ["away", "empty mount points", "without copies"])
+def test_disks_without_a_copy_refuse_a_backup(folder, mount, holders):
+    content = randbytes(8 * STRIPE)
+    with restore_after_a_backup(folder, mount, content) as node:
+        move(folder, "{}/log-copy" if holders == "without copies" else "{}", "away-{}", "d0", "d1")
+        for disk in ("d0", "d1") if holders == "empty mount points" else ():
+            (folder / disk).mkdir()
+        chunks = node.chunks()
+        assert "d2, d3, d4 have seen changes" in node.command("serve", code=UNAVAILABLE).stderr
+        assert "--force" in node.files("recover", code=BAD_CONFIGURATION)
+        assert node.chunks() == chunks
+        move(folder, "away-{}", "{}/log-copy" if holders == "without copies" else "{}", "d0", "d1")
+        node.files("recover")
+        wait_for_cleanups(node.start())
+        assert read(mount / "file") == content
+        node.verify_and_stop()
+
+
+def test_a_recovery_without_a_current_copy_keeps_the_deleted_files(folder, mount):
+    content = randbytes(8 * STRIPE)
+    with restore_after_a_backup(folder, mount, content) as node:
+        lose(folder, "d0/log-copy", "d1/log-copy")
+        assert "1 file recovered, 1 of them in /lost+found" in node.files("recover", "--force")
+        wait_for_cleanups(node.start())
+        [path] = mount.glob("lost+found/*.deleted")
+        assert (read(path), os.getxattr(path, "user.original_path")) == (content, b"/file")
+        node.files("health-check")
+        node.verify_and_stop()
+
+
+def test_disks_that_return_to_a_backup_end_its_cleanup(folder, mount):
+    content, disks = randbytes(8 * STRIPE), [f"d{number}" for number in range(5)]
+    with restore_after_a_backup(folder, mount, content) as node:
+        lose(folder, "d0/log-copy", "d1/log-copy")
+        chunks = node.chunks()
+        move(folder, "{}", "away-{}", *disks)
+        node.start()
+        move(folder, "away-{}", "{}", *disks)
+        node.wait_for_lines("disk has seen changes that the log lacks", count=3)
+        for _ in range(2):
+            wait_for_cleanups(node)
+            assert "have seen changes" in node.files("health-check", code=ISSUES_FOUND)
+            node.stop()
+            assert node.chunks() == chunks
+            node.start()
         node.stop()
-        assert set(chunks) <= set(node.chunks())
+        node.files("recover", "--force")
+        node.start()
+        assert [read(path) for path in mount.glob("lost+found/*")] == [content]
+        node.files("health-check")
+        node.verify_and_stop()
+
+
+def test_a_damaged_record_of_the_logs_end_is_written_again(folder):
+    node = FilesNode.with_disks(folder, 3, SETTINGS)
+    node.store("/file", b"content")
+    first, second, third = (folder / f"d{number}/log-copy/end" for number in range(3))
+    write(first, b"\x7f" + read(first)[1:])
+    write(second, b"")
+    assert node.retrieve("/file") == b"content"
+    assert read(first) == read(second) == read(third)
 
 
 def test_a_backup_is_refused_if_the_copies_have_moved_to_later_disks(folder, mount):
@@ -284,7 +354,7 @@ def test_a_backup_is_refused_if_the_copies_have_moved_to_later_disks(folder, mou
         node.start().wait_until("the removal of the former copies", lambda: not list(folder.glob("d[01]/log-copy/files")))
         node.stop()
         move(folder, "backup", "data", "")
-        assert "on d0, d1 were moved to disks" in node.files("list", code=BAD_CONFIGURATION)
+        assert "the disks d0, d1 have seen changes" in node.files("list", code=BAD_CONFIGURATION)
         node.settings["files.disks"] |= {disk: {"path": disk, "min_free": 0} for disk in ("d2", "d3")}
         node.files("recover")
         assert node.retrieve("/new") == b"new"
@@ -303,7 +373,8 @@ def test_recover_does_not_ignore_current_copies_that_return(folder, mount):
         lose(folder, "data", "d0/log-copy")
         os.rename(folder / "outdated", folder / "d0/log-copy")
         move(folder, "{}", "away-{}", "d1")
-        node.files("recover")
+        assert "d2 have seen changes" in node.files("recover", code=BAD_CONFIGURATION)
+        node.files("recover", "--force")
         wait_for_copies(node.start(), "d0", "d2")
         write(mount / "meanwhile", b"meanwhile")
         node.stop()
@@ -377,7 +448,7 @@ def test_recover_fails_if_it_leaves_files_missing_or_unreadable(folder):
     assert "those of the disks d0 were moved to others" in node.files("recover", code=BAD_CONFIGURATION)
     node.settings["files.disks"] = {"d4": disks["d4"]}
     marker = read(folder / "d4/.wormfs_disk.json")
-    assert "nothing was recovered" in node.files("recover", code=DATA_LOST)
+    assert "nothing was recovered" in node.files("recover", "--force", code=DATA_LOST)
     assert read(folder / "d4/.wormfs_disk.json") == marker
     node.settings["files.disks"] = {name: disks[name] for name in ("d1", "d2", "d3")}
     move(folder, "{}", "away-{}", "d2", "d3")

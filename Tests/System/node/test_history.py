@@ -16,6 +16,9 @@ from ..bangumi.servers import BangumiNode
 from ..bangumi.test_workers import post
 from ..capture.node import CaptureNode
 from ..cluster.files import FilesCluster
+from ..faults.test_principals import access, api
+from ..faults.test_topics import fill_disk
+from ..faults.test_unseen_events import mount_small_disk
 from ..files.files_node import FilesNode
 from ..harness import Node, free_port, run, wait
 from ..harness.clock import Clock
@@ -27,7 +30,7 @@ from .test_log_places import EXAMPLES, TOKEN, SyncClient, command
 
 SECRET = "a-deleted-secret"
 QUICK = {"event_log.maintenance_interval": "1s"}
-FILES = QUICK | {"history.files": "4s", "files.keep_deleted": "1s", "files.checkpoint_interval": "1s"}
+FILES = QUICK | {"history.files": "4s", "history.cluster": "4s", "files.keep_deleted": "1s", "files.checkpoint_interval": "1s"}
 DAY = 86400
 
 
@@ -205,9 +208,11 @@ def test_files_are_recovered_from_trimmed_copies(folder, left):
         shutil.copytree(node.data, folder / "backup", symlinks=True)
         node.start()
     node.files("delete", f"/{SECRET}")
+    node.command("cluster", "policy", "set", f"/{SECRET}", "--data-chunks=1", "--parity-chunks=1")
+    node.command("cluster", "policy", "remove", f"/{SECRET}")
     wait_until_gone(SECRET, node.data / "log", node.data / "projections", *folder.glob("d?"))
     node.kill()
-    node.settings["history.files"] = "all"
+    node.settings |= {"history.files": "all", "history.cluster": "all"}
     node.start().store("/new", "new content")
     node.verify_and_stop()
 
@@ -217,7 +222,7 @@ def test_files_are_recovered_from_trimmed_copies(folder, left):
     shutil.rmtree(next(folder.glob("d?/log-copy/files")).parent)
     node.files("recover")
     node.start()
-    assert first_segment(node, "files") > 0
+    assert first_segment(node, "files") > 0 and first_segment(node, "cluster") > 0
     assert [node.retrieve("/old"), node.retrieve("/new")] == [b"old content", b"new content"]
     node.verify_and_stop()
     node.command("log", "verify")
@@ -248,6 +253,51 @@ def test_an_outdated_copy_is_passed_over_and_the_others_repair_the_baseline(fold
     assert node.start().retrieve("/a-kept-name") == b"content"
     wait_until_gone(SECRET, *folder.glob("d?"))
     stop_and_verify(node)
+
+
+@pytest.mark.needs("root")
+def test_principals_outlive_their_events_and_can_be_revoked_on_a_full_disk(folder):
+    with Node(folder, QUICK | {"history.access": "2s"}) as node:
+        mount_small_disk(node)
+        node.start()
+        anna, ben, _ = (access(node, "add", name, "--right=manage") for name in ("anna", "ben", SECRET))
+        access(node, "add", "follower", "--right=node")
+        access(node, "revoke", SECRET)
+        wait_for_trim(node, "access")
+        wait_until_gone(SECRET, *node.data.glob("log/*access-0"), node.data / "projections")
+        node.kill()
+        node.settings["history.access"] = "all"
+        shutil.rmtree(node.data / "projections")
+        node.start()
+        node.wait_until("the principals", lambda: api(node, anna)[0] == 200)
+        assert api(node, anna, path="/topics/varve.baseline.varve.access/records")[0] == 403
+        fill_disk(node.data / "filler")
+        assert access(node, "revoke", "anna") == "revoked anna"
+        assert [api(node, token, path="/topics")[0] for token in (anna, ben)] == [401, 200]
+        assert [api(node, ben, "DELETE", f"/access/{name}")[0] for name in ("follower", "anna")] == [403, 404]
+        (node.data / "filler").unlink()
+        node.wait_until("the tables", lambda: api(node, ben)[0] == 200)
+        stop_and_verify(node)
+
+
+def test_a_follower_learns_of_a_revocation_whose_event_is_deleted(folder):
+    address = f"127.0.0.1:{free_port()}"
+    settings = {"grpc.listen": address, "access.tokens": {"follower": {"token": TOKEN, "right": "node"}}}
+    with (
+        Node(folder / "leader", QUICK | settings | {"history.access": "2s"}).start() as leader,
+        Node(folder / "follower", {"follow.node": address, "follow.token": TOKEN}).start() as follower,
+    ):
+        anna, ben = (access(leader, "add", name, "--right=manage") for name in ("anna", "ben"))
+        follower.wait_until("the principals", lambda: api(follower, ben, path="/status")[0] == 200)
+        follower.process.send_signal(signal.SIGSTOP)
+        # The restart ends the follower's subscription, in which the event would wait otherwise.
+        leader.kill()
+        access(leader.start(), "revoke", "anna")
+        wait_for_trim(leader, "access")
+        follower.process.send_signal(signal.SIGCONT)
+        follower.wait_until(
+            "the revocation", lambda: [api(follower, token, path="/status")[0] for token in (anna, ben)] == [401, 200]
+        )
 
 
 @pytest.mark.long

@@ -138,19 +138,20 @@ public final class ProjectionEngine: Sendable {
   ///
   /// Throws `LogError.conflict` if another process has appended meanwhile.
   public func appendWithoutTables<Decider: Domain>(
-    to domain: Decider, _ decide: ([Decider.Event]) throws -> NewEvent<Decider.Event>
+    to domain: Decider, _ decide: (Baseline?, [Decider.Event]) async throws -> NewEvent<Decider.Event>
   ) async throws {
     precondition(domain.needsCompleteTopic, "the first partition has all events")
     let partition = try await log.appenders(of: domain.topic, isShared: false)[0]
     var reader = EventBatchReader<Decider.Event>(partition.id, of: log.events, gaps: .passAll)
-    var past = EventBatch<Decider.Event>(from: 0)
+    let baseline = try await Baseline.current(of: domain.topic, in: log.events)
+    var past = EventBatch<Decider.Event>(from: baseline?.offset.value ?? 0)
     while true {
       try await reader.read(into: &past, maximum: .max, waiting: false)
       guard let undecodable = past.failure.take() else { break }
       past.next = undecodable.offset + 1
     }
-    let new = try decide(past.events)
-    let now = max(time.wall.milliseconds, past.newestTime ?? .min)
+    let new = try await decide(baseline, past.events)
+    let now = max(time.wall.milliseconds, past.newestTime ?? baseline?.time.milliseconds ?? .min)
     let record = try EncodedCommand.record(new.key, new.event.message, at: now)
     _ = try await partition.append([record], at: LogOffset(past.next))
   }

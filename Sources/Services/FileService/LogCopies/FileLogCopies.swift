@@ -38,7 +38,7 @@ package struct FileLogCopies {
           + "and run `varve files recover`; to give up the later changes, rename \(DiskLogCopy.directoryName) on \(disks)"
       )
     }
-    if ahead.isEmpty { return try await requireKnownHolders() }
+    if ahead.isEmpty { return }
     throw CommandFailure(
       .configuration,
       "the disks \(ahead.joined(separator: ", ")) have newer changes of the file system than the data directory",
@@ -47,25 +47,18 @@ package struct FileLogCopies {
         + "run `varve files recover`")
   }
 
-  /// Refuses a log that is older than the disks to which the copies have moved: all its own disks are there, and none has one.
-  private func requireKnownHolders() async throws {
-    var formerHolders: [String] = []
-    for (name, copy) in copies {
-      // A disk that fails or is not mounted may have a copy. The chunk store reports it.
-      guard (try? await copy.segments(of: .files)) == [], let path = paths[name],
-        try await readUnlessStalled({ (try? DiskMarker(at: path, in: LocalFileSystem())) != nil }) == true
-      else { return }
-      if (try? await copy.dataDirectory()) != nil { formerHolders.append(name) }
-    }
-    if formerHolders.isEmpty { return }
-    let disks = formerHolders.sorted().joined(separator: ", ")
+  /// Refuses a log that is older than one with which the disks were used, also if those with its copies are away.
+  func requireLatest(_ log: EventLog) async throws {
+    guard let changes = try await recovery.changesLacking(in: log, onlyLater: true) else { return }
     throw CommandFailure(
-      .configuration,
-      "the copies of the log on \(disks) were moved to disks that the data directory does not know",
+      .configuration, "\(changes)",
       hint:
-        "if it was restored from a backup, list the disks that were added since in files.disks, and run `varve files recover`; "
-        + "if those copies are lost or were given up, rename \(DiskLogCopy.directoryName) on \(disks)")
+        "is --data the directory that belongs to these disks? If that was restored from a backup, \(Self.allDisks), "
+        + "and run `varve files recover`")
   }
+
+  private static let allDisks =
+    "mount all disks and list them in files.disks, also those that `varve files disk add` has added"
 
   /// Refuses a log that was recovered without these copies, if one of them is newer.
   func requireRecovered(_ log: EventLog) async throws {
@@ -118,14 +111,15 @@ package struct FileLogCopies {
   ///
   /// - Parameters:
   ///   - path: the absolute path of the log in its data directory.
-  ///   - isForced: goes on without a copy, although disks are missing that may have one.
+  ///   - isForced: goes on without a current copy, although disks may be missing that have one.
   package func recover(_ log: EventLog, at path: FilePath, isForced: Bool) async throws -> LogRecovery.Report
   {
     try await requireOwnDisks(ofLogAt: path, isForced: isForced)
     try await log.prepareTopic(of: try ClusterDomain())
     try await log.prepareTopic(of: try NamespaceDomain())
-    if await recovery.start(of: .baselines) != nil {
-      try await HistoryTrimmer.prepare(NamespaceDomain().topic, in: log)
+    for topic in CopiedTopic.allCases {
+      guard let baselines = topic.baselines, await recovery.start(of: baselines) != nil else { continue }
+      try await HistoryTrimmer.prepare(TopicName(topic.rawValue), in: log)
     }
     var (damaged, salvaged) = ([DamagedPartition](), [CopiedTopic: PartitionInspector]())
     for topic in CopiedTopic.allCases {
@@ -134,6 +128,12 @@ package struct FileLogCopies {
       damaged.append(partition)
     }
     let report = try await restore(log, in: path.parent, salvaged: salvaged)
+    if !isForced, let changes = try await recovery.changesLacking(in: log, onlyLater: false) {
+      throw CommandFailure(
+        .configuration, "\(changes), and no copy of these was found",
+        hint:
+          "\(Self.allDisks); if the copies are lost or were given up, --force adds what the chunks have")
+    }
     for partition in damaged { try partition.finish(replacedIn: log) }
     return report
   }
@@ -207,8 +207,8 @@ package struct FileLogCopies {
         throw CommandFailure(
           .configuration, "no copy of the log was found, and files.disks.\(name) is missing: \(error)",
           hint:
-            "mount all disks and list them in files.disks, also those that `varve files disk add` has added, "
-            + "as in the place of retired ones; if those that are missing are lost, --force recovers from the chunks alone"
+            "\(Self.allDisks), as in the place of retired ones; if those that are missing are lost, "
+            + "--force recovers from the chunks alone"
         )
       }
       if !hasCopy || marker.diskID == name { continue }

@@ -51,6 +51,7 @@ public final class LogCopies: Sendable {
   private static let updateInterval = Duration.seconds(1)
   private static let retryInterval = Duration.seconds(5)
 
+  let ends: LogEnds
   private let partitions: [(topic: CopiedTopic, partition: Partition)]
   private let chunks: ChunkStore
   private let data: FilePath
@@ -70,6 +71,7 @@ public final class LogCopies: Sendable {
     partitions = try log.copiedTopics.map { topic throws(LogError) in
       (topic, try log.partition(of: topic))
     }
+    ends = LogEnds(of: try log.partition(of: .files), on: chunks, logger: logger)
     self.chunks = chunks
     self.data = data
     self.group = group
@@ -102,10 +104,9 @@ public final class LogCopies: Sendable {
   var shortage: String? {
     let (current, wanted) = (current, wanted)
     if current < wanted { return "\(current) of \(wanted) copies of the log are current" }
-    if state.withLock({ $0.current }).values.joined().contains(where: {
-      $0.topic == .baselines && $0.logFailure != nil
-    }) {
-      return "the baseline of files is not copied to the disks, since it cannot be read"
+    let stopped = state.withLock { $0.current }.values.joined().filter { $0.logFailure != nil }.map(\.topic)
+    if let topic = CopiedTopic.allCases.first(where: { $0.baselines.map(stopped.contains) == true }) {
+      return "the baseline of \(topic.rawValue) is not copied to the disks, since it cannot be read"
     }
     return logFailure == nil
       ? nil : "only the topic files is copied to the disks, since cluster cannot be read"
@@ -115,7 +116,7 @@ public final class LogCopies: Sendable {
   var divergence: String? {
     let setAside = state.withLock { $0.setAside }
     let paths = chunks.disks.flatMap { setAside[$0.number] ?? [] }
-    if paths.isEmpty { return nil }
+    if paths.isEmpty { return ends.contradiction }
     return "files may be missing, since the log lacks changes that were set aside in "
       + paths.map { "\($0)" }.joined(separator: ", ")
       + ", see \"If the log is lost\" in docs/guides/files/overview.md"
@@ -126,30 +127,26 @@ public final class LogCopies: Sendable {
   }
 
   /// True if copies were found, and the log has all their events. They may be outdated.
-  var matchesLog: Bool { state.withLock { $0.hasMatched && !$0.hasDiffered } }
+  var matchesLog: Bool { state.withLock { $0.hasMatched } && !contradictsLog }
 
   /// True if the log has lost no synced events: it matches the copies, and no disk is away that may have a newer one.
   var confirmsLog: Bool {
     matchesLog && state.withLock { $0.agreeing }.isSuperset(of: chunks.disks.map(\.number))
   }
 
-  /// True if the log may be an old backup: all current copies may be on disks that have been away since the start, or a copy with
-  /// other events was set aside.
+  /// True if the log may be an old backup: all current copies may be on disks that have been away since the start, a copy with
+  /// other events was set aside, or a disk has seen other events.
   var doubtsLog: Bool {
     let (agreeing, setAside) = state.withLock { ($0.agreeing, $0.setAside) }
     let disks = chunks.disks.map(\.number)
     return disks.count { !agreeing.contains($0) } >= wanted
-      || disks.contains { setAside[$0]?.isEmpty == false }
+      || disks.contains { setAside[$0]?.isEmpty == false } || ends.contradictLog
   }
 
-  /// True if a copy was found with events that the log lacks.
-  var contradictsLog: Bool { state.withLock { $0.hasDiffered } }
+  /// True if a disk has or has seen events that the log lacks.
+  var contradictsLog: Bool { state.withLock { $0.hasDiffered } || ends.contradictLog }
 
   private var onlineDisks: [DiskInfo] { chunks.disks.filter { $0.state == .online } }
-
-  private func name(of disk: DiskNumber) -> String {
-    chunks.disks.first { $0.number == disk }?.id ?? "\(disk)"
-  }
 
   // MARK: Current copies
 
@@ -163,7 +160,8 @@ public final class LogCopies: Sendable {
 
   private static func lags(_ copy: Copy) -> Bool { copy.contains { $0.end.next < $0.logEnd } }
 
-  /// Makes all events durable in the current copies, when no content has to be synced, and notices copies that are gone.
+  /// Makes all events durable in the current copies, when no content has to be synced, and records their end on all disks. It also
+  /// notices copies that are gone.
   func flush() async {
     await changeCurrent(where: { _ in true }) { _, copy in
       for topic in copy { try await topic.probe() }
@@ -174,9 +172,12 @@ public final class LogCopies: Sendable {
       // The projections report the failure of the log, and the events that are durable are still copied.
       logger.debug("syncing the log failed", ["cause": .error(error)])
     }
-    guard state.withLock({ $0.current }).values.contains(where: Self.lags) else { return }
-    await append()
-    _ = await syncDisks()
+    let end = ends.durableEnd
+    if state.withLock({ $0.current }).values.contains(where: Self.lags) {
+      await append()
+      guard await syncDisks() else { return }
+    }
+    await ends.record(end)
   }
 
   /// Returns when as many copies as there should be have all durable records of the log, also after a power failure.
@@ -245,7 +246,7 @@ public final class LogCopies: Sendable {
   ) {
     let failure = Failure(cause: cause, isOfLog: isOfLog, retry: time.monotonic.advanced(by: delay))
     guard state.withLock({ $0.failures.updateValue(failure, forKey: disk) }) == nil else { return }
-    logger.warning("log copy left out", ["disk": .string(name(of: disk)), "cause": .string(cause)])
+    logger.warning("log copy left out", ["disk": .string(chunks.name(of: disk)), "cause": .string(cause)])
   }
 
   // MARK: Catching up
@@ -377,6 +378,7 @@ public final class LogCopies: Sendable {
     async throws -> CopyEnd
   {
     let files = try chunks.logCopy(on: disk)
+    if topic == .files { try await ends.examine(disk) }
     if case .contained(let end) = try await partition.compare(withCopy: files, of: topic) {
       if topic == .files {
         state.withLock { state in
@@ -389,10 +391,12 @@ public final class LogCopies: Sendable {
     state.withLock { $0.hasDiffered = true }
     let aside = "\(topic.asidePrefix)\(time.wall.milliseconds)"
     try await files.setAside(topic, as: aside)
+    // The copy has the changes themselves, and is reported until the operator has dealt with it.
+    if topic == .files { try await ends.dismiss(on: disk) }
     logger.error(
       "log copy set aside, since it has events that the log lacks",
       [
-        "disk": .string(name(of: disk)), "directory": .string("\(DiskLogCopy.directoryName)/\(aside)"),
+        "disk": .string(chunks.name(of: disk)), "directory": .string("\(DiskLogCopy.directoryName)/\(aside)"),
         "hint": .string("if files are missing, see \"If the log is lost\" in docs/guides/files/overview.md"),
       ])
     return CopyEnd(segment: 0)
@@ -416,7 +420,7 @@ public final class LogCopies: Sendable {
     for (disk, copy) in complete {
       state.withLock { ($0.current[disk], $0.failures[disk]) = (copy, nil) }
       chunks.includeInNextSync(disk: disk)
-      logger.info("log copy current", ["disk": .string(name(of: disk))])
+      logger.info("log copy current", ["disk": .string(chunks.name(of: disk))])
     }
     appending.unlock()
     await append()
@@ -489,7 +493,8 @@ public final class LogCopies: Sendable {
     for disk in disks {
       do { try await chunks.logCopy(on: disk).setFailureMark(isSet) } catch {
         // The next update or the next start tries again.
-        logger.debug("failure mark not changed", ["disk": .string(name(of: disk)), "cause": .error(error)])
+        logger.debug(
+          "failure mark not changed", ["disk": .string(chunks.name(of: disk)), "cause": .error(error)])
       }
     }
   }
@@ -507,13 +512,13 @@ public final class LogCopies: Sendable {
         let damaged: [Range<Int64>]
         do { damaged = try await topic.damagedSegments() } catch {
           throw FileOperationError(
-            .inputOutput, "checking the log copy on disk \(name(of: disk)) failed: \(error)")
+            .inputOutput, "checking the log copy on disk \(chunks.name(of: disk)) failed: \(error)")
         }
         guard let first = damaged.first else { continue }
         var issue = FileIssue(
           kind: .corruptedLogCopy, severity: .major,
           description:
-            "disk \(name(of: disk)): \(damaged.count) segments of \(DiskLogCopy.directoryName)/\(topic.topic.rawValue) "
+            "disk \(chunks.name(of: disk)): \(damaged.count) segments of \(DiskLogCopy.directoryName)/\(topic.topic.rawValue) "
             + "are damaged, from offset \(first.lowerBound) on")
         if repairs { issue.isRepaired = await rewrite(damaged, of: topic, on: disk) }
         issues.append(issue)

@@ -61,7 +61,9 @@ public struct LogRecovery {
           if comparison == .ahead { ahead.insert(disk) }
           guard comparison == .diverged, topic == .files else { continue }
           let source = Source(disk: disk, segments: try await CopySegments(of: topic, in: files, from: 0))
-          if try await isLater(source, than: partition) { diverged.append(disk) }
+          if let last = try await lastTime(in: partition), await latestTime(in: source) > last {
+            diverged.append(disk)
+          }
         } catch {
           warn(of: disk, error)
         }
@@ -70,11 +72,29 @@ public struct LogRecovery {
     return (ahead.sorted(), diverged)
   }
 
-  private func isLater(_ source: Source, than files: Partition) async throws(LogError) -> Bool {
-    var reader = TopicReader(files, from: max(files.extent().first.value, files.extent().end.value - 1))
-    // A log that ends with a gap was repaired by an operator who chose to ignore the copies.
-    guard let last = try await reader.nextBatch(), !TopicReader.isFillers(last) else { return false }
-    return await latestTime(in: source) > last.header.maxTimestamp
+  /// Returns the changes that the disks have seen, and that the log lacks.
+  ///
+  /// - Parameter onlyLater: leaves out those after which the log has gone on in its own way.
+  func changesLacking(in log: EventLog, onlyLater: Bool) async throws(LogError) -> LostChanges? {
+    let partition = try log.partition(of: .files)
+    var ends: [(disk: String, end: LogEnd)] = []
+    for (disk, files) in copies {
+      do {
+        guard let end = try await files.logEnd(), try await !partition.contains(end) else { continue }
+        if onlyLater, let last = try await lastTime(in: partition), end.milliseconds < last { continue }
+        ends.append((disk, end))
+      } catch {
+        warn(of: disk, error)
+      }
+    }
+    return ends.isEmpty ? nil : LostChanges(ends)
+  }
+
+  /// The time of the log's last event, in milliseconds since 1970. It is nil for an empty log, and for one that ends with a gap,
+  /// which an operator has repaired without the copies.
+  private func lastTime(in files: Partition) async throws(LogError) -> Int64? {
+    let last = try await files.batch(at: max(files.extent().first.value, files.extent().end.value - 1))
+    return last.flatMap { TopicReader.isFillers($0) ? nil : $0.header.maxTimestamp }
   }
 
   /// The offset from which the copies restore a topic; nil if no disk has it.
@@ -84,7 +104,7 @@ public struct LogRecovery {
   func start(of topic: CopiedTopic) async -> Int64? {
     let starts = await sources(of: topic).compactMap(\.bases.first).sorted()
     guard let latest = starts.last else { return nil }
-    guard topic != .cluster, await !sources(of: .baselines).isEmpty else { return 0 }
+    if let baselines = topic.baselines, await sources(of: baselines).isEmpty { return 0 }
     for first in starts where first < latest {
       if await has(OffsetRange(first: LogOffset(first), end: LogOffset(latest)), of: topic, from: first) {
         return first
@@ -113,8 +133,8 @@ public struct LogRecovery {
   public func run(into log: EventLog, salvaged: [CopiedTopic: PartitionInspector]) async throws(Failure)
     -> Report
   {
-    if log.copiedTopics.contains(.baselines) {
-      _ = try await restore(.baselines, into: log, salvaged: salvaged[.baselines])
+    for topic in log.copiedTopics where topic.isOfBaselines {
+      _ = try await restore(topic, into: log, salvaged: salvaged[topic])
     }
     var report = try await restore(.files, into: log, salvaged: salvaged[.files])
     report.givenUp += try await restore(.cluster, into: log, salvaged: salvaged[.cluster]).givenUp

@@ -73,7 +73,7 @@ struct TopicReader: Sendable {
 extension EventLog {
   var copiedTopics: [CopiedTopic] {
     CopiedTopic.allCases.filter { copied in
-      copied != .baselines || topics.contains { $0.name.text == copied.rawValue }
+      !copied.isOfBaselines || topics.contains { $0.name.text == copied.rawValue }
     }
   }
 
@@ -127,7 +127,7 @@ struct TopicCopy: Sendable {
     self.topic = topic
     self.files = files
     self.end = end
-    let share = topic != .cluster ? Int(clamping: diskBytes / 1024) : 0
+    let share = topic == .files || topic == .filesBaselines ? Int(clamping: diskBytes / 1024) : 0
     segmentBytes = min(max(share, Self.segmentBytesMinimum), Self.blockBytes)
     reader = TopicReader(partition, from: end.next)
   }
