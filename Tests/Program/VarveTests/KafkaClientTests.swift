@@ -14,7 +14,7 @@ import Testing
     let node = try KafkaProcess()
     let program = Repository.root.appendingPathComponent("Tests/System/clients/KafkaClients.java").path
     let passed = try java(program, [node.address])
-    #expect(passed.count == 14)
+    #expect(passed.count == 15)
     #expect(passed.allSatisfy { $0.hasPrefix("passed: ") })
   }
 

@@ -28,6 +28,7 @@ class KafkaClients {
       scenarios.put("produce " + compression, () -> produce(compression));
     scenarios.put("large records", KafkaClients::largeRecords);
     scenarios.put("seek by time", KafkaClients::seekByTime);
+    scenarios.put("fetch sessions", KafkaClients::fetchSessions);
     for (String assignor : List.of("Range", "Sticky", "CooperativeSticky", "uniform"))
       scenarios.put("group " + assignor, () -> group(assignor));
     scenarios.put("static members", KafkaClients::staticMembers);
@@ -102,6 +103,35 @@ class KafkaClients {
       equal(consumer.offsetsForTimes(Map.of(partition, 31L)).get(partition), null);
       equal(consumer.endOffsets(List.of(partition)).get(partition), 3L);
     }
+  }
+
+  /** The client checks each response against its session, and sends a full request after one that does not fit. */
+  static void fetchSessions() throws Exception {
+    var partitions = java.util.stream.IntStream.range(0, 40).mapToObj(index -> new TopicPartition("wide", index)).toList();
+    try (var admin = admin(); var producer = producer(); var consumer = consumer("fetch.max.wait.ms", 10, "fetch.max.bytes", 1)) {
+      admin.createTopics(List.of(new NewTopic("wide", partitions.size(), (short) 1))).all().get();
+      consumer.assign(partitions);
+      List<Integer> seen = new ArrayList<>();
+      for (int round = 1; round <= 2; round++) {
+        for (var partition : partitions) producer.send(new ProducerRecord<>("wide", partition.partition(), "key", "value"));
+        int count = round * partitions.size();
+        await(() -> {
+          consumer.poll(Duration.ofMillis(100)).forEach(record -> seen.add(record.partition()));
+          return seen.size() >= count;
+        }, () -> seen);
+      }
+      for (var partition : partitions) equal(java.util.Collections.frequency(seen, partition.partition()), 2);
+      double bytes = total(consumer, "incoming-byte-total"), responses = total(consumer, "response-total");
+      await(() -> consumer.poll(Duration.ofMillis(100)).isEmpty() && total(consumer, "response-total") >= responses + 50, () -> "idle fetches");
+      double each = (total(consumer, "incoming-byte-total") - bytes) / (total(consumer, "response-total") - responses);
+      check(each < 200, "an idle response has " + each + " bytes");
+    }
+  }
+
+  static double total(KafkaConsumer<?, ?> consumer, String name) {
+    return consumer.metrics().values().stream()
+      .filter(metric -> metric.metricName().name().equals(name) && metric.metricName().group().equals("consumer-metrics"))
+      .mapToDouble(metric -> (double) metric.metricValue()).sum();
   }
 
   // Groups

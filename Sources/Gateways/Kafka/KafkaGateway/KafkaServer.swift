@@ -73,6 +73,7 @@ struct ConnectionDependencies: Sendable {
   let logger: Logger
   let requestMemory: RequestMemory
   let responseMemory: MemoryBudget
+  let fetchSessionMemory = MemoryBudget(bytesMaximum: FetchSessionSlot.memoryMaximum, uncountedBytes: 0)
 
   init(
     _ configuration: KafkaServer.Configuration, _ broker: KafkaBroker, metrics: MetricRegistry, logger: Logger

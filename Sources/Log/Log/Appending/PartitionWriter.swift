@@ -18,6 +18,8 @@ final class PartitionWriter {
   private let shared: EventLogDependencies
   private let metrics: PartitionMetrics
   private let preallocator: SegmentPreallocator
+  /// A moving average.
+  private var averageWriteBytes = 0
 
   var segment: SegmentWriter?
   var durableEndFile: HighWatermark?
@@ -99,7 +101,10 @@ final class PartitionWriter {
       if requests.seal || isRollDue { try rollOnceCommitted() }
       if requests.roll {
         try rollIfOld()
-        if isIdle { try syncAndCloseFiles() }
+        if isIdle {
+          table.forgetRecentWrites()
+          try syncAndCloseFiles()
+        }
         isIdle = true
       }
       switch readiness {
@@ -246,7 +251,10 @@ final class PartitionWriter {
   ) throws(FileError) {
     guard let segment else { return }
     if segmentSince == nil { segmentSince = shared.time.wall.milliseconds }
-    let preallocationBytes = preallocating ? preallocationBytes(segment, adding: bytes.count) : 0
+    averageWriteBytes += (bytes.count - averageWriteBytes) / 8
+    let isWorthwhile = preallocating && averageWriteBytes < Self.preallocatedWriteBytesMaximum
+    let preallocationBytes = isWorthwhile ? preallocationBytes(segment, adding: bytes.count) : 0
+    let start = segment.bytes
     do throws(FileError) {
       try segment.write(headers, bytes, preallocationBytes: preallocationBytes)
     } catch {
@@ -256,21 +264,31 @@ final class PartitionWriter {
     }
     unsyncedBytes += bytes.count
     var position = 0
+    if let first = headers.first { noteBoundary(first.baseOffset, at: start, in: segment) }
     for header in headers {
       if header.attributes.isControl {
         let batch = UnsafeRawBufferPointer(rebasing: bytes[position..<position + header.totalBytes])
         if let end = producers.transactionEnd(at: header, batch) { uncommittedEnds.append(end) }
       }
       position += header.totalBytes
+      noteBoundary(header.nextOffset, at: start + position, in: segment)
       producers.note(header)
       metrics.recordsIn.increment(by: UInt64(header.recordCount))
       metrics.batchBytes.observe(UInt64(header.totalBytes))
     }
     metrics.bytesIn.increment(by: UInt64(bytes.count))
-    let preallocates = preallocating ? settings.preallocation != .none : settings.preallocation == .segment
+    let preallocates = isWorthwhile ? settings.preallocation != .none : settings.preallocation == .segment
     if segment.bytes > settings.segmentBytes / Self.preallocationDivisor && preallocates {
       preallocator.prepare(bytes: settings.segmentBytes, in: directory)
     }
+  }
+
+  private func noteBoundary(_ offset: Int64, at position: Int, in segment: SegmentWriter) {
+    if let last = segment.lastBoundary, position - last < RecentWrites.intervalBytes { return }
+    segment.lastBoundary = position
+    table.record(
+      RecentWrites.Boundary(
+        offset: offset, segment: segment.base, position: position, time: shared.time.monotonic))
   }
 
   /// Space to preallocate: as much as the segment has, up to a limit, and the rest of the last block. Small
@@ -284,6 +302,8 @@ final class PartitionWriter {
 
   /// The next segment is preallocated once the active one is a quarter full.
   private static let preallocationDivisor = 4
+  /// Preallocated bytes are written twice, which for larger writes costs more than it saves of their syncs.
+  private static let preallocatedWriteBytesMaximum = 256 << 10
   private static let blockBytes = 4096
   private static let preallocationMaximum = 8 << 20
 

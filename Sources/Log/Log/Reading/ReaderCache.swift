@@ -13,6 +13,9 @@ final class ReaderCache: Sendable {
   /// The oldest comes first.
   private let readers = LockedValue<[BatchReader]>([])
 
+  /// The number of `SegmentRange`s, each of which has a file open.
+  let segmentRanges = LockedValue(0)
+
   /// Removes and returns a reader that continues at `offset`.
   func take(of table: SegmentTable, at offset: LogOffset) -> BatchReader? {
     readers.withLock { readers in

@@ -28,6 +28,8 @@ final class SegmentTable: BatchSource {
     /// Set until the partition has been opened.
     var failure: LogError?
     var history = ReplicaHistory()
+    /// It is emptied whenever a file may get other bytes.
+    var recentWrites = RecentWrites()
     /// By their tickets.
     var tails: [UInt64: TailWaiter] = [:]
     var nextTicket: UInt64 = 0
@@ -182,6 +184,14 @@ final class SegmentTable: BatchSource {
     state.withLock { state in state.active?.base == base ? state.segments.last?.bytes : nil }
   }
 
+  func recentRun(from offset: Int64, before end: Int64, bytes: ClosedRange<Int>, now: MonotonicInstant)
+    -> (first: RecentWrites.Boundary, end: RecentWrites.Boundary)?
+  {
+    state.withLock {
+      $0.isClosed ? nil : $0.recentWrites.run(from: offset, before: end, bytes: bytes, now: now)
+    }
+  }
+
   /// Oldest first.
   var segments: [SegmentInfo] { state.withLock { Array($0.segments) } }
 
@@ -199,6 +209,10 @@ final class SegmentTable: BatchSource {
     }
     for notification in woken { notification.send() }
   }
+
+  func record(_ boundary: RecentWrites.Boundary) { state.withLock { $0.recentWrites.add(boundary) } }
+
+  func forgetRecentWrites() { state.withLock { $0.recentWrites = RecentWrites() } }
 
   /// Records up to `end` are durable. The caller sends the returned notifications.
   func recordDurable(
@@ -231,6 +245,7 @@ final class SegmentTable: BatchSource {
     state.withLock { state in
       state.writtenEnd = state.highWatermark
       state.truncations += 1
+      state.recentWrites = RecentWrites()
     }
   }
 
@@ -239,6 +254,7 @@ final class SegmentTable: BatchSource {
     let woken = state.withLock { state in
       // Readers with an open file must look up its segment again.
       state.reopenCount += 1
+      state.recentWrites = RecentWrites()
       state.lastVersion += 1
       state.segments = ContiguousArray(
         recovered.segments.map { SegmentInfo(base: $0.base, bytes: $0.bytes, version: state.lastVersion) })
@@ -285,6 +301,7 @@ final class SegmentTable: BatchSource {
   /// `recordInstalled`.
   func recordCompacted(_ range: Range<Int64>, bytes: Int, purgedEnd: Int64) {
     state.withLock { state in
+      state.recentWrites = RecentWrites()
       state.history.purgedEnd = max(state.history.purgedEnd, purgedEnd)
       guard let index = state.segments.firstIndex(where: { range.contains($0.base) }) else { return }
       state.lastVersion += 1

@@ -16,6 +16,9 @@ final class SegmentWriter {
   /// True if there are writes since the last sync.
   private(set) var isDirty = false
 
+  /// The position of the last boundary that `RecentWrites` has got.
+  var lastBoundary: Int?
+
   /// Nil while the partition is idle.
   private var file: File?
   /// Created by the first write; until then the index files of the previous process are valid.

@@ -25,7 +25,7 @@ public struct TopicSettings: Hashable, Sendable {
   /// Preallocation of segment files. An append into blocks that were written before does not change the
   /// file's metadata, which makes its sync several times cheaper.
   public enum Preallocation: String, CaseIterable, Sendable {
-    /// Preallocates in steps that grow with the segment.
+    /// Preallocates in steps that grow with the segment, while the writes are small.
     case ahead
     /// Preallocates whole segments, the next one in the background: for topics that are written continuously.
     case segment

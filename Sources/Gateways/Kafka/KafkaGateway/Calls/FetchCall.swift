@@ -6,6 +6,17 @@ import Runtime
 extension KafkaBroker {
   /// Returns stored batches, after waiting until there are enough.
   func fetch(_ request: FetchRequest, _ context: CallContext) async -> FetchResponse {
+    var request = request
+    let error = context.session.fetches.complete(
+      &request, version: context.version, for: context.rights.account)
+    guard error == .none else { return FetchResponse { $0.errorCode = error } }
+    var read = await fetch(all: request, context)
+    context.session.fetches.reduce(&read.response)
+    context.session.fileParts = read.fileParts
+    return read.response
+  }
+
+  private func fetch(all request: FetchRequest, _ context: CallContext) async -> FetchedData {
     let session = context.session
     let wait = min(.milliseconds(Int64(max(0, request.maxWaitMs))), Self.fetchWaitMaximum)
     let deadline = session.loop.deadline(in: wait)
@@ -17,9 +28,9 @@ extension KafkaBroker {
       }
       // Every wakeup reads all partitions again.
       work += read.work
-      let isEnough = read.bytes >= Int(request.minBytes) || read.hasFailure || work >= Self.fetchWorkMaximum
-      if isEnough || session.loop.now >= deadline || session.requests.isFinished { return read.response }
-      if await !session.waitForRecords(after: read.ends, until: deadline) { return read.response }
+      let isEnough = read.bytes >= read.bytesMinimum || read.hasFailure || work >= Self.fetchWorkMaximum
+      if isEnough || session.loop.now >= deadline || session.requests.isFinished { return read }
+      if await !session.waitForRecords(after: read.ends, until: deadline) { return read }
     }
   }
 
@@ -33,6 +44,7 @@ extension KafkaBroker {
   /// The response as it is filled.
   private struct FetchedData {
     var response = FetchResponse()
+    var fileParts = FileParts()
     var bytes = 0
     var work = 0
     var hasFailure = false
@@ -40,12 +52,13 @@ extension KafkaBroker {
     var isConfirmed: Bool?
     /// The positions from which readers wait for more.
     var ends: [(Partition, LogOffset)] = []
-    let bytesMaximum: Int
+    let bytesMinimum, bytesMaximum: Int
     /// The client reads no records of open or aborted transactions.
     let isCommitted: Bool
 
     /// A client with a lower limit gets one batch for each request.
     init(_ request: FetchRequest) {
+      bytesMinimum = Int(request.minBytes)
       bytesMaximum = max(0, min(Int(request.maxBytes), KafkaBroker.fetchBytesMaximum))
       isCommitted = request.isolationLevel == IsolationLevel.readCommitted
     }
@@ -117,7 +130,7 @@ extension KafkaBroker {
     if remaining <= 0 || read.work >= Self.fetchWorkMaximum { return }
     let limit = min(remaining, Int(max(1, requested.partitionMaxBytes)))
     do {
-      guard let (records, next) = try await partition.batches(from: offset, before: end, bytesMaximum: limit)
+      guard let (records, next) = try await batches(of: partition, in: offset..<end, limit, &read, context)
       else { return }
       read.work += Self.readerWork + records.count
       // The client has to request these batches again.
@@ -136,6 +149,23 @@ extension KafkaBroker {
     } catch {
       throw CallFailure(error)
     }
+  }
+
+  /// - Parameter limit: in bytes. Only a single batch exceeds it.
+  private func batches(
+    of partition: Partition, in offsets: Range<LogOffset>, _ limit: Int, _ read: inout FetchedData,
+    _ context: CallContext
+  ) async throws(LogError) -> (bytes: ByteBuffer, next: LogOffset)? {
+    let (first, end) = (offsets.lowerBound, offsets.upperBound)
+    // A range may leave out the last batches, which must not make the client wait.
+    let least = max(FileParts.bytesMinimum, read.bytesMinimum - read.bytes)
+    let most = min(FileParts.bytesMaximum, limit)
+    if context.session.sendsFiles, least <= most,
+      let range = await partition.recentBatches(from: first, before: end, bytes: least...most)
+    {
+      return (read.fileParts.add(range), range.next)
+    }
+    return try await partition.batches(from: first, before: end, bytesMaximum: limit)
   }
 
   // MARK: Offsets

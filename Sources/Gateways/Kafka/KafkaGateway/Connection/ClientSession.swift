@@ -21,11 +21,17 @@ final class ClientSession: @unchecked Sendable {
   }
   var hasLoggedDenial = false
   private(set) var responseMemory: MemoryBudget.Reservation
+  var fetches: FetchSessionSlot
+  /// False with TLS, which has to read the bytes that it encrypts.
+  var sendsFiles = false
+  /// Those of the response that is about to be sent.
+  var fileParts = FileParts()
 
   init(
-    loop: EventLoop, requests: RequestQueue, memory: MemoryBudget, host: String, advertised: HostPort,
-    authentication: AuthenticationState
+    loop: EventLoop, requests: RequestQueue, memory: MemoryBudget, fetches: FetchSessionSlot, host: String,
+    advertised: HostPort, authentication: AuthenticationState
   ) {
+    self.fetches = fetches
     self.loop = loop
     self.requests = requests
     responseMemory = MemoryBudget.Reservation(memory, user: authentication.rights.account)

@@ -25,11 +25,13 @@ struct KafkaConnection {
     let loop = transport.loop
     let requests = RequestQueue(loop)
     let session = ClientSession(
-      loop: loop, requests: requests, memory: shared.responseMemory, host: peer.ip.map { "/\($0)" } ?? "/",
+      loop: loop, requests: requests, memory: shared.responseMemory,
+      fetches: FetchSessionSlot(shared.fetchSessionMemory), host: peer.ip.map { "/\($0)" } ?? "/",
       advertised: shared.configuration.advertised ?? HostPort(advertising: local),
       authentication: shared.broker.authenticator.begin(
         isPrivate: transport.security != nil || peer.ip?.isLoopback ?? true,
         certificate: transport.security?.peerCertificate?.principalNames ?? []))
+    session.sendsFiles = transport.security == nil
     let connection = KafkaConnection(shared: shared, session: session, activity: transport.activity)
     let _: (Void, Void) = await transport.split(
       reading: { reader in
@@ -76,6 +78,10 @@ struct KafkaConnection {
       throw .cancelled
     }
     reader.inputBytesMaximum = max(1 << 20, length + 4)
+    // A buffer that grows while it fills is copied several times. Receiving needs some space beyond the end.
+    if memory != nil && reader.input.count < length {
+      reader.input.reserve(length - reader.input.count + 8192)
+    }
     while reader.input.count < length + 4 {
       guard try await receive(&reader, isBetweenRequests: false) else { return nil }
     }
@@ -205,10 +211,17 @@ struct KafkaConnection {
         ["bytes": .int(bytes)])
       return false
     }
-    for part in response { writer.write(part) }
-    if writer.outputCount > MemoryBudget.smallMessageBytes {
-      try await writer.flush(until: session.loop.deadline(in: shared.configuration.responseTimeout))
+    var files = exchange(&session.fileParts, with: FileParts())
+    let deadline = session.loop.deadline(in: shared.configuration.responseTimeout)
+    for part in response {
+      guard let range = files.take(for: part) else {
+        writer.write(part)
+        continue
+      }
+      defer { withExtendedLifetime(range) {} }
+      try await writer.send(range.bytes, until: deadline)
     }
+    if writer.outputCount > MemoryBudget.smallMessageBytes { try await writer.flush(until: deadline) }
     session.responseMemory.resize(to: 0)
     return true
   }
