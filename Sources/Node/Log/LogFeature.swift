@@ -44,8 +44,11 @@ package struct LogFeature: NodeFeature {
       try await scope.loops.pool.perform { try cluster.prepareLog(logger: logger) }
       configuration.isReplicated = true
     }
-    configuration.onOpening = { [health = scope.health] in
-      health.state = .notReady(reason: "opening partition \($0) of \($1)")
+    // Only a serving node replaces this state later.
+    if scope.isServing {
+      configuration.onOpening = { [health = scope.health] in
+        health.state = .notReady(reason: "opening partition \($0) of \($1)")
+      }
     }
     let log: EventLog
     do {

@@ -285,9 +285,10 @@ public struct NamespaceQueries {
 
   /// Returns deleted inodes in the order of their deletion, up to a time.
   ///
-  /// - Parameter last: the last one that the caller has; nil for the beginning.
+  /// - Parameter last: the last one that the caller has; nil to begin at the time `start`.
   public func deletedFiles(
-    after last: DeletedFile? = nil, until time: Int64, onlyRegular: Bool = false, maximum: Int
+    after last: DeletedFile? = nil, from start: Int64 = .min, until time: Int64, onlyRegular: Bool = false,
+    maximum: Int
   ) async throws(DatabaseError) -> [DeletedFile] {
     try await tables.rows(
       """
@@ -295,7 +296,7 @@ public struct NamespaceQueries {
       FROM deleted_files d JOIN inodes i ON i.inode = d.inode
       WHERE d.deleted_ms BETWEEN ?4 AND ?1 AND (d.deleted_ms > ?4 OR d.inode > ?5) AND (?3 = 0 OR i.kind = ?3)
       ORDER BY d.deleted_ms, d.inode LIMIT ?2
-      """, time, maximum, onlyRegular ? Int(InodeKind.file.rawValue) : 0, last?.deleted ?? .min,
+      """, time, maximum, onlyRegular ? Int(InodeKind.file.rawValue) : 0, last?.deleted ?? start,
       last?.inode ?? InodeNumber(0)
     ) { row throws(DatabaseError) in
       DeletedFile(

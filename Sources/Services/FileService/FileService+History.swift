@@ -24,6 +24,13 @@ extension FileService: HistoryDependent {
 }
 
 extension LogCopies: HistoryDependent {
-  /// A recovery needs the baseline on the disks, once the copies there lose the events.
-  public func release(before offset: LogOffset) async throws { try await requireDurable() }
+  /// Without the events, a disk that returns could not show that it has seen others. And a recovery needs the baseline on the disks.
+  public func release(before offset: LogOffset) async throws {
+    if let divergence { throw HistoryObstacle(divergence) }
+    if case let disks = unconfirmedDisks, !disks.isEmpty {
+      throw HistoryObstacle(
+        "the disks \(disks.joined(separator: ", ")) have not confirmed the log since the start")
+    }
+    try await requireDurable()
+  }
 }

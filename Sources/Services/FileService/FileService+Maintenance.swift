@@ -196,8 +196,11 @@ extension FileService {
 
   /// Returns the oldest files that were deleted up to a time, in milliseconds since 1970, and are not open.
   private func closedDeletedFiles(until time: Int64) async throws(FileOperationError) -> [DeletedFile] {
-    try await read { queries throws(DatabaseError) in
-      try await queries.deletedFiles(until: time, maximum: Self.deletedFilesPerPage)
+    // Even a single disk that has been away since the start may know that a file of an earlier run was restored.
+    let start =
+      logCopies?.unconfirmedDisks.isEmpty == false ? state.withLock { $0.started.milliseconds } : .min
+    return try await read { queries throws(DatabaseError) in
+      try await queries.deletedFiles(from: start, until: time, maximum: Self.deletedFilesPerPage)
     }.filter { openFile($0.inode) == nil }
   }
 

@@ -337,6 +337,7 @@ def test_a_damaged_record_of_the_logs_end_is_written_again(folder):
     write(second, b"")
     assert node.retrieve("/file") == b"content"
     assert read(first) == read(second) == read(third)
+    node.files("health-check")
 
 
 def test_a_backup_is_refused_if_the_copies_have_moved_to_later_disks(folder, mount):

@@ -228,6 +228,48 @@ def test_files_are_recovered_from_trimmed_copies(folder, left):
     node.command("log", "verify")
 
 
+@pytest.mark.parametrize("left", ["nothing", "an old backup"])
+def test_policies_are_recovered_if_all_events_of_the_cluster_are_deleted(folder, left):
+    node = FilesNode.with_disks(folder, 3, CODING | QUICK | {"history.cluster": "2s"})
+    node.store("/file", "content")
+    if left == "an old backup":
+        shutil.copytree(node.data, folder / "backup", symlinks=True)
+    node.start().command("cluster", "policy", "set", "/safe", "--data-chunks=1", "--parity-chunks=2")
+
+    def are_trimmed():
+        copies = list(folder.glob("d?/log-copy/cluster"))
+        return len(copies) == 3 and all([path.stat().st_size for path in copy.glob("*.log")] == [0] for copy in copies)
+
+    node.wait_until("the copies of cluster to be empty", are_trimmed, ignoring=OSError)
+    node.kill()
+    marker = (folder / "d0/.wormfs_disk.json").read_bytes()
+    shutil.rmtree(node.data)
+    if left == "an old backup":
+        (folder / "backup").rename(node.data)
+    node.files("recover")
+    assert "/safe" in node.command("cluster", "policy", "list").stdout
+    assert json.loads((folder / "d0/.wormfs_disk.json").read_bytes())["cluster_id"] == json.loads(marker)["cluster_id"]
+    assert node.start().retrieve("/file") == b"content"
+    node.verify_and_stop()
+
+
+def test_history_and_deleted_files_wait_for_a_disk_that_was_away_at_the_start(folder):
+    node = FilesNode.with_disks(folder, 4, CODING | QUICK | {"files.lease": "1s", "files.disk_check_interval": "100ms"})
+    node.store("/earlier", "earlier content")
+    node.files("delete", "/earlier")
+    (folder / "d3").rename(folder / "away")
+    node.settings |= FILES
+    node.start().store("/later", "later content")
+    node.files("delete", "/later")
+    wait_until_gone("later content", *folder.glob("d?"))
+    node.wait_for_lines("history held back", cause="the disks d3 have not confirmed the log")
+    assert files_with("earlier content", *folder.glob("d?")) and first_segment(node, "files") == 0
+    (folder / "away").rename(folder / "d3")
+    wait_until_gone("earlier content", *folder.glob("d?"))
+    node.wait_for_lines("history trimmed", topic="files")
+    node.verify_and_stop()
+
+
 @pytest.mark.long
 def test_an_outdated_copy_is_passed_over_and_the_others_repair_the_baseline(folder):
     node = FilesNode.with_disks(folder, 3, CODING | FILES).start()

@@ -130,17 +130,18 @@ public final class LogCopies: Sendable {
   var matchesLog: Bool { state.withLock { $0.hasMatched } && !contradictsLog }
 
   /// True if the log has lost no synced events: it matches the copies, and no disk is away that may have a newer one.
-  var confirmsLog: Bool {
-    matchesLog && state.withLock { $0.agreeing }.isSuperset(of: chunks.disks.map(\.number))
+  var confirmsLog: Bool { matchesLog && unconfirmedDisks.isEmpty }
+
+  /// The names of the disks that have been away since the start, or whose copy has other events than the log.
+  var unconfirmedDisks: [String] {
+    let agreeing = state.withLock { $0.agreeing }
+    return chunks.disks.filter { !agreeing.contains($0.number) }.map(\.id)
   }
 
   /// True if the log may be an old backup: all current copies may be on disks that have been away since the start, a copy with
   /// other events was set aside, or a disk has seen other events.
   var doubtsLog: Bool {
-    let (agreeing, setAside) = state.withLock { ($0.agreeing, $0.setAside) }
-    let disks = chunks.disks.map(\.number)
-    return disks.count { !agreeing.contains($0) } >= wanted
-      || disks.contains { setAside[$0]?.isEmpty == false } || ends.contradictLog
+    unconfirmedDisks.count >= wanted || divergence != nil
   }
 
   /// True if a disk has or has seen events that the log lacks.

@@ -151,6 +151,10 @@ struct TopicCopy: Sendable {
       (end, reader) = (CopyEnd(segment: first), TopicReader(reader.partition, from: first))
       while end.next < limit && logFailure == nil { try await appendBlock(before: limit) }
       if let logFailure { throw logFailure }
+      // If all events are deleted, an empty segment still tells a recovery where the topic goes on.
+      if end.position == 0 {
+        try await files.write(SegmentWrite(base: first, position: 0), to: topic, segmentBytes: segmentBytes)
+      }
     } else if let next = bases.first(where: { $0 >= first }), next > first {
       try await rewrite(first..<next)
     }
