@@ -20,7 +20,7 @@ package final class Principals: Sendable {
   private typealias Loaded = (principals: [StoredPrincipal], end: LogOffset, changes: EventFeed<AccessEvent>?)
 
   static let keyFileName = "access.key"
-  private static let keyAdvice =
+  static let keyAdvice =
     "restore that file and restart the node, or move it away, restart, revoke them and add them again"
   private static let retryInterval = Duration.seconds(1)
   /// The interval at which a node of a cluster looks for the topic, which another node may create.
@@ -380,16 +380,26 @@ package final class Principals: Sendable {
       try files.exists(keyPath) ? try files.contents(of: keyPath, bytesMaximum: 1024) : nil
     }
     guard let text else { return nil }
-    guard let digits = String(validating: text),
-      let bytes = try? Hex.decode(digits.filter { !$0.isWhitespace }),
-      bytes.count == AccessKey.byteCount
-    else {
+    guard let bytes = Self.key(inFile: text) else {
       throw CommandFailure(
         .data, "\(keyPath) does not contain \(AccessKey.byteCount) bytes in hexadecimal",
         hint:
           "restore it from a backup; or move it away, and add again the principals that use SCRAM or files")
     }
     return adoptKey(bytes)
+  }
+
+  private static func key(inFile text: ByteBuffer) -> ByteBuffer? {
+    guard let digits = String(validating: text),
+      let bytes = try? Hex.decode(digits.filter { !$0.isWhitespace })
+    else { return nil }
+    return bytes.count == AccessKey.byteCount ? bytes : nil
+  }
+
+  /// Returns the name of a principal whose secret cannot be derived from a key file, which is nil if it is missing.
+  func firstLocked(byKeyFile text: ByteBuffer?) async throws -> String? {
+    let key = text.flatMap(Self.key(inFile:)).map { AccessKey(SecretBytes(copying: $0.readable)) }
+    return try await refresh().first { key?.unlock($0) == nil }?.principal.name
   }
 
   /// The key is durable before the first event that depends on it.

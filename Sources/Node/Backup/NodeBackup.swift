@@ -1,3 +1,4 @@
+import Access
 import Backup
 import Chunks
 import CommandLine
@@ -150,9 +151,18 @@ struct NodeBackup {
     // In a pack of their own, they are pruned with the last backup that has them.
     try await writer.endPack()
     let directory = ClusterDirectory(in: node.dataPath)
-    for (name, content) in try await node.blocking({ try JoinFiles(directory).sharedFiles() }) {
+    let secrets = try await node.blocking { try JoinFiles(directory).sharedFiles() }
+    for (name, content) in secrets {
       try await writer.add(BackupEntry.Key(.secret, name), version: "", content: content)
     }
+    // Otherwise pruning would remove the last backup with the right key.
+    guard log.hasTopic(try AccessDomain().topic),
+      let name = try await node.running(AccessFeature.self).firstLocked(
+        byKeyFile: secrets.first { $0.0 == Principals.keyFileName }?.1)
+    else { return }
+    writer.omit(
+      "\(Principals.keyFileName) is missing or damaged, or is not the key of the principal \(name): \(Principals.keyAdvice)"
+    )
   }
 }
 

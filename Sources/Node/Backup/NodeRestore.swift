@@ -1,3 +1,4 @@
+import Access
 package import Backup
 import Chunks
 import Cluster
@@ -144,6 +145,11 @@ package struct NodeRestore {
         "all data of \(topic.name), because its baseline \(problem); an earlier backup may have it")
       let names = [topic.name, try topic.name.baselines]
       for lost in topics where names.contains(lost.name) { try await log.empty(lost) }
+    }
+    if try log.damagedTopics.contains(AccessDomain().topic) {
+      observer.warn(
+        "a principal whose revocation is lost has access again: check `varve access list` before you start the node"
+      )
     }
     return topics.map(\.name)
   }

@@ -57,18 +57,26 @@ package struct DirectoryStore: BackupStore {
     try await pool.blocking {
       let partial = root / (path + Self.partialSuffix)
       try files.createDirectories(partial.parent)
-      let file = try files.open(partial, [.write, .create, .truncate])
-      if let busy, try files.status(of: busy).device == file.status().device {
-        try Self.writeInSteps(parts, to: file)
-      } else {
-        try file.write(gathering: parts, at: 0)
+      do { try fill(partial, with: parts) } catch {
+        // It would keep a full disk full. If it cannot be removed, pruning does that later.
+        try? files.remove(partial)
+        throw error
       }
-      try file.syncData()
-      // A backup must not push the node's own data out of the page cache.
-      try file.advise(.dontNeed)
-      try file.close()
       try files.renameDurably(partial, to: root / path)
     }
+  }
+
+  private func fill(_ path: FilePath, with parts: [ByteBuffer]) throws {
+    let file = try files.open(path, [.write, .create, .truncate])
+    if let busy, try files.status(of: busy).device == file.status().device {
+      try Self.writeInSteps(parts, to: file)
+    } else {
+      try file.write(gathering: parts, at: 0)
+    }
+    try file.syncData()
+    // A backup must not push the node's own data out of the page cache.
+    try file.advise(.dontNeed)
+    try file.close()
   }
 
   private static func writeInSteps(_ parts: [ByteBuffer], to file: File) throws {

@@ -75,7 +75,13 @@ package struct LogRestore {
   private let files: any FileSystem
   /// By their folders, the earlier backup first.
   private var copies: [String: [Copy]] = [:]
+  private let damaged = LockedValue<Set<TopicName>>([])
+  /// By partition, the end of the first batch after the moment, if records are missing in or before it.
+  private let sparseEnds = LockedValue<[PartitionID: Int64]>([:])
   private var pool: BlockingPool { source.repository.pool }
+
+  /// The topics that have lost records to damage.
+  package var damagedTopics: Set<TopicName> { damaged.withLock { $0 } }
 
   package init(_ source: RestoreSource, into path: FilePath, files: any FileSystem) throws {
     (self.source, log) = (source, try RestoredLog(creating: path, epoch: source.epoch, files: files))
@@ -205,7 +211,13 @@ package struct LogRestore {
       warn(
         "\(id) begins at offset \(partition.start): earlier records were deleted before the backup \(source.last.id)"
       )
-    } else if partition.hasReachedMoment && partition.sparseEnd > (used.count == 2 ? used[0].extent.end : 0) {
+    } else if source.moment != nil, let first = used.last?.extent.first, first > 0, partition.end <= first,
+      used.count == 1
+    {
+      warn("\(id) is empty, but may have had records at that moment that were deleted before the backup")
+    } else if partition.hasReachedMoment,
+      sparseEnds.withLock({ $0[id] }) ?? partition.sparseEnd > (used.count == 2 ? used[0].extent.end : 0)
+    {
       warn(
         "\(id) may lack values that were current at that moment, because compaction has removed them since")
     }
@@ -221,12 +233,13 @@ package struct LogRestore {
     }
     for (index, copy) in copies.enumerated() {
       do {
-        try await append(copy, to: partition, advance)
+        try await append(copy, of: id, to: partition, advance)
       } catch let error where error is BackupDamage || error is RecordError {
         let end = partition.withLock { $0.end }
         // The later backup may have the same records in another pack.
         guard error is BackupDamage, index + 1 < copies.count, copies[index + 1].start <= end else {
           try source.lose("the records of \(id) from offset \(end) on: \(error)")
+          damaged.withLock { _ = $0.insert(id.topic) }
           break
         }
         source.repository.observer.warn("\(error); the backup \(copies[index + 1].backup) is read instead")
@@ -242,20 +255,31 @@ package struct LogRestore {
   }
 
   private func append(
-    _ copy: Copy, to partition: LockedValue<RestoredPartition>, _ advance: BackupObserver.Advance
+    _ copy: Copy, of id: PartitionID, to partition: LockedValue<RestoredPartition>,
+    _ advance: BackupObserver.Advance
   )
     async throws
   {
     let ends = copy.segments.dropFirst().map(\.base) + [copy.extent.end]
     for (segment, end) in zip(copy.segments, ends)
     where partition.withLock({ !$0.hasReachedMoment && $0.end < end }) {
+      let splitter = LockedValue(BatchSplitter())
       try await source.repository.read(segment.entry) { piece in
         advance(piece.count)
-        return try await pool.blocking {
-          try partition.withLock { partition in
+        return try await pool.blocking { [source, sparseEnds] in
+          let (reached, isCut) = try partition.withLock { partition in
             try partition.append(piece, before: end)
-            return !partition.hasReachedMoment
+            return (partition.end, partition.hasReachedMoment)
           }
+          guard source.moment != nil else { return true }
+          // Compaction removes a value in favour of a later one, so the gap may come just before the batch that is left out.
+          let (_, headers) = try splitter.withLock { try $0.add(piece) }
+          if isCut, let next = headers.first(where: { $0.nextOffset > reached }),
+            next.nextOffset - reached != next.recordCount
+          {
+            sparseEnds.withLock { $0[id] = next.nextOffset }
+          }
+          return !isCut
         }
       }
       try await pool.blocking { try partition.withLock { try $0.endSegment() } }

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, TRY_LATER, read, write
-from ..harness import VARVE, Process, wait
+from ..harness import VARVE, Node, Process, wait
 from ..harness.clock import Clock
 from ..harness.postgres import Postgres
 from ..harness.s3 import S3
@@ -213,6 +213,52 @@ def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
     assert "later" not in restored.run("log", "topic", "list").stdout
     assert (restored.retrieve("/report"), restored.retrieve("/between")) == (b"old", b"between")
     verify_node(restored)
+
+
+def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
+    node, place = Node(folder / "node"), folder / "backups"
+    node.run("log", "topic", "create", "compacted", "--cleanup=compact", "--segment-age=1s")
+    node.run("log", "topic", "create", "expiring", "--segment-age=1s")
+    node.run("log", "append", "compacted", "--key=k", "first")
+    create(node, place)
+    for topic in ("compacted", "expiring"):
+        node.run("log", "append", topic, "--key=k", "wanted")
+    before_the_mistake = moment()
+    node.run("log", "append", "compacted", "--key=k", "mistake")
+    node.run("log", "topic", "alter", "expiring", "--retention-age=1s")
+
+    def are_removed():
+        node.run("log", "compact", "compacted")
+        node.run("log", "retention", "expiring")
+        return "wanted" not in values(node, "compacted") + values(node, "expiring")
+
+    wait("compaction and retention", are_removed)
+    last = create(node, place)
+    for name, options in (("both", []), ("later", ["--backup", last["id"]])):
+        warnings = backup(Node(folder / name), "restore", place, "--as-of", before_the_mistake, *options).stderr
+        assert "compacted-0 may lack values" in warnings and "expiring-0 is empty" in warnings
+
+
+def test_a_lost_revocation_is_named(folder):
+    node, place = Node(folder / "node"), folder / "backups"
+    node.run("access", "add", "a-former-user")
+    node.run("access", "revoke", "a-former-user")
+    create(node, place)
+    [pack] = place.glob("packs/*")
+    flip(pack, read(pack).index(b"PrincipalRevoked"))
+    warnings = backup(Node(folder / "restored"), "restore", place, "--accept-loss", code=DATA_LOST).stderr
+    assert "check `varve access list`" in warnings
+
+
+@pytest.mark.parametrize("damage", [os.unlink, lambda path: write(path, "0" * 64)], ids=["missing", "another"])
+def test_the_last_backup_with_the_access_key_is_not_pruned(folder, damage):
+    with Node(folder / "node").start() as node:
+        node.run("access", "add", "anna")
+        create(node, folder / "backups", "--with-secrets")
+        damage(node.data / "access.key")
+        errors = backup(node, "create", folder / "backups", "--with-secrets", "--keep=1", code=BAD_DATA).stderr
+        assert "access.key is missing or damaged" in errors
+        assert [entry["complete"] for entry in listed(node, folder / "backups")] == [True, False]
 
 
 def test_a_log_with_limited_history_is_restored_from_its_baseline(folder):
