@@ -123,7 +123,7 @@ package enum AccessOperations {
       hint: "this node has the principals of that one; revoke it there")
     let other = try await call.principalsOutsideLog().first { $0.name == request.name }
     let hint = other.map {
-      $0.source == .keyFile ? "delete that file" : "remove that entry, and restart the node"
+      $0.source == .keyFile ? "delete that file" : "remove that entry, and send the node SIGHUP"
     }
     let principals = try await call.node.running(AccessFeature.self)
     do { try await principals.revoke(request.name, by: call.grantor(principals)) } catch AccessError.unknown {
@@ -153,6 +153,10 @@ extension NodeCall {
   fileprivate func principalsOutsideLog() async throws -> [Principal] {
     let configuration = node.configuration
     let table = try configuration.access.access().principals
+    // A reload changes the tokens in use, but not the configuration with which the node has started.
+    if let inUse = node.serving?.context.provided(PrincipalTable.self).first {
+      table.replace(.configuration, with: inUse.all.filter { $0.source == .configuration })
+    }
     let path = configuration.files.identitiesPath(data: configuration.dataPath)
     try await node.blocking {
       if try LocalFileSystem().exists(path) {

@@ -65,16 +65,17 @@ package struct ConfigurationSources: Codable, Sendable {
   }
 
   /// Loads the configuration in the node itself, from the current contents of its files. Blocks.
-  func reload() throws -> LoadedConfiguration<NodeConfiguration> {
+  func reload(with reader: ConfigurationReader) throws -> LoadedConfiguration<NodeConfiguration> {
     let file = try filePath.map { path in
       // A pipe can be read only once.
       guard Self.canReadAgain(path) else { return ConfigurationFile(path: path, bytes: fileBytes) }
-      let file = try ConfigurationFile.read(path)
+      let file = try reader.file(path)
       return try WormFSConfiguration.translate(file)?.file ?? file
     }
     return try NodeConfiguration.schema.load(
       file: file, environment: environment,
-      flags: flags.map { ConfigurationFlag($0.spelling, key: $0.key, value: $0.value) })
+      flags: flags.map { ConfigurationFlag($0.spelling, key: $0.key, value: $0.value) },
+      readSecret: reader.secret)
   }
 
   private static func canReadAgain(_ path: String) -> Bool {
@@ -98,6 +99,9 @@ package struct ConfigurationSources: Codable, Sendable {
 package struct StartedConfiguration: Sendable {
   package let loaded: LoadedConfiguration<NodeConfiguration>
   let sources: ConfigurationSources
+  let files: ConfigurationReader.Contents
+  /// The reason why `files` are those from before a restart within the process, and not the present ones.
+  var failure: String?
 
   package var value: NodeConfiguration { loaded.value }
 }

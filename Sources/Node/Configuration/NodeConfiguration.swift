@@ -224,13 +224,22 @@ package struct ConfigurationOptions: ArgumentGroup {
 
   /// Like `load`, for a node that is about to start.
   package func loadWithSources(_ console: Console) throws -> StartedConfiguration {
-    let started = try load(console.environment) { try console.note("varve: warning: \($0)") }
+    func load(_ reader: ConfigurationReader) throws -> StartedConfiguration {
+      try self.load(console.environment, reader) { try console.note("varve: warning: \($0)") }
+    }
+    let kept = ConfigurationReader.inherited()
+    var started: StartedConfiguration
+    do { started = try load(ConfigurationReader()) } catch {
+      guard let kept else { throw error }
+      started = try load(ConfigurationReader(kept))
+      started.failure = "\(error)"
+    }
     for warning in started.loaded.warnings { try console.note("varve: warning: \(warning)") }
     return started
   }
 
   package func load(_ environment: [String: String]) throws -> LoadedConfiguration<NodeConfiguration> {
-    try load(environment) { _ in }.loaded
+    try load(environment, ConfigurationReader()) { _ in }.loaded
   }
 
   /// True if the command line or the environment configures more than the data directory.
@@ -242,22 +251,24 @@ package struct ConfigurationOptions: ArgumentGroup {
       }
   }
 
-  private func load(_ environment: [String: String], warn: (String) throws -> Void) throws
-    -> StartedConfiguration
-  {
+  private func load(
+    _ environment: [String: String], _ reader: ConfigurationReader, warn: (String) throws -> Void
+  ) throws -> StartedConfiguration {
     var flags = settings.map { ConfigurationFlag(setting: $0) }
     if let data { flags.append(ConfigurationFlag("--data", key: "data", value: data)) }
     let keys = Set(flags.map(\.key))
     flags += defaults.filter { !keys.contains($0.key) }
     do {
-      var file = try file.map { try ConfigurationFile.read($0) }
+      var file = try file.map(reader.file)
       if let original = file, let translation = try WormFSConfiguration.translate(original) {
         file = translation.file
         for warning in translation.warnings { try warn("\(original.path): \(warning)") }
       }
       return StartedConfiguration(
-        loaded: try NodeConfiguration.schema.load(file: file, environment: environment, flags: flags),
-        sources: ConfigurationSources(file: file, environment: environment, flags: flags))
+        loaded: try NodeConfiguration.schema.load(
+          file: file, environment: environment, flags: flags, readSecret: reader.secret),
+        sources: ConfigurationSources(file: file, environment: environment, flags: flags),
+        files: reader.contents)
     } catch let error as ConfigurationError {
       throw CommandFailure(
         .configuration, messages: error.lines,

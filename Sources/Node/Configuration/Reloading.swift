@@ -85,7 +85,11 @@ final class SecretReloader: Sendable {
   private let logger: Logger
   /// The numbers of the latest reloads that have begun and ended.
   private let numbers = LockedValue((begun: 0, ended: 0))
-  private let failed = LockedValue(false)
+  private let failed: LockedValue<Bool>
+  private let accepted: LockedValue<ConfigurationReader.Contents>
+
+  /// The contents of the files as of the last reload that has succeeded.
+  var files: ConfigurationReader.Contents { accepted.withLock { $0 } }
 
   /// True if the last reload has failed.
   var hasFailed: Bool { failed.withLock { $0 } }
@@ -94,6 +98,10 @@ final class SecretReloader: Sendable {
     (self.started, principals, logger) = (
       started, context.provided(PrincipalTable.self).first, context.logger("node")
     )
+    (failed, accepted) = (LockedValue(started.failure != nil), LockedValue(started.files))
+    if let cause = started.failure {
+      logger.error("reload failed", ["what": "secrets", "cause": .string(cause)])
+    }
     context.metrics.gauge(
       "varve_secrets_reload_failed", help: "1 while the last reload of tokens and secrets has failed."
     ) {
@@ -107,7 +115,10 @@ final class SecretReloader: Sendable {
       numbers.begun += 1
       return numbers.begun
     }
-    let loaded = Result(catching: { try ReloadStep.read { [started] in try started.sources.reload() } })
+    let reader = ConfigurationReader()
+    let loaded = Result(catching: {
+      try ReloadStep.read { [started] in try started.sources.reload(with: reader) }
+    })
     return try numbers.withLock { numbers in
       // The older of two readings could otherwise be applied last, and bring back a token.
       guard number > numbers.ended else {
@@ -118,6 +129,7 @@ final class SecretReloader: Sendable {
         let postponed = try apply(try loaded.get())
         if let principals { console?.withdrawnTokens.update(from: principals) }
         failed.withLock { $0 = false }
+        accepted.withLock { $0.merge(reader.contents) { _, current in current } }
         return postponed
       } catch {
         failed.withLock { $0 = true }

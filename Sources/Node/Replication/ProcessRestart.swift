@@ -70,6 +70,15 @@ package final class ProcessRestart: Sendable {
     }
   }
 
+  /// It ends with nil. Other threads are still running, so the environment itself must not change.
+  private func nextEnvironment() -> [UnsafeMutablePointer<CChar>?] {
+    let own = sequence(first: environ) { $0 + 1 }.lazy.map(\.pointee).prefix { $0 != nil }
+    let kept = context.provided(SecretReloader.self).first.flatMap {
+      ConfigurationReader.keepAcrossExec($0.files)
+    }
+    return Array(own) + (kept.map { [strdup($0)] } ?? []) + [nil]
+  }
+
   /// Restarts at once. A node that was told to stop ends instead.
   func restart() -> Never {
     _ = context.logs.flush(within: .seconds(1))
@@ -85,8 +94,9 @@ package final class ProcessRestart: Sendable {
     pthread_sigmask(SIG_SETMASK, &signals, nil)
     Self.endConnections()
     InheritedSocket.keepAcrossExec()
-    if let program { execv(program, Swift.CommandLine.unsafeArgv) }
-    execv("/proc/self/exe", Swift.CommandLine.unsafeArgv)
+    let environment = nextEnvironment()
+    if let program { execve(program, Swift.CommandLine.unsafeArgv, environment) }
+    execve("/proc/self/exe", Swift.CommandLine.unsafeArgv, environment)
     context.logger("node").critical("restart failed", ["cause": .error(SystemError.last("execve"))])
     _ = context.logs.flush(within: .seconds(1))
     _exit(ExitCode.internalError.rawValue)

@@ -9,6 +9,7 @@ import pytest
 from ..admin.api import PREFIX, principals, send, token
 from ..console.test_access import api_status, sign_in
 from ..harness import Node, free_port, run, wait
+from ..harness.cluster import Cluster
 from ..harness.postgres import Postgres
 
 
@@ -48,8 +49,25 @@ def test_tokens_are_added_changed_and_removed(folder):
         }
         node.wait_for_lines("reloaded", 2, what="secrets")
         assert admitted(node, "new", "guest") == ["guest"]
+        assert [json.loads(line)["name"] for line in node.run("access", "list", "--json").stdout.splitlines()] == ["guest"]
         assert node.wait_for_lines("need a restart")[0]["keys"] == "runtime.loops"
         assert token("new") not in node.process.output()
+
+
+def test_a_leader_that_steps_down_keeps_its_secrets_if_their_files_are_gone(folder):
+    path = folder / "ops"
+    path.write_text(token("old"))
+    settings = {"access.tokens": {"ops": {"token_file": str(path), "right": "manage"}}}
+    with Cluster(folder, 2, settings, is_patient=True).start() as cluster:
+        leader, [follower] = cluster.leader(), cluster.followers()
+        path.write_text(token("new"))
+        assert reload(leader)["msg"] == "reloaded"
+        path.unlink()
+        leader.run("cluster", "transfer", follower.name)
+        leader.wait_for_lines("reload failed", cause=str(path))
+        cluster.settle()
+        assert admitted(leader, "old", "new") == ["new"]
+        assert leader.metrics()["varve_secrets_reload_failed"] == 1
 
 
 def write_tokens(folder, tokens):
