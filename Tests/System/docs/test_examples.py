@@ -98,10 +98,11 @@ def configurations(page):
 
 
 def shell_blocks(page):
-    """A block that shows output has its commands after `$ `."""
+    """A block that shows output has its commands after `$ `. One that names its machine is left to the tests in `package`."""
     texts = (
         text if language == "sh" else "".join(re.findall(r"(?m)^\$ ((?:.*\\\n)*.*\n)", text))
         for language, text in blocks(page, "sh", "console", "")
+        if not text.startswith("# On ")
     )
     return list(filter(None, texts))
 
