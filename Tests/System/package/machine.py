@@ -9,7 +9,7 @@ from ..harness import PATIENCE, ROOT, Process, run
 
 def guide(page, heading):
     """The shell blocks of a section of a page for operators."""
-    section = (ROOT / "docs/operating" / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = re.split(r"\n##+ ", (ROOT / "docs/operating" / page).read_text().split(f"## {heading}\n")[1])[0]
     blocks = re.findall(r"(?ms)^```sh\n(.*?)^```", section)
     assert blocks
     return blocks
@@ -51,6 +51,9 @@ class Machine:
         shutil.copy(package, self.home)
 
     def close(self):
+        """Cuts the power: no service gets to stop."""
+        if self.process.returncode is not None:
+            return
         (self.folder / "journal.log").write_text(self.run("journalctl", code=None).stdout)
         self.process.terminate()
         self.process.wait(PATIENCE)

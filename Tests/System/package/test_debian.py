@@ -10,6 +10,7 @@ import pytest
 
 from ..harness import PATIENCE, ROOT, Process, run
 from ..harness.network import Network
+from ..harness.s3 import S3
 from .machine import Machine, guide
 from .tools import from_debian, make_packages
 
@@ -17,6 +18,8 @@ pytestmark = [pytest.mark.long, pytest.mark.needs("root"), pytest.mark.xdist_gro
 
 NEXT_VERSION = "999"
 SERVICES = "varve.service varve@second.service varve-volume.service"
+THREE_NODES = "install.md", "Three nodes behind a load balancer"
+CURL, FILES = "curl -fsS -K anna.curl", "https://10.0.0.10:4080"
 
 
 @pytest.fixture(scope="module")
@@ -160,20 +163,58 @@ def test_tarball(boot, dist):
     assert machine.property("User") == "varve"
 
 
-def test_three_nodes_behind_a_balancer_are_upgraded_without_a_failed_request(boot, package, next_package, folder):
-    def connected(name, number):
-        host = network.new_host()
-        host.ip(f"address add 10.0.0.{number}/24 dev eth0")
-        return boot(name, host)
-
+def test_three_nodes_are_installed_upgraded_repaired_and_restored_by_the_guides(boot, package, next_package, folder):
     network = Network(folder)
-    # The machines only talk to each other.
+    # The machines only talk to each other, and to the bucket.
     network.close()
-    nodes, balancer = [connected(f"n{number}", number) for number in (1, 2, 3)], connected("balancer", 10)
-    install, create_secret, configure, add_user, balance = guide("install.md", "Three nodes behind a load balancer")
+    hosts = {number: network.new_host() for number in (1, 2, 3, 10)}
+    s3 = S3(folder / "s3").start()
+    for number, host in hosts.items():
+        host.ip(f"address add 10.0.0.{number}/24 dev eth0")
+        host.forward(s3.port)
+
+    def new_nodes(package, generation):
+        (folder / generation).mkdir()
+        return [with_package(boot(f"{generation}/n{number}", hosts[number]), package) for number in (1, 2, 3)]
+
+    nodes, balancer = new_nodes(package, "first"), boot("balancer", hosts[10])
+    form_cluster(nodes, balancer)
+    count = upgrade_under_load(nodes, balancer, next_package, folder)
+    # The other files are too small to have a chunk on every disk.
+    balancer.run(f"head -c 20M /dev/urandom > large; {CURL} -T large {FILES}/large")
+    check_files(balancer, count)
+    change_leader(nodes)
+
+    set_up_prometheus(nodes, balancer)
+    set_up_backups(nodes, s3, safe=folder)
+    lose_and_replace_disk(nodes, balancer, count)
+
     for node in nodes:
-        node.receive_package(package)
-        node.run(install)
+        node.close()
+    nodes = new_nodes(next_package, "second")
+    restore(nodes, safe=folder)
+    wait_for_quiet(balancer)
+    check_files(balancer, count)
+
+
+def mount_disk(node, name):
+    node.run(f"mount --mkdir -t tmpfs -o mode=755,size=4G disk /srv/varve/{name}")
+
+
+def with_package(node, package):
+    for name in "ab":
+        mount_disk(node, name)
+    node.receive_package(package)
+    node.run(guide(*THREE_NODES)[0])
+    return node
+
+
+def leader(nodes):
+    return nodes[int(re.search(r"(?m)^leader +n(\d)", nodes[0].varve("cluster status --wait"))[1]) - 1]
+
+
+def form_cluster(nodes, balancer):
+    _, create_secret, configure, add_user, balance = guide(*THREE_NODES)
     nodes[0].run(create_secret)
     for node in nodes[1:]:
         shutil.copy(nodes[0].home / "cluster.secret", node.home)
@@ -184,25 +225,96 @@ def test_three_nodes_behind_a_balancer_are_upgraded_without_a_failed_request(boo
         shutil.copy(nodes[0].root / path, balancer.home)
     balancer.run(balance)
 
-    requests = """n=0; until test -e stop; do
+
+def upgrade_under_load(nodes, balancer, package, folder):
+    """Returns the number of files that were written meanwhile. Each has its number as name and as content."""
+    requests = f"""n=0; until test -e stop; do
         n=$((n + 1)); echo $n > file
-        curl -fsS -K anna.curl -H Expect: -T file https://10.0.0.10:4080/$n
-        curl -fsS -K anna.curl https://10.0.0.10:4080/$n | cmp - file
+        {CURL} -H Expect: -T file {FILES}/$n
+        {CURL} {FILES}/$n | cmp - file
     done; echo $n"""
     load = Process(balancer.command(requests), folder / "load.log")
     for node in reversed(nodes):
         process = node.property("MainPID")
-        node.receive_package(next_package)
+        node.receive_package(package)
         node.run(guide("upgrade.md", "Each node in turn")[0])
         assert node.property("MainPID") != process
     balancer.run("touch stop")
     count = int(load.finish())
     print(f"{count} files written and read during the upgrade")
-    stored = balancer.run(f"curl -fsS -K anna.curl 'https://10.0.0.10:4080/[1-{count}]'").stdout
-    assert stored.split() == [str(number + 1) for number in range(count)]
+    return count
 
-    # A leader that steps down replaces its process image, which systemd must not take for a failure.
+
+def check_files(balancer, count):
+    assert balancer.run(f"{CURL} '{FILES}/[1-{count}]'").stdout.split() == [str(number + 1) for number in range(count)]
+    balancer.run(f"{CURL} {FILES}/large | cmp - large; {CURL} {FILES}/hello | cmp - /etc/os-release")
+
+
+def change_leader(nodes):
+    """A leader that steps down replaces its process image, which systemd must not take for a failure."""
     for name in ("n1", "n2"):
         nodes[2].varve(f"cluster transfer {name}")
         nodes[2].varve("cluster status --wait-all")
     assert [(node.property("ActiveState"), node.property("NRestarts")) for node in nodes] == [("active", "0")] * 3
+
+
+def set_up_prometheus(nodes, monitor):
+    for name in ("prometheus.yml", "rules.yml"):
+        shutil.copy(nodes[0].root / "usr/share/varve/prometheus" / name, monitor.home)
+    monitor.run(guide("observing.md", "Prometheus")[0])
+
+
+def alerts(monitor):
+    """Those that are pending or firing, by name, without the ones that depend on the disk and the load of the test's machine."""
+    lines = monitor.run(guide("observing.md", "Prometheus")[1]).stdout.splitlines()
+    found = {alert["alertname"]: alert for alert in map(json.loads, lines)}
+    return {name: alert for name, alert in found.items() if not re.match("Varve(Full|SpaceLow|SlowDisk)", name)}
+
+
+def wait_for_quiet(monitor):
+    """An empty list of alerts counts only when Prometheus sees all disks."""
+    monitor.wait_until("promtool query instant http://127.0.0.1:9090 'sum(varve_files_disk_online)' | grep '=> 6 '")
+    monitor.process.wait_until("the end of all alerts", lambda: not alerts(monitor))
+
+
+def set_up_backups(nodes, s3, safe):
+    configure, back_up, pack_configuration = guide("backup.md", "With the package")
+    s3.client.create_bucket(Bucket="company-backups")
+    for node in nodes:
+        (node.home / "backup.secret").write_text(f"{s3.secret_key}\n")
+        node.run(re.sub(r"https://\S+", s3.url, configure))
+    print(leader(nodes).run(back_up).stdout)
+    for node in nodes:
+        node.run(pack_configuration)
+        shutil.copy(next(node.home.glob("*-configuration.tar")), safe)
+
+
+def lose_and_replace_disk(nodes, balancer, count):
+    wait_for_quiet(balancer)
+    nodes[1].run("umount --lazy /srv/varve/a")
+    # The alert is pending. It would fire after five minutes.
+    alert = balancer.process.wait_until("the alert", lambda: alerts(balancer).get("VarveDiskOffline"))
+    print(alert)
+    assert (alert["disk"], alert["runbook"]) == ("n2:a", "docs/operating/runbooks.md#varvediskoffline")
+    assert "### VarveDiskOffline" in nodes[1].run("cat /usr/share/doc/varve/docs/operating/runbooks.md").stdout
+    check_files(balancer, count)
+
+    prepare, replace = guide("runbooks.md", "VarveDiskOffline")
+    mount_disk(nodes[1], "a")
+    nodes[1].run(prepare)
+    print(leader(nodes).run(replace).stdout)
+    wait_for_quiet(balancer)
+    leader(nodes).varve("files verify --deep")
+
+
+def restore(nodes, safe):
+    unpack_configuration, restore_first, start, wait_for_all = guide("restore.md", "A lost cluster")
+    for node in nodes:
+        shutil.copy(safe / f"{node.folder.name}-configuration.tar", node.home)
+        node.run(unpack_configuration)
+    print(nodes[0].run(restore_first).stdout)
+    for node in nodes:
+        node.run(start)
+    status = nodes[0].run(wait_for_all).stdout
+    print(status)
+    assert "survive the loss of any 1 node" in status

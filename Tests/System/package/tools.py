@@ -52,5 +52,6 @@ def debian_root(package):
     for name in ("resolv.conf", "hosts"):
         shutil.copy(f"/etc/{name}", root / "etc")
     run(["chroot", root, "apt-get", "update"], **APT)
-    run(["chroot", root, "apt-get", "satisfy", "-y", "--download-only", needed, "etcd-server, haproxy, logrotate"], **APT)
+    by_guides = "etcd-server, haproxy, jq, logrotate, prometheus"
+    run(["chroot", root, "apt-get", "satisfy", "-y", "--download-only", needed, by_guides], **APT)
     return root
