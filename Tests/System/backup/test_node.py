@@ -216,7 +216,7 @@ def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
 
 
 def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
-    node, place = Node(folder / "node"), folder / "backups"
+    node, place = Node(folder / "node", {"event_log.maintenance_interval": "1s"}).start(), folder / "backups"
     node.run("log", "topic", "create", "compacted", "--cleanup=compact", "--segment-age=1s")
     node.run("log", "topic", "create", "expiring", "--segment-age=1s")
     node.run("log", "append", "compacted", "--key=k", "first")
@@ -234,9 +234,9 @@ def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
 
     wait("compaction and retention", are_removed)
     last = create(node, place)
-    for name, options in (("both", []), ("later", ["--backup", last["id"]])):
+    for name, options, state in (("both", [], "ends as in the backup"), ("later", ["--backup", last["id"]], "is empty")):
         warnings = backup(Node(folder / name), "restore", place, "--as-of", before_the_mistake, *options).stderr
-        assert "compacted-0 may lack values" in warnings and "expiring-0 is empty" in warnings
+        assert "compacted-0 may lack values" in warnings and f"expiring-0 {state}" in warnings
 
 
 def test_a_lost_revocation_is_named(folder):

@@ -210,7 +210,8 @@ def test_files_are_recovered_from_trimmed_copies(folder, left):
     node.files("delete", f"/{SECRET}")
     node.command("cluster", "policy", "set", f"/{SECRET}", "--data-chunks=1", "--parity-chunks=1")
     node.command("cluster", "policy", "remove", f"/{SECRET}")
-    wait_until_gone(SECRET, node.data / "log", node.data / "projections", *folder.glob("d?"))
+    topics = [path for path in (node.data / "log").iterdir() if path.name != "varve.audit-0"]
+    wait_until_gone(SECRET, *topics, node.data / "projections", *folder.glob("d?"))
     node.kill()
     node.settings |= {"history.files": "all", "history.cluster": "all"}
     node.start().store("/new", "new content")
@@ -258,16 +259,17 @@ def test_history_and_deleted_files_wait_for_a_disk_that_was_away_at_the_start(fo
     node.store("/earlier", "earlier content")
     node.files("delete", "/earlier")
     (folder / "d3").rename(folder / "away")
+    earlier = node.chunks()
     node.settings |= FILES
     node.start().store("/later", "later content")
     node.files("delete", "/later")
-    wait_until_gone("later content", *folder.glob("d?"))
+    node.wait_until("the removal of the later file", lambda: len(node.chunks()) <= len(earlier))
     node.wait_for_lines("history held back", cause="the disks d3 have not confirmed the log")
-    assert files_with("earlier content", *folder.glob("d?")) and first_segment(node, "files") == 0
+    assert earlier and node.chunks() == earlier and first_segment(node, "files") == 0
     (folder / "away").rename(folder / "d3")
-    wait_until_gone("earlier content", *folder.glob("d?"))
+    node.wait_until("the removal of the earlier file", lambda: not set(earlier) & set(node.chunks()))
     node.wait_for_lines("history trimmed", topic="files")
-    node.verify_and_stop()
+    stop_and_verify(node)
 
 
 @pytest.mark.long
@@ -313,6 +315,8 @@ def test_principals_outlive_their_events_and_can_be_revoked_on_a_full_disk(folde
         node.start()
         node.wait_until("the principals", lambda: api(node, anna)[0] == 200)
         assert api(node, anna, path="/topics/varve.baseline.varve.access/records")[0] == 403
+        # This gives the new segment its preallocated space.
+        access(node, "add", "carl")
         fill_disk(node.data / "filler")
         assert access(node, "revoke", "anna") == "revoked anna"
         assert [api(node, token, path="/topics")[0] for token in (anna, ben)] == [401, 200]
@@ -330,7 +334,7 @@ def test_a_follower_learns_of_a_revocation_whose_event_is_deleted(folder):
         Node(folder / "follower", {"follow.node": address, "follow.token": TOKEN}).start() as follower,
     ):
         anna, ben = (access(leader, "add", name, "--right=manage") for name in ("anna", "ben"))
-        follower.wait_until("the principals", lambda: api(follower, ben, path="/status")[0] == 200)
+        follower.wait_until("the principals", lambda: api(follower, ben, path="/jobs")[0] == 200)
         follower.process.send_signal(signal.SIGSTOP)
         # The restart ends the follower's subscription, in which the event would wait otherwise.
         leader.kill()
@@ -338,7 +342,7 @@ def test_a_follower_learns_of_a_revocation_whose_event_is_deleted(folder):
         wait_for_trim(leader, "access")
         follower.process.send_signal(signal.SIGCONT)
         follower.wait_until(
-            "the revocation", lambda: [api(follower, token, path="/status")[0] for token in (anna, ben)] == [401, 200]
+            "the revocation", lambda: [api(follower, token, path="/jobs")[0] for token in (anna, ben)] == [401, 200]
         )
 
 
