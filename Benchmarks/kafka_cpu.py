@@ -18,9 +18,10 @@ RECORD_BYTES = 1024
 
 
 class Broker(Node):
-    def __init__(self, folder, program):
+    def __init__(self, folder, command):
         self.address, self.figures = f"127.0.0.1:{free_port()}", {"produce": [], "consume": []}
-        super().__init__(folder, {"kafka.listen": self.address}, program=program)
+        program, *options = command.split()
+        super().__init__(folder, {"kafka.listen": self.address}, options, program)
 
     def measure(self, name, megabytes, *arguments):
         before = self.cpu_nanoseconds("")
@@ -30,7 +31,7 @@ class Broker(Node):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", nargs="+")
+    parser.add_argument("programs", nargs="+", help="each may be followed by options, in the same argument")
     parser.add_argument("--turns", type=int, default=5)
     parser.add_argument("--megabytes", type=int, default=300)
     parser.add_argument("--dir", help="a folder on the disk to measure")

@@ -19,6 +19,7 @@ package struct KafkaConfiguration: ConfigurationSection {
   package var requestBytesMaximum = 100 << 20
   package var requestMemoryMaximum = 512 << 20
   package var coordinatorMemoryMaximum = 256 << 20
+  package var sendsFiles = false
   package var tls = ListenerTLSConfiguration()
   package var connections = SocketServer.Limits()
 
@@ -58,6 +59,10 @@ package struct KafkaConfiguration: ConfigurationSection {
       "request_memory_maximum", \.requestMemoryMaximum, .bytes(1 << 20...1 << 40),
       "Maximum size of all requests in memory, and of all responses.")
     section.key(
+      "sendfile", \.sendsFiles, .bool,
+      "Send records of the last minute without verifying their checksums, which halves the CPU time of large fetches."
+    )
+    section.key(
       "coordinator_memory_maximum", \.coordinatorMemoryMaximum, .bytes(1 << 20...1 << 40),
       "Maximum memory for consumer groups, their offsets and transactional IDs.")
     section.section("tls", \.tls, "TLS. Enabled when a certificate or a file of pre-shared keys is set.")
@@ -75,6 +80,7 @@ extension KafkaConfiguration {
     server.connections = connections
     server.requestBytesMaximum = requestBytesMaximum
     server.requestMemoryMaximum = requestMemoryMaximum
+    server.sendsFiles = sendsFiles
     return server
   }
 

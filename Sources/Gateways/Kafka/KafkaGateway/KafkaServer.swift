@@ -23,6 +23,8 @@ public final class KafkaServer: Sendable {
     /// Limit of the bytes of all requests in memory, and of all responses. Each direction has the whole limit, so that slow
     /// consumers never stop producers.
     public var requestMemoryMaximum = 512 << 20
+    /// Sends recent batches from the page cache, without verifying their checksums.
+    public var sendsFiles = false
     /// Appends of one connection that may wait for the disk.
     public var pendingProducesMaximum = 64
 

@@ -4,7 +4,7 @@ import KafkaTestKit
 import Log
 import Testing
 
-/// Records of the last minute go from the page cache to the socket, without being read.
+/// With `sendsFiles`, records of the last minute go from the page cache to the socket, without being read.
 @Suite struct FilePartTests {
   private static let anySize = 1...Int.max
 
@@ -45,7 +45,7 @@ import Testing
   }
 
   @Test func rangesAndCopiesArriveInTheirPlacesAcrossSegments() async throws {
-    try await KafkaNode.with { node in
+    try await KafkaNode.with(in: nil, { $0.server.sendsFiles = true }) { node in
       var settings = TopicSettings()
       (settings.partitions, settings.segmentBytes) = (4, 1 << 20)
       let partitions = Array(try await node.log.createTopic(TopicName("t"), settings).partitions)
@@ -59,7 +59,7 @@ import Testing
   }
 
   @Test func beyondTheLimitOfOpenRangesRecordsAreCopied() async throws {
-    try await KafkaNode.with { node in
+    try await KafkaNode.with(in: nil, { $0.server.sendsFiles = true }) { node in
       let partition = try await node.log.createTopic(TopicName("t"), TopicSettings()).partitions[0]
       try await Self.fill(partition, batches: 4, bytes: 200_000)
       func range() async -> SegmentRange? {

@@ -22,7 +22,6 @@ final class ClientSession: @unchecked Sendable {
   var hasLoggedDenial = false
   private(set) var responseMemory: MemoryBudget.Reservation
   var fetches: FetchSessionSlot
-  /// False with TLS, which has to read the bytes that it encrypts.
   var sendsFiles = false
   /// Those of the response that is about to be sent.
   var fileParts = FileParts()

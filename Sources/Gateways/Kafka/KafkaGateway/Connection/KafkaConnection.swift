@@ -31,7 +31,8 @@ struct KafkaConnection {
       authentication: shared.broker.authenticator.begin(
         isPrivate: transport.security != nil || peer.ip?.isLoopback ?? true,
         certificate: transport.security?.peerCertificate?.principalNames ?? []))
-    session.sendsFiles = transport.security == nil
+    // TLS has to read the bytes that it encrypts.
+    session.sendsFiles = shared.configuration.sendsFiles && transport.security == nil
     let connection = KafkaConnection(shared: shared, session: session, activity: transport.activity)
     let _: (Void, Void) = await transport.split(
       reading: { reader in
