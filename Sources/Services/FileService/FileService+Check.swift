@@ -18,6 +18,9 @@ extension FileService {
     _ options: FileCheckOptions, found: (FileIssue) async -> Void,
     progress: (FileCheckReport) async -> Void = { _ in }
   ) async throws(FileOperationError) -> FileCheckReport {
+    if options.removesOrphans, let divergence = logCopies?.divergence {
+      throw FileOperationError(.invalid, "orphans are not removed while \(divergence)")
+    }
     var report = FileCheckReport()
     func add(_ issue: FileIssue) async {
       report.issues[issue.severity, default: 0] += 1

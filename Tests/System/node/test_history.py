@@ -19,7 +19,7 @@ from ..cluster.files import FilesCluster
 from ..faults.test_principals import access, api
 from ..faults.test_topics import fill_disk
 from ..faults.test_unseen_events import mount_small_disk
-from ..files.files_node import FilesNode
+from ..files.files_node import BAD_CONFIGURATION, FilesNode
 from ..harness import Node, free_port, run, wait
 from ..harness.clock import Clock
 from ..harness.mysql import MARIADB, MySQL
@@ -252,6 +252,49 @@ def test_policies_are_recovered_if_all_events_of_the_cluster_are_deleted(folder,
     assert json.loads((folder / "d0/.wormfs_disk.json").read_bytes())["cluster_id"] == json.loads(marker)["cluster_id"]
     assert node.start().retrieve("/file") == b"content"
     node.verify_and_stop()
+
+
+def test_disks_without_a_copy_get_no_segment_from_a_step(folder):
+    node = FilesNode.with_disks(folder, 3, CODING | FILES).start()
+    node.store("/file", "content")
+    wait_for_trim(node, "files")
+    node.stop()
+    node.files("list")
+    assert [bool(list(folder.glob(f"d{number}/log-copy/*/*.log"))) for number in range(3)] == [True, True, False]
+
+
+def test_trimmed_copies_do_not_replace_a_log_that_has_gone_on_without_them(folder):
+    def move(source, target, *disks):
+        for disk in disks:
+            (folder / source.format(disk)).rename(folder / target.format(disk))
+
+    node = FilesNode.with_disks(folder, 4, CODING | {"files.data_chunks": 1} | QUICK)
+    node.store("/file", "content")
+    shutil.copytree(node.data, folder / "backup", symlinks=True)
+    node.settings |= FILES
+    node.start()
+    move("{}", "away-{}", "d2", "d3")
+    node.wait_for_lines("disk offline", 2)
+    for number in range(10):
+        node.store(f"/{number}", "content")
+    wait_for_trim(node, "files")
+    node.stop()
+
+    shutil.rmtree(node.data)
+    (folder / "backup").rename(node.data)
+    for disk in ("d2", "d3"):
+        # They were away at that time.
+        (folder / f"away-{disk}/log-copy/end").unlink()
+    move("away-{}", "{}", "d2", "d3")
+    move("{}", "away-{}", "d0", "d1")
+    node.start().wait_for_lines("log copy current", 2)
+    node.store("/latest", "latest")
+    node.stop()
+    move("away-{}", "{}", "d0", "d1")
+    assert "the disks d2, d3 and the disks d0, d1 have different events" in node.files("recover", code=BAD_CONFIGURATION)
+    node.start().wait_for_lines("log copy set aside", directory="/files.aside")
+    assert node.retrieve("/latest") == b"latest"
+    assert "files may be missing" in node.command("files", "repair", "--orphans", code=None).stderr
 
 
 def test_history_and_deleted_files_wait_for_a_disk_that_was_away_at_the_start(folder):

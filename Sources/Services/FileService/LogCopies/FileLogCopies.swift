@@ -57,6 +57,13 @@ package struct FileLogCopies {
         + "and run `varve files recover`")
   }
 
+  private static func groups(_ first: [String], _ second: [String]) -> String {
+    "the disks \(first.joined(separator: ", ")) and the disks \(second.joined(separator: ", "))"
+  }
+
+  private static let choice =
+    "if a recovery or the node has run with only one of these groups, rename \(DiskLogCopy.directoryName) on the "
+    + "disks of that group and run this again"
   private static let allDisks =
     "mount all disks and list them in files.disks, also those that `varve files disk add` has added"
 
@@ -156,17 +163,13 @@ package struct FileLogCopies {
             + "and run this again; for those in the data directory, rename \(DiskLogCopy.directoryName) on "
             + disks.joined(separator: ", "))
       case .differentLogs(let first, let others, let offset):
-        let disks =
-          "the disks \(first.joined(separator: ", ")) and the disks \(others.joined(separator: ", "))"
-        let choice =
-          "if a recovery or the node has run with only one of these groups, rename \(DiskLogCopy.directoryName) on the "
-          + "disks of that group and run this again"
+        let disks = Self.groups(first, others)
         throw CommandFailure(
           .configuration,
           offset == 0
             ? "\(disks) have the logs of different file systems"
             : "\(disks) have different events from offset \(offset) on",
-          hint: choice
+          hint: Self.choice
             + (offset == 0 ? "; otherwise remove the disks of the other file system from files.disks" : ""))
       }
     }
@@ -221,6 +224,10 @@ package struct FileLogCopies {
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(path) is the disk \(marker.diskID)",
         hint: isMisplaced == true ? advice : "\(advice); only if neither, the marker is damaged: \(renewal)")
+    }
+    if let (later, others) = await recovery.disksThatWentOnAlone() {
+      throw CommandFailure(
+        .configuration, "\(Self.groups(later, others)) have different events", hint: Self.choice)
     }
     if hasCopy || isForced || formerHolders.isEmpty { return }
     throw CommandFailure(

@@ -273,7 +273,7 @@ public final class LogCopies: Sendable {
     defer { updating.unlock() }
     await markFailure()
     await changeCurrent(where: { $0.contains(where: \.hasDeletedEvents) }) { _, copy in
-      for index in copy.indices { try await copy[index].trim() }
+      for index in copy.indices { try await copy[index].trim(isCurrent: true) }
     }
     let online = onlineDisks
     await compareNewDisks(online)
@@ -365,7 +365,7 @@ public final class LogCopies: Sendable {
       var copy = TopicCopy(
         topic, of: partition, in: files, diskBytes: bytes,
         end: isDoubtful ? CopyEnd(segment: end.segment) : end)
-      try await copy.trim()
+      try await copy.trim(isCurrent: false)
       return copy
     } catch let failure as LogError {
       var copy = TopicCopy(topic, of: partition, in: files, diskBytes: bytes, end: CopyEnd(segment: 0))
@@ -412,6 +412,7 @@ public final class LogCopies: Sendable {
     let advanced = await change(copies) { [chunks, data] disk, copy in
       for index in copy.indices { try await copy[index].appendBlock(before: ends[index]) }
       guard isComplete(copy) else { return }
+      for topic in copy { try await topic.recordStart() }
       try await chunks.logCopy(on: disk).setDataDirectory(data)
     }
     let complete = advanced.compactMapValues(\.self).filter { isComplete($0.value) }

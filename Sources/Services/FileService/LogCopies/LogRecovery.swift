@@ -61,7 +61,7 @@ public struct LogRecovery {
           if comparison == .ahead { ahead.insert(disk) }
           guard comparison == .diverged, topic == .files else { continue }
           let source = Source(disk: disk, segments: try await CopySegments(of: topic, in: files, from: 0))
-          if let last = try await lastTime(in: partition), await latestTime(in: source) > last {
+          if let last = try await partition.lastTime(), await latestTime(in: source) > last {
             diverged.append(disk)
           }
         } catch {
@@ -81,7 +81,7 @@ public struct LogRecovery {
     for (disk, files) in copies {
       do {
         guard let end = try await files.logEnd(), try await !partition.contains(end) else { continue }
-        if onlyLater, let last = try await lastTime(in: partition), end.milliseconds < last { continue }
+        if onlyLater, let last = try await partition.lastTime(), end.milliseconds < last { continue }
         ends.append((disk, end))
       } catch {
         warn(of: disk, error)
@@ -90,11 +90,16 @@ public struct LogRecovery {
     return ends.isEmpty ? nil : LostChanges(ends)
   }
 
-  /// The time of the log's last event, in milliseconds since 1970. It is nil for an empty log, and for one that ends with a gap,
-  /// which an operator has repaired without the copies.
-  private func lastTime(in files: Partition) async throws(LogError) -> Int64? {
-    let last = try await files.batch(at: max(files.extent().first.value, files.extent().end.value - 1))
-    return last.flatMap { TopicReader.isFillers($0) ? nil : $0.header.maxTimestamp }
+  /// Returns the disks whose copies of `files` end before the others begin, and yet have later events; nil if there are none. Each
+  /// group has then been used without the other, and a limit of history has deleted the events that would show it.
+  func disksThatWentOnAlone() async -> (later: [String], others: [String])? {
+    guard let start = await start(of: .files) else { return nil }
+    let all = await sources(of: .files)
+    let later = all.prefix { $0.bases.allSatisfy { $0 < start } }.map(\.disk)
+    guard !later.isEmpty, let other = all.dropFirst(later.count).first,
+      await latestTime(in: all[0]) > latestTime(in: other)
+    else { return nil }
+    return (later.sorted(), all.dropFirst(later.count).map(\.disk).sorted())
   }
 
   /// The offset from which the copies restore a topic; nil if no disk has it.

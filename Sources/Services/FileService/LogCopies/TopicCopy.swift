@@ -142,7 +142,9 @@ struct TopicCopy: Sendable {
   var hasDeletedEvents: Bool { logFailure == nil && start < logStart }
 
   /// Removes the events that a limit of history has deleted from the log. The segment with the new start is written first.
-  mutating func trim() async throws {
+  ///
+  /// - Parameter isCurrent: false for a disk that may not get a copy at all.
+  mutating func trim(isCurrent: Bool) async throws {
     guard hasDeletedEvents else { return }
     let first = logStart
     let bases = try await files.segments(of: topic)
@@ -151,15 +153,18 @@ struct TopicCopy: Sendable {
       (end, reader) = (CopyEnd(segment: first), TopicReader(reader.partition, from: first))
       while end.next < limit && logFailure == nil { try await appendBlock(before: limit) }
       if let logFailure { throw logFailure }
-      // If all events are deleted, an empty segment still tells a recovery where the topic goes on.
-      if end.position == 0 {
-        try await files.write(SegmentWrite(base: first, position: 0), to: topic, segmentBytes: segmentBytes)
-      }
     } else if let next = bases.first(where: { $0 >= first }), next > first {
       try await rewrite(first..<next)
     }
+    if isCurrent { try await recordStart() }
     try await files.removeSegments(of: topic, before: first)
     start = first
+  }
+
+  /// If all events are deleted, an empty segment tells a recovery where the topic goes on.
+  func recordStart() async throws {
+    guard end.segment > 0, end.position == 0, logFailure == nil else { return }
+    try await files.write(SegmentWrite(base: end.segment, position: 0), to: topic, segmentBytes: segmentBytes)
   }
 
   /// Stops the copy of another topic than `files`, so that the names are still copied. Without those a copy is of no use, and this throws.
@@ -225,6 +230,13 @@ struct TopicCopy: Sendable {
 }
 
 extension Partition {
+  /// The time of the last event, in milliseconds since 1970. It is nil for an empty log, and for one that ends with a gap, which an
+  /// operator has repaired without the copies.
+  func lastTime() async throws(LogError) -> Int64? {
+    let last = try await batch(at: max(extent().first.value, extent().end.value - 1))
+    return last.flatMap { TopicReader.isFillers($0) ? nil : $0.header.maxTimestamp }
+  }
+
   fileprivate func compare(_ segment: ByteBuffer, base: Int64) async throws -> CopyComparison {
     var reader = TopicReader(self, from: base)
     return CopyComparison(
@@ -237,7 +249,11 @@ extension Partition {
     let segments = try await CopySegments(of: topic, in: files, from: first)
     let bases = segments.bases
     guard let base = bases.last(where: { $0 <= extent().end.value }) else {
-      return bases.isEmpty ? .contained(CopyEnd(segment: first)) : .ahead
+      guard let start = bases.first else { return .contained(CopyEnd(segment: first)) }
+      // A limit of history has deleted the events between the two. Only the times can tell whether the copy continues this log.
+      let time = SegmentCursor(try await segments.read(start)).batch(at: start)?.header.maxTimestamp
+      if let time, let last = try await lastTime(), time < last { return .diverged }
+      return .ahead
     }
     let comparison = try await compare(try await segments.read(base), base: base)
     return comparison == .diverged || base == bases.last ? comparison : .ahead
