@@ -222,7 +222,9 @@ struct BackupRestoreCommand: DataCommand {
         "it has no secret keys: if you have kept them, copy them into the data directory before the start")
     }
     if source.last.source == .cluster {
-      try console.print("run `varve cluster init` before the start, and then let the other nodes join")
+      try console.print(
+        "unless cluster.bootstrap is set, run `varve cluster init` before the start, and then let the other nodes join"
+      )
     }
     if source.losses > 0 {
       throw CommandFailure(.lost, "the restore has finished without the data that is named above")

@@ -155,14 +155,28 @@ struct NodeBackup {
     for (name, content) in secrets {
       try await writer.add(BackupEntry.Key(.secret, name), version: "", content: content)
     }
-    // Otherwise pruning would remove the last backup with the right key.
-    guard log.hasTopic(try AccessDomain().topic),
+    // Keys that do not fit the log must not let pruning remove the last backup with the right ones.
+    if log.hasTopic(try AccessDomain().topic),
       let name = try await node.running(AccessFeature.self).firstLocked(
         byKeyFile: secrets.first { $0.0 == Principals.keyFileName }?.1)
-    else { return }
-    writer.omit(
-      "\(Principals.keyFileName) is missing or damaged, or is not the key of the principal \(name): \(Principals.keyAdvice)"
-    )
+    {
+      writer.omit(
+        "\(Principals.keyFileName) is missing or damaged, or is not the key of the principal \(name): \(Principals.keyAdvice)"
+      )
+    }
+    if let problem = await sealProblem() { writer.omit("\(KEKFile.name) is missing or damaged: \(problem)") }
+  }
+
+  /// The reason why the file in the data directory does not open the sync server's signing key.
+  private func sealProblem() async -> String? {
+    let federation = node.configuration.sync.federation
+    guard let spaces = blobs?.spaces, federation.keyEncryptionKeyFile == nil else { return nil }
+    let file = KEKFile(federation, data: node.dataPath)
+    let signer = FederationSigner(of: spaces, time: node.loop.time) { [pool = node.loop.pool] in
+      try await pool.perform { try file.load() }
+    }
+    do { _ = try await signer.primary() } catch { return "\(error)" }
+    return nil
   }
 }
 

@@ -251,13 +251,15 @@ def test_a_lost_revocation_is_named(folder):
 
 
 @pytest.mark.parametrize("damage", [os.unlink, lambda path: write(path, "0" * 64)], ids=["missing", "another"])
-def test_the_last_backup_with_the_access_key_is_not_pruned(folder, damage):
-    with Node(folder / "node").start() as node:
-        node.run("access", "add", "anna")
+@pytest.mark.parametrize("key", ["access.key", "federation.seal"])
+def test_the_last_backup_with_the_right_key_is_not_pruned(folder, damage, key):
+    with Node(folder / "node") as node:
+        node.run("sync", "federation-keygen", "--domain=sync.example.com")
+        node.start().run("access", "add", "anna")
         create(node, folder / "backups", "--with-secrets")
-        damage(node.data / "access.key")
+        damage(node.data / key)
         errors = backup(node, "create", folder / "backups", "--with-secrets", "--keep=1", code=BAD_DATA).stderr
-        assert "access.key is missing or damaged" in errors
+        assert f"{key} is missing or damaged" in errors
         assert [entry["complete"] for entry in listed(node, folder / "backups")] == [True, False]
 
 
