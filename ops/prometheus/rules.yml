@@ -220,7 +220,7 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $value | humanize }} stripes of {{ $labels.job }} would not survive another failure'
+          summary: '{{ $value | humanize }} stripes of {{ $labels.job }} could be lost with the next disk or node that fails'
           runbook: docs/operating/runbooks.md#varvenoredundancy
 
       - alert: VarveStripesLost
