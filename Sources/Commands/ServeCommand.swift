@@ -53,7 +53,7 @@ struct NodeRun {
     guard try enterCluster(console) else { return }
     let data = try openDataDirectory(configuration)
     let features = try Features(of: configuration)
-    features.context.adopt(started)
+    try features.context.adopt(started)
     if let pages = Varve.consolePages.withLock({ $0 }) { features.context.provide(pages) }
     features.context.logger("node").info(
       "starting",

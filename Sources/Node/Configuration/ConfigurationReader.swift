@@ -5,11 +5,19 @@ import Runtime
 
 /// Reads the configuration file and the files of secrets, and remembers their contents.
 ///
-/// A leader that steps down executes its program again. Nobody has asked for that restart, so it must not fail because a file is
-/// being edited or was removed. The old image therefore passes the contents that it last accepted to the new one, in a pipe.
+/// A leader that steps down executes its program again. Nobody has asked for that restart, so it must neither fail because a file is
+/// being edited, nor apply keys that were meant for the next start. The old image therefore passes the contents on, in a pipe.
 final class ConfigurationReader: Sendable {
   /// By their paths.
   typealias Contents = [String: [UInt8]]
+
+  /// The configuration of a running node.
+  struct Kept: Codable, Sendable {
+    let started: Contents
+    /// As of the last reload that has succeeded.
+    var reloaded: Contents
+    var hasReloadFailed = false
+  }
 
   /// It has the descriptor of the pipe. The prefix `VARVE_` would make it a key of the configuration.
   private static let variable = "_VARVE_CONFIGURATION"
@@ -37,10 +45,10 @@ final class ConfigurationReader: Sendable {
   }
 
   /// Returns the entry of the environment by which the next image finds the contents; nil if they do not fit into a pipe.
-  static func keepAcrossExec(_ contents: Contents) -> String? {
+  static func keepAcrossExec(_ kept: Kept) -> String? {
     var ends: [Int32] = [-1, -1]
     // Without them the restart depends on the files, like any other start.
-    guard let bytes = try? ForwardedMessage.encode(contents), pipe(&ends) == 0 else { return nil }
+    guard let bytes = try? ForwardedMessage.encode(kept), pipe(&ends) == 0 else { return nil }
     defer { close(ends[1]) }
     _ = fcntl(ends[1], setPipeSize, pipeBytes)
     _ = fcntl(ends[1], F_SETFL, O_NONBLOCK)
@@ -52,7 +60,7 @@ final class ConfigurationReader: Sendable {
   }
 
   /// Takes what the former image of this process has kept; nil after any other start.
-  static func inherited() -> Contents? {
+  static func inherited() -> Kept? {
     guard let descriptor = getenv(variable).flatMap({ Int32(String(cString: $0)) }) else { return nil }
     unsetenv(variable)
     defer { close(descriptor) }
@@ -61,6 +69,6 @@ final class ConfigurationReader: Sendable {
       max(0, Glibc.read(descriptor, $0.baseAddress, $0.count))
     }
     // Another release may have written it.
-    return try? ForwardedMessage.decode(Contents.self, from: bytes)
+    return try? ForwardedMessage.decode(Kept.self, from: bytes)
   }
 }

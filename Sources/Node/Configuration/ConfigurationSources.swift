@@ -99,9 +99,7 @@ package struct ConfigurationSources: Codable, Sendable {
 package struct StartedConfiguration: Sendable {
   package let loaded: LoadedConfiguration<NodeConfiguration>
   let sources: ConfigurationSources
-  let files: ConfigurationReader.Contents
-  /// The reason why `files` are those from before a restart within the process, and not the present ones.
-  var failure: String?
+  var files: ConfigurationReader.Kept
 
   package var value: NodeConfiguration { loaded.value }
 }

@@ -224,16 +224,11 @@ package struct ConfigurationOptions: ArgumentGroup {
 
   /// Like `load`, for a node that is about to start.
   package func loadWithSources(_ console: Console) throws -> StartedConfiguration {
-    func load(_ reader: ConfigurationReader) throws -> StartedConfiguration {
-      try self.load(console.environment, reader) { try console.note("varve: warning: \($0)") }
-    }
     let kept = ConfigurationReader.inherited()
-    var started: StartedConfiguration
-    do { started = try load(ConfigurationReader()) } catch {
-      guard let kept else { throw error }
-      started = try load(ConfigurationReader(kept))
-      started.failure = "\(error)"
+    var started = try load(console.environment, ConfigurationReader(kept?.started ?? [:])) {
+      try console.note("varve: warning: \($0)")
     }
+    if let kept { started.files = kept }
     for warning in started.loaded.warnings { try console.note("varve: warning: \(warning)") }
     return started
   }
@@ -268,7 +263,7 @@ package struct ConfigurationOptions: ArgumentGroup {
         loaded: try NodeConfiguration.schema.load(
           file: file, environment: environment, flags: flags, readSecret: reader.secret),
         sources: ConfigurationSources(file: file, environment: environment, flags: flags),
-        files: reader.contents)
+        files: ConfigurationReader.Kept(started: reader.contents, reloaded: reader.contents))
     } catch let error as ConfigurationError {
       throw CommandFailure(
         .configuration, messages: error.lines,

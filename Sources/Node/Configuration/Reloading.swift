@@ -70,9 +70,9 @@ extension NodeContext {
   }
 
   /// Provides the configuration to the operations, and lets a reload change its secrets.
-  package func adopt(_ started: StartedConfiguration) {
+  package func adopt(_ started: StartedConfiguration) throws {
     provide(started)
-    provide(SecretReloader(started, self))
+    provide(try SecretReloader(started, self))
   }
 }
 
@@ -85,27 +85,26 @@ final class SecretReloader: Sendable {
   private let logger: Logger
   /// The numbers of the latest reloads that have begun and ended.
   private let numbers = LockedValue((begun: 0, ended: 0))
-  private let failed: LockedValue<Bool>
-  private let accepted: LockedValue<ConfigurationReader.Contents>
+  private let kept: LockedValue<ConfigurationReader.Kept>
 
-  /// The contents of the files as of the last reload that has succeeded.
-  var files: ConfigurationReader.Contents { accepted.withLock { $0 } }
+  var files: ConfigurationReader.Kept { kept.withLock { $0 } }
 
   /// True if the last reload has failed.
-  var hasFailed: Bool { failed.withLock { $0 } }
+  var hasFailed: Bool { files.hasReloadFailed }
 
-  init(_ started: StartedConfiguration, _ context: NodeContext) {
+  init(_ started: StartedConfiguration, _ context: NodeContext) throws {
     (self.started, principals, logger) = (
       started, context.provided(PrincipalTable.self).first, context.logger("node")
     )
-    (failed, accepted) = (LockedValue(started.failure != nil), LockedValue(started.files))
-    if let cause = started.failure {
-      logger.error("reload failed", ["what": "secrets", "cause": .string(cause)])
+    kept = LockedValue(started.files)
+    // The process has reloaded its secrets before it restarted as a follower.
+    if started.files.reloaded != started.files.started {
+      _ = try apply(try started.sources.reload(with: ConfigurationReader(started.files.reloaded)))
     }
     context.metrics.gauge(
       "varve_secrets_reload_failed", help: "1 while the last reload of tokens and secrets has failed."
     ) {
-      [failed] in failed.withLock { $0 ? 1 : 0 }
+      [kept] in kept.withLock { $0.hasReloadFailed ? 1 : 0 }
     }
   }
 
@@ -128,11 +127,13 @@ final class SecretReloader: Sendable {
       do {
         let postponed = try apply(try loaded.get())
         if let principals { console?.withdrawnTokens.update(from: principals) }
-        failed.withLock { $0 = false }
-        accepted.withLock { $0.merge(reader.contents) { _, current in current } }
+        kept.withLock { kept in
+          kept.reloaded.merge(reader.contents) { _, current in current }
+          kept.hasReloadFailed = false
+        }
         return postponed
       } catch {
-        failed.withLock { $0 = true }
+        kept.withLock { $0.hasReloadFailed = true }
         throw error
       }
     }

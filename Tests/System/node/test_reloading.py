@@ -54,19 +54,24 @@ def test_tokens_are_added_changed_and_removed(folder):
         assert token("new") not in node.process.output()
 
 
-def test_a_leader_that_steps_down_keeps_its_secrets_if_their_files_are_gone(folder):
-    path = folder / "ops"
-    path.write_text(token("old"))
-    settings = {"access.tokens": {"ops": {"token_file": str(path), "right": "manage"}}}
-    with Cluster(folder, 2, settings, is_patient=True).start() as cluster:
-        leader, [follower] = cluster.leader(), cluster.followers()
-        path.write_text(token("new"))
+def test_a_leader_that_steps_down_keeps_its_configuration_and_its_secrets(folder):
+    secret, file = folder / "ops", folder / "varve.yaml"
+    configuration = {"access": {"tokens": {"ops": {"token_file": str(secret), "right": "manage"}}}}
+    secret.write_text(token("old"))
+    file.write_text(json.dumps(configuration))
+    with Cluster(folder, 2, is_patient=True) as cluster:
+        for node in cluster.nodes:
+            node.options.append(f"--config={file}")
+        leader, [follower] = cluster.start().leader(), cluster.followers()
+        secret.write_text(token("new"))
+        file.write_text(json.dumps(configuration | {"data": "another"}))
         assert reload(leader)["msg"] == "reloaded"
-        path.unlink()
+        secret.unlink()
+        assert reload(leader)["msg"] == "reload failed"
         leader.run("cluster", "transfer", follower.name)
-        leader.wait_for_lines("reload failed", cause=str(path))
-        cluster.settle()
-        assert admitted(leader, "old", "new") == ["new"]
+        leader.wait_for_lines("node ready", 2)
+        assert cluster.settle()["in_sync"] and cluster.status(leader)["role"] == "follower"
+        assert admitted(leader, "old", "new") == ["new"] and not (leader.folder / "another").exists()
         assert leader.metrics()["varve_secrets_reload_failed"] == 1
 
 
