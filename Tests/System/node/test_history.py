@@ -197,6 +197,15 @@ def test_a_consumer_holds_events_back_and_a_damaged_baseline_is_replaced(folder)
     notes.check()
 
 
+def recover_onto(node, left):
+    """A log that ends before the copies begin may be that of another file system, so only the operator can give it up."""
+    if left == "nothing":
+        return node.files("recover")
+    assert "cannot be compared with the copies" in node.files("recover", code=BAD_CONFIGURATION)
+    assert not (node.data / "log/damaged").exists()
+    return node.files("recover", "--force")
+
+
 @pytest.mark.parametrize("left", ["nothing", pytest.param("an old backup", marks=pytest.mark.long)])
 def test_files_are_recovered_from_trimmed_copies(folder, left):
     node = FilesNode.with_disks(folder, 3, CODING | FILES).start()
@@ -221,7 +230,7 @@ def test_files_are_recovered_from_trimmed_copies(folder, left):
     if left == "an old backup":
         (folder / "backup").rename(node.data)
     shutil.rmtree(next(folder.glob("d?/log-copy/files")).parent)
-    node.files("recover")
+    recover_onto(node, left)
     node.start()
     assert first_segment(node, "files") > 0 and first_segment(node, "cluster") > 0
     assert [node.retrieve("/old"), node.retrieve("/new")] == [b"old content", b"new content"]
@@ -247,7 +256,7 @@ def test_policies_are_recovered_if_all_events_of_the_cluster_are_deleted(folder,
     shutil.rmtree(node.data)
     if left == "an old backup":
         (folder / "backup").rename(node.data)
-    node.files("recover")
+    recover_onto(node, left)
     assert "/safe" in node.command("cluster", "policy", "list").stdout
     assert json.loads((folder / "d0/.wormfs_disk.json").read_bytes())["cluster_id"] == json.loads(marker)["cluster_id"]
     assert node.start().retrieve("/file") == b"content"

@@ -85,10 +85,13 @@ package struct FileLogCopies {
 
   /// Replaces partitions that have lost events by empty ones, for `recover` to fill. The log must not be open.
   ///
-  /// - Parameter path: the absolute path of the log in its data directory.
+  /// - Parameters:
+  ///   - path: the absolute path of the log in its data directory.
+  ///   - isForced: also replaces those that end before the copies begin.
   package func replaceDamagedPartitions(ofLogAt path: FilePath, isForced: Bool) async throws {
     guard try LocalFileSystem().exists(path / PartitionID(.metadata, 0).directoryName) else { return }
     try await requireOwnDisks(ofLogAt: path, isForced: isForced)
+    if !isForced { try await requireComparable(logAt: path) }
     for topic in CopiedTopic.allCases {
       let partition = try DamagedPartition(topic, in: path, time: time)
       let lost = try partition.lostOffsets()
@@ -106,6 +109,22 @@ package struct FileLogCopies {
       }
       if try !lost.isEmpty || partition.ends(before: start) { try partition.moveAway() }
       try partition.createReplacement()
+    }
+  }
+
+  /// Refuses a log that ends before the copies begin. Nothing shows whether it is their past, or has changes of its own.
+  private func requireComparable(logAt path: FilePath) async throws {
+    for topic in [CopiedTopic.files, .cluster] {
+      let start = await recovery.start(of: topic) ?? 0
+      guard try DamagedPartition(topic, in: path, time: time).ends(before: start) else { continue }
+      throw CommandFailure(
+        .configuration,
+        "the topic \(topic.rawValue) in \(path.parent) cannot be compared with the copies on the disks, because a limit of "
+          + "history has deleted the events between them",
+        hint:
+          "if this is an old backup of the data directory of these disks, and no node has run on it since, --force replaces the "
+          + "topic. Otherwise that would give up its files: name the right directory with --data, or an empty one if it is lost"
+      )
     }
   }
 
