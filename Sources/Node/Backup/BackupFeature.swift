@@ -41,9 +41,11 @@ struct BackupFeature: NodeFeature {
       else { return }
       do {
         _ = try await state.create(BackupOperations.Request(), of: node, observer)
+        scope.health.state = .ready
       } catch {
         try Task.checkCancellation()
         scope.logger.error("backup failed", ["cause": .error(error)])
+        scope.health.state = .degraded(reason: "the last scheduled backup has failed; the log has the cause")
         return try await scope.time.sleep(for: min(interval, Self.retryInterval))
       }
       guard let count = configuration.backup.keep else { return }

@@ -164,7 +164,20 @@ struct NodeBackup {
         "\(Principals.keyFileName) is missing or damaged, or is not the key of the principal \(name): \(Principals.keyAdvice)"
       )
     }
+    let accounts = SyncFeature.trialAccountsFileName
+    if !hasTrialAccounts(in: secrets.first { $0.0 == accounts }?.1) {
+      writer.omit("\(accounts) is missing or damaged: restore it from an earlier backup")
+    }
     if let problem = await sealProblem() { writer.omit("\(KEKFile.name) is missing or damaged: \(problem)") }
+  }
+
+  /// False if the file of the trial accounts is damaged, or is missing although the running sync server has created it.
+  private func hasTrialAccounts(in document: ByteBuffer?) -> Bool {
+    guard let document else {
+      return !node.configuration.sync.hasTrialAccounts || node.serving?.started(SyncFeature.self) == nil
+    }
+    // The cause would not change the remedy.
+    return (try? TrialAccounts(parsing: document.readable)) != nil
   }
 
   /// The reason why the file in the data directory does not open the sync server's signing key.

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, TRY_LATER, read, write
-from ..harness import VARVE, Node, Process, wait
+from ..harness import VARVE, Node, Process, free_port, wait
 from ..harness.clock import Clock
 from ..harness.postgres import Postgres
 from ..harness.s3 import S3
@@ -239,6 +239,18 @@ def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
         assert "compacted-0 may lack values" in warnings and f"expiring-0 {state}" in warnings
 
 
+def test_the_status_shows_a_scheduled_backup_that_fails(folder):
+    obstacle = write(folder / "backups", "a file")
+    with Node(folder / "node", {"backup.location": str(obstacle), "backup.interval": "1s"}).start() as node:
+
+        def is_reported():
+            return "the last scheduled backup has failed" in node.run("status", code=None).stdout
+
+        node.wait_until("the report", is_reported)
+        obstacle.unlink()
+        node.wait_until("its end", lambda: not is_reported())
+
+
 def test_a_lost_revocation_is_named(folder):
     node, place = Node(folder / "node"), folder / "backups"
     node.run("access", "add", "a-former-user")
@@ -251,9 +263,9 @@ def test_a_lost_revocation_is_named(folder):
 
 
 @pytest.mark.parametrize("damage", [os.unlink, lambda path: write(path, "0" * 64)], ids=["missing", "another"])
-@pytest.mark.parametrize("key", ["access.key", "federation.seal"])
+@pytest.mark.parametrize("key", ["access.key", "federation.seal", "trial-accounts.json"])
 def test_the_last_backup_with_the_right_key_is_not_pruned(folder, damage, key):
-    with Node(folder / "node") as node:
+    with Node(folder / "node", {"sync.http.listen": f"127.0.0.1:{free_port()}", "sync.trial_accounts": True}) as node:
         node.run("sync", "federation-keygen", "--domain=sync.example.com")
         node.start().run("access", "add", "anna")
         create(node, folder / "backups", "--with-secrets")
