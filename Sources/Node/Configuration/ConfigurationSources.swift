@@ -100,6 +100,8 @@ package struct StartedConfiguration: Sendable {
   package let loaded: LoadedConfiguration<NodeConfiguration>
   let sources: ConfigurationSources
   var files: ConfigurationReader.Kept
+  /// True if a former image of this process has passed `files` on.
+  var hasRestarted = false
 
   package var value: NodeConfiguration { loaded.value }
 }

@@ -228,7 +228,7 @@ package struct ConfigurationOptions: ArgumentGroup {
     var started = try load(console.environment, ConfigurationReader(kept?.started ?? [:])) {
       try console.note("varve: warning: \($0)")
     }
-    if let kept { started.files = kept }
+    if let kept { (started.files, started.hasRestarted) = (kept, true) }
     for warning in started.loaded.warnings { try console.note("varve: warning: \(warning)") }
     return started
   }

@@ -106,6 +106,11 @@ final class SecretReloader: Sendable {
     ) {
       [kept] in kept.withLock { $0.hasReloadFailed ? 1 : 0 }
     }
+    // A SIGHUP that came while the former image was stopping has had no effect, and may have been meant to end a token.
+    guard started.hasRestarted else { return }
+    do { _ = try reload(console: nil) } catch {
+      logger.error("reload failed", ["what": "secrets", "cause": .error(error)])
+    }
   }
 
   /// Returns the changed keys that need a restart.

@@ -74,6 +74,12 @@ def test_a_leader_that_steps_down_keeps_its_configuration_and_its_secrets(folder
         assert admitted(leader, "old", "new") == ["new"] and not (leader.folder / "another").exists()
         assert leader.metrics()["varve_secrets_reload_failed"] == 1
 
+        # A SIGHUP during a transfer has no effect, so the restart itself reloads.
+        secret.write_text(token("newest"))
+        follower.run("cluster", "transfer", leader.name)
+        follower.wait_for_lines("node ready", 2)
+        assert admitted(follower, "old", "newest") == ["newest"]
+
 
 def write_tokens(folder, tokens):
     (folder / "varve.yaml").write_text(json.dumps({"access": {"tokens": tokens}}))
