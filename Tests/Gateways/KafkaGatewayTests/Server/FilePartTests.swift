@@ -1,4 +1,5 @@
 import Core
+import KafkaGateway
 import KafkaProtocol
 import KafkaTestKit
 import Log
