@@ -318,6 +318,7 @@ def test_disks_that_return_to_a_backup_end_its_cleanup(folder, mount):
         for _ in range(2):
             wait_for_cleanups(node)
             assert "have seen changes" in node.files("health-check", code=ISSUES_FOUND)
+            assert "orphans are not removed" in node.command("files", "repair", "--orphans", code=None).stderr
             node.stop()
             assert node.chunks() == chunks
             node.start()
