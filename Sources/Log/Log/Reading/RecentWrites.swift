@@ -5,9 +5,9 @@ public import Runtime
 
 /// The places in a partition's segments at which batches of the last minute begin.
 ///
-/// A reader copies each batch out of the page cache to verify its checksum, and a server copies it again into a socket. Bytes that
-/// have not left the page cache since this process wrote them need no such check, because no disk has had a chance to change them.
-/// With these boundaries they can be sent without being read at all.
+/// A reader copies each batch out of the page cache to verify its checksum, and a server copies it again into a socket. With these
+/// boundaries, batches can be sent without being read at all. Recent ones have most likely never left the page cache, but nothing
+/// proves that, so the operator has to choose this.
 struct RecentWrites {
   struct Boundary: Equatable {
     /// Of the batch that begins here.
@@ -21,7 +21,7 @@ struct RecentWrites {
   /// The least distance between two boundaries in a segment.
   static let intervalBytes = 64 << 10
   static let boundariesMaximum = 4096
-  /// Later the kernel may have evicted a page, and another program may have read it from the disk again.
+  /// The older a page is, the more likely it was evicted and read from the disk again.
   static let ageMaximum = Duration.seconds(60)
 
   private var boundaries: [Boundary] = []
