@@ -130,7 +130,7 @@ struct FetchSession {
 /// The fetch session of a connection.
 ///
 /// Kafka keeps sessions for the whole broker, and has to evict those whose clients are gone. But a client sends its fetches on one
-/// connection, and begins another session when it is told that its own is unknown. So here a session ends with its connection,
+/// connection, and begins another session after an error for an unknown one. So here a session ends with its connection,
 /// and no other client can take it over.
 struct FetchSessionSlot {
   /// Limit of the memory for the sessions of all connections. Beyond it, clients send full requests.
