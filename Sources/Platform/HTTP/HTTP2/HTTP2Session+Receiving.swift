@@ -113,12 +113,21 @@ extension HTTP2Session {
       kind = role == .client && stream.response == nil ? .response : .trailers
     } else {
       kind = .request
+      interleaveResponse(of: blockStream)
     }
     let isTrailers = kind == .trailers
     block.begin(
       kind, bytesMaximum: isTrailers ? limits.trailerBytesMaximum : limits.headerListBytesMaximum,
       fieldsMaximum: isTrailers ? limits.trailersMaximum : limits.headerFieldsMaximum)
     return 0
+  }
+
+  /// Makes a response take turns with the others, unless its request has a `priority` field. By default nghttp2 sends the oldest
+  /// stream that has data (RFC 9218), so a few long downloads would keep all later responses of the connection waiting.
+  private func interleaveResponse(of id: Int32) {
+    var priority = nghttp2_extpri(urgency: UInt32(NGHTTP2_EXTPRI_DEFAULT_URGENCY), inc: 1)
+    // If this fails, the response is only sent in its turn.
+    _ = nghttp2_session_change_extpri_stream_priority(handle, id, &priority, 0)
   }
 
   func didReceiveField(_ name: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer) -> Int32 {

@@ -109,6 +109,26 @@ import Testing
     #expect(pair.server.streams.isEmpty && pair.client.streams.isEmpty)
   }
 
+  @Test(arguments: [(nil, true), ("u=1", false)] as [(String?, Bool)])
+  func laterResponsesTakeTurnsWithLongOne(priority: String?, takeTurns: Bool) throws {
+    let pair = try Pair()
+    var fields: [(StaticString, String)] = []
+    if let priority { fields = [("priority", priority)] }
+    let long = try pair.sendRequest(fields)
+    let short = try pair.sendRequest()
+    try pair.exchange()
+    for (stream, count) in zip(pair.requested, [1_000_000, 10]) {
+      try pair.server.respond(status(200), on: stream, hasBody: true)
+      try pair.server.write(ByteBuffer([UInt8](repeating: 0, count: count)), on: stream)
+      try pair.server.finish(stream)
+    }
+    var output = ByteBuffer()
+    try pair.server.send(into: &output, maximum: 100_000)
+    output.withReadableBytes { pair.client.receive($0, now: 0) }
+    #expect(!long.hasEnded)
+    #expect(short.hasEnded == takeTurns)
+  }
+
   @Test func flowControlLimitsStream() throws {
     var limits = HTTP2Limits()
     limits.streamWindowBytes = 100_000
