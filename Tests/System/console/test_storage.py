@@ -3,14 +3,13 @@
 import json
 import os
 import re
-import shutil
 
 import pytest
 
 from ..admin.api import PREFIX, principals, send, token
 from ..admin.test_jobs import finished_job
 from ..faults.test_tables import flip
-from ..files.files_node import BAD_DATA, FilesNode, read, write
+from ..files.files_node import BAD_DATA, FilesNode, delete_disk, read, write
 from ..harness import VARVE, Node, free_port, run, wait
 from ..harness.postgres import Postgres
 from ..harness.seaweedfs import Master, VolumeServer
@@ -304,6 +303,6 @@ def test_a_browser_adds_only_the_disks_that_were_set_aside(folder):
         assert not os.listdir(folder / "outside")
         showing(client, client.act("add-file-disk", name="d", path=root / "new").url, "succeeded")
         replace = next(link for link in showing(client, "/cluster", ":d online").links if "replace-disk?disk=d" in link)
-        shutil.rmtree(root / "new")
+        delete_disk(root / "new")
         showing(client, client.submit(client.get(replace), {"_confirmation": "d"}).url, "disk d was replaced")
         assert os.listdir(root / "new")

@@ -6,7 +6,7 @@ import os
 import re
 import shutil
 
-from ..harness import Node, free_port
+from ..harness import Node, free_port, wait
 
 # Exit codes of the commands.
 ISSUES_FOUND, DATA_LOST, USAGE, BAD_DATA, TRY_LATER, BAD_CONFIGURATION = 3, 4, 64, 65, 75, 78
@@ -23,6 +23,11 @@ def write(path, content):
     with open(path, "wb") as file:
         file.write(content.encode() if isinstance(content, str) else content)
     return path
+
+
+def delete_disk(path):
+    """Removes a directory in which a node may be writing."""
+    wait(f"the end of {path}", lambda: shutil.rmtree(path, ignore_errors=True) or not os.path.exists(path))
 
 
 class FilesNode(Node):

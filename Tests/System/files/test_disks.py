@@ -10,7 +10,7 @@ from random import randbytes
 import pytest
 
 from ..harness import PATIENCE, run, wait
-from .files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, ISSUES_FOUND, TRY_LATER, FilesNode, read, write
+from .files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, ISSUES_FOUND, TRY_LATER, FilesNode, delete_disk, read, write
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -64,11 +64,6 @@ def states(node):
     return {disk["name"]: disk["state"] for disk in node.objects("disk", "list")}
 
 
-def delete(path):
-    # The node may be writing there.
-    wait(f"the end of {path}", lambda: shutil.rmtree(path, ignore_errors=True) or not os.path.exists(path))
-
-
 def test_reads_and_writes_go_on_while_a_disk_is_deleted(folder):
     with start(folder, 3) as node:
         files, is_done = fill(node), threading.Event()
@@ -82,7 +77,7 @@ def test_reads_and_writes_go_on_while_a_disk_is_deleted(folder):
         with concurrent.futures.ThreadPoolExecutor() as pool:
             worker = pool.submit(work)
             try:
-                delete(f"{folder}/d1")
+                delete_disk(f"{folder}/d1")
                 assert "OfflineDisk" in node.files("verify", code=None)
                 node.files("disk", "add", "d1", folder / "d1", "--min-free=0")
                 node.files("repair", code=None)
@@ -91,7 +86,7 @@ def test_reads_and_writes_go_on_while_a_disk_is_deleted(folder):
             worker.result(PATIENCE)
         node.files("repair")
         # Now the disk has all that it had.
-        delete(f"{folder}/d2")
+        delete_disk(f"{folder}/d2")
         compare(node, files)
         node.replace_disks("d2")
         finish(node, files)
@@ -156,7 +151,7 @@ def test_disks_are_added_and_retired(folder):
         assert node.chunks("d0") == [], "chunks of the retired disk"
         # A dead disk is drained from the others.
         node.files("disk", "add", "newer", "d4", "--min-free=0")
-        delete(f"{folder}/d1")
+        delete_disk(f"{folder}/d1")
         node.files("disk", "retire", "d1")
         node.stop()
         node.start()
