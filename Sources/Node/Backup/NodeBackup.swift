@@ -177,7 +177,7 @@ struct NodeBackup {
       return !node.configuration.sync.hasTrialAccounts || node.serving?.started(SyncFeature.self) == nil
     }
     // The cause would not change the remedy.
-    return (try? TrialAccounts(parsing: document.readable)) != nil
+    return (try? TrialAccounts(parsing: document.readable, node.configuration.sync.trialAccounts)) != nil
   }
 
   /// The reason why the file in the data directory does not open the sync server's signing key.

@@ -76,8 +76,6 @@ package struct LogRestore {
   /// By their folders, the earlier backup first.
   private var copies: [String: [Copy]] = [:]
   private let damaged = LockedValue<Set<TopicName>>([])
-  /// By partition, the end of the first batch after the moment, if records are missing in or before it.
-  private let sparseEnds = LockedValue<[PartitionID: Int64]>([:])
   private var pool: BlockingPool { source.repository.pool }
 
   /// The topics that have lost records to damage.
@@ -215,9 +213,7 @@ package struct LogRestore {
       used.count == 1
     {
       warn("\(id) is empty, but may have had records at that moment that were deleted before the backup")
-    } else if partition.hasReachedMoment,
-      sparseEnds.withLock({ $0[id] }) ?? partition.sparseEnd > (used.count == 2 ? used[0].extent.end : 0)
-    {
+    } else if partition.hasReachedMoment, partition.sparseEnd > (used.count == 2 ? used[0].extent.end : 0) {
       warn(
         "\(id) may lack values that were current at that moment, because compaction has removed them since")
     }
@@ -263,23 +259,13 @@ package struct LogRestore {
     let ends = copy.segments.dropFirst().map(\.base) + [copy.extent.end]
     for (segment, end) in zip(copy.segments, ends)
     where partition.withLock({ !$0.hasReachedMoment && $0.end < end }) {
-      let splitter = LockedValue(BatchSplitter())
       try await source.repository.read(segment.entry) { piece in
         advance(piece.count)
-        return try await pool.blocking { [source, sparseEnds] in
-          let (reached, isCut) = try partition.withLock { partition in
+        return try await pool.blocking {
+          try partition.withLock { partition in
             try partition.append(piece, before: end)
-            return (partition.end, partition.hasReachedMoment)
+            return !partition.hasReachedMoment
           }
-          guard source.moment != nil else { return true }
-          // Compaction removes a value in favour of a later one, so the gap may come just before the batch that is left out.
-          let (_, headers) = try splitter.withLock { try $0.add(piece) }
-          if isCut, let next = headers.first(where: { $0.nextOffset > reached }),
-            next.nextOffset - reached != next.recordCount
-          {
-            sparseEnds.withLock { $0[id] = next.nextOffset }
-          }
-          return !isCut
         }
       }
       try await pool.blocking { try partition.withLock { try $0.endSegment() } }

@@ -66,7 +66,8 @@ public struct RestoredPartition: Sendable {
   public let start: Int64
   public private(set) var end: Int64
   public private(set) var hasReachedMoment = false
-  /// The end of the last batch in or before which records are missing, as after a compaction.
+  /// The end of the last batch in or before which records are missing, as after a compaction. The first batch after the moment
+  /// counts too, because compaction removes a value in favour of a later one.
   public private(set) var sparseEnd: Int64 = 0
   private let directory: SegmentDirectory
   private let moment: Int64
@@ -89,7 +90,10 @@ public struct RestoredPartition: Sendable {
     for header in headers where header.nextOffset <= limit && !hasReachedMoment {
       if header.nextOffset <= end && length == 0 {
         bytes.consume(header.totalBytes)
-      } else if header.maxTimestamp > moment {
+        continue
+      }
+      if header.nextOffset - end != header.recordCount { sparseEnd = header.nextOffset }
+      if header.maxTimestamp > moment {
         hasReachedMoment = true
       } else {
         try note(header, at: segment.bytes + length)
@@ -111,7 +115,6 @@ public struct RestoredPartition: Sendable {
     if header.leaderEpoch > epochs.entries.last?.epoch ?? -1 {
       epochs = epochs.adding(header.leaderEpoch, at: header.baseOffset)
     }
-    if header.nextOffset - end != header.recordCount { sparseEnd = header.nextOffset }
     hasProducers = hasProducers || header.producerID >= 0
     end = header.nextOffset
   }
