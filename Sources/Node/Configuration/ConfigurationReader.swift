@@ -39,8 +39,8 @@ final class ConfigurationReader: Sendable {
   }
 
   func secret(_ path: String) throws(ConfigurationError) -> [UInt8] {
-    let (bytes, maximum) = (try file(path).bytes, ConfigurationLimits.secretFileBytesMaximum)
-    guard bytes.count <= maximum else { throw .tooLarge(path: path, bytesMaximum: maximum) }
+    let bytes = if let bytes = kept[path] { bytes } else { try ConfigurationFile.readSecret(path) }
+    read.withLock { $0[path] = bytes }
     return bytes
   }
 

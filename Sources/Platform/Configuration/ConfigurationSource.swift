@@ -68,7 +68,8 @@ public struct ConfigurationFile: Sendable {
     return entries.map(\.key)
   }
 
-  static func readSecret(_ path: String) throws(ConfigurationError) -> [UInt8] {
+  /// Reads a file of at most ``ConfigurationLimits/secretFileBytesMaximum`` bytes.
+  public static func readSecret(_ path: String) throws(ConfigurationError) -> [UInt8] {
     try bytes(of: path, maximum: ConfigurationLimits.secretFileBytesMaximum)
   }
 
