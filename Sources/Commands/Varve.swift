@@ -15,6 +15,7 @@ package enum Varve {
     // Block signals before any thread starts, because threads inherit the signal mask.
     ProcessSignals.block()
     DescriptorBudget.raiseProcessLimit()
+    Allocator.limitArenas()
     if let code = await runVolumeServer() { exit(code.rawValue) }
     exit(await program.run().rawValue)
   }

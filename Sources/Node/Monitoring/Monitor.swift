@@ -1,4 +1,3 @@
-import CMalloc
 import Core
 import Disk
 import LibP2P
@@ -33,7 +32,7 @@ final class Monitor: Sendable {
     var samples = Samples()
     var unsaved = 0
     var readings: Readings?
-    var freeBytes, totalBytes: Double?
+    var freeBytes, totalBytes, heapBytes: Double?
     /// The shortages of space that were logged, by their subjects.
     var shortages: [String: (severity: NodeOverview.Finding.Severity, time: MonotonicInstant)] = [:]
     var totals: Totals?
@@ -67,10 +66,11 @@ final class Monitor: Sendable {
     scope.metrics.gauge("varve_data_size_bytes", help: "Size of the data directory's file system.") {
       monitor.state.withLock { $0.totalBytes }
     }
+    scope.metrics.gauge("varve_heap_used_bytes", help: "Memory that is allocated and not yet freed.") {
+      monitor.state.withLock { $0.heapBytes }
+    }
     ScrubOperations.addMetrics(of: scope.features, node.configuration)
-    // glibc keeps freed memory in the arena of the thread that has allocated it. Each burst, such as a follower that catches up, may
-    // run on other threads, so the node would grow until every arena is as large as the largest burst.
-    scope.every(.seconds(30), "release-memory") { try await node.blocking { _ = malloc_trim(0) } }
+    scope.every(.seconds(30), "release-memory") { try await node.blocking { Allocator.releaseFreeMemory() } }
     scope.onStop { _ in await monitor.save() }
     let job = PeriodicJob(
       "samples", every: .seconds(Samples.fineStep), after: .zero, includesRun: true, time: scope.time)
@@ -92,8 +92,9 @@ final class Monitor: Sendable {
 
   private func sample() throws {
     traffic.sample()
-    let space = try LocalFileSystem().space(at: context.data)
+    let (space, heapBytes) = (try LocalFileSystem().space(at: context.data), Allocator.usedBytes)
     state.withLock {
+      $0.heapBytes = Double(heapBytes)
       ($0.freeBytes, $0.totalBytes) = (Double(space.availableBytes), Double(space.totalBytes))
     }
     log(shortages(data: forecast(.freeBytes, free: space.availableBytes, total: space.totalBytes)))

@@ -67,4 +67,5 @@ class Sampler:
         self.turns[node] = totals["varve_loop_turns_total"]
         role = "leader" if totals["varve_cluster_is_leader"] else "follower"
         figures = {"tasks": totals["varve_loop_tasks"], "cpu_seconds": totals["process_cpu_seconds_total"]}
+        figures["heap_mib"] = round(totals["varve_heap_used_bytes"] / (1 << 20), 1)
         return {"name": node.name, "role": role, "life": self.lives[node]} | size_of(node.process) | figures
