@@ -22,13 +22,19 @@ public final class KafkaLog: Sendable {
 
   public let configuration: Configuration
   private let administrator: KafkaAdministrator
+  /// It reads no records, but its offsets are those of committed ones.
+  private let consumer: KafkaConsumer
+  private let committedEnds = LockedValue<[PartitionID: CommittedEnd]>([:])
   private let writers = LockedValue<[PartitionID: KafkaPartitionWriter]>([:])
   /// The times at which topics were created or first found.
   private let knownSince = LockedValue<[TopicName: MonotonicInstant]>([:])
 
   public init(_ configuration: Configuration) throws(LogError) {
     self.configuration = configuration
-    do { administrator = try KafkaAdministrator(configuration.client) } catch {
+    do {
+      administrator = try KafkaAdministrator(configuration.client)
+      consumer = try KafkaConsumer(configuration.client, group: "varve-admin")
+    } catch {
       throw .remote("the Kafka client cannot be used: \(error)")
     }
   }
@@ -41,6 +47,7 @@ public final class KafkaLog: Sendable {
     }
     for writer in all { await writer.close() }
     await administrator.close()
+    await consumer.close()
   }
 
   /// The name of a topic in the cluster.
@@ -124,6 +131,20 @@ public final class KafkaLog: Sendable {
   public func end(of partition: PartitionID) async throws(LogError) -> LogOffset {
     try await request(of: partition.topic) { () throws(KafkaClientError) in
       LogOffset(try await administrator.end(topic: name(of: partition.topic), partition: partition.index))
+    }
+  }
+
+  /// The end of what subscriptions can read. All appends that any node has finished are before it.
+  public func committedEnd(of partition: PartitionID) async throws(LogError) -> LogOffset {
+    let end = committedEnds.withLock { ends in
+      let end = ends[partition] ?? CommittedEnd()
+      ends[partition] = end
+      return end
+    }
+    return try await end.fetch { () async throws(LogError) in
+      try await request(of: partition.topic) { () throws(KafkaClientError) in
+        LogOffset(try await consumer.end(topic: name(of: partition.topic), partition: partition.index))
+      }
     }
   }
 

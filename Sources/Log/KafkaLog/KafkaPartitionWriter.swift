@@ -14,6 +14,9 @@ public final class KafkaPartitionWriter: Sendable {
   /// The longest delay before the second attempt, which doubles with each one. The shortest is half of it: time for the other node to
   /// catch up and to append. Otherwise nodes would go on fencing each other, or one of them would never append.
   private static let backoff = Backoff(.milliseconds(100), upTo: .seconds(2))
+  /// Time for the cluster to write the marker of a transaction, and the pauses between the looks for it.
+  private static let markerTimeout = Duration.seconds(60)
+  private static let markerBackoff = Backoff(.milliseconds(1), upTo: .milliseconds(100))
 
   private struct Writer: Sendable {
     let producer: KafkaProducer
@@ -77,7 +80,32 @@ public final class KafkaPartitionWriter: Sendable {
         if !isAlone || attempts > 1 { try await pause(after: attempts) }
         continue
       }
-      if let next = finish(offsets, first: first.value) { return next }
+      guard let next = finish(offsets, first: first.value) else { continue }
+      try await awaitMarker(after: first.advanced(by: records.count))
+      return next
+    }
+  }
+
+  /// Waits until the records before an offset can be read.
+  ///
+  /// Kafka responds to a commit before it writes the marker that ends the transaction. Until then other nodes cannot read the records,
+  /// and the position after the marker is beyond the end of the partition.
+  private func awaitMarker(after end: LogOffset) async throws(LogError) {
+    let time = SystemTime()
+    let deadline = time.monotonic.advanced(by: Self.markerTimeout)
+    for attempts in 1... {
+      var cause = "a transaction is still open"
+      do throws(LogError) {
+        if try await log.committedEnd(of: id) >= end { return }
+      } catch {
+        cause = "\(error)"
+      }
+      // Callers take other errors to mean that nothing was appended.
+      let failure = LogError.remote("an append to \(id) is committed, but cannot be read yet: \(cause)")
+      if time.monotonic >= deadline { throw failure }
+      do { try await time.sleep(for: Self.markerBackoff.delay(after: attempts)) } catch {
+        throw failure
+      }
     }
   }
 

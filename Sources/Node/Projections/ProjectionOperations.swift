@@ -46,7 +46,7 @@ package enum ProjectionOperations {
       return try await statuses + DeclaredOperations.statuses(call, stored)
     }
     var delays: [String: Duration] = [:]
-    for status in running + (engine?.declaredStatuses.withLock { $0 }?() ?? []) {
+    for status in running + (engine?.declared.withLock { $0 }.read() ?? []) {
       delays["\(status.projection) \(status.partition)"] = status.lag?.time
     }
     for (index, line) in statuses.enumerated() where line.lag > 0 && line.declared?.building != true {

@@ -30,8 +30,8 @@ public final class DeclaredCatalogue: TablesCatalogue {
   ) {
     context = DeclaredContext(
       settings, log: log, engine: engine, loop: loop, logger: logger, metrics: DeclaredMetrics(registry))
-    engine.declaredStatuses.withLock {
-      $0 = { [weak self] in self?.projections.flatMap(\.partitionStatuses) ?? [] }
+    engine.declared.withLock {
+      $0 = DeclaredStatuses { [weak self] in self?.projections.flatMap(\.partitionStatuses) ?? [] }
     }
     registry.gauge(
       "varve_projection_size_bytes", help: "Size of the tables of a declared projection.",

@@ -22,6 +22,9 @@ public struct KafkaDomainLog: DomainLog {
 
   public var events: any EventSource { KafkaEventSource(log: log) }
 
+  /// Shared tables need none, because a node commits them before it acknowledges a command.
+  public var barrier: (any ReadBarrier)? { sharesTables ? nil : KafkaBarrier(log: log) }
+
   public func settings(of topic: TopicName) async throws(LogError) -> TopicSettings? {
     do { return try await log.settings(of: topic) } catch .unknownTopic { return nil }
   }
@@ -105,6 +108,14 @@ public struct KafkaDomainLog: DomainLog {
     CommandFailure(
       .data, "the data directory has events of \(topic) that are not in the Kafka cluster",
       hint: "`varve log migrate to-kafka` copies them")
+  }
+}
+
+private struct KafkaBarrier: ReadBarrier {
+  let log: KafkaLog
+
+  func pass(_ partition: PartitionID) async throws(LogError) -> LogOffset {
+    try await log.committedEnd(of: partition)
   }
 }
 

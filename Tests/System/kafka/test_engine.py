@@ -1,5 +1,7 @@
 """A node with `event_log.engine: kafka`, and bridges. The Kafka port of another node is the cluster."""
 
+import asyncio
+import contextlib
 import json
 import subprocess
 import sys
@@ -7,7 +9,10 @@ import sys
 import pytest
 from confluent_kafka import Producer
 
+from ..clients import sync_client_peer as sync
 from ..harness import PATIENCE, ROOT, VARVE, Node, Process, free_port, wait
+from ..harness.postgres import Postgres
+from ..sync.accounts import IdentityProvider
 from .broker import Broker
 
 ON_KAFKA = "--set=event_log.engine=kafka"
@@ -105,6 +110,45 @@ def test_two_of_the_default_three_replicas_must_have_an_event(proxied):
         cluster.alter("node.cluster", {"min.insync.replicas": value})
         node.start().stop()
         assert cluster.own_settings("node.cluster")["min.insync.replicas"] == expected
+
+
+async def write_and_read_in_turns(ports, user, turns):
+    """Every call goes to another node than the one before, and must see what that one has confirmed."""
+    first, second = [await sync.Connection.open(port, user.token()) for port in ports]
+    record = sync.change(0, b"")
+    for cursor in range(1, turns + 1):
+        change = record | {"blob": b"%d" % cursor, "expected_cursor": cursor - 1}
+        assert await first.call("push", space=user.space, changes=[change]) == {"ok": True, "cursor": cursor}
+        if cursor % 3 == 0:
+            await second.call("pull", spaces=[{"id": user.space, "since": cursor - 1}])
+            assert [data["blob"] for name, data in second.chunks if name == "pull.record"] == [change["blob"]]
+        first, second = second, first
+    for connection in (first, second):
+        await connection.socket.close()
+
+
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+def test_a_client_may_change_nodes_although_markers_are_late(folder, proxied, store, long):
+    _, proxy, template = proxied
+    proxy.stdin.write(b"Markers late 0.3\n")
+    with contextlib.ExitStack() as stack:
+        provider, ports = IdentityProvider(), [free_port(), free_port()]
+        provider.open()
+        stack.callback(provider.close)
+        settings = template.settings | {"event_log.engine": "kafka", "sync.issuers": [provider.url], "sync.files.store": "none"}
+        if store == "postgres":
+            postgres = stack.enter_context(Postgres(folder / "postgres"))
+            settings |= {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
+        nodes = [Node(folder / f"node-{port}", settings | {"sync.http.listen": f"127.0.0.1:{port}"}) for port in ports]
+        for node in nodes:
+            stack.enter_context(node).start().wait_until("the node to be ready", node.is_ready)
+        turns = 60 if long else 6
+        asyncio.run(write_and_read_in_turns(ports, sync.User(provider.url, "alice"), turns))
+        assert proxy.output().count("marker delayed") >= turns
+        for node in nodes:
+            node.stop()
+            assert not node.lines("", level="error")
+            assert "sync." in command(node, "replay", "--verify", "--projection=sync")
 
 
 @pytest.mark.parametrize("direction", ["in", "out"])

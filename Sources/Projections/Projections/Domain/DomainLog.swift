@@ -11,6 +11,8 @@ public protocol DomainLog: Sendable {
   /// The log itself if its segment files belong to this process. Only then do replies overlap with syncs, and only then do
   /// snapshots hold back retention.
   var segments: EventLog? { get }
+  /// Nil if the tables need none, as when no other node appends.
+  var barrier: (any ReadBarrier)? { get }
 
   /// Returns the settings of a topic; nil if it does not exist.
   func settings(of topic: TopicName) async throws(LogError) -> TopicSettings?
@@ -39,6 +41,7 @@ public protocol DomainLog: Sendable {
 extension DomainLog {
   public var reconnectingEvents: any EventSource { events }
   public var segments: EventLog? { nil }
+  public var barrier: (any ReadBarrier)? { replicated.map(ClusterBarrier.init) }
   public func checkCreation(of projection: some Projection, in models: any ReadModels)
     async throws(EngineError)
   {}

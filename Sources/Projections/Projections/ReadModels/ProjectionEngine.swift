@@ -27,7 +27,7 @@ public final class ProjectionEngine: Sendable {
   let logger: Logger
   package let metrics: ProjectionMetrics
   /// The statuses of declared projections, which appear in the same gauges.
-  package let declaredStatuses = LockedValue<(@Sendable () -> [ProjectionPartitionStatus])?>(nil)
+  package let declared = LockedValue(DeclaredStatuses { [] })
   let running: LockedValue<[any RunningProjection]>
   /// The last generation that each projection failed to swap to, and when.
   private let failedSwaps = LockedValue<[ProjectionName: (Generation, MonotonicInstant)]>([:])
@@ -55,9 +55,8 @@ public final class ProjectionEngine: Sendable {
     self.logger = logger
     metrics = ProjectionMetrics(registry)
     running = LockedValue([])
-    ProjectionStatusMetrics.register(in: registry) { [running, declaredStatuses] in
-      running.withLock { $0 }.flatMap { $0.statuses(in: log.segments) }
-        + (declaredStatuses.withLock { $0 }?() ?? [])
+    ProjectionStatusMetrics.register(in: registry) { [running, declared] in
+      running.withLock { $0 }.flatMap { $0.statuses(in: log.segments) } + declared.withLock { $0 }.read()
     }
   }
 
@@ -175,7 +174,7 @@ public final class ProjectionEngine: Sendable {
     let overlaps = !partition.isShared && !tables.store.isShared && tables.partitions.count == 1
     return CommandProcessor(
       domain, of: partition, following: follower, damage: tables.damage, limits: limits, overlaps: overlaps,
-      replicated: tables.replicated, time: time, random: random, logger: logger,
+      replicated: tables.replicated, barrier: tables.barrier, time: time, random: random, logger: logger,
       metrics: metrics.counts(of: domain.name))
   }
 
@@ -264,7 +263,7 @@ public final class ProjectionEngine: Sendable {
       return ActiveReadModel(
         ActiveReadModel.Storage(generation: generation, store: store), positions: positions,
         initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
-        gaps: check.gapRule, replicated: log.replicated, time: time)
+        gaps: check.gapRule, replicated: log.replicated, barrier: log.barrier, time: time)
     } catch let failure {
       // The original error is more relevant.
       do {

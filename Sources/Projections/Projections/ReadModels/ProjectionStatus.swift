@@ -267,3 +267,10 @@ package struct ProjectionCounts: Sendable {
   package let events: Counter
   package let failures: Counter
 }
+
+/// The source of the statuses of declared projections, which the engine does not run itself.
+package struct DeclaredStatuses: Sendable {
+  package let read: @Sendable () -> [ProjectionPartitionStatus]
+
+  package init(_ read: @escaping @Sendable () -> [ProjectionPartitionStatus]) { self.read = read }
+}
