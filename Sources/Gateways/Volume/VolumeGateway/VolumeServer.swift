@@ -21,7 +21,7 @@ public final class VolumeServer: Sendable {
   private let unmounted = LockedValue<Set<VolumeID>>([])
   /// The modes in which the last scrub of a volume found damage.
   private let failedScrubs = LockedValue<[VolumeID: Set<VolumeServerPb_VolumeScrubMode>]>([:])
-  private let scrubObserver = LockedValue<(@Sendable (VolumeServer) -> Void)?>(nil)
+  private let scrubObservers = LockedValue<[@Sendable (VolumeServer) -> Void]>([])
 
   /// Opens the volumes and reads the persistent state. A master must have responded before.
   ///
@@ -123,7 +123,7 @@ extension VolumeServer {
 
   /// Calls `body` whenever a scrub has changed what is known about damage.
   public func onScrubFinding(_ body: @escaping @Sendable (VolumeServer) -> Void) {
-    scrubObserver.withLock { $0 = body }
+    scrubObservers.withLock { $0.append(body) }
   }
 
   /// A scrub without findings clears only those that it would have repeated.
@@ -135,7 +135,7 @@ extension VolumeServer {
       failed[id] = after.isEmpty ? nil : after
       return after != before
     }
-    if hasChanged { scrubObserver.withLock { $0 }?(self) }
+    for observer in scrubObservers.withLock({ $0 }) where hasChanged { observer(self) }
   }
 
   private func isMounted(_ id: VolumeID) -> Bool { store.volume(id) != nil || shards.volume(id) != nil }
