@@ -63,18 +63,20 @@ struct FileRecoverCommand: DataCommand {
     exitCodes: [.lost] + ExitCodes.projections)
 
   var configuration = ConfigurationOptions()
-  var isForced = false
+  var consent = RecoveryConsent()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.configuration)
     arguments.flag(
-      "force", \.isForced, "Go on without a current copy of the log, although disks may be missing.")
+      "force", \.consent.isForced, "Go on without a current copy of the log, although disks may be missing.")
+    arguments.flag(
+      "replace-log", \.consent.replacesLog,
+      "Replace the topics of a backup that is older than the limit of history.")
   }
 
   func execute(_ console: Console) async throws {
     var restored = LogRecovery.Report()
-    let report = try await FilesRecovery.with(try configuration.load(console).value, isForced: isForced) {
-      recovery in
+    let report = try await FilesRecovery.with(try configuration.load(console).value, consent) { recovery in
       for copy in recovery.copiesSetAside {
         try console.note(
           "\(copy) was set aside and is not read, but may have events that the log lacks: "
@@ -92,6 +94,11 @@ struct FileRecoverCommand: DataCommand {
       "\(report.files.counted("file")) recovered, \(report.unnamedFiles) of them in \(report.directory)")
     for path in report.skipped {
       try console.note("\(path) is as the log has it; a later change is incomplete, or could not be copied")
+    }
+    if report.leftovers > 0 {
+      try console.note(
+        "some chunks of \(report.leftovers.counted("file")) were left alone: they are older than the history of the log, "
+          + "so these were probably deleted while a disk was away")
     }
     try judge(report, after: restored)
     if !report.offlineDisks.isEmpty {
@@ -122,6 +129,11 @@ struct FileRecoverCommand: DataCommand {
         .lost, "\(lost.counted("stripe has", "stripes have")) too few chunks\(offline)",
         hint: remount + "varve files verify names the files")
     }
+    if report.waitingFiles > 0 {
+      throw CommandFailure(
+        .lost, "\(report.waitingFiles.counted("file")) in \(report.directory) may be incomplete\(offline)",
+        hint: remount + "if they are lost, replace them with `varve files disk add`, and run this again")
+    }
     if restored.givenUp > 0 {
       throw CommandFailure(
         .lost,
@@ -134,6 +146,9 @@ struct FileRecoverCommand: DataCommand {
     if let last = report.last {
       try console.print(
         "\(report.events.counted("event")) restored from the copies of the log, the last of \(last)")
+    }
+    for path in report.replaced {
+      try console.note("a partition was replaced from the copies; the former one is kept in \(path)")
     }
     if report.endsAtDamage {
       try console.print(
@@ -195,12 +210,14 @@ struct FileCheckRun: ArgumentGroup {
       )
     }
     if unrepaired == 0 { return }
+    let hasOrphans = result.issues.contains(where: \.isOrphan)
+    let orphans = "; it leaves orphans alone: if no file is missing, --orphans removes them"
     let hint =
       result.logIsUnreadable
       ? "the log in the data directory cannot be read: stop the node and run: varve files recover"
       : repairs
         ? "\(Self.remountHint); otherwise mount the failed disk, replace it with `varve files disk add NAME PATH`, or retire it"
-        : "run: varve files repair"
+        : "run: varve files repair\(hasOrphans ? orphans : "")"
     throw CommandFailure(
       .found, repairs ? unrepaired.counted("issue remains", "issues remain") : unrepaired.counted("issue"),
       hint: hint)

@@ -1,3 +1,4 @@
+import FileInterface
 package import Runtime
 
 /// The requests and responses of the operations on the file system.
@@ -176,6 +177,8 @@ package enum FilesAPI {
     package let stripe, chunk: UInt64
     package let description: String
     package let repaired: Bool
+
+    package var isOrphan: Bool { type == FileIssue.Kind.orphanedChunk.rawValue }
   }
 
   package struct CheckResult: Codable, Sendable {

@@ -15,11 +15,11 @@ package struct FilesRecovery {
   private let features: Features
   private let storage: ReadModelStorage
   private let copies: FileLogCopies
-  private let isForced: Bool
+  private let consent: RecoveryConsent
 
-  /// - Parameter isForced: goes on without a current copy of the log, although disks may be missing that have one.
   package static func with<Result: Sendable>(
-    _ configuration: NodeConfiguration, isForced: Bool, _ body: (FilesRecovery) async throws -> Result
+    _ configuration: NodeConfiguration, _ consent: RecoveryConsent,
+    _ body: (FilesRecovery) async throws -> Result
   ) async throws -> Result {
     if configuration.isInCluster {
       throw CommandFailure(
@@ -43,7 +43,7 @@ package struct FilesRecovery {
       let copies = try FileLogCopies(
         on: paths, time: features.context.time, logger: features.context.logger("files"))
       return try await body(
-        FilesRecovery(features: features, storage: storage, copies: copies, isForced: isForced))
+        FilesRecovery(features: features, storage: storage, copies: copies, consent: consent))
     }
   }
 
@@ -54,9 +54,9 @@ package struct FilesRecovery {
   package func recoverLog() async throws -> LogRecovery.Report {
     let context = features.context
     let path = LogDirectories(anyEngineIn: try FilePath(absolute: context.data.string)).log
-    try await copies.replaceDamagedPartitions(ofLogAt: path, isForced: isForced)
+    try await copies.replaceDamagedPartitions(ofLogAt: path, consent)
     let log = try await features.running(LogFeature.self)
-    let report = try await copies.recover(log, at: path, isForced: isForced)
+    let report = try await copies.recover(log, at: path, isForced: consent.isForced)
     try LocalFileSystem().replace(atomically: Self.marker(in: context), with: ByteBuffer())
     let loop = context.loops.next()
     try await storage.with(.full, on: loop) { models in

@@ -24,6 +24,10 @@ public struct MetadataRecovery {
     public var lostStripes = 0
     /// The paths of files whose later content is incomplete, or could not be copied.
     public var skipped: [String] = []
+    /// The whole files that stay in `directory`, because disks that are offline may have further stripes of them.
+    public var waitingFiles = 0
+    /// The incomplete files that were left out, because they were probably deleted before the log's history begins.
+    public var leftovers = 0
     /// True if the file system has nothing but its root.
     public var isEmpty = false
     public var offlineDisks: [String] = []
@@ -38,6 +42,20 @@ public struct MetadataRecovery {
     let fileID: UUID
     let path: String
     let modified: Timestamp
+    let parityChunks: Int
+  }
+
+  /// What the log knows of files that are gone for good. A crash, or a disk that was away, may have left their chunks.
+  private struct Removals {
+    var files: Set<UUID> = []
+    /// The time of the first event in milliseconds since 1970, if a limit of history has deleted earlier ones.
+    var historyStart: Int64?
+
+    /// True if a file was created before the history begins. If the log lacks it, it has probably had it, and forgotten its removal.
+    func mayHaveForgotten(_ file: RecoveredFile) -> Bool {
+      let created = file.fileID.version == 7 ? Int64(file.fileID.high >> 16) : file.modified.milliseconds
+      return historyStart.map { created < $0 } ?? false
+    }
   }
 
   public static let directories = FolderHash.topDirectories
@@ -53,23 +71,30 @@ public struct MetadataRecovery {
 
   /// - Parameter progress: called with the number of `directories` that are done.
   public func run(progress: (Int) -> Void) async throws(FileOperationError) -> Report {
-    let (removed, lostAndFound) = (try await removedFiles(), try await LostAndFound(service))
+    let (removals, lostAndFound) = (try await removals(), try await LostAndFound(service))
     var (report, claims) = (Report(directory: lostAndFound.path), [Claim]())
     for number in 1...Self.directories {
       let found: [RecoveredFile]
       do { found = try await service.chunks.recoverFiles(inTopDirectory: number) } catch {
         throw FileOperationError(error)
       }
-      for file in found where !removed.contains(file.fileID) || (isLogOutdated && file.lostStripes.isEmpty) {
-        if let claim = try await recover(file, lostAndFound, &report) { claims.append(claim) }
+      for file in found
+      where !removals.files.contains(file.fileID) || (isLogOutdated && file.lostStripes.isEmpty) {
+        if let claim = try await recover(file, removals, lostAndFound, &report) { claims.append(claim) }
       }
       progress(number)
     }
     // A rollback that waits for disks may need these names, and cannot undo a rename whose name was used again.
     if service.checkpointer.hasUndecidedWrites { claims = [] }
+    report.offlineDisks = service.chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
     // Of several files with one path, the newest gets it.
     for claim in claims.sorted(by: { $0.modified > $1.modified }) {
-      if try await lostAndFound.move("\(claim.fileID)", to: claim.path) { report.unnamedFiles -= 1 }
+      // A stripe that is entirely on those disks looks like a hole, or like the end of the file.
+      if report.offlineDisks.count > claim.parityChunks {
+        report.waitingFiles += 1
+      } else if try await lostAndFound.move("\(claim.fileID)", to: claim.path) {
+        report.unnamedFiles -= 1
+      }
     }
     await service.checkpoint()
     try await service.checkpointer.sync()
@@ -77,32 +102,31 @@ public struct MetadataRecovery {
     // The tables do not show that a disk was replaced by an empty one.
     report.unreadableStripes = try await service.check(FileCheckOptions(.quick), found: { _ in }).lostStripes
     report.hasUndecidedWrites = service.checkpointer.hasUndecidedWrites
-    report.offlineDisks = service.chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
     report.isEmpty =
       try await service.read { queries throws(DatabaseError) in try await queries.inodeCount() } <= 1
     return report
   }
 
-  /// Returns the files that the log has removed for good. A crash, or a disk that was away, may have left their chunks.
-  private func removedFiles() async throws(FileOperationError) -> Set<UUID> {
-    var (existing, removed) = ([UInt64: UUID](), Set<UUID>())
+  private func removals() async throws(FileOperationError) -> Removals {
+    var (existing, removals, isFirst) = ([UInt64: UUID](), Removals(), true)
     // The last event is the record of a sync, or of the start.
     let last = (service.namespace.positions.first?.next.value ?? 1) - 1
-    try await service.readEvents(0..<last) { event, _ in
+    try await service.readEvents(0..<last) { event, position in
+      if exchange(&isFirst, with: false), position.offset > 0 { removals.historyStart = position.time }
       switch event {
       case .created(let event) where event.kind == .file:
         existing[event.inode] = UUID(bytes: event.fileID.readable)
       case .removed(let event):
-        removed.formUnion(event.inodes.compactMap { existing.removeValue(forKey: $0) })
+        removals.files.formUnion(event.inodes.compactMap { existing.removeValue(forKey: $0) })
       default: break
       }
     }
-    return removed
+    return removals
   }
 
-  private func recover(_ file: RecoveredFile, _ lostAndFound: LostAndFound, _ report: inout Report)
-    async throws(FileOperationError) -> Claim?
-  {
+  private func recover(
+    _ file: RecoveredFile, _ removals: Removals, _ lostAndFound: LostAndFound, _ report: inout Report
+  ) async throws(FileOperationError) -> Claim? {
     let known = try await service.read { queries throws(DatabaseError) -> (StoredInode, String?)? in
       guard let inode = try await queries.inode(withID: file.fileID) else { return nil }
       let path = try await queries.path(of: inode.attributes.inode)
@@ -120,6 +144,10 @@ public struct MetadataRecovery {
     let inode: InodeNumber
     if let known {
       inode = known.0.attributes.inode
+      _ = try await relink(known.0, to: file)
+    } else if removals.mayHaveForgotten(file) && !file.lostStripes.isEmpty {
+      report.leftovers += 1
+      return nil
     } else {
       let owner = file.description.owner ?? FileDescription.Owner(mode: 0o600, user: 0, group: 0)
       let node = NewInode(
@@ -136,7 +164,10 @@ public struct MetadataRecovery {
     try await lostAndFound.note(path, of: inode)
     // The former version of a torn stripe may not belong to the others.
     guard lost == 0, file.tornStripes.isEmpty || file.stripes.count == 1 else { return nil }
-    return Claim(fileID: file.fileID, path: path, modified: file.description.modified ?? file.modified)
+    if removals.mayHaveForgotten(file) { return nil }
+    return Claim(
+      fileID: file.fileID, path: path, modified: file.description.modified ?? file.modified,
+      parityChunks: file.stripes.map(\.parityChunks).min() ?? 0)
   }
 
   // MARK: Files that the log has
@@ -157,14 +188,12 @@ public struct MetadataRecovery {
     _ report: inout Report
   ) async throws(FileOperationError) {
     let attributes = known.attributes
-    let logged = Dictionary(
-      try await service.stripes(of: attributes.inode, from: 0).map { ($0.index, $0) }
-    ) { first, _ in first }
+    let logged = try await loggedStripes(of: attributes.inode)
     let later = LaterContent(file, after: attributes, logged)
-    var (isChanged, isOutdated) = (false, false)
+    var isChanged = try await relink(known, to: file)
+    var isOutdated = false
     for stripe in file.stripes {
       guard let old = logged[stripe.index] else { continue }
-      if try await relink(old, of: known, to: stripe) { isChanged = true }
       guard old.version < stripe.version, try await !isReadable(old, of: known) else { continue }
       if !old.isPlaceholder && (old.checksum, old.contentBytes) == (stripe.checksum, stripe.contentBytes) {
         _ = try await service.submit(
@@ -179,6 +208,7 @@ public struct MetadataRecovery {
     let isFirstContent = attributes.size == 0 && later.isAfterLastChange && later.isWhole
     if (isOutdated || isFirstContent) && later.stripes.allSatisfy({ $0.fits(stripeBytes) }) {
       try await replaceContent(of: attributes, by: later, stripeBytes: stripeBytes)
+      if later.isAfterLastChange { try await restrict(attributes, at: path, to: file.description) }
       report.lostStripes += later.lostStripes.count + later.tornStripes.count
       isChanged = true
     } else if later.isAfterLastChange {
@@ -187,6 +217,10 @@ public struct MetadataRecovery {
         later, with: kept, of: attributes, at: path ?? "\(file.fileID)", to: lostAndFound, &report)
     }
     if isChanged { report.files += 1 }
+  }
+
+  private func loggedStripes(of inode: InodeNumber) async throws(FileOperationError) -> [UInt64: FileStripe] {
+    Dictionary(try await service.stripes(of: inode, from: 0).map { ($0.index, $0) }) { first, _ in first }
   }
 
   private func isReadable(_ stripe: FileStripe, of file: StoredInode) async throws(FileOperationError) -> Bool
@@ -212,6 +246,19 @@ public struct MetadataRecovery {
       removedFrom: later.size < file.size ? end : nil, modified: later.modified)
   }
 
+  /// Keeps later content from those who had rights only before it was written. The log lacks the changes of permissions since its
+  /// end, and the chunks name neither ACLs nor the permissions of directories.
+  private func restrict(_ file: FileAttributes, at path: String?, to written: FileDescription)
+    async throws(FileOperationError)
+  {
+    guard let owner = written.owner else { return }
+    let isInRoot = path != nil && path == written.path && path?.utf8.count { $0 == UInt8(ascii: "/") } == 1
+    let mode = file.mode & owner.mode & (isInRoot && file.accessACL == nil ? 0o777 : 0o700)
+    if (mode, owner.user, owner.group) == (file.mode & 0o777, file.user, file.group) { return }
+    let change = AttributeChange(mode: mode, user: owner.user, group: owner.group)
+    _ = try await service.submit(.setAttributes(change, file.inode, .root))
+  }
+
   /// - Parameter kept: the stripes of the log that are a part of the later content.
   private func copy(
     _ later: LaterContent, with kept: [StoredStripe], of file: FileAttributes, at path: String,
@@ -231,8 +278,17 @@ public struct MetadataRecovery {
     }
   }
 
-  /// Records the disks on which the missing chunks of a stripe were found, and returns whether there were any. The log names
+  /// Records the disks on which the missing chunks of a file were found, and returns whether there were any. The log names
   /// other disks if it has lost a move, or if the disks have new numbers.
+  private func relink(_ known: StoredInode, to file: RecoveredFile) async throws(FileOperationError) -> Bool {
+    let logged = try await loggedStripes(of: known.attributes.inode)
+    var isChanged = false
+    for stripe in file.stripes {
+      if let old = logged[stripe.index], try await relink(old, of: known, to: stripe) { isChanged = true }
+    }
+    return isChanged
+  }
+
   private func relink(_ logged: FileStripe, of file: StoredInode, to found: StoredStripe)
     async throws(FileOperationError) -> Bool
   {
@@ -276,16 +332,11 @@ public struct MetadataRecovery {
     let lost = (file.lostStripes + file.stripes.filter { !$0.fits(stripeBytes) }.map(\.index))
       .filter { $0 < (size + stripeBytes - 1) / stripeBytes }
       .map { FileStripe(placeholder: $0, size: size, stripeBytes: stripeBytes) }
-    let lostIndexes = Set(lost.map(\.index))
-    let present = Set(
-      try await service.stripes(of: inode, from: 0).filter {
-        !$0.isPlaceholder || lostIndexes.contains($0.index)
-      }
-      .map(\.index))
+    let logged = try await loggedStripes(of: inode)
     let found = file.stripes.filter { $0.fits(stripeBytes) && $0.offset < size }.map(FileStripe.init) + lost
     try await commit(
-      found.filter { !present.contains($0.index) }, to: inode, size: size, stripeBytes: stripeBytes,
-      modified: file.description.modified ?? file.modified)
+      found.filter { stripe in logged[stripe.index].map { $0.version < stripe.version } ?? true }, to: inode,
+      size: size, stripeBytes: stripeBytes, modified: file.description.modified ?? file.modified)
     return lost.count
   }
 }

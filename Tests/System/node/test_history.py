@@ -201,9 +201,25 @@ def recover_onto(node, left):
     """A log that ends before the copies begin may be that of another file system, so only the operator can give it up."""
     if left == "nothing":
         return node.files("recover")
-    assert "cannot be compared with the copies" in node.files("recover", code=BAD_CONFIGURATION)
+    assert "cannot be compared with the copies" in node.files("recover", "--force", code=BAD_CONFIGURATION)
     assert not (node.data / "log/damaged").exists()
-    return node.files("recover", "--force")
+    assert "kept in data/log/damaged/" in node.command("files", "recover", "--replace-log").stderr
+
+
+def test_trimmed_copies_do_not_replace_a_later_log_of_other_disks(folder):
+    node = FilesNode.with_disks(folder, 3, CODING | QUICK | {"history.files": "2s"}).start()
+    for number in range(5):
+        node.store(f"/{number}", "content")
+    wait_for_trim(node, "files")
+    node.kill()
+    node.settings["history.files"] = "all"
+    node.store("/latest", "content")
+    other = FilesNode.with_disks(folder / "other", 3, CODING)
+    other.store("/other", "content")
+    shutil.rmtree(node.data)
+    other.data.rename(node.data)
+    assert "has changes of its own" in node.files("recover", "--force", "--replace-log", code=BAD_CONFIGURATION)
+    assert not (node.data / "log/damaged").exists()
 
 
 @pytest.mark.parametrize("left", ["nothing", pytest.param("an old backup", marks=pytest.mark.long)])

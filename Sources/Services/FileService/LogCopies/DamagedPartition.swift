@@ -43,6 +43,13 @@ struct DamagedPartition {
     return extent.first < extent.end && extent.end.value < start
   }
 
+  /// The time of its last event, in milliseconds since 1970.
+  func lastTime() throws -> Int64? {
+    let partition = try LogDirectory(path: log, files: files).partition(id)
+    var reader = try partition.reader(from: .offset(LogOffset(try partition.extent().end.value - 1)))
+    return try reader.next().flatMap { TopicReader.isFillers($0) ? nil : $0.header.maxTimestamp }
+  }
+
   func moveAway() throws {
     let lock = try FileLock(files, at: log / LogDirectory.lockName, as: .current(time: time))
     try files.createDirectories(moved.parent)
@@ -63,15 +70,17 @@ struct DamagedPartition {
     return try PartitionInspector(path: moved, files: files)
   }
 
-  /// Renames the moved partition, so that no later recovery reads it.
-  func finish(replacedIn open: EventLog) throws {
-    guard try isBeingReplaced else { return }
+  /// Renames the moved partition, so that no later recovery reads it, and returns its path; nil if there is none.
+  func finish(replacedIn open: EventLog) throws -> FilePath? {
+    guard try isBeingReplaced else { return nil }
     let end = try PartitionInspector(path: moved, files: files).extent().end
     guard try open.partition(id).extent().end >= end else {
       throw CommandFailure(
         .data, "the disks have no copy from which \(moved) can be completed",
         hint: "mount all disks, list them in files.disks, and run this again")
     }
-    try files.renameDurably(moved, to: moved.parent / "\(id.directoryName).\(time.wall.milliseconds)")
+    let kept = moved.parent / "\(id.directoryName).\(time.wall.milliseconds)"
+    try files.renameDurably(moved, to: kept)
+    return kept
   }
 }

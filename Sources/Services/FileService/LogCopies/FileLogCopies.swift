@@ -8,6 +8,16 @@ package import Observability
 import Projections
 package import Runtime
 
+/// What the operator allows a recovery to do, although it cannot prove that nothing is lost.
+package struct RecoveryConsent: Sendable {
+  /// Goes on without a current copy of the log, although disks may be missing that have one.
+  package var isForced = false
+  /// Replaces topics that end before their copies begin.
+  package var replacesLog = false
+
+  package init() {}
+}
+
 /// The copies of the log on a node's disks, before the file system uses these.
 package struct FileLogCopies {
   private let time: any TimeSource
@@ -62,8 +72,9 @@ package struct FileLogCopies {
   }
 
   private static let choice =
-    "if a recovery or the node has run with only one of these groups, rename \(DiskLogCopy.directoryName) on the "
-    + "disks of that group and run this again"
+    "each group has been used without the other, and the names of only one can be kept. Rename \(DiskLogCopy.directoryName) on "
+    + "the disks of the other group and run this again: its files are then added from their chunks, but its renames, links "
+    + "and attributes are given up"
   private static let allDisks =
     "mount all disks and list them in files.disks, also those that `varve files disk add` has added"
 
@@ -85,13 +96,11 @@ package struct FileLogCopies {
 
   /// Replaces partitions that have lost events by empty ones, for `recover` to fill. The log must not be open.
   ///
-  /// - Parameters:
-  ///   - path: the absolute path of the log in its data directory.
-  ///   - isForced: also replaces those that end before the copies begin.
-  package func replaceDamagedPartitions(ofLogAt path: FilePath, isForced: Bool) async throws {
+  /// - Parameter path: the absolute path of the log in its data directory.
+  package func replaceDamagedPartitions(ofLogAt path: FilePath, _ consent: RecoveryConsent) async throws {
     guard try LocalFileSystem().exists(path / PartitionID(.metadata, 0).directoryName) else { return }
-    try await requireOwnDisks(ofLogAt: path, isForced: isForced)
-    if !isForced { try await requireComparable(logAt: path) }
+    try await requireOwnDisks(ofLogAt: path, isForced: consent.isForced)
+    var replaced: [DamagedPartition] = []
     for topic in CopiedTopic.allCases {
       let partition = try DamagedPartition(topic, in: path, time: time)
       let lost = try partition.lostOffsets()
@@ -107,25 +116,37 @@ package struct FileLogCopies {
             "mount all disks and list them in files.disks, or restore the partition from a backup; otherwise "
             + "`varve log repair \(partition.id.topic) --ignore-copies` shows what is to be given up")
       }
-      if try !lost.isEmpty || partition.ends(before: start) { try partition.moveAway() }
-      try partition.createReplacement()
+      let isOutdated = try partition.ends(before: start)
+      if isOutdated && !topic.isOfBaselines {
+        try await requireReplaceable(partition, of: topic, in: path.parent, consent)
+      }
+      if isOutdated || !lost.isEmpty { replaced.append(partition) }
+    }
+    for partition in replaced { try partition.moveAway() }
+    for topic in CopiedTopic.allCases {
+      try DamagedPartition(topic, in: path, time: time).createReplacement()
     }
   }
 
-  /// Refuses a log that ends before the copies begin. Nothing shows whether it is their past, or has changes of its own.
-  private func requireComparable(logAt path: FilePath) async throws {
-    for topic in [CopiedTopic.files, .cluster] {
-      let start = await recovery.start(of: topic) ?? 0
-      guard try DamagedPartition(topic, in: path, time: time).ends(before: start) else { continue }
+  /// Decides about a topic that ends before its copies begin. No event is in both, so only times can show that it is not their past.
+  private func requireReplaceable(
+    _ partition: DamagedPartition, of topic: CopiedTopic, in data: FilePath, _ consent: RecoveryConsent
+  ) async throws {
+    let advice = "name the right directory with --data, or an empty one if it is lost"
+    if let last = try partition.lastTime(), let first = await recovery.firstTime(of: topic), last > first {
       throw CommandFailure(
         .configuration,
-        "the topic \(topic.rawValue) in \(path.parent) cannot be compared with the copies on the disks, because a limit of "
-          + "history has deleted the events between them",
-        hint:
-          "if this is an old backup of the data directory of these disks, and no node has run on it since, --force replaces the "
-          + "topic. Otherwise that would give up its files: name the right directory with --data, or an empty one if it is lost"
-      )
+        "the topic \(topic.rawValue) in \(data) has changes of its own, which the copies on the disks do not continue",
+        hint: "it belongs to other disks, or a node has run on it without these: \(advice)")
     }
+    if consent.replacesLog { return }
+    throw CommandFailure(
+      .configuration,
+      "the topic \(topic.rawValue) in \(data) cannot be compared with the copies on the disks, because a limit of "
+        + "history has deleted the events between them",
+      hint:
+        "if this is an old backup of the data directory of these disks, and no node has run on it since, --replace-log "
+        + "replaces the topic. Otherwise that would give up its files: \(advice)")
   }
 
   /// The directories of the copies that a node has set aside, and that `recover` does not read.
@@ -153,14 +174,14 @@ package struct FileLogCopies {
       salvaged[topic] = try partition.salvage()
       damaged.append(partition)
     }
-    let report = try await restore(log, in: path.parent, salvaged: salvaged)
+    var report = try await restore(log, in: path.parent, salvaged: salvaged)
     if !isForced, let changes = try await recovery.changesLacking(in: log, onlyLater: false) {
       throw CommandFailure(
         .configuration, "\(changes), and no copy of these was found",
         hint:
           "\(Self.allDisks); if the copies are lost or were given up, --force adds what the chunks have")
     }
-    for partition in damaged { try partition.finish(replacedIn: log) }
+    report.replaced = try damaged.compactMap { try $0.finish(replacedIn: log)?.string }
     return report
   }
 

@@ -19,6 +19,8 @@ public struct LogRecovery {
     public var givenUp: Int64 = 0
     /// False if no disk has a copy.
     public var hasCopy = false
+    /// The directories in which damaged or outdated partitions are kept.
+    public var replaced: [String] = []
 
     public init() {}
   }
@@ -116,6 +118,16 @@ public struct LogRecovery {
       }
     }
     return latest
+  }
+
+  /// The time of the first event that the copies restore, in milliseconds since 1970; nil if they have none.
+  func firstTime(of topic: CopiedTopic) async -> Int64? {
+    guard let start = await start(of: topic) else { return nil }
+    for source in await sources(of: topic) where source.bases.first == start {
+      guard let batch = SegmentCursor(await read(start, in: source)).batch(at: start) else { continue }
+      return TopicReader.isFillers(batch) ? nil : batch.header.maxTimestamp
+    }
+    return nil
   }
 
   /// Returns true if the copies have all events in a range. Those before `start` are not read.
