@@ -289,6 +289,7 @@ def test_deletion_with_fsync_survives_a_power_failure_on_all_replicas(folder, is
         assert (server.disk / f"{fid.split(',')[0]}.idx").read_bytes().endswith(b"\xff" * 4)
 
 
+@pytest.mark.long
 def test_a_bit_in_the_ttl_of_a_volume_does_not_delete_it(folder):
     server = Server(folder)
     for volume, ttl in [(2, "1M"), (3, "1m")]:
@@ -573,6 +574,7 @@ def test_the_same_data_is_stored_again_if_anything_else_differs(folder):
     assert [(query, fields, server.ask("PUT", MINE + query, b"same", fields)[0]) for query, fields, _ in uploads] == uploads
 
 
+@pytest.mark.long
 def test_one_needle_with_a_longer_ttl_keeps_its_volume(folder):
     server = Server(folder)
     server.call("AllocateVolume", message((1, 2), (4, "000"), (5, "1m"), (8, 3)))

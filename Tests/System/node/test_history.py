@@ -288,6 +288,7 @@ def test_disks_without_a_copy_get_no_segment_from_a_step(folder):
     assert [bool(list(folder.glob(f"d{number}/log-copy/*/*.log"))) for number in range(3)] == [True, True, False]
 
 
+@pytest.mark.long
 def test_trimmed_copies_do_not_replace_a_log_that_has_gone_on_without_them(folder):
     def move(source, target, *disks):
         for disk in disks:
