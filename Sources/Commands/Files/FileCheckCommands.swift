@@ -100,6 +100,11 @@ struct FileRecoverCommand: DataCommand {
         "some chunks of \(report.leftovers.counted("file")) were left alone: they are older than the history of the log, "
           + "so these were probably deleted while a disk was away")
     }
+    if report.hasClosedRoot {
+      try console.note(
+        "chunks do not have the permissions of directories, so the root and all others have the mode 0700: "
+          + "check those of the files, and then open the directories with chmod")
+    }
     try judge(report, after: restored)
     if !report.offlineDisks.isEmpty {
       try console.note(
@@ -129,10 +134,14 @@ struct FileRecoverCommand: DataCommand {
         .lost, "\(lost.counted("stripe has", "stripes have")) too few chunks\(offline)",
         hint: remount + "varve files verify names the files")
     }
-    if report.waitingFiles > 0 {
+    if report.doubtfulFiles > 0 {
       throw CommandFailure(
-        .lost, "\(report.waitingFiles.counted("file")) in \(report.directory) may be incomplete\(offline)",
-        hint: remount + "if they are lost, replace them with `varve files disk add`, and run this again")
+        .lost,
+        "\(report.doubtfulFiles.counted("file")) may have zeros in the place of stripes, or end early"
+          + (offline.isEmpty ? ": more disks are empty or replaced than they have parity chunks" : offline),
+        hint: remount
+          + "such files were put in \(report.directory) with the attribute user.maybe_incomplete; "
+          + "see \"What only the chunks have\" in docs/guides/files/overview.md before you use or delete one")
     }
     if restored.givenUp > 0 {
       throw CommandFailure(

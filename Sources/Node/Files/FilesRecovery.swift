@@ -68,8 +68,8 @@ package struct FilesRecovery {
 
   /// Adds from the chunks what the copies of the log lack, and ends the recovery.
   package func recoverFromChunks(progress: (Int) -> Void) async throws -> MetadataRecovery.Report {
-    let report = try await MetadataRecovery(try await features.running(FilesFeature.self).service).run(
-      progress: progress)
+    let files = try await features.running(FilesFeature.self)
+    let report = try await MetadataRecovery(files.administrator).run(progress: progress)
     try LocalFileSystem().removeDurably(Self.marker(in: features.context))
     return report
   }

@@ -276,6 +276,9 @@ extension FileService {
       // The log may name the wrong disk for a chunk, and then this is its only copy.
       let isLacked = isCurrent && damage.contains { $0.chunk == chunk.name.chunk }
       isRemoved = !isLacked && damage.count <= listed.stripe.parityChunks
+    } else if isRemoved && file != nil {
+      // The next recovery adds this stripe to its file.
+      isRemoved = try await !isDoubtful(id.inode)
     }
     // The next start may need the former version of a readable stripe, since a file is rolled back as a whole.
     guard isRemoved, !garbage.isHeld, refusal == nil, namespace.refusal == nil else { return false }

@@ -13,6 +13,8 @@ import Runtime
 struct LostAndFound {
   /// The extended attribute with the path that a file had.
   private static let pathAttribute = ByteBuffer("user.original_path")
+  /// The extended attribute of a file that may have further stripes on disks that the recovery did not see.
+  fileprivate static let doubtAttribute = ByteBuffer("user.maybe_incomplete")
 
   private let service: FileService
   private var name = "lost+found"
@@ -50,6 +52,11 @@ struct LostAndFound {
       .create(NewInode(.directory, mode: 0o700), name: name, in: directory, service.configuration.owner))
   }
 
+  /// Leaves permissions on the root directory only to its owner.
+  func closeRoot() async throws(FileOperationError) {
+    _ = try await service.submit(.setAttributes(AttributeChange(mode: 0o700), .root, .root))
+  }
+
   func directory() async throws(FileOperationError) -> InodeNumber {
     let found = try await entry(ByteBuffer(name), in: .root)
     // Files would inherit these from the root directory, and take them along.
@@ -74,6 +81,13 @@ struct LostAndFound {
   func note(_ path: String, of inode: InodeNumber) async throws(FileOperationError) {
     _ = try await service.submit(
       .setExtendedAttribute(name: Self.pathAttribute, value: ByteBuffer(path), .any, inode, .root))
+  }
+
+  func mark(_ inode: InodeNumber, asDoubtful isDoubtful: Bool) async throws(FileOperationError) {
+    _ = try await service.submit(
+      isDoubtful
+        ? .setExtendedAttribute(name: Self.doubtAttribute, value: ByteBuffer("yes"), .any, inode, .root)
+        : .removeExtendedAttribute(name: Self.doubtAttribute, inode, .root))
   }
 
   /// Takes a file in if it is an upload, and returns whether it was. The log may lack only its last rename, and a node would delete
@@ -112,15 +126,16 @@ struct LostAndFound {
     do {
       var names = try PathResolver.names(of: path)
       guard let last = names.popLast(), names.first != FileName.staging else { return false }
-      var (parent, isHidden) = (InodeNumber.root, false)
+      let root = try await service.read { queries throws(DatabaseError) in try await queries.inode(.root) }
+      var (parent, isHidden) = (InodeNumber.root, root.map { isClosed($0.attributes) } ?? false)
       for name in names {
         let found = try await entry(name, in: parent)
         guard found.kind == .directory, found.inode != source else { return false }
         (parent, isHidden) = (found.inode, isHidden || isClosed(found))
       }
       guard try await lookUp(last, in: parent) == nil else { return false }
-      // A private directory may have taken the place of this one. Only the root cannot be replaced.
-      if parent != .root && !isHidden {
+      // The directory may have been closed after the end of the log, or a private one may have taken its place.
+      if !isHidden {
         _ = try await service.submit(
           .setAttributes(AttributeChange(mode: file.mode & 0o700), file.inode, .root))
       }
@@ -164,5 +179,14 @@ struct LostAndFound {
     _ = try await files.setAttributes(change, of: inode, through: nil, as: .root)
     try await note(path, of: inode)
     try await files.rename(partial, in: directory, to: finished, in: directory, .keep, as: .root)
+  }
+}
+
+extension FileService {
+  /// True if a recovery has marked a file, since disks that it did not see may have further stripes of it.
+  func isDoubtful(_ inode: InodeNumber) async throws(FileOperationError) -> Bool {
+    try await read { queries throws(DatabaseError) in
+      try await queries.extendedAttribute(LostAndFound.doubtAttribute, of: inode)
+    } != nil
   }
 }

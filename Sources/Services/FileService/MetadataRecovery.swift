@@ -1,4 +1,5 @@
 import Chunks
+import Cluster
 import Core
 import Database
 import Disk
@@ -24,12 +25,14 @@ public struct MetadataRecovery {
     public var lostStripes = 0
     /// The paths of files whose later content is incomplete, or could not be copied.
     public var skipped: [String] = []
-    /// The whole files that stay in `directory`, because disks that are offline may have further stripes of them.
-    public var waitingFiles = 0
+    /// The files that may lack stripes although they can be read. They are marked, and do not leave `directory`.
+    public var doubtfulFiles = 0
     /// The incomplete files that were left out, because they were probably deleted before the log's history begins.
     public var leftovers = 0
     /// True if the file system has nothing but its root.
     public var isEmpty = false
+    /// True if the log had no file, so that the permissions of the root are not known, and only its owner has kept any.
+    public var hasClosedRoot = false
     public var offlineDisks: [String] = []
     /// The stripes of all files that have too few chunks on the disks that are online.
     public var unreadableStripes = 0
@@ -42,7 +45,6 @@ public struct MetadataRecovery {
     let fileID: UUID
     let path: String
     let modified: Timestamp
-    let parityChunks: Int
   }
 
   /// What the log knows of files that are gone for good. A crash, or a disk that was away, may have left their chunks.
@@ -61,11 +63,12 @@ public struct MetadataRecovery {
   public static let directories = FolderHash.topDirectories
 
   private let service: FileService
+  private let disks: DiskRegistry
   /// True if the disks have seen later changes than the log has. These may have restored files that the log has as deleted.
   private let isLogOutdated: Bool
 
-  public init(_ service: FileService) {
-    self.service = service
+  public init(_ administrator: FileAdministrator) {
+    (service, disks) = (administrator.service, administrator.disks)
     isLogOutdated = service.logCopies?.ends.contradictLog == true
   }
 
@@ -73,6 +76,7 @@ public struct MetadataRecovery {
   public func run(progress: (Int) -> Void) async throws(FileOperationError) -> Report {
     let (removals, lostAndFound) = (try await removals(), try await LostAndFound(service))
     var (report, claims) = (Report(directory: lostAndFound.path), [Claim]())
+    let (absent, wasEmpty) = (try await AbsentDisks(of: service.chunks, in: disks), try await isEmpty())
     for number in 1...Self.directories {
       let found: [RecoveredFile]
       do { found = try await service.chunks.recoverFiles(inTopDirectory: number) } catch {
@@ -80,21 +84,22 @@ public struct MetadataRecovery {
       }
       for file in found
       where !removals.files.contains(file.fileID) || (isLogOutdated && file.lostStripes.isEmpty) {
-        if let claim = try await recover(file, removals, lostAndFound, &report) { claims.append(claim) }
+        if wasEmpty && !report.hasClosedRoot {
+          try await lostAndFound.closeRoot()
+          report.hasClosedRoot = true
+        }
+        if let claim = try await recover(file, removals, absent, lostAndFound, &report) {
+          claims.append(claim)
+        }
       }
       progress(number)
     }
     // A rollback that waits for disks may need these names, and cannot undo a rename whose name was used again.
     if service.checkpointer.hasUndecidedWrites { claims = [] }
-    report.offlineDisks = service.chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
+    report.offlineDisks = absent.offline
     // Of several files with one path, the newest gets it.
     for claim in claims.sorted(by: { $0.modified > $1.modified }) {
-      // A stripe that is entirely on those disks looks like a hole, or like the end of the file.
-      if report.offlineDisks.count > claim.parityChunks {
-        report.waitingFiles += 1
-      } else if try await lostAndFound.move("\(claim.fileID)", to: claim.path) {
-        report.unnamedFiles -= 1
-      }
+      if try await lostAndFound.move("\(claim.fileID)", to: claim.path) { report.unnamedFiles -= 1 }
     }
     await service.checkpoint()
     try await service.checkpointer.sync()
@@ -102,9 +107,12 @@ public struct MetadataRecovery {
     // The tables do not show that a disk was replaced by an empty one.
     report.unreadableStripes = try await service.check(FileCheckOptions(.quick), found: { _ in }).lostStripes
     report.hasUndecidedWrites = service.checkpointer.hasUndecidedWrites
-    report.isEmpty =
-      try await service.read { queries throws(DatabaseError) in try await queries.inodeCount() } <= 1
+    report.isEmpty = try await isEmpty()
     return report
+  }
+
+  private func isEmpty() async throws(FileOperationError) -> Bool {
+    try await service.read { queries throws(DatabaseError) in try await queries.inodeCount() } <= 1
   }
 
   private func removals() async throws(FileOperationError) -> Removals {
@@ -125,14 +133,18 @@ public struct MetadataRecovery {
   }
 
   private func recover(
-    _ file: RecoveredFile, _ removals: Removals, _ lostAndFound: LostAndFound, _ report: inout Report
+    _ file: RecoveredFile, _ removals: Removals, _ absent: AbsentDisks, _ lostAndFound: LostAndFound,
+    _ report: inout Report
   ) async throws(FileOperationError) -> Claim? {
     let known = try await service.read { queries throws(DatabaseError) -> (StoredInode, String?)? in
       guard let inode = try await queries.inode(withID: file.fileID) else { return nil }
       let path = try await queries.path(of: inode.attributes.inode)
       return (inode, path)
     }
-    if let (inode, path) = known, path != "\(lostAndFound.path)/\(file.fileID)" {
+    var wasDoubtful = false
+    if let known { wasDoubtful = try await service.isDoubtful(known.0.attributes.inode) }
+    let hasLeft = known.map { $0.1 != "\(lostAndFound.path)/\(file.fileID)" } ?? false
+    if let (inode, path) = known, hasLeft, !(wasDoubtful && inode.attributes.isUnchangedRecovery(of: file)) {
       let before = report.files
       try await update(inode, at: path, from: file, lostAndFound, &report)
       if try await rescue(inode.attributes, at: path, from: file, lostAndFound) {
@@ -157,17 +169,20 @@ public struct MetadataRecovery {
       inode = try await lostAndFound.create(node, as: "\(file.fileID)", user: owner.user, group: owner.group)
     }
     let lost = try await addStripes(of: file, to: inode)
+    let isDoubtful = absent.mayHideStripes(
+      of: file, stripeBytes: stripeBytes(of: file), doubted: wasDoubtful ? known?.0.attributes.created : nil)
+    if isDoubtful != wasDoubtful { try await lostAndFound.mark(inode, asDoubtful: isDoubtful) }
     report.files += 1
-    report.unnamedFiles += 1
+    report.doubtfulFiles += isDoubtful ? 1 : 0
     report.lostStripes += lost
+    if hasLeft { return nil }
+    report.unnamedFiles += 1
     guard let path = file.description.path else { return nil }
     try await lostAndFound.note(path, of: inode)
     // The former version of a torn stripe may not belong to the others.
     guard lost == 0, file.tornStripes.isEmpty || file.stripes.count == 1 else { return nil }
-    if removals.mayHaveForgotten(file) { return nil }
-    return Claim(
-      fileID: file.fileID, path: path, modified: file.description.modified ?? file.modified,
-      parityChunks: file.stripes.map(\.parityChunks).min() ?? 0)
+    if isDoubtful || removals.mayHaveForgotten(file) { return nil }
+    return Claim(fileID: file.fileID, path: path, modified: file.description.modified ?? file.modified)
   }
 
   // MARK: Files that the log has
@@ -208,7 +223,7 @@ public struct MetadataRecovery {
     let isFirstContent = attributes.size == 0 && later.isAfterLastChange && later.isWhole
     if (isOutdated || isFirstContent) && later.stripes.allSatisfy({ $0.fits(stripeBytes) }) {
       try await replaceContent(of: attributes, by: later, stripeBytes: stripeBytes)
-      if later.isAfterLastChange { try await restrict(attributes, at: path, to: file.description) }
+      if later.isAfterLastChange { try await restrict(attributes, to: file.description) }
       report.lostStripes += later.lostStripes.count + later.tornStripes.count
       isChanged = true
     } else if later.isAfterLastChange {
@@ -248,12 +263,10 @@ public struct MetadataRecovery {
 
   /// Keeps later content from those who had rights only before it was written. The log lacks the changes of permissions since its
   /// end, and the chunks name neither ACLs nor the permissions of directories.
-  private func restrict(_ file: FileAttributes, at path: String?, to written: FileDescription)
-    async throws(FileOperationError)
+  private func restrict(_ file: FileAttributes, to written: FileDescription) async throws(FileOperationError)
   {
     guard let owner = written.owner else { return }
-    let isInRoot = path != nil && path == written.path && path?.utf8.count { $0 == UInt8(ascii: "/") } == 1
-    let mode = file.mode & owner.mode & (isInRoot && file.accessACL == nil ? 0o777 : 0o700)
+    let mode = file.mode & owner.mode & 0o700
     if (mode, owner.user, owner.group) == (file.mode & 0o777, file.user, file.group) { return }
     let change = AttributeChange(mode: mode, user: owner.user, group: owner.group)
     _ = try await service.submit(.setAttributes(change, file.inode, .root))
@@ -384,6 +397,49 @@ private struct LaterContent {
   }
 
   func replaces(_ stripe: FileStripe) -> Bool { indexes.contains(stripe.index) }
+}
+
+/// The disks whose chunks a recovery does not see. A stripe that is entirely on them looks like a hole, or like the end of its file.
+private struct AbsentDisks {
+  let offline: [String]
+  /// Disks that were retired while they had chunks.
+  private let retired: Int
+  /// For each of the others the last time at which it is known to have been empty, in milliseconds since 1970. It may then have
+  /// taken the place of a lost one.
+  private var emptyTimes: [Int64] = []
+  private static let stillEmpty = Int64.max
+
+  init(of chunks: ChunkStore, in registry: DiskRegistry) async throws(FileOperationError) {
+    offline = chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
+    retired = try await registry.disks(includingRetired: true)
+      .count { $0.state == .retired && $0.error != DiskLineage.drainedReason }
+    for disk in chunks.disks where disk.state != .offline {
+      var scan = chunks.scan(disk.number).makeAsyncIterator()
+      let isEmpty: Bool
+      do { isEmpty = try await scan.next() == nil } catch { throw FileOperationError(error) }
+      let marker = try? await DiskMarker.read(on: disk.configuration.path)
+      emptyTimes.append(isEmpty ? Self.stillEmpty : marker?.emptyAt ?? 0)
+    }
+  }
+
+  /// - Parameter doubted: the time of an earlier recovery that had this doubt. The disks that it missed may have been replaced since.
+  func mayHideStripes(of file: RecoveredFile, stripeBytes: UInt64, doubted: Timestamp?) -> Bool {
+    guard let parityChunks = file.stripes.map(\.parityChunks).min() else { return !offline.isEmpty }
+    if offline.count > parityChunks { return true }
+    let new = emptyTimes.count { $0 >= doubted?.milliseconds ?? Self.stillEmpty }
+    // Lost disks do not return, so only a hole or a full last stripe is worth the doubt.
+    let found = file.stripes.filter { $0.offset < file.fileBytes }.reduce(0) { $0 + UInt64($1.contentBytes) }
+    return offline.count + max(new, doubted == nil ? 0 : retired) > parityChunks
+      && (found < file.fileBytes || file.fileBytes.isMultiple(of: stripeBytes))
+  }
+}
+
+extension FileAttributes {
+  /// True if a recovery has made this file of these chunks, and its content has not changed since.
+  fileprivate func isUnchangedRecovery(of file: RecoveredFile) -> Bool {
+    let written = file.description.modified ?? file.modified
+    return modified <= written && written <= created
+  }
 }
 
 extension StoredStripe {

@@ -15,6 +15,28 @@ from .test_log_copies import NO_CHECKPOINTS, fsync, move
 pytestmark = pytest.mark.needs("root", "fuse")
 
 USER = 1002
+AWAY = ("d3", "d4", "d5")
+
+
+def mode(path):
+    return stat.S_IMODE(os.stat(path).st_mode)
+
+
+def is_doubtful(path):
+    return "user.maybe_incomplete" in os.listxattr(path)
+
+
+def recover_without_half_of_the_disks(node):
+    """Fills a node with six disks, and loses its log. Returns the content of the files by name."""
+    sizes = [4 * STRIPE] * 12 + [100] * 12
+    files = {str(number): read(write(node.folder / f"mnt/{number}", randbytes(size))) for number, size in enumerate(sizes)}
+    node.stop()
+    shutil.rmtree(node.data)
+    node.remove_log_copies()
+    move(node.folder, "{}", "away-{}", *AWAY)
+    assert "mount these disks and run this again" in node.files("recover", "--force", code=DATA_LOST)
+    assert [path for path in node.paths() if not path.startswith("/lost+found/")] == []
+    return files
 
 
 def test_later_content_does_not_get_the_former_permissions(folder):
@@ -28,39 +50,55 @@ def test_later_content_does_not_get_the_former_permissions(folder):
     }
     with start(folder, 3, NO_CHECKPOINTS) as node:
         (mount / "private").mkdir(0o700)
-        for name in [*restrictions, "public"]:
+        for name in [*restrictions, "in the root"]:
             os.chmod(write(mount / name, ""), 0o644)
         os.chown(mount / "owner", USER, USER)
         fsync(mount)
         for name, restrict in restrictions.items():
             restrict(mount / name)
             write(mount / name.replace("moved", "private/moved"), "secret")
-        write(mount / "public", "news")
+        mount.chmod(0o700)
+        names = [*restrictions, "in the root", "new"]
+        for name in names[-2:]:
+            write(mount / name, "secret")
         node.kill()
         shutil.rmtree(node.data)
         node.files("recover")
         node.start()
-        found = {name: os.stat(mount / name) for name in restrictions}
-        assert {name: (status.st_uid, stat.S_IMODE(status.st_mode)) for name, status in found.items()} == dict.fromkeys(
-            restrictions, (0, 0o600)
-        )
-        assert stat.S_IMODE(os.stat(mount / "public").st_mode) == 0o644
-        finish(node, dict.fromkeys(restrictions, b"secret") | {"public": b"news"})
+        assert {name: ((mount / name).stat().st_uid, mode(mount / name)) for name in names} == dict.fromkeys(names, (0, 0o600))
+        finish(node, dict.fromkeys(names, b"secret"))
 
 
 def test_files_get_their_names_only_when_no_stripe_can_be_hidden_on_offline_disks(folder):
-    away = ("d3", "d4", "d5")
+    mount = folder / "mnt"
     with start(folder, 6) as node:
-        files = {str(number): read(write(folder / f"mnt/{number}", randbytes(4 * STRIPE))) for number in range(12)}
+        files = recover_without_half_of_the_disks(node)
+        node.start()
+        assert mode(mount) == 0o700
+        for path in sorted((mount / "lost+found").iterdir())[::2]:
+            assert is_doubtful(path)
+            path.rename(mount / os.getxattr(path, "user.original_path").decode().lstrip("/"))
         node.stop()
-        shutil.rmtree(node.data)
-        node.remove_log_copies()
-        move(folder, "{}", "away-{}", *away)
-        assert "mount these disks and run this again" in node.files("recover", "--force", code=DATA_LOST)
-        assert [path for path in node.paths() if not path.startswith("/lost+found/")] == []
-        move(folder, "away-{}", "{}", *away)
-        assert "12 files recovered, 0 of them" in node.files("recover", "--force")
-        finish(node.start(), files)
+        move(folder, "away-{}", "{}", *AWAY)
+        assert "24 files recovered, 0 of them" in node.files("recover", "--force")
+        node.start()
+        assert [name for name in files if is_doubtful(mount / name)] == []
+        finish(node, files)
+
+
+def test_files_that_may_have_lost_whole_stripes_get_no_name_after_their_disks_were_replaced(folder):
+    mount = folder / "mnt"
+    with start(folder, 6) as node:
+        files = recover_without_half_of_the_disks(node)
+        for name in AWAY:
+            node.command("files", "disk", "add", name, folder / name, "--min-free=0")
+        node.store("/later", randbytes(20 * STRIPE))
+        node.files("recover", "--force", code=DATA_LOST)
+        node.start()
+        named = [name for name in files if (mount / name).exists()]
+        assert named and all(read(mount / name) == files[name] and len(files[name]) < STRIPE for name in named)
+        assert any(is_doubtful(path) for path in (mount / "lost+found").iterdir())
+        node.stop()
 
 
 def test_files_that_were_deleted_before_the_history_begins_stay_deleted(folder):

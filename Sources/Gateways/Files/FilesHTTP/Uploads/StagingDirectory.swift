@@ -46,8 +46,10 @@ struct StagingDirectory: Sendable {
     var random = SystemRandomNumberGenerator()
     let staged = StagedFile(id: UUID(version4: &random), directory: try await findOrCreate())
     let owner = Caller(user: access.user, group: access.group, needsCheck: false)
+    // Chunks record this mode, which without the ACL may permit the group and the others more than they have.
+    let mode = access.acl == nil ? access.mode : access.mode & 0o700
     let file = try await files.createAndOpen(
-      Self.node(for: entry.path, mode: access.mode), as: staged.contentName, in: staged.directory,
+      Self.node(for: entry.path, mode: mode), as: staged.contentName, in: staged.directory,
       [.write, .exclusive], as: owner)
     do {
       let (model, inode) = (entry.existing?.kind == .file ? entry.existing : nil, file.attributes.inode)
