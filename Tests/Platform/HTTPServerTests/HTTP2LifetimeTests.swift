@@ -92,13 +92,13 @@ private struct LateHandler: HTTPHandler {
     let handler = EndlessHandler()
     try await whileClockAdvances(handler) { client in
       let streams = try (0..<20).map { _ in try client.sendRequest("GET", "/write") }
-      // Response data is never read, so no window opens.
+      // Response data is never read, so no window of a stream opens.
       try await client.run { streams.allSatisfy { $0.isClosed } }
       #expect(streams.allSatisfy { $0.closeCode == .cancel })
     }
     #expect(handler.errors.withLock { $0 } == [String](repeating: "connection_lost", count: 20))
-    // The connection's window, and for each the high-water mark and a piece.
-    #expect(handler.moved.withLock { $0 } <= 1 << 20 + 20 * (64 << 10 + 20_000))
+    // For each its window and the high-water mark. The connection's window is no limit, since a stream that is reset returns its part.
+    #expect(handler.moved.withLock { $0 } <= 20 * (HTTP2Limits().streamWindowBytes + 64 << 10))
   }
 
   @Test func keepaliveKeepsWaitingClient() async throws {

@@ -259,7 +259,9 @@ import Testing
     try await withStore(.postgres) { store in
       let query = CheckedStatement(Self.sql("SELECT repeat('a', 40000000)"), columns: [.init("a", .text)])
       await #expect(throws: DatabaseError.exceeded(.memory(bytes: 32 << 20))) {
-        try await store.read { tables throws(DatabaseError) in try await tables.rows(query).count }
+        try await store.read { tables throws(DatabaseError) in
+          try await tables.rows(query, timeout: .seconds(3600)).count
+        }
       }
     }
   }
