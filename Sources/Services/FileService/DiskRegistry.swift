@@ -17,14 +17,18 @@ public struct DiskRegistry: Sendable {
   public let clusterID: ClusterID
   /// Set on the leader of a cluster, which adds the disks of all nodes through it.
   public let clusterDisks: ClusterDisks?
+  /// The disks of `files.disks` on a single node.
+  private let configured: [NewDisk]
   private let places: DiskPlaces
   private let time: any TimeSource
 
   init(
     cluster: DomainService<ClusterDomain>, namespace: DomainService<NamespaceDomain>, node: NodeID,
-    clusterID: ClusterID, places: DiskPlaces, clusterDisks: ClusterDisks? = nil, time: any TimeSource
+    clusterID: ClusterID, configured: [NewDisk] = [], places: DiskPlaces, clusterDisks: ClusterDisks? = nil,
+    time: any TimeSource
   ) {
     self.clusterDisks = clusterDisks
+    self.configured = configured
     self.places = places
     self.time = time
     self.cluster = cluster
@@ -115,9 +119,10 @@ public struct DiskRegistry: Sendable {
       try await queries.disks(includingRetired: true)
     }
     let id = DiskLineage(all, numbered: try await namespace.numberedDisks()).numberedID(of: disk)
+    let own = configured.first { $0.name == disk.name && $0.path == disk.path }
     return DiskConfiguration(
       number: try await namespace.number(ofDisk: id), id: disk.name, path: FilePath(disk.path),
-      minFreeBytes: UInt64(clamping: disk.minFreeBytes))
+      minFreeBytes: UInt64(clamping: own?.minFreeBytes ?? disk.minFreeBytes))
   }
 
   /// Records the disks whose state has changed, or whose free space has by a hundredth of their size.

@@ -81,8 +81,7 @@ package struct FileDisks {
     }
     let registry = DiskRegistry(
       cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id,
-      places: configuration.places,
-      time: time)
+      configured: configuration.disks, places: configuration.places, time: time)
     for disk in try await registry.disks() where configuration.paths[disk.name] == nil {
       if try await wasPrepared(disk) { continue }
       try await cluster.change(.retireDisk(disk.node, disk.id, reason: "never prepared"))

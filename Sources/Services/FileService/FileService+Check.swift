@@ -183,6 +183,10 @@ extension FileService {
       (issue.inode, issue.file, issue.path, issue.stripe) = (
         inode, listed.file.attributes.fileID, path, stripe.index
       )
+      if listed.file.attributes.links == 0 {
+        issue.description +=
+          " (the file \(listed.file.attributes.fileID) is deleted, and is kept for files.keep_deleted)"
+      }
       return issue
     }
   }

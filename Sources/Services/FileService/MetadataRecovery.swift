@@ -47,7 +47,7 @@ public struct MetadataRecovery {
     let modified: Timestamp
   }
 
-  /// What the log knows of files that are gone for good. A crash, or a disk that was away, may have left their chunks.
+  /// The files that the log knows as gone for good. A crash, or a disk that was away, may have left their chunks.
   private struct Removals {
     var files: Set<UUID> = []
     /// The time of the first event in milliseconds since 1970, if a limit of history has deleted earlier ones.

@@ -61,7 +61,7 @@ public struct RedundancyMonitor: Sendable {
   var redundancy: FileRedundancy {
     state.withLock { state in
       var redundancy = state.redundancy
-      redundancy.lostStripes = max(redundancy.lostStripes, state.foundLost)
+      redundancy.count(asLost: state.foundLost)
       return redundancy
     }
   }
@@ -265,6 +265,20 @@ public struct RedundancyMonitor: Sendable {
 }
 
 extension FileRedundancy {
+  /// Raises the number of lost stripes to what a check has found. The tables do not tell which these are, so they are taken from
+  /// the safest ones.
+  fileprivate mutating func count(asLost found: Int) {
+    var unknown = max(0, found - lostStripes)
+    lostStripes += unknown
+    for (spare, var amount) in bySpareDisks.sorted(by: { $0.key > $1.key }) where unknown > 0 {
+      let taken = min(unknown, amount.stripes)
+      amount.bytes -= amount.bytes / amount.stripes * taken
+      amount.stripes -= taken
+      bySpareDisks[spare] = amount.stripes == 0 ? nil : amount
+      unknown -= taken
+    }
+  }
+
   fileprivate init(of groups: [RedundancyMonitor.Group], _ rules: RedundancyRules) {
     self.init()
     for group in groups {

@@ -220,6 +220,30 @@ def test_chunks_leave_inodes_for_the_copies_of_the_log(folder):
         node.verify_and_stop()
 
 
+def test_lost_stripes_are_not_counted_as_safe_and_those_of_deleted_files_are_named(folder):
+    with start(folder, [None] * 3) as node:
+        [name] = store(node, 1)
+        node.stop()
+        for disk in ("d0", "d1"):
+            shutil.rmtree(folder / disk)
+        node.start()
+        for disk in ("d0", "d1"):
+            node.command("files", "disk", "add", disk, folder / disk, "--min-free=0")
+        node.files("repair", code=DATA_LOST)
+        node.wait_until("the end of the rebuild", lambda: stats(node)["lost_stripes"] == 2 and spare_disks(node) == {})
+        os.unlink(folder / "mnt" / name)
+        assert "is deleted, and is kept for files.keep_deleted" in node.command("files", "verify", code=DATA_LOST).stdout
+
+
+def test_a_configured_disk_that_is_added_again_keeps_its_reserve(folder):
+    with start(folder, ["size=9m"] * 4) as node:
+        node.files("disk", "retire", "d3")
+        node.files("disk", "add", "d3", folder / "d3")
+        store(node, 4)
+        assert node.chunks("d3")
+        finish(node)
+
+
 def test_a_lost_disk_is_reported_at_once_and_new_files_are_narrow_until_it_returns(folder):
     with start(folder, [None] * 3) as node:
         files = store(node, 2)

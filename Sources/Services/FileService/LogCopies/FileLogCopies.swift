@@ -8,7 +8,7 @@ package import Observability
 import Projections
 package import Runtime
 
-/// What the operator allows a recovery to do, although it cannot prove that nothing is lost.
+/// The steps that the operator allows a recovery, although it cannot prove that nothing is lost.
 package struct RecoveryConsent: Sendable {
   /// Goes on without a current copy of the log, although disks may be missing that have one.
   package var isForced = false
