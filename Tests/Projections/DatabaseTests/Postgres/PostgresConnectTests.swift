@@ -204,7 +204,8 @@ import Testing
 
   @Test func stopsWhenTaskIsCancelled() async throws {
     let silent = try SilentListener()
-    try await withLoops { group in
+    // The clock stands still, so that the attempt cannot time out before it is cancelled.
+    try await withLoops(time: ManualTime()) { group in
       let loop = group.next()
       let task = Task {
         await loop.run {
