@@ -1,6 +1,6 @@
 public import Log
 
-/// Tells a node how far its tables must be, so that they have all events that any node has acknowledged.
+/// The position that the tables of a node must reach, so that they have all events that any node has acknowledged.
 ///
 /// An append that succeeds proves that by itself. Queries and refusals append nothing, so they pass the barrier instead.
 public protocol ReadBarrier: Sendable {
