@@ -204,6 +204,7 @@ def recover_onto(node, left):
     assert "cannot be compared with the copies" in node.files("recover", "--force", code=BAD_CONFIGURATION)
     assert not (node.data / "log/damaged").exists()
     assert "kept in data/log/damaged/" in node.command("files", "recover", "--replace-log").stderr
+    node.files("repair")
 
 
 def test_trimmed_copies_do_not_replace_a_later_log_of_other_disks(folder):
