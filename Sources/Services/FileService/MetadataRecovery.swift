@@ -417,6 +417,7 @@ private struct AbsentDisks {
       var scan = chunks.scan(disk.number).makeAsyncIterator()
       let isEmpty: Bool
       do { isEmpty = try await scan.next() == nil } catch { throw FileOperationError(error) }
+      // A disk that has stopped responding is reported by the scan of its chunks.
       let marker = try? await DiskMarker.read(on: disk.configuration.path)
       emptyTimes.append(isEmpty ? Self.stillEmpty : marker?.emptyAt ?? 0)
     }

@@ -76,7 +76,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   /// commands that any node has acknowledged before, or fails.
   public func serveOnEveryNode() { tables.isServedOnEveryNode.withLock { $0 = true } }
 
-  /// Like the barrier, but in a cluster, whose followers forward their commands.
+  /// Serves on every node of a cluster, whose followers forward their commands.
   public func serveOnFollowers(forwardingWith forwarder: @escaping Forwarder) {
     precondition(tables.replicated != nil, "the log is part of a cluster")
     state.withLock { $0.forwarder = forwarder }
