@@ -30,7 +30,8 @@ enum Optimization: String {
 let testable: Set = [
   "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Cluster", "Commands", "Crypto", "Database",
   "DeclaredProjections", "FileService",
-  "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "LibP2P", "Log",
+  "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P",
+  "Log",
   "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Projections", "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebConsole",
   "WebSocket", "websocket-probe",
@@ -191,7 +192,12 @@ let log: [Target] = [
     ["Core", "Crypto", "LibP2P", "Log", "Observability", "Protobuf", "Runtime"]),
   library("LogClient", in: "Log", .size, ["Core", "GRPC", "Log", "Protobuf", "Runtime"]),
   library("KafkaClient", in: "Log", .size, ["Core", "CRdkafka", "Log", "Observability", "Runtime"]),
-  library("KafkaLog", in: "Log", .size, ["KafkaClient", "Log", "Runtime"]),
+  library(
+    "KafkaLog", in: "Log", .size,
+    [
+      "Core", "Crypto", "KafkaClient", "LibP2P", "Log", "LogReplication", "Observability", "Protobuf",
+      "Runtime",
+    ]),
   library(
     "KafkaBridge", in: "Log", .size, ["Core", "JSON", "KafkaClient", "Log", "Observability", "Runtime"]),
 ]
@@ -265,7 +271,7 @@ let services: [Target] = [
     ["CommandLine", "Core", "CXXHash", "Disk", "Log", "Needles", "Runtime", "S3"]),
   library(
     "DomainLogs", in: "Services", .size,
-    ["CommandLine", "Core", "Disk", "KafkaClient", "KafkaLog", "Log", "LogClient", "Projections"]),
+    ["Core", "Log", "LogClient", "Projections"]),
   library("FileInterface", in: "Services", .speed, ["Cluster", "Core", "Disk", "Namespace", "Runtime"]),
   library(
     "FileService", in: "Services", .speed,
@@ -492,10 +498,7 @@ let suites: [Target] = [
     ]),
   tests(
     "KafkaLogTests", in: "Log",
-    [
-      "AccountsDomain", "CommandLine", "Configuration", "Core", "Database", "Disk", "DomainLogs",
-      "KafkaClient", "KafkaLog", "Log", "Node", "Observability", "Projections", "Runtime", "TestKit",
-    ]),
+    ["Core", "Crypto", "KafkaLog", "LibP2P", "Log", "LogReplication", "Runtime", "TestKit"]),
   tests("KafkaProtocolTests", in: "Gateways", ["Core", "KafkaProtocol", "KafkaTestKit", "TestKit"]),
   tests("LibP2PTests", in: "Platform", ["Core", "Crypto", "LibP2P", "Protobuf", "Runtime", "TestKit"]),
   tests(
@@ -675,7 +678,8 @@ let suites: [Target] = [
     "Crypto",
     "Database", "Declarations", "DeclaredProjections", "Disk", "EventFields", "FileService", "FilesHTTP",
     "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
-    "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture", "Namespace",
+    "KafkaLog", "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture",
+    "Namespace",
     "Needles", "Node", "Observability",
     "Projections", "Protobuf", "Publishing", "RecordStreams", "Redis", "Runtime", "S3", "SimulatedDisk",
     "SQLSubset", "Sync",

@@ -73,8 +73,9 @@ struct NodeRun {
   /// Returns false if the process was stopped while it waited for the other nodes.
   private func enterCluster(_ console: Console) throws -> Bool {
     do {
-      guard let bootstrap = try ClusterBootstrap(started.value) else { return true }
-      return try bootstrap.run { try console.note("varve: \(TerminalText.sanitized($0))") }
+      let report = { @Sendable (text: String) in try console.note("varve: \(TerminalText.sanitized(text))") }
+      return try KafkaEnrollment(started.value)?.run(report: report)
+        ?? ClusterBootstrap(started.value)?.run(report: report) ?? true
     } catch {
       throw CommandFailure(describing: error) ?? error
     }

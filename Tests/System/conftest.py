@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from .harness import run
+from .harness import Cluster, run
 from .harness.disks import release_disks
 from .harness.process import kill_processes
 
@@ -36,6 +36,7 @@ ABILITIES = {
 
 def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the long tests too, and all tests at their full size")
+    parser.addoption("--engine", choices=["kafka"], help="keep the log of every cluster in a Kafka cluster")
     parser.addoption("--seed", type=int, help="repeat the random choices of an earlier run")
     parser.addoption("--seconds", type=int, help="how long the tests go on that run for a time")
     parser.addoption("--upgrade-from", type=Path, help="the program of an earlier release, with which the rolling upgrade begins")
@@ -49,6 +50,10 @@ def pytest_addoption(parser):
         default="1.*,2.*,3.*,4.*,5.*,6.*,7.*,10.*,12.1.*,13.1.*",
         help="the cases of Autobahn, separated by commas; all of them ('*') take 20 minutes each for server and client",
     )
+
+
+def pytest_configure(config):
+    Cluster.has_broker = config.option.engine == "kafka"
 
 
 def pytest_collection_modifyitems(config, items):

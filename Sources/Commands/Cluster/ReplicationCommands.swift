@@ -150,6 +150,9 @@ extension ReplicationAPI.Status {
       ? "no loss of a node"
       : "the loss of any one node" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
     let voters = etcdMembers.filter(\.voter)
+    let store =
+      kafka.map { "kafka     \($0.brokers.joined(separator: ", "))" + ($0.failure.map { ": \($0)" } ?? "") }
+      ?? "etcd      \(etcdFailure ?? "\(voters.count(where: \.responds)) of \(voters.count) voters respond")"
     var warnings = differences
     for node in nodes {
       if let partition = node.damagedPartition {
@@ -165,16 +168,21 @@ extension ReplicationAPI.Status {
       [
         "cluster   \(name) (\(id))", "node      \(node), \(role)",
         "leader    \(leader ?? unfollowedLeader ?? "none"), epoch \(epoch)",
-        "in sync   \(inSync.joined(separator: ", ")); the minimum is \(inSyncMinimum)",
-        "etcd      \(etcdFailure ?? "\(voters.count(where: \.responds)) of \(voters.count) voters respond")",
+        "in sync   \(inSync.joined(separator: ", "))"
+          + (kafka == nil ? "; the minimum is \(inSyncMinimum)" : ""),
+        store,
         "survives  \(survival)",
       ] + notes
-    var table = TextTable(.text("NODE"), .text("ADDRESS"), .text("STATE"), .number("LAG"), .text("ETCD"))
+    let count = kafka == nil ? 5 : 4
+    var table = TextTable(
+      Array([.text("NODE"), .text("ADDRESS"), .text("STATE"), .number("LAG"), .text("ETCD")].prefix(count)))
     for node in nodes {
       let member = etcdMembers.first { $0.name == node.name }
-      table.append(
+      let cells = [
         node.name, node.address, state(of: node), node.lag.map { String($0) } ?? "-",
-        member.map { ($0.voter ? "voter" : "learner") + ($0.responds ? "" : ", down") } ?? "-")
+        member.map { ($0.voter ? "voter" : "learner") + ($0.responds ? "" : ", down") } ?? "-",
+      ]
+      table.append(Array(cells.prefix(count)))
     }
     return lines.map(TerminalText.sanitized).joined(separator: "\n") + "\n\n" + table.text().dropLast()
   }

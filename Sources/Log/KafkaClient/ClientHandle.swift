@@ -21,6 +21,7 @@ final class ClientHandle: Sendable {
   private let account: (user: String, password: Secret)?
   private let appliedPassword: LockedValue<String?>
   private let isClosed = LockedValue(false)
+  private let knownTopics = LockedValue<Set<String>>([])
 
   /// - Parameters:
   ///   - deliveries: is updated by the delivery reports of a producer.
@@ -101,7 +102,7 @@ final class ClientHandle: Sendable {
       let failure: KafkaClientError
       do { return try await perform(work) } catch { failure = error }
       let isRepeated = failure.isLeaderUnavailable && time.monotonic < end
-      try await perform { Self.refreshMetadata(of: topic, $0) }
+      _ = try await perform { Self.refreshMetadata(of: topic, $0) }
       guard isRepeated else { throw failure }
       do { try await time.sleep(for: Self.retryDelay) } catch {
         throw KafkaClientError(PoolError.cancelled)
@@ -109,13 +110,22 @@ final class ClientHandle: Sendable {
     }
   }
 
+  /// Finds the leaders of topics that the client is about to use for the first time. librdkafka would do so only at its next scan,
+  /// up to a second later.
+  func lookUp(_ topics: Set<String>) async throws(KafkaClientError) {
+    let new = knownTopics.withLock { known in topics.filter { known.insert($0).inserted } }
+    if new.isEmpty { return }
+    _ = try await perform { client in new.allSatisfy { Self.refreshMetadata(of: $0, client) } }
+  }
+
   /// Updates the client's cache. If that fails, so does the request that needs it, with an error that says more.
-  private static func refreshMetadata(of name: String, _ client: OpaquePointer) {
-    guard let topic = rd_kafka_topic_new(client, name, nil) else { return }
+  private static func refreshMetadata(of name: String, _ client: OpaquePointer) -> Bool {
+    guard let topic = rd_kafka_topic_new(client, name, nil) else { return false }
     defer { rd_kafka_topic_destroy(topic) }
     var metadata: UnsafePointer<rd_kafka_metadata>?
     rd_kafka_metadata(client, 0, topic, &metadata, attemptMilliseconds)
     if let metadata { rd_kafka_metadata_destroy(metadata) }
+    return metadata != nil
   }
 
   /// The first offset of a partition, and the end of what the client may read.
@@ -129,11 +139,13 @@ final class ClientHandle: Sendable {
     try await listOffset(Int64(RD_KAFKA_OFFSET_END), topic: topic, partition: partition)
   }
 
-  /// Sends ListOffsets for a time, or for one of the negative numbers that stand for the ends of a partition.
+  /// Sends ListOffsets for one of the negative numbers that stand for the ends of a partition.
   ///
   /// `rd_kafka_query_watermark_offsets` is no alternative: before librdkafka 2.3 it ignores its timeout, and calls a stopped broker
   /// forever.
-  func listOffset(_ time: Int64, topic: String, partition: Int) async throws(KafkaClientError) -> Int64 {
+  private func listOffset(_ time: Int64, topic: String, partition: Int) async throws(KafkaClientError)
+    -> Int64
+  {
     try await performOnLeader(of: topic) { client throws(KafkaClientError) in
       let list = [KafkaPosition(topic: topic, partition: partition, offset: time)].list
       defer { rd_kafka_topic_partition_list_destroy(list) }
@@ -141,7 +153,7 @@ final class ClientHandle: Sendable {
       let result = list.pointee.elems[0]
       for code in [code, result.err] where code != RD_KAFKA_RESP_ERR_NO_ERROR { throw KafkaClientError(code) }
       // Every partition has ends, so the response has left this one out.
-      if time < 0 && result.offset < 0 { throw KafkaClientError(RD_KAFKA_RESP_ERR__BAD_MSG) }
+      if result.offset < 0 { throw KafkaClientError(RD_KAFKA_RESP_ERR__BAD_MSG) }
       return result.offset
     }
   }

@@ -82,14 +82,6 @@ public final class KafkaAdministrator: Sendable {
     try await handle.end(topic: topic, partition: partition)
   }
 
-  /// The offset of the first record at or after a time, in milliseconds since 1970; nil if there is none.
-  public func offset(
-    notBefore time: Int64, topic: String, partition: Int
-  ) async throws(KafkaClientError) -> Int64? {
-    let offset = try await handle.listOffset(max(time, 0), topic: topic, partition: partition)
-    return offset < 0 ? nil : offset
-  }
-
   // MARK: Changes
 
   /// Creates a topic.
@@ -126,6 +118,20 @@ public final class KafkaAdministrator: Sendable {
     } result: { event in
       var count = 0
       return Self.failure(rd_kafka_CreatePartitions_result_topics(event, &count), count)
+    }
+  }
+
+  /// Deletes the records of a partition before an offset.
+  public func deleteRecords(before position: KafkaPosition) async throws(KafkaClientError) {
+    try await request { client, queue in
+      let list = [position].list
+      defer { rd_kafka_topic_partition_list_destroy(list) }
+      var deletion = rd_kafka_DeleteRecords_new(list)
+      defer { rd_kafka_DeleteRecords_destroy(deletion) }
+      rd_kafka_DeleteRecords(client, &deletion, 1, nil, queue)
+    } result: { event in
+      guard let list = rd_kafka_DeleteRecords_result_offsets(event), list.pointee.cnt > 0 else { return nil }
+      return Self.failure(list.pointee.elems[0].err, nil)
     }
   }
 

@@ -14,8 +14,6 @@ public struct KafkaClientError: Error, Hashable, Sendable {
   public var isAbortable = false
   /// The client instance is unusable. A new one may work.
   public var isFatal = false
-  /// The transaction may have been committed nevertheless.
-  public var mayBeCommitted = false
   /// The message of a transaction that caused the error.
   public var messageIndex: Int?
 

@@ -9,6 +9,9 @@ public struct KafkaPosition: Hashable, Sendable {
   /// The offset of the next record.
   public var offset: Int64
 
+  /// Stands for the first offset that a partition has, where a consumer is assigned to it.
+  public static let beginning = Int64(RD_KAFKA_OFFSET_BEGINNING)
+
   public init(topic: String, partition: Int, offset: Int64) {
     self.topic = topic
     self.partition = partition
@@ -62,6 +65,7 @@ public final class KafkaConsumer: Sendable {
 
   /// Replaces the partitions that are read.
   public func assign(_ positions: [KafkaPosition]) async throws(KafkaClientError) {
+    try await handle.lookUp(Set(positions.map(\.topic)))
     try await handle.perform { client throws(KafkaClientError) in
       let list = positions.list
       defer { rd_kafka_topic_partition_list_destroy(list) }

@@ -3,24 +3,32 @@ import Runtime
 
 /// A transactional producer. A newer one with the same transactional ID fences it: from then on all its calls fail.
 public final class KafkaProducer: Sendable {
-  private static let transactionTimeout = 15_000
   /// Time for one attempt of a call that continues in the background and is repeated.
   private static let attemptMilliseconds: Int32 = 5_000
+  /// The longest wait for deliveries, after which the thread checks for cancellation.
+  private static let flushMilliseconds: Int32 = 200
   /// Time for repeating a commit whose outcome the cluster does not tell.
   private static let commitTimeout = Duration.seconds(60)
 
   private let handle: ClientHandle
   private let deliveries = DeliveryReports()
 
-  /// - Parameter messageBytesMaximum: the limit of the topics, `max.message.bytes`.
+  /// - Parameters:
+  ///   - transactionalID: nil for a producer that only uses `send`.
+  ///   - messageBytesMaximum: the limit of the topics, `max.message.bytes`.
+  ///   - timeout: for a message, and for a transaction.
   public init(
-    _ settings: KafkaClientSettings, transactionalID: String, messageBytesMaximum: Int
+    _ settings: KafkaClientSettings, transactionalID: String?, messageBytesMaximum: Int,
+    timeout: Duration = .seconds(15)
   ) throws(KafkaClientError) {
+    let milliseconds = String(timeout.wholeNanoseconds / 1_000_000)
+    let transactions = transactionalID.map {
+      [("transactional.id", $0), ("transaction.timeout.ms", milliseconds)]
+    }
     handle = try ClientHandle(
       RD_KAFKA_PRODUCER,
-      settings.with([
-        ("transactional.id", transactionalID), ("transaction.timeout.ms", String(Self.transactionTimeout)),
-        ("message.timeout.ms", String(Self.transactionTimeout)), ("acks", "all"),
+      settings.with(transactions ?? []).with([
+        ("message.timeout.ms", milliseconds), ("acks", "all"),
         ("compression.type", "zstd"), ("linger.ms", "1"), ("batch.size", "1000000"),
         ("message.max.bytes", String(min(max(messageBytesMaximum, 1000), 1_000_000_000))),
       ]), deliveries: deliveries)
@@ -43,54 +51,64 @@ public final class KafkaProducer: Sendable {
     }
   }
 
-  /// The end of what is written to a partition, committed or not.
-  public func end(topic: String, partition: Int) async throws(KafkaClientError) -> Int64 {
-    try await handle.end(topic: topic, partition: partition)
-  }
-
   /// Sends messages in one transaction.
   ///
-  /// - Parameter first: if set, the messages are for one partition, and the transaction is aborted unless they get consecutive offsets
-  ///   from this one on.
-  /// - Returns: their offsets, once the transaction has ended.
+  /// - Parameter following: returns further messages for the transaction, given the offsets that the first ones have got.
+  /// - Returns: the offsets of all, once the transaction has ended.
   /// - Throws: after the transaction was aborted; if `isFatal`, its end is found out by the next producer's `fence`.
   ///   After a cancellation the producer is not used any more.
   public func transact(
-    _ messages: [KafkaMessage], onlyAt first: Int64? = nil
+    _ messages: [KafkaMessage],
+    following: (@Sendable ([Int64]) throws(KafkaClientError) -> [KafkaMessage])? = nil
   ) async throws(KafkaClientError) -> [Int64] {
-    let deliveries = deliveries
-    let outcome: Result<[Int64], KafkaClientError> = await withTaskCancellationHandler {
-      await Result { () async throws(KafkaClientError) in try await transact(messages, first, deliveries) }
-    } onCancel: {
-      deliveries.cancel()
-    }
-    return try outcome.get()
-  }
-
-  private func transact(
-    _ messages: [KafkaMessage], _ first: Int64?, _ deliveries: DeliveryReports
-  ) async throws(KafkaClientError) -> [Int64] {
-    try await handle.perform { client throws(KafkaClientError) in
+    try await handle.lookUp(Set(messages.lazy.map(\.topic)))
+    return try await deliver { [deliveries] client throws(KafkaClientError) in
       if let error = KafkaClientError(consuming: rd_kafka_begin_transaction(client)) { throw error }
-      deliveries.begin(count: messages.count)
-      var isMisplaced = false
       do throws(KafkaClientError) {
-        try Self.send(messages, with: client)
-        if let first {
-          Self.flush(client, deliveries)
+        try Self.send(messages, with: client, deliveries)
+        if let following {
+          try Self.flush(client, deliveries)
           // A message that was not delivered makes the commit fail.
-          isMisplaced = deliveries.failure == nil && !deliveries.areConsecutive(from: first)
+          if deliveries.isComplete {
+            try Self.send(try following(deliveries.offsets), with: client, deliveries)
+          }
         }
-        if !isMisplaced { try Self.commit(client, deliveries) }
+        try Self.commit(client, deliveries)
       } catch {
         if error.isFatal { throw error }
         try Self.abort(client, after: error, deliveries)
         throw error
       }
-      let offsets = deliveries.offsets
-      if isMisplaced { try Self.abort(client, after: nil, deliveries) }
-      return offsets
     }
+  }
+
+  /// Sends messages with a producer that has no transactional ID.
+  public func send(_ messages: [KafkaMessage]) async throws(KafkaClientError) {
+    try await handle.lookUp(Set(messages.lazy.map(\.topic)))
+    _ = try await deliver { [deliveries] client throws(KafkaClientError) in
+      try Self.send(messages, with: client, deliveries)
+      try Self.flush(client, deliveries)
+      if let failure = deliveries.failure { throw failure }
+    }
+  }
+
+  /// Runs `work` on the client's thread, and returns the offsets of the messages that it has sent.
+  private func deliver(_ work: @escaping @Sendable (OpaquePointer) throws(KafkaClientError) -> Void)
+    async throws(KafkaClientError) -> [Int64]
+  {
+    let deliveries = deliveries
+    let outcome: Result<[Int64], KafkaClientError> = await withTaskCancellationHandler {
+      await Result { () async throws(KafkaClientError) in
+        try await handle.perform { client throws(KafkaClientError) in
+          deliveries.begin()
+          try work(client)
+          return deliveries.offsets
+        }
+      }
+    } onCancel: {
+      deliveries.cancel()
+    }
+    return try outcome.get()
   }
 
   /// Ends the producer. An open transaction is aborted by the cluster.
@@ -98,8 +116,10 @@ public final class KafkaProducer: Sendable {
 
   // MARK: On the client's thread
 
-  private static func send(_ messages: [KafkaMessage], with client: OpaquePointer) throws(KafkaClientError) {
-    for (index, message) in messages.enumerated() {
+  private static func send(
+    _ messages: [KafkaMessage], with client: OpaquePointer, _ deliveries: DeliveryReports
+  ) throws(KafkaClientError) {
+    for (index, message) in zip(deliveries.expect(count: messages.count)..., messages) {
       var code = message.send(with: client, opaque: index + 1)
       while code == RD_KAFKA_RESP_ERR__QUEUE_FULL {
         rd_kafka_poll(client, 10)
@@ -114,8 +134,12 @@ public final class KafkaProducer: Sendable {
   }
 
   /// Waits until all messages are delivered or have failed.
-  private static func flush(_ client: OpaquePointer, _ deliveries: DeliveryReports) {
-    while rd_kafka_flush(client, attemptMilliseconds) != RD_KAFKA_RESP_ERR_NO_ERROR, !deliveries.isCancelled {
+  private static func flush(_ client: OpaquePointer, _ deliveries: DeliveryReports) throws(KafkaClientError) {
+    while rd_kafka_flush(client, flushMilliseconds) != RD_KAFKA_RESP_ERR_NO_ERROR {
+      guard deliveries.isCancelled else { continue }
+      var error = KafkaClientError(PoolError.cancelled)
+      error.isFatal = true
+      throw error
     }
   }
 
@@ -130,7 +154,6 @@ public final class KafkaProducer: Sendable {
         if !deliveries.isCancelled && time.monotonic < end { continue }
         error.isFatal = true
       }
-      error.mayBeCommitted = !error.isAbortable
       // The report of a message says more than the error of its transaction.
       guard var cause = deliveries.failure else { throw error }
       (cause.isFatal, cause.isAbortable) = (error.isFatal, error.isAbortable)
@@ -140,11 +163,11 @@ public final class KafkaProducer: Sendable {
 
   /// Throws only if the producer cannot be used any more.
   private static func abort(
-    _ client: OpaquePointer, after cause: KafkaClientError?, _ deliveries: DeliveryReports
+    _ client: OpaquePointer, after cause: KafkaClientError, _ deliveries: DeliveryReports
   ) throws(KafkaClientError) {
     while let error = KafkaClientError(consuming: rd_kafka_abort_transaction(client, -1)) {
       if error.isRetriable && !deliveries.isCancelled { continue }
-      var failure = error.isFenced ? error : cause ?? error
+      var failure = error.isFenced ? error : cause
       failure.isFatal = true
       throw failure
     }
@@ -166,15 +189,19 @@ final class DeliveryReports: Sendable {
   func cancel() { cancelled.withLock { $0 = true } }
 
   var offsets: [Int64] { state.withLock { $0.offsets } }
-  func areConsecutive(from first: Int64) -> Bool {
-    state.withLock { $0.offsets.enumerated().allSatisfy { $1 == first + Int64($0) } }
-  }
+  var isComplete: Bool { state.withLock { $0.failure == nil && $0.offsets.allSatisfy { $0 >= 0 } } }
 
   /// The first message that failed.
   var failure: KafkaClientError? { state.withLock { $0.failure } }
 
-  func begin(count: Int) {
-    state.withLock { $0 = State(offsets: [Int64](repeating: -1, count: count)) }
+  func begin() { state.withLock { $0 = State() } }
+
+  /// Returns the index of the first of some further messages.
+  func expect(count: Int) -> Int {
+    state.withLock { state in
+      state.offsets += repeatElement(-1, count: count)
+      return state.offsets.count - count
+    }
   }
 
   func note(_ message: rd_kafka_message_t) {

@@ -1,10 +1,13 @@
+package import Core
 public import KafkaClient
-public import Log
+package import LibP2P
+package import Log
+import LogReplication
 import Runtime
 
-/// An event log whose topics are in a Kafka cluster. Each partition has one writer at a time.
+/// The topics of a Kafka cluster that have a log of Varve: one for each topic of the log, and `varve.leader`.
 ///
-/// Offsets do not rise by one: the end of each transaction takes one too.
+/// docs/internals/kafka-log.md explains how nodes use them.
 public final class KafkaLog: Sendable {
   public struct Configuration: Sendable {
     public var client: KafkaClientSettings
@@ -16,218 +19,203 @@ public final class KafkaLog: Sendable {
     public init(client: KafkaClientSettings) { self.client = client }
   }
 
+  /// The longest time for a transaction. A Kafka cluster takes up to 20 s to replace a broker that has died.
+  static let transactionTimeout = Duration.seconds(30)
   /// Time in which all brokers learn of a new topic. librdkafka allows them as much.
   private static let propagationTime = Duration.seconds(30)
-  private static let retryDelay = Duration.milliseconds(50)
+  /// Kafka keeps such names for itself, so they get a prefix.
+  private static let internalPrefix = "__"
 
-  public let configuration: Configuration
-  private let administrator: KafkaAdministrator
-  /// It reads no records, but its offsets are those of committed ones.
-  private let consumer: KafkaConsumer
-  private let committedEnds = LockedValue<[PartitionID: CommittedEnd]>([:])
-  private let writers = LockedValue<[PartitionID: KafkaPartitionWriter]>([:])
-  /// The times at which topics were created or first found.
-  private let knownSince = LockedValue<[TopicName: MonotonicInstant]>([:])
+  let configuration: Configuration
+  let administrator: KafkaAdministrator
 
-  public init(_ configuration: Configuration) throws(LogError) {
+  /// Contacts no broker, and so fails only for its settings.
+  public init(_ configuration: Configuration) throws(KafkaClientError) {
     self.configuration = configuration
-    do {
-      administrator = try KafkaAdministrator(configuration.client)
-      consumer = try KafkaConsumer(configuration.client, group: "varve-admin")
-    } catch {
-      throw .remote("the Kafka client cannot be used: \(error)")
-    }
+    administrator = try KafkaAdministrator(configuration.client)
   }
 
-  /// Ends the connections. Writers must not be used any more.
-  public func close() async {
-    let all = writers.withLock { writers in
-      defer { writers = [:] }
-      return writers.values
-    }
-    for writer in all { await writer.close() }
-    await administrator.close()
-    await consumer.close()
+  public func close() async { await administrator.close() }
+
+  // MARK: Names
+
+  /// The name of `varve.leader` in the cluster.
+  package var leaderTopic: String { configuration.topicPrefix + LeaderRecord.topic }
+
+  func name(of topic: TopicName) -> String {
+    configuration.topicPrefix + (topic.text.hasPrefix(Self.internalPrefix) ? "varve." : "") + topic.text
   }
 
-  /// The name of a topic in the cluster.
-  func name(of topic: TopicName) -> String { configuration.topicPrefix + topic.text }
+  func message(_ record: LeaderRecord) throws -> KafkaMessage {
+    KafkaMessage(topic: leaderTopic, partition: 0, record: try record.encoded())
+  }
+
+  // MARK: Clients
+
+  /// - Parameter prefetches: false to look at single records.
+  func consumer(prefetches: Bool = true) throws(KafkaClientError) -> KafkaConsumer {
+    let limits = [("max.partition.fetch.bytes", "16384"), ("queued.min.messages", "1")]
+    return try KafkaConsumer(
+      configuration.client.with(prefetches ? [] : limits), group: "varve.\(leaderTopic)")
+  }
+
+  /// Returns the only producer that can commit for a topic. A transaction of the one before it has ended by then.
+  func fence(_ topic: String) async throws(KafkaClientError) -> KafkaProducer {
+    let producer = try KafkaProducer(
+      configuration.client, transactionalID: "varve.\(topic).0",
+      messageBytesMaximum: RecordLimits.batchBytesMaximum, timeout: Self.transactionTimeout)
+    do { try await producer.fence(within: .seconds(10)) } catch {
+      await producer.close()
+      throw error
+    }
+    return producer
+  }
+
+  /// Gives the leader a node's address, or asks it to invite the holder of a key.
+  package func announce(_ node: PeerID, at address: HostPort) async throws {
+    let producer = try KafkaProducer(configuration.client, transactionalID: nil, messageBytesMaximum: 1 << 20)
+    try await withCleanup {
+      try await producer.send([try message(.announcement(node, address))])
+    } cleanup: {
+      await producer.close()
+    }
+  }
 
   // MARK: Topics
 
-  /// The number of partitions of a topic. Throws `LogError.unknownTopic` if there is none.
-  public func partitions(of topic: TopicName) async throws(LogError) -> Int {
-    let listing = try await request(of: topic) { () throws(KafkaClientError) in
-      try await administrator.topic(name(of: topic))
-    }
-    noteExistence(of: topic)
-    return listing.partitions
+  /// The time for which Kafka keeps the tombstones of a topic, or at least those of any. Nodes can do without Kafka for half of it.
+  static func tombstoneRetention(of topic: TopicName?) -> Duration {
+    .seconds(topic?.isInternal == true ? 60 * 86_400 : 86_400)
   }
 
-  /// The settings that the cluster has for a topic.
-  public func settings(of topic: TopicName) async throws(LogError) -> TopicSettings {
-    var settings = TopicSettings()
-    settings.partitions = try await partitions(of: topic)
-    let found = try await request(of: topic) { () throws(KafkaClientError) in
-      try await administrator.settings(of: name(of: topic)).compactMapValues(\.value)
-    }
-    settings.apply(kafka: found)
-    if let bytes = found["max.message.bytes"].flatMap({ Int($0) }) { settings.batchBytesMaximum = bytes }
-    if found["message.timestamp.type"] == "LogAppendTime" { settings.timestampType = .appendTime }
+  /// Kafka deletes only what the leader asks it to, since the log's own retention also waits for consumers.
+  private static func settings(of topic: TopicName, _ own: TopicSettings) -> TopicSettings {
+    var settings = own
+    (settings.retentionAge, settings.retentionBytes) = (nil, nil)
+    settings.cleanup = own.cleanup.compacts ? .compactDelete : .delete
+    settings.tombstoneRetention = max(own.tombstoneRetention, tombstoneRetention(of: topic))
+    // The producer fills batches of up to 1 MB whatever the topic allows, and adds the stamps.
+    settings.batchBytesMaximum = max(own.batchBytesMaximum, own.recordBytesMaximum, 1 << 20) + (64 << 10)
+    // Deleted records leave a broker's disk only with their segment.
+    settings.segmentAge = min(own.segmentAge, .seconds(86_400))
     return settings
   }
 
-  public func createTopic(_ topic: TopicName, _ settings: TopicSettings) async throws(LogError) {
-    var values = settings.kafkaSettings()
-    // Otherwise a replica that lacks events could become the leader.
-    values.append(("unclean.leader.election.enable", "false"))
-    let complete = values
-    do {
-      try await request(of: topic) { () throws(KafkaClientError) in
-        try await administrator.createTopic(
-          name(of: topic), partitions: settings.partitions, replicas: configuration.replicas,
-          settings: complete)
-      }
-    } catch .topicExists {
-      // Another node was first.
-    }
-    noteExistence(of: topic)
-    try await requireSecondCopy(of: topic)
+  package func createLeaderTopic() async throws {
+    var settings = TopicSettings()
+    (settings.cleanup, settings.segmentAge) = (.compact, .seconds(600))
+    // A reader that is sent to an offset must find every change before it, not a later one in its place.
+    (settings.compactionLag, settings.tombstoneRetention) = (.seconds(300), .seconds(600))
+    settings.batchBytesMaximum = 1 << 20
+    if try await listing(of: leaderTopic) == nil { try await create(leaderTopic, settings) }
+    try await configure(leaderTopic, settings)
   }
 
-  /// Sets `min.insync.replicas` to 2 for a topic with three replicas or more, unless an operator has chosen a value for it. With
-  /// Kafka's default of 1, an acknowledged event may be on one broker only.
+  /// Throws if the name of a new topic is taken. Its settings would be changed, and its records deleted.
   ///
-  /// This is not part of the creation, because only the existing topic shows the cluster's default number of replicas.
-  public func requireSecondCopy(of topic: TopicName) async throws(LogError) {
-    let (name, key) = (name(of: topic), "min.insync.replicas")
-    try await request(of: topic) { () throws(KafkaClientError) in
-      guard try await administrator.topic(name).replicas >= 3,
-        let current = try await administrator.settings(of: name)[key], current.value == "1", !current.isOwn
-      else { return }
-      try await administrator.alter(name, [key: "2"])
+  /// - Parameter known: the bounds of this log's partitions, also of deleted ones whose records Kafka still has.
+  func requireUnused(_ topic: TopicName, known: [PartitionID: PartitionBounds]) async throws {
+    func refusal(_ reason: String) -> LogError { .invalidTopicName(topic.text, reason: reason) }
+    if topic.text == LeaderRecord.topic || topic.text.hasPrefix("varve." + Self.internalPrefix) {
+      throw refusal("the log needs that name in the Kafka cluster")
+    }
+    for index in 0..<(try await listing(of: name(of: topic))?.partitions ?? 0) {
+      if known[PartitionID(topic, index)] != nil { continue }
+      let extent = try await extent(of: PartitionID(topic, index))
+      guard extent.first < extent.end else { continue }
+      throw refusal(
+        "the Kafka cluster's topic \(name(of: topic)) has records of another program; "
+          + "event_log.kafka.topic_prefix keeps the names apart")
     }
   }
 
-  /// Raises limits of a topic.
-  public func alterTopic(_ topic: TopicName, _ settings: TopicSettings) async throws(LogError) {
-    try await request(of: topic) { () throws(KafkaClientError) in
-      try await administrator.alter(
-        name(of: topic), ["max.message.bytes": String(settings.batchBytesMaximum)])
+  /// Creates the partitions of a topic that Kafka lacks.
+  func provide(_ topic: TopicName, _ settings: TopicSettings) async throws {
+    let name = name(of: topic)
+    guard let listing = try await listing(of: name) else {
+      return try await create(name, Self.settings(of: topic, settings))
+    }
+    if listing.partitions < settings.partitions {
+      try await administrator.createPartitions(of: name, count: settings.partitions)
     }
   }
 
-  // MARK: Partitions
+  /// Gives an existing topic the settings that the log depends on.
+  func configure(_ topic: TopicName, _ settings: TopicSettings) async throws {
+    try await configure(name(of: topic), Self.settings(of: topic, settings))
+  }
 
-  /// The range of offsets of a partition, those of open transactions included.
-  public func extent(of partition: PartitionID) async throws(LogError) -> OffsetRange {
-    let (first, end) = try await request(of: partition.topic) { () throws(KafkaClientError) in
+  /// The offsets that a partition has in Kafka, those of open transactions included.
+  func extent(of partition: PartitionID) async throws -> (first: Int64, end: Int64) {
+    try await awaitingTopic {
       try await administrator.extent(topic: name(of: partition.topic), partition: partition.index)
     }
-    return OffsetRange(first: LogOffset(first), end: LogOffset(end))
   }
 
-  /// The end of `extent`, with one request.
-  public func end(of partition: PartitionID) async throws(LogError) -> LogOffset {
-    try await request(of: partition.topic) { () throws(KafkaClientError) in
-      LogOffset(try await administrator.end(topic: name(of: partition.topic), partition: partition.index))
+  package func hasTopic(_ name: String) async throws -> Bool { try await listing(of: name) != nil }
+
+  package func hasTopic(of topic: TopicName) async throws -> Bool { try await hasTopic(name(of: topic)) }
+
+  private func listing(of name: String) async throws -> KafkaAdministrator.TopicListing? {
+    try await administrator.topics()[name]
+  }
+
+  private func create(_ name: String, _ settings: TopicSettings) async throws {
+    let further = [
+      ("segment.ms", String(settings.segmentAge.wholeNanoseconds / 1_000_000)),
+      // Otherwise a replica that lacks records could become the leader.
+      ("unclean.leader.election.enable", "false"),
+    ]
+    do {
+      try await administrator.createTopic(
+        name, partitions: settings.partitions, replicas: configuration.replicas,
+        settings: settings.kafkaSettings() + further)
+    } catch  where error.isTopicExists {
+      // Another node was first.
     }
   }
 
-  /// The end of what subscriptions can read. All appends that any node has finished are before it.
-  public func committedEnd(of partition: PartitionID) async throws(LogError) -> LogOffset {
-    let end = committedEnds.withLock { ends in
-      let end = ends[partition] ?? CommittedEnd()
-      ends[partition] = end
-      return end
-    }
-    return try await end.fetch { () async throws(LogError) in
-      try await request(of: partition.topic) { () throws(KafkaClientError) in
-        LogOffset(try await consumer.end(topic: name(of: partition.topic), partition: partition.index))
+  /// With Kafka's default for `min.insync.replicas`, an acknowledged record may be on one broker only. So a topic with three replicas
+  /// gets 2, unless an operator has chosen a value for it. Only the existing topic shows the cluster's default number of replicas.
+  private func configure(_ name: String, _ settings: TopicSettings) async throws {
+    try await awaitingTopic {
+      let current = try await administrator.settings(of: name)
+      var changes = settings.kafkaChanges(of: current.compactMapValues(\.value))
+      if let minimum = current["min.insync.replicas"], minimum.value == "1", !minimum.isOwn,
+        try await administrator.topic(name).replicas >= 3
+      {
+        changes["min.insync.replicas"] = "2"
       }
+      if !changes.isEmpty { try await administrator.alter(name, changes) }
     }
   }
 
-  /// The offset of the first record at or after a time, in milliseconds since 1970; the end if there is none.
-  public func offset(notBefore time: Int64, in partition: PartitionID) async throws(LogError) -> LogOffset {
-    let offset = try await request(of: partition.topic) { () throws(KafkaClientError) in
-      try await administrator.offset(
-        notBefore: time, topic: name(of: partition.topic), partition: partition.index)
-    }
-    if let offset { return LogOffset(offset) }
-    return try await end(of: partition)
-  }
-
-  /// Subscribes to the committed records from `offset` on.
-  public func subscribe(
-    to partition: PartitionID, from offset: LogOffset
-  ) async throws(LogError) -> KafkaSubscription {
-    try await KafkaSubscription(self, partition, from: offset)
-  }
-
-  /// The writer of a partition in this process.
-  public func writer(of partition: PartitionID) -> KafkaPartitionWriter {
-    writers.withLock { writers in
-      if let writer = writers[partition] { return writer }
-      let writer = KafkaPartitionWriter(partition, of: self)
-      writers[partition] = writer
-      return writer
-    }
-  }
-
-  /// Appends records whatever precedes them.
-  public func append(_ records: [Record], to partition: PartitionID) async throws(LogError) {
-    var end = try await end(of: partition)
+  /// Repeats a request while a broker denies the existence of a topic that may just have been created.
+  private func awaitingTopic<Output>(_ request: () async throws -> Output) async throws -> Output {
+    let time = SystemTime()
+    let deadline = time.monotonic.advanced(by: Self.propagationTime)
     while true {
-      do {
-        _ = try await writer(of: partition).append(records, at: end)
-        return
-      } catch .conflict(_, _, let next) {
-        end = next
+      do { return try await request() } catch let error as KafkaClientError {
+        guard error.isUnknownTopic, time.monotonic < deadline else { throw error }
       }
+      try await time.sleep(for: .milliseconds(50))
     }
-  }
-
-  // MARK: Requests
-
-  /// Runs a request, and repeats it while a broker has not yet learned of a new topic.
-  func request<Result>(
-    of topic: TopicName, _ body: () async throws(KafkaClientError) -> Result
-  ) async throws(LogError) -> Result {
-    while true {
-      do { return try await body() } catch {
-        guard isTransient(error, of: topic) else { throw LogError(error, topic) }
-      }
-      do { try await SystemTime().sleep(for: Self.retryDelay) } catch {
-        throw .cancelled
-      }
-    }
-  }
-
-  /// True if a broker denies the existence of a topic that this node or another one may just have created.
-  func isTransient(_ error: KafkaClientError, of topic: TopicName) -> Bool {
-    guard error.isUnknownTopic, let since = knownSince.withLock({ $0[topic] }) else { return false }
-    return SystemTime().monotonic.since(since) < Self.propagationTime
-  }
-
-  private func noteExistence(of topic: TopicName) {
-    knownSince.withLock { $0[topic] = $0[topic] ?? SystemTime().monotonic }
   }
 }
 
-extension LogError {
-  init(_ error: KafkaClientError, _ topic: TopicName) {
-    self =
-      if error.isCancelled {
-        .cancelled
-      } else if error.isUnknownTopic {
-        .unknownTopic(topic)
-      } else if error.isTopicExists {
-        .topicExists(topic)
-      } else if error.isDenied {
-        .notAllowed("the Kafka cluster denies access to \(topic): \(error)")
-      } else {
-        .remote("the Kafka cluster failed for \(topic): \(error)")
-      }
+extension EventLog {
+  /// A partition if it belongs to the topic with this id, and not to an earlier or later one of the same name.
+  func partition(_ id: PartitionID, ofTopic topicID: UUID) -> Partition? {
+    if id.topic.isInternal { return topicID == PartitionKey.topicList.topic ? topicList : nil }
+    guard let topic = topic(id: topicID), topic.name == id.topic, id.index < topic.partitions.count else {
+      return nil
+    }
+    return topic.partitions[id.index]
+  }
+
+  /// All topics, the internal one first.
+  var topicsWithList: [(name: TopicName, id: UUID, settings: TopicSettings, partitions: [Partition])] {
+    [(.metadata, PartitionKey.topicList.topic, topicList.settings, [topicList])]
+      + topics.map { ($0.name, $0.id, $0.settings, $0.partitions) }
   }
 }

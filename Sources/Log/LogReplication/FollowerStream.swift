@@ -5,7 +5,7 @@ import Observability
 import Protobuf
 import Runtime
 
-extension Replicator {
+extension PeerReplicator {
   /// Follows whichever node leads, until this one has won or the task is cancelled.
   func followLeaders(_ log: EventLog) async {
     var backoff = Backoff(.milliseconds(10), upTo: timing.poll)
@@ -120,7 +120,7 @@ final class FollowerStream: @unchecked Sendable {
 
   private let connection: PeerStream
   private let log: EventLog
-  private let replicator: Replicator
+  private let replicator: PeerReplicator
   /// The first acknowledges the truncations.
   private var outbox = [AcknowledgeMessage()]
   private let outboxChanged: AsyncCondition
@@ -129,7 +129,7 @@ final class FollowerStream: @unchecked Sendable {
   private var reads: [(number: UInt64, waiters: [Waiter<Bool>])] = []
   private var lastRead: UInt64 = 0
 
-  init(_ connection: PeerStream, log: EventLog, of replicator: Replicator) {
+  init(_ connection: PeerStream, log: EventLog, of replicator: PeerReplicator) {
     (self.connection, self.log, self.replicator) = (connection, log, replicator)
     (outboxChanged, lastAppend) = (AsyncCondition(connection.loop), replicator.now)
   }

@@ -5,7 +5,7 @@ import Observability
 import Protobuf
 import Runtime
 
-extension Replicator {
+extension PeerReplicator {
   /// Answers a node that wants to follow, and sends it the log until the stream fails.
   func serveFollower(_ connection: PeerStream) async throws {
     try requireNode(connection.peer)

@@ -11,7 +11,7 @@ import Runtime
 final class LeaderTerm: @unchecked Sendable {
   var state: LeaderState
   let log: EventLog
-  let replicator: Replicator
+  let replicator: PeerReplicator
   private(set) var partitions: [PartitionKey: Partition] = [:]
   private(set) var passedBarrier: UInt64 = 0
   /// By their replicas.
@@ -28,7 +28,7 @@ final class LeaderTerm: @unchecked Sendable {
   private var hasCommits = true
   private let committed: AsyncCondition
 
-  init(_ state: LeaderState, log: EventLog, of replicator: Replicator) {
+  init(_ state: LeaderState, log: EventLog, of replicator: PeerReplicator) {
     (self.state, self.log, self.replicator) = (state, log, replicator)
     (requested, committed) = (AsyncCondition(replicator.loop), AsyncCondition(replicator.loop))
     listPartitions()
@@ -85,7 +85,7 @@ final class LeaderTerm: @unchecked Sendable {
 
   // MARK: Inputs and actions
 
-  func take(_ inbox: Replicator.Inbox) {
+  func take(_ inbox: PeerReplicator.Inbox) {
     if inbox.hasTopicChange || inbox.partitions.contains(where: { keys[$0] == nil }) { listPartitions() }
     for key in inbox.partitions.compactMap({ keys[$0] }) { noteProgress(of: key) }
     if !isLeading {

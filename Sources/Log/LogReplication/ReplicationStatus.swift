@@ -1,6 +1,7 @@
 public import Core
 public import LibP2P
-import Observability
+package import Observability
+import Runtime
 
 /// A node's view of its cluster.
 public struct ReplicationStatus: Hashable, Sendable {
@@ -19,10 +20,14 @@ public struct ReplicationStatus: Hashable, Sendable {
     public let replica: UUID
     /// The number of records that it has not acknowledged.
     public let lag: Int64
+
+    package init(node: PeerID, replica: UUID, lag: Int64) {
+      (self.node, self.replica, self.lag) = (node, replica, lag)
+    }
   }
 
   public var role: Role
-  /// The newest value of etcd's that the node has seen.
+  /// The newest value that the node has seen.
   public var leadership: Leadership
   /// The node that serves clients, if this node is it or is connected to it.
   public var activeLeader: PeerID?
@@ -35,7 +40,7 @@ public struct ReplicationStatus: Hashable, Sendable {
   public var followers: [Follower] = []
   /// The reason why the node neither leads nor follows.
   public var obstacle: String?
-  /// The error of the last request to etcd.
+  /// The error of the last request to etcd, or to the Kafka cluster.
   public var storeFailure: String?
   /// The number of changes of the leader that this process has seen.
   public var elections = 0
@@ -46,9 +51,53 @@ public struct ReplicationStatus: Hashable, Sendable {
   }
 }
 
-extension Replicator {
-  func registerMetrics(in registry: MetricRegistry) {
-    let current = { @Sendable [weak self] in self?.status }
+/// The status of a replicator, for readers on any thread.
+package final class PublishedStatus: Sendable {
+  private struct State {
+    var status: ReplicationStatus
+    var observers: [UInt64: AsyncStream<ReplicationStatus>.Continuation] = [:]
+    var nextObserver: UInt64 = 0
+    var isFinished = false
+  }
+
+  private let state: LockedValue<State>
+
+  package init(_ status: ReplicationStatus) { state = LockedValue(State(status: status)) }
+
+  package var current: ReplicationStatus { state.withLock { $0.status } }
+
+  package var changes: AsyncStream<ReplicationStatus> {
+    let (stream, observer) = AsyncStream.makeStream(
+      of: ReplicationStatus.self, bufferingPolicy: .bufferingNewest(1))
+    let (number, isFinished) = state.withLock { state in
+      state.nextObserver += 1
+      state.observers[state.nextObserver] = observer
+      observer.yield(state.status)
+      return (state.nextObserver, state.isFinished)
+    }
+    observer.onTermination = { [state] _ in state.withLock { $0.observers[number] = nil } }
+    if isFinished { observer.finish() }
+    return stream
+  }
+
+  package func replace(with new: ReplicationStatus) {
+    let observers = state.withLock {
+      exchange(&$0.status, with: new) == new ? [] : Array($0.observers.values)
+    }
+    for observer in observers { observer.yield(new) }
+  }
+
+  package func finish() {
+    let observers = state.withLock { state in
+      state.isFinished = true
+      return exchange(&state.observers, with: [:])
+    }
+    for observer in observers.values { observer.finish() }
+  }
+
+  /// - Parameter store: the name of the system in which the leader is elected.
+  package func registerMetrics(in registry: MetricRegistry, store: String) {
+    let current = { @Sendable [weak self] in self?.current }
     registry.gauge("varve_cluster_is_leader", help: "1 on the active leader of the cluster.") {
       current().map { $0.role == .leader ? 1 : 0 }
     }
@@ -70,7 +119,9 @@ extension Replicator {
     registry.gauge("varve_cluster_connected_nodes", help: "Other nodes to which a connection is open.") {
       current().map { Double($0.connected.count) }
     }
-    registry.gauge("varve_cluster_etcd_up", help: "1 if the last request to etcd succeeded.") {
+    registry.gauge(
+      "varve_cluster_\(store.lowercased())_up", help: "1 if the last request to \(store) succeeded."
+    ) {
       current().map { $0.storeFailure == nil ? 1 : 0 }
     }
     registry.counter("varve_cluster_elections_total", help: "Changes of the leader that the node has seen.") {

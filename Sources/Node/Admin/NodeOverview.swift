@@ -74,7 +74,7 @@ package struct NodeOverview: Codable, Sendable {
     let (report, engine) = (context.health.report, features.started(ProjectionsFeature.self)?.engine)
     (version, startedAt, ready) = (VarveVersion.text, node.startedAt, report.isReady)
     (data, totalBytes, freeBytes) = (path.string, space.totalBytes, space.availableBytes)
-    (log, topics) = (node.configuration.logPlace.setting, features.started(LogFeature.self)?.topicCount)
+    (log, topics) = (node.configuration.logSetting, features.started(LogFeature.self)?.topicCount)
     tables = engine?.readModels.location
     lagMaximum = engine.map { $0.statuses.map { Int64($0.backlog) }.max() ?? 0 }
     runningJobs = jobs?.all(for: .owner(at: "")).count { $0.state == .running } ?? 0

@@ -69,7 +69,9 @@ package final class OperatedNode: Sendable {
     if let log = openLog.withLock({ $0 }) { return log }
     if serving == nil {
       let directories = try configuration.logDirectories
-      if !mayCreate && configuration.logPlace == .ownLog { try directories.requireLog() }
+      if !mayCreate && configuration.logPlace == .ownLog && !configuration.isOnKafka {
+        try directories.requireLog()
+      }
     }
     let log = try await features().running(LogFeature.self)
     openLog.withLock { $0 = log }

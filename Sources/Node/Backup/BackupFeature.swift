@@ -203,7 +203,7 @@ package enum BackupOperations {
     "backup create", .post, "/backups", right: .owner, "Back up the log and the content of files.",
     example: Request(), kind: .job, audit: .attempted
   ) { (request, call) -> Summary in
-    try call.node.configuration.requireLogForBackups()
+    try call.node.configuration.requireOwnEvents()
     if let refusal = call.node.notLeader { throw refusal }
     let observer = BackupObserver { step, bytes in
       let progress = call.progress(ProgressState(step, unit: .bytes, total: bytes))
@@ -212,15 +212,5 @@ package enum BackupOperations {
       call.warn($0)
     }
     return try await call.node.running(BackupFeature.self).create(request, of: call.node, observer)
-  }
-}
-
-extension NodeConfiguration {
-  func requireLogForBackups() throws {
-    try requireOwnEvents()
-    guard logPlace == .kafka else { return }
-    throw CommandFailure(
-      .configuration, "backups need the node's own log, but its events are in a Kafka cluster",
-      hint: "back up that cluster, or move the events with `varve log migrate`")
   }
 }

@@ -27,10 +27,15 @@ package struct NodeRestore {
         .usage, "\(source.repository.location) has the backups of a volume server",
         hint: "name its directories with --volumes")
     }
-    try configuration.requireLogForBackups()
+    try configuration.requireOwnEvents()
     (self.source, self.configuration, data) = (
       source, configuration, try FilePath(absolute: configuration.data)
     )
+    if exchange(&self.configuration.eventLog.engine, with: .segments) == .kafka {
+      source.repository.observer.warn(
+        "the backup is restored as a single node; `varve log migrate to-kafka` then moves its log under a new topic_prefix"
+      )
+    }
     if source.last.source == .cluster {
       self.configuration.files = configuration.filesInCluster
       // One node may have too few disks for any parity. The cluster adds it when the others have joined.

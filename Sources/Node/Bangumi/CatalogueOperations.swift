@@ -82,11 +82,6 @@ package enum CatalogueOperations {
 
   private static func requireImportable(_ node: OperatedNode) throws {
     try node.configuration.requireOwnEvents()
-    if node.configuration.logPlace == .kafka {
-      throw CommandFailure(
-        .configuration, "the catalogue does not work with event_log.engine: kafka",
-        hint: "import into the data directory of a node with event_log.engine: segments")
-    }
     if node.serving != nil && node.configuration.capturesBangumi {
       throw CommandFailure(
         .configuration, "this node captures a database into the topic canal, which a dump must not change")

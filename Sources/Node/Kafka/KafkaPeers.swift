@@ -147,7 +147,7 @@ final class KafkaPeers: Sendable {
     let relay: Relay
     let principals: Principals
 
-    private var replicator: Replicator { relay.replicator }
+    private var replicator: any Replicator { relay.replicator }
 
     func updatePrincipals() async -> Bool {
       // A node that has just started would name too few brokers, so it takes no clients until the others have had time to respond.

@@ -19,7 +19,7 @@ package struct EventLogConfiguration: ConfigurationSection {
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key(
       "engine", \.engine, .choice,
-      "Storage of the events of the cluster and of the sync server: segment files in the data directory, or topics of a Kafka cluster, which several nodes may share."
+      "Storage of the log: segment files in the data directory, or topics of a Kafka cluster, of which each node keeps a copy."
     )
     section.section("kafka", \.kafka, "The Kafka cluster for the engine kafka.")
     section.constraint("the engine kafka needs brokers", \.engine, \.kafka.cluster.brokers) {

@@ -8,6 +8,7 @@ import LogReplication
 import Observability
 import Projections
 import Runtime
+import Volumes
 
 /// The gRPC port: the event log for other processes, health and reflection.
 struct GRPCFeature: NodeFeature {
@@ -58,6 +59,17 @@ struct GRPCFeature: NodeFeature {
       handler: GRPCRouter(services, router, metrics: scope.metrics, logger: scope.logger))
     // Clients that watch the health service switch to another node before the port closes.
     scope.onStop { _ in health.shutDown() }
+    scope.every(.seconds(1), "volume-map") { try await openVolumeMap(in: log, scope) }
+  }
+
+  /// Keeps the tables of the volume servers that report through this port, from the first report on.
+  private func openVolumeMap(in log: EventLog, _ scope: FeatureScope) async throws {
+    guard log.hasTopic(try TopicName(VolumesDomain.topicText)),
+      let projections = scope.features.started(ProjectionsFeature.self)
+    else { return }
+    _ = try await projections.open(try VolumesDomain(), isShared: true)
+    // This ends the job.
+    throw CancellationError()
   }
 }
 

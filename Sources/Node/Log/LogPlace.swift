@@ -1,10 +1,8 @@
 import CommandLine
-import Configuration
 import Core
 import Disk
 import DomainLogs
 import GRPC
-import KafkaLog
 package import Log
 import LogClient
 import Observability
@@ -12,68 +10,32 @@ package import Projections
 package import Runtime
 
 /// The places where the events of a node's domains can be. Each has a conformance of `DomainLog`.
-package enum LogPlace: CaseIterable, Sendable {
-  case ownLog, followedNode, kafka
+package enum LogPlace: Sendable {
+  /// With `event_log.engine: kafka` it is a copy, as in any cluster.
+  case ownLog
+  case followedNode
 
   /// The setting that selects the place.
   package var setting: String {
     switch self {
     case .ownLog: "event_log.engine: segments"
     case .followedNode: "follow.node"
-    case .kafka: "event_log.engine: kafka"
     }
   }
 }
 
 extension NodeConfiguration {
-  package var logPlace: LogPlace {
-    eventLog.engine == .kafka ? .kafka : follow.node == nil ? .ownLog : .followedNode
-  }
+  package var logPlace: LogPlace { follow.node == nil ? .ownLog : .followedNode }
 
-  /// The directories of the node's own log. Throws if the configuration would take events from there that have moved to Kafka.
-  var logDirectories: LogDirectories {
-    get throws {
-      logPlace == .kafka ? LogDirectories(anyEngineIn: dataPath) : try LogDirectories(data: dataPath)
-    }
-  }
+  /// The setting that selects the place of the log, or its engine.
+  var logSetting: String { isOnKafka ? "event_log.engine: kafka" : logPlace.setting }
 
-  /// Opens the log of the domains for writing.
-  ///
-  /// - Parameter ownLog: the log in the data directory. Its lock protects the read models, wherever the events are.
-  func openDomainLog(beside ownLog: EventLog, on loop: EventLoop, logger: Logger) async throws
-    -> any DomainLog
-  {
-    guard logPlace == .kafka else { return try connectToLog(on: loop, logger: logger) ?? ownLog }
-    let kafka = try connectToKafka(replacing: ownLog, logger: logger)
-    do {
-      let movable = try Features.projections.map(\.topic).filter {
-        try !LogPlace.kafka.refusedTopics.contains($0)
-      }
-      try await kafka.takeOver(dataPath, topics: movable)
-      return kafka
-    } catch {
-      await kafka.disconnect()
-      throw error
-    }
-  }
+  var logDirectories: LogDirectories { get throws { try LogDirectories(data: dataPath) } }
 
   /// Returns the log of the domains if it is outside this node. It need not be available yet.
-  fileprivate func connectToLog(on loop: EventLoop, logger: Logger) throws -> (any DomainLog)? {
-    if logPlace == .kafka { return try connectToKafka(logger: logger) }
+  func connectToLog(on loop: EventLoop, logger: Logger) throws -> (any DomainLog)? {
     guard let channel = try follow.address?.channel(on: loop, logger: logger) else { return nil }
     return RemoteDomainLog(RemoteLog(channel)) { await channel.close(within: .zero) }
-  }
-
-  fileprivate func connectToKafka(replacing ownLog: EventLog? = nil, logger: Logger) throws -> KafkaDomainLog
-  {
-    do {
-      return KafkaDomainLog(
-        try KafkaLog(eventLog.kafka.log(logger: logger)), replacing: ownLog,
-        sharesTables: projections.store == .postgres)
-    } catch {
-      // Creating the client contacts no broker, so it fails for its settings only.
-      throw CommandFailure(error)
-    }
   }
 
   /// Throws on a node that follows another, for commands that would work on its own, unused log.
@@ -127,44 +89,7 @@ package enum DomainEvents {
       let log = try configuration.logDirectories.openForReading(beside: writer, hint: hint)
       return try await body(DirectoryEventSource(log, pool: loop.pool, writer: writer))
     }
-    return try await log.connected { try await body(log.events) }
-  }
-
-  package enum Migration: String, CaseIterable, Sendable {
-    case toKafka = "to-kafka"
-    case fromKafka = "from-kafka"
-  }
-
-  /// Locks the node's log, copies the topics of domains between it and the Kafka cluster, and compares the copies. Only then is the
-  /// data directory marked as one whose events are in the new place.
-  ///
-  /// - Returns: the number of copied events for each topic.
-  package static func migrate(
-    _ direction: Migration, _ domains: [any Projection], _ configuration: NodeConfiguration,
-    acceptsLoss: Bool,
-    progress: @escaping @Sendable (_ topic: TopicName, _ done: Int64, _ total: Int64) -> Void
-  ) async throws -> [(topic: TopicName, events: Int)] {
-    let data = configuration.dataPath
-    return try await WritableLog.with(LogDirectories(anyEngineIn: data), mayCreate: direction == .fromKafka) {
-      log in
-      let kafka = try configuration.connectToKafka(logger: .disabled)
-      return try await kafka.connected {
-        let (source, target): (any DomainLog, any DomainLog) =
-          direction == .toKafka ? (log, kafka) : (kafka, log)
-        let report = try await LogMigration(
-          from: source, to: target, acceptsLoss: acceptsLoss, progress: progress
-        ).run(domains)
-        if direction == .toKafka { try kafka.mark(data) } else { try KafkaEngineMarker(data: data).remove() }
-        return report
-      }
-    }
-  }
-}
-
-extension DomainLog {
-  /// Runs `body`, and disconnects.
-  func connected<Result: Sendable>(_ body: () async throws -> Result) async throws -> Result {
-    try await withCleanup(body) { await disconnect() }
+    return try await withCleanup({ try await body(log.events) }, cleanup: { await log.disconnect() })
   }
 }
 

@@ -1,6 +1,5 @@
 import CommandLine
 package import Disk
-import DomainLogs
 import KafkaGateway
 package import Log
 package import LogClient
@@ -20,10 +19,7 @@ package enum SeparateLog: Sendable {
 extension NodeConfiguration {
   /// The directories of the node's log. Throws if its events are in another place, since its own segments would mislead.
   package func segmentDirectories() throws -> LogDirectories {
-    let directories = LogDirectories(anyEngineIn: dataPath)
-    try KafkaEngineMarker(data: dataPath).requireAbsent(
-      advice: "read the topics with Kafka's tools, select the old segment files with --log \(directories.log)"
-    )
+    let directories = try logDirectories
     try requireOwnEvents(
       hint: "run this command there; --log \(directories.log) names this node's unused log")
     return directories

@@ -1,7 +1,6 @@
 import Backup
 import CommandLine
 package import Disk
-import DomainLogs
 package import Log
 package import Observability
 package import Runtime
@@ -58,13 +57,13 @@ package struct LogDirectories: Sendable {
   package let log: FilePath
   package let data: FilePath?
 
-  /// The log of a node. Throws if its events have moved to a Kafka cluster.
+  /// The log of a node. Throws if it is out of date, because an earlier release has moved its events to a Kafka cluster.
   package init(data: FilePath) throws {
     try KafkaEngineMarker(data: data).requireAbsent()
     self.init(anyEngineIn: data)
   }
 
-  /// The segment files of a node whichever engine has its events, for callers that do not rely on the topics of domains there.
+  /// The same for callers that do not rely on its events.
   package init(anyEngineIn data: FilePath) {
     log = data / DataDirectory.logDirectoryName
     self.data = data

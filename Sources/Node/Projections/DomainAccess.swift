@@ -137,13 +137,11 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     }
   }
 
-  /// The number of missing events; 0 if another process is about to apply them. In a Kafka cluster nobody knows how many offsets
-  /// are events.
+  /// The number of missing events; 0 if another process is about to apply them.
   private func lag(of model: ReadOnlyModel, behind source: any EventSource, in node: OperatedNode)
     async throws
     -> Int
   {
-    guard node.configuration.eventLog.engine == .segments else { return 0 }
     if node.presentFeatures == nil, try node.logDirectory().holder() != nil { return 0 }
     let partition = PartitionID(domain.topic, 0)
     let end = try await source.extent(of: partition).end.value

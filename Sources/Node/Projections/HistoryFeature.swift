@@ -65,7 +65,7 @@ struct HistoryFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws {
-    guard scope.isServing, configuration.logPlace != .kafka else { return }
+    guard scope.isServing else { return }
     let all = try configuration.history.limits.sorted { $0.key < $1.key }.map { topic, limit in
       TopicHistory(of: try TopicName(topic), limit: limit.amount.map(HistoryLimit.init), scope)
     }

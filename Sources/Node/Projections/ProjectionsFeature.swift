@@ -66,8 +66,7 @@ package struct ProjectionsFeature: NodeFeature {
         logger.error("closing read models failed", ["cause": .error(error)])
       }
     }
-    let log = try await configuration.openDomainLog(
-      beside: ownLog, on: loop, logger: scope.context.logger("log"))
+    let log = try configuration.connectToLog(on: loop, logger: scope.context.logger("log")) ?? ownLog
     scope.onStop { _ in await log.disconnect() }
     let engine = ProjectionEngine(
       ProjectionEngine.Configuration(readModels: models), log: log, pool: scope.loops.pool, time: scope.time,
@@ -260,7 +259,7 @@ extension FeatureScope {
 
   private static func isPermanent(_ error: any Error) -> Bool {
     switch error as? EngineError {
-    case .unsuitableTopic, .missingTopic: true
+    case .unsuitableTopic: true
     default: error is CommandFailure
     }
   }

@@ -10,6 +10,8 @@ package import Runtime
 /// The location of the read models: a directory of SQLite files, or schemas in a PostgreSQL database.
 package enum ReadModelStorage: Sendable {
   package static let directoryName = "projections"
+  /// Earlier releases have added it to the names of tables that they computed from a Kafka cluster.
+  static let formerKafkaSuffix = "_kafka"
 
   case directory(FilePath)
   case schemas(PostgresSettings)
@@ -17,12 +19,12 @@ package enum ReadModelStorage: Sendable {
   /// Throws if the connection string is invalid.
   package init(_ configuration: NodeConfiguration) throws {
     let projections = configuration.projections
-    // The positions in read models belong to one log.
-    let suffix = configuration.eventLog.engine == .kafka ? "_kafka" : ""
     guard projections.store == .postgres, let connection = projections.postgres.connection else {
-      self = .directory(FilePath(configuration.data) / (Self.directoryName + suffix))
+      self = .directory(FilePath(configuration.data) / Self.directoryName)
       return
     }
+    // Other services read these tables by their names.
+    let suffix = try ClusterDirectory(in: configuration.dataPath).beganUnstamped ? Self.formerKafkaSuffix : ""
     do {
       var settings = try projections.postgres.settings(for: connection)
       settings.schema = projections.postgres.schema + suffix

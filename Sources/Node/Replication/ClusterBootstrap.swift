@@ -90,14 +90,17 @@ package struct ClusterBootstrap: Sendable {
   }
 
   /// Returns true when the data directory belongs to the cluster, and false if a signal has asked the process to stop.
-  ///
-  /// It blocks the main thread. If that were suspended instead, Swift's runtime would unblock the signals in it, and SIGTERM would
-  /// kill the node from then on.
   package func run(report: @escaping @Sendable (String) throws -> Void) throws -> Bool {
+    try Self.block { try await enter(report: report) }
+  }
+
+  /// Blocks the main thread. If that were suspended instead, Swift's runtime would unblock the signals in it, and SIGTERM would
+  /// kill the node from then on.
+  static func block(on enter: @escaping @Sendable () async throws -> Bool) throws -> Bool {
     let outcome = LockedValue<Result<Bool, any Error>?>(nil)
     Task.detached {
       do {
-        let hasEntered = try await enter(report: report)
+        let hasEntered = try await enter()
         outcome.withLock { $0 = .success(hasEntered) }
       } catch {
         outcome.withLock { $0 = .failure(error) }
@@ -168,7 +171,7 @@ package struct ClusterBootstrap: Sendable {
   }
 
   /// The signals are blocked until the node reads them. Unblocking them would not help process 1, which has no default actions.
-  private static var isAskedToStop: Bool {
+  static var isAskedToStop: Bool {
     var pending = sigset_t()
     sigpending(&pending)
     return sigismember(&pending, SIGTERM) == 1 || sigismember(&pending, SIGINT) == 1

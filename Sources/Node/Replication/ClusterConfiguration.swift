@@ -4,8 +4,9 @@ import Core
 import LogReplication
 import Runtime
 
-/// The settings of a node in a cluster. Its name and address are not among them: `init` and `join` store those.
+/// The settings of a node in a cluster. `init` and `join` store its name and address; on a Kafka cluster they are set here.
 package struct ClusterConfiguration: ConfigurationSection {
+  private var node, advertise: String?
   var listen: String?
   var catchUpRate = 0
   var electionTimeout = ReplicationTiming().electionTimeout
@@ -14,7 +15,18 @@ package struct ClusterConfiguration: ConfigurationSection {
 
   package init() {}
 
+  var nodeName: String? { node ?? bootstrap.node }
+  var advertised: String? { advertise ?? bootstrap.node.flatMap { bootstrap.nodes[$0] } }
+
   package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key(
+      "node", \.node, .string(bytes: 1...63),
+      "With the engine kafka: the name under which an empty data directory joins, in place of a stopped node of that name; default: the machine's name."
+    )
+    section.key(
+      "advertise", \.advertise, .string(bytes: 1...300).placeholder("HOST[:PORT]"),
+      "With the engine kafka: the address at which other nodes reach this one, on this port and the next; default: the address that reaches the brokers, port 4001."
+    )
     section.key(
       "listen", \.listen, .string(bytes: 1...64).placeholder("IP"),
       "IP address of the ports for other nodes, such as 0.0.0.0 behind NAT; default: that of the advertised host."

@@ -26,13 +26,14 @@ final class ClusterControl: Sendable {
   private static let successorBytesMinimum: UInt64 = 64 << 20
 
   private struct Attachment {
-    weak var replicator: Replicator?
+    weak var replicator: (any Replicator)?
   }
 
   let cluster: UUID
   let own: Roster.Node
-  let client: EtcdClient
-  /// Nil if the cluster uses an existing etcd.
+  /// Nil on a Kafka cluster.
+  let client: EtcdClient?
+  /// Nil if the cluster uses an existing etcd, or none.
   let etcd: EtcdKeeper?
   private let directory: ClusterDirectory
   private let restart: ProcessRestart
@@ -45,7 +46,7 @@ final class ClusterControl: Sendable {
   private let hasSpaceToLead = LockedValue(false)
 
   init(
-    cluster: UUID, own: Roster.Node, directory: ClusterDirectory, client: EtcdClient, etcd: EtcdKeeper?,
+    cluster: UUID, own: Roster.Node, directory: ClusterDirectory, client: EtcdClient?, etcd: EtcdKeeper?,
     restart: ProcessRestart, setup: [String: String], features: Features, logger: Logger
   ) {
     (self.cluster, self.own, self.directory, self.client) = (cluster, own, directory, client)
@@ -62,9 +63,9 @@ final class ClusterControl: Sendable {
   }
 
   /// The replicator is created with the handlers, and keeps them.
-  func attach(_ replicator: Replicator) { attachment.withLock { $0.replicator = replicator } }
+  func attach(_ replicator: any Replicator) { attachment.withLock { $0.replicator = replicator } }
 
-  var replicator: Replicator {
+  var replicator: any Replicator {
     get throws {
       guard let replicator = attachment.withLock({ $0.replicator }) else {
         throw CommandFailure(.unavailable, "the node is stopping")
@@ -72,6 +73,9 @@ final class ClusterControl: Sendable {
       return replicator
     }
   }
+
+  var isOnKafka: Bool { client == nil }
+  var brokers: [HostPort] { features.configuration?.eventLog.kafka.cluster.brokers ?? [] }
 
   private var blobs: ClusterBlobStore? { features.context.provided(ClusterBlobStore.self).last }
 
@@ -177,7 +181,7 @@ final class ClusterControl: Sendable {
       response.obstacle = status.obstacle ?? features.relayObstacle ?? ""
       let (members, replica) = (status.leadership.inSync, features.started(LogFeature.self)?.replica?.replica)
       response.hasLostLog =
-        members.contains { $0.node == own.id } && !members.contains { $0.replica == replica }
+        !isOnKafka && members.contains { $0.node == own.id } && !members.contains { $0.replica == replica }
       let damaged = features.started(LogFeature.self)?.partitions.first { $0.damage != nil }
       response.damagedPartition = damaged?.id.description ?? ""
       let tables = features.context.health.report.components.first { $0.name == ProjectionsFeature.name }
@@ -220,7 +224,9 @@ final class ClusterControl: Sendable {
   private func remove(_ name: String, reason: String = "", isForced: Bool = false) async throws {
     let replicator = try replicator
     @Sendable func removal(_ roster: inout Roster) throws {
-      try roster.remove(name, leader: replicator.id, inSync: replicator.status.leadership.inSync.map(\.node))
+      // On a Kafka cluster no commit needs a node's copy.
+      let needed = isOnKafka ? [] : replicator.status.leadership.inSync.map(\.node)
+      try roster.remove(name, leader: replicator.id, inSync: needed)
     }
     await removing.lock()
     defer { removing.unlock() }
@@ -285,7 +291,9 @@ final class ClusterControl: Sendable {
       status.connected.contains(successor)
     else { throw CommandFailure(.data, "\(name) is not in sync, so it cannot lead") }
     if let failure = status.storeFailure {
-      throw CommandFailure(.unavailable, "no leader can be elected while etcd is unavailable: \(failure)")
+      throw CommandFailure(
+        .unavailable,
+        "no leader can be elected while \(isOnKafka ? "Kafka" : "etcd") is unavailable: \(failure)")
     }
     logger.info("transferring leadership", ["node": .string(name)])
     restart.beginTransfer(to: successor)
@@ -327,6 +335,8 @@ final class ClusterControl: Sendable {
     let (replicator, now) = (try replicator, time.wall)
     try requireLeadership(replicator.status)
     let node = try Roster.Node(request.node)
+    if isOnKafka && node.isWitness { throw CommandFailure(.data, "nodes on a Kafka cluster need no witness") }
+    let maximum = isOnKafka ? Roster.nodesMaximumOnKafka : Roster.nodesMaximum
     let former = request.formerID.isEmpty ? nil : try PeerID(parsing: request.formerID)
     var response = JoinResponse()
     // The files are read first, so that an error leaves the roster as it is.
@@ -337,13 +347,15 @@ final class ClusterControl: Sendable {
     if request.replaces, let old = trial.nodes.first(where: { $0.name == node.name && $0.id != node.id }) {
       // Nothing is removed for a request that would be refused.
       trial.nodes.removeAll { $0.id == old.id }
-      try trial.admit(node, from: peer, former: former, now: now)
+      try trial.admit(node, from: peer, former: former, now: now, nodesMaximum: maximum)
       guard old.id != own.id, !replicator.status.connected.contains(old.id) else {
         throw CommandFailure(.data, "\(old.name) is running", hint: "stop it, or choose another name")
       }
       try await remove(old.name)
     }
-    try await replicator.changeRoster { try $0.admit(node, from: peer, former: former, now: now) }
+    try await replicator.changeRoster {
+      try $0.admit(node, from: peer, former: former, now: now, nodesMaximum: maximum)
+    }
     response.leadership = try replicator.status.leadership.encoded()
     logger.info(
       "node joined",

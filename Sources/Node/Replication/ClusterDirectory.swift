@@ -3,6 +3,7 @@ import Core
 import Crypto
 package import Disk
 import Etcd
+import KafkaLog
 import LibP2P
 import Log
 import LogReplication
@@ -22,6 +23,8 @@ struct ClusterDirectory: Sendable {
     case certificate = "etcd.crt"
     case certificateKey = "etcd.key"
     case existingEtcd = "existing-etcd"
+    case kafka
+    case unstamped = "kafka-unstamped"
   }
 
   static let name = "cluster"
@@ -121,6 +124,28 @@ struct ClusterDirectory: Sendable {
   /// True if the cluster is known to keep its key in an etcd that its nodes do not run.
   var usesExistingEtcd: Bool { get throws { try files.exists(self[.existingEtcd]) } }
 
+  // MARK: Kafka
+
+  /// True if the cluster's log is in a Kafka cluster.
+  var isOnKafka: Bool { get throws { try files.exists(self[.kafka]) } }
+
+  /// True if an earlier release has begun that log.
+  var beganUnstamped: Bool { get throws { try files.exists(self[.unstamped]) } }
+
+  func moveToKafka(_ installation: Installation) throws {
+    if installation.hasUnstampedTopics { try store(ByteBuffer(), as: .unstamped) }
+    try store(installation.leadership)
+    try store(ByteBuffer(), as: .kafka)
+  }
+
+  /// The last time at which the log was known to have all that Kafka has; nil if it has not followed Kafka yet.
+  func kafkaTime() throws -> Timestamp? {
+    let text = String(validating: try contents(of: .kafka))?.filter { !$0.isNewline }
+    return text.flatMap { Int64($0) }.flatMap { Timestamp(seconds: $0, nanoseconds: 0) }
+  }
+
+  func storeKafkaTime(_ time: Timestamp) throws { try store(ByteBuffer("\(time.seconds)\n"), as: .kafka) }
+
   // MARK: Certificates
 
   var identity: TLSIdentity {
@@ -144,10 +169,10 @@ struct ClusterDirectory: Sendable {
 
   // MARK: The log
 
-  /// True if, as far as this node knows, another one has all committed records.
+  /// True if, as far as this node knows, another one or a Kafka cluster has all committed records.
   func hasOtherCopy() throws -> Bool {
     let own = try node().id
-    return try leadership().inSync.contains { $0.node != own }
+    return try isOnKafka || leadership().inSync.contains { $0.node != own }
   }
 
   func hasPartitions() throws -> Bool {
@@ -174,6 +199,13 @@ struct ClusterDirectory: Sendable {
     try files.createDirectories(log)
     try ReplicaRecord(adopting: log, cluster: clusterID(), generation: leadership().generation, files: files)
       .store(in: log, files: files)
+  }
+
+  /// False if an entry of the data directory is missing, or is an empty directory such as the mount point of a new disk.
+  func hasContent(_ name: String) throws -> Bool {
+    guard try files.exists(data / name) else { return false }
+    return try files.status(of: data / name).kind != .directory
+      || files.list(data / name).contains { $0.name != "lost+found" }
   }
 
   /// Moves those of the named entries of the data directory that exist, in their order, to a new directory, and returns that.
@@ -210,17 +242,23 @@ extension CommandFailure {
 }
 
 extension NodeConfiguration {
-  /// True if the data directory belongs to a cluster.
+  /// True if the data directory belongs to a cluster, or will from its first start on.
   package var isInCluster: Bool {
     // If the directory cannot be searched, opening it reports that.
-    (try? ClusterDirectory(in: dataPath).exists) == true
+    isOnKafka || (try? ClusterDirectory(in: dataPath).exists) == true
   }
 
-  /// Without the addresses of its cluster's etcd, a node would follow and count as in sync, but could never be elected.
-  func requireEtcdEndpoints() throws {
-    guard isInCluster, cluster.etcd.isSupervised, try ClusterDirectory(in: dataPath).usesExistingEtcd else {
-      return
+  /// Throws if the configuration lacks the system in which the cluster elects its leader.
+  func requireEngineOfCluster() throws {
+    let directory = ClusterDirectory(in: dataPath)
+    guard isInCluster, !isOnKafka else { return }
+    if try directory.isOnKafka {
+      throw CommandFailure(
+        .configuration, "the events of this node are in a Kafka cluster",
+        hint: "set event_log.engine to kafka, or move the events back with `varve log migrate from-kafka`")
     }
+    // Such a node would follow and count as in sync, but could never be elected.
+    guard cluster.etcd.isSupervised, try directory.usesExistingEtcd else { return }
     throw CommandFailure(
       .configuration, "this node's cluster uses an existing etcd, but cluster.etcd.endpoints is not set",
       hint: "set it as it was for `varve cluster init`")

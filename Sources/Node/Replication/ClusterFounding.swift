@@ -22,15 +22,17 @@ struct ClusterFounding: Sendable {
   /// Nodes that were left behind may have seen later epochs than the one that recovers.
   static let recoveryEpochs: Int32 = 1000
   /// The same holds for versions, by which an operator chooses the node for the next recovery.
-  private static let recoveryVersions: UInt64 = 1_000_000
+  static let recoveryVersions: UInt64 = 1_000_000
 
   private let configuration: NodeConfiguration
   private let loop: EventLoop
+  private let isForKafka: Bool
   private let current, unfinished: ClusterDirectory
   private let files = LocalFileSystem()
 
-  init(_ configuration: NodeConfiguration, on loop: EventLoop) {
-    (self.configuration, self.loop) = (configuration, loop)
+  /// - Parameter isForKafka: true if the log of the new cluster is about to move to a Kafka cluster, so that it needs no etcd.
+  init(_ configuration: NodeConfiguration, on loop: EventLoop, isForKafka: Bool = false) {
+    (self.configuration, self.loop, self.isForKafka) = (configuration, loop, isForKafka)
     current = ClusterDirectory(in: configuration.dataPath)
     unfinished = ClusterDirectory(unfinishedIn: configuration.dataPath)
   }
@@ -46,6 +48,8 @@ struct ClusterFounding: Sendable {
       id: PeerID(key.publicKey), name: nodeName, advertised: advertised, isWitness: false)
     try ClusterCommand.create(name: name, policy: policy).check()
     try RestoreTarget.requireFinished(current.data)
+    try requireSegments(
+      hint: "its nodes form a cluster when they start; cluster.advertise sets their addresses")
     if try current.exists {
       throw CommandFailure(
         .data, "\(current.data) belongs to the cluster \(try current.leadership().roster.name) already",
@@ -54,7 +58,9 @@ struct ClusterFounding: Sendable {
     if try unfinished.exists, try ReplicaRecord.read(in: current.log, files: files) != nil {
       return try await DataDirectory.withLock(of: current.data) { try finish() }
     }
-    let address = try await configuration.checkForCluster(as: node, on: loop)
+    var afterwards = configuration
+    if isForKafka { afterwards.eventLog.engine = .kafka }
+    let address = try await afterwards.checkForCluster(as: node, on: loop)
     let roster = Roster(name: try await createDomain(name, policy), nodes: [node])
 
     return try await DataDirectory.withLock(of: current.data) {
@@ -74,6 +80,11 @@ struct ClusterFounding: Sendable {
       try record.store(in: current.log, files: files)
       return try finish()
     }
+  }
+
+  private func requireSegments(hint: String) throws {
+    guard configuration.isOnKafka else { return }
+    throw CommandFailure(.configuration, "this command is not for \(configuration.logSetting)", hint: hint)
   }
 
   private func finish() throws -> (id: UUID, roster: Roster) {
@@ -134,6 +145,7 @@ struct ClusterFounding: Sendable {
         wasInSync: known.inSync.contains { $0.replica == stored?.replica }, ends: try ends(),
         recovered: !isDryRun)
       if isDryRun { return report }
+      try requireSegments(hint: "to go on without the Kafka cluster, set it to segments")
       let address = try await configuration.checkForCluster(as: node, on: loop)
       try await requireStopped(known.roster.nodes)
       if stored == nil { try await closeLogCleanly() }
@@ -152,13 +164,14 @@ struct ClusterFounding: Sendable {
         version: known.version + Self.recoveryVersions, at: address, in: current)
       try current.store(key.seed, as: .key)
       try record.store(in: current.log, files: files)
+      if try current.isOnKafka { try files.removeDurably(current[.kafka]) }
       return report
     }
   }
 
   /// Beside a running cluster, the recovered one would be a second leader for the same clients. With an existing etcd it would also
   /// replace the key of the running one.
-  private func requireStopped(_ nodes: [Roster.Node]) async throws {
+  func requireStopped(_ nodes: [Roster.Node]) async throws {
     for node in nodes {
       let isRunning = await loop.run { [loop] () -> Bool in
         do {
@@ -203,6 +216,10 @@ struct ClusterFounding: Sendable {
       epoch: epoch,
       roster: roster)
     value.version = version
+    if isForKafka {
+      try directory.storeKafkaTime(loop.time.wall)
+      return try directory.store(value)
+    }
     if try files.exists(directory.etcd) { _ = try directory.moveAside([directory.etcd.name]) }
     try directory.createAuthority(named: roster.name, for: node, now: loop.time.wall)
     let store = try EtcdLeadershipStore(
@@ -229,7 +246,7 @@ struct ClusterFounding: Sendable {
     try directory.store(value)
   }
 
-  private static func randomID() -> UUID {
+  static func randomID() -> UUID {
     var random = SystemRandomNumberGenerator()
     return UUID(version4: &random)
   }
@@ -239,7 +256,7 @@ extension NodeConfiguration {
   /// Throws if a node could not run in a cluster with this configuration on this machine. Returns the address to listen on.
   func checkForCluster(as node: Roster.Node, on loop: EventLoop) async throws -> IPAddress {
     try checkCombinations(inCluster: true)
-    if cluster.etcd.isSupervised {
+    if cluster.etcd.isSupervised && !isOnKafka {
       do { _ = try EtcdProgram(at: cluster.etcd.program) } catch {
         throw CommandFailure(
           .configuration, error.description, hint: "cluster.etcd.program names the program")

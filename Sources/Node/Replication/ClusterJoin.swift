@@ -56,6 +56,12 @@ struct ClusterJoin: Sendable {
         throw response.refusal.failure
       }
       let leadership = try Leadership(encoded: response.leadership)
+      // A node on a Kafka cluster may have keys from an earlier release.
+      if configuration.isOnKafka,
+        try JoinFiles.shared.contains(where: { try files.exists(current.data / $0) })
+      {
+        _ = try current.moveAside(JoinFiles.shared)
+      }
       try JoinFiles(unfinished).store(response.files)
       try unfinished.store(node, of: token.cluster)
       try unfinished.store(leadership)
@@ -68,15 +74,15 @@ struct ClusterJoin: Sendable {
   /// The id of a node that has belonged to this cluster; nil for a directory without data. Throws for any other.
   private func formerID() throws -> PeerID? {
     if try current.exists, try current.clusterID() == token.cluster { return try current.node().id }
-    try Self.requireNoData(in: current.data)
+    try Self.requireNoData(in: current.data, mayHaveKeys: configuration.isOnKafka)
     return nil
   }
 
-  static func requireNoData(in data: FilePath) throws {
+  static func requireNoData(in data: FilePath, mayHaveKeys: Bool = false) throws {
     let files = LocalFileSystem()
     let isRepeated = try files.exists(ClusterDirectory(unfinishedIn: data)[.key])
-    let names = [ClusterDirectory.name] + Self.history + (isRepeated ? [] : JoinFiles.shared)
-    guard let found = try names.first(where: { try files.exists(data / $0) }) else { return }
+    let names = [ClusterDirectory.name] + Self.history + (isRepeated || mayHaveKeys ? [] : JoinFiles.shared)
+    guard let found = try names.first(where: ClusterDirectory(in: data).hasContent) else { return }
     throw CommandFailure(
       .data, "\(data) has data already: \(found)",
       hint: "a node joins with an empty data directory, and copies everything from the leader")

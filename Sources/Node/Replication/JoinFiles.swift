@@ -42,11 +42,13 @@ struct JoinFiles {
 
   /// A witness never leads, so it gets no secret but its own key for etcd.
   func collect(for node: Roster.Node, now: Timestamp) throws -> [JoinResponse.File] {
-    var own = try directory.issueCertificate(for: node, now: now)
-    for file: ClusterDirectory.File in node.isWitness ? [.authority] : [.authority, .authorityKey, .secret] {
-      own[file] = try directory.contents(of: file)
-    }
-    if try directory.usesExistingEtcd { own[.existingEtcd] = ByteBuffer() }
+    let isOnKafka = try directory.isOnKafka
+    var own = isOnKafka ? [.kafka: ByteBuffer()] : try directory.issueCertificate(for: node, now: now)
+    let copied: [ClusterDirectory.File] =
+      isOnKafka ? [.secret] : node.isWitness ? [.authority] : [.authority, .authorityKey, .secret]
+    for file in copied { own[file] = try directory.contents(of: file) }
+    if try directory.usesExistingEtcd && !isOnKafka { own[.existingEtcd] = ByteBuffer() }
+    if try directory.beganUnstamped { own[.unstamped] = ByteBuffer() }
     var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
     if !node.isWitness { contents += try sharedFiles() }
     return contents.map { path, content in
@@ -84,7 +86,7 @@ struct JoinFiles {
   func place(of path: String) throws -> FilePath {
     let names = path.pathNames
     let given: [ClusterDirectory.File] = [
-      .authority, .authorityKey, .secret, .certificate, .certificateKey, .existingEtcd,
+      .authority, .authorityKey, .secret, .certificate, .certificateKey, .existingEtcd, .kafka, .unstamped,
     ]
     if let file = given.first(where: { names == [ClusterDirectory.name, $0.rawValue] }) {
       return directory[file]

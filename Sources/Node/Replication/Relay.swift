@@ -62,7 +62,7 @@ final class Relay: Sendable {
     var diversions: [String: (serverName: [UInt8], server: HTTPServer)] = [:]
   }
 
-  let replicator: Replicator
+  let replicator: any Replicator
   private let address: SocketAddress
   private let loops: EventLoopGroup
   private let logger: Logger

@@ -3,21 +3,24 @@ import Core
 package import Crypto
 import Disk
 import Etcd
+import KafkaLog
 import LibP2P
 import Log
 package import LogReplication
 import Observability
 package import Runtime
 
-/// The node's part in a cluster: the replicator, and the member of etcd.
+/// The node's part in a cluster: the replicator, and the member of etcd unless the log is in a Kafka cluster.
 package struct ReplicationFeature: NodeFeature {
   package static let name = "replication"
   package static var operations: [AnyNodeOperation] { ReplicationOperations.all }
   static let notInSync = "not in sync"
   private static let membersInterval = Duration.milliseconds(500)
   private static let progressInterval = Duration.seconds(5)
+  private static let kafkaTimeInterval = Duration.seconds(600)
 
-  private let configuration: ClusterConfiguration
+  private let node: NodeConfiguration
+  private var configuration: ClusterConfiguration { node.cluster }
   /// The names of the features that are on.
   private let services: [String]
   private let directory: ClusterDirectory
@@ -27,7 +30,7 @@ package struct ReplicationFeature: NodeFeature {
   private let restart: ProcessRestart?
 
   package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    self.configuration = configuration.cluster
+    node = configuration
     services = Features.all.filter { $0.isEnabled(in: configuration) }.map { $0.name }
     directory = ClusterDirectory(in: configuration.dataPath)
     tables =
@@ -39,23 +42,30 @@ package struct ReplicationFeature: NodeFeature {
   /// Returns nil on a node that is not part of a cluster.
   package func start(_ scope: FeatureScope) async throws -> Replication? {
     guard let restart, scope.isServing else { return nil }
-    let (cluster, key, own, leadership) = try await scope.loops.pool.perform { [directory] in
+    let (cluster, key, stored, leadership) = try await scope.loops.pool.perform { [directory] in
       (try directory.clusterID(), try directory.key(), try directory.node(), try directory.leadership())
     }
-    let log = own.isWitness ? nil : try await scope.need(LogFeature.self)
+    let log = stored.isWitness ? nil : try await scope.need(LogFeature.self)
     // Busy gateways must not delay the requests of an election.
     let loop = try EventLoop.start(name: "etcd", pool: scope.loops.pool, time: scope.time)
     scope.onStop { _ in await loop.shutdown() }
+    let own = node.isOnKafka ? try await node.relocated(stored, on: loop) : stored
+    if own != stored {
+      try await scope.loops.pool.perform { [directory] in try directory.store(own, of: cluster) }
+    }
     let address = try await configuration.listenAddress(for: own.address, on: loop)
-    let store = try EtcdLeadershipStore(
-      cluster: cluster, own: own, roster: leadership.roster, configuration.etcd, directory: directory,
-      on: loop,
-      logger: scope.logger)
+    let store =
+      node.isOnKafka
+      ? nil
+      : try EtcdLeadershipStore(
+        cluster: cluster, own: own, roster: leadership.roster, configuration.etcd, directory: directory,
+        on: loop,
+        logger: scope.logger)
 
     let settings = EtcdServerSettings(own, listenAddress: address, configuration.etcd, directory: directory)
-    let etcd =
-      configuration.etcd.isSupervised
-      ? EtcdKeeper(settings, store: store, on: loop, logger: scope.logger) : nil
+    let etcd = store.flatMap {
+      configuration.etcd.isSupervised ? EtcdKeeper(settings, store: $0, on: loop, logger: scope.logger) : nil
+    }
     if let etcd {
       restart.keep(etcd)
       scope.onStop { _ in if restart.successor == nil { await etcd.stop() } }
@@ -65,17 +75,25 @@ package struct ReplicationFeature: NodeFeature {
     var setup = try await scope.loops.pool.perform { [directory] in try JoinFiles(directory).keyDigests() }
     for name in services { setup["the service \(name)"] = "" }
     let control = ClusterControl(
-      cluster: cluster, own: own, directory: directory, client: store.client, etcd: etcd, restart: restart,
+      cluster: cluster, own: own, directory: directory, client: store?.client, etcd: etcd, restart: restart,
       setup: setup,
       features: scope.features, logger: scope.logger)
-    var options = Replicator.Configuration(
+    var options = ReplicatorConfiguration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
     options.timing = ReplicationTiming(electionTimeout: configuration.electionTimeout)
     options.handlers = control.handlers
     if configuration.catchUpRate > 0 { options.catchUpRate = max(configuration.catchUpRate, 1 << 20) }
-    let replicator = try Replicator(
-      options, log: log, store: store, logger: scope.logger, registry: scope.metrics
-    ) { _ in restart.restart() }
+    let replicator: any Replicator =
+      if let log, store == nil {
+        try await kafkaReplicator(options, as: own, log: log, restart, scope)
+      } else if let store {
+        try PeerReplicator(options, log: log, store: store, logger: scope.logger, registry: scope.metrics) {
+          _ in
+          restart.restart()
+        }
+      } else {
+        preconditionFailure("no witness moves to a Kafka cluster")
+      }
     control.attach(replicator)
     for watched in [loop, replicator.loop] { scope.provide(watched) }
     scope.onStop { _ in await replicator.stop(successor: restart.successor) }
@@ -93,7 +111,7 @@ package struct ReplicationFeature: NodeFeature {
 
     scope.spawn(on: loop) { [logger = scope.logger] in
       await remember(
-        replicator, since: leadership, client: etcd == nil ? nil : store.client, on: loop, logger)
+        replicator, since: leadership, client: etcd == nil ? nil : store?.client, on: loop, logger)
     }
     if let etcd {
       scope.every(Self.membersInterval, "etcd-members", after: .zero, on: loop) {
@@ -118,7 +136,7 @@ package struct ReplicationFeature: NodeFeature {
     scope.every(.seconds(1), "data-directory", on: loop) {
       try await loop.pool.perform { restart.endIfDeleted() }
     }
-    scope.reportHealth { Self.health(replicator.status, etcdFailure: etcd?.failure) }
+    scope.reportHealth { Self.health(replicator.status, etcdFailure: etcd?.failure, isOnKafka: store == nil) }
     scope.logger.info(
       "replication started",
       [
@@ -128,9 +146,30 @@ package struct ReplicationFeature: NodeFeature {
     return Replication(replicator: replicator, key: key, node: own, listenAddress: address, control: control)
   }
 
-  /// Stores each new value of etcd's, so that the next start knows the nodes before it reaches etcd.
+  private func kafkaReplicator(
+    _ options: ReplicatorConfiguration, as own: Roster.Node, log: EventLog, _ restart: ProcessRestart,
+    _ scope: FeatureScope
+  ) async throws -> KafkaReplicator {
+    let (kafka, pool) = (try node.connectToKafka(logger: scope.context.logger("log")), scope.loops.pool)
+    scope.onStop { _ in await kafka.close() }
+    let stored = LockedValue(try await pool.perform { [directory] in try directory.kafkaTime() })
+    let replicator = try KafkaReplicator(
+      options, advertised: own.address, log: log, in: kafka, currentAt: stored.withLock { $0 },
+      logger: scope.logger, registry: scope.metrics
+    ) { _ in restart.restart() }
+    scope.every(.seconds(1), "kafka-time") { [directory] in
+      guard let time = replicator.currentAt,
+        .seconds(abs(time.seconds - (stored.withLock { $0 }?.seconds ?? 0))) >= Self.kafkaTimeInterval
+      else { return }
+      try await pool.perform { try directory.storeKafkaTime(time) }
+      stored.withLock { $0 = time }
+    }
+    return replicator
+  }
+
+  /// Stores each new value, so that the next start knows the nodes before it reaches etcd or Kafka.
   private func remember(
-    _ replicator: Replicator, since first: Leadership, client: EtcdClient?, on loop: EventLoop,
+    _ replicator: any Replicator, since first: Leadership, client: EtcdClient?, on loop: EventLoop,
     _ logger: Logger
   ) async {
     var stored = first
@@ -148,11 +187,15 @@ package struct ReplicationFeature: NodeFeature {
     }
   }
 
-  private static func health(_ status: ReplicationStatus, etcdFailure: String?) -> HealthState {
+  private static func health(_ status: ReplicationStatus, etcdFailure: String?, isOnKafka: Bool)
+    -> HealthState
+  {
     let (roster, inSync) = (status.leadership.roster, status.leadership.inSync.map(\.node))
     let dataNodes = roster.dataNodes
-    var reasons = [etcdFailure, status.storeFailure.map { "etcd is unavailable: \($0)" }].compactMap(\.self)
-    if inSync.count < min(dataNodes.count, Leadership.inSyncMaximum) {
+    var reasons = [
+      etcdFailure, status.storeFailure.map { "\(isOnKafka ? "Kafka" : "etcd") is unavailable: \($0)" },
+    ].compactMap(\.self)
+    if inSync.count < min(dataNodes.count, isOnKafka ? .max : Leadership.inSyncMaximum) {
       let behind = dataNodes.filter { !inSync.contains($0.id) }.map(\.name)
       reasons.append("\(notInSync): \(behind.joined(separator: ", "))")
     }
@@ -162,7 +205,7 @@ package struct ReplicationFeature: NodeFeature {
 
 /// A running node of a cluster.
 package struct Replication: Sendable {
-  package let replicator: Replicator
+  package let replicator: any Replicator
   /// The node's identity towards the others.
   package let key: Ed25519.PrivateKey
   package let node: Roster.Node

@@ -155,6 +155,12 @@ package enum ReplicationAPI {
       package let voter, responds: Bool
     }
 
+    package struct Kafka: Codable, Sendable {
+      package let brokers: [String]
+      /// The reason why this node cannot use them.
+      package let failure: String?
+    }
+
     package let name, id, node, role: String
     /// The node that serves clients.
     package let leader: String?
@@ -164,6 +170,8 @@ package enum ReplicationAPI {
     package let nodes: [Node]
     package let etcdMembers: [Member]
     package let etcdFailure: String?
+    /// Nil unless the log is in a Kafka cluster. The nodes have no etcd then.
+    package let kafka: Kafka?
     /// The reason why this node has no leader.
     package let obstacle: String?
     /// The node that leads although this one does not follow it.
@@ -183,10 +191,10 @@ package enum ReplicationAPI {
 extension ClusterControl {
   fileprivate func status() async throws -> ReplicationAPI.Status {
     // `etcdFailure` tells why the members are missing.
-    let members = (try? await client.members(serializable: true, timeout: .seconds(1))) ?? []
+    let members = (try? await client?.members(serializable: true, timeout: .seconds(1))) ?? []
     let elected = try replicator.status.leadership.leader.node
     async let asked = reports()
-    let responding = await client.responding(of: members)
+    let responding = await client?.responding(of: members) ?? []
     let (reports, status) = (await asked, try replicator.status)
     let report = reports[status.leadership.roster.name(of: elected)]
 
@@ -204,6 +212,7 @@ extension ClusterControl {
       // A node outside the set may never catch up, as when its disk is full. Once a reader has met its damage, a
       // node can neither lead nor follow the next leader.
       let rest = up.count { $0 != lost && inSync.contains($0.id) && damaged[$0.name] == nil }
+      if isOnKafka { return rest > 0 }
       return votes > members.count { !$0.isLearner } / 2 && rest >= roster.inSyncMinimum
     }
     let moving = roster.nodes.first {
@@ -216,7 +225,9 @@ extension ClusterControl {
       unsettled = "\(node.name) is unreachable"
     } else if let name = damaged.keys.min() {
       unsettled = "the log of \(name) is damaged"
-    } else if inSync.count < Leadership.inSyncMaximum,
+    } else if isOnKafka, let failure = status.storeFailure {
+      unsettled = "the Kafka cluster is unavailable: \(failure)"
+    } else if isOnKafka || inSync.count < Leadership.inSyncMaximum,
       let node = roster.nodes.first(where: { !$0.isWitness && !inSync.contains($0.id) })
     {
       unsettled = "\(node.name) is catching up"
@@ -234,7 +245,7 @@ extension ClusterControl {
       name: roster.name, id: cluster.description, node: own.name, role: status.role.rawValue,
       leader: leader.map(roster.name(of:)), epoch: Int(status.leadership.epoch),
       inSync: inSync.map(roster.name(of:)),
-      inSyncMinimum: roster.inSyncMinimum,
+      inSyncMinimum: isOnKafka ? 1 : roster.inSyncMinimum,
       nodes: roster.nodes.map { node in
         ReplicationAPI.Status.Node(
           name: node.name, address: node.address.description, witness: node.isWitness,
@@ -247,7 +258,10 @@ extension ClusterControl {
       etcdMembers: members.sorted { $0.name < $1.name }.map {
         ReplicationAPI.Status.Member(name: $0.name, voter: !$0.isLearner, responds: responding.contains($0))
       },
-      etcdFailure: etcd?.failure ?? status.storeFailure,
+      etcdFailure: isOnKafka ? nil : etcd?.failure ?? status.storeFailure,
+      kafka: isOnKafka
+        ? ReplicationAPI.Status.Kafka(brokers: brokers.map(\.description), failure: status.storeFailure)
+        : nil,
       obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
       unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
       survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name),

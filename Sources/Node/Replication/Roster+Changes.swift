@@ -7,16 +7,12 @@ import Runtime
 /// The rules for changes of a cluster's nodes.
 extension Roster {
   static let nodesMaximum = 32
-  static let invitationsMaximum = 32
+  /// Each node is connected to all others.
+  static let nodesMaximumOnKafka = 256
 
   func node(named name: String) throws -> Node {
     if let node = nodes.first(where: { $0.name == name }) { return node }
     throw CommandFailure(.data, "there is no node \(name)", hint: "`varve cluster status` lists the nodes")
-  }
-
-  /// Adds an invitation. At the limit the oldest one gives way.
-  mutating func invite(_ invitation: Invitation, now: Timestamp) {
-    invitations = (invitations.filter { $0.expires > now } + [invitation]).suffix(Self.invitationsMaximum)
   }
 
   /// Uses up an invitation. A request that is repeated changes nothing.
@@ -24,7 +20,9 @@ extension Roster {
   /// - Parameters:
   ///   - peer: the sender of the request: an invitation, or the node itself if its join was interrupted.
   ///   - former: the id that the node's data directory has had in this cluster.
-  mutating func admit(_ node: Node, from peer: PeerID, former: PeerID?, now: Timestamp) throws {
+  mutating func admit(
+    _ node: Node, from peer: PeerID, former: PeerID?, now: Timestamp, nodesMaximum: Int = nodesMaximum
+  ) throws {
     func refusal(_ text: String, _ hint: String) -> CommandFailure { CommandFailure(.data, text, hint: hint) }
     if peer == node.id, let known = self[peer] {
       if known == node { return }
@@ -50,8 +48,8 @@ extension Roster {
         "the address \(node.address) is taken: \(other.name) uses \(Node.portCount) ports from \(other.address) on",
         removal)
     }
-    guard nodes.count < Self.nodesMaximum else {
-      throw refusal("the cluster has \(Self.nodesMaximum) nodes, which is the maximum", "remove one first")
+    guard nodes.count < nodesMaximum else {
+      throw refusal("the cluster has \(nodesMaximum) nodes, which is the maximum", "remove one first")
     }
     invitations.removeAll { $0.key == peer }
     nodes.append(node)

@@ -36,7 +36,6 @@ struct SyncFeature: NodeFeature {
   private let hasNeighbors: Bool
   /// Nil unless the followers of a cluster serve their clients themselves.
   private let cluster: (proposals: Proposals<SyncDomain>, presence: PresenceExchange)?
-  private let isOnKafka: Bool
   private let blobStore: SyncFilesConfiguration.Store
   /// Nil outside a cluster.
   private let blobRequests: ClusterBlobStore.Requests?
@@ -55,7 +54,6 @@ struct SyncFeature: NodeFeature {
     let needsOneNode = configuration.hasTrialAccounts || !configuration.federation.trusted.isEmpty
     cluster =
       node.isInCluster && !needsOneNode ? (Proposals(of: "sync", context), PresenceExchange(context)) : nil
-    isOnKafka = node.logPlace == .kafka
   }
 
   func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
@@ -65,7 +63,6 @@ struct SyncFeature: NodeFeature {
     let signer = try await openSigner(spaces, scope)
     let accounts = try await openTrialAccounts(scope)
     try await cluster?.proposals.connect(spaces, scope)
-    if isOnKafka { spaces.serveOnEveryNode() }
     let (logger, time, fileSystem) = (scope.logger, scope.time, scope.context.fileSystem)
     var limits = ConnectionHub.Configuration()
     limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum

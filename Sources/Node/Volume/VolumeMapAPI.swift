@@ -39,21 +39,26 @@ final class VolumeMapAPI: Sendable {
 
   /// After an error the previous token stays valid.
   func loadToken() throws {
+    let token = try Self.token(in: tokenFile, of: "-adminTokenFile")
+    access.principals.replace(.configuration, with: [Principal(.manage, name: "admin", token: token)])
+  }
+
+  /// Reads the file that a flag names.
+  static func token(in file: FilePath, of flag: String) throws -> String {
     let content: ByteBuffer
     do {
-      content = try LocalFileSystem().contents(of: tokenFile, bytesMaximum: Self.tokenBytes.upperBound + 2)
+      content = try LocalFileSystem().contents(of: file, bytesMaximum: tokenBytes.upperBound + 2)
     } catch {
-      throw CommandFailure(.configuration, "-adminTokenFile: \(error)")
+      throw CommandFailure(.configuration, "\(flag): \(error)")
     }
     let lines = String(validating: content)?.split(whereSeparator: \.isNewline) ?? []
-    guard lines.count == 1, Self.tokenBytes.contains(lines[0].utf8.count) else {
+    guard lines.count == 1, tokenBytes.contains(lines[0].utf8.count) else {
       throw CommandFailure(
         .configuration,
-        "-adminTokenFile: \(tokenFile) must have one line of \(Self.tokenBytes.lowerBound) to \(Self.tokenBytes.upperBound) bytes",
+        "\(flag): \(file) must have one line of \(tokenBytes.lowerBound) to \(tokenBytes.upperBound) bytes",
         hint: "`openssl rand -hex 32` generates a token")
     }
-    access.principals.replace(
-      .configuration, with: [Principal(.manage, name: "admin", token: String(lines[0]))])
+    return String(lines[0])
   }
 }
 

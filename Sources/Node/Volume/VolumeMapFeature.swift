@@ -1,6 +1,7 @@
 import AdminGateway
+import CommandLine
+import Core
 import Disk
-import DomainLogs
 import Log
 import Needles
 import Observability
@@ -9,7 +10,7 @@ import Runtime
 import VolumeGateway
 import Volumes
 
-/// Records changes of volumes in an event log of the volume server, and builds the volume map from it.
+/// Records changes of volumes in an event log of the volume server or of a node, and builds the volume map from it.
 /// Requests never wait for it: when the log fails, the server keeps running and the recording is tried again.
 struct VolumeMapFeature: Feature {
   static let name = "volume-map"
@@ -17,6 +18,7 @@ struct VolumeMapFeature: Feature {
 
   /// A data directory like that of a node.
   let directory: FilePath
+  let eventNode: VolumeEventNode?
   let reporter: VolumeChangeReporter
   let remote: VolumeMapAPI?
 
@@ -38,6 +40,33 @@ struct VolumeMapFeature: Feature {
   }
 }
 
+/// The node to which all volume servers report, so that one table has their volumes.
+struct VolumeEventNode: Sendable {
+  private let address: HostPort
+  private let tokenFile, authoritiesFile: FilePath?
+
+  init?(_ flags: VolumeArguments, directory: FilePath) throws {
+    tokenFile = flags.text("eventNode.tokenFile").map { directory.resolving($0) }
+    authoritiesFile = flags.text("eventNode.caFile").map { directory.resolving($0) }
+    guard let text = flags.text("eventNode") else {
+      if tokenFile == nil && authoritiesFile == nil { return nil }
+      throw CommandFailure(.usage, "-eventNode.tokenFile and -eventNode.caFile need -eventNode")
+    }
+    guard let address = try? HostPort(parsing: text), flags.text("eventLog") != nil else {
+      throw CommandFailure(.usage, "-eventNode takes HOST:PORT, and needs -eventLog for the tables")
+    }
+    self.address = address
+  }
+
+  /// It reads the token, so every attempt to connect uses the current one.
+  func configuration() throws -> LeaderNodeConfiguration {
+    var follow = LeaderNodeConfiguration()
+    (follow.node, follow.authoritiesFile) = (address, authoritiesFile?.string)
+    follow.token = try tokenFile.map { Secret(try VolumeMapAPI.token(in: $0, of: "-eventNode.tokenFile")) }
+    return follow
+  }
+}
+
 private final class VolumeMapRecorder: Sendable {
   /// The interval of full reports, and of retries after an error.
   private static let interval = Duration.seconds(5)
@@ -47,6 +76,7 @@ private final class VolumeMapRecorder: Sendable {
   private static let flushTimeout = Duration.seconds(5)
 
   private let directory: FilePath
+  private let eventNode: VolumeEventNode?
   private let reporter: VolumeChangeReporter
   private let remote: VolumeMapAPI?
   private let scope: FeatureScope
@@ -56,6 +86,7 @@ private final class VolumeMapRecorder: Sendable {
 
   init(_ feature: VolumeMapFeature, _ scope: FeatureScope) {
     (directory, reporter, remote, self.scope) = (feature.directory, feature.reporter, feature.remote, scope)
+    eventNode = feature.eventNode
   }
 
   private var isStopping: Bool { scope.isStopping }
@@ -105,10 +136,10 @@ private final class VolumeMapRecorder: Sendable {
   /// Updates the map until the server stops or an error occurs, and then waits for the next retry.
   private func runUntilError(_ server: VolumeServer, on loop: EventLoop) async {
     do {
-      try KafkaEngineMarker(data: directory).requireAbsent(advice: "run the volume server without -eventLog")
       // The directory is used as a command would use it, for as long as the server runs.
       var configuration = NodeConfiguration()
       configuration.data = directory.string
+      if let eventNode { configuration.follow = try eventNode.configuration() }
       (configuration.runtime.loops, configuration.runtime.blockingThreads) = (1, 2)
       let node = OperatedNode(configuration, on: loop)
       node.localVolumes.withLock { $0 = LocalVolumes(server: server) }

@@ -53,7 +53,8 @@ package struct VolumeNode: Sendable {
     api = try options.adminTokenFile.map { try VolumeMapAPI(tokenFile: $0, context) }
     // It stops after the ports, when volumes no longer change, and before the volumes are closed.
     if let directory = options.eventLog, let reporter {
-      features.append(VolumeMapFeature(directory: directory, reporter: reporter, remote: api))
+      features.append(
+        VolumeMapFeature(directory: directory, eventNode: options.eventNode, reporter: reporter, remote: api))
     }
     if let settings = try disks.diskProbe() { features.append(DiskProbeFeature(settings: settings)) }
 

@@ -59,6 +59,7 @@ let allTargets: [FuzzTarget] = [
   jsonFuzz,
   jsonWebTokenFuzz,
   jwkFuzz,
+  kafkaLogFuzz,
   kafkaRecordFuzz,
   kafkaRequestFuzz,
   libp2pUpgradeFuzz,

@@ -130,22 +130,15 @@ private final class SimulatedCluster: @unchecked Sendable {
     let cluster = try SimulatedCluster()
     let administrator = try KafkaAdministrator(cluster.settings)
     let consumer = try KafkaConsumer(cluster.settings, group: "test")
-    let producer = try KafkaProducer(
-      cluster.settings, transactionalID: "test", messageBytesMaximum: 1_000_000)
     // Each round fills the caches of the clients with a leader that the next round replaces.
     for leader: Int32 in 1...3 {
       cluster.setLeader(of: "orders", partition: 1, to: leader)
       if stopsFormerLeader && leader == 3 { cluster.stop(broker: 2) }
-      if leader == 2 {
-        #expect(try await administrator.offset(notBefore: 0, topic: "orders", partition: 1) == nil)
-      }
       #expect(try await administrator.extent(topic: "orders", partition: 1).end == 0)
       #expect(try await consumer.extent(topic: "orders", partition: 1).end == 0)
-      #expect(try await producer.end(topic: "orders", partition: 1) == 0)
     }
     await administrator.close()
     await consumer.close()
-    await producer.close()
   }
 
   @Test func queryFailsWhileTheLeaderIsStopped() async throws {

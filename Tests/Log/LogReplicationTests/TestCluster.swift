@@ -34,7 +34,7 @@ final class MemoryStore: LeadershipStore {
 final class TestCluster {
   struct Running {
     let log: EventLog
-    let replicator: Replicator
+    let replicator: PeerReplicator
     /// The reason for which the node has asked to be restarted.
     let restart: LockedValue<String?>
   }
@@ -108,12 +108,12 @@ final class TestCluster {
     var settings = EventLog.Configuration(path: path(index))
     settings.isReplicated = true
     let log = try await EventLog.open(settings, files: LocalFileSystem(), pool: pool)
-    var configuration = Replicator.Configuration(
+    var configuration = ReplicatorConfiguration(
       key: keys[index], cluster: id, leadership: store.value.withLock { $0 },
       address: try SocketAddress("\(roster.nodes[index].address)"))
     configuration.timing = Self.timing
     let restart = LockedValue<String?>(nil)
-    let replicator = try Replicator(configuration, log: log, store: store) { reason in
+    let replicator = try PeerReplicator(configuration, log: log, store: store) { reason in
       restart.withLock { $0 = reason }
     }
     running[index] = Running(log: log, replicator: replicator, restart: restart)

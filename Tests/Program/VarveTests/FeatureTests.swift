@@ -92,7 +92,7 @@ import Testing
       $0.hasPrefix("| `")
     }
     let rows = Combination.table.map { row in
-      let refusals = LogPlace.allCases.map { row.refusals[$0] } + [row.refusalInCluster]
+      let refusals = [nil, row.refusals.onFollower, row.refusals.onKafka, row.refusals.inCluster]
       let cells = refusals.map { $0.map { "no: \($0)" } ?? "yes" }
       return "| `\(row.key)` | \(cells.joined(separator: " | ")) |"
     }

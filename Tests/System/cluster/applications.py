@@ -85,11 +85,15 @@ class Shop:
             )
             self.changes += 1
 
-    def check(self, node):
+    def check(self, node, postgres):
         """Call it when the changes have ended."""
         expected = [(int(key), int(changes)) for key, changes in self.mysql.sql(ORDERS, database="shop")]
 
         def has_them():
+            if postgres:
+                schema = postgres.query("SELECT max(table_schema) FROM information_schema.tables WHERE table_name = 'orders'")
+                found = postgres.query(ORDERS.replace("orders", f"{schema.strip()}.orders")).split()
+                return [tuple(map(int, row.split("|"))) for row in found] == expected
             with contextlib.closing(node.tables("canal_separate")) as tables:
                 return tables.execute(ORDERS).fetchall() == expected
 
@@ -140,7 +144,8 @@ class Applications:
 
         wait("further changes", is_reached)
 
-    def check(self):
+    def check(self, postgres=None):
+        """`postgres` is the server with the tables, unless each node has its own."""
         for future in self.futures:
             future.result()
         assert self.pusher.pull(0) == self.pusher.records
@@ -149,5 +154,5 @@ class Applications:
             subject: change["rate"] for subject, change in self.collector.collections.items()
         }
         for node in self.cluster.nodes:
-            self.shop.check(node)
+            self.shop.check(node, postgres)
         self.provider.close()

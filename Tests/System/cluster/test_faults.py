@@ -43,6 +43,8 @@ class Hosts(Cluster):
         node = super().new_node()
         node.machine, node.disk = self.network.new_host(), LoopDisk(node.data, 1 << 30)
         node.data.chmod(0o700)
+        if self.broker:
+            node.machine.forward(int(self.brokers[0].rpartition(":")[2]))
         node.host, node.launcher = node.machine.address, node.machine.prefix
         node.admin_host, node.address = node.host, f"{node.host}:4001"
         node.settings |= {"grpc.listen": f"{node.host}:{GRPC_PORT}", "access.anonymous": "manage"}

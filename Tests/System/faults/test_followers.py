@@ -1,6 +1,7 @@
 """Nodes that cannot get all events: gaps of a repair, and a leader that is down or rejects the token."""
 
 import hashlib
+import shutil
 import uuid
 
 import pytest
@@ -137,8 +138,10 @@ def test_a_migration_hides_no_gap(folder):
     lose(node, "varve.access", b"anna")
     with Broker(folder / "cluster").start() as cluster:
         kafka = [f"--set=event_log.kafka.{setting}" for setting in (f"brokers={cluster.address}", "topic_prefix=node.")]
-        assert "--accept-loss" in node.run("log", "migrate", "to-kafka", *kafka, code=BAD_DATA).stderr
-        node.run("log", "migrate", "to-kafka", "--accept-loss", *kafka)
+        node.run("log", "migrate", "to-kafka", *kafka)
+        shutil.rmtree(node.data / "log")
+        node.run("log", "migrate", "from-kafka", *kafka)
+    assert "--accept-loss" in node.run("replay", "--projection=access", code=BAD_DATA).stderr
 
 
 def test_the_marker_of_a_transaction_is_no_gap(folder):

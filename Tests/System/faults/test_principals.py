@@ -18,6 +18,7 @@ from google.protobuf import message_factory
 from ..files.client import Client
 from ..files.files_node import FilesNode
 from ..harness import PATIENCE, Node, free_port, run, wait
+from ..harness.ports import free_ports
 from ..kafka.broker import Broker
 from .sweep_grpc import Log
 from .sweep_kafka import CALLS, Coder, Kafka
@@ -233,7 +234,9 @@ def test_follower_has_the_principals_of_its_leader(folder):
 def test_nodes_on_a_kafka_cluster_share_their_principals(folder):
     cluster = Broker(folder / "cluster").start()
     settings = {"event_log.engine": "kafka", "event_log.kafka.brokers": cluster.address, "event_log.kafka.topic_prefix": "node."}
-    first, second = (Node(folder / name, settings).start() for name in ("first", "second"))
+    first, second = (Node(folder / name, settings | {"cluster.advertise": f"127.0.0.1:{free_ports(4)}"}) for name in "ab")
+    for node in (first, second):
+        node.start().wait_until("the node to be ready", node.is_ready)
     secret = access(first, "add", "anna", "--right=manage")
     wait("the token on the second node", lambda: api(second, secret)[0] == 200)
     access(second, "revoke", "anna")

@@ -303,7 +303,7 @@ DISKS = {"files.disks": {"a": {"path": "a"}}}
         (FOLLOWER | {"kafka.listen": "127.0.0.1:0"}, "kafka.listen cannot be set with follow.node"),
         (FOLLOWER | {"canal.mysql.address": "127.0.0.1:1", "canal.mysql.user": "a"}, "canal cannot be set with follow.node"),
         (FOLLOWER | DISKS, "files.disks cannot be set with follow.node"),
-        (ON_KAFKA | DISKS, "files.disks cannot be set with event_log.engine: kafka"),
+        (ON_KAFKA | {"kafka.listen": "127.0.0.1:0"}, "kafka.listen cannot be set with event_log.engine: kafka"),
     ],
 )
 def test_combinations_that_do_not_work_are_refused(folder, settings, message):
@@ -311,9 +311,9 @@ def test_combinations_that_do_not_work_are_refused(folder, settings, message):
 
 
 def test_no_migration_leads_to_a_refused_combination(folder):
-    node = FilesNode.with_disks(folder, 3, {"event_log.kafka.brokers": "127.0.0.1:1"})
+    node = FilesNode.with_disks(folder, 3, {"event_log.kafka.brokers": "127.0.0.1:1", "files.allow_fewer_disks": True})
     node.run("log", "topic", "create", "files")
-    assert "files.disks cannot be set" in node.command("log", "migrate", "to-kafka", code=BAD_CONFIGURATION).stderr
+    assert "files.allow_fewer_disks cannot be set" in node.command("log", "migrate", "to-kafka", code=BAD_CONFIGURATION).stderr
 
 
 # Commands

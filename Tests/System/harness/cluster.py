@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from .node import Node
-from .ports import free_ports
+from .ports import free_port, free_ports
 from .process import ROOT
 from .waiting import wait
 
@@ -38,10 +38,19 @@ class Cluster:
     `address`. Until `start`, the first node is an ordinary one, so a test can give it data.
 
     Set `is_patient` in a test that never waits for the cluster to notice a failure. A stall then causes no election.
+
+    With `brokers`, the nodes keep their log in that Kafka cluster and have no etcd. `pytest --engine=kafka` gives every cluster a
+    broker of its own.
     """
 
-    def __init__(self, folder, count=3, settings=None, is_patient=False):
+    has_broker = False
+
+    def __init__(self, folder, count=3, settings=None, is_patient=False, brokers=None):
         self.folder, self.settings, self.nodes = Path(folder), settings or {}, []
+        self.brokers, self.broker = brokers, None
+        if self.has_broker and not brokers:
+            self.brokers = [f"127.0.0.1:{free_port()}"]
+            self.broker = Node(self.folder / "broker", {"kafka.listen": self.brokers[0]}).start()
         self.timing = {"cluster.election_timeout": "30s"} if is_patient else {}
         for _ in range(count):
             self.new_node()
@@ -50,7 +59,7 @@ class Cluster:
         return self
 
     def __exit__(self, *error):
-        for node in self.nodes:
+        for node in filter(None, [*self.nodes, self.broker]):
             node.kill()
 
     def __getitem__(self, name):
@@ -77,7 +86,18 @@ class Cluster:
         self.settle()
         return self
 
+    def put_on_kafka(self, node):
+        node.settings.pop("kafka.listen", None)
+        node.settings |= {"event_log.engine": "kafka", "event_log.kafka.brokers": self.brokers}
+        node.settings |= {"event_log.kafka.topic_prefix": "lake.", "cluster.node": node.name, "cluster.advertise": node.address}
+        return node
+
     def init(self, node):
+        if self.brokers:
+            # A test may have done this already.
+            node.run("cluster", "init", "lake", *node.arguments(), code=None)
+            node.run("log", "migrate", "to-kafka", *self.put_on_kafka(node).arguments())
+            return node
         node.run("cluster", "init", "lake", "--advertise", node.address, "--name", node.name, *node.arguments())
         return node
 
@@ -87,6 +107,9 @@ class Cluster:
     def join(self, node, *options, token=None, name=None, address=None, code=0):
         """Runs `varve cluster join` for a stopped node, and returns its result."""
         __tracebackhide__ = True
+        if self.brokers:
+            # It joins when it starts.
+            return self.put_on_kafka(node)
         identity = ["--advertise", address or node.address, "--name", name or node.name]
         return node.run("cluster", "join", token or self.token(), *identity, *options, *node.arguments(), code=code)
 
@@ -122,10 +145,10 @@ class Cluster:
             nodes, running = status.get("nodes", []), {node.name for node in self.running}
             data = {node["name"] for node in nodes if not node["witness"]} & running
             voters = [member for member in status.get("etcd_members", []) if member["voter"]]
-            is_external = "cluster.etcd.endpoints" in self.nodes[0].settings
+            is_external = self.brokers or "cluster.etcd.endpoints" in self.nodes[0].settings
             return (
                 status.get("role") == "leader"
-                and set(status["in_sync"]) >= data
+                and set(status["in_sync"]) >= (running if self.brokers else data)
                 and (is_external or len(voters) == min(5, len(nodes) - 1 + len(nodes) % 2))
                 and all(member["responds"] for member in voters if member["name"] in running)
                 and all(self[node["name"]].is_ready() for node in nodes if node["name"] in running)

@@ -84,7 +84,9 @@ class Network:
         self.switch, own = Host(folder), f"varve{number}"
         self.switch.ip("link add switch type bridge", "link set switch up")
         run(["ip", "link", "add", own, "type", "veth", "peer", "name", "test", "netns", self.switch.process.pid])
-        run(["ip", "-batch", "-"], input=f"address add {next(self.addresses)}/29 dev {own}\nlink set {own} up")
+        # That of the test itself.
+        self.address = str(next(self.addresses))
+        run(["ip", "-batch", "-"], input=f"address add {self.address}/29 dev {own}\nlink set {own} up")
         self.switch.ip("link set test master switch up")
 
     def close(self):

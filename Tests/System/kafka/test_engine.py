@@ -1,115 +1,303 @@
-"""A node with `event_log.engine: kafka`, and bridges. The Kafka port of another node is the cluster."""
+"""Nodes with `event_log.engine: kafka`. The Kafka port of another node is the cluster; a proxy gives it Apache Kafka's habits."""
 
 import asyncio
+import base64
 import contextlib
 import json
+import shutil
 import subprocess
 import sys
 
+import grpc
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from ..clients import sync_client_peer as sync
-from ..harness import PATIENCE, ROOT, VARVE, Node, Process, free_port, wait
+from ..cluster.history import TOPIC, History, LogClient
+from ..cluster.test_services import on_leader, succeed, values
+from ..harness import PATIENCE, ROOT, Cluster, Node, Process, free_port, wait
+from ..harness.cluster import ETCD
+from ..harness.ports import free_ports
 from ..harness.postgres import Postgres
 from ..sync.accounts import IdentityProvider
 from .broker import Broker
 
-ON_KAFKA = "--set=event_log.engine=kafka"
-CONFIGURATION_ERROR = 78
+ON_KAFKA = {"event_log.engine": "kafka"}
+BAD_DATA, CONFIGURATION_ERROR = 65, 78
 
 
 @pytest.fixture
-def cluster(folder):
-    return Broker(folder / "cluster").start()
+def kafka(folder):
+    return Broker(folder / "kafka").start()
 
 
-def node_of(address, folder):
+def node_of(address, folder, name="node", prefix="lake."):
     """A node that knows a cluster. The prefix is needed because the cluster has a topic `cluster` of its own."""
-    return Node(folder / "node", {"event_log.kafka.brokers": address, "event_log.kafka.topic_prefix": "node."})
+    settings = {"event_log.kafka.brokers": address, "event_log.kafka.topic_prefix": prefix, "cluster.etcd.program": ETCD}
+    node = Node(folder / name, settings | {"cluster.node": name, "cluster.advertise": f"127.0.0.1:{free_ports(4)}"})
+    node.name = name
+    return node
 
 
-def command(node, *words, code=0):
-    result = node.run(*words, *node.arguments(), code=code)
+def start(node):
+    node.settings |= ON_KAFKA
+    node.start().wait_until("the node to be ready", node.is_ready)
+    return node
+
+
+def command(node, *words, code=0, **options):
+    result = node.run(*words, *node.arguments(), code=code, **options)
     return result.stdout + result.stderr
 
 
-def add_policy(node, path, *options):
-    command(node, "cluster", "policy", "set", path, *options)
+def records(node, topic):
+    return [(line["offset"], line.get("key"), line.get("value")) for line in values(node, topic)]
 
 
-def test_data_directory_remembers_that_its_events_have_moved(folder, cluster):
-    node = node_of(cluster.address, folder)
+def in_kafka(kafka, topic):
+    """The committed records, as another program reads them."""
+    settings = {"group.id": "other", "enable.partition.eof": True, "isolation.level": "read_committed"}
+    consumer, found = Consumer({"bootstrap.servers": kafka.address, **settings}), []
+    consumer.assign([TopicPartition(topic, 0, -2)])
+    while not (message := consumer.poll(PATIENCE)).error():
+        found.append(message)
+    consumer.close()
+    assert message.error().code() == KafkaError._PARTITION_EOF
+    return found
+
+
+def delete_in_kafka(kafka, topic):
+    kafka.administer(AdminClient.delete_records, TopicPartition(topic, 0, -1))
+
+
+def write_transactions(address, topic, transactions):
+    """Each is a list of arguments of `produce`, and whether it is committed."""
+    producer = Producer({"bootstrap.servers": address, "transactional.id": f"varve.{topic}.0"})
+    producer.init_transactions(PATIENCE)
+    for messages, is_committed in transactions:
+        producer.begin_transaction()
+        for message in messages:
+            producer.produce(topic, **message)
+        assert producer.flush(PATIENCE) == 0
+        (producer.commit_transaction if is_committed else producer.abort_transaction)(PATIENCE)
+
+
+# Moving
+
+
+def test_the_whole_log_moves_to_kafka_and_back_with_its_offsets(folder, kafka):
+    node, port = node_of(kafka.address, folder), f"127.0.0.1:{free_port()}"
     command(node, "cluster", "init", "home")
-    command(node, "log", "migrate", "to-kafka")
-    assert "0 events copied" in command(node, "log", "migrate", "to-kafka")
-    assert "`varve log migrate from-kafka`" in command(node, "cluster", "status", code=CONFIGURATION_ERROR)
-    add_policy(node, "/on-kafka", ON_KAFKA)
-    for words in [["serve"], ["cluster", "init", "again"], ["replay", "--verify"], ["bangumi", "import", "-"]]:
-        refusal = command(node, *words, code=CONFIGURATION_ERROR)
-        assert "are in a Kafka cluster" in refusal and "set event_log.engine to kafka" in refusal, words
-    for engine in [[], [ON_KAFKA]]:
-        assert "--log data/log" in command(node, "log", "tail", "cluster", *engine, code=CONFIGURATION_ERROR)
-    node.run("log", "tail", "cluster", "--log", "data/log")
+    node.options = [f"--set=kafka.listen={port}"]
+    node.start()
+    write_transactions(port, "orders", [([{"value": value}], value != "aborted") for value in ("one", "aborted", "two")])
+    node.stop()
+    node.options, orders = [], records(node, "orders")
+    assert [(offset, value) for offset, _, value in orders] == [(0, "one"), (4, "two")]
+    assert "`varve log migrate to-kafka`" in command(node, "serve", "--set=event_log.engine=kafka", code=BAD_DATA)
 
-    # Moving back from the wrong place must not make the old log count as current.
-    wrong = [f"--set=event_log.kafka.brokers={cluster.address}", "--set=event_log.kafka.topic_prefix=wrong."]
-    assert "nothing to move" in node.run("log", "migrate", "from-kafka", *wrong, code=65).stderr
-    command(node, "serve", code=CONFIGURATION_ERROR)
+    assert "orders: 6 records copied" in command(node, "log", "migrate", "to-kafka")
+    assert "has this log already" in command(node, "log", "migrate", "to-kafka")
+    assert [message.value() for message in in_kafka(kafka, "lake.orders")] == [b"one", b"two"]
+    assert "set event_log.engine to kafka" in command(node, "serve", code=CONFIGURATION_ERROR)
+    assert "only the running leader" in command(node, "cluster", "policy", "set", "/lost", code=69)
 
+    shutil.rmtree(node.data / "log")
+    start(node).run("log", "append", "orders", "three")
+    node.run("cluster", "policy", "set", "/on-kafka")
+    assert records(node, "orders") == [*orders, (6, None, "three")]
+    node.stop()
+
+    wrong = [f"--set=event_log.kafka.brokers={kafka.address}", "--set=event_log.kafka.topic_prefix=wrong."]
+    assert "nothing to move" in node.run("log", "migrate", "from-kafka", *wrong, code=BAD_DATA).stderr
+    shutil.rmtree(node.data / "log")
     command(node, "log", "migrate", "from-kafka")
-    node.start().stop()
-    assert "/on-kafka" in command(node, "cluster", "policy", "list")
+    late = node_of(kafka.address, folder, "late")
+    assert "has moved the log out" in command(late, "serve", "--set=event_log.engine=kafka", code=CONFIGURATION_ERROR)
+    del node.settings["event_log.engine"]
+    command(node, "cluster", "policy", "set", "/on-segments")
+    command(node, "log", "verify")
 
-    # Now it is the cluster that is out of date.
-    add_policy(node, "/on-segments")
-    assert "`varve log migrate to-kafka`" in command(node, "serve", ON_KAFKA, code=None)
     command(node, "log", "migrate", "to-kafka")
-    add_policy(node, "/again", ON_KAFKA)
-    assert "/on-segments" in command(node, "cluster", "policy", "list", ON_KAFKA)
+    shutil.rmtree(node.data / "log")
+    assert succeed(start(node), "cluster", "policy", "list").stdout.count("/on-") == 2
+    assert records(node, "orders") == [*orders, (6, None, "three")]
+    node.run("replay", "--verify")
 
 
-def test_data_directory_remembers_a_run_on_kafka(folder, cluster):
-    node = node_of(cluster.address, folder)
-    node.options = [ON_KAFKA]
-    node.start().stop()
-    refusal = command(node, "bangumi", "import", "-", code=CONFIGURATION_ERROR)
-    assert "does not work with event_log.engine: kafka" in refusal
-    node.options = []
-    assert "are in a Kafka cluster" in command(node, "serve", code=CONFIGURATION_ERROR)
+@pytest.mark.long
+def test_a_cluster_moves_to_kafka_and_back(folder, kafka):
+    with Cluster(folder) as cluster:
+        cluster.brokers = None
+        on_leader(cluster.start(), "cluster", "policy", "set", "/on-etcd")
+        leader, followers = cluster.leader(), cluster.followers()
+        for node in [*followers, leader]:
+            node.stop()
+        cluster.brokers = [kafka.address]
+        for node in cluster.nodes:
+            cluster.put_on_kafka(node)
+        assert "may lack records" in command(followers[0], "log", "migrate", "to-kafka", code=BAD_DATA)
+        command(leader, "log", "migrate", "to-kafka")
+        for node in followers:
+            node.launch()
+        on_leader(cluster, "cluster", "policy", "set", "/on-kafka")
+        assert "is running" in command(leader, "log", "migrate", "from-kafka", code=BAD_DATA)
+        for node in followers:
+            node.stop()
+
+        # This node has not run on Kafka yet.
+        assert "join again" in command(leader, "log", "migrate", "from-kafka")
+        assert "has moved it" in command(followers[0], "log", "migrate", "from-kafka", code=BAD_DATA)
+        followers[0].launch()
+        wait("the reason", lambda: "has moved the log out" in cluster.status(followers[0]).get("obstacle", ""))
+        followers[0].stop()
+        cluster.brokers = None
+        for node in cluster.nodes:
+            del node.settings["event_log.engine"]
+        leader.launch()
+        for node in followers:
+            cluster.join(node)
+            node.launch()
+        cluster.settle()
+        for node in cluster.nodes:
+            wait("the policies", lambda node=node: succeed(node, "cluster", "policy", "list").stdout.count("/on-") == 2)
+
+
+def test_events_of_an_earlier_release_are_adopted(folder, kafka):
+    def message(event):
+        headers = [(header["name"], header["value"]) for header in event["headers"]]
+        return {"key": event["key"], "value": base64.b64decode(event["value_base64"]), "headers": headers}
+
+    source = Node(folder / "source")
+    for words in (["init", "home"], ["policy", "set", "/early"], ["policy", "set", "/late"]):
+        source.run("cluster", *words)
+    events = [json.loads(line) for line in source.run("log", "export", "cluster").stdout.splitlines()]
+    first, early, late = [[message(event)] for event in events if "offset" in event]
+    write_transactions(kafka.address, "lake.cluster", [(first, True), (late, False), (early, True), (late, True)])
+
+    node = node_of(kafka.address, folder, prefix="wrong.")
+    node.run("cluster", "init", "outdated")
+    (node.data / "kafka-engine").touch()
+    assert "set event_log.engine to kafka" in command(node, "serve", code=CONFIGURATION_ERROR)
+    assert "lacks the events" in command(node, "serve", "--set=event_log.engine=kafka", code=CONFIGURATION_ERROR)
+    node.settings["event_log.kafka.topic_prefix"] = "lake."
+    start(node).run("cluster", "policy", "set", "/new")
+    assert [offset for offset, _, _ in records(node, "cluster")][:4] == [0, 4, 6, 8]
+    other = start(node_of(kafka.address, folder, "other"))
+    for path in ("/early", "/late", "/new"):
+        wait(path, lambda path=path: path in succeed(other, "cluster", "policy", "list").stdout)
+    other.run("log", "verify")
+    other.run("replay", "--verify")
+
+
+# Nodes and topics
+
+
+def test_nodes_that_start_together_form_one_cluster_and_can_lose_their_directories(folder, kafka):
+    with Cluster(folder, brokers=[kafka.address]) as cluster:
+        for node in cluster.nodes:
+            cluster.put_on_kafka(node).launch()
+        wait("three nodes", lambda: len(cluster.status(cluster.leader()).get("in_sync", [])) == 3)
+        status = cluster.settle()
+        assert status["differences"] == [] and len(status["survives_loss_of"]) == 3
+        on_leader(cluster, "cluster", "policy", "set", "/kept")
+        former = cluster.leader()
+        former.kill()
+        shutil.rmtree(former.data)
+        former.launch()
+        assert "/kept" in succeed(former, "cluster", "policy", "list").stdout
+        assert cluster.settle()["differences"] == []
+        # The keys have come from the leader.
+        key = (former.data / "cluster/secret").read_bytes().strip()
+        assert not any(key in (message.value() or b"") for message in in_kafka(kafka, "lake.varve.leader"))
+
+
+def test_kafka_follows_the_deletion_of_records_and_topics(folder, kafka):
+    with Cluster(folder, 2, {"event_log.maintenance_interval": "1s"}, is_patient=True, brokers=[kafka.address]) as cluster:
+        leader, [away] = cluster.start().leader(), cluster.followers()
+        leader.run("log", "topic", "create", "orders", "--segment-bytes=16KiB", "--retention-bytes=16KiB")
+        leader.run("log", "topic", "create", "jobs")
+        for topic in ("orders", "jobs"):
+            leader.run("log", "append", topic, "old")
+        wait("the copy", lambda: records(away, "jobs"))
+        away.stop()
+        for _ in range(8):
+            leader.run("log", "append", "orders", input=f"{'x' * 2000}\n" * 4)
+        leader.run("log", "topic", "delete", "jobs", "--yes")
+        wait("an empty topic", lambda: not in_kafka(kafka, "lake.jobs"))
+        wait("the same start", lambda: len(in_kafka(kafka, "lake.orders")) == len(records(leader, "orders")) < 20)
+        leader.run("log", "topic", "create", "jobs", "--partitions=2")
+        leader.run("log", "append", "jobs", "new", "--partition=0")
+        away.launch()
+        for topic in ("orders", "jobs"):
+            wait(f"the same {topic}", lambda topic=topic: records(away, topic) == records(leader, topic))
+        assert records(away, "jobs") == [(0, None, "new")]
+        away.run("log", "verify")
+
+
+def test_records_of_other_programs_are_neither_taken_nor_deleted(folder, kafka):
+    kafka.create("lake.theirs", {"retention.ms": "60000000"})
+    kafka.produce("lake.theirs", "key", "value")
+    node = start(node_of(kafka.address, folder))
+    for name in ("theirs", "varve.leader"):
+        node.run("log", "topic", "create", name, code=None)
+        assert name not in node.run("log", "topic", "list").stdout
+    assert "records of another program" in node.run("log", "topic", "create", "theirs", code=None).stderr
+    assert kafka.own_settings("lake.theirs") == {"retention.ms": "60000000"}
+    node.run("log", "topic", "create", "ours")
+    node.run("log", "append", "ours", "one")
+    kafka.produce("lake.ours", None, "foreign")
+    node.run("log", "append", "ours", "two")
+    other = start(node_of(kafka.address, folder, "other"))
+    assert records(other, "ours") == [(0, None, "one"), (1, None, "two")]
+    other.wait_for_lines("another program has written")
+
+
+def test_records_that_kafka_has_lost_are_reported_and_come_back_from_a_node(folder, kafka):
+    node = start(node_of(kafka.address, folder))
+    node.run("log", "topic", "create", "orders")
+    node.run("log", "append", "orders", "kept")
+    delete_in_kafka(kafka, "lake.orders")
+    other = node_of(kafka.address, folder, "other")
+    other.settings |= ON_KAFKA
+    other.start().wait_for_lines("copying from the Kafka cluster failed", cause="lacks the next records of lake.orders")
+    assert not other.is_ready()
+    for each in (other, node):
+        each.stop()
+        each.settings["event_log.kafka.topic_prefix"] = "again."
+    command(node, "log", "migrate", "to-kafka")
+    assert records(start(other), "orders") == [(0, None, "kept")]
+
+
+# The habits of Apache Kafka
 
 
 @pytest.fixture
 def proxied(folder):
-    """A cluster whose partitions seem to have three replicas, the proxy that makes it so, and a node that has not started."""
+    """A cluster whose partitions seem to have three replicas, the proxy that makes it so, and its address."""
     port = free_port()
-    cluster = Broker(folder / "cluster", {"kafka.advertise": f"127.0.0.1:{port}"})
+    kafka = Broker(folder / "kafka", {"kafka.advertise": f"127.0.0.1:{port}"})
     script = ROOT / "Tests/System/clients/kafka_fault_proxy.py"
-    target = cluster.address.partition(":")[2]
+    target = kafka.address.partition(":")[2]
     proxy = Process([sys.executable, script, port, target, 3], folder / "proxy.log", stdin=subprocess.PIPE, bufsize=0)
     proxy.wait_until("the proxy to listen", lambda: "listening" in proxy.output())
-    node = node_of(f"127.0.0.1:{port}", folder)
-    node.options = [ON_KAFKA]
-    return cluster.start(), proxy, node
+    return kafka.start(), proxy, f"127.0.0.1:{port}"
 
 
-def test_first_start_waits_for_all_brokers_to_learn_of_the_topic(proxied):
-    _, proxy, node = proxied
-    proxy.stdin.write(b"Metadata shown node.cluster\nMetadata hidden node.cluster\n" * 3)
-    node.start().wait_until("the node to be ready", lambda: node.is_ready() and proxy.output().count("hidden") == 3)
+def test_first_start_waits_for_all_brokers_to_learn_of_a_topic_and_requires_two_copies(folder, proxied):
+    kafka, proxy, address = proxied
+    proxy.stdin.write(b"Metadata hidden lake.varve.leader\nMetadata hidden lake.cluster\n" * 3)
+    node = start(node_of(address, folder))
+    assert proxy.output().count("hidden") == 6
     assert not node.lines("", level="error") and not node.lines("", level="warn")
-
-
-def test_two_of_the_default_three_replicas_must_have_an_event(proxied):
-    cluster, _, node = proxied
-    node.start().stop()
-    assert cluster.own_settings("node.cluster")["min.insync.replicas"] == "2"
-    assert cluster.own_settings("node.cluster")["retention.ms"] == "-1"
-    # An existing topic gets the setting too, but the choice of an operator stays.
+    assert kafka.own_settings("lake.varve.leader")["min.insync.replicas"] == "2"
+    # An existing topic gets the settings too, but an operator's minimum stays.
     for value, expected in [(None, "2"), ("1", "1")]:
-        cluster.alter("node.cluster", {"min.insync.replicas": value})
-        node.start().stop()
-        assert cluster.own_settings("node.cluster")["min.insync.replicas"] == expected
+        node.stop()
+        kafka.alter("lake.cluster", {"min.insync.replicas": value, "retention.ms": "86400000"})
+        start(node).wait_until("the settings", lambda: kafka.own_settings("lake.cluster")["retention.ms"] == "-1")
+        assert kafka.own_settings("lake.cluster")["min.insync.replicas"] == expected
 
 
 async def write_and_read_in_turns(ports, user, turns):
@@ -129,84 +317,76 @@ async def write_and_read_in_turns(ports, user, turns):
 
 @pytest.mark.parametrize("store", ["sqlite", "postgres"])
 def test_a_client_may_change_nodes_although_markers_are_late(folder, proxied, store, long):
-    _, proxy, template = proxied
-    proxy.stdin.write(b"Markers late 0.3\n")
+    _, proxy, address = proxied
     with contextlib.ExitStack() as stack:
-        provider, ports = IdentityProvider(), [free_port(), free_port()]
+        provider, ports = IdentityProvider(), {"n1": free_port(), "n2": free_port()}
         provider.open()
         stack.callback(provider.close)
-        settings = template.settings | {"event_log.engine": "kafka", "sync.issuers": [provider.url], "sync.files.store": "none"}
+        settings = {"sync.issuers": [provider.url], "sync.files.store": "none"}
         if store == "postgres":
             postgres = stack.enter_context(Postgres(folder / "postgres"))
             settings |= {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
-        nodes = [Node(folder / f"node-{port}", settings | {"sync.http.listen": f"127.0.0.1:{port}"}) for port in ports]
-        for node in nodes:
-            stack.enter_context(node).start().wait_until("the node to be ready", node.is_ready)
+
+        def own(node):
+            return settings | {"sync.http.listen": f"127.0.0.1:{ports[node.name]}"}
+
+        cluster = stack.enter_context(Cluster(folder, 2, own, is_patient=True, brokers=[address])).start()
+        proxy.stdin.write(b"Markers late 0.2\n")
         turns = 60 if long else 6
-        asyncio.run(write_and_read_in_turns(ports, sync.User(provider.url, "alice"), turns))
+        asyncio.run(write_and_read_in_turns(ports.values(), sync.User(provider.url, "alice"), turns))
         assert proxy.output().count("marker delayed") >= turns
-        for node in nodes:
-            node.stop()
+        for node in cluster.nodes:
             assert not node.lines("", level="error")
-            assert "sync." in command(node, "replay", "--verify", "--projection=sync")
+            assert "sync." in succeed(node, "replay", "--verify", "--projection=sync").stdout
 
 
-@pytest.mark.parametrize("direction", ["in", "out"])
-def test_lag_of_a_bridge_reaches_zero_after_an_aborted_transaction(folder, cluster, direction):
-    bridge = {"direction": direction, "brokers": [cluster.address], "topics": ["orders"]}
-    node = Broker(folder / "node", {"bridges": {"orders": bridge}})
-    source = cluster if direction == "in" else node
-    if source is cluster:
-        cluster.create("orders", {})
-    else:
-        node.run("log", "topic", "create", "orders")
-    node.start()
-    producer = Producer({"bootstrap.servers": source.address, "transactional.id": "shop"})
-    producer.init_transactions(PATIENCE)
-
-    def is_copied(end):
-        status = command(node, "bridge", "status", "--json", "--interval=100ms")
-        return [(state["end"], state["lag"]) for state in map(json.loads, status.splitlines())] == [(end, 0)]
-
-    # Each transaction takes an offset for its record, and one for its end.
-    for finish, end in [(producer.commit_transaction, 2), (producer.abort_transaction, 4)]:
-        producer.begin_transaction()
-        producer.produce("orders", "order")
-        assert producer.flush(PATIENCE) == 0
-        finish(PATIENCE)
-        node.wait_until("the lag to be 0", lambda end=end: is_copied(end))
+# The broker has done what was asked, but the node reads an error number, or nothing. It repeats the request after the first ones.
+RETRIED = ["Produce 6", "Produce 7", "Produce 19", "Produce 20", "Produce lost", "Fetch 6", "Fetch lost"]
+RETRIED += [f"{call} {fault}" for call in ("AddPartitionsToTxn", "EndTxn") for fault in (14, 15, 16, 51, "lost")]
+FATAL = [["EndTxn 90", "InitProducerId 51"], ["Produce 10"], ["Produce 29"], ["Produce 45"], ["Produce 47"], ["Produce 90"]]
+FATAL += [["AddPartitionsToTxn 29"], ["AddPartitionsToTxn 47"], ["AddPartitionsToTxn 90"], ["EndTxn 47"], ["EndTxn 48"]]
+FATAL += [["EndTxn 90", f"InitProducerId {fault}"] for fault in (14, 90, "lost")]
 
 
-def bridge_run(node, direction, cluster):
-    bridges = {direction: {"direction": direction, "brokers": [cluster.address], "topics": ["orders"]}}
-    return ["bridge", "run", "--until-end", *node.arguments(), f"--set=bridges={json.dumps(bridges)}"]
+def test_errors_of_the_cluster_lose_nothing(folder, proxied, long):
+    _, proxy, address = proxied
+
+    def settings(node):
+        node.grpc = f"{node.host}:{free_port()}"
+        return {"grpc.listen": node.grpc, "access.anonymous": "manage", "topics": {TOPIC: {}}}
+
+    def inflict(faults):
+        before = len(proxy.output())
+        proxy.stdin.write("".join(f"{fault}\n" for fault in faults).encode())
+        wait(f"{faults}", lambda: all(fault in proxy.output()[before:] for fault in faults))
+        history.wait_for_writes(5)
+
+    with Cluster(folder, 2, settings, brokers=[address]) as cluster:
+        cluster.start()
+        with History([node.grpc for node in cluster.nodes]) as history:
+            for fault in RETRIED:
+                inflict([fault])
+            assert not any(node.lines("stepping down", cause="transaction in Kafka failed") for node in cluster.nodes)
+            for faults in FATAL if long else FATAL[:2]:
+                inflict(faults)
+        cluster.settle()
+        wait("equal records", lambda: len({str(records(node, TOPIC)) for node in cluster.nodes}) == 1)
+        history.check([value for _, _, value in records(cluster.leader(), TOPIC)])
 
 
-@pytest.mark.parametrize("before", [[], ["first"]])
-def test_bridge_until_the_end_waits_for_an_open_transaction(folder, cluster, before):
-    cluster.create("orders", {})
-    for value in before:
-        cluster.run("log", "append", "orders", value)
-    producer = Producer({"bootstrap.servers": cluster.address, "transactional.id": "shop"})
-    producer.init_transactions(PATIENCE)
-    producer.begin_transaction()
-    producer.produce("orders", "aborted")
-    assert producer.flush(PATIENCE) == 0
-    cluster.run("log", "append", "orders", "last")
-    node, output = Node(folder / "node"), folder / "bridge.log"
-    bridge = Process([VARVE, *bridge_run(node, "in", cluster)], output, cwd=node.folder)
-    bridge.wait_until("the note", lambda: f"open transaction at offset {len(before)} of orders-0" in output.read_text())
-    producer.abort_transaction(PATIENCE)
-    wait("the end", lambda: f"copied {len(before) + 1} record" in output.read_text())
-    assert command(node, "log", "cat", "orders", "--value-only").split() == [*before, "last"]
-
-
-@pytest.mark.parametrize(("there", "back"), [("out", "in"), ("in", "out")])
-def test_bridge_counts_the_records_that_came_from_its_target(folder, cluster, there, back):
-    node = Node(folder / "node")
-    source = node if there == "out" else cluster
-    source.run("log", "topic", "create", "orders")
-    source.run("log", "append", "orders", input="a\nb\n")
-    assert "skipped" not in node.run(*bridge_run(node, there, cluster)).stdout
-    source.run("log", "topic", "delete", "orders", "--yes")
-    assert "skipped 2 records" in node.run(*bridge_run(node, back, cluster)).stdout
+@pytest.mark.long
+def test_without_kafka_nothing_is_acknowledged_and_the_node_says_why(folder, kafka):
+    address = f"127.0.0.1:{free_port()}"
+    node = node_of(kafka.address, folder)
+    node.settings |= {"grpc.listen": address, "access.anonymous": "manage", "topics": {TOPIC: {}}}
+    start(node)
+    with contextlib.closing(LogClient(address, 2)) as client:
+        kafka.kill()
+        for call in (lambda: client.append("lost"), client.end):
+            with pytest.raises(grpc.RpcError):
+                call()
+        wait("the probe", lambda: not node.is_ready())
+        wait("the reason", lambda: "Kafka cluster is unavailable" in node.run("cluster", "status", code=None).stderr)
+    node.stop()
+    kafka.start()
+    assert records(start(node), TOPIC) == []

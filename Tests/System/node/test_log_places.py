@@ -23,6 +23,7 @@ from ..capture.node import CaptureNode
 from ..files.files_node import BAD_CONFIGURATION, FilesNode
 from ..harness import PATIENCE, ROOT, Node, free_port, run
 from ..harness.mysql import MARIADB, MySQL
+from ..harness.ports import free_ports
 from ..harness.postgres import Postgres
 from ..harness.web import WITHOUT_PROXIES
 from ..kafka.broker import Broker
@@ -79,8 +80,13 @@ class Cell:
         """Puts a node into this cell, and runs commands where its log is."""
         self.node = self.stack.enter_context(node)
         node.settings |= self.settings
+        engine = node.settings.pop("event_log.engine", None)
         for words in commands:
             command(self.leader or node, *words)
+        if engine:
+            node.settings |= {"event_log.engine": engine, "cluster.advertise": f"127.0.0.1:{free_ports(4)}"}
+            if commands:
+                command(node, "log", "migrate", "to-kafka")
         if self.leader:
             self.stack.enter_context(self.leader).start()
         return node
@@ -191,9 +197,9 @@ def check_catalogue_on_mysql(cell):
 
 
 def check_timeline(cell):
-    node = cell.prepare(Broker(cell.folder / "node", {"bangumi.timeline": True}))
+    node = cell.prepare(Node(cell.folder / "node", {"bangumi.timeline": True}))
     cell.start()
-    assert node.produce("timeline", "key", post("a teapot")) is None
+    node.run("log", "append", "timeline", post("a teapot"))
     node.wait_until("the entry", lambda: "teapot" in command(node, "log", "cat", "timeline.entries"))
     cell.verify("timeline")
 

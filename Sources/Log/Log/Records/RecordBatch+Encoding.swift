@@ -69,12 +69,21 @@ extension RecordBatch {
   ///
   /// - Parameter next: the offset after the batch, which may follow a gap.
   public init(read records: [StoredRecord], before next: Int64) throws(LogError) {
-    let base = records.first?.offset ?? next - 1
-    let timestamp = records.first?.timestamp ?? 0
+    try self.init(read: records, covering: (records.first?.offset ?? next - 1)..<next, leaderEpoch: -1)
+  }
+
+  /// The same for a batch whose offsets are known. There are at most `Int32.max` of them, and they include those of the records.
+  package init(
+    read records: [StoredRecord], covering offsets: Range<Int64>, leaderEpoch: Int32,
+    producer: ProducerSequence? = nil
+  ) throws(LogError) {
+    let (base, timestamp) = (offsets.lowerBound, records.first?.timestamp ?? 0)
     let header = RecordBatchHeader(
-      baseOffset: base, lastOffsetDelta: 0, baseTimestamp: timestamp, maxTimestamp: timestamp, recordCount: 0)
+      baseOffset: base, leaderEpoch: leaderEpoch, lastOffsetDelta: 0, baseTimestamp: timestamp,
+      maxTimestamp: timestamp, producerID: producer?.id ?? -1, producerEpoch: producer?.epoch ?? -1,
+      baseSequence: producer?.sequence ?? -1, recordCount: 0)
     self = try Self.encoded(
-      records.map { (Int32($0.offset - base), $0.record) }, through: Int32(next - 1 - base), header)
+      records.map { (Int32($0.offset - base), $0.record) }, through: Int32(offsets.count - 1), header)
   }
 
   /// - Parameters:

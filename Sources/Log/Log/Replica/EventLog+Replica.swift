@@ -1,4 +1,4 @@
-import Core
+public import Core
 import Disk
 import Observability
 import Runtime
@@ -11,6 +11,12 @@ public protocol ReplicationDelegate: AnyObject, Sendable {
   func noteTopicChange()
   /// See `EventLog.passBarrier`.
   func passBarrier() async throws(LogError)
+  /// The leader is about to create or change a topic. After an error it does not.
+  func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws(LogError)
+}
+
+extension ReplicationDelegate {
+  public func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws(LogError) {}
 }
 
 /// The state that all partitions of a replicated log share.

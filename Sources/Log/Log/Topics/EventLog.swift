@@ -452,6 +452,7 @@ extension EventLog {
     case .open: break
     case .stopped(let error), .readOnly(let error): throw error
     }
+    try await shared.replica?.delegate.withLock { $0 }?.prepare(entry.name, id: entry.id, entry.settings)
     let added = try await shared.pool.perform { [self] () throws(LogError) in
       try opener.prepare(entry, state.withLock { $0.catalogue })
     }

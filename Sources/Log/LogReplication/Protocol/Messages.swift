@@ -35,7 +35,7 @@ public struct ReplicationError: Error, Hashable, Sendable, CustomStringConvertib
   public static let newerRelease = ReplicationError(
     "a newer release of Varve has written the cluster's state; upgrade this node")
 
-  static func malformed(_ what: String) -> ReplicationError {
+  package static func malformed(_ what: String) -> ReplicationError {
     ReplicationError("another node sent an invalid \(what)")
   }
 }
@@ -43,12 +43,12 @@ public struct ReplicationError: Error, Hashable, Sendable, CustomStringConvertib
 // The conversions below give every number from another node its range.
 
 extension UUID {
-  init(field bytes: ByteBuffer) throws {
+  package init(field bytes: ByteBuffer) throws {
     guard let id = UUID(bytes: bytes.readable) else { throw ReplicationError.malformed("UUID") }
     self = id
   }
 
-  var field: ByteBuffer {
+  package var field: ByteBuffer {
     var bytes = ByteBuffer(capacity: 16)
     append(to: &bytes)
     return bytes

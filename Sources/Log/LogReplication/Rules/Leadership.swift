@@ -4,7 +4,8 @@ import Log
 import Protobuf
 public import Runtime
 
-/// The one value that a cluster keeps in etcd. Every change of it is a compare-and-swap of the whole.
+/// The one value that a cluster keeps in etcd, where every change of it is a compare-and-swap of the whole. On a Kafka cluster it is
+/// a record that only the leader can write.
 public struct Leadership: Hashable, Sendable {
   /// A copy of the log, and the node that has it.
   public struct Member: Hashable, Sendable {
@@ -112,6 +113,13 @@ public struct Roster: Hashable, Sendable {
 
   /// The size below which the in-sync set never shrinks. One of two nodes must be able to go on alone.
   public var inSyncMinimum: Int { nodes.count { !$0.isWitness } >= 3 ? 2 : 1 }
+
+  public static let invitationsMaximum = 32
+
+  /// Adds an invitation. At the limit the oldest one gives way.
+  public mutating func invite(_ invitation: Invitation, now: Timestamp) {
+    invitations = (invitations.filter { $0.expires > now } + [invitation]).suffix(Self.invitationsMaximum)
+  }
 
   /// The name of a node; its id if it is not listed.
   public func name(of id: PeerID) -> String { self[id]?.name ?? id.description }

@@ -87,12 +87,11 @@ extension CommandProcessor {
   /// - Returns: the error that stops the processor, if any. Commands accepted before it keep their outcome.
   private func resolve(_ commands: [PendingCommand]) async -> EngineError? {
     var attempts = 0
-    var barrierEnd: LogOffset?
     while true {
       attempts += 1
       do throws(EngineError) {
         if partition.isShared { try await yieldToRemoteWriters() }
-        return try await attempt(commands, barrierEnd: &barrierEnd)
+        return try await attempt(commands)
       } catch {
         switch error {
         case .log(.conflict(let partition, let expected, let next))
@@ -184,11 +183,8 @@ extension CommandProcessor {
   /// Decides the commands, applies their events and appends them to the log, in one database transaction. If
   /// batches overlap, the sync of the log continues after the commit.
   ///
-  /// - Parameter barrierEnd: the result of the barrier, once an attempt has passed it for these commands.
   /// - Returns: an error if the events are durable but the tables could not be recovered.
-  private func attempt(
-    _ commands: [PendingCommand], barrierEnd: inout LogOffset?
-  ) async throws(EngineError) -> EngineError? {
+  private func attempt(_ commands: [PendingCommand]) async throws(EngineError) -> EngineError? {
     if let failure = pendingAppends.value.failure { throw .log(failure) }
     precondition(
       pendingAppends.value.lost == nil, "nothing is decided on tables with events that the log lacks")
@@ -228,7 +224,7 @@ extension CommandProcessor {
       return await recoverTables(through: decided.next)
     }
     if decided.records.isEmpty {
-      try await confirm(decided, barrierEnd: &barrierEnd)
+      if let replicated { try await confirm(decided, in: replicated) }
       return nil
     }
     precondition(decided.isAppended, "tables are committed only with events that are in the log")
@@ -243,14 +239,17 @@ extension CommandProcessor {
     return nil
   }
 
-  /// Throws a conflict if a batch without events was decided on tables that lack an acknowledged event.
-  ///
-  /// The barrier is passed only once, since the batch could never catch up with a node that appends all the time.
-  private func confirm(_ batch: DecidedBatch, barrierEnd: inout LogOffset?) async throws(EngineError) {
-    if barrierEnd == nil {
-      do throws(LogError) { barrierEnd = try await barrier?.pass(partition.id) } catch { throw .log(error) }
+  /// An append proves that its batch was decided on all events of the cluster. A batch without events needs the barrier for that,
+  /// because another node may lead by now, and a new leader's tables may lack the last events of the former one.
+  private func confirm(_ batch: DecidedBatch, in log: EventLog) async throws(EngineError) {
+    let end: LogOffset
+    do throws(LogError) {
+      try await log.passBarrier()
+      end = try log.partition(partition.id).extent().end
+    } catch {
+      throw .log(error)
     }
-    if let end = barrierEnd, end.value > batch.next {
+    if end.value > batch.next {
       throw .log(.conflict(partition.id, expectedNext: LogOffset(batch.next), next: end))
     }
   }

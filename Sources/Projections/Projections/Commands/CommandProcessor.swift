@@ -73,7 +73,6 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   let overlapping: LocalPartitionAppender?
   /// The log, if it is part of a cluster.
   let replicated: EventLog?
-  let barrier: (any ReadBarrier)?
   /// Used on the store's event loop only.
   let pendingAppends = ThreadConfined(PendingAppends())
 
@@ -82,9 +81,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
 
   init(
     _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionFollower<Decider>,
-    damage: LockedValue<EngineError?>, limits: Limits, overlaps: Bool, replicated: EventLog?,
-    barrier: (any ReadBarrier)?, time: any TimeSource, random: any RandomSource, logger: Logger,
-    metrics: ProjectionCounts
+    damage: LockedValue<EngineError?>, limits: Limits, overlaps: Bool, replicated: EventLog? = nil,
+    time: any TimeSource, random: any RandomSource, logger: Logger, metrics: ProjectionCounts
   ) {
     precondition(!overlaps || !partition.isShared, "another writer could take the offsets of unsynced events")
     self.damage = damage
@@ -92,7 +90,6 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     self.partition = partition
     self.limits = limits
     self.replicated = replicated
-    self.barrier = barrier
     self.time = time
     self.random = random
     self.logger = logger

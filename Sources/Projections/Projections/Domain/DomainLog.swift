@@ -1,6 +1,6 @@
 public import Log
 
-/// The place where the events of a node's domains are: the node's own log, the log of another node, or a Kafka cluster.
+/// The place where the events of a node's domains are: the node's own log, or the log of another node.
 ///
 /// The engine knows a log only through this protocol, so every projection opens on every kind of log in the same way.
 public protocol DomainLog: Sendable {
@@ -11,8 +11,6 @@ public protocol DomainLog: Sendable {
   /// The log itself if its segment files belong to this process. Only then do replies overlap with syncs, and only then do
   /// snapshots hold back retention.
   var segments: EventLog? { get }
-  /// Nil if the tables need none, as when no other node appends.
-  var barrier: (any ReadBarrier)? { get }
 
   /// Returns the settings of a topic; nil if it does not exist.
   func settings(of topic: TopicName) async throws(LogError) -> TopicSettings?
@@ -21,9 +19,6 @@ public protocol DomainLog: Sendable {
   /// Raises the limits of an existing topic to those that a domain needs. An earlier version may have needed less.
   func upgradeTopic(_ topic: TopicName, from current: TopicSettings, to needed: TopicSettings)
     async throws(LogError)
-  /// Throws if the missing topic of a projection must not be created. A log with topic IDs need not check this, because the
-  /// engine notices that a topic was replaced.
-  func checkCreation(of projection: some Projection, in models: any ReadModels) async throws(EngineError)
 
   /// Returns the partitions of a topic, in order, for conditional appends.
   ///
@@ -41,10 +36,6 @@ public protocol DomainLog: Sendable {
 extension DomainLog {
   public var reconnectingEvents: any EventSource { events }
   public var segments: EventLog? { nil }
-  public var barrier: (any ReadBarrier)? { replicated.map(ClusterBarrier.init) }
-  public func checkCreation(of projection: some Projection, in models: any ReadModels)
-    async throws(EngineError)
-  {}
   public func checkConnection(to partition: PartitionID) async throws(LogError) {}
   public func disconnect() async {}
 
@@ -53,11 +44,7 @@ extension DomainLog {
 
   /// Creates the topic of a projection, or checks and upgrades the existing one. The engine calls it when it opens a projection. In
   /// a cluster it does nothing until the node leads.
-  ///
-  /// - Parameter models: the storage of the projection's tables, if there may be any.
-  public func prepareTopic(of projection: some Projection, in models: (any ReadModels)? = nil)
-    async throws(EngineError)
-  {
+  public func prepareTopic(of projection: some Projection) async throws(EngineError) {
     if replicated?.acceptsAppends == false { return }
     let (topic, needed) = (projection.topic, projection.topicSettings)
     let current: TopicSettings?
@@ -65,16 +52,6 @@ extension DomainLog {
     if let current {
       let obstacles = projection.needsCompleteTopic ? current.obstaclesToReplay.map(\.reason) : []
       if !obstacles.isEmpty { throw .unsuitableTopic(topic, obstacles: obstacles) }
-    } else if let models {
-      do {
-        try await checkCreation(of: projection, in: models)
-      } catch let refusal {
-        // A node that shares the tables may have created the topic, and then the tables, since the topic was looked up.
-        let exists: Bool
-        do { exists = try await settings(of: topic) != nil } catch { throw .log(error) }
-        guard exists else { throw refusal }
-        return try await prepareTopic(of: projection)
-      }
     }
     do {
       guard let current else { return try await addTopic(topic, needed) }

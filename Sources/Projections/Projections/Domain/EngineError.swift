@@ -29,8 +29,6 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
   case baselineVersion(ProjectionName, reason: String)
   /// The settings of a topic would keep tables from being rebuilt.
   case unsuitableTopic(TopicName, obstacles: [String])
-  /// The log lacks a topic that is known to have had events. The reason includes the advice.
-  case missingTopic(TopicName, reason: String)
   /// The current tables were built by another version of the projection.
   case otherVersion(ProjectionName, tables: Int, program: Int)
   /// An invalid file in a read model's directory.
@@ -126,7 +124,6 @@ extension EngineError: CustomStringConvertible {
     case .momentGone(let reason): "the log no longer has the events of that moment: \(reason)"
     case .unsuitableTopic(let topic, let obstacles):
       "the topic \(topic) \(obstacles.joined(separator: ", and "))"
-    case .missingTopic(_, let reason): reason
     case .otherVersion(let projection, let tables, let program):
       "the tables of \(projection) have version \(tables), but the program has version \(program): rebuild them with `varve replay --projection \(projection)`, which works beside a running node"
     case .damagedCatalogue(let path, let found): "invalid content of \(path): \(found)"

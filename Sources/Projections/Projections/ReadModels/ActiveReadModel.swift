@@ -17,9 +17,8 @@ final class ActiveReadModel: Sendable {
   let gaps: GapRule
   /// The log, if it is part of a cluster.
   let replicated: EventLog?
-  let barrier: (any ReadBarrier)?
-  /// True if clients use the tables on every node that shares the log.
-  let isServedOnEveryNode = LockedValue(false)
+  /// True if clients use the tables on every node of the cluster.
+  let isServedOnFollowers = LockedValue(false)
   /// The id of the projection's topic; nil if its log has none.
   let topicID: UUID?
   /// The ends of the log when the tables were opened.
@@ -37,10 +36,9 @@ final class ActiveReadModel: Sendable {
 
   init(
     _ storage: Storage, positions: [PartitionID: Int64], initialEnds: [PartitionID: LogOffset],
-    topicID: UUID?, skips: SkippedEvents, gaps: GapRule, replicated: EventLog?, barrier: (any ReadBarrier)?,
-    time: any TimeSource
+    topicID: UUID?, skips: SkippedEvents, gaps: GapRule, replicated: EventLog? = nil, time: any TimeSource
   ) {
-    (self.replicated, self.barrier) = (replicated, barrier)
+    self.replicated = replicated
     self.initialEnds = initialEnds
     self.topicID = topicID
     current = LockedValue(storage)
@@ -117,7 +115,7 @@ final class ActiveReadModel: Sendable {
     acceptsOutdated: Bool = false,
     _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
-    if barrier != nil { try await passBarrier() }
+    if replicated != nil { try await passBarrier() }
     if let position {
       guard let notifier = notifiers[position.partition] else { throw .foreignPosition(position) }
       if !acceptsOutdated, notifier.causeOfMissing?.hidesEvents == true { try requireCurrent() }
@@ -146,25 +144,20 @@ final class ActiveReadModel: Sendable {
     }
   }
 
-  /// Makes sure that the tables have all events that any node has acknowledged.
+  /// Makes sure that the tables have all events that any node of a cluster has acknowledged.
   ///
   /// If clients use them on the leader only, it is enough that no other node has taken over. A follower's tables are then read by
   /// operators and by the node itself, who get them as they are, also while there is no leader.
   func passBarrier() async throws(QueryError) {
-    guard let barrier else { return }
-    let isServedOnEveryNode = isServedOnEveryNode.withLock { $0 }
-    guard isServedOnEveryNode || replicated?.acceptsAppends == true else { return }
+    guard let replicated else { return }
+    let isServedOnFollowers = isServedOnFollowers.withLock { $0 }
+    guard isServedOnFollowers || replicated.acceptsAppends else { return }
     var ends: [ConsistencyToken] = []
     do throws(LogError) {
-      // In a cluster one barrier serves all partitions.
-      try await replicated?.passBarrierWaitingForLeader(time: time)
+      try await replicated.passBarrierWaitingForLeader(time: time)
       // A new leader waits too, because it goes on serving while its tables take the last events of the former one.
-      for partition in notifiers.keys where isServedOnEveryNode {
-        let end =
-          if let replicated { try replicated.partition(partition).extent().end } else {
-            try await barrier.pass(partition)
-          }
-        ends.append(ConsistencyToken(partition, next: end))
+      for partition in notifiers.keys where isServedOnFollowers {
+        ends.append(ConsistencyToken(partition, next: try replicated.partition(partition).extent().end))
       }
     } catch {
       throw .outdated(partitions[0], cause: .log(error))

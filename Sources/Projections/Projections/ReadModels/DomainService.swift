@@ -72,15 +72,12 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     for task in tasks { await task.value }
   }
 
-  /// Prepares the domain for clients on every node that shares the log. If that has a barrier, every query from now on sees all
-  /// commands that any node has acknowledged before, or fails.
-  public func serveOnEveryNode() { tables.isServedOnEveryNode.withLock { $0 = true } }
-
-  /// Serves on every node of a cluster, whose followers forward their commands.
+  /// Prepares the domain for clients on every node of a cluster. From now on a follower forwards its commands, and every query sees
+  /// all commands that any node has acknowledged before, or fails.
   public func serveOnFollowers(forwardingWith forwarder: @escaping Forwarder) {
     precondition(tables.replicated != nil, "the log is part of a cluster")
     state.withLock { $0.forwarder = forwarder }
-    serveOnEveryNode()
+    tables.isServedOnFollowers.withLock { $0 = true }
   }
 
   // MARK: Commands

@@ -184,8 +184,7 @@ struct LossCheck {
   /// True if the applied ranges are known, which tell lost events from those that were never durable.
   var hasAppliedRanges: Bool { parts.values.allSatisfy { $0.applied != nil } }
 
-  /// Passes the gaps that an operator has accepted. Missing offsets say nothing in a topic that may be compacted, or in a Kafka
-  /// cluster, whose client hides transactions that were aborted.
+  /// Passes the gaps that an operator has accepted. Missing offsets say nothing in a topic that may be compacted.
   var gapRule: GapRule {
     guard needsCompleteTopic, topicID != nil else { return .passAll }
     return GapRule { [parts] gap, partition in parts[partition]?.accepts(gap) ?? false }

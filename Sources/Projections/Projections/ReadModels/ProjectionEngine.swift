@@ -67,7 +67,7 @@ public final class ProjectionEngine: Sendable {
   public func open<Decider: Domain>(
     _ domain: Decider, isShared: Bool = false
   ) async throws(EngineError) -> DomainService<Decider> {
-    try await log.prepareTopic(of: domain, in: readModels)
+    try await log.prepareTopic(of: domain)
     let appenders: [any PartitionAppender]
     // To the tables of a follower, the leader is one more process that appends.
     let isShared = isShared || log.replicated != nil
@@ -85,7 +85,7 @@ public final class ProjectionEngine: Sendable {
   public func follow<Followed: Projection>(
     _ projection: Followed
   ) async throws(EngineError) -> ReplicaService<Followed> {
-    try await log.prepareTopic(of: projection, in: readModels)
+    try await log.prepareTopic(of: projection)
     let events = log.reconnectingEvents
     let tables = try await openTables(of: projection, from: events)
     let service = await projection.start(OpenTables(engine: self, model: tables, source: events))
@@ -174,7 +174,7 @@ public final class ProjectionEngine: Sendable {
     let overlaps = !partition.isShared && !tables.store.isShared && tables.partitions.count == 1
     return CommandProcessor(
       domain, of: partition, following: follower, damage: tables.damage, limits: limits, overlaps: overlaps,
-      replicated: tables.replicated, barrier: tables.barrier, time: time, random: random, logger: logger,
+      replicated: tables.replicated, time: time, random: random, logger: logger,
       metrics: metrics.counts(of: domain.name))
   }
 
@@ -263,7 +263,7 @@ public final class ProjectionEngine: Sendable {
       return ActiveReadModel(
         ActiveReadModel.Storage(generation: generation, store: store), positions: positions,
         initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
-        gaps: check.gapRule, replicated: log.replicated, barrier: log.barrier, time: time)
+        gaps: check.gapRule, replicated: log.replicated, time: time)
     } catch let failure {
       // The original error is more relevant.
       do {

@@ -312,7 +312,7 @@ struct RetryState {
     case .ahead, .unsynced: return true
     // The followed node may get its complete log back.
     case .lost(_, .gap): return true
-    case .lost, .behind, .unsuitableTopic, .missingTopic, .otherVersion, .damagedCatalogue, .noSnapshots,
+    case .lost, .behind, .unsuitableTopic, .otherVersion, .damagedCatalogue, .noSnapshots,
       .momentGone, .baseline, .baselineVersion, .unknown, .inUse, .migration, .closed:
       return false
     }

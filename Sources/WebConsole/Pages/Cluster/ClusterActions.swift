@@ -151,7 +151,7 @@ enum ClusterActions {
     } else if cluster.replication?.node == member.name {
       form.refusal = "A node cannot remove itself. Open the console of another node."
     } else {
-      if member.peer != nil && cluster.replication?.nodes.count == 3 {
+      if member.peer != nil && cluster.replication?.nodes.count == 3 && cluster.replication?.kafka == nil {
         form.text += .notice(
           .warning,
           "Two nodes will remain. Unless etcd runs on other machines, the loss of either can then stop all writes."

@@ -74,9 +74,14 @@ enum ClusterPage {
         note: "of \(status.name), epoch \(status.epoch)"),
       .tile(
         "In sync", "\(inSync) of \(status.nodes.count { !$0.witness })",
-        note: "a write needs \(status.inSyncMinimum)"),
-      .tile(
-        "Votes in etcd", votes, note: .when(!voters.isEmpty, "an election needs \(voters.count / 2 + 1)")),
+        note: status.kafka == nil ? "a write needs \(status.inSyncMinimum)" : "any of them can lead"),
+      status.kafka.map {
+        .tile(
+          "Kafka", $0.failure == nil ? "available" : "unavailable",
+          note: .text($0.brokers.joined(separator: ", ")))
+      }
+        ?? .tile(
+          "Votes in etcd", votes, note: .when(!voters.isEmpty, "an election needs \(voters.count / 2 + 1)")),
     ]
   }
 
@@ -109,6 +114,9 @@ enum ClusterPage {
     if let obstacle = status.obstacle { warnings.append("This node follows no leader: \(prose: obstacle).") }
     if let failure = status.etcdFailure {
       warnings.append("etcd is not working on this node: \(prose: failure).")
+    }
+    if let failure = status.kafka?.failure {
+      warnings.append("This node cannot use the Kafka cluster: \(prose: failure).")
     }
     return warnings + status.differences.map { "\($0). A failover would change what clients see." }
   }
@@ -207,12 +215,13 @@ enum ClusterPage {
       let vote = status.etcdMembers.first { $0.name == peer.name }.map {
         ($0.voter ? "voter" : "learner") + ($0.responds ? "" : ", not responding")
       }
-      let facts: [(String, Markup)] = [
+      var facts: [(String, Markup)] = [
         ("Address", .code(peer.address)),
         ("Round trip from \(status.node)", cluster.roundTrip(to: member) ?? "–"),
         ("In the in-sync set", status.inSync.contains(peer.name) ? "yes" : "no"),
-        ("Records behind", "\(number: peer.lag)"), ("In etcd", .text(vote ?? "no member")),
+        ("Records behind", "\(number: peer.lag)"),
       ]
+      if status.kafka == nil { facts.append(("In etcd", .text(vote ?? "no member"))) }
       panels.append(.panel("Replication", .facts(facts)))
     }
     if let record = member.record {

@@ -21,6 +21,20 @@ enum JoinGuide {
       return view
     }
     let cluster = try await ClusterState(request)
+    if cluster.replication?.kafka != nil {
+      view = View(
+        "Add a node", summary: "A node joins by itself when it starts with the settings of the Kafka cluster."
+      )
+      let name = request["replace"].flatMap { cluster[$0]?.peer?.name }?.quotedForShell ?? "NAME"
+      view.body = steps(
+        "Steps",
+        [
+          "<p>Let the machines reach each other on the TCP ports 4001 and 4002.</p>",
+          "<p>Start the node with an empty data directory, and a configuration like that of the others. Under the name of a stopped node, it takes that node's place.</p>"
+            + .block("varve serve --config FILE --set cluster.node=\(name)"),
+        ])
+      return view
+    }
     var (name, address, options): (String?, String?, [String]) = (
       request["name"], request["address"], request["witness"] == nil ? [] : ["--witness"]
     )

@@ -22,7 +22,7 @@ struct SimulatedAppend {
   var asksToCampaign = false
 }
 
-/// A node's process: the counterpart of `Replicator` and `FollowerStream`.
+/// A node's process: the counterpart of `PeerReplicator` and `FollowerStream`.
 final class SimulatedProcess {
   unowned let node: SimulatedNode
   unowned let simulation: Simulation

@@ -5,7 +5,7 @@ import Observability
 import Protobuf
 import Runtime
 
-extension Replicator {
+extension PeerReplicator {
   /// Campaigns whenever `election` says so, and leads after a win. Returns when the task is cancelled.
   func campaignAndLead(_ log: EventLog) async {
     while !Task.isCancelled {

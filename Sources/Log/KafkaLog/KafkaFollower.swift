@@ -1,0 +1,323 @@
+import Core
+import KafkaClient
+import LibP2P
+package import Log
+import LogReplication
+package import Observability
+package import Runtime
+
+/// Reads `varve.leader`, and copies the committed records from Kafka into a node's log. After an error, begin with a new one.
+///
+/// `@unchecked Sendable`: its callers are on one event loop, or in one task.
+package final class KafkaFollower: @unchecked Sendable {
+  /// The copy of the log that is to be continued.
+  package struct Target: Sendable {
+    let log: EventLog
+    /// The last time at which it was known to be current; nil if it has not followed Kafka yet.
+    let currentAt: Timestamp?
+
+    package init(_ log: EventLog, currentAt: Timestamp?) { (self.log, self.currentAt) = (log, currentAt) }
+  }
+
+  /// The topic list is too old to be continued. The log is emptied when it is opened again.
+  package struct NeedsReopening: Error, CustomStringConvertible {
+    package let description = "the topic list is too old to be continued, so the whole log is copied again"
+  }
+
+  private struct Reader {
+    let partition: Partition
+    var machine: PartitionImport
+    /// Partitions without new records are not assigned, so brokers need not know a topic that has only just been created.
+    var isAssigned = false
+  }
+
+  private static let recordsMaximum = 4096
+  private static let pollInterval = Duration.milliseconds(100)
+  private static let updateBytes = 1 << 20
+  /// Further gaps pass for those of a compaction.
+  private static let knownGapsMaximum = 1000
+
+  package private(set) var installation: Installation?
+  /// True once the end of `varve.leader` has been reached. Before that, its state may be any earlier one.
+  package private(set) var hasReadLeaderTopic = false
+  /// The number of transactions since then.
+  package private(set) var heartbeats = 0
+  /// The log has all changes that `varve.leader` has before this offset.
+  package private(set) var copiedEnd: Int64 = -1
+  /// The reason why it does not advance.
+  package private(set) var obstacle: String?
+  package private(set) var currentAt: Timestamp?
+  private(set) var bounds: [PartitionID: PartitionBounds] = [:]
+  private(set) var announcements: [PeerID: HostPort] = [:]
+  /// The node that the last heartbeat has named.
+  private(set) var successor: PeerID?
+
+  private let kafka: KafkaLog
+  private let consumer: KafkaConsumer
+  private let logger: Logger
+  private let time = SystemTime()
+  private var log: EventLog?
+  private var position = KafkaPosition.beginning
+  private var readers: [PartitionID: Reader] = [:]
+  private var assigned: [String: TopicName] = [:]
+  private var needsAssignment = true
+  /// The bounds as of an offset of `varve.leader`, as far as the log has yet to reach them. They stay fixed while more arrive.
+  private var goal: (end: Int64, bounds: [PartitionID: PartitionBounds])?
+  /// The partitions whose bounds have changed since the goal was set.
+  private var changed: Set<PartitionID> = []
+  private var hasForeignRecords: Set<TopicName> = []
+
+  /// - Parameter target: nil to read only `varve.leader`.
+  package init(_ kafka: KafkaLog, into target: Target? = nil, logger: Logger = .disabled) throws {
+    (self.kafka, self.logger, log, currentAt) = (kafka, logger, target?.log, target?.currentAt)
+    consumer = try kafka.consumer()
+  }
+
+  package func close() async { await consumer.close() }
+
+  /// From now on it reads only `varve.leader`. No call of `advance` may be running.
+  func stopCopying() { (log, readers, goal, needsAssignment) = (nil, [:], nil, true) }
+
+  /// True if the log has all that has been read.
+  var isAtRest: Bool { hasReadLeaderTopic && copiedEnd >= position }
+
+  func takeAnnouncements() -> [PeerID: HostPort] {
+    hasReadLeaderTopic ? exchange(&announcements, with: [:]) : [:]
+  }
+
+  /// The end of the committed records of `varve.leader`, as a broker reports it.
+  package func committedEnd() async throws -> Int64 {
+    try await consumer.end(topic: kafka.leaderTopic, partition: 0)
+  }
+
+  /// The number of records that Kafka is known to have and the log lacks.
+  package var lag: Int64 {
+    guard let log else { return 0 }
+    return bounds.reduce(0) { sum, entry in
+      let end = log.partition(entry.key, ofTopic: entry.value.topicID)?.progress.end ?? 0
+      return sum &+ max(0, entry.value.end - max(end, entry.value.first))
+    }
+  }
+
+  /// Waits a moment for records, and stores them.
+  package func advance() async throws {
+    if exchange(&needsAssignment, with: false) { try await assign() }
+    let events = try await consumer.poll(maximum: Self.recordsMaximum, within: Self.pollInterval)
+    if events.isEmpty { return }
+    // Its readers have not asked whether tombstones were removed in the meantime.
+    if log != nil, copiedEnd >= 0, isOutdated(after: KafkaLog.tombstoneRetention(of: nil)) {
+      throw ReplicationError("this node has not read from the Kafka cluster for hours")
+    }
+    obstacle = nil
+    for event in events { try take(event) }
+    guard hasReadLeaderTopic else { return }
+    guard let log else {
+      (copiedEnd, changed) = (position, [])
+      return
+    }
+    obstacle = objection(to: log) ?? obstacle
+    guard objection(to: log) == nil else { return }
+    while try await approachGoal(in: log), copiedEnd < position {}
+  }
+
+  // MARK: Reading
+
+  private func assign() async throws {
+    var positions = [KafkaPosition(topic: kafka.leaderTopic, partition: 0, offset: position)]
+    assigned = [:]
+    for (id, reader) in readers where reader.isAssigned {
+      let name = kafka.name(of: id.topic)
+      // Compaction may have moved the first offset of a broker.
+      let isAtStart = bounds[id].map { $0.isCompacted && reader.machine.position <= $0.kafkaFirst } == true
+      positions.append(
+        KafkaPosition(
+          topic: name, partition: id.index,
+          offset: isAtStart ? KafkaPosition.beginning : reader.machine.position))
+      assigned[name] = id.topic
+      readers[id]?.machine.needsSeek = false
+    }
+    try await consumer.assign(positions)
+  }
+
+  private func take(_ event: KafkaConsumer.Event) throws {
+    switch event {
+    case .record(let consumed) where consumed.topic == kafka.leaderTopic:
+      position = consumed.stored.offset + 1
+      if let record = try LeaderRecord(consumed.stored.record) { take(record) }
+    case .end(let end) where end.topic == kafka.leaderTopic:
+      (position, hasReadLeaderTopic) = (max(position, end.offset), true)
+    case .record(let consumed):
+      guard let id = partition(consumed.topic, consumed.partition), let bounds = bounds[id] else { return }
+      try readers[id]?.machine.take(consumed.stored, bounds)
+    case .end(let end):
+      if let id = partition(end.topic, end.partition) { readers[id]?.machine.noteEnd(end.offset) }
+    case .failed(let topic, let index, let error):
+      // After any other error the client goes on trying.
+      obstacle = "reading \(topic) from the Kafka cluster failed: \(error)"
+      guard error.isOffsetOutOfRange else { return }
+      if let id = partition(topic, index), let bounds = bounds[id],
+        readers[id]?.machine.guessAgain(bounds) == true
+      {
+        return
+      }
+      // If it is the leader that has deleted them, the next follower begins behind them.
+      throw ReplicationError("the Kafka cluster lacks the next records of \(topic): \(error)")
+    }
+  }
+
+  private func partition(_ topic: String, _ index: Int) -> PartitionID? {
+    assigned[topic].map { PartitionID($0, index) }
+  }
+
+  private func take(_ record: LeaderRecord) {
+    switch record {
+    case .installation(let new): installation = new
+    case .heartbeat(let node): if hasReadLeaderTopic { (heartbeats, successor) = (heartbeats + 1, node) }
+    case .announcement(let node, let address): announcements[node] = address
+    case .bounds(let id, let new):
+      bounds[id] = new
+      changed.insert(id)
+      if readers[id].map({ $0.machine.topicID != new?.topicID }) == true { removeReader(id) }
+    }
+  }
+
+  private func removeReader(_ id: PartitionID) {
+    if readers.removeValue(forKey: id)?.isAssigned == true { needsAssignment = true }
+  }
+
+  /// The reason why the log must not be changed by what Kafka has.
+  private func objection(to log: EventLog) -> String? {
+    guard let replica = log.replica else { preconditionFailure("the log is replicated") }
+    guard let installation else {
+      return
+        "\(kafka.leaderTopic) is empty; check event_log.kafka, or see \"A lost Kafka cluster\" in the guide"
+    }
+    if installation.cluster != replica.cluster || installation.leadership.generation != replica.generation {
+      return "\(kafka.leaderTopic) belongs to another cluster of nodes; check event_log.kafka.topic_prefix"
+    }
+    switch installation.phase {
+    case .importing: return "`varve log migrate to-kafka` has not finished; repeat it"
+    case .closed: return "`varve log migrate from-kafka` has moved the log out of the Kafka cluster"
+    case .open: break
+    }
+    return installation.leadership.epoch < replica.epoch
+      ? "the Kafka cluster has lost records: this node knows a later leader than \(kafka.leaderTopic)" : nil
+  }
+
+  private func isOutdated(after retention: Duration) -> Bool {
+    guard let since = currentAt ?? installation?.began else { return false }
+    return .seconds(time.wall.seconds - since.seconds) > retention / 2
+  }
+
+  // MARK: Storing
+
+  /// Stores what has been read. Returns true if the log has reached the goal.
+  private func approachGoal(in log: EventLog) async throws -> Bool {
+    let (end, wanted) = goal ?? (position, bounds.filter { changed.contains($0.key) })
+    if goal == nil { (goal, changed) = ((end, wanted), []) }
+    // The topic list creates and deletes the other partitions.
+    let list = log.topicList.id
+    try await store([list], wanted, in: log)
+    try await log.applyCommitted()
+    for (id, reader) in readers where log.partition(id, ofTopic: reader.machine.topicID) == nil {
+      removeReader(id)
+    }
+    try await store(Set(wanted.keys).union(readers.keys).subtracting([list]), wanted, in: log)
+    let partitions = wanted.compactMap { id, bounds in
+      log.partition(id, ofTopic: bounds.topicID).map { (partition: $0, bounds: bounds) }
+    }
+    let isReached = partitions.allSatisfy { partition, goal in
+      // The later bounds of a deleted topic are of another one, or are gone.
+      bounds[partition.id]?.topicID != goal.topicID || readers[partition.id]?.machine.end ?? -1 >= goal.end
+    }
+    guard isReached else { return false }
+    // Only now does the log have what has replaced the deleted records, such as a baseline.
+    for (partition, bounds) in partitions where bounds.deletedBefore > partition.progress.deletedBefore {
+      var update = PartitionUpdate()
+      update.deletedBefore = bounds.deletedBefore
+      if bounds.deletedBefore == partition.progress.end { update.segmentBase = bounds.deletedBefore }
+      _ = try await partition.append(update)
+    }
+    (goal, copiedEnd, currentAt) = (nil, end, time.wall)
+    return true
+  }
+
+  private func store(_ ids: Set<PartitionID>, _ wanted: [PartitionID: PartitionBounds], in log: EventLog)
+    async throws
+  {
+    var work: [(partition: Partition, batches: [PartitionImport.Batch])] = []
+    for id in ids {
+      guard let bounds = bounds[id] else { continue }
+      if readers[id] == nil, wanted[id] != nil { readers[id] = try await open(id, bounds, in: log) }
+      guard var reader = readers.removeValue(forKey: id) else { continue }
+      try reader.machine.complete(bounds)
+      if reader.machine.needsSeek || !reader.isAssigned && reader.machine.position < bounds.kafkaEnd {
+        (reader.isAssigned, needsAssignment) = (true, true)
+      }
+      if reader.machine.foreignRecords > 0, hasForeignRecords.insert(id.topic).inserted {
+        logger.warning(
+          "records that another program has written to a topic of the log are ignored",
+          ["topic": .string(kafka.name(of: id.topic)), "hint": "append through a node, or use a bridge"])
+      }
+      let batches = exchange(&reader.machine.batches, with: [])
+      if !batches.isEmpty { work.append((reader.partition, batches)) }
+      readers[id] = reader
+    }
+    try await withThrowingDiscardingTaskGroup { group in
+      for (partition, batches) in work { group.addTask { try await Self.append(batches, to: partition) } }
+    }
+  }
+
+  /// Nil if the log has no such partition, or has to wait.
+  private func open(_ id: PartitionID, _ bounds: PartitionBounds, in log: EventLog) async throws -> Reader? {
+    guard let partition = log.partition(id, ofTopic: bounds.topicID) else { return nil }
+    // Kafka has those of these records that were committed, so this node need not know which ones they are.
+    try await partition.truncate(to: partition.progress.highWatermark)
+    let isOutdated = isOutdated(after: KafkaLog.tombstoneRetention(of: id.topic))
+    while true {
+      switch try PartitionImport.start(id, from: partition.progress, to: bounds, isOutdated: isOutdated) {
+      case .read(let machine): return Reader(partition: partition, machine: machine)
+      case .wait:
+        obstacle = "this node has records of \(id) from offset \(bounds.end) on that the Kafka cluster lacks"
+        return nil
+      case .reset(let start):
+        if partition.progress.end > 0 {
+          logger.warning(
+            "the Kafka cluster no longer has the next records, copying the partition again",
+            ["partition": .describing(id)])
+        }
+        let reset = PartitionReset(start: start, purgedEnd: 0, epochs: LeaderEpochCheckpoint())
+        guard try await log.reset(partition, reset) else { throw NeedsReopening() }
+      }
+    }
+  }
+
+  private static func append(_ batches: [PartitionImport.Batch], to partition: Partition) async throws {
+    let compression = partition.settings.compression
+    var (update, epochs) = (PartitionUpdate(), partition.progress.epochs)
+    var gaps = 0
+    for entry in batches {
+      let header = entry.batch.header
+      if !update.batches.isEmpty,
+        entry.startsSegment || entry.gap != nil || update.batches.count >= updateBytes
+      {
+        _ = try await partition.append(exchange(&update, with: PartitionUpdate()))
+      }
+      if entry.startsSegment { update.segmentBase = header.baseOffset }
+      if let gap = entry.gap, gaps < knownGapsMaximum {
+        gaps += 1
+        update.gaps = KnownGaps([LogOffset(gap.lowerBound)..<LogOffset(gap.upperBound)])
+      }
+      if epochs.entries.last.map({ $0.epoch != header.leaderEpoch || $0.startOffset > header.baseOffset })
+        ?? true
+      {
+        epochs = epochs.adding(header.leaderEpoch, at: header.baseOffset)
+        update.epochs = epochs
+      }
+      let isCompressed = compression != .none && header.recordCount > 0 && !header.attributes.isControl
+      update.batches.append(isCompressed ? try entry.batch.compressed(compression).bytes : entry.batch.bytes)
+      update.highWatermark = header.nextOffset
+    }
+    _ = try await partition.append(update)
+  }
+}

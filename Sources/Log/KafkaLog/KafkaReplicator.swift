@@ -1,0 +1,572 @@
+public import Core
+import Crypto
+import KafkaClient
+public import LibP2P
+public import Log
+public import LogReplication
+public import Observability
+import Protobuf
+public import Runtime
+
+/// The replicator of nodes whose log is in a Kafka cluster. A record is committed when Kafka has committed it, and the leader is the
+/// node whose producer Kafka accepts. Every node keeps a copy of the log, which it can lose at any time.
+///
+/// `@unchecked Sendable`: its variables are used on its loop only. Other threads use `inbox` and `published`.
+public final class KafkaReplicator: Replicator, @unchecked Sendable {
+  private struct Inbox {
+    var partitions: Set<PartitionID> = []
+    var isPosted = false
+    var isClosed = false
+  }
+
+  /// Callers of `passBarrier` on a follower, who wait until it has copied `varve.leader` up to an offset.
+  private struct Round {
+    let end: Int64
+    let since: MonotonicInstant
+    let waiters: [Waiter<Bool>]
+  }
+
+  private static let pollProtocol = "/varve/kafka-poll/1"
+  private static let tick = Duration.milliseconds(25)
+  /// The time for a leader's last transaction.
+  private static let handoverMaximum = Duration.seconds(3)
+
+  public let id: PeerID
+  public let loop: EventLoop
+  public var peers: PeerHost {
+    guard let host else { preconditionFailure("the host is created with the replicator") }
+    return host
+  }
+
+  public var status: ReplicationStatus { published.current }
+  public var statuses: AsyncStream<ReplicationStatus> { published.changes }
+  /// The last time at which the log was known to have all that Kafka has. The node stores it for its next start.
+  public var currentAt: Timestamp? { lastCurrent.withLock { $0 } }
+
+  let logger: Logger
+  let timing: ReplicationTiming
+  private let kafka: KafkaLog
+  private let log: EventLog
+  private let configuration: ReplicatorConfiguration
+  private let advertised: HostPort
+  private let group: EventLoopGroup
+  private let restart: @Sendable (String) -> Void
+  private let inbox = LockedValue(Inbox())
+  private let published: PublishedStatus
+  private let lastCurrent: LockedValue<Timestamp?>
+  private var host: PeerHost?
+  private var authorized = AuthorizedPeers()
+  private var tasks: [Task<Void, Never>] = []
+  private var (isStopping, hasRestarted) = (false, false)
+
+  private var known: Leadership
+  private var election: KafkaElection
+  private var term: KafkaTerm?
+  private var follower: KafkaFollower?
+  /// Held while the follower changes the log.
+  private let copying = AsyncMutex()
+  /// True from the moment at which this node has committed its election.
+  private var hasWon = false
+  private var (followingFailure, electionFailure, storeFailure): (String?, String?, String?)
+
+  private var lastResponse: (leader: PeerID, time: MonotonicInstant)?
+  /// An offset of `varve.leader` that the leader has reported and that the follower has yet to reach.
+  private var awaited: (end: Int64, since: MonotonicInstant)?
+  /// The offset at which the log will have all that was committed before this process began.
+  private var catchUpEnd: Int64?
+  private var hasCaughtUp = false
+  private var barriers: [Waiter<Bool>] = []
+  private var rounds: [Round] = []
+  private let barrierRequested: AsyncCondition
+  /// The request for a barrier, which a frozen leader never responds to.
+  private var barrierPoll: Task<Void, Never>?
+
+  var now: MonotonicInstant { loop.time.monotonic }
+
+  /// - Parameters:
+  ///   - advertised: the address at which other nodes reach this one now.
+  ///   - currentAt: that of the node's last run.
+  ///   - restart: see `PeerReplicator`.
+  public init(
+    _ configuration: ReplicatorConfiguration, advertised: HostPort, log: EventLog, in kafka: KafkaLog,
+    currentAt: Timestamp?, logger: Logger = .disabled, registry: MetricRegistry = MetricRegistry(),
+    restart: @escaping @Sendable (String) -> Void
+  ) throws {
+    (self.configuration, self.advertised, self.log, self.kafka) = (configuration, advertised, log, kafka)
+    (self.logger, self.restart, timing, known) = (
+      logger, restart, configuration.timing, configuration.leadership
+    )
+    id = PeerID(configuration.key.publicKey)
+    var loops = EventLoopGroup.Configuration(loops: 1)
+    (loops.name, loops.poolThreads) = ("replication", 2)
+    group = try EventLoopGroup(loops)
+    loop = group.next()
+    (barrierRequested, lastCurrent) = (AsyncCondition(loop), LockedValue(currentAt))
+    election = KafkaElection(own: id, timeout: configuration.timing.electionTimeout, now: loop.time.monotonic)
+    published = PublishedStatus(ReplicationStatus(role: .follower, leadership: configuration.leadership))
+    var handlers = configuration.handlers
+    handlers[Self.pollProtocol] = { [weak self] in try await self?.respond(to: $0) }
+    var options = PeerHost.Options()
+    options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
+    host = try PeerHost(key: configuration.key, on: group, options: options, handlers: handlers) {
+      [weak self] in
+      guard let self, !isStopping else { return }
+      logger.report($0, among: known.roster)
+      publish()
+    }
+    published.registerMetrics(in: registry, store: "Kafka")
+  }
+
+  // MARK: Start and stop
+
+  @discardableResult
+  public func start() async throws -> SocketAddress {
+    try await loop.run { [self] in
+      let address = try peers.start(listeningAt: configuration.address)
+      log.setDelegate(self)
+      authorized.update(peers, to: known.roster, now: loop.time.wall)
+      tasks = [
+        loop.spawn { await self.follow() }, loop.spawn { await self.campaignAndLead() },
+        loop.spawn { await self.pollLeader() }, loop.spawn { await self.requestBarriers() },
+        loop.spawn { await self.confirmSettings() }, loop.spawn { await self.checkKafka() },
+      ]
+      return address
+    }
+  }
+
+  public func stop(successor: PeerID? = nil) async {
+    await loop.runUncancelled { [self] in
+      isStopping = true
+      // librdkafka cannot be interrupted while it commits, and all that the node has acknowledged is in Kafka.
+      let watchdog = loop.spawn { [self] in
+        guard await pause(Self.handoverMaximum), term?.writer.busySince != nil else { return }
+        logger.warning("stopping without the Kafka cluster")
+        restart("the Kafka cluster does not commit")
+      }
+      do { try await term?.handOver(to: successor) } catch {
+        logger.warning("handing over failed", ["cause": .error(error)])
+      }
+      inbox.withLock { $0.isClosed = true }
+      for task in tasks { task.cancel() }
+      for task in tasks { await task.value }
+      watchdog.cancel()
+      failBarriers()
+      await peers.stop()
+      await term?.writer.close()
+    }
+    log.setDelegate(nil)
+    published.finish()
+    await group.shutdown()
+  }
+
+  func stepDown(_ reason: String) {
+    if exchange(&hasRestarted, with: true) || isStopping { return }
+    logger.warning(hasWon ? "stepping down as leader" : "restarting", ["cause": .string(reason)])
+    restart(reason)
+  }
+
+  /// Returns false if the task is cancelled.
+  func pause(_ duration: Duration) async -> Bool {
+    do { try await loop.sleep(for: duration) } catch { return false }
+    return true
+  }
+
+  // MARK: Status
+
+  /// Takes a value that is committed in Kafka.
+  func observe(_ value: Leadership) {
+    let before = exchange(&known, with: value)
+    if value.epoch != before.epoch {
+      logger.info(
+        "leader elected",
+        ["node": .string(value.roster.name(of: value.leader.node)), "epoch": .int(Int(value.epoch))])
+      (lastResponse, electionFailure) = (nil, nil)
+      barrierPoll?.cancel()
+    }
+    publish()
+  }
+
+  private func publish() {
+    authorized.update(peers, to: known.roster, now: loop.time.wall)
+    var new = status
+    if known.epoch != new.leadership.epoch { new.elections += 1 }
+    (new.leadership, new.hasCaughtUp) = (known, hasCaughtUp)
+    new.connected = peers.connectedPeers.filter { known.roster[$0] != nil }
+    if hasWon { new.role = term == nil ? .elected : .leader }
+    new.activeLeader = term != nil ? id : isCurrent ? respondingLeader : nil
+    new.followers = term?.lags ?? []
+    new.storeFailure = storeFailure ?? term?.failure
+    new.obstacle = new.activeLeader == nil ? obstacle : nil
+    published.replace(with: new)
+  }
+
+  private var respondingLeader: PeerID? {
+    guard let (leader, time) = lastResponse, leader == known.leader.node else { return nil }
+    return now.since(time) < timing.electionTimeout ? leader : nil
+  }
+
+  private var isCurrent: Bool {
+    hasCaughtUp && followingFailure == nil && awaited.map { now.since($0.since) < timing.blockage } != false
+  }
+
+  private var obstacle: String {
+    if known.roster[id] == nil { return "this node was removed from the cluster" }
+    if let storeFailure { return "the Kafka cluster is unavailable: \(storeFailure)" }
+    if let reason = followingFailure ?? follower?.obstacle { return reason }
+    if follower?.hasReadLeaderTopic != true || follower?.lag != 0 {
+      return "copying the log from the Kafka cluster"
+    }
+    if let electionFailure { return electionFailure }
+    let leader = known.leader.node
+    guard leader != id, !peers.connectedPeers.contains(leader), let address = known.roster[leader]?.address
+    else {
+      return "waiting for an election"
+    }
+    return "it has no connection to \(known.roster.name(of: leader)) at \(address), which has led last"
+  }
+
+  /// The client library retries in silence, so nothing else names the reason of an outage. It also tells the leader this node's
+  /// new address.
+  private func checkKafka() async {
+    repeat {
+      var failure: String?
+      do {
+        _ = try await kafka.administrator.end(topic: kafka.leaderTopic, partition: 0)
+        if follower?.installation?.cluster == configuration.cluster,
+          follower?.announcements[id] != advertised,
+          known.roster[id].map({ $0.address != advertised }) == true
+        {
+          try await kafka.announce(id, at: advertised)
+        }
+      } catch {
+        if Task.isCancelled { return }
+        failure = "\(error)"
+      }
+      if (failure == nil) != (storeFailure == nil) {
+        if let failure {
+          logger.warning("Kafka cluster unavailable", ["cause": .string(failure)])
+        } else {
+          logger.info("Kafka cluster available")
+        }
+      }
+      storeFailure = failure
+    } while await pause(timing.poll)
+  }
+
+  // MARK: Following
+
+  private func follow() async {
+    repeat {
+      do {
+        let target = hasWon ? nil : KafkaFollower.Target(log, currentAt: currentAt)
+        let started = try KafkaFollower(kafka, into: target, logger: logger)
+        (follower, catchUpEnd) = (started, nil)
+        try await withCleanup({ try await advance(started) }, cleanup: { await started.close() })
+      } catch let error as KafkaFollower.NeedsReopening {
+        return stepDown(error.description)
+      } catch {
+        if !Task.isCancelled && exchange(&followingFailure, with: "\(error)") != "\(error)" {
+          logger.warning("copying from the Kafka cluster failed", ["cause": .error(error)])
+        }
+      }
+      follower = nil
+    } while await pause(timing.poll)
+  }
+
+  private func advance(_ follower: KafkaFollower) async throws {
+    while !Task.isCancelled {
+      let (heartbeats, copiedEnd) = (follower.heartbeats, follower.copiedEnd)
+      await copying.lock()
+      do {
+        defer { copying.unlock() }
+        try await follower.advance()
+      }
+      if follower.heartbeats > heartbeats { election.noteHeartbeat(successor: follower.successor, now: now) }
+      if follower.hasReadLeaderTopic, let found = follower.installation,
+        found.cluster == configuration.cluster,
+        found.leadership.generation == known.generation, found.leadership.version > known.version
+      {
+        if let term, found.leadership.epoch > term.installation.leadership.epoch {
+          stepDown("another node has taken over")
+        }
+        observe(found.leadership)
+      }
+      guard follower.copiedEnd > copiedEnd else { continue }
+      followingFailure = nil
+      let time = hasWon ? loop.time.wall : follower.currentAt
+      lastCurrent.withLock { $0 = time }
+      noteCopied()
+    }
+  }
+
+  private func noteCopied() {
+    let copiedEnd = follower?.copiedEnd ?? -1
+    if awaited?.end ?? .max <= copiedEnd { awaited = nil }
+    if !hasCaughtUp && catchUpEnd ?? .max <= copiedEnd {
+      hasCaughtUp = true
+      publish()
+    }
+    while let round = rounds.first, round.end <= copiedEnd || now.since(round.since) >= timing.blockage {
+      for waiter in rounds.removeFirst().waiters { waiter.resume(returning: round.end <= copiedEnd) }
+    }
+  }
+
+  /// The announcements that have arrived since the last call.
+  func takeAnnouncements() -> [PeerID: HostPort] { follower?.takeAnnouncements() ?? [:] }
+
+  // MARK: Polls
+
+  /// Returns the leader's offset in `varve.leader`; nil if it does not lead, or does not respond in time.
+  private func poll(isBarrier: Bool) async -> Int64? {
+    let leader = known.leader.node
+    guard leader != id, !hasWon else { return nil }
+    var request = Varve_KafkaLog_V1_Poll()
+    (request.isBarrier, request.isCurrent, request.lag) = (isBarrier, isCurrent, follower?.lag ?? 0)
+    request.replica = (log.replica?.replica ?? .zero).field
+    let timeout = isBarrier ? timing.blockage : timing.electionTimeout
+    // `peers` reports the end of a connection, and the election deals with silence.
+    let response = try? await peers.withStream(to: leader, protocol: Self.pollProtocol, within: timeout) {
+      [request] stream in
+      let deadline = stream.loop.deadline(in: timeout)
+      try await stream.send(request, until: deadline)
+      return try await stream.receive(
+        Varve_KafkaLog_V1_PollResponse.self, bytesMaximum: 1024, until: deadline)
+    }
+    return response?.end
+  }
+
+  private func pollLeader() async {
+    repeat {
+      let leader = known.leader.node
+      guard let end = await poll(isBarrier: false) else { continue }
+      lastResponse = (leader, now)
+      election.heardFromLeader(now: now)
+      awaited = awaited ?? (end, now)
+      if !hasCaughtUp && catchUpEnd == nil { barrierRequested.wake() }
+      noteCopied()
+      publish()
+    } while await pause(isInSync ? min(timing.electionTimeout / 4, .milliseconds(500)) : .milliseconds(50))
+  }
+
+  /// True if the leader knows that this node follows it, or if asking more often would not help.
+  private var isInSync: Bool {
+    hasWon || respondingLeader != nil && (follower?.lag != 0 || known.inSync.contains { $0.node == id })
+  }
+
+  private func respond(to stream: PeerStream) async throws {
+    let deadline = now.advanced(by: timing.blockage)
+    guard known.roster[stream.peer] != nil, let term, !isStopping,
+      let poll = try await stream.receive(Varve_KafkaLog_V1_Poll.self, bytesMaximum: 1024, until: deadline)
+    else { return }
+    try term.note(poll, of: stream.peer)
+    if poll.isBarrier, await !term.passBarrier() { return }
+    var response = Varve_KafkaLog_V1_PollResponse()
+    response.end = term.writer.changesEnd
+    try await stream.send(response, until: now.advanced(by: timing.blockage))
+  }
+
+  // MARK: The barrier
+
+  private func requestBarriers() async {
+    while !Task.isCancelled {
+      if barriers.isEmpty, await barrierRequested.wait(until: .never) != .woken { return }
+      let waiters = exchange(&barriers, with: [])
+      let request = loop.spawn { [self] in
+        guard let end = await poll(isBarrier: true) else {
+          for waiter in waiters { waiter.resume(returning: false) }
+          return
+        }
+        catchUpEnd = catchUpEnd ?? end
+        rounds.append(Round(end: end, since: now, waiters: waiters))
+        noteCopied()
+      }
+      barrierPoll = request
+      await withTaskCancellationHandler {
+        await request.value
+      } onCancel: {
+        request.cancel()
+      }
+    }
+  }
+
+  private func failBarriers() {
+    for waiter in exchange(&barriers, with: []) + exchange(&rounds, with: []).flatMap(\.waiters) {
+      waiter.resume(returning: false)
+    }
+  }
+
+  /// All nodes ask at the same time of day, so that they share one transaction.
+  private func confirmSettings() async {
+    let interval = Int64(EventLog.confirmationInterval.wholeNanoseconds)
+    while await pause(.nanoseconds(interval - loop.time.wall.nanoseconds % interval)) {
+      guard status.activeLeader != nil else { continue }
+      do { try await log.confirmSettings() } catch {
+        logger.debug("retention postponed", ["cause": .error(error)])
+      }
+    }
+  }
+
+  // MARK: Elections
+
+  private var isElectionDue: Bool {
+    !isStopping && follower?.isAtRest == true
+      && election.isDue(known, connected: peers.connectedPeers, now: now)
+  }
+
+  private func campaignAndLead() async {
+    var lastPublished = now
+    while await pause(Self.tick) {
+      noteCopied()
+      if now.since(lastPublished) >= timing.heartbeat {
+        lastPublished = now
+        publish()
+      }
+      guard isElectionDue else { continue }
+      do {
+        guard let won = try await campaign() else { continue }
+        return await lead(won.installation, won.writer)
+      } catch {
+        if Task.isCancelled { return }
+        if exchange(&electionFailure, with: "this node cannot lead: \(error)") != electionFailure {
+          logger.warning("taking over failed", ["cause": .error(error)])
+        }
+        election.noteFailure(now: now)
+      }
+    }
+  }
+
+  /// Returns nil if there is a leader after all.
+  private func campaign() async throws -> (installation: Installation, writer: KafkaWriter)? {
+    guard let follower else { return nil }
+    if let defect = log.defect() { throw defect }
+    // A winner whose disk is full or hangs would only delay the others.
+    try await log.updateReplica { _ in }
+    // After an outage of its own network, this node has yet to read that the leader has gone on.
+    guard try await follower.committedEnd() <= follower.copiedEnd, isElectionDue else { return nil }
+    let writer = try await KafkaWriter(fencing: kafka)
+    do {
+      // Everything that was committed is before the first transaction of this producer.
+      try await writer.commit()
+      let (end, deadline) = (writer.end, now.advanced(by: KafkaLog.transactionTimeout))
+      var heartbeat = now
+      while follower.copiedEnd < end {
+        guard self.follower === follower, now < deadline else { throw ReplicationError(obstacle) }
+        if now.since(heartbeat) >= timing.electionTimeout / 2 {
+          try await writer.commit()
+          heartbeat = now
+        }
+        try await loop.sleep(for: .milliseconds(2))
+      }
+      writer.bounds = follower.bounds
+      let installation = try elected(follower.installation, writer.bounds)
+      try await writer.commit(installation)
+      return (installation, writer)
+    } catch {
+      await writer.close()
+      throw error
+    }
+  }
+
+  /// The value with which this node begins its epoch. Throws unless its log is exactly what Kafka has.
+  private func elected(_ found: Installation?, _ bounds: [PartitionID: PartitionBounds]) throws
+    -> Installation
+  {
+    guard var installation = found, let replica = log.replica,
+      let index = installation.leadership.roster.nodes.firstIndex(where: { $0.id == id })
+    else { throw ReplicationError("it was removed from the cluster") }
+    for topic in log.topicsWithList {
+      for partition in topic.partitions {
+        let (own, kafka) = (partition.progress, bounds[partition.id])
+        guard kafka?.topicID == topic.id, kafka?.end == own.end, own.highWatermark == own.end else {
+          throw ReplicationError("its \(partition.id) does not end where that of the Kafka cluster does")
+        }
+      }
+    }
+    var value = installation.leadership
+    (value.epoch, value.version) = (value.epoch + 1, value.version + 1)
+    value.leader = Leadership.Member(replica: replica.replica, node: id)
+    value.inSync = [value.leader]
+    value.roster.nodes[index].address = advertised
+    installation.leadership = value
+    return installation
+  }
+
+  private func lead(_ installation: Installation, _ writer: KafkaWriter) async {
+    hasWon = true
+    await copying.lock()
+    follower?.stopCopying()
+    copying.unlock()
+    let epoch = installation.leadership.epoch
+    let term = KafkaTerm(installation, writer, log: log, of: self)
+    do {
+      // A faster node may have taken over, and this one may have copied its first records.
+      guard try elected(installation, writer.bounds).leadership.epoch > known.epoch else {
+        throw ReplicationError("a later leader was elected meanwhile")
+      }
+      try await log.updateReplica { $0.epoch = epoch }
+      try await log.lead(epoch: epoch)
+    } catch {
+      await writer.close()
+      return stepDown("\(error)")
+    }
+    (self.term, hasCaughtUp) = (term, true)
+    failBarriers()
+    logger.info("leading", ["epoch": .int(Int(epoch))])
+    observe(installation.leadership)
+    async let _: Void = { while await pause(timing.heartbeat) { publish() } }()
+    await term.run()
+  }
+
+  public func changeRoster(_ change: @escaping @Sendable (inout Roster) throws -> Void) async throws {
+    try await loop.runUncancelled { [self] in
+      guard let term else { throw LogError.notLeader }
+      try await term.changeRoster(change)
+    }
+  }
+
+  // MARK: The log's side
+
+  func drainInbox() {
+    guard let term else { return inbox.withLock { $0.isPosted = false } }
+    let taken = inbox.withLock { exchange(&$0, with: Inbox(isClosed: $0.isClosed)) }
+    term.noteProgress(of: taken.partitions)
+  }
+}
+
+extension KafkaReplicator: ReplicationDelegate {
+  public func noteProgress(of partition: PartitionID) {
+    let isFirst = inbox.withLock { inbox in
+      inbox.partitions.insert(partition)
+      return !inbox.isClosed && !exchange(&inbox.isPosted, with: true)
+    }
+    if isFirst { loop.post { _ in self.drainInbox() } }
+  }
+
+  public func noteTopicChange() {}
+
+  public func passBarrier() async throws(LogError) {
+    let hasPassed = await suspend { (waiter: Waiter<Bool>) in
+      let isPosted = loop.post { [self] _ in
+        if isStopping { return waiter.resume(returning: false) }
+        guard let term else {
+          barriers.append(waiter)
+          return barrierRequested.wake()
+        }
+        loop.spawn { waiter.resume(returning: await term.passBarrier()) }
+      }
+      if !isPosted { waiter.resume(returning: false) }
+    }
+    if !hasPassed { throw .notLeader }
+  }
+
+  /// A client that gives up must not cancel a transaction, which would end the term.
+  public func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws(LogError) {
+    if inbox.withLock({ $0.isClosed }) { throw .notLeader }
+    try await loop.runUncancelled { [self] () throws(LogError) in
+      guard let term else { throw .notLeader }
+      do { try await term.prepare(topic, id: id, settings) } catch {
+        throw error as? LogError ?? .remote("the Kafka cluster has not accepted the topic \(topic): \(error)")
+      }
+    }
+  }
+}

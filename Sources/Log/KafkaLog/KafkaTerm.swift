@@ -1,0 +1,371 @@
+import Core
+import KafkaClient
+import LibP2P
+import Log
+import LogReplication
+import Observability
+import Runtime
+
+/// A node's time as the leader of a log in Kafka, which ends with its process. It sends what the log writes, and lets the log commit
+/// what Kafka has committed.
+///
+/// `@unchecked Sendable`: it is used on the replicator's loop only.
+final class KafkaTerm: @unchecked Sendable {
+  private struct Follower {
+    let poll: Varve_KafkaLog_V1_Poll
+    let replica: UUID
+    let time: MonotonicInstant
+  }
+
+  private static let heartbeatInterval = Duration.seconds(1)
+  private static let invitationSeconds: Int64 = 600
+  /// A transaction that takes longer is reported.
+  private static let slowTransaction = Duration.seconds(5)
+
+  let writer: KafkaWriter
+  private(set) var installation: Installation
+  private let log: EventLog
+  private let replicator: KafkaReplicator
+  /// The partitions that may have something to send, in turn.
+  private var pending: [PartitionID] = []
+  private var isPending: Set<PartitionID> = []
+  /// The callers of `passBarrier` that wait for the next transaction.
+  private var barriers: [Waiter<Bool>] = []
+  /// Partitions whose records Kafka has committed, and that may not have synced them yet.
+  private var unsynced: [PartitionID: (partition: Partition, end: Int64)] = [:]
+  private let changed: AsyncCondition
+  private var isOver = false
+  private let leadershipChanges = AsyncMutex()
+  private var followers: [PeerID: Follower] = [:]
+  /// The ids of topics that have bounds, and that the topic list is about to get.
+  private var prepared: Set<UUID> = []
+  /// The offsets up to which this leader has had Kafka delete records.
+  private var deleted: [PartitionID: Int64] = [:]
+
+  init(_ installation: Installation, _ writer: KafkaWriter, log: EventLog, of replicator: KafkaReplicator) {
+    (self.installation, self.writer, self.log, self.replicator) = (installation, writer, log, replicator)
+    changed = AsyncCondition(replicator.loop)
+    // A former leader may have stored a deletion of records, and not sent it.
+    noteProgress(of: log.partitions.map(\.id))
+  }
+
+  private var now: MonotonicInstant { replicator.now }
+
+  var failure: String? {
+    guard let since = writer.busySince, now.since(since) >= Self.slowTransaction else { return nil }
+    return "it has not committed a transaction within \(Self.slowTransaction.components.seconds) s"
+  }
+
+  /// Returns when the task is cancelled.
+  func run() async {
+    await withDiscardingTaskGroup { group in
+      group.addTask { await self.sendRecords() }
+      group.addTask { await self.repeating("updating the nodes", .milliseconds(100), self.updateNodes) }
+      group.addTask { await self.repeating("deleting records in Kafka", .seconds(1), self.deleteRecords) }
+      group.addTask {
+        await self.repeating("configuring Kafka's topics", .seconds(300), self.configureTopics)
+      }
+      await watch()
+    }
+  }
+
+  private func stepDown(_ reason: String) {
+    end()
+    replicator.stepDown(reason)
+  }
+
+  private func end() {
+    isOver = true
+    for waiter in exchange(&barriers, with: []) { waiter.resume(returning: false) }
+  }
+
+  /// Sends the records whose callers have not waited, and asks a node to take over. Nothing is sent afterwards.
+  func handOver(to preferred: PeerID?) async throws {
+    guard await passBarrier() else { return }
+    end()
+    let others = installation.leadership.inSync.map(\.node).filter(replicator.peers.connectedPeers.contains)
+    guard let successor = others.first(where: { $0 == preferred }) ?? others.first else { return }
+    try await writer.commit { transaction in
+      transaction.successor = successor
+      return true
+    }
+  }
+
+  // MARK: Sending
+
+  func noteProgress(of partitions: some Sequence<PartitionID>) {
+    for partition in partitions where isPending.insert(partition).inserted { pending.append(partition) }
+    changed.wake()
+  }
+
+  /// Returns true after a transaction that has begun after the call. It would have failed if another node had taken over before.
+  func passBarrier() async -> Bool {
+    // Followers may show these records already.
+    let earlier = unsynced.values
+    let hasPassed = await suspend { (waiter: Waiter<Bool>) in
+      if isOver { return waiter.resume(returning: false) }
+      barriers.append(waiter)
+      changed.wake()
+    }
+    for (partition, end) in earlier where hasPassed && partition.progress.highWatermark < end {
+      // Only a deleted topic goes on after such an error.
+      do { try await partition.sync() } catch {
+        if error != .unknownTopic(partition.id.topic) { return false }
+      }
+    }
+    return hasPassed
+  }
+
+  private func sendRecords() async {
+    var heartbeat = now
+    defer { end() }
+    while !Task.isCancelled && !isOver {
+      if pending.isEmpty && barriers.isEmpty && now < heartbeat {
+        _ = await changed.wait(until: heartbeat)
+        continue
+      }
+      let waiters = exchange(&barriers, with: [])
+      do {
+        if try await send(isForced: !waiters.isEmpty || now >= heartbeat) {
+          heartbeat = now.advanced(by: Self.heartbeatInterval)
+        }
+        for waiter in waiters { waiter.resume(returning: true) }
+      } catch {
+        for waiter in waiters { waiter.resume(returning: false) }
+        let isFenced = (error as? KafkaClientError)?.isFenced == true
+        return stepDown(isFenced ? "another node has taken over" : "a transaction in Kafka failed: \(error)")
+      }
+    }
+  }
+
+  /// Returns false if there was nothing to commit.
+  private func send(isForced: Bool) async throws -> Bool {
+    var (sent, isNeeded): ([Partition], Bool) = ([], isForced)
+    try await writer.commit { transaction in
+      replicator.drainInbox()
+      isPending = []
+      var unfinished: [PartitionID] = []
+      for id in exchange(&pending, with: []) {
+        guard !transaction.isFull else {
+          noteProgress(of: [id])
+          continue
+        }
+        guard let partition = existing(id) else { continue }
+        do {
+          if let defect = partition.status.error { throw defect }
+          if try await !writer.collect(partition, into: &transaction) { unfinished.append(id) }
+        } catch {
+          if existing(id) === partition { throw error }
+        }
+        if transaction.bounds[id] != nil { sent.append(partition) }
+      }
+      // Partitions that had no turn come first next time.
+      noteProgress(of: unfinished)
+      isNeeded = isNeeded || !transaction.isEmpty
+      return isNeeded
+    }
+    unsynced = unsynced.filter { $1.partition.progress.highWatermark < $1.end && existing($0) != nil }
+    for partition in sent {
+      guard let end = writer.bounds[partition.id]?.end else { continue }
+      partition.commit(upTo: end)
+      unsynced[partition.id] = (partition, end)
+    }
+    return isNeeded
+  }
+
+  private func existing(_ id: PartitionID) -> Partition? {
+    writer.bounds[id].flatMap { log.partition(id, ofTopic: $0.topicID) }
+  }
+
+  private func watch() async {
+    let watchdog = WriteWatchdog(log)
+    while await replicator.pause(.seconds(1)) {
+      if let since = writer.busySince, now.since(since) >= KafkaLog.transactionTimeout {
+        stepDown("the Kafka cluster does not commit")
+      }
+      if installation.leadership.inSync.count > 1, watchdog.check() != nil {
+        stepDown("a write to \(log.path) does not return")
+      }
+      if writer.busySince == nil { writer.releaseReaders(of: log) }
+    }
+  }
+
+  private func repeating(_ name: String, _ interval: Duration, _ work: () async throws -> Void) async {
+    var (backoff, pause, lastCause) = (Backoff(.seconds(1), upTo: .seconds(30)), interval, "")
+    repeat {
+      do {
+        if !isOver { try await work() }
+        backoff.reset()
+        (pause, lastCause) = (interval, "")
+      } catch {
+        pause = backoff.next()
+        if !isOver && !Task.isCancelled && exchange(&lastCause, with: "\(error)") != "\(error)" {
+          replicator.logger.warning(
+            "leader's work postponed", ["work": .string(name), "cause": .error(error)])
+        }
+      }
+    } while await replicator.pause(pause)
+  }
+
+  // MARK: Nodes
+
+  func note(_ poll: Varve_KafkaLog_V1_Poll, of node: PeerID) throws {
+    followers[node] = Follower(poll: poll, replica: try UUID(field: poll.replica), time: now)
+  }
+
+  var lags: [ReplicationStatus.Follower] {
+    followers.map { ReplicationStatus.Follower(node: $0, replica: $1.replica, lag: max(0, $1.poll.lag)) }
+      .sorted {
+        $0.replica < $1.replica
+      }
+  }
+
+  func changeRoster(_ change: (inout Roster) throws -> Void) async throws {
+    try await changeLeadership { try change(&$0.roster) }
+  }
+
+  private func changeLeadership(
+    along further: [LeaderRecord] = [], _ change: (inout Leadership) throws -> Void
+  )
+    async throws
+  {
+    await leadershipChanges.lock()
+    defer { leadershipChanges.unlock() }
+    var new = installation
+    try change(&new.leadership)
+    let roster = new.leadership.roster
+    new.leadership.inSync.removeAll { roster[$0.node] == nil }
+    if new == installation && further.isEmpty { return }
+    guard !isOver else { throw LogError.notLeader }
+    new.leadership.version += 1
+    try await writer.commit { transaction in
+      transaction.changes = [.installation(new)] + further
+      return true
+    }
+    installation = new
+    replicator.observe(new.leadership)
+  }
+
+  /// The in-sync set only tells which nodes could take over at once. No commit waits for them.
+  private func updateNodes() async throws {
+    let (connected, timeout) = (replicator.peers.connectedPeers, replicator.timing.blockage)
+    followers = followers.filter { connected.contains($0) && now.since($1.time) < timeout }
+    let (announced, wall) = (replicator.takeAnnouncements(), replicator.loop.time.wall)
+    try await changeLeadership(along: announced.keys.map { .announcement($0, nil) }) { leadership in
+      leadership.inSync =
+        [leadership.leader]
+        + leadership.roster.nodes.compactMap { node in
+          guard let follower = followers[node.id], follower.poll.isCurrent else { return nil }
+          return Leadership.Member(replica: follower.replica, node: node.id)
+        }
+      for (node, address) in announced {
+        if let index = leadership.roster.nodes.firstIndex(where: { $0.id == node }) {
+          leadership.roster.nodes[index].address = address
+        } else {
+          let expires = Timestamp(nanoseconds: wall.nanoseconds + Self.invitationSeconds * 1_000_000_000)
+          leadership.roster.invite(Roster.Invitation(key: node, expires: expires), now: wall)
+        }
+      }
+    }
+  }
+
+  // MARK: Topics
+
+  func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws {
+    if log.topic(id: id) == nil { prepared.insert(id) }
+    do { try await writer.prepare(topic, id: id, settings) } catch {
+      prepared.remove(id)
+      throw error
+    }
+  }
+
+  /// Takes back changes that would make Kafka delete records, and completes those that a former leader has begun.
+  private func configureTopics() async throws {
+    try await writer.kafka.createLeaderTopic()
+    for topic in log.topicsWithList where !prepared.contains(topic.id) {
+      // The settings may have changed during the requests for earlier topics.
+      let settings = log.topic(id: topic.id)?.settings ?? topic.settings
+      try await writer.kafka.configure(topic.name, settings)
+    }
+  }
+
+  /// Lets Kafka follow the log's retention, and empties the topics that the log has deleted.
+  private func deleteRecords() async throws {
+    prepared = prepared.filter { log.topic(id: $0) == nil }
+    var failure: (any Error)?
+    for (id, bounds) in writer.bounds where !prepared.contains(bounds.topicID) {
+      do {
+        if let partition = existing(id) {
+          try await deleteRecords(of: partition, bounds)
+        } else if log.topic(id: bounds.topicID) == nil {
+          try await empty(id, of: bounds.topicID)
+        }
+      } catch {
+        failure = ReplicationError("\(writer.kafka.name(of: id.topic)): \(error)")
+      }
+    }
+    if let failure { throw failure }
+  }
+
+  /// Kafka cannot fence a deletion. So the bounds are committed first, after which it is right under any leader.
+  private func deleteRecords(of partition: Partition, _ bounds: PartitionBounds) async throws {
+    let (id, first) = (partition.id, min(partition.progress.first, bounds.end))
+    if first > bounds.first {
+      let offset = try await writer.kafka.kafkaOffset(of: first, in: id, bounds)
+      try await writer.change([id]) { _, current in
+        guard current?.topicID == bounds.topicID else { return }
+        current?.first = first
+        current?.kafkaFirst = offset
+      }
+    }
+    guard let before = writer.bounds[id]?.kafkaFirst, before > deleted[id] ?? 0 else { return }
+    try await writer.kafka.deleteRecords(in: id, before: before)
+    deleted[id] = before
+  }
+
+  /// The topic itself stays in Kafka, since the late request of a former leader could delete a new one of the same name.
+  private func empty(_ id: PartitionID, of topicID: UUID) async throws {
+    if try await writer.kafka.hasTopic(of: id.topic) {
+      let extent = try await writer.kafka.extent(of: id)
+      guard await passBarrier(), writer.bounds[id]?.topicID == topicID else { return }
+      if extent.first < extent.end { try await writer.kafka.deleteRecords(in: id, before: extent.end) }
+    }
+    try await writer.change([id]) { _, current in if current?.topicID == topicID { current = nil } }
+    deleted[id] = nil
+  }
+}
+
+extension KafkaLog {
+  fileprivate func deleteRecords(in partition: PartitionID, before offset: Int64) async throws {
+    try await administrator.deleteRecords(
+      before: KafkaPosition(topic: name(of: partition.topic), partition: partition.index, offset: offset))
+  }
+
+  /// Finds by bisection a Kafka offset before which all records are earlier than one of the log, and from which on none is.
+  fileprivate func kafkaOffset(of offset: Int64, in partition: PartitionID, _ bounds: PartitionBounds)
+    async throws -> Int64
+  {
+    if offset >= bounds.end { return bounds.kafkaEnd }
+    if offset <= bounds.unstampedEnd { return offset }
+    var low = max(bounds.kafkaFirst, bounds.unstampedEnd, try await extent(of: partition).first)
+    var high = bounds.kafkaEnd
+    let consumer = try consumer(prefetches: false)
+    return try await withCleanup {
+      while low < high {
+        let middle = low + (high - low) / 2
+        var found: (kafka: Int64, own: Int64)?
+        try await read(partition, middle..<high, with: consumer) { stored in
+          guard let stamp = RecordStamp(of: stored.record), stamp.topicID == bounds.topicID else {
+            return true
+          }
+          found = (stored.offset, stamp.offset)
+          return false
+        }
+        if let found, found.own < offset { low = found.kafka + 1 } else { high = middle }
+      }
+      return low
+    } cleanup: {
+      await consumer.close()
+    }
+  }
+}

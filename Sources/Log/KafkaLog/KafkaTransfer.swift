@@ -1,0 +1,311 @@
+import Core
+import KafkaClient
+package import Log
+import LogReplication
+import Observability
+import Runtime
+
+/// A change of the whole log in Kafka by a process that is no running node: its beginning, and its moves in and out.
+///
+/// It fences the leader like any candidate, so nothing else changes the log before it ends or fails.
+package struct KafkaTransfer {
+  package typealias Progress = (_ step: String, _ done: Int64, _ total: Int64) -> Void
+
+  /// The time without progress after which Kafka counts as unable to deliver the log.
+  private static let patience = Duration.seconds(30)
+  /// The topic id of bounds whose records belong to an earlier import. The next leader deletes them.
+  private static let noTopic = UUID.max
+
+  /// As it was when the transfer began.
+  package let installation: Installation?
+  private let writer: KafkaWriter
+  private var kafka: KafkaLog { writer.kafka }
+
+  /// Runs `body` once a log, if one is given, has all that Kafka has.
+  package static func with<Output: Sendable>(
+    _ kafka: KafkaLog, copyingInto target: KafkaFollower.Target? = nil, progress: Progress = { _, _, _ in },
+    _ body: (KafkaTransfer) async throws -> Output
+  ) async throws -> Output {
+    let writer = try await KafkaWriter(fencing: kafka)
+    return try await withCleanup {
+      try await writer.commit()
+      let follower = try KafkaFollower(kafka, into: target)
+      let installation = try await withCleanup {
+        try await follower.advance(to: writer.end, within: patience, progress)
+        writer.bounds = follower.bounds
+        return follower.installation
+      } cleanup: {
+        await follower.close()
+      }
+      return try await body(KafkaTransfer(installation: installation, writer: writer))
+    } cleanup: {
+      await writer.close()
+    }
+  }
+
+  package func commit(_ installation: Installation) async throws { try await writer.commit(installation) }
+
+  // MARK: A new log
+
+  /// Begins a log in one transaction, so that of several nodes that start together only one does.
+  ///
+  /// - Parameter unstamped: the topics in which earlier releases have kept events. Those that exist become part of the log, with the
+  ///   offsets that they have in Kafka.
+  package func found(_ installation: Installation, adopting unstamped: [(TopicName, TopicSettings)])
+    async throws -> Installation
+  {
+    var (installation, random) = (installation, SystemRandomNumberGenerator())
+    var (adopted, creations): ([PartitionID: PartitionBounds], [Record]) = ([:], [])
+    for (topic, settings) in unstamped where try await kafka.hasTopic(of: topic) {
+      // This ends the last transaction of the earlier release.
+      try await kafka.fence(kafka.name(of: topic)).close()
+      let (partition, id) = (PartitionID(topic, 0), UUID(version4: &random))
+      let (first, end) = try await kafka.extent(of: partition)
+      if first == end { continue }
+      try await requireEvents(in: partition, first..<end)
+      adopted[partition] = PartitionBounds(
+        topicID: id, first: first, end: end, kafkaFirst: first, kafkaEnd: end, sparseEnd: end,
+        unstampedEnd: end)
+      creations.append(try Topic.creation(of: topic, id: id, settings))
+    }
+    installation.hasUnstampedTopics = !adopted.isEmpty
+    let list = PartitionID(.metadata, 0)
+    var settings = TopicSettings()
+    settings.cleanup = .compact
+    try await writer.prepare(list.topic, id: PartitionKey.topicList.topic, settings)
+    guard let bounds = writer.bounds[list], bounds.end == 0 else { throw Self.lostLeaderTopic(kafka) }
+    var export = PartitionExport(bounds)
+    let now = SystemTime().wall.milliseconds
+    for (offset, record) in zip(Int64(0)..., creations) {
+      var record = record
+      record.timestamp = now
+      let batch = try RecordBatch(
+        read: [StoredRecord(offset: offset, timestamp: now, record: record)], before: offset + 1)
+      try export.add(batch, epoch: 0, startsSegment: false, isHidden: false, now: now)
+    }
+    try await writer.commit { transaction in
+      transaction.bounds = adopted.mapValues { $0 }
+      (transaction.bounds[list], transaction.records[list]) = (export.bounds, export.records)
+      transaction.changes = [.installation(installation)]
+      return true
+    }
+    return installation
+  }
+
+  private static func lostLeaderTopic(_ kafka: KafkaLog) -> ReplicationError {
+    ReplicationError("\(kafka.leaderTopic) lacks its first record, although the Kafka cluster has a log")
+  }
+
+  /// Throws unless a partition begins with an event of an earlier release.
+  private func requireEvents(in partition: PartitionID, _ offsets: Range<Int64>) async throws {
+    let consumer = try kafka.consumer(prefetches: false)
+    try await withCleanup {
+      try await kafka.read(partition, offsets, with: consumer) { stored in
+        if RecordStamp(of: stored.record) != nil { throw Self.lostLeaderTopic(kafka) }
+        if stored.record.headers.contains(where: { $0.key == "ce_type" }) { return false }
+        throw ReplicationError(
+          "the Kafka cluster's topic \(kafka.name(of: partition.topic)) has records of another program; "
+            + "event_log.kafka.topic_prefix keeps the names apart")
+      }
+    } cleanup: {
+      await consumer.close()
+    }
+  }
+
+  // MARK: Moving in
+
+  /// Throws if Kafka has other records under the name of one of these topics.
+  package func requireUnused(_ topics: [TopicName]) async throws {
+    for topic in [.metadata] + topics { try await kafka.requireUnused(topic, known: writer.bounds) }
+  }
+
+  /// Copies a log with only committed records into Kafka, compares the copy, and opens it for nodes. It continues an import of the
+  /// same node that was interrupted.
+  ///
+  /// - Returns: the number of offsets that were copied, for each topic.
+  package func `import`(_ log: EventLog, as new: Installation, progress: Progress) async throws
+    -> [(topic: TopicName, count: Int64)]
+  {
+    var new = new
+    new.phase = .importing
+    let isResumed =
+      installation?.phase == .importing && installation?.cluster == new.cluster
+      && installation?.leadership.leader == new.leadership.leader
+    try await writer.commit { transaction in
+      transaction.changes = [.installation(new)]
+      for (partition, old) in writer.bounds where !isResumed {
+        transaction.bounds[partition] = PartitionBounds(
+          topicID: Self.noTopic, kafkaFirst: old.kafkaEnd, kafkaEnd: old.kafkaEnd)
+      }
+      return true
+    }
+    var report: [(topic: TopicName, count: Int64)] = []
+    for topic in log.topicsWithList {
+      try await writer.prepare(topic.name, id: topic.id, topic.settings) {
+        topic.partitions[$0.index].progress
+      }
+      var count: Int64 = 0
+      for partition in topic.partitions {
+        count += try await copy(partition, progress)
+        try await compare(partition, progress)
+      }
+      writer.releaseReaders(of: log)
+      report.append((topic.name, count))
+    }
+    new.phase = .open
+    try await writer.commit(new)
+    return report
+  }
+
+  private func copy(_ partition: Partition, _ progress: Progress) async throws -> Int64 {
+    let (id, end) = (partition.id, partition.progress.end)
+    let from = writer.bounds[id]?.end ?? 0
+    var isDone = false
+    while !isDone {
+      try await writer.commit { transaction in
+        isDone = try await writer.collect(partition, into: &transaction)
+        return !transaction.isEmpty
+      }
+      progress("copying \(id)", (writer.bounds[id]?.end ?? from) - from, end - from)
+    }
+    // A repair may have given up the last records, and kept their offsets.
+    try await writer.change([id]) { _, bounds in
+      guard let old = bounds, old.end < end else { return }
+      bounds?.end = end
+      bounds?.endsInGap = !old.isCompacted
+      bounds?.sparseEnd = max(old.sparseEnd, end)
+    }
+    return end - from
+  }
+
+  /// Reads a partition back as a new node would.
+  private func compare(_ partition: Partition, _ progress: Progress) async throws {
+    guard let bounds = writer.bounds[partition.id], bounds.kafkaFirst < bounds.kafkaEnd else { return }
+    let empty = ReplicaProgress(
+      first: bounds.first, end: bounds.first, highWatermark: bounds.first, epochs: LeaderEpochCheckpoint())
+    guard
+      case .read(var reader) = try PartitionImport.start(
+        partition.id, from: empty, to: bounds, isOutdated: false)
+    else { preconditionFailure("an empty partition at the first offset can be continued") }
+    var own = try CommittedRecords(of: partition, from: bounds.first)
+    func check(_ batches: [PartitionImport.Batch]) async throws {
+      for copy in try batches.map(\.batch).flatMap({ $0.header.attributes.isControl ? [] : try $0.records() })
+      {
+        var original = try await own.next()
+        // Kafka may have compacted the copy already.
+        while bounds.isCompacted, original?.offset ?? .max < copy.offset { original = try await own.next() }
+        guard original == copy else { throw difference(at: min(copy.offset, original?.offset ?? .max)) }
+      }
+    }
+    func difference(at offset: Int64) -> ReplicationError {
+      ReplicationError(
+        "the copy of \(partition.id) in the Kafka cluster differs from the log at offset \(offset)")
+    }
+    let consumer = try kafka.consumer()
+    try await withCleanup {
+      try await kafka.read(partition.id, bounds.kafkaFirst..<bounds.kafkaEnd, with: consumer) { stored in
+        try reader.take(stored, bounds)
+        if reader.batches.isEmpty { return true }
+        try await check(exchange(&reader.batches, with: []))
+        progress("comparing \(partition.id)", reader.end - bounds.first, bounds.end - bounds.first)
+        return true
+      }
+    } cleanup: {
+      await consumer.close()
+    }
+    reader.noteEnd(bounds.kafkaEnd)
+    try reader.complete(bounds)
+    try await check(reader.batches)
+    if !bounds.isCompacted, let missing = try await own.next() { throw difference(at: missing.offset) }
+  }
+}
+
+/// The records of a partition that a reader of committed ones gets, one by one.
+private struct CommittedRecords {
+  private let partition: Partition
+  private let first: Int64
+  private var subscription: LogSubscription
+  private var waiting: [StoredRecord] = []
+
+  init(of partition: Partition, from first: Int64) throws {
+    (self.partition, self.first) = (partition, first)
+    subscription = try partition.subscription(from: LogOffset(first))
+  }
+
+  mutating func next() async throws -> StoredRecord? {
+    while waiting.isEmpty {
+      guard let batch = try await subscription.nextIfAny() else { return nil }
+      if batch.header.attributes.isControl || partition.isAborted(batch.header) { continue }
+      waiting = try batch.records().filter { $0.offset >= first }.reversed()
+    }
+    return waiting.popLast()
+  }
+}
+
+extension KafkaFollower {
+  /// Reads until the log has all changes before an offset of `varve.leader`.
+  ///
+  /// - Parameter patience: the time without progress after which it throws.
+  fileprivate func advance(
+    to end: Int64, within patience: Duration, _ progress: KafkaTransfer.Progress = { _, _, _ in }
+  )
+    async throws
+  {
+    let time = SystemTime()
+    var (last, total, since) = (lag, lag, time.monotonic)
+    while copiedEnd < end {
+      try Task.checkCancellation()
+      try await advance()
+      if lag != last { (last, total, since) = (lag, max(total, lag), time.monotonic) }
+      if total > 0 { progress("copying the log", total - last, total) }
+      guard time.monotonic.since(since) < patience else {
+        throw ReplicationError(obstacle ?? "the Kafka cluster does not send the records of the log")
+      }
+    }
+  }
+}
+
+extension KafkaLog {
+  /// Runs `body` with a follower that has read `varve.leader` to its end.
+  package func withLeaderTopic<Output: Sendable>(_ body: (KafkaFollower) async throws -> Output) async throws
+    -> Output
+  {
+    let follower = try KafkaFollower(self)
+    return try await withCleanup {
+      try await follower.advance(to: 0, within: Self.transactionTimeout)
+      return try await body(follower)
+    } cleanup: {
+      await follower.close()
+    }
+  }
+
+  /// Passes the committed records at some Kafka offsets to `body`, until that returns false.
+  func read(
+    _ partition: PartitionID, _ offsets: Range<Int64>, with consumer: KafkaConsumer,
+    _ body: (StoredRecord) async throws -> Bool
+  ) async throws {
+    let (time, topic) = (SystemTime(), name(of: partition.topic))
+    try await consumer.assign([
+      KafkaPosition(topic: topic, partition: partition.index, offset: offsets.lowerBound)
+    ])
+    var (since, failure) = (time.monotonic, "it sends none")
+    while time.monotonic.since(since) < Self.transactionTimeout {
+      try Task.checkCancellation()
+      for event in try await consumer.poll(maximum: 1024, within: .milliseconds(100)) {
+        switch event {
+        case .record(let consumed):
+          guard offsets.contains(consumed.stored.offset), try await body(consumed.stored),
+            consumed.stored.offset + 1 < offsets.upperBound
+          else { return }
+          since = time.monotonic
+        // Otherwise the marker of the last transaction is late.
+        case .end(let end): if end.offset >= offsets.upperBound { return }
+        case .failed(_, _, let error):
+          if error.isOffsetOutOfRange { throw error }
+          failure = "\(error)"
+        }
+      }
+    }
+    throw ReplicationError("reading the records of \(topic) from the Kafka cluster failed: \(failure)")
+  }
+}

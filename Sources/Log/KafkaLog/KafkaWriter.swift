@@ -1,0 +1,199 @@
+import Core
+import KafkaClient
+import LibP2P
+import Log
+import LogReplication
+import Runtime
+
+/// The one producer that can change the log in Kafka. Every change is a transaction, which has a heartbeat, then the records, and
+/// then the bounds of their partitions.
+///
+/// After an error it commits nothing more, since only the next producer can find out how its last transaction has ended.
+///
+/// `@unchecked Sendable`: its callers are on one event loop, or in one task.
+final class KafkaWriter: @unchecked Sendable {
+  struct Transaction {
+    fileprivate(set) var bytes = 0
+    var successor: PeerID?
+    /// Records of `varve.leader` other than bounds.
+    var changes: [LeaderRecord] = []
+    /// The new bounds. Those of a partition with records get their Kafka end when these are delivered.
+    var bounds: [PartitionID: PartitionBounds?] = [:]
+    var records: [PartitionID: [Record]] = [:]
+
+    var isFull: Bool { bytes >= 4 << 20 }
+    var isEmpty: Bool { changes.isEmpty && bounds.isEmpty }
+  }
+
+  let kafka: KafkaLog
+  /// The committed bounds. The caller sets them once it has read `varve.leader` up to `end`.
+  var bounds: [PartitionID: PartitionBounds] = [:]
+  /// The offset in `varve.leader` behind the last heartbeat or change. Since it was written there, it is no broker's outdated view.
+  private(set) var end: Int64 = 0
+  /// The same without heartbeats.
+  private(set) var changesEnd: Int64 = 0
+  /// The time at which the running transaction began.
+  private(set) var busySince: MonotonicInstant?
+  private(set) var failure: (any Error)?
+
+  private let producer: KafkaProducer
+  private let time = SystemTime()
+  private let mutex = AsyncMutex()
+  private var cursors: [PartitionID: FollowerCursor] = [:]
+
+  /// Fences the former writer.
+  init(fencing kafka: KafkaLog) async throws {
+    self.kafka = kafka
+    producer = try await kafka.fence(kafka.leaderTopic)
+  }
+
+  func close() async {
+    cursors = [:]
+    await producer.close()
+  }
+
+  // MARK: Transactions
+
+  /// Commits a transaction, unless `fill` returns false. No other one runs meanwhile.
+  func commit(_ fill: (inout Transaction) async throws -> Bool = { _ in true }) async throws {
+    await mutex.lock()
+    defer { mutex.unlock() }
+    if let failure { throw failure }
+    busySince = time.monotonic
+    defer { busySince = nil }
+    do {
+      var transaction = Transaction()
+      if try await fill(&transaction) { try await send(transaction) }
+    } catch {
+      failure = error
+      throw error
+    }
+  }
+
+  func commit(_ installation: Installation) async throws {
+    try await commit { transaction in
+      transaction.changes = [.installation(installation)]
+      return true
+    }
+  }
+
+  /// Commits the changes of a partition's bounds, which `change` gets as they are then.
+  func change(_ partitions: [PartitionID], _ change: (PartitionID, inout PartitionBounds?) -> Void)
+    async throws
+  {
+    try await commit { transaction in
+      for partition in partitions {
+        var changed = bounds[partition]
+        change(partition, &changed)
+        if changed != bounds[partition] { transaction.bounds[partition] = .some(changed) }
+      }
+      return !transaction.isEmpty
+    }
+  }
+
+  private func send(_ transaction: Transaction) async throws {
+    var messages = [try kafka.message(.heartbeat(successor: transaction.successor))]
+    var indices: [PartitionID: Range<Int>] = [:]
+    for (partition, records) in transaction.records where !records.isEmpty {
+      let topic = kafka.name(of: partition.topic)
+      indices[partition] = messages.count..<messages.count + records.count
+      messages += records.map { KafkaMessage(topic: topic, partition: partition.index, record: $0) }
+    }
+    let (kafka, ranges, changed, changes) = (kafka, indices, transaction.bounds, transaction.changes)
+    @Sendable func delivered(at offsets: [Int64]) throws -> [PartitionID: PartitionBounds?] {
+      var result = changed
+      for (partition, range) in ranges {
+        guard var bounds = changed[partition] ?? nil, offsets[range.lowerBound] >= bounds.kafkaEnd else {
+          throw ReplicationError(
+            "the Kafka cluster has lost records of \(partition): \(kafka.name(of: partition.topic)) has become shorter"
+          )
+        }
+        bounds.kafkaEnd = offsets[range.upperBound - 1] + 1
+        result[partition] = bounds
+      }
+      return result
+    }
+    @Sendable func following(_ offsets: [Int64]) throws(KafkaClientError) -> [KafkaMessage] {
+      do {
+        return try (delivered(at: offsets).map(LeaderRecord.bounds) + changes).map(kafka.message)
+      } catch {
+        throw KafkaClientError(code: 0, name: "_ABORTED", message: "\(error)")
+      }
+    }
+    // Without records nothing has to wait for their offsets.
+    let offsets =
+      indices.isEmpty
+      ? try await producer.transact(messages + following([]))
+      : try await producer.transact(messages, following: following)
+    for (partition, new) in try delivered(at: offsets) { bounds[partition] = new }
+    end = offsets[offsets.count - 1] + 1
+    if !transaction.isEmpty { changesEnd = end }
+  }
+
+  // MARK: Records
+
+  /// Adds the next records of a partition that Kafka lacks. Returns false if there are more.
+  func collect(_ partition: Partition, into transaction: inout Transaction) async throws -> Bool {
+    guard let before = bounds[partition.id] else { preconditionFailure("its topic was prepared") }
+    var cursor = cursors[partition.id]
+    if cursor?.partition !== partition {
+      cursor = FollowerCursor(partition, at: before.end, purgedEnd: partition.progress.purgedEnd)
+      cursors[partition.id] = cursor
+    }
+    var (export, bytes) = (PartitionExport(before), 0)
+    if var update = try await cursor?.next() {
+      let (epochs, now) = (partition.progress.epochs, time.wall.milliseconds)
+      while !update.batches.isEmpty {
+        let header = try RecordBatchHeader(parsing: update.batches.readable)
+        try export.add(
+          RecordBatch(trusted: header, bytes: update.batches.split(header.totalBytes)),
+          epoch: epochs.epoch(before: header.nextOffset), startsSegment: update.segmentBase.take() != nil,
+          isHidden: header.attributes.isControl || partition.isAborted(header), now: now)
+      }
+      bytes = export.records.reduce(0) { $0 + $1.contentBytes + 100 }
+    }
+    var after = export.bounds
+    after.deletedBefore = max(after.deletedBefore, partition.progress.deletedBefore)
+    if after != before {
+      (transaction.bounds[partition.id], transaction.records[partition.id]) = (after, export.records)
+      transaction.bytes += bytes
+    }
+    return cursor?.isAtEnd ?? true
+  }
+
+  /// Frees the buffers and files for reading, and forgets the partitions of deleted topics.
+  func releaseReaders(of log: EventLog) {
+    cursors = cursors.filter { id, cursor in
+      bounds[id].flatMap { log.partition(id, ofTopic: $0.topicID) } === cursor.partition
+    }
+    for cursor in cursors.values { cursor.releaseReader() }
+  }
+
+  // MARK: Topics
+
+  /// Makes Kafka ready for the records of a topic that is new or has new settings.
+  ///
+  /// - Parameter start: the state in which a partition that Kafka lacks is.
+  func prepare(
+    _ topic: TopicName, id: UUID, _ settings: TopicSettings,
+    start: (PartitionID) -> ReplicaProgress? = { _ in nil }
+  ) async throws {
+    let partitions = (0..<settings.partitions).map { PartitionID(topic, $0) }
+    let missing = partitions.filter { bounds[$0]?.topicID != id }
+    if missing.count == partitions.count { try await kafka.requireUnused(topic, known: bounds) }
+    if !missing.isEmpty { try await kafka.provide(topic, settings) }
+    var added: [PartitionID: PartitionBounds] = [:]
+    for partition in missing {
+      let (end, local) = (try await kafka.extent(of: partition).end, start(partition))
+      added[partition] = PartitionBounds(
+        topicID: id, first: local?.first ?? 0, end: local?.first ?? 0, kafkaFirst: end, kafkaEnd: end,
+        purgedEnd: local?.purgedEnd ?? 0)
+    }
+    // Readers must expect missing offsets before Kafka compacts.
+    try await change(partitions) { partition, bounds in
+      bounds = added[partition] ?? bounds
+      if settings.cleanup.compacts { bounds?.sparseEnd = .max }
+    }
+    try await kafka.configure(topic, settings)
+  }
+}

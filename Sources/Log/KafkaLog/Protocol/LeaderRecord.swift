@@ -1,0 +1,166 @@
+package import Core
+import LibP2P
+import Log
+package import LogReplication
+import Protobuf
+package import Runtime
+
+/// The log that a Kafka cluster has under one prefix, and the nodes that use it.
+package struct Installation: Hashable, Sendable {
+  package enum Phase: Hashable, Sendable {
+    case open, importing, closed
+  }
+
+  package let cluster: UUID
+  package var phase: Phase
+  package var leadership: Leadership
+  /// The time at which the log came to the Kafka cluster.
+  package let began: Timestamp
+  /// True if it began with topics whose records have no stamps.
+  package var hasUnstampedTopics = false
+
+  /// The time is kept in whole seconds.
+  package init(cluster: UUID, phase: Phase, leadership: Leadership, began: Timestamp) {
+    (self.cluster, self.phase, self.leadership) = (cluster, phase, leadership)
+    self.began = Timestamp(seconds: began.seconds, nanoseconds: 0) ?? began
+  }
+}
+
+/// The part of a partition that the Kafka cluster has. Schemas/varve/kafka_log.proto explains the fields.
+struct PartitionBounds: Hashable, Sendable {
+  var topicID: UUID
+  var first: Int64 = 0
+  var end: Int64 = 0
+  var kafkaFirst: Int64 = 0
+  var kafkaEnd: Int64 = 0
+  var epoch: Int32 = 0
+  var deletedBefore: Int64 = 0
+  var sparseEnd: Int64 = 0
+  var purgedEnd: Int64 = 0
+  var unstampedEnd: Int64 = 0
+  var endsInGap = false
+
+  /// True if Kafka compacts the topic, or once did.
+  var isCompacted: Bool { sparseEnd == .max }
+}
+
+/// A record of the topic `varve.leader`. Kafka compacts it, so each key has the whole of its state.
+enum LeaderRecord: Hashable, Sendable {
+  case installation(Installation)
+  case heartbeat(successor: PeerID?)
+  case bounds(PartitionID, PartitionBounds?)
+  case announcement(PeerID, HostPort?)
+
+  static let topic = "varve.leader"
+  /// It leaves space to add the length of any batch.
+  static let offsets: ClosedRange<Int64> = 0...1 << 60
+  private static let boundsPrefix = "bounds/"
+  private static let announcementPrefix = "announcement/"
+
+  func encoded() throws -> Record {
+    func record(_ key: String, _ message: (any Message)?) throws -> Record {
+      Record(key: ByteBuffer(key), value: try message?.serializedBytes())
+    }
+    switch self {
+    case .installation(let installation): return try record("installation", installation.message())
+    case .heartbeat(let successor):
+      var message = Varve_KafkaLog_V1_Heartbeat()
+      message.successor = successor?.description ?? ""
+      return try record("heartbeat", message)
+    case .bounds(let partition, let bounds):
+      return try record(Self.boundsPrefix + partition.description, bounds?.message)
+    case .announcement(let node, let address):
+      let message = address.map { address in
+        var message = Varve_KafkaLog_V1_Announcement()
+        (message.host, message.port) = (address.host, UInt32(address.port))
+        return message
+      }
+      return try record(Self.announcementPrefix + node.description, message)
+    }
+  }
+
+  /// Nil for a record of a later release or of another program. Throws only for one that the log depends on.
+  init?(_ record: Record) throws {
+    guard let key = record.key.flatMap({ String(validating: $0) }) else { return nil }
+    if key == "installation", let value = record.value {
+      self = .installation(try Installation(Varve_KafkaLog_V1_Installation(serializedBytes: value)))
+    } else if key == "heartbeat", let value = record.value {
+      self = .heartbeat(
+        successor: try? PeerID(parsing: Varve_KafkaLog_V1_Heartbeat(serializedBytes: value).successor))
+    } else if key.hasPrefix(Self.boundsPrefix) {
+      let name = String(key.dropFirst(Self.boundsPrefix.count))
+      guard let partition = PartitionID(directoryName: name) else { return nil }
+      self = .bounds(
+        partition, try record.value.map { try PartitionBounds(Varve_KafkaLog_V1_Bounds(serializedBytes: $0)) }
+      )
+    } else if key.hasPrefix(Self.announcementPrefix),
+      let node = try? PeerID(parsing: String(key.dropFirst(Self.announcementPrefix.count)))
+    {
+      self = .announcement(node, record.value.flatMap(Self.address(in:)))
+    } else {
+      return nil
+    }
+  }
+
+  private static func address(in value: ByteBuffer) -> HostPort? {
+    guard let message = try? Varve_KafkaLog_V1_Announcement(serializedBytes: value),
+      let port = UInt16(exactly: message.port), Roster.Node.firstPorts.contains(port),
+      (1...255).contains(message.host.utf8.count)
+    else { return nil }
+    return HostPort(host: message.host, port: port)
+  }
+
+  fileprivate static func malformed(_ what: String) -> ReplicationError {
+    ReplicationError("\(topic) has an invalid record: \(what)")
+  }
+}
+
+extension Installation {
+  fileprivate init(_ message: Varve_KafkaLog_V1_Installation) throws {
+    let phase: Phase =
+      switch message.phase {
+      case .open: .open
+      case .importing: .importing
+      case .closed: .closed
+      default: throw ReplicationError.newerRelease
+      }
+    guard let began = Timestamp(seconds: message.began, nanoseconds: 0) else {
+      throw LeaderRecord.malformed("time")
+    }
+    self.init(
+      cluster: try UUID(field: message.cluster), phase: phase,
+      leadership: try Leadership(encoded: message.leadership), began: began)
+    hasUnstampedTopics = message.hasUnstampedTopics
+  }
+
+  fileprivate func message() throws -> Varve_KafkaLog_V1_Installation {
+    var message = Varve_KafkaLog_V1_Installation()
+    message.phase = phase == .open ? .open : phase == .importing ? .importing : .closed
+    (message.cluster, message.leadership) = (cluster.field, try leadership.encoded())
+    (message.began, message.hasUnstampedTopics) = (began.seconds, hasUnstampedTopics)
+    return message
+  }
+}
+
+extension PartitionBounds {
+  fileprivate init(_ message: Varve_KafkaLog_V1_Bounds) throws {
+    self.init(
+      topicID: try UUID(field: message.topicID), first: message.first, end: message.end,
+      kafkaFirst: message.kafkaFirst, kafkaEnd: message.kafkaEnd, epoch: message.epoch,
+      deletedBefore: message.deletedBefore, sparseEnd: message.sparseEnd, purgedEnd: message.purgedEnd,
+      unstampedEnd: message.unstampedEnd, endsInGap: message.endsInGap)
+    guard
+      [first, end, kafkaFirst, kafkaEnd, deletedBefore, purgedEnd, unstampedEnd].allSatisfy(
+        LeaderRecord.offsets.contains), first <= end, kafkaFirst <= kafkaEnd, epoch >= 0, sparseEnd >= 0
+    else { throw LeaderRecord.malformed("bounds") }
+  }
+
+  fileprivate var message: Varve_KafkaLog_V1_Bounds {
+    var message = Varve_KafkaLog_V1_Bounds()
+    (message.topicID, message.first, message.end, message.epoch) = (topicID.field, first, end, epoch)
+    (message.kafkaFirst, message.kafkaEnd, message.deletedBefore) = (kafkaFirst, kafkaEnd, deletedBefore)
+    (message.sparseEnd, message.purgedEnd, message.unstampedEnd) = (sparseEnd, purgedEnd, unstampedEnd)
+    message.endsInGap = endsInGap
+    return message
+  }
+}

@@ -1,0 +1,53 @@
+import LibP2P
+import LogReplication
+import Runtime
+
+/// Decides when a follower fences the leader's producer. It does no I/O.
+///
+/// Any node may do that at any time without harm to the log, because Kafka has all committed records and lets only the newest
+/// producer commit. These rules only keep nodes from deposing a leader that works, and from fencing each other in turn.
+struct KafkaElection {
+  /// The time that a candidate gets for its first transaction, before the next one tries.
+  private static let stagger = Duration.seconds(2)
+  /// Candidates beyond this rank try at the same time.
+  private static let rankMaximum = 5
+
+  private let own: PeerID
+  private let timeout: Duration
+  /// The start of the node, or the last time at which a leader or a candidate was at work.
+  private var silentSince: MonotonicInstant
+  private var notBefore: MonotonicInstant
+  private var isSuccessor = false
+
+  init(own: PeerID, timeout: Duration, now: MonotonicInstant) {
+    (self.own, self.timeout, silentSince, notBefore) = (own, timeout, now, now)
+  }
+
+  /// The leader has responded to a poll. While Kafka is slow that keeps it in office, until it gives up by itself.
+  mutating func heardFromLeader(now: MonotonicInstant) { silentSince = now }
+
+  /// A transaction was committed. That also counts for a leader that this node cannot reach.
+  mutating func noteHeartbeat(successor: PeerID?, now: MonotonicInstant) {
+    (silentSince, isSuccessor) = (now, successor == own)
+  }
+
+  mutating func noteFailure(now: MonotonicInstant) {
+    (silentSince, notBefore, isSuccessor) = (now, now.advanced(by: .seconds(1)), false)
+  }
+
+  func isDue(_ known: Leadership, connected: Set<PeerID>, now: MonotonicInstant) -> Bool {
+    guard known.roster[own] != nil, now >= notBefore else { return false }
+    if isSuccessor || known.roster.nodes.count == 1 { return true }
+    return now.since(silentSince) >= timeout + Self.stagger
+      * min(rank(in: known, connected), Self.rankMaximum)
+  }
+
+  /// Nodes in sync come first. The former leader comes last, because whatever made it step down may still be there.
+  private func rank(in known: Leadership, _ connected: Set<PeerID>) -> Int {
+    let inSync = known.inSync.map(\.node)
+    let others = (inSync + known.roster.nodes.map(\.id).filter { !inSync.contains($0) }).filter {
+      $0 != known.leader.node && ($0 == own || connected.contains($0))
+    }
+    return others.firstIndex(of: own) ?? others.count
+  }
+}

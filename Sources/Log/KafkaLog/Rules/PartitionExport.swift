@@ -1,0 +1,50 @@
+import Core
+import Log
+
+/// Turns the batches of a node's partition into records for Kafka. `PartitionImport` turns them back.
+struct PartitionExport {
+  /// Its Kafka offsets are those from before the export.
+  private(set) var bounds: PartitionBounds
+  private(set) var records: [Record] = []
+
+  init(_ bounds: PartitionBounds) { self.bounds = bounds }
+
+  /// - Parameters:
+  ///   - isHidden: true for the batches that readers of committed records skip. They stay out of Kafka, where other programs would
+  ///     see them.
+  ///   - now: in milliseconds since 1970.
+  mutating func add(_ batch: RecordBatch, epoch: Int32, startsSegment: Bool, isHidden: Bool, now: Int64)
+    throws(RecordError)
+  {
+    let (header, from) = (batch.header, bounds.end)
+    // A request to delete records may have put the first offset in the middle of a batch.
+    let stored = isHidden ? [] : try batch.records().filter { $0.offset >= from }
+    // A repair puts a batch without records at a lost end.
+    if !bounds.isCompacted && (header.baseOffset > from || header.recordCount == 0) {
+      bounds.endsInGap = true
+    }
+    if Int64(stored.count) != header.nextOffset - from {
+      bounds.sparseEnd = max(bounds.sparseEnd, header.nextOffset)
+    }
+    for (index, entry) in stored.enumerated() {
+      var stamp = RecordStamp(
+        topicID: bounds.topicID, offset: entry.offset, epoch: epoch, timestamp: entry.timestamp,
+        endsBatch: index == stored.count - 1, startsSegment: startsSegment && index == 0,
+        followsGap: exchange(&bounds.endsInGap, with: false))
+      if stamp.endsBatch { stamp.producer = Self.producer(of: header) }
+      var record = entry.record
+      record.headers.append(stamp.header)
+      record.timestamp = entry.timestamp > 0 ? min(entry.timestamp, now) : now
+      records.append(record)
+    }
+    (bounds.end, bounds.epoch) = (header.nextOffset, epoch)
+  }
+
+  private static func producer(of header: RecordBatchHeader) -> RecordStamp.Producer? {
+    guard header.producerID >= 0, header.producerEpoch >= 0, header.baseSequence >= 0 else { return nil }
+    return RecordStamp.Producer(
+      sequence: ProducerSequence(
+        id: header.producerID, epoch: header.producerEpoch, sequence: header.baseSequence),
+      recordCount: header.lastOffsetDelta + 1)
+  }
+}

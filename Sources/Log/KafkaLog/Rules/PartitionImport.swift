@@ -1,0 +1,180 @@
+import Core
+import Log
+import LogReplication
+
+/// Continues a node's partition with the committed records that a consumer reads from Kafka. It does no I/O.
+///
+/// A node stores no Kafka offsets. It guesses where its end lies, from the number of records that it lacks, and goes further back
+/// until it meets one that it has.
+struct PartitionImport {
+  enum Start {
+    case read(PartitionImport)
+    /// The node empties the partition, lets it begin at this offset, and starts again.
+    case reset(to: Int64)
+    /// The node has more than the bounds say. The marker of their last change may be late, or else Kafka has lost records.
+    case wait
+  }
+
+  struct Batch {
+    let batch: RecordBatch
+    let startsSegment: Bool
+    /// The offsets before it that a repair has given up.
+    let gap: Range<Int64>?
+  }
+
+  let partition: PartitionID
+  let topicID: UUID
+  /// The Kafka offset of the next record.
+  private(set) var position: Int64
+  /// True if `position` has moved back. Records are ignored until the consumer has followed it.
+  var needsSeek = false
+  /// The offset after the last complete batch.
+  private(set) var end: Int64
+  /// Complete batches, for the caller to take.
+  var batches: [Batch] = []
+  /// The number of records that other programs have written.
+  var foreignRecords = 0
+
+  /// The offset and epoch of the node's last record at the start, if Kafka must have the same.
+  private let lastKnown: (offset: Int64, epoch: Int32)?
+  /// The distance of the guess from Kafka's end; nil once the consumer is known to be early enough.
+  private var guess: Int64?
+  private var pending: [StoredRecord] = []
+  private var firstStamp: RecordStamp?
+
+  private var next: Int64 { pending.last.map { $0.offset + 1 } ?? end }
+
+  /// - Parameters:
+  ///   - local: it has only committed records.
+  ///   - isOutdated: true if Kafka may have removed tombstones that the node has not seen.
+  static func start(
+    _ partition: PartitionID, from local: ReplicaProgress, to bounds: PartitionBounds, isOutdated: Bool
+  ) throws -> Start {
+    if local.end > bounds.end { return .wait }
+    let missesTombstones = local.end < bounds.purgedEnd || isOutdated && bounds.isCompacted
+    if local.end < bounds.first || missesTombstones && local.end > bounds.first && local.end < bounds.end {
+      return .reset(to: bounds.first)
+    }
+    let isComparable = local.end > max(local.first, bounds.sparseEnd)
+    var started = PartitionImport(
+      partition: partition, topicID: bounds.topicID, position: bounds.kafkaFirst, end: local.end,
+      lastKnown: isComparable ? (local.end - 1, local.lastEpoch) : nil)
+    if local.end == bounds.end {
+      try started.compare(offset: bounds.end - 1, epoch: bounds.epoch)
+      started.position = bounds.kafkaEnd
+    } else if local.end > bounds.first {
+      // A record takes two offsets if it is alone in its transaction.
+      started.place(2 * (bounds.end - local.end) + 16, before: bounds)
+    }
+    return .read(started)
+  }
+
+  private mutating func place(_ distance: Int64, before bounds: PartitionBounds) {
+    position = max(bounds.kafkaFirst, bounds.kafkaEnd - distance)
+    guess = position == bounds.kafkaFirst ? nil : distance
+  }
+
+  /// Moves further back if the position was a guess. Returns false if it was not.
+  mutating func guessAgain(_ bounds: PartitionBounds) -> Bool {
+    guard let guess else { return false }
+    place(guess * 4, before: bounds)
+    needsSeek = true
+    return true
+  }
+
+  /// - Parameter stored: its offset is Kafka's.
+  mutating func take(_ stored: StoredRecord, _ bounds: PartitionBounds) throws {
+    if needsSeek || stored.offset < position { return }
+    position = stored.offset + 1
+    var (record, stamp) = (
+      stored.record,
+      RecordStamp(topicID: topicID, offset: stored.offset, epoch: 0, timestamp: stored.timestamp)
+    )
+    if stored.offset >= bounds.unstampedEnd {
+      guard let found = RecordStamp(of: record) else { return foreignRecords += 1 }
+      // It belongs to a later topic of the same name.
+      guard found.topicID == topicID else { return }
+      stamp = found
+      record.headers.removeLast()
+    }
+    if stamp.offset < next {
+      guess = nil
+      return try compare(offset: stamp.offset, epoch: stamp.epoch)
+    }
+    if guessAgain(bounds) { return }
+    if stamp.offset > next {
+      try requireSparse(before: stamp.offset, bounds)
+      try endBatch(by: nil)
+    }
+    record.timestamp = stamp.timestamp
+    pending.append(StoredRecord(offset: stamp.offset, timestamp: stamp.timestamp, record: record))
+    firstStamp = firstStamp ?? stamp
+    if stamp.endsBatch { try endBatch(by: stamp.producer) }
+  }
+
+  /// The consumer has read everything before a Kafka offset.
+  mutating func noteEnd(_ offset: Int64) {
+    if !needsSeek { position = max(position, offset) }
+  }
+
+  /// Takes the partition to the end of the bounds if the consumer has passed them. Compaction may have removed the last records,
+  /// and their offsets must not be given out again.
+  mutating func complete(_ bounds: PartitionBounds) throws {
+    guard !needsSeek, position >= bounds.kafkaEnd, next <= bounds.end, end < bounds.end,
+      !guessAgain(bounds)
+    else { return }
+    if next < bounds.end { try requireSparse(before: bounds.end, bounds) }
+    try endBatch(by: nil)
+    guard end < bounds.end else { return }
+    let offsets = max(end, bounds.end - Int64(Int32.max))..<bounds.end
+    // Readers take a batch without records for a loss, and skip a marker.
+    let filler =
+      bounds.endsInGap
+      ? try RecordBatch(read: [], covering: offsets, leaderEpoch: bounds.epoch)
+      : try Self.marker(covering: offsets, epoch: bounds.epoch)
+    batches.append(Batch(batch: filler, startsSegment: false, gap: nil))
+    end = bounds.end
+  }
+
+  /// The end of a transaction without records.
+  private static func marker(covering offsets: Range<Int64>, epoch: Int32) throws -> RecordBatch {
+    let marker = try RecordBatch(
+      ending: .commit, producerID: .max, producerEpoch: 0, coordinatorEpoch: 0, timestamp: 0)
+    var (header, bytes) = (marker.header, marker.bytes)
+    (header.baseOffset, header.lastOffsetDelta, header.leaderEpoch) = (
+      offsets.lowerBound, Int32(offsets.count - 1), epoch
+    )
+    bytes.withMutableReadableBytes { memory in
+      guard let start = memory.baseAddress else { preconditionFailure("a batch has a header") }
+      BatchFinalizer.seal(&header, recordBytes: memory.count - RecordBatchHeader.byteCount, at: start)
+    }
+    return RecordBatch(trusted: header, bytes: bytes)
+  }
+
+  private func requireSparse(before offset: Int64, _ bounds: PartitionBounds) throws {
+    if offset <= bounds.sparseEnd { return }
+    throw ReplicationError(
+      "the Kafka cluster has lost the records of \(partition) from offset \(next) to \(offset - 1)")
+  }
+
+  private func compare(offset: Int64, epoch: Int32) throws {
+    guard let lastKnown, lastKnown.offset == offset, lastKnown.epoch != epoch else { return }
+    throw ReplicationError(
+      "this node's \(partition) differs from the Kafka cluster's at offset \(offset), although it was committed"
+    )
+  }
+
+  /// A batch also covers the offsets before its records, because readers take a gap between two batches for a loss.
+  private mutating func endBatch(by producer: RecordStamp.Producer?) throws {
+    guard let first = firstStamp.take() else { return }
+    let offsets = max(first.followsGap ? first.offset : end, next - Int64(Int32.max))..<next
+    let isWhole =
+      producer.map { Int($0.recordCount) == offsets.count && offsets.count == pending.count } == true
+    let batch = try RecordBatch(
+      read: exchange(&pending, with: []), covering: offsets, leaderEpoch: first.epoch,
+      producer: isWhole ? producer?.sequence : nil)
+    let gap = first.followsGap && first.offset > end ? end..<first.offset : nil
+    batches.append(Batch(batch: batch, startsSegment: first.startsSegment, gap: gap))
+    end = offsets.upperBound
+  }
+}

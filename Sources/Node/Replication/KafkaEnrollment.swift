@@ -1,0 +1,348 @@
+import Access
+import Cluster
+import CommandLine
+import Core
+import Crypto
+import Disk
+import KafkaClient
+import KafkaLog
+import LibP2P
+import Log
+import LogReplication
+import Observability
+import Projections
+import Runtime
+import Sync
+import Volumes
+
+/// Makes a data directory that of a node with `event_log.engine: kafka`, before its first start.
+///
+/// The right to write to `varve.leader` takes the place of a join token. The cluster's keys never pass through Kafka: a new node gets
+/// them from the leader.
+package struct KafkaEnrollment: Sendable {
+  /// The silence after which a new node stops waiting for a leader that has the keys.
+  private static let patience = Duration.seconds(20)
+  /// The silence after which no other node is about to begin the log.
+  private static let foundingSilence = Duration.seconds(2)
+
+  private let configuration: NodeConfiguration
+  private let current, unfinished: ClusterDirectory
+  private let marker: KafkaEngineMarker
+  private let files = LocalFileSystem()
+  private let time = SystemTime()
+
+  /// Nil if there is nothing to do.
+  package init?(_ configuration: NodeConfiguration) throws {
+    self.configuration = configuration
+    (current, unfinished) = (
+      ClusterDirectory(in: configuration.dataPath), ClusterDirectory(unfinishedIn: configuration.dataPath)
+    )
+    marker = KafkaEngineMarker(data: configuration.dataPath)
+    guard configuration.isOnKafka, try !current.isOnKafka || marker.exists else { return nil }
+  }
+
+  /// Returns false if a signal has asked the process to stop. It blocks the main thread, as `ClusterBootstrap.run` does.
+  package func run(report: @escaping @Sendable (String) throws -> Void) throws -> Bool {
+    try configuration.checkForStart()
+    return try ClusterBootstrap.block {
+      try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
+      let hasEntered = try await configuration.withKafka { kafka in
+        try await TemporaryEventLoop.with { loop in try await repeatSteps(kafka, on: loop, report) }
+      }
+      if hasEntered { try marker.remove() }
+      return hasEntered
+    }
+  }
+
+  private func requireNoOwnEvents() throws {
+    guard try !current.exists, try !marker.exists, try current.hasPartitions() else { return }
+    let log = try LogDirectory(path: current.log, files: files)
+    for topic in try log.topics() {
+      for id in topic.partitions where try log.partition(id, of: topic).extent().end > .zero {
+        throw Self.notMigrated(
+          "the data directory has events of \(topic.name) that are not in the Kafka cluster")
+      }
+    }
+  }
+
+  private static func notMigrated(_ problem: String) -> CommandFailure {
+    CommandFailure(.data, problem, hint: "`varve log migrate to-kafka` copies them")
+  }
+
+  private func repeatSteps(_ kafka: KafkaLog, on loop: EventLoop, _ report: (String) throws -> Void)
+    async throws
+    -> Bool
+  {
+    var last: String?
+    while !ClusterBootstrap.isAskedToStop {
+      let obstacle: String
+      do {
+        if try current.isOnKafka { return true }
+        if try await enter(kafka, on: loop, report) { return true }
+        continue
+      } catch let error as KafkaClientError where !error.isDenied {
+        obstacle = error.isFenced ? "another node is starting" : "the Kafka cluster is unavailable: \(error)"
+      } catch let error as ReplicationError {
+        obstacle = error.description
+      }
+      if exchange(&last, with: obstacle) != obstacle { try report("waiting for the cluster: \(obstacle)") }
+      try await time.sleep(for: .milliseconds(Int.random(in: 200...1000)))
+    }
+    return false
+  }
+
+  /// Returns false if it has to begin again.
+  private func enter(_ kafka: KafkaLog, on loop: EventLoop, _ report: (String) throws -> Void) async throws
+    -> Bool
+  {
+    if try await !kafka.hasTopic(kafka.leaderTopic) {
+      if try current.exists { throw Self.notMigrated(Self.otherCluster) }
+      if try marker.exists, try await !kafka.hasTopic(of: ClusterDomain().topic) {
+        throw CommandFailure(
+          .configuration, "the Kafka cluster lacks the events of this data directory",
+          hint: "\(marker.path) names the brokers and the prefix that it has used")
+      }
+      try await kafka.createLeaderTopic()
+    }
+    return try await kafka.withLeaderTopic { follower in
+      if try current.exists { return try await adopt(follower.installation) }
+      var (heartbeats, heard): (Int, MonotonicInstant?) = (0, nil)
+      let began = time.monotonic
+      var hasReported = false
+      while !ClusterBootstrap.isAskedToStop {
+        let now = time.monotonic
+        if exchange(&heartbeats, with: follower.heartbeats) != follower.heartbeats { heard = now }
+        if let installation = follower.installation {
+          try installation.requireOpen()
+          if heard == now { return try await join(installation, kafka, on: loop) }
+          if now.since(heard ?? began) >= Self.patience {
+            return try await admitItself(to: installation, kafka, on: loop, report)
+          }
+          if now.since(heard ?? began) >= Self.foundingSilence, !exchange(&hasReported, with: true) {
+            try report("waiting for the cluster: no node leads that could give this one the cluster's keys")
+          }
+        } else if heard.map({ now.since($0) >= Self.foundingSilence }) ?? true {
+          return try await found(in: kafka, on: loop)
+        }
+        try await follower.advance()
+      }
+      return false
+    }
+  }
+
+  // MARK: The ways in
+
+  private static let otherCluster = "the Kafka cluster does not have the events of this node's cluster"
+
+  /// For the other nodes of a cluster whose leader has moved the log.
+  private func adopt(_ installation: Installation?) async throws -> Bool {
+    guard let installation, installation.cluster == (try current.clusterID()),
+      installation.leadership.generation == (try current.leadership().generation),
+      installation.phase != .closed
+    else { throw Self.notMigrated(Self.otherCluster) }
+    try installation.requireOpen()
+    guard installation.leadership.roster[try current.node().id] != nil else {
+      throw CommandFailure(
+        .data, "this node is a witness or was removed, so it is not among those on the Kafka cluster",
+        hint: "to let it join, start it with an empty data directory")
+    }
+    try await DataDirectory.withLock(of: current.data) { try current.moveToKafka(installation) }
+    return true
+  }
+
+  private func join(_ installation: Installation, _ kafka: KafkaLog, on loop: EventLoop) async throws -> Bool
+  {
+    let (value, invitation) = (installation.leadership, try Ed25519.PrivateKey())
+    var id = PeerID(invitation.publicKey)
+    if try files.exists(unfinished[.key]) {
+      // If an earlier attempt has not had its effect, a new key gets the leader's refusals at once.
+      let earlier = PeerID(try unfinished.key().publicKey)
+      if value.roster[earlier] == nil { try files.removeTree(unfinished.path) } else { id = earlier }
+    }
+    let node = try await configuration.newNode(id, in: value.roster, on: loop)
+    try await kafka.announce(PeerID(invitation.publicKey), at: node.address)
+    let token = JoinToken(
+      cluster: installation.cluster, key: invitation,
+      expires: Timestamp(nanoseconds: time.wall.nanoseconds + 600_000_000_000),
+      nodes: value.roster.nodes.filter { $0.id == value.leader.node })
+    try await DataDirectory.withLock(of: current.data) { try moveFormerLogAside() }
+    let request = ReplicationAPI.Joining(
+      token: try token.text(), advertise: node.address.description, name: node.name,
+      replace: configuration.cluster.nodeName != nil)
+    do {
+      _ = try await ClusterJoin(configuration, token: request.token).run(request, on: loop)
+    } catch let failure as CommandFailure where [.data, .unavailable].contains(failure.code) {
+      throw ReplicationError("joining \(token.nodes.map(\.name).joined()) failed: \(failure)")
+    }
+    return true
+  }
+
+  private func found(in kafka: KafkaLog, on loop: EventLoop) async throws -> Bool {
+    let domains: [any Projection] = [
+      try ClusterDomain(), try AccessDomain(), try SyncDomain(), try VolumesDomain(),
+    ]
+    let unstamped = domains.map { ($0.topic, $0.topicSettings) } + [(OperatorDecision.topic, TopicSettings())]
+    return try await enterAlone(kafka, expecting: nil, on: loop) { node, transfer in
+      let value = Leadership(
+        founder: Leadership.Member(replica: .zero, node: node.id), generation: ClusterFounding.randomID(),
+        roster: Roster(name: configuration.files.cluster, nodes: [node]))
+      return try await transfer.found(
+        Installation(cluster: ClusterFounding.randomID(), phase: .open, leadership: value, began: time.wall),
+        adopting: unstamped)
+    }
+  }
+
+  private func admitItself(
+    to installation: Installation, _ kafka: KafkaLog, on loop: EventLoop, _ report: (String) throws -> Void
+  ) async throws -> Bool {
+    let hasEntered = try await enterAlone(kafka, expecting: installation, on: loop) { node, transfer in
+      var new = installation
+      new.leadership.roster.nodes.removeAll { $0.id == node.id || $0.name == node.name }
+      new.leadership.roster.nodes.append(node)
+      new.leadership.leader = Leadership.Member(replica: .zero, node: node.id)
+      (new.leadership.inSync, new.leadership.version) = ([new.leadership.leader], new.leadership.version + 1)
+      try await transfer.commit(new)
+      return new
+    }
+    guard hasEntered else { return false }
+    try report(
+      "warning: no other node has responded, so this one has joined with keys of its own; if the cluster has principals, "
+        + "mounts or a federation key, restore \(JoinFiles.shared.joined(separator: ", ")) from another node or a backup"
+    )
+    return true
+  }
+
+  /// Enters without the help of a leader, unless another node has changed the installation.
+  private func enterAlone(
+    _ kafka: KafkaLog, expecting expected: Installation?, on loop: EventLoop,
+    _ commit: (Roster.Node, KafkaTransfer) async throws -> Installation
+  ) async throws -> Bool {
+    try await DataDirectory.withLock(of: current.data) {
+      let key = try files.exists(unfinished[.key]) ? unfinished.key() : Ed25519.PrivateKey()
+      let node = try await configuration.newNode(
+        PeerID(key.publicKey), in: expected?.leadership.roster, on: loop)
+      _ = try await configuration.checkForCluster(as: node, on: loop)
+      try files.createDirectories(unfinished.path)
+      try unfinished.store(key.seed, as: .key)
+      return try await KafkaTransfer.with(kafka) { transfer in
+        guard transfer.installation == expected else { return false }
+        let installation = try await commit(node, transfer)
+        try moveFormerLogAside()
+        try JoinFiles(current).createKeys(for: configuration)
+        try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
+        try unfinished.store(node, of: installation.cluster)
+        try unfinished.moveToKafka(installation)
+        try unfinished.finish()
+        return true
+      }
+    }
+  }
+
+  /// It is empty, or is from the time before an earlier release moved to Kafka.
+  private func moveFormerLogAside() throws {
+    let tables = ReadModelStorage.directoryName
+    let names = [current.log.name, tables, tables + ReadModelStorage.formerKafkaSuffix]
+    let found = try names.filter(current.hasContent)
+    if !found.isEmpty { _ = try current.moveAside(found) }
+  }
+}
+
+extension Installation {
+  fileprivate func requireOpen() throws {
+    switch phase {
+    case .open: return
+    case .importing: throw ReplicationError("`varve log migrate to-kafka` has not finished")
+    case .closed:
+      throw CommandFailure(
+        .configuration, "`varve log migrate from-kafka` has moved the log out of the Kafka cluster",
+        hint: "remove event_log.engine, or begin another log under another event_log.kafka.topic_prefix")
+    }
+  }
+}
+
+extension NodeConfiguration {
+  package var isOnKafka: Bool { eventLog.engine == .kafka }
+
+  /// Creating the client contacts no broker, so it fails for its settings only.
+  func connectToKafka(logger: Logger) throws -> KafkaLog {
+    do { return try KafkaLog(eventLog.kafka.log(logger: logger)) } catch {
+      throw CommandFailure(
+        .configuration, "the Kafka client cannot be used: \(error)", hint: "see event_log.kafka")
+    }
+  }
+
+  func withKafka<Output: Sendable>(_ body: (KafkaLog) async throws -> Output) async throws -> Output {
+    let kafka = try connectToKafka(logger: .disabled)
+    return try await withCleanup({ try await body(kafka) }, cleanup: { await kafka.close() })
+  }
+
+  /// The name and the address of a node that is about to use a Kafka cluster. Defaults avoid those of the others.
+  func newNode(_ id: PeerID, in roster: Roster?, on loop: EventLoop) async throws -> Roster.Node {
+    if let known = roster?[id] { return known }
+    let others = roster?.nodes.filter { $0.name != cluster.nodeName } ?? []
+    var advertised = cluster.advertised
+    if advertised == nil {
+      guard let host = await addressTowardsKafka(on: loop) else {
+        throw ReplicationError("no broker of event_log.kafka.brokers can be reached")
+      }
+      // The file system's API has the second of the default ports on the loopback address.
+      let first = Roster.Node.defaultPort + (host.isLoopback ? 100 : 0)
+      let port = stride(from: first, to: first + 1000, by: Int(Roster.Node.portCount)).first { port in
+        !others.contains { $0.address == HostPort(host: host.description, port: port) }
+          && [port, port + 1].allSatisfy { (try? ListeningSocket(.ip(host, port: $0))) != nil }
+      }
+      advertised = HostPort(host: host.description, port: port ?? first).description
+    }
+    let machine = String(LockHolder.current(time: loop.time).host.prefix(50))
+    let names = (1...).lazy.map { $0 == 1 ? machine : "\(machine)-\($0)" }
+    return try Roster.Node(
+      id: id, name: cluster.nodeName ?? names.first { name in !others.contains { $0.name == name } },
+      advertised: advertised ?? "", isWitness: false)
+  }
+
+  /// A node with the address that it has now. That of a container may change with every start.
+  func relocated(_ node: Roster.Node, on loop: EventLoop) async throws -> Roster.Node {
+    var advertised = cluster.advertised
+    if advertised == nil, let stored = IPAddress(node.address.host), cluster.listen == nil,
+      (try? ListeningSocket(.ip(stored, port: 0))) == nil, let host = await addressTowardsKafka(on: loop)
+    {
+      advertised = HostPort(host: host.description, port: node.address.port).description
+    }
+    guard let advertised else { return node }
+    return try Roster.Node(id: node.id, name: node.name, advertised: advertised, isWitness: false)
+  }
+
+  /// The address from which this machine reaches a broker.
+  private func addressTowardsKafka(on loop: EventLoop) async -> IPAddress? {
+    for broker in eventLog.kafka.cluster.brokers {
+      let found = try? await loop.run {
+        try await loop.connect(toHost: broker.host, port: broker.port, until: loop.deadline(in: .seconds(2)))
+          .localAddress?.ip
+      }
+      if let found { return found }
+    }
+    return nil
+  }
+}
+
+/// The file `kafka-engine`, with which earlier releases have marked a data directory whose events are in a Kafka cluster. Its
+/// segment files are out of date. The first start of this release replaces them, and removes the file.
+struct KafkaEngineMarker: Sendable {
+  let path: FilePath
+
+  init(data: FilePath) { path = data / "kafka-engine" }
+
+  var exists: Bool { get throws { try LocalFileSystem().exists(path) } }
+
+  func remove() throws {
+    if try exists { try LocalFileSystem().removeDurably(path) }
+  }
+
+  func requireAbsent() throws {
+    guard try exists else { return }
+    throw CommandFailure(
+      .configuration,
+      "the events of this node are in a Kafka cluster, and its log in \(path.parent) is out of date",
+      hint: "set event_log.engine to kafka and start the node; \(path) names the cluster")
+  }
+}

@@ -1,0 +1,67 @@
+import Core
+import Crypto
+import LibP2P
+import LogReplication
+import Runtime
+import Testing
+
+@testable import KafkaLog
+
+@Suite struct KafkaElectionTests {
+  private let peers: [PeerID]
+  private let start = SystemTime().monotonic
+
+  init() throws { peers = try (0..<4).map { _ in PeerID(try Ed25519.PrivateKey().publicKey) } }
+
+  private func at(_ seconds: Int) -> MonotonicInstant { start.advanced(by: .seconds(seconds)) }
+
+  private func election(on node: Int) -> KafkaElection {
+    KafkaElection(own: peers[node], timeout: .seconds(2), now: start)
+  }
+
+  /// The first second at which a node would campaign. Node 0 has led.
+  private func firstCampaign(
+    of election: KafkaElection, nodes: Int = 3, inSync: [Int] = [0, 1, 2], connected: [Int] = [0, 1, 2]
+  ) -> Int? {
+    let roster = Roster(
+      name: "lake",
+      nodes: (0..<nodes).map {
+        Roster.Node(id: peers[$0], name: "n\($0)", address: HostPort(host: "h", port: 1))
+      })
+    var known = Leadership(
+      founder: Leadership.Member(replica: .zero, node: peers[0]), generation: .zero, roster: roster)
+    known.inSync = inSync.map { Leadership.Member(replica: .zero, node: peers[$0]) }
+    return (0...20).first { election.isDue(known, connected: Set(connected.map { peers[$0] }), now: at($0)) }
+  }
+
+  @Test func nodesCampaignInTurnAndTheFormerLeaderLast() {
+    let rows: [(node: Int, inSync: [Int], connected: [Int], second: Int?)] = [
+      (1, [0, 1, 2], [0, 2], 2), (2, [0, 1, 2], [0, 1], 4), (0, [0, 1, 2], [1, 2], 6),
+      // Nobody waits for a node that cannot be reached.
+      (2, [0, 1, 2], [], 2), (0, [0, 1, 2], [], 2),
+      (2, [0, 2], [1], 2), (1, [0, 2], [2], 4),
+      (3, [0], [], nil),
+    ]
+    for row in rows {
+      #expect(
+        firstCampaign(of: election(on: row.node), inSync: row.inSync, connected: row.connected) == row.second,
+        "\(row)")
+    }
+    #expect(firstCampaign(of: election(on: 0), nodes: 1, inSync: [0]) == 0)
+  }
+
+  @Test func aResponseOrATransactionKeepsTheLeader() {
+    var (polled, written) = (election(on: 1), election(on: 1))
+    polled.heardFromLeader(now: at(5))
+    written.noteHeartbeat(successor: peers[2], now: at(7))
+    #expect([firstCampaign(of: polled), firstCampaign(of: written)] == [7, 9])
+  }
+
+  @Test func aSuccessorCampaignsAtOnceButOnlyOnce() {
+    var election = election(on: 2)
+    election.noteHeartbeat(successor: peers[2], now: at(0))
+    #expect(firstCampaign(of: election) == 0)
+    election.noteFailure(now: at(1))
+    #expect(firstCampaign(of: election) == 5)
+  }
+}

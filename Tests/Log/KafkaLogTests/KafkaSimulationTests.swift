@@ -1,0 +1,22 @@
+import TestKit
+import Testing
+
+@Suite struct KafkaSimulationTests {
+  private static let steps = 2000
+
+  @Test func randomFaultsViolateNoInvariant() throws {
+    var acknowledged: Int64 = 0
+    for seed: UInt64 in 0..<(TestLength.isLong ? 2000 : 20) {
+      let simulation = try KafkaSimulation(seed: seed, steps: Self.steps)
+      #expect(simulation.violation == nil, "seed \(seed)")
+      acknowledged += simulation.acknowledged.reduce(0, +)
+    }
+    #expect(acknowledged > 1000)
+  }
+
+  @Test(arguments: PlantedKafkaBug.allCases) func aPlantedBugIsFound(bug: PlantedKafkaBug) throws {
+    let seeds: Range<UInt64> = 0..<200
+    #expect(
+      try seeds.contains { try KafkaSimulation(seed: $0, steps: Self.steps, bug: bug).violation != nil })
+  }
+}

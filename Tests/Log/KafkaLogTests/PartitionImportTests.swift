@@ -1,0 +1,161 @@
+import Core
+import Log
+import LogReplication
+import Testing
+
+@testable import KafkaLog
+
+@Suite struct PartitionImportTests {
+  private let id: PartitionID
+  private static let topic = UUID(high: 1, low: 1)
+
+  init() throws { id = PartitionID(try TopicName("orders"), 0) }
+
+  private func batch(_ offsets: Range<Int64>, producer: ProducerSequence? = nil) throws -> RecordBatch {
+    let records = offsets.map { offset in
+      // Kafka would replace the first timestamp, and refuse the second.
+      let time: Int64 = offset == 0 ? 0 : .max / 2
+      let record = Record(
+        value: ByteBuffer("\(offset)"), headers: [RecordHeader(key: RecordStamp.headerKey, value: nil)],
+        timestamp: time)
+      return StoredRecord(offset: offset, timestamp: time, record: record)
+    }
+    return try RecordBatch(read: records, covering: offsets, leaderEpoch: 3, producer: producer)
+  }
+
+  /// The records as Kafka has them, each followed by a marker.
+  private func export(_ batches: [RecordBatch], hidden: Set<Int> = []) throws -> (
+    [StoredRecord], PartitionBounds
+  ) {
+    var export = PartitionExport(PartitionBounds(topicID: Self.topic))
+    for (index, batch) in batches.enumerated() {
+      try export.add(batch, epoch: 3, startsSegment: index == 1, isHidden: hidden.contains(index), now: 1000)
+    }
+    var bounds = export.bounds
+    bounds.kafkaEnd = max(0, Int64(export.records.count) * 2 - 1)
+    return (
+      export.records.enumerated().map { StoredRecord(offset: Int64($0) * 2, timestamp: 1, record: $1) },
+      bounds
+    )
+  }
+
+  private func local(end: Int64, epoch: Int32 = 3) -> ReplicaProgress {
+    ReplicaProgress(end: end, highWatermark: end, epochs: LeaderEpochCheckpoint().adding(epoch, at: 0))
+  }
+
+  private func read(_ records: [StoredRecord], _ bounds: PartitionBounds, from: ReplicaProgress? = nil) throws
+    -> PartitionImport
+  {
+    guard
+      case .read(var reader) = try PartitionImport.start(
+        id, from: from ?? local(end: 0), to: bounds, isOutdated: false)
+    else { throw ReplicationError("not readable") }
+    repeat {
+      reader.needsSeek = false
+      for stored in records { try reader.take(stored, bounds) }
+      reader.noteEnd(bounds.kafkaEnd)
+      try reader.complete(bounds)
+    } while reader.needsSeek
+    return reader
+  }
+
+  private func ranges(_ reader: PartitionImport) -> [Range<Int64>] {
+    reader.batches.map { $0.batch.header.baseOffset..<$0.batch.header.nextOffset }
+  }
+
+  @Test func batchesReturnByteForByte() throws {
+    let batches = [
+      try batch(0..<3), try batch(3..<5, producer: ProducerSequence(id: 7, epoch: 1, sequence: 9)),
+    ]
+    let (records, bounds) = try export(batches)
+    #expect(records.allSatisfy { $0.record.timestamp == 1000 })
+    let reader = try read(records, bounds)
+    #expect(reader.batches.map(\.batch.bytes) == batches.map(\.bytes))
+    #expect(reader.batches.map(\.startsSegment) == [false, true])
+  }
+
+  @Test func hiddenBatchesLeaveNoGapButThoseOfARepairStay() throws {
+    let (records, bounds) = try export(
+      [0..<1, 1..<3, 3..<4, 6..<7, 7..<9].map { try batch($0) }, hidden: [1, 4])
+    let reader = try read(records, bounds)
+    #expect(ranges(reader) == [0..<1, 1..<4, 6..<7, 7..<9])
+    #expect(reader.batches.map(\.gap) == [nil, nil, 4..<6, nil])
+    #expect(reader.batches.map(\.batch.header.attributes.isControl) == [false, false, false, true])
+  }
+
+  @Test func aLostEndStaysABatchWithoutRecords() throws {
+    let (records, bounds) = try export([try batch(0..<1), try RecordBatch(read: [], before: 4)])
+    let reader = try read(records, bounds)
+    #expect(ranges(reader) == [0..<1, 1..<4] && reader.batches.last?.batch.header.recordCount == 0)
+  }
+
+  @Test(arguments: [0, 2, 4]) func aRecordThatKafkaHasLostIsNeverSkipped(lost: Int) throws {
+    var (records, bounds) = try export([try batch(0..<3), try batch(3..<5)])
+    records.remove(at: lost)
+    #expect(
+      throws: ReplicationError(
+        "the Kafka cluster has lost the records of orders-0 from offset \(lost) to \(lost)")
+    ) {
+      try read(records, bounds)
+    }
+    bounds.sparseEnd = .max
+    #expect(try read(records, bounds).end == 5)
+  }
+
+  @Test func aNodeFindsItsPlaceBehindManyAbortedRecords() throws {
+    var (records, bounds) = try export((0..<200).map { try batch($0..<$0 + 1) })
+    records = records.map {
+      StoredRecord(offset: $0.offset + ($0.offset > 380 ? 5000 : 0), timestamp: 1, record: $0.record)
+    }
+    bounds.kafkaEnd += 5000
+    #expect(ranges(try read(records, bounds, from: local(end: 188))) == (188..<200).map { $0..<$0 + 1 })
+  }
+
+  @Test(arguments: [3, 5]) func aCopyWithAnotherHistoryIsRefused(end: Int64) throws {
+    let (records, bounds) = try export([try batch(0..<3), try batch(3..<5)])
+    let error = #expect(throws: ReplicationError.self) {
+      try read(records, bounds, from: local(end: end, epoch: 2))
+    }
+    #expect(error?.description.contains("differs") == true)
+  }
+
+  @Test func recordsOfOtherProgramsAndLaterTopicsAreIgnored() throws {
+    var (records, bounds) = try export([try batch(0..<2)])
+    let later = RecordStamp(
+      topicID: UUID(high: 2, low: 2), offset: 2, epoch: 3, timestamp: 1, endsBatch: true)
+    records.insert(StoredRecord(offset: 1, timestamp: 1, record: Record(value: ByteBuffer("foreign"))), at: 1)
+    records.append(StoredRecord(offset: 9, timestamp: 1, record: Record(value: nil, headers: [later.header])))
+    bounds.kafkaEnd = 3
+    let reader = try read(records, bounds)
+    #expect(ranges(reader) == [0..<2] && reader.foreignRecords == 1)
+  }
+
+  @Test func recordsOfAnEarlierReleaseKeepTheirOffsets() throws {
+    let records = [0, 1, 3].map {
+      StoredRecord(offset: $0, timestamp: 1, record: Record(value: ByteBuffer("event")))
+    }
+    let bounds = PartitionBounds(topicID: Self.topic, end: 5, kafkaEnd: 5, sparseEnd: 5, unstampedEnd: 5)
+    let reader = try read(records, bounds)
+    #expect(ranges(reader) == [0..<2, 2..<4, 4..<5])
+    #expect(try reader.batches.dropLast().flatMap { try $0.batch.records().map(\.offset) } == [0, 1, 3])
+  }
+
+  @Test func theStartDependsOnWhatKafkaStillHas() throws {
+    let rows: [(end: Int64, sparseEnd: Int64, purgedEnd: Int64, isOutdated: Bool, start: String)] = [
+      (21, 0, 0, false, "wait"), (20, 0, 0, false, "read"), (10, 0, 0, false, "read"),
+      (9, 0, 0, false, "reset"),
+      (15, .max, 0, false, "read"), (15, .max, 0, true, "reset"), (15, 0, 0, true, "read"),
+      (20, .max, 0, true, "read"),
+      (15, .max, 16, false, "reset"), (15, .max, 15, false, "read"),
+    ]
+    for row in rows {
+      let bounds = PartitionBounds(
+        topicID: Self.topic, first: 10, end: 20, kafkaFirst: 30, kafkaEnd: 50, epoch: 3,
+        sparseEnd: row.sparseEnd,
+        purgedEnd: row.purgedEnd)
+      let start = try PartitionImport.start(
+        id, from: local(end: row.end), to: bounds, isOutdated: row.isOutdated)
+      #expect("\(start)".hasPrefix(row.start), "\(row)")
+    }
+  }
+}
