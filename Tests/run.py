@@ -171,6 +171,8 @@ def plan(options):
         after = everything if options.long else varve
         # They share the cores with the compiler, and each of them has a limit of its own.
         jobs.append(SystemTests("System", command + ["--long"] * options.long, 2 * limit, after, env))
+        if options.long and not options.only and Path("Tests/System/cluster") in folders:
+            jobs.append(SystemTests("System on Kafka", [*command, "--long", "--engine=kafka"], 2 * limit, jobs[-1], env))
     for path in targets:
         if is_chosen("Swift", *path.parts):
             pattern = f"^{path.name}\\..*{options.only or ''}"

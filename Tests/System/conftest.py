@@ -60,9 +60,14 @@ def pytest_collection_modifyitems(config, items):
     if config.option.long or config.option.seconds:
         for item in items:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_SECONDS + 2 * (config.option.seconds or 0)))
-    if not config.option.long:
-        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
-        items[:] = [item for item in items if not item.get_closest_marker("long")]
+
+    def is_chosen(item):
+        if config.option.engine and not item.get_closest_marker("any_engine"):
+            return False
+        return config.option.long or not item.get_closest_marker("long")
+
+    config.hook.pytest_deselected(items=[item for item in items if not is_chosen(item)])
+    items[:] = filter(is_chosen, items)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -12,6 +12,7 @@ public final class KafkaProducer: Sendable {
 
   private let handle: ClientHandle
   private let deliveries = DeliveryReports()
+  private let hasOpenTransaction = LockedValue(false)
 
   /// - Parameters:
   ///   - transactionalID: nil for a producer that only uses `send`.
@@ -51,7 +52,7 @@ public final class KafkaProducer: Sendable {
     }
   }
 
-  /// Sends messages in one transaction.
+  /// Sends messages in one transaction, which is that of earlier calls of `sendUncommitted` if there were any.
   ///
   /// - Parameter following: returns further messages for the transaction, given the offsets that the first ones have got.
   /// - Returns: the offsets of all, once the transaction has ended.
@@ -62,8 +63,9 @@ public final class KafkaProducer: Sendable {
     following: (@Sendable ([Int64]) throws(KafkaClientError) -> [KafkaMessage])? = nil
   ) async throws(KafkaClientError) -> [Int64] {
     try await handle.lookUp(Set(messages.lazy.map(\.topic)))
+    let isOpen = hasOpenTransaction.withLock { exchange(&$0, with: false) }
     return try await deliver { [deliveries] client throws(KafkaClientError) in
-      if let error = KafkaClientError(consuming: rd_kafka_begin_transaction(client)) { throw error }
+      if !isOpen { try Self.begin(client) }
       do throws(KafkaClientError) {
         try Self.send(messages, with: client, deliveries)
         if let following {
@@ -82,6 +84,12 @@ public final class KafkaProducer: Sendable {
     }
   }
 
+  /// Sends messages in a transaction that the next call of `transact` ends. After an error the producer is not used any more.
+  public func sendUncommitted(_ messages: [KafkaMessage]) async throws(KafkaClientError) {
+    if !hasOpenTransaction.withLock({ exchange(&$0, with: true) }) { try await handle.perform(Self.begin) }
+    try await send(messages)
+  }
+
   /// Sends messages with a producer that has no transactional ID.
   public func send(_ messages: [KafkaMessage]) async throws(KafkaClientError) {
     try await handle.lookUp(Set(messages.lazy.map(\.topic)))
@@ -89,6 +97,8 @@ public final class KafkaProducer: Sendable {
       try Self.send(messages, with: client, deliveries)
       try Self.flush(client, deliveries)
       if let failure = deliveries.failure { throw failure }
+      // A fatal error purges the messages, and no report names it.
+      if !deliveries.isComplete { throw Self.fatalError(of: client) }
     }
   }
 
@@ -115,6 +125,17 @@ public final class KafkaProducer: Sendable {
   public func close() async { await handle.close() }
 
   // MARK: On the client's thread
+
+  @Sendable private static func begin(_ client: OpaquePointer) throws(KafkaClientError) {
+    if let error = KafkaClientError(consuming: rd_kafka_begin_transaction(client)) { throw error }
+  }
+
+  private static func fatalError(of client: OpaquePointer) -> KafkaClientError {
+    let code = rd_kafka_fatal_error(client, nil, 0)
+    var error = KafkaClientError(code == RD_KAFKA_RESP_ERR_NO_ERROR ? RD_KAFKA_RESP_ERR__PURGE_QUEUE : code)
+    error.isFatal = true
+    return error
+  }
 
   private static func send(
     _ messages: [KafkaMessage], with client: OpaquePointer, _ deliveries: DeliveryReports
@@ -209,8 +230,7 @@ final class DeliveryReports: Sendable {
     state.withLock { state in
       // Reports of an aborted transaction may arrive late.
       guard state.offsets.indices.contains(index) else { return }
-      state.offsets[index] = message.offset
-      if message.err == RD_KAFKA_RESP_ERR_NO_ERROR { return }
+      if message.err == RD_KAFKA_RESP_ERR_NO_ERROR { return state.offsets[index] = message.offset }
       // An abort purges the other messages.
       let isPurged = [RD_KAFKA_RESP_ERR__PURGE_QUEUE, RD_KAFKA_RESP_ERR__PURGE_INFLIGHT].contains(message.err)
       if isPurged || state.failure != nil { return }

@@ -34,6 +34,7 @@ package final class KafkaFollower: @unchecked Sendable {
   private static let recordsMaximum = 4096
   private static let pollInterval = Duration.milliseconds(100)
   private static let updateBytes = 1 << 20
+  private static let stall = Duration.seconds(5)
   /// Further gaps pass for those of a compaction.
   private static let knownGapsMaximum = 1000
 
@@ -65,6 +66,8 @@ package final class KafkaFollower: @unchecked Sendable {
   private var goal: (end: Int64, bounds: [PartitionID: PartitionBounds])?
   /// The partitions whose bounds have changed since the goal was set.
   private var changed: Set<PartitionID> = []
+  /// The time at which the goal was set, or the log last came closer to it.
+  private var lastStored = MonotonicInstant.never
   private var hasForeignRecords: Set<TopicName> = []
 
   /// - Parameter target: nil to read only `varve.leader`.
@@ -214,7 +217,7 @@ package final class KafkaFollower: @unchecked Sendable {
   /// Stores what has been read. Returns true if the log has reached the goal.
   private func approachGoal(in log: EventLog) async throws -> Bool {
     let (end, wanted) = goal ?? (position, bounds.filter { changed.contains($0.key) })
-    if goal == nil { (goal, changed) = ((end, wanted), []) }
+    if goal == nil { (goal, changed, lastStored) = ((end, wanted), [], time.monotonic) }
     // The topic list creates and deletes the other partitions.
     let list = log.topicList.id
     try await store([list], wanted, in: log)
@@ -226,11 +229,18 @@ package final class KafkaFollower: @unchecked Sendable {
     let partitions = wanted.compactMap { id, bounds in
       log.partition(id, ofTopic: bounds.topicID).map { (partition: $0, bounds: bounds) }
     }
-    let isReached = partitions.allSatisfy { partition, goal in
+    let behind = partitions.first { partition, goal in
       // The later bounds of a deleted topic are of another one, or are gone.
-      bounds[partition.id]?.topicID != goal.topicID || readers[partition.id]?.machine.end ?? -1 >= goal.end
+      bounds[partition.id]?.topicID == goal.topicID && readers[partition.id]?.machine.end ?? -1 < goal.end
     }
-    guard isReached else { return false }
+    if let id = behind?.partition.id {
+      if obstacle == nil, time.monotonic.since(lastStored) > Self.stall {
+        obstacle =
+          "the Kafka cluster does not send the next records of \(kafka.name(of: id.topic)); "
+          + "an open transaction of another program would hold them back"
+      }
+      return false
+    }
     // Only now does the log have what has replaced the deleted records, such as a baseline.
     for (partition, bounds) in partitions where bounds.deletedBefore > partition.progress.deletedBefore {
       var update = PartitionUpdate()
@@ -255,9 +265,13 @@ package final class KafkaFollower: @unchecked Sendable {
         (reader.isAssigned, needsAssignment) = (true, true)
       }
       if reader.machine.foreignRecords > 0, hasForeignRecords.insert(id.topic).inserted {
+        let effect = bounds.isCompacted ? "Kafka removes the log's records with the same keys" : "none"
         logger.warning(
           "records that another program has written to a topic of the log are ignored",
-          ["topic": .string(kafka.name(of: id.topic)), "hint": "append through a node, or use a bridge"])
+          [
+            "topic": .string(kafka.name(of: id.topic)), "effect": .string(effect),
+            "hint": "append through a node, or use a bridge",
+          ])
       }
       let batches = exchange(&reader.machine.batches, with: [])
       if !batches.isEmpty { work.append((reader.partition, batches)) }
@@ -266,6 +280,7 @@ package final class KafkaFollower: @unchecked Sendable {
     try await withThrowingDiscardingTaskGroup { group in
       for (partition, batches) in work { group.addTask { try await Self.append(batches, to: partition) } }
     }
+    if !work.isEmpty { lastStored = time.monotonic }
   }
 
   /// Nil if the log has no such partition, or has to wait.

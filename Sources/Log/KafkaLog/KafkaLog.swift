@@ -25,6 +25,7 @@ public final class KafkaLog: Sendable {
   private static let propagationTime = Duration.seconds(30)
   /// Kafka keeps such names for itself, so they get a prefix.
   private static let internalPrefix = "__"
+  private static let nameBytesMaximum = 249
 
   let configuration: Configuration
   let administrator: KafkaAdministrator
@@ -116,16 +117,45 @@ public final class KafkaLog: Sendable {
   /// - Parameter known: the bounds of this log's partitions, also of deleted ones whose records Kafka still has.
   func requireUnused(_ topic: TopicName, known: [PartitionID: PartitionBounds]) async throws {
     func refusal(_ reason: String) -> LogError { .invalidTopicName(topic.text, reason: reason) }
-    if topic.text == LeaderRecord.topic || topic.text.hasPrefix("varve." + Self.internalPrefix) {
+    let name = name(of: topic)
+    if name.hasSuffix(LeaderRecord.topic) || topic.text.hasPrefix("varve." + Self.internalPrefix) {
       throw refusal("the log needs that name in the Kafka cluster")
     }
-    for index in 0..<(try await listing(of: name(of: topic))?.partitions ?? 0) {
-      if known[PartitionID(topic, index)] != nil { continue }
-      let extent = try await extent(of: PartitionID(topic, index))
-      guard extent.first < extent.end else { continue }
+    if name.utf8.count > Self.nameBytesMaximum {
       throw refusal(
-        "the Kafka cluster's topic \(name(of: topic)) has records of another program; "
-          + "event_log.kafka.topic_prefix keeps the names apart")
+        "with its prefix it has more than the \(Self.nameBytesMaximum) characters that Kafka allows")
+    }
+    let (listings, hint) = (
+      try await administrator.topics(), "event_log.kafka.topic_prefix keeps the names apart"
+    )
+    let unknown = (0..<(listings[name]?.partitions ?? 0)).map { PartitionID(topic, $0) }.filter {
+      known[$0] == nil
+    }
+    for partition in unknown {
+      let extent = try await extent(of: partition)
+      if extent.first < extent.end {
+        throw refusal("the Kafka cluster's topic \(name) has records of another program; \(hint)")
+      }
+    }
+    // One prefix may be the beginning of another.
+    for other in listings.keys
+    where !unknown.isEmpty && other != leaderTopic && other.hasSuffix(LeaderRecord.topic) {
+      let prefix = String(other.dropLast(LeaderRecord.topic.count))
+      if name.hasPrefix(prefix), try await isTopic(name, ofLogAt: prefix) {
+        throw refusal(
+          "the Kafka cluster's topic \(name) belongs to the log with the prefix \"\(prefix)\"; \(hint)")
+      }
+    }
+  }
+
+  private func isTopic(_ name: String, ofLogAt prefix: String) async throws -> Bool {
+    var settings = configuration
+    settings.topicPrefix = prefix
+    let other = try KafkaLog(settings)
+    return try await withCleanup {
+      try await other.withLeaderTopic { $0.bounds.keys.contains { other.name(of: $0.topic) == name } }
+    } cleanup: {
+      await other.close()
     }
   }
 
@@ -143,6 +173,14 @@ public final class KafkaLog: Sendable {
   /// Gives an existing topic the settings that the log depends on.
   func configure(_ topic: TopicName, _ settings: TopicSettings) async throws {
     try await configure(name(of: topic), Self.settings(of: topic, settings))
+  }
+
+  /// Raises Kafka's limit for a record that exceeds that of its topic, as an imported one may.
+  func admit(recordOf bytes: Int, to partition: Partition) async throws {
+    var settings = partition.settings
+    guard bytes > Self.settings(of: partition.id.topic, settings).batchBytesMaximum - 1024 else { return }
+    settings.recordBytesMaximum = bytes
+    try await configure(partition.id.topic, settings)
   }
 
   /// The offsets that a partition has in Kafka, those of open transactions included.

@@ -114,7 +114,12 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
       logger.report($0, among: known.roster)
       publish()
     }
-    published.registerMetrics(in: registry, store: "Kafka")
+    published.registerMetrics(in: registry)
+    registry.gauge(
+      "varve_cluster_kafka_up", help: "1 if the Kafka cluster with the log responds, and commits."
+    ) { [weak self] in
+      self.map { $0.status.storeFailure == nil ? 1 : 0 }
+    }
   }
 
   // MARK: Start and stop
@@ -148,9 +153,10 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
       }
       inbox.withLock { $0.isClosed = true }
       for task in tasks { task.cancel() }
+      // One of the tasks may be waiting for a barrier, which no cancellation ends.
+      failBarriers()
       for task in tasks { await task.value }
       watchdog.cancel()
-      failBarriers()
       await peers.stop()
       await term?.writer.close()
     }
@@ -240,7 +246,8 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
         }
       } catch {
         if Task.isCancelled { return }
-        failure = "\(error)"
+        let isUnknown = (error as? KafkaClientError)?.isUnknownTopic == true
+        failure = isUnknown ? "it has no topic \(kafka.leaderTopic); check event_log.kafka" : "\(error)"
       }
       if (failure == nil) != (storeFailure == nil) {
         if let failure {
@@ -372,7 +379,7 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
       if barriers.isEmpty, await barrierRequested.wait(until: .never) != .woken { return }
       let waiters = exchange(&barriers, with: [])
       let request = loop.spawn { [self] in
-        guard let end = await poll(isBarrier: true) else {
+        guard let end = await poll(isBarrier: true), !isStopping else {
           for waiter in waiters { waiter.resume(returning: false) }
           return
         }

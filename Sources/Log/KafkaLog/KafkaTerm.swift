@@ -29,7 +29,7 @@ final class KafkaTerm: @unchecked Sendable {
   /// The partitions that may have something to send, in turn.
   private var pending: [PartitionID] = []
   private var isPending: Set<PartitionID> = []
-  /// The callers of `passBarrier` that wait for the next transaction.
+  /// The callers of `passBarrier` that wait for the next request.
   private var barriers: [Waiter<Bool>] = []
   /// Partitions whose records Kafka has committed, and that may not have synced them yet.
   private var unsynced: [PartitionID: (partition: Partition, end: Int64)] = [:]
@@ -41,6 +41,8 @@ final class KafkaTerm: @unchecked Sendable {
   private var prepared: Set<UUID> = []
   /// The offsets up to which this leader has had Kafka delete records.
   private var deleted: [PartitionID: Int64] = [:]
+  /// The topics that Kafka did not list when it was last asked, and those that it did not list before either.
+  private var (unlisted, lost): (Set<String>, Set<String>) = ([], [])
 
   init(_ installation: Installation, _ writer: KafkaWriter, log: EventLog, of replicator: KafkaReplicator) {
     (self.installation, self.writer, self.log, self.replicator) = (installation, writer, log, replicator)
@@ -52,6 +54,9 @@ final class KafkaTerm: @unchecked Sendable {
   private var now: MonotonicInstant { replicator.now }
 
   var failure: String? {
+    if let topic = lost.min() {
+      return "it has lost the topic \(topic); see \"A lost Kafka cluster\" in the guide"
+    }
     guard let since = writer.busySince, now.since(since) >= Self.slowTransaction else { return nil }
     return "it has not committed a transaction within \(Self.slowTransaction.components.seconds) s"
   }
@@ -65,6 +70,7 @@ final class KafkaTerm: @unchecked Sendable {
       group.addTask {
         await self.repeating("configuring Kafka's topics", .seconds(300), self.configureTopics)
       }
+      group.addTask { await self.repeating("listing Kafka's topics", .seconds(5), self.findLostTopics) }
       await watch()
     }
   }
@@ -84,9 +90,9 @@ final class KafkaTerm: @unchecked Sendable {
     guard await passBarrier() else { return }
     end()
     let others = installation.leadership.inSync.map(\.node).filter(replicator.peers.connectedPeers.contains)
-    guard let successor = others.first(where: { $0 == preferred }) ?? others.first else { return }
+    // Even without a successor, since the next leader would have to wait for the abort of an open transaction.
     try await writer.commit { transaction in
-      transaction.successor = successor
+      transaction.successor = others.first { $0 == preferred } ?? others.first
       return true
     }
   }
@@ -98,16 +104,15 @@ final class KafkaTerm: @unchecked Sendable {
     changed.wake()
   }
 
-  /// Returns true after a transaction that has begun after the call. It would have failed if another node had taken over before.
+  /// Returns true after a request that has begun after the call. It would have failed if another node had taken over before.
   func passBarrier() async -> Bool {
-    // Followers may show these records already.
-    let earlier = unsynced.values
     let hasPassed = await suspend { (waiter: Waiter<Bool>) in
       if isOver { return waiter.resume(returning: false) }
       barriers.append(waiter)
       changed.wake()
     }
-    for (partition, end) in earlier where hasPassed && partition.progress.highWatermark < end {
+    // Followers may show these records already.
+    for (partition, end) in unsynced.values where hasPassed && partition.progress.highWatermark < end {
       // Only a deleted topic goes on after such an error.
       do { try await partition.sync() } catch {
         if error != .unknownTopic(partition.id.topic) { return false }
@@ -126,8 +131,10 @@ final class KafkaTerm: @unchecked Sendable {
       }
       let waiters = exchange(&barriers, with: [])
       do {
-        if try await send(isForced: !waiters.isEmpty || now >= heartbeat) {
+        if try await send(isForced: now >= heartbeat) {
           heartbeat = now.advanced(by: Self.heartbeatInterval)
+        } else if !waiters.isEmpty {
+          try await writer.probe()
         }
         for waiter in waiters { waiter.resume(returning: true) }
       } catch {
@@ -287,6 +294,13 @@ final class KafkaTerm: @unchecked Sendable {
       let settings = log.topic(id: topic.id)?.settings ?? topic.settings
       try await writer.kafka.configure(topic.name, settings)
     }
+  }
+
+  /// Without this, only the next append would show that a topic was deleted in Kafka. A broker may not know a new one yet.
+  private func findLostTopics() async throws {
+    let names = Set(writer.bounds.keys.filter { existing($0) != nil }.map { writer.kafka.name(of: $0.topic) })
+    let missing = names.subtracting(try await writer.kafka.administrator.topics().keys)
+    (unlisted, lost) = (missing, missing.intersection(unlisted))
   }
 
   /// Lets Kafka follow the log's retention, and empties the topics that the log has deleted.

@@ -56,15 +56,25 @@ final class KafkaWriter: @unchecked Sendable {
 
   /// Commits a transaction, unless `fill` returns false. No other one runs meanwhile.
   func commit(_ fill: (inout Transaction) async throws -> Bool = { _ in true }) async throws {
+    try await inTurn {
+      var transaction = Transaction()
+      if try await fill(&transaction) { try await send(transaction) }
+    }
+  }
+
+  /// Throws if another node may have taken over before the call. That writes to `varve.leader` first, after which the broker refuses
+  /// this producer's records there. So one request is enough, and the record can wait for the next commit.
+  func probe() async throws {
+    try await inTurn { try await producer.sendUncommitted([try kafka.message(.heartbeat(successor: nil))]) }
+  }
+
+  private func inTurn(_ work: () async throws -> Void) async throws {
     await mutex.lock()
     defer { mutex.unlock() }
     if let failure { throw failure }
     busySince = time.monotonic
     defer { busySince = nil }
-    do {
-      var transaction = Transaction()
-      if try await fill(&transaction) { try await send(transaction) }
-    } catch {
+    do { try await work() } catch {
       failure = error
       throw error
     }
@@ -121,10 +131,16 @@ final class KafkaWriter: @unchecked Sendable {
       }
     }
     // Without records nothing has to wait for their offsets.
-    let offsets =
-      indices.isEmpty
-      ? try await producer.transact(messages + following([]))
-      : try await producer.transact(messages, following: following)
+    let offsets: [Int64]
+    do {
+      offsets =
+        indices.isEmpty
+        ? try await producer.transact(messages + following([]))
+        : try await producer.transact(messages, following: following)
+    } catch {
+      guard !error.isFenced, let index = error.messageIndex, index < messages.count else { throw error }
+      throw ReplicationError("sending a record to \(messages[index].topic) failed: \(error)")
+    }
     for (partition, new) in try delivered(at: offsets) { bounds[partition] = new }
     end = offsets[offsets.count - 1] + 1
     if !transaction.isEmpty { changesEnd = end }
@@ -150,7 +166,9 @@ final class KafkaWriter: @unchecked Sendable {
           epoch: epochs.epoch(before: header.nextOffset), startsSegment: update.segmentBase.take() != nil,
           isHidden: header.attributes.isControl || partition.isAborted(header), now: now)
       }
-      bytes = export.records.reduce(0) { $0 + $1.contentBytes + 100 }
+      let sizes = export.records.map { RecordEncoding.byteCount($0, timestampDelta: 0, offsetDelta: 0) }
+      bytes = sizes.reduce(0, +)
+      if let largest = sizes.max() { try await kafka.admit(recordOf: largest, to: partition) }
     }
     var after = export.bounds
     after.deletedBefore = max(after.deletedBefore, partition.progress.deletedBefore)

@@ -97,7 +97,10 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
       [weak self] in
       self?.handle($0)
     }
-    published.registerMetrics(in: registry, store: "etcd")
+    published.registerMetrics(in: registry)
+    registry.gauge("varve_cluster_etcd_up", help: "1 if the last request to etcd succeeded.") { [weak self] in
+      self.map { $0.status.storeFailure == nil ? 1 : 0 }
+    }
   }
 
   // MARK: Start and stop

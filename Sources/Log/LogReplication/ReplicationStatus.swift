@@ -95,8 +95,7 @@ package final class PublishedStatus: Sendable {
     for observer in observers.values { observer.finish() }
   }
 
-  /// - Parameter store: the name of the system in which the leader is elected.
-  package func registerMetrics(in registry: MetricRegistry, store: String) {
+  package func registerMetrics(in registry: MetricRegistry) {
     let current = { @Sendable [weak self] in self?.current }
     registry.gauge("varve_cluster_is_leader", help: "1 on the active leader of the cluster.") {
       current().map { $0.role == .leader ? 1 : 0 }
@@ -118,11 +117,6 @@ package final class PublishedStatus: Sendable {
     }
     registry.gauge("varve_cluster_connected_nodes", help: "Other nodes to which a connection is open.") {
       current().map { Double($0.connected.count) }
-    }
-    registry.gauge(
-      "varve_cluster_\(store.lowercased())_up", help: "1 if the last request to \(store) succeeded."
-    ) {
-      current().map { $0.storeFailure == nil ? 1 : 0 }
     }
     registry.counter("varve_cluster_elections_total", help: "Changes of the leader that the node has seen.") {
       current().map { Double($0.elections) }

@@ -100,6 +100,8 @@ extension ReadModels {
     if try await generations(of: projection.name).isEmpty { return false }
     throw CommandFailure(
       .data, "there are tables of \(projection.name), but the log has no topic \(projection.topic)",
-      hint: "if the node follows another, name its configuration with --config")
+      hint:
+        "if the node follows another, name its configuration with --config; of a volume server with -eventNode, ask that node"
+    )
   }
 }

@@ -46,11 +46,35 @@ package struct KafkaEnrollment: Sendable {
     try configuration.checkForStart()
     return try ClusterBootstrap.block {
       try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
+      let unmoved = try topicsOutsideKafka()
       let hasEntered = try await configuration.withKafka { kafka in
         try await TemporaryEventLoop.with { loop in try await repeatSteps(kafka, on: loop, report) }
       }
-      if hasEntered { try marker.remove() }
-      return hasEntered
+      guard hasEntered else { return false }
+      if !unmoved.isEmpty {
+        try report(
+          "warning: the earlier release has not moved \(unmoved.map(\.text).joined(separator: ", ")) to Kafka; the only copy is in "
+            + "\(current.data)/aside-*, from where `varve log export` and `varve log import` bring a topic back"
+        )
+      }
+      try marker.remove()
+      return true
+    }
+  }
+
+  /// The topics in which earlier releases have kept events in Kafka.
+  private static func formerTopics() throws -> [(TopicName, TopicSettings)] {
+    let domains: [any Projection] = [
+      try ClusterDomain(), try AccessDomain(), try SyncDomain(), try VolumesDomain(),
+    ]
+    return domains.map { ($0.topic, $0.topicSettings) } + [(OperatorDecision.topic, TopicSettings())]
+  }
+
+  private func topicsOutsideKafka() throws -> [TopicName] {
+    guard try marker.exists, try !current.exists, try current.hasPartitions() else { return [] }
+    let moved = try Self.formerTopics().map(\.0)
+    return try LogDirectory(path: current.log, files: files).topics().map(\.name).filter {
+      !moved.contains($0)
     }
   }
 
@@ -178,17 +202,13 @@ package struct KafkaEnrollment: Sendable {
   }
 
   private func found(in kafka: KafkaLog, on loop: EventLoop) async throws -> Bool {
-    let domains: [any Projection] = [
-      try ClusterDomain(), try AccessDomain(), try SyncDomain(), try VolumesDomain(),
-    ]
-    let unstamped = domains.map { ($0.topic, $0.topicSettings) } + [(OperatorDecision.topic, TopicSettings())]
-    return try await enterAlone(kafka, expecting: nil, on: loop) { node, transfer in
+    try await enterAlone(kafka, expecting: nil, on: loop) { node, transfer in
       let value = Leadership(
         founder: Leadership.Member(replica: .zero, node: node.id), generation: ClusterFounding.randomID(),
         roster: Roster(name: configuration.files.cluster, nodes: [node]))
       return try await transfer.found(
         Installation(cluster: ClusterFounding.randomID(), phase: .open, leadership: value, began: time.wall),
-        adopting: unstamped)
+        adopting: try Self.formerTopics())
     }
   }
 

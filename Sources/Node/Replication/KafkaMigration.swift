@@ -53,7 +53,9 @@ package struct KafkaMigration {
           return try await body(kafka, exists ? kafka.withLeaderTopic(\.installation) : nil, loop)
         }
       } catch let error as ReplicationError {
-        throw CommandFailure(.data, error.description)
+        let hint =
+          "repeat the command; `varve log migrate from-kafka` also takes back an unfinished move to Kafka"
+        throw CommandFailure(.data, error.description, hint: hint)
       }
     }
   }
@@ -93,6 +95,14 @@ package struct KafkaMigration {
             hint: "choose another event_log.kafka.topic_prefix")
         }
         return []
+      }
+      if let found, found.phase == .closed, try isOwn(found),
+        try directory.node().id != found.leadership.leader.node
+      {
+        throw CommandFailure(
+          .data,
+          "\(found.leadership.roster.name(of: found.leadership.leader.node)) has moved the log out, and goes on with it",
+          hint: "run the command there, or let this node join it")
       }
       try requireLastLeader()
       let topics = try await withLog(on: loop) { try requireMovable($0) }

@@ -96,7 +96,13 @@ package struct ReplicationFeature: NodeFeature {
       }
     control.attach(replicator)
     for watched in [loop, replicator.loop] { scope.provide(watched) }
-    scope.onStop { _ in await replicator.stop(successor: restart.successor) }
+    scope.onStop { [logger = scope.logger] _ in
+      let hasLed = replicator.status.role == .leader
+      await replicator.stop(successor: restart.successor)
+      // Commands on the stopped node must know that another one has gone on.
+      let last = replicator.status.leadership
+      if hasLed && last.leader.node != own.id { await remember(last, on: loop, logger) }
+    }
     try await replicator.start()
     if let secret = configuration.bootstrap.secret {
       let server = try BootstrapPort(secret).open(
@@ -177,13 +183,13 @@ package struct ReplicationFeature: NodeFeature {
       let value = status.leadership
       client?.setEndpoints(value.roster.nodes.map(\.etcdEndpoint))
       stored = value
-      do {
-        try await loop.pool.perform { [directory] in try directory.store(value) }
-      } catch {
-        if !Task.isCancelled {
-          logger.warning("storing the cluster's state failed", ["cause": .error(error)])
-        }
-      }
+      await remember(value, on: loop, logger)
+    }
+  }
+
+  private func remember(_ value: Leadership, on loop: EventLoop, _ logger: Logger) async {
+    do { try await loop.pool.perform { [directory] in try directory.store(value) } } catch {
+      if !Task.isCancelled { logger.warning("storing the cluster's state failed", ["cause": .error(error)]) }
     }
   }
 

@@ -74,6 +74,15 @@ import Testing
     #expect(reader.batches.map(\.startsSegment) == [false, true])
   }
 
+  @Test func recordsThatKafkaWouldRefuseOrChangeReturnAsTheyWere() throws {
+    let headers = [RecordHeader(key: "a\0b", value: ByteBuffer()), RecordHeader(key: "", value: nil)]
+    let record = Record(value: ByteBuffer("value"), headers: headers, timestamp: 1)
+    let sent = RecordStamp(topicID: Self.topic, offset: 4, epoch: 3, timestamp: 1).stamping(
+      record, needsKey: true)
+    #expect(sent.key != nil && sent.headers.map(\.key) == [RecordStamp.headerKey])
+    #expect(RecordStamp(of: sent)?.original(of: sent) == record)
+  }
+
   @Test func hiddenBatchesLeaveNoGapButThoseOfARepairStay() throws {
     let (records, bounds) = try export(
       [0..<1, 1..<3, 3..<4, 6..<7, 7..<9].map { try batch($0) }, hidden: [1, 4])

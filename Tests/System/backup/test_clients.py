@@ -136,6 +136,7 @@ def back_up(cluster, place):
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_a_lost_cluster_is_restored_and_grown_to_three_nodes(folder, blobs):
     place, content = folder / "backups", os.urandom(2_000_000)
     with FilesCluster(folder / "lost", 3, blobs.settings) as lost:
@@ -163,6 +164,7 @@ def test_a_lost_cluster_is_restored_and_grown_to_three_nodes(folder, blobs):
         backup(new.nodes[1], "verify", place, "--replay=files", "--replay=sync")
 
 
+@pytest.mark.any_engine
 def test_a_cluster_without_disks_of_its_own_keeps_its_blobs(folder, blobs):
     with Cluster(folder / "lost", 1, blobs.settings) as lost:
         blobs.upload(lost.start().nodes[0], 300_000)

@@ -47,6 +47,7 @@ def download(node, path):
 
 
 @pytest.mark.parametrize("losses", [1, pytest.param(3, marks=pytest.mark.long)])
+@pytest.mark.any_engine
 def test_files_of_a_single_node_spread_out_and_survive_the_loss_of_each_node(folder, losses):
     files = {f"/{size}": os.urandom(size) for size in (1, 5000, 5 * STRIPE + 1)}
     settings = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.checkpoint_interval": "1h"}
@@ -76,6 +77,7 @@ def test_files_of_a_single_node_spread_out_and_survive_the_loss_of_each_node(fol
 
 
 @with_mounts
+@pytest.mark.any_engine
 def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_and_of_the_leader(cluster):
     leader, (near, far) = cluster.leader(), cluster.followers()
     one, other = cluster.mount("one", [near, leader, far]), cluster.mount("other", [far])
@@ -120,6 +122,7 @@ def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_an
 
 
 @with_mounts
+@pytest.mark.any_engine
 def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster, long):
     mounts, stopping, rounds = (
         [cluster.mount(name, cluster.followers()) for name in ("one", "other")],
@@ -176,6 +179,7 @@ def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster, long):
 
 
 @with_mounts
+@pytest.mark.any_engine
 def test_a_file_is_not_emptied_while_the_disks_for_its_new_content_are_suspect(cluster):
     leader, followers = cluster.leader(), cluster.followers()
     path = write(cluster.mount("mount", [leader]).path / "file", b"old")
@@ -205,6 +209,7 @@ def fail_over_until_end(cluster, process):
 
 @pytest.mark.long
 @with_mounts
+@pytest.mark.any_engine
 def test_git_and_databases_work_on_a_mount_while_leaders_are_killed(cluster, folder):
     mount = cluster.mount("mount", cluster.nodes)
     programs = [name for name in PROGRAMS if name.startswith(("git", "sqlite", "postgres"))]
@@ -216,6 +221,7 @@ def test_git_and_databases_work_on_a_mount_while_leaders_are_killed(cluster, fol
 
 @pytest.mark.long
 @pytest.mark.needs("root", "fuse", "ext4")
+@pytest.mark.any_engine
 def test_calls_have_the_results_of_ext4_while_leaders_are_killed(cluster, folder):
     mount, command = cluster.mount("mount", cluster.nodes), [sys.executable, ROOT / "Tests/System/mount/posix.py"]
     for directory in (folder / "ext4", mount.path / "calls"):
@@ -431,6 +437,7 @@ def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, s
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_the_path_of_a_moved_disk_is_recorded(cluster):
     node = cluster.running[-1]
     node.stop()

@@ -107,6 +107,7 @@ def values(node):
     return [record.value.decode() for response in responses for record in response.records]
 
 
+@pytest.mark.any_engine
 def test_a_change_of_the_catalogue_shows_on_every_node(cluster):
     def check(leader, one, other):
         before = forwarded(one, COMMANDS)
@@ -137,6 +138,7 @@ def test_a_change_of_the_catalogue_shows_on_every_node(cluster):
     under_one_leader(cluster, check)
 
 
+@pytest.mark.any_engine
 def test_a_change_of_the_log_shows_on_every_node(cluster):
     def check(leader, one, other):
         before = forwarded(one, CALLS)
@@ -166,6 +168,7 @@ def test_a_change_of_the_log_shows_on_every_node(cluster):
     under_one_leader(cluster, check)
 
 
+@pytest.mark.any_engine
 def test_a_follower_that_was_left_behind_shows_nothing_outdated(cluster):
     def check(leader, one, other):
         leader.client.append("before the position")
@@ -251,6 +254,7 @@ def test_a_follower_passes_the_trace_of_a_request_to_the_leader(cluster):
     under_one_leader(cluster, check)
 
 
+@pytest.mark.any_engine
 def test_sync_clients_on_different_nodes_work_together(cluster):
     scenarios = [sync.own_space, sync.repeated_push, sync.shared_space, sync.members_and_keys, sync.many_pushers, presence]
 

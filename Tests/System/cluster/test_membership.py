@@ -209,6 +209,7 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     expect_records([old, new], ["old", "one", "two"])
 
 
+@pytest.mark.any_engine
 def test_a_node_out_of_contact_applies_no_outdated_retention(folder):
     cluster = with_data(Cluster(folder, 2, {"event_log.maintenance_interval": "1h"}))
     first, second = cluster.nodes
@@ -345,6 +346,7 @@ def test_cluster_uses_an_existing_etcd(folder):
         assert "cluster.etcd.endpoints is not set" in node.run("serve", "--set=admin.listen=127.0.0.1:0", code=78).stderr
 
 
+@pytest.mark.any_engine
 def test_an_election_does_not_apply_the_configuration_to_an_altered_topic(folder):
     with Cluster(folder, 2, {"topics": {"jobs": {"partitions": 1, "retention_age": "1h"}}}) as cluster:
         first, second = cluster.nodes

@@ -5,6 +5,8 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
+import pytest
+
 from ..harness import PATIENCE, free_port, wait
 from ..harness.cluster import Cluster
 
@@ -19,6 +21,7 @@ def settings(node):
     }
 
 
+@pytest.mark.any_engine
 def test_every_node_serves_a_relayed_port_through_a_failover(folder):
     with Cluster(folder, 3, settings) as cluster:
         cluster.start()

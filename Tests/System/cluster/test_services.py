@@ -42,6 +42,7 @@ def values(node, topic):
     return [json.loads(line) for line in node.run("log", "cat", topic, "--json", code=None).stdout.splitlines()]
 
 
+@pytest.mark.any_engine
 def test_worker_and_bridge_go_on_after_the_leader_is_killed(folder):
     source = Broker(folder / "source").start()
     source.create("timeline", {})
@@ -115,6 +116,7 @@ def test_a_leader_whose_tables_lack_space_hands_over_once_another_node_has_some(
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
     def status_with(token, node):
         return send(node.admin_port, "GET", f"{PREFIX}/projections", headers={"Authorization": f"Bearer {token}"}).status
@@ -173,6 +175,7 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_a_new_node_fetches_the_tables_that_a_log_with_a_gap_cannot_give(folder):
     with Cluster(folder, 2) as cluster:
         first, second = cluster.nodes
@@ -199,3 +202,24 @@ def test_a_new_node_fetches_the_tables_that_a_log_with_a_gap_cannot_give(folder)
         for node in cluster.nodes:
             wait("the newest principal", lambda node=node: "new" in succeed(node, "access", "list").stdout)
             assert "kept" in succeed(node, "access", "list").stdout
+
+
+@pytest.mark.long
+@pytest.mark.any_engine
+def test_a_declared_projection_goes_on_under_the_next_leader(folder):
+    declaration = folder / "shop.sql"
+    declaration.write_text(
+        "-- @from orders\ncreate table orders (id text not null, primary key (id));\n"
+        "-- @on * (id text)\ninsert into orders (id) values (:id);\n"
+    )
+    with Cluster(folder).start() as cluster:
+        on_leader(cluster, "projections", "apply", str(declaration))
+        for item in ("teapot", "cup"):
+            leader = cluster.leader()
+            leader.run("log", "append", "orders", json.dumps({"id": item}))
+            leader.kill()
+            leader.launch()
+            cluster.settle()
+        for node in cluster.nodes:
+            expected = [("cup",), ("teapot",)]
+            wait("the rows", lambda node=node: sorted(rows(node, "shop", "SELECT id FROM orders")) == expected)  # noqa: B023

@@ -355,6 +355,7 @@ def test_without_appends_pages_work_and_actions_are_refused(folder):
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_a_session_works_on_every_node_and_through_a_failover(folder):
     with FilesCluster(folder) as cluster:
         cluster.start().wait_for_disks()

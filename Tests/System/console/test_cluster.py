@@ -57,6 +57,7 @@ def test_an_open_page_follows_the_loss_of_the_leader_and_its_replacement(cluster
     showing(Client(lost), "/cluster", "healthy")
 
 
+@pytest.mark.any_engine
 def test_the_leader_hands_over_on_its_own_page(cluster, page):
     leader, successor = cluster.leader(), cluster.followers()[0]
     page.goto(url(leader, "/cluster"))
@@ -67,6 +68,7 @@ def test_the_leader_hands_over_on_its_own_page(cluster, page):
     expect(card(page, leader)).to_contain_text("in sync")
 
 
+@pytest.mark.any_engine
 def test_a_node_that_files_need_is_removed_through_a_follower_only_after_its_drain(cluster):
     watched, leaving = cluster.followers()
     client, node = Client(watched), {"node": leaving.name}
@@ -101,6 +103,7 @@ def test_disks_stay_with_their_node_when_it_takes_the_name_of_another(cluster):
     assert f"Replace the disk {lost.name}:a" in client.get(replace).text
 
 
+@pytest.mark.any_engine
 def test_any_node_shows_the_jobs_logs_and_charts_of_all(cluster):
     leader, (watched, other) = cluster.leader(), cluster.followers()
     client = Client(watched)
@@ -126,6 +129,7 @@ def test_any_node_shows_the_jobs_logs_and_charts_of_all(cluster):
     assert showing(client, "/jobs", f"leaves out {other.name}").rows
 
 
+@pytest.mark.any_engine
 def test_round_trips_and_the_rates_of_all_disks_are_shown(cluster):
     client = Client(cluster.followers()[0])
 

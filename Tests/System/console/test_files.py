@@ -239,6 +239,7 @@ def test_a_gibibyte_continues_after_the_node_was_killed(page, folder):
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_an_upload_through_a_follower_outlasts_the_leader(folder):
     with FilesCluster(folder).start() as cluster:
         cluster.wait_for_disks()

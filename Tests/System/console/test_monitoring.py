@@ -155,6 +155,7 @@ def test_a_filling_disk_is_forecast_and_its_alert_outlasts_failures_and_restarts
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_a_cluster_alerts_once_and_each_overview_shows_all_nodes(folder, webhook):
     with Cluster(folder, settings=webhook.settings | {"alerts.delay": "8s"}) as cluster:
         cluster.start()

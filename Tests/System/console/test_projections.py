@@ -317,6 +317,7 @@ def test_a_declaration_is_edited_after_a_preview_and_dropped_by_its_name(node):
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_the_tour_works_on_a_follower(folder):
     with Cluster(folder, is_patient=True).start() as cluster:
         client = Client(cluster.followers()[0])

@@ -354,6 +354,7 @@ def test_following_outlasts_a_restart_and_a_hidden_page(folder, page):
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_a_follower_appends_and_follows_through_a_failover(folder, page):
     with Cluster(folder).start() as cluster:
         leader, follower = cluster.leader(), cluster.followers()[0]

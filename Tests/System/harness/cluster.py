@@ -43,7 +43,7 @@ class Cluster:
     broker of its own.
     """
 
-    has_broker = False
+    has_broker, prefix = False, "lake."
 
     def __init__(self, folder, count=3, settings=None, is_patient=False, brokers=None):
         self.folder, self.settings, self.nodes = Path(folder), settings or {}, []
@@ -89,7 +89,11 @@ class Cluster:
     def put_on_kafka(self, node):
         node.settings.pop("kafka.listen", None)
         node.settings |= {"event_log.engine": "kafka", "event_log.kafka.brokers": self.brokers}
-        node.settings |= {"event_log.kafka.topic_prefix": "lake.", "cluster.node": node.name, "cluster.advertise": node.address}
+        node.settings |= {
+            "event_log.kafka.topic_prefix": self.prefix,
+            "cluster.node": node.name,
+            "cluster.advertise": node.address,
+        }
         return node
 
     def init(self, node):

@@ -7,6 +7,7 @@ import json
 import shutil
 import subprocess
 import sys
+import uuid
 
 import grpc
 import pytest
@@ -132,12 +133,15 @@ def test_a_cluster_moves_to_kafka_and_back(folder, kafka):
         cluster.brokers = None
         on_leader(cluster.start(), "cluster", "policy", "set", "/on-etcd")
         leader, followers = cluster.leader(), cluster.followers()
-        for node in [*followers, leader]:
+        leader.stop()
+        former, leader, followers = leader, cluster.leader(), [leader, *cluster.followers()]
+        for node in [followers[1], leader]:
             node.stop()
         cluster.brokers = [kafka.address]
         for node in cluster.nodes:
             cluster.put_on_kafka(node)
-        assert "may lack records" in command(followers[0], "log", "migrate", "to-kafka", code=BAD_DATA)
+        for node in (former, followers[1]):
+            assert "may lack records" in command(node, "log", "migrate", "to-kafka", code=BAD_DATA)
         command(leader, "log", "migrate", "to-kafka")
         for node in followers:
             node.launch()
@@ -149,6 +153,7 @@ def test_a_cluster_moves_to_kafka_and_back(folder, kafka):
         # This node has not run on Kafka yet.
         assert "join again" in command(leader, "log", "migrate", "from-kafka")
         assert "has moved it" in command(followers[0], "log", "migrate", "from-kafka", code=BAD_DATA)
+        assert "has moved the log out" in command(followers[0], "log", "migrate", "to-kafka", code=BAD_DATA)
         followers[0].launch()
         wait("the reason", lambda: "has moved the log out" in cluster.status(followers[0]).get("obstacle", ""))
         followers[0].stop()
@@ -178,11 +183,16 @@ def test_events_of_an_earlier_release_are_adopted(folder, kafka):
 
     node = node_of(kafka.address, folder, prefix="wrong.")
     node.run("cluster", "init", "outdated")
+    node.run("log", "topic", "create", "mine")
+    node.run("log", "append", "mine", "only copy")
     (node.data / "kafka-engine").touch()
     assert "set event_log.engine to kafka" in command(node, "serve", code=CONFIGURATION_ERROR)
     assert "lacks the events" in command(node, "serve", "--set=event_log.engine=kafka", code=CONFIGURATION_ERROR)
     node.settings["event_log.kafka.topic_prefix"] = "lake."
     start(node).run("cluster", "policy", "set", "/new")
+    assert "has not moved mine, varve.audit to Kafka" in node.process.output()
+    node.run("log", "import", input=source.run("log", "export", "mine", f"--log={node.data}/aside-1/log").stdout)
+    assert records(node, "mine") == [(0, None, "only copy")]
     assert [offset for offset, _, _ in records(node, "cluster")][:4] == [0, 4, 6, 8]
     other = start(node_of(kafka.address, folder, "other"))
     for path in ("/early", "/late", "/new"):
@@ -254,6 +264,47 @@ def test_records_of_other_programs_are_neither_taken_nor_deleted(folder, kafka):
     other.wait_for_lines("another program has written")
 
 
+def test_names_of_a_log_with_an_overlapping_prefix_are_refused(folder, kafka):
+    outer, inner = start(node_of(kafka.address, folder)), start(node_of(kafka.address, folder, "inner", "lake.b."))
+    outer.run("log", "topic", "create", "b.first")
+    inner.run("log", "topic", "create", "second")
+    for node, name in [(inner, "first"), (outer, "b.second")]:
+        assert "belongs to the log with the prefix" in node.run("log", "topic", "create", name, code=None).stderr
+    assert "that Kafka allows" in outer.run("log", "topic", "create", "x" * 248, code=None).stderr
+
+
+def test_imported_records_that_kafka_would_refuse_or_change_reach_the_other_nodes(folder, kafka):
+    odd = [{"key": None}, {"value": "x" * 20_000_000}, {"headers": [{"name": "a\0b", "value": "v"}]}]
+    odd += [{"headers": [{"name": "a", "value": ""}] * 65_536}]
+    lines = [{"varve_export": 1, "id": str(uuid.uuid4()), "topic": "odd", "partitions": 1, "exported_at": 1, "settings": {}}]
+    for offset, fields in enumerate(odd):
+        lines.append({"partition": 0, "offset": offset, "timestamp": 1, "key": f"{offset}", "value": "x"} | fields)
+    export = folder / "odd.jsonl"
+    export.write_text("".join(f"{json.dumps(line)}\n" for line in [*lines, {"varve_export_end": 1, "records": len(odd)}]))
+    node = start(node_of(kafka.address, folder))
+    node.run("log", "topic", "create", "odd", "--cleanup=compact")
+    node.run("log", "import", export)
+    other = start(node_of(kafka.address, folder, "other"))
+    own, copy = (each.run("log", "export", "odd").stdout.splitlines()[1:-1] for each in (node, other))
+    assert len(own) == len(odd) and own == copy and not node.lines("stepping down")
+
+
+def test_a_node_that_another_program_holds_up_names_the_topic_and_can_stop(folder, kafka):
+    node, other = (start(node_of(kafka.address, folder, name)) for name in ("node", "other"))
+    node.run("log", "topic", "create", "orders")
+    producer = Producer({"bootstrap.servers": kafka.address, "transactional.id": "foreign", "transaction.timeout.ms": 600_000})
+    producer.init_transactions(PATIENCE)
+    producer.begin_transaction()
+    producer.produce("lake.orders", "open")
+    assert producer.flush(PATIENCE) == 0
+    node.run("log", "append", "orders", "one")
+    wait("the reason", lambda: "next records of lake.orders" in other.run("cluster", "status", "--json", code=None).stdout)
+    other.stop()
+    assert not other.lines("services not stopped")
+    producer.abort_transaction(PATIENCE)
+    assert records(start(other), "orders") == [(0, None, "one")]
+
+
 def test_records_that_kafka_has_lost_are_reported_and_come_back_from_a_node(folder, kafka):
     node = start(node_of(kafka.address, folder))
     node.run("log", "topic", "create", "orders")
@@ -263,6 +314,8 @@ def test_records_that_kafka_has_lost_are_reported_and_come_back_from_a_node(fold
     other.settings |= ON_KAFKA
     other.start().wait_for_lines("copying from the Kafka cluster failed", cause="lacks the next records of lake.orders")
     assert not other.is_ready()
+    kafka.administer(AdminClient.delete_topics, "lake.orders")
+    wait("the report", lambda: "has lost the topic lake.orders" in node.run("cluster", "status", "--json", code=None).stdout)
     for each in (other, node):
         each.stop()
         each.settings["event_log.kafka.topic_prefix"] = "again."

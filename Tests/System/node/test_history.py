@@ -480,6 +480,7 @@ def test_captured_tables_and_their_readers_outlive_their_descriptions(folder, st
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_absent_and_new_nodes_of_a_cluster_begin_at_the_baseline(folder):
     with FilesCluster(folder, 3, FILES).start() as cluster:
         contents = {}

@@ -54,6 +54,7 @@ def test_tokens_are_added_changed_and_removed(folder):
         assert token("new") not in node.process.output()
 
 
+@pytest.mark.any_engine
 def test_a_leader_that_steps_down_keeps_its_configuration_and_its_secrets(folder):
     secret, file = folder / "ops", folder / "varve.yaml"
     configuration = {"access": {"tokens": {"ops": {"token_file": str(secret), "right": "manage"}}}}

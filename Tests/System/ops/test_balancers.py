@@ -199,6 +199,7 @@ class Requests:
 
 
 @pytest.mark.long
+@pytest.mark.any_engine
 def test_no_request_fails_or_is_done_twice_while_the_nodes_are_upgraded_in_turn(folder, kind, issuer, pytestconfig):
     is_over, earlier = threading.Event(), pytestconfig.option.upgrade_from
 

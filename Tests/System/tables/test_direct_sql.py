@@ -102,6 +102,7 @@ def test_the_link_always_leads_to_whole_tables(folder):
         assert read_link(node, "select number from varve_generation") == [2] and read_link(node) == ["/a", "/b"]
 
 
+@pytest.mark.any_engine
 def test_sqlite_readers_of_a_follower_through_a_failover_and_a_rebuild(folder):
     with Cluster(folder) as cluster:
         node = cluster.start().followers()[0]
@@ -174,6 +175,7 @@ def test_views_are_replaced_as_a_whole_and_spare_those_of_readers(folder, postgr
         wait("the views to go", lambda: not column(reader, "select 1 from pg_views where schemaname = 'one_marked'"))
 
 
+@pytest.mark.any_engine
 def test_a_postgresql_session_through_a_rebuild_and_a_failover(folder, postgres, reader):
     with Cluster(folder, 3, settings(postgres, "lake")) as cluster:
         leader = cluster.start().leader()

@@ -13,6 +13,8 @@ struct RecordStamp: Hashable, Sendable {
   }
 
   static let headerKey = "varve"
+  /// Well below the limits of clients and brokers.
+  private static let headersMaximum = 10_000
 
   var topicID: UUID
   var offset: Int64
@@ -25,11 +27,41 @@ struct RecordStamp: Hashable, Sendable {
   var followsGap = false
   /// Set on the last record of a batch only.
   var producer: Producer?
+  /// The record's own headers, if Kafka's cannot carry them.
+  var headers: [RecordHeader]?
+  /// True if the record has no key, and has got one for Kafka.
+  var hasStandInKey = false
+
+  /// Returns the record for Kafka, with the stamp.
+  ///
+  /// - Parameter needsKey: true if Kafka compacts the topic. It then refuses a record without a key, which the log may have.
+  func stamping(_ record: Record, needsKey: Bool) -> Record {
+    var (stamp, record) = (self, record)
+    // librdkafka ends the name of a header at a zero byte.
+    if record.headers.count > Self.headersMaximum
+      || record.headers.contains(where: { $0.key.utf8.contains(0) })
+    {
+      stamp.headers = exchange(&record.headers, with: [])
+    }
+    if needsKey && record.key == nil {
+      (stamp.hasStandInKey, record.key) = (true, ByteBuffer("varve/\(topicID)/\(offset)"))
+    }
+    record.headers.append(stamp.header)
+    return record
+  }
+
+  /// Undoes `stamping`.
+  func original(of record: Record) -> Record {
+    Record(
+      key: hasStandInKey ? nil : record.key, value: record.value,
+      headers: headers ?? record.headers.dropLast(),
+      timestamp: timestamp)
+  }
 
   var header: RecordHeader {
     var bytes = ByteBuffer(capacity: 52)
-    bytes.append(
-      UInt8((endsBatch ? 1 : 0) | (startsSegment ? 2 : 0) | (followsGap ? 4 : 0) | (producer == nil ? 0 : 8)))
+    let flags = [endsBatch, startsSegment, followsGap, producer != nil, headers != nil, hasStandInKey]
+    bytes.append(flags.reversed().reduce(UInt8(0)) { $0 << 1 | ($1 ? 1 : 0) })
     topicID.append(to: &bytes)
     bytes.append(bigEndian: offset)
     bytes.append(bigEndian: epoch)
@@ -39,6 +71,13 @@ struct RecordStamp: Hashable, Sendable {
       bytes.append(bigEndian: producer.sequence.epoch)
       bytes.append(bigEndian: producer.sequence.sequence)
       bytes.append(bigEndian: producer.recordCount)
+    }
+    if let headers {
+      bytes.append(bigEndian: Int32(headers.count))
+      for field in headers.flatMap({ [ByteBuffer($0.key), $0.value] }) {
+        bytes.append(bigEndian: Int32(field?.count ?? -1))
+        if let field { bytes.append(field) }
+      }
     }
     return RecordHeader(key: Self.headerKey, value: bytes)
   }
@@ -60,7 +99,7 @@ extension RecordStamp {
       topicID: UUID(high: try reader.readBigEndian(), low: try reader.readBigEndian()),
       offset: try reader.readBigEndian(), epoch: try reader.readBigEndian(),
       timestamp: try reader.readBigEndian(), endsBatch: flags & 1 != 0, startsSegment: flags & 2 != 0,
-      followsGap: flags & 4 != 0)
+      followsGap: flags & 4 != 0, hasStandInKey: flags & 32 != 0)
     if flags & 8 != 0 {
       let id: Int64 = try reader.readBigEndian()
       let epoch: Int16 = try reader.readBigEndian()
@@ -70,6 +109,20 @@ extension RecordStamp {
         sequence: ProducerSequence(id: id, epoch: epoch, sequence: sequence),
         recordCount: try reader.readBigEndian())
     }
+    if flags & 16 != 0 {
+      var headers: [RecordHeader] = []
+      for _ in 0..<(try reader.readBigEndian() as UInt32) {
+        guard let key = try field(&reader).flatMap({ String(validating: $0) }) else { return nil }
+        headers.append(RecordHeader(key: key, value: try field(&reader)))
+      }
+      stamp.headers = headers
+    }
     return LeaderRecord.offsets.contains(stamp.offset) && stamp.epoch >= 0 ? stamp : nil
+  }
+
+  private static func field(_ reader: inout ByteReader) throws(ByteReaderError) -> ByteBuffer? {
+    let count: Int32 = try reader.readBigEndian()
+    if count < 0 { return nil }
+    return ByteBuffer(copying: try reader.readSpan(Int(count)))
   }
 }

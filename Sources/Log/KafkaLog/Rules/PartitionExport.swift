@@ -32,8 +32,7 @@ struct PartitionExport {
         endsBatch: index == stored.count - 1, startsSegment: startsSegment && index == 0,
         followsGap: exchange(&bounds.endsInGap, with: false))
       if stamp.endsBatch { stamp.producer = Self.producer(of: header) }
-      var record = entry.record
-      record.headers.append(stamp.header)
+      var record = stamp.stamping(entry.record, needsKey: bounds.isCompacted)
       record.timestamp = entry.timestamp > 0 ? min(entry.timestamp, now) : now
       records.append(record)
     }

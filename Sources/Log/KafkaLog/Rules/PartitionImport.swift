@@ -94,8 +94,7 @@ struct PartitionImport {
       guard let found = RecordStamp(of: record) else { return foreignRecords += 1 }
       // It belongs to a later topic of the same name.
       guard found.topicID == topicID else { return }
-      stamp = found
-      record.headers.removeLast()
+      (stamp, record) = (found, found.original(of: record))
     }
     if stamp.offset < next {
       guess = nil

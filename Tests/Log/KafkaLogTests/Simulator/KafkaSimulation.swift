@@ -12,7 +12,7 @@ enum PlantedKafkaBug: CaseIterable {
   case trustReportedEnd
   case acknowledgeBeforeCommit
   case keepUncommittedRecords
-  case barrierWithoutTransaction
+  case barrierWithoutProbe
   /// A follower takes the end of what it can read for the leader's, although markers may be late.
   case barrierAtStableEnd
   case deleteBeforeBounds
@@ -53,6 +53,8 @@ final class KafkaSimulation {
     var hasReadLeaderTopic = false
     var bounds: [Int: PartitionBounds] = [:]
     var readers: [Int: PartitionImport] = [:]
+    /// The offset in `varve.leader` behind the leader's last change.
+    var changesEnd: Int64 = 0
     var reads: [(end: Int64, read: Read)] = []
     /// The bounds and records of a transaction that is not committed yet, and the offset behind it.
     var sending: (bounds: [Int: PartitionBounds], records: [(Int, StoredRecord)], end: Int64)?
@@ -180,7 +182,7 @@ final class KafkaSimulation {
     node.process.reads.removeAll { $0.end <= process.position }
     guard case .candidate(let producer, let end) = process.role, end <= process.position else { return }
     // The record of its election.
-    _ = try write([:], producer)
+    node.process.changesEnd = try write([:], producer)
     try kafka.commit(epoch: producer)
     lastEpoch += 1
     node.process.role = .leader(producer: producer, epoch: lastEpoch)
@@ -299,6 +301,7 @@ final class KafkaSimulation {
     // The response is lost.
     if number(below: 30) == 0 { throw SimulatedKafka.Fenced() }
     node.process.bounds.merge(bounds) { $1 }
+    node.process.changesEnd = end
     acknowledge(bounds, on: node)
     return end
   }
@@ -339,18 +342,19 @@ final class KafkaSimulation {
     let read = acknowledged
     var end = kafka.stableEnd(of: Self.leaderTopic)
     do {
-      if bug != .barrierWithoutTransaction && bug != .barrierAtStableEnd
+      if bug != .barrierWithoutProbe && bug != .barrierAtStableEnd
         || node === leader && bug == .barrierAtStableEnd
       {
         try commit(leader, producer)
-        end = try write([:], producer)
-        try kafka.commit(epoch: producer)
+        // The probe, which a later transaction commits.
+        _ = try write([:], producer)
+        if bug != .barrierAtStableEnd { end = leader.process.changesEnd }
       }
     } catch is SimulatedKafka.Fenced {
       return restart(leader, losesPower: false)
     }
     if node === leader { return try check(read, on: node) }
-    if bug != .barrierWithoutTransaction { node.process.reads.append((end, read)) }
+    if bug != .barrierWithoutProbe { node.process.reads.append((end, read)) }
   }
 
   /// The node shows only committed records, and all of them up to its high watermarks, as far as they are not deleted.
