@@ -14,7 +14,7 @@ from System.cluster.history import TOPIC
 from System.harness import Cluster, free_port
 from System.sync.accounts import IdentityProvider
 
-SECONDS, CLIENTS = 3, 48
+SECONDS, CLIENTS = 3, 192
 
 
 def cpu_seconds(node):

@@ -59,6 +59,8 @@ package final class KafkaFollower: @unchecked Sendable {
   private let time = SystemTime()
   private var log: EventLog?
   private var position = KafkaPosition.beginning
+  /// The end of `varve.leader` in the first response.
+  private var firstEnd: Int64?
   private var readers: [PartitionID: Reader] = [:]
   private var assigned: [String: TopicName] = [:]
   private var needsAssignment = true
@@ -113,6 +115,7 @@ package final class KafkaFollower: @unchecked Sendable {
     }
     obstacle = nil
     for event in events { try take(event) }
+    if !hasReadLeaderTopic { try await compareWithFirstEnd() }
     guard hasReadLeaderTopic else { return }
     guard let log else {
       (copiedEnd, changed) = (position, [])
@@ -124,6 +127,15 @@ package final class KafkaFollower: @unchecked Sendable {
   }
 
   // MARK: Reading
+
+  /// librdkafka reports an end only after a fetch without records, which never comes while the leader is busy.
+  private func compareWithFirstEnd() async throws {
+    if firstEnd == nil {
+      let topic = KafkaPosition(topic: kafka.leaderTopic, partition: 0, offset: position)
+      firstEnd = try await consumer.knownEnds(of: [topic]).first?.offset
+    }
+    hasReadLeaderTopic = position >= firstEnd ?? .max
+  }
 
   private func assign() async throws {
     var positions = [KafkaPosition(topic: kafka.leaderTopic, partition: 0, offset: position)]

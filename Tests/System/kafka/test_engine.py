@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
@@ -191,7 +192,7 @@ def test_events_of_an_earlier_release_are_adopted(folder, kafka):
     node.settings["event_log.kafka.topic_prefix"] = "lake."
     start(node).run("cluster", "policy", "set", "/new")
     assert "has not moved mine, varve.audit to Kafka" in node.process.output()
-    node.run("log", "import", input=source.run("log", "export", "mine", f"--log={node.data}/aside-1/log").stdout)
+    node.run("log", "import", "--create", input=source.run("log", "export", "mine", f"--log={node.data}/aside-1/log").stdout)
     assert records(node, "mine") == [(0, None, "only copy")]
     assert [offset for offset, _, _ in records(node, "cluster")][:4] == [0, 4, 6, 8]
     other = start(node_of(kafka.address, folder, "other"))
@@ -221,6 +222,17 @@ def test_nodes_that_start_together_form_one_cluster_and_can_lose_their_directori
         # The keys have come from the leader.
         key = (former.data / "cluster/secret").read_bytes().strip()
         assert not any(key in (message.value() or b"") for message in in_kafka(kafka, "lake.varve.leader"))
+
+
+def test_a_node_joins_while_the_leader_never_rests(folder, kafka):
+    node, address = node_of(kafka.address, folder), f"127.0.0.1:{free_port()}"
+    node.settings |= {"grpc.listen": address, "access.anonymous": "manage", "topics": {TOPIC: {}}}
+    start(node)
+    with contextlib.closing(LogClient(address)) as client, ThreadPoolExecutor(1) as pool:
+        other = pool.submit(start, node_of(kafka.address, folder, "other"))
+        while not other.done():
+            client.append("value")
+        assert records(other.result(), TOPIC)
 
 
 def test_kafka_follows_the_deletion_of_records_and_topics(folder, kafka):
