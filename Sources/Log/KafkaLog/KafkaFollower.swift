@@ -86,6 +86,20 @@ package final class KafkaFollower: @unchecked Sendable {
   /// True if the log has all that has been read.
   var isAtRest: Bool { hasReadLeaderTopic && copiedEnd >= position }
 
+  /// True if the log has committed records beyond the bounds, and Kafka knows of no leader after the one that wrote them.
+  var isAheadOfKafka: Bool {
+    // Without an obstacle, their bounds are only about to arrive.
+    guard hasReadLeaderTopic, obstacle != nil, let log, let installation,
+      installation.cluster == log.replica?.cluster
+    else {
+      return false
+    }
+    return bounds.contains { id, bounds in
+      guard let own = log.partition(id, ofTopic: bounds.topicID)?.progress else { return false }
+      return own.highWatermark > bounds.end && own.lastEpoch >= installation.leadership.epoch
+    }
+  }
+
   func takeAnnouncements() -> [PeerID: HostPort] {
     hasReadLeaderTopic ? exchange(&announcements, with: [:]) : [:]
   }
@@ -305,7 +319,8 @@ package final class KafkaFollower: @unchecked Sendable {
       switch try PartitionImport.start(id, from: partition.progress, to: bounds, isOutdated: isOutdated) {
       case .read(let machine): return Reader(partition: partition, machine: machine)
       case .wait:
-        obstacle = "this node has records of \(id) from offset \(bounds.end) on that the Kafka cluster lacks"
+        obstacle =
+          "this node has more records of \(id) than the Kafka cluster, which ends at offset \(bounds.end)"
         return nil
       case .reset(let start):
         if partition.progress.end > 0 {

@@ -26,7 +26,6 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
     let waiters: [Waiter<Bool>]
   }
 
-  private static let pollProtocol = "/varve/kafka-poll/1"
   private static let tick = Duration.milliseconds(25)
   /// The time for a leader's last transaction.
   private static let handoverMaximum = Duration.seconds(3)
@@ -105,7 +104,7 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
     election = KafkaElection(own: id, timeout: configuration.timing.electionTimeout, now: loop.time.monotonic)
     published = PublishedStatus(ReplicationStatus(role: .follower, leadership: configuration.leadership))
     var handlers = configuration.handlers
-    handlers[Self.pollProtocol] = { [weak self] in try await self?.respond(to: $0) }
+    handlers[Poll.protocolName] = { [weak self] in try await self?.respond(to: $0) }
     var options = PeerHost.Options()
     options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
     host = try PeerHost(key: configuration.key, on: group, options: options, handlers: handlers) {
@@ -327,19 +326,11 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
   private func poll(isBarrier: Bool) async -> Int64? {
     let leader = known.leader.node
     guard leader != id, !hasWon else { return nil }
-    var request = Varve_KafkaLog_V1_Poll()
+    var request = Poll()
     (request.isBarrier, request.isCurrent, request.lag) = (isBarrier, isCurrent, follower?.lag ?? 0)
     request.replica = (log.replica?.replica ?? .zero).field
     let timeout = isBarrier ? timing.blockage : timing.electionTimeout
-    // `peers` reports the end of a connection, and the election deals with silence.
-    let response = try? await peers.withStream(to: leader, protocol: Self.pollProtocol, within: timeout) {
-      [request] stream in
-      let deadline = stream.loop.deadline(in: timeout)
-      try await stream.send(request, until: deadline)
-      return try await stream.receive(
-        Varve_KafkaLog_V1_PollResponse.self, bytesMaximum: 1024, until: deadline)
-    }
-    return response?.end
+    return await peers.send(request, to: leader, within: timeout)?.end
   }
 
   private func pollLeader() async {
@@ -362,13 +353,18 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
 
   private func respond(to stream: PeerStream) async throws {
     let deadline = now.advanced(by: timing.blockage)
-    guard known.roster[stream.peer] != nil, let term, !isStopping,
-      let poll = try await stream.receive(Varve_KafkaLog_V1_Poll.self, bytesMaximum: 1024, until: deadline)
+    guard known.roster[stream.peer] != nil,
+      let poll = try await stream.receive(Poll.self, bytesMaximum: Poll.bytesMaximum, until: deadline)
     else { return }
-    try term.note(poll, of: stream.peer)
-    if poll.isBarrier, await !term.passBarrier() { return }
-    var response = Varve_KafkaLog_V1_PollResponse()
-    response.end = term.writer.changesEnd
+    var response = PollResponse()
+    if poll.isCandidacy {
+      response.isAhead = follower?.isAheadOfKafka == true
+    } else {
+      guard let term, !isStopping else { return }
+      try term.note(poll, of: stream.peer)
+      if poll.isBarrier, await !term.passBarrier() { return }
+      response.end = term.writer.changesEnd
+    }
     try await stream.send(response, until: now.advanced(by: timing.blockage))
   }
 
@@ -448,6 +444,12 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
     if let defect = log.defect() { throw defect }
     // A winner whose disk is full or hangs would only delay the others.
     try await log.updateReplica { _ in }
+    // A leader without these records would give their offsets to others.
+    if let node = await peers.nodeAheadOfKafka(among: status.connected) {
+      throw ReplicationError(
+        "\(known.roster.name(of: node)) has records that the Kafka cluster lacks; see \"A lost Kafka cluster\" in the guide"
+      )
+    }
     // After an outage of its own network, this node has yet to read that the leader has gone on.
     guard try await follower.committedEnd() <= follower.copiedEnd, isElectionDue else { return nil }
     let writer = try await KafkaWriter(fencing: kafka)

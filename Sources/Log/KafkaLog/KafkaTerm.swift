@@ -12,7 +12,7 @@ import Runtime
 /// `@unchecked Sendable`: it is used on the replicator's loop only.
 final class KafkaTerm: @unchecked Sendable {
   private struct Follower {
-    let poll: Varve_KafkaLog_V1_Poll
+    let poll: Poll
     let replica: UUID
     let time: MonotonicInstant
   }
@@ -216,7 +216,7 @@ final class KafkaTerm: @unchecked Sendable {
 
   // MARK: Nodes
 
-  func note(_ poll: Varve_KafkaLog_V1_Poll, of node: PeerID) throws {
+  func note(_ poll: Poll, of node: PeerID) throws {
     followers[node] = Follower(poll: poll, replica: try UUID(field: poll.replica), time: now)
   }
 

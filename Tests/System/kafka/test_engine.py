@@ -335,6 +335,31 @@ def test_records_that_kafka_has_lost_are_reported_and_come_back_from_a_node(fold
     assert records(start(other), "orders") == [(0, None, "kept")]
 
 
+@pytest.mark.long
+def test_no_node_takes_over_without_the_records_that_a_restored_kafka_has_lost(folder, kafka):
+    ahead, behind = (start(node_of(kafka.address, folder, name)) for name in ("ahead", "behind"))
+    ahead.run("log", "topic", "create", "orders")
+    for node in (behind, ahead, kafka):
+        node.stop()
+    shutil.copytree(kafka.data, folder / "backup")
+    kafka.start()
+    start(ahead).run("log", "append", "orders", "kept")
+    for node in (ahead, kafka):
+        node.stop()
+    shutil.rmtree(kafka.data)
+    (folder / "backup").rename(kafka.data)
+    kafka.start()
+    ahead.start()
+    wait("the reason", lambda: "has lost records" in ahead.run("cluster", "status", "--json", code=None).stdout)
+    behind.start().wait_for_lines("taking over failed", cause="ahead has records that the Kafka cluster lacks")
+    assert not behind.is_ready()
+    for node in (behind, ahead):
+        node.stop()
+        node.settings["event_log.kafka.topic_prefix"] = "again."
+    command(ahead, "log", "migrate", "to-kafka")
+    assert records(start(behind), "orders") == [(0, None, "kept")]
+
+
 # The habits of Apache Kafka
 
 

@@ -181,6 +181,9 @@ struct Varve_KafkaLog_V1_Poll: Protobuf.Message {
   /// The number of records that it knows of and has not stored.
   var lag: Int64 = 0
 
+  /// True if the node is about to take over, and asks all others instead of the leader.
+  var isCandidacy: Bool = false
+
   private var _replica: ByteBuffer?
 
   init() {}
@@ -190,19 +193,24 @@ struct Varve_KafkaLog_V1_Poll: Protobuf.Message {
     .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._replica)),
     .plain(3, .bool, MemoryLayout<Self>.offset(of: \.isCurrent)),
     .plain(4, .int64, MemoryLayout<Self>.offset(of: \.lag)),
+    .plain(5, .bool, MemoryLayout<Self>.offset(of: \.isCandidacy)),
   ])
 }
 
-/// A node that does not lead sends none.
+/// A node that does not lead sends none, except to a candidate.
 struct Varve_KafkaLog_V1_PollResponse: Protobuf.Message {
   var unknownFields = Protobuf.UnknownStorage()
 
   /// The offset in varve.leader behind the last change that the leader has committed.
   var end: Int64 = 0
 
+  /// True if the node has committed records that Kafka lacks, and no leader has gone on without them.
+  var isAhead: Bool = false
+
   init() {}
 
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.kafka_log.v1.PollResponse", [
     .plain(1, .int64, MemoryLayout<Self>.offset(of: \.end)),
+    .plain(2, .bool, MemoryLayout<Self>.offset(of: \.isAhead)),
   ])
 }

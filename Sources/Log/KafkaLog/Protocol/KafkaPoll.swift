@@ -1,0 +1,36 @@
+import LibP2P
+import Protobuf
+import Runtime
+
+typealias Poll = Varve_KafkaLog_V1_Poll
+typealias PollResponse = Varve_KafkaLog_V1_PollResponse
+
+extension Poll {
+  static let protocolName = "/varve/kafka-poll/1"
+  static let bytesMaximum = 1024
+}
+
+extension PeerHost {
+  /// Returns nil if the node does not respond in time. The host reports the end of a connection, and the election deals with silence.
+  func send(_ poll: Poll, to node: PeerID, within timeout: Duration) async -> PollResponse? {
+    try? await withStream(to: node, protocol: Poll.protocolName, within: timeout) { stream in
+      let deadline = stream.loop.deadline(in: timeout)
+      try await stream.send(poll, until: deadline)
+      return try await stream.receive(PollResponse.self, bytesMaximum: Poll.bytesMaximum, until: deadline)
+    }
+  }
+
+  /// One of the nodes that have committed records which Kafka has lost. The wait is short, since a frozen leader never responds.
+  func nodeAheadOfKafka(among nodes: Set<PeerID>) async -> PeerID? {
+    var poll = Poll()
+    poll.isCandidacy = true
+    return await withTaskGroup(of: PeerID?.self) { [poll] group in
+      for node in nodes {
+        group.addTask {
+          await self.send(poll, to: node, within: .milliseconds(250))?.isAhead == true ? node : nil
+        }
+      }
+      return await group.reduce(nil) { $0 ?? $1 }
+    }
+  }
+}
