@@ -98,7 +98,7 @@ public final class KafkaProducer: Sendable {
       try Self.flush(client, deliveries)
       if let failure = deliveries.failure { throw failure }
       // A fatal error purges the messages, and no report names it.
-      if !deliveries.isComplete { throw Self.fatalError(of: client) }
+      if !deliveries.isComplete { throw Self.causeOfPurge(in: client) }
     }
   }
 
@@ -130,7 +130,7 @@ public final class KafkaProducer: Sendable {
     if let error = KafkaClientError(consuming: rd_kafka_begin_transaction(client)) { throw error }
   }
 
-  private static func fatalError(of client: OpaquePointer) -> KafkaClientError {
+  private static func causeOfPurge(in client: OpaquePointer) -> KafkaClientError {
     let code = rd_kafka_fatal_error(client, nil, 0)
     var error = KafkaClientError(code == RD_KAFKA_RESP_ERR_NO_ERROR ? RD_KAFKA_RESP_ERR__PURGE_QUEUE : code)
     error.isFatal = true

@@ -239,8 +239,8 @@ def test_nodes_on_a_kafka_cluster_share_their_principals(folder):
         node.start().wait_until("the node to be ready", node.is_ready)
     secret = access(first, "add", "anna", "--right=manage")
     wait("the token on the second node", lambda: api(second, secret)[0] == 200)
-    access(second, "revoke", "anna")
-    wait("the revocation on the first node", lambda: api(first, secret, path="/overview")[0] == 401)
+    access(first, "revoke", "anna")
+    wait("the revocation on the second node", lambda: api(second, secret, path="/overview")[0] == 401)
 
 
 def test_a_grant_opens_topics_that_become_reserved_only_if_its_grantor_had_them(folder):

@@ -47,7 +47,7 @@ final class KafkaSimulation {
   }
 
   /// The state of a process, which ends with it.
-  private struct Process {
+  private struct Memory {
     var role = Role.follower
     var position: Int64 = 0
     var hasReadLeaderTopic = false
@@ -63,7 +63,7 @@ final class KafkaSimulation {
   private final class Node {
     var copies = [Copy(), Copy()]
     var isOutdated = false
-    var process = Process()
+    var process = Memory()
   }
 
   private static let (plain, compacted, leaderTopic) = (0, 1, 2)
@@ -101,7 +101,7 @@ final class KafkaSimulation {
     do {
       switch number(below: 200) {
       case 0: restart(node, losesPower: true)
-      case 1: if number(below: 4) == 0 { (node.copies, node.process) = ([Copy(), Copy()], Process()) }
+      case 1: if number(below: 4) == 0 { (node.copies, node.process) = ([Copy(), Copy()], Memory()) }
       case 2...3: try campaign(node)
       case 4: compact()
       case 5...8: try deleteRecords(node)
@@ -136,7 +136,7 @@ final class KafkaSimulation {
   // MARK: Faults
 
   private func restart(_ node: Node, losesPower: Bool) {
-    node.process = Process()
+    node.process = Memory()
     for index in ids.indices {
       node.copies[index].unsent = []
       if losesPower { node.copies[index].progress.highWatermark = node.copies[index].storedHighWatermark }
@@ -150,7 +150,7 @@ final class KafkaSimulation {
     kafka.compact(Self.compacted, removesTombstones: removesTombstones)
     for node in nodes where removesTombstones {
       node.isOutdated = bug != .ignorePurgedTombstones
-      if !isLeader(node) { node.process = Process() }
+      if !isLeader(node) { node.process = Memory() }
     }
   }
 
@@ -196,7 +196,7 @@ final class KafkaSimulation {
       for stored in records { try reader.take(stored, bounds) }
       if let end { reader.noteEnd(end) }
     } else if !reader.guessAgain(bounds) {
-      node.process = Process()
+      node.process = Memory()
       return
     }
     try reader.complete(bounds)
