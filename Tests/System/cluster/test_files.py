@@ -221,7 +221,6 @@ def test_git_and_databases_work_on_a_mount_while_leaders_are_killed(cluster, fol
 
 @pytest.mark.long
 @pytest.mark.needs("root", "fuse", "ext4")
-@pytest.mark.any_engine
 def test_calls_have_the_results_of_ext4_while_leaders_are_killed(cluster, folder):
     mount, command = cluster.mount("mount", cluster.nodes), [sys.executable, ROOT / "Tests/System/mount/posix.py"]
     for directory in (folder / "ext4", mount.path / "calls"):
