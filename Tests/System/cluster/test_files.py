@@ -209,7 +209,6 @@ def fail_over_until_end(cluster, process):
 
 @pytest.mark.long
 @with_mounts
-@pytest.mark.any_engine
 def test_git_and_databases_work_on_a_mount_while_leaders_are_killed(cluster, folder):
     mount = cluster.mount("mount", cluster.nodes)
     programs = [name for name in PROGRAMS if name.startswith(("git", "sqlite", "postgres"))]
