@@ -284,7 +284,6 @@ def test_mirrored_tables_are_followed_through_changes_of_their_columns(folder, s
     mysql.stop()
 
 
-@pytest.mark.any_engine
 def test_the_next_leader_continues_a_change_topic(folder):
     with Cluster(folder, settings=lambda node: publishing("cluster.storage_policies")).start() as cluster:
         first, copy = cluster.leader(), Copy("cluster.storage_policies")
