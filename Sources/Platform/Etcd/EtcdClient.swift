@@ -9,7 +9,7 @@ public import TLS
 /// A client of an etcd cluster, for single keys and for the list of members. Any task may use it.
 ///
 /// Requests go to one endpoint until it fails, and then to the next. A read tries each endpoint once, with `timeout` for each.
-/// A change is sent at most once, and takes at most `timeout`.
+/// A change is sent at most once, and takes at most `timeout`. A change of the members begins with a read.
 public final class EtcdClient: Sendable {
   public enum SwapResult: Hashable, Sendable {
     case swapped
@@ -122,21 +122,21 @@ public final class EtcdClient: Sendable {
     request.peerUrls = [peerURL]
     request.isLearner = true
     return EtcdMember(
-      try await change(WireClusterService.Methods.memberAdd, request, timeout: timeout).member)
+      try await changeMembers(WireClusterService.Methods.memberAdd, request, timeout: timeout).member)
   }
 
   /// Makes a learner a voter.
   public func promote(_ id: EtcdMember.ID, timeout: Duration) async throws(EtcdError) {
     var request = WireMemberRequest()
     request.id = id
-    _ = try await change(WireClusterService.Methods.memberPromote, request, timeout: timeout)
+    _ = try await changeMembers(WireClusterService.Methods.memberPromote, request, timeout: timeout)
   }
 
   /// Removes a member. Its data directory cannot be used again.
   public func remove(_ id: EtcdMember.ID, timeout: Duration) async throws(EtcdError) {
     var request = WireMemberRequest()
     request.id = id
-    _ = try await change(WireClusterService.Methods.memberRemove, request, timeout: timeout)
+    _ = try await changeMembers(WireClusterService.Methods.memberRemove, request, timeout: timeout)
   }
 
   /// Returns the status of one member, which need not be among the endpoints. It needs no quorum.
@@ -180,6 +180,15 @@ public final class EtcdClient: Sendable {
       }
     }
     throw failure
+  }
+
+  /// etcd responds to a change of the members before its Raft library counts that as applied, and a next one that arrives in between
+  /// is dropped without a response (etcd's issue 14040). A linearizable read returns only after that gap.
+  private func changeMembers<Request, Response>(
+    _ method: GRPCMethod<Request, Response>, _ request: Request, timeout: Duration
+  ) async throws(EtcdError) -> Response {
+    _ = try await get("/", serializable: false, timeout: timeout)
+    return try await change(method, request, timeout: timeout)
   }
 
   private func timeLeft(until deadline: MonotonicInstant) -> Duration {
