@@ -12,6 +12,7 @@ import time
 from System.clients import sync_client_peer as sync
 from System.cluster.history import TOPIC
 from System.harness import Cluster, free_port
+from System.harness.postgres import Postgres
 from System.sync.accounts import IdentityProvider
 
 SECONDS, CLIENTS = 3, 192
@@ -39,6 +40,13 @@ async def push(ports, issuer):
 
 
 def measure(folder, options, seconds_without_writes, faults):
+    def start(name, count, further=None):
+        cluster = Cluster(
+            f"{folder}/{name}", count, lambda node: settings(node) | (further or {}), brokers=list(addresses.values())
+        )
+        cluster.prefix = f"{name}."
+        return stack.enter_context(cluster).start()
+
     def settings(node):
         node.grpc, node.sync = f"{node.host}:{free_port()}", free_port()
         own = {"grpc.listen": node.grpc, "access.anonymous": "manage", "topics": {TOPIC: {}}, "sync.files.store": "none"}
@@ -52,6 +60,14 @@ def measure(folder, options, seconds_without_writes, faults):
         spent = [(cpu_seconds(node) - seconds) / count * 1e6 for node, seconds in zip(nodes, before)]
         return count / SECONDS, spent[0], spent[-1]
 
+    def compare(title, one, three):
+        turns = [(*pushes(one), *pushes(three)) for _ in range(options.turns)]
+        single, alone, _, rate, leader, follower = map(statistics.median, zip(*turns))
+        print(
+            f"on Kafka with {title}, {CLIENTS} clients: three nodes {rate:,.0f} pushes/s, one {single:,.0f}: {rate / single:.2f}x"
+        )
+        print(f"CPU of a push: one node {alone:.0f} µs; of three, the leader {leader:.0f} µs and a follower {follower:.0f} µs")
+
     def move_brokers(leader, follower):
         brokers.leader().run("cluster", "transfer", brokers.followers()[0].name, code=None)
         return brokers.settle
@@ -60,23 +76,27 @@ def measure(folder, options, seconds_without_writes, faults):
     provider.open()
     with contextlib.ExitStack() as stack:
         brokers = stack.enter_context(Cluster(f"{folder}/kafka", 3, lambda node: {"kafka.listen": addresses[node.name]})).start()
-        one, three = (
-            stack.enter_context(Cluster(f"{folder}/{count}", count, settings, brokers=list(addresses.values())))
-            for count in (1, 3)
-        )
-        one.prefix = "one."
-        for cluster in (one, three):
-            cluster.start()
+        one, three = start("one", 1), start("three", 3)
         before = list(map(cpu_seconds, three.nodes))
         time.sleep(10)
         for node, seconds in zip(three.nodes, before):
             print(f"on Kafka, idle {node.name}: {(cpu_seconds(node) - seconds) * 10:.1f} % of a core", flush=True)
-        turns = [(*pushes(one), *pushes(three)) for _ in range(options.turns)]
-        single, alone, _, rate, leader, follower = map(statistics.median, zip(*turns))
-        print(f"on Kafka, pushes of {CLIENTS} clients: three nodes {rate:,.0f}/s, one {single:,.0f}/s: {rate / single:.2f}x")
-        print(f"CPU of a push: one node {alone:.0f} µs; of three, the leader {leader:.0f} µs and a follower {follower:.0f} µs")
+        compare("SQLite", one, three)
         for fault in (*faults, move_brokers):
             seconds = [seconds_without_writes(three, fault) for _ in range(options.faults)]
             print(
                 f"on Kafka, {fault.__name__}: median {statistics.median(seconds):.2f} s, at most {max(seconds):.2f} s", flush=True
             )
+        for node in [*one.nodes, *three.nodes]:
+            node.kill()
+        # PostgreSQL runs as another user.
+        os.chmod(folder, 0o711)
+        postgres = stack.enter_context(Postgres(f"{folder}/postgres"))
+
+        def shared(name, count, partitions):
+            tables = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
+            return start(name, count, tables | {"projections.postgres.schema": name, "sync.partitions": partitions})
+
+        one = shared("alone", 1, 1)
+        compare("PostgreSQL", one, shared("relayed", 3, 1))
+        compare("PostgreSQL and a partition for each node", one, shared("spread", 3, 3))

@@ -4,6 +4,7 @@ import DeclaredProjections
 import Log
 import Observability
 package import Projections
+import Sync
 import Volumes
 
 extension Features {
@@ -14,6 +15,7 @@ extension Features {
     LogFeature.self,
     ReplicationFeature.self,
     RelayFeature.self,
+    PartitionsFeature.self,
     ProjectionsFeature.self,
     ClusterFeature.self,
     AccessFeature.self,
@@ -104,4 +106,7 @@ extension Features {
       preconditionFailure("the topics of projections have valid names: \(error)")
     }
   }()
+
+  /// Those that may have several partitions.
+  static let partitionedTopics: Set<String> = [SyncDomain.topicText]
 }

@@ -90,7 +90,7 @@ public final class KafkaProducer: Sendable {
     try await send(messages)
   }
 
-  /// Sends messages with a producer that has no transactional ID.
+  /// Sends messages, and waits for their delivery. A producer with a transactional ID must have begun a transaction.
   public func send(_ messages: [KafkaMessage]) async throws(KafkaClientError) {
     try await handle.lookUp(Set(messages.lazy.map(\.topic)))
     _ = try await deliver { [deliveries] client throws(KafkaClientError) in

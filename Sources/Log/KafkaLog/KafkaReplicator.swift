@@ -132,7 +132,8 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
       tasks = [
         loop.spawn { await self.follow() }, loop.spawn { await self.campaignAndLead() },
         loop.spawn { await self.pollLeader() }, loop.spawn { await self.requestBarriers() },
-        loop.spawn { await self.confirmSettings() }, loop.spawn { await self.checkKafka() },
+        loop.spawn { await self.confirmSettings(of: self.log, logger: self.logger) },
+        loop.spawn { await self.checkKafka() },
       ]
       return address
     }
@@ -168,12 +169,6 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
     if exchange(&hasRestarted, with: true) || isStopping { return }
     logger.warning(hasWon ? "stepping down as leader" : "restarting", ["cause": .string(reason)])
     restart(reason)
-  }
-
-  /// Returns false if the task is cancelled.
-  func pause(_ duration: Duration) async -> Bool {
-    do { try await loop.sleep(for: duration) } catch { return false }
-    return true
   }
 
   // MARK: Status
@@ -395,17 +390,6 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
   private func failBarriers() {
     for waiter in exchange(&barriers, with: []) + exchange(&rounds, with: []).flatMap(\.waiters) {
       waiter.resume(returning: false)
-    }
-  }
-
-  /// All nodes ask at the same time of day, so that they share one transaction.
-  private func confirmSettings() async {
-    let interval = Int64(EventLog.confirmationInterval.wholeNanoseconds)
-    while await pause(.nanoseconds(interval - loop.time.wall.nanoseconds % interval)) {
-      guard status.activeLeader != nil else { continue }
-      do { try await log.confirmSettings() } catch {
-        logger.debug("retention postponed", ["cause": .error(error)])
-      }
     }
   }
 

@@ -115,7 +115,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
       if let log {
         tasks += [
           loop.spawn { await self.followLeaders(log) }, loop.spawn { await self.campaignAndLead(log) },
-          loop.spawn { await self.confirmSettings(of: log) },
+          loop.spawn { await self.confirmSettings(of: log, logger: self.logger) },
         ]
       }
       return address
@@ -309,21 +309,6 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
       updatePeers()
       publish { $0.followers = term?.followers ?? [] }
     } while await pause(timing.poll)
-  }
-
-  private func confirmSettings(of log: EventLog) async {
-    while await pause(EventLog.confirmationInterval) {
-      guard status.activeLeader != nil else { continue }
-      do { try await log.confirmSettings() } catch {
-        logger.debug("retention postponed", ["cause": .error(error)])
-      }
-    }
-  }
-
-  /// Returns false if the task is cancelled.
-  func pause(_ duration: Duration) async -> Bool {
-    do { try await loop.sleep(for: duration) } catch { return false }
-    return true
   }
 
   // MARK: The log's side

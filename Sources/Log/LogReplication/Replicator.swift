@@ -1,6 +1,7 @@
 public import Core
 public import Crypto
 public import LibP2P
+package import Log
 package import Observability
 public import Runtime
 
@@ -26,6 +27,25 @@ public protocol Replicator: AnyObject, Sendable {
   func stop(successor: PeerID?) async
   /// Changes the nodes or the invitations, on the leader. After a timeout the change may still take effect.
   func changeRoster(_ change: @escaping @Sendable (inout Roster) throws -> Void) async throws
+}
+
+extension Replicator {
+  /// Returns false if the task is cancelled.
+  package func pause(_ duration: Duration) async -> Bool {
+    do { try await loop.sleep(for: duration) } catch { return false }
+    return true
+  }
+
+  /// Keeps the log's retention going until the task is cancelled. All nodes ask at the same time of day, so that they share one barrier.
+  package func confirmSettings(of log: EventLog, logger: Logger) async {
+    let interval = Int64(EventLog.confirmationInterval.wholeNanoseconds)
+    while await pause(.nanoseconds(interval - loop.time.wall.nanoseconds % interval)) {
+      guard status.activeLeader != nil else { continue }
+      do { try await log.confirmSettings() } catch {
+        logger.debug("retention postponed", ["cause": .error(error)])
+      }
+    }
+  }
 }
 
 public struct ReplicatorConfiguration: Sendable {

@@ -27,7 +27,7 @@ struct BlobBackup {
   init(in features: Features, _ configuration: NodeConfiguration) async throws {
     guard features.isServing && SyncFeature.isEnabled(in: configuration) else {
       spaces = try await features.running(ProjectionsFeature.self).open(
-        try SyncDomain(configuration.sync.policy), isShared: features.isServing)
+        try configuration.sync.domain, isShared: features.isServing)
       store = try await configuration.sync.files.open(
         configuration.blobStore, in: features.context, metrics: nil)
       return

@@ -96,6 +96,11 @@ extension NodeConfiguration {
         .configuration,
         "\(logPlace.setting) cannot be set in a cluster: the events are in the log that its nodes replicate")
     }
+    if sync.partitions > 1 && history.sync != .unlimited {
+      throw CommandFailure(
+        .configuration,
+        "history.sync cannot be set with sync.partitions: a baseline replaces the events of one partition")
+    }
     var checked = self
     if inCluster { checked.sync.files.store = sync.files.store ?? .cluster }
     var conflicts = Combination.table.compactMap { $0.conflict(in: checked, inCluster: inCluster) }

@@ -59,7 +59,8 @@ extension CommandFailure {
   static var stoppedNodeOfCluster: CommandFailure {
     CommandFailure(
       .unavailable, "this node is part of a cluster, whose log only the running leader can change",
-      hint: "`varve cluster status` on a running node shows the leader", reason: notLeaderReason)
+      hint: "`varve cluster status` on a running node shows the leader; name that with --data or --node",
+      reason: notLeaderReason)
   }
 }
 

@@ -23,6 +23,7 @@ package struct LogFeature: NodeFeature {
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = EventLog.Configuration(path: try node.logDirectories.log)
     configuration.completeTopics = Features.completeTopics
+    configuration.partitionedTopics = Features.partitionedTopics
     configuration.writerThreads = node.eventLog.writerThreads
     configuration.maintenanceInterval = node.eventLog.maintenanceInterval
     configuration.openFilesMaximum = context.loops.descriptors.log

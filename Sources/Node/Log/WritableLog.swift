@@ -115,6 +115,7 @@ package enum WritableLog {
       return try await withCleanup {
         var configuration = EventLog.Configuration(path: directories.log)
         if directories.data != nil { configuration.completeTopics = Features.completeTopics }
+        configuration.partitionedTopics = Features.partitionedTopics
         let log = try await EventLog.open(configuration, files: LocalFileSystem(), pool: pool, logger: logger)
         return try await withCleanup {
           try await body(log)

@@ -143,9 +143,13 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     -> Int
   {
     if node.presentFeatures == nil, try node.logDirectory().holder() != nil { return 0 }
-    let partition = PartitionID(domain.topic, 0)
-    let end = try await source.extent(of: partition).end.value
-    return Int(end - (try await model.position(in: partition)).value)
+    var lag = 0
+    for index in 0..<(try await source.partitions(of: domain.topic)) {
+      let partition = PartitionID(domain.topic, index)
+      let end = try await source.extent(of: partition).end.value
+      lag += max(0, Int(end - (try await model.position(in: partition)).value))
+    }
+    return lag
   }
 
   private func warning(lag: Int) -> String? {

@@ -35,11 +35,26 @@ package struct ProjectionsFeature: NodeFeature {
     let ownLog = try await scope.need(LogFeature.self)
     // On a follower, every feature that needs tables is then on standby too.
     if configuration.sharesTablesInCluster { try scope.requireLeadership() }
+    guard configuration.spreadsSync else { return try await open(beside: ownLog, scope, nil) }
+    let projections = try await scope.need(PartitionsFeature.self)
+    do { try await storage.takeOver(projections.engine.readModels, asLeaderOf: ownLog) } catch {
+      throw Postponement(reason: OpenProjections.describe(unavailability: error), cause: error)
+    }
+    scope.reportHealth { projections.health }
+    return projections
+  }
+
+  /// Opens the engine for the lifetime of a feature.
+  ///
+  /// - Parameter forwarder: for an engine that runs on a follower too, and so does not take over the tables.
+  func open(beside ownLog: EventLog, _ scope: FeatureScope, _ forwarder: AppendForwarder?) async throws
+    -> OpenProjections
+  {
     // It runs the connections to the catalogue of read models and to a followed node.
     let loop = try EventLoop.start(name: "read-models", pool: scope.loops.pool, time: scope.time)
     scope.onStop { _ in await loop.shutdown() }
     let engine: ProjectionEngine
-    do { engine = try await openEngine(beside: ownLog, on: loop, scope) } catch {
+    do { engine = try await openEngine(beside: ownLog, on: loop, scope, forwarder) } catch {
       throw Postponement(
         reason: OpenProjections.describe(unavailability: error), cause: error,
         isPermanent: error is CommandFailure)
@@ -56,11 +71,14 @@ package struct ProjectionsFeature: NodeFeature {
     return projections
   }
 
-  private func openEngine(beside ownLog: EventLog, on loop: EventLoop, _ scope: FeatureScope) async throws
+  private func openEngine(
+    beside ownLog: EventLog, on loop: EventLoop, _ scope: FeatureScope, _ forwarder: AppendForwarder?
+  ) async throws
     -> ProjectionEngine
   {
     let logger = scope.logger
-    let models = try await storage.takenOver(byLeaderOf: ownLog, on: loop).open(.full, on: loop)
+    let available = forwarder == nil ? try await storage.takenOver(byLeaderOf: ownLog, on: loop) : storage
+    let models = try await available.open(.full, on: loop)
     scope.onStop { _ in
       do { try await models.close() } catch {
         logger.error("closing read models failed", ["cause": .error(error)])
@@ -68,8 +86,10 @@ package struct ProjectionsFeature: NodeFeature {
     }
     let log = try configuration.connectToLog(on: loop, logger: scope.context.logger("log")) ?? ownLog
     scope.onStop { _ in await log.disconnect() }
+    var options = ProjectionEngine.Configuration(readModels: models)
+    options.appendForwarder = forwarder
     let engine = ProjectionEngine(
-      ProjectionEngine.Configuration(readModels: models), log: log, pool: scope.loops.pool, time: scope.time,
+      options, log: log, pool: scope.loops.pool, time: scope.time,
       logger: logger, registry: scope.metrics)
     scope.onStop { _ in
       do {
@@ -241,7 +261,11 @@ extension FeatureScope {
   )
     async throws -> Opened
   {
-    let (name, projections) = (projection.name, try await need(ProjectionsFeature.self))
+    let (name, isSpread) = (
+      projection.name, projection.allowsPartitions && features.configuration?.spreadsSync == true
+    )
+    let projections =
+      isSpread ? try await need(PartitionsFeature.self) : try await need(ProjectionsFeature.self)
     if !mayLead && (features.isLeading || !projections.canOpenAsFollower(projection)) { throw standby }
     do {
       let service = try await open(projections)

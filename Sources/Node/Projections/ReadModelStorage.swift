@@ -47,14 +47,23 @@ package enum ReadModelStorage: Sendable {
 
   /// Locks the former leaders of a cluster out of tables in PostgreSQL, and returns the storage for this one.
   func takenOver(byLeaderOf log: EventLog, on loop: EventLoop) async throws -> ReadModelStorage {
-    guard case .schemas(var settings) = self, let schema = settings.schema, let replica = log.replica else {
-      return self
-    }
-    guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
-    let fence = PostgresFence(schema: schema, cluster: replica.cluster.description, epoch: epoch)
+    guard case .schemas(var settings) = self, let fence = try fence(ofLeaderOf: log) else { return self }
     do { try await fence.raise(in: settings, on: loop) } catch { throw EngineError.database(error) }
     settings.fence = fence
     return .schemas(settings)
+  }
+
+  /// The same for read models that the node has opened as a follower.
+  func takeOver(_ models: any ReadModels, asLeaderOf log: EventLog) async throws {
+    if let fence = try fence(ofLeaderOf: log) { try await (models as? ReadModelSchemas)?.raise(fence) }
+  }
+
+  private func fence(ofLeaderOf log: EventLog) throws -> PostgresFence? {
+    guard case .schemas(let settings) = self, let schema = settings.schema, let replica = log.replica else {
+      return nil
+    }
+    guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
+    return PostgresFence(schema: schema, cluster: replica.cluster.description, epoch: epoch)
   }
 
   /// Opens the read models, runs `body`, and closes them.
@@ -71,6 +80,12 @@ package enum ReadModelStorage: Sendable {
 }
 
 extension NodeConfiguration {
-  /// True if the nodes of a cluster have one set of tables, which only the leader writes.
+  /// True if the nodes of a cluster have one set of tables, which only the leader writes unless `spreadsSync`.
   var sharesTablesInCluster: Bool { projections.store == .postgres && isInCluster }
+
+  /// True if the nodes lead different partitions of the sync server. With SQLite they would gain nothing, since each applies all
+  /// events anyway.
+  var spreadsSync: Bool {
+    sharesTablesInCluster && sync.isEnabled && sync.partitions > 1 && !sync.needsOneNode
+  }
 }

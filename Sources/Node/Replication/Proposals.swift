@@ -1,11 +1,12 @@
 import CBOR
 package import Core
+import LibP2P
 import Log
 import Observability
 import Projections
 import Protobuf
 
-/// The commands of a domain on their way from followers to the leader.
+/// The commands of a domain on their way to the node that decides them: the leader of the cluster, or that of their partition.
 struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Decider.DomainError: Codable {
   private typealias Outcome = ProposalOutcome<Decider.DomainError>
   private typealias Failure = CommandError<Decider.DomainError>
@@ -19,22 +20,28 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
   }
 
   /// Lets clients use the domain on this node, whether or not it leads.
-  func connect(_ service: DomainService<Decider>, _ scope: FeatureScope) async throws {
-    try await forwarding.start(scope) { proposal, _ in
-      try await (proposal.provenance ?? Provenance()).bind { try await Self.execute(proposal, in: service) }
+  ///
+  /// - Parameter isSpread: true if the nodes lead different partitions.
+  func connect(_ service: DomainService<Decider>, _ scope: FeatureScope, isSpread: Bool = false) async throws
+  {
+    try await forwarding.start(scope, onFollowers: isSpread) { proposal, _ in
+      try await (proposal.provenance ?? Provenance()).bind { try await execute(proposal, in: service) }
     }
+    let (domain, count) = (service.domain, service.positions.count)
     service.serveOnFollowers { command, id in
-      if forwarding.isLeading { return nil }
-      return await send(Proposal(command: command, id: id, provenance: .current))
+      let follower =
+        isSpread ? forwarding.follower(leading: domain.partition(of: command, among: count)) : nil
+      if follower == nil && forwarding.isLeading { return nil }
+      return await send(Proposal(command: command, id: id, provenance: .current), preferring: follower)
     }
   }
 
-  private static func execute(_ proposal: Proposal<Decider.Command>, in service: DomainService<Decider>)
+  private func execute(_ proposal: Proposal<Decider.Command>, in service: DomainService<Decider>)
     async throws -> Outcome?
   {
     let accepted: Accepted
     do throws(Failure) {
-      accepted = try await service.submit(proposal.command, id: proposal.id)
+      accepted = try await service.execute(proposal.command, id: proposal.id)
     } catch {
       switch error {
       case .refused(let refusal): return .refused(refusal)
@@ -42,6 +49,8 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
       case .tooLarge(let bytes, let maximum): return .tooLarge(bytes: bytes, maximum: maximum)
       case .badIdentifier(let bytes, let maximum): return .badIdentifier(bytes: bytes, maximum: maximum)
       case .unavailable(.closed, isCertain: true), .unavailable(.log(.notLeader), isCertain: true): return nil
+      // The leader of the cluster stands in for that of a partition.
+      case .unavailable(_, isCertain: true) where !forwarding.isLeading: return nil
       // The next leader knows whether a command with this id was executed.
       case .unavailable(_, isCertain: false) where proposal.id != nil: throw error
       case .unavailable(let cause, let isCertain):
@@ -53,13 +62,15 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
       isRepeated: accepted.isRepeated)
   }
 
-  private func send(_ proposal: Proposal<Decider.Command>) async -> Result<Accepted, Failure> {
+  private func send(_ proposal: Proposal<Decider.Command>, preferring follower: PeerID?) async -> Result<
+    Accepted, Failure
+  > {
     func unavailable(_ reason: String, isCertain: Bool) -> Result<Accepted, Failure> {
       .failure(.unavailable(.log(.remote(reason)), isCertain: isCertain))
     }
     let sent: (response: Outcome, isRepetition: Bool)
     do throws(ForwardingError) {
-      sent = try await forwarding.send(proposal, isRepeatable: proposal.id != nil)
+      sent = try await forwarding.send(proposal, isRepeatable: proposal.id != nil, preferring: follower)
     } catch {
       return unavailable(error.reason, isCertain: error.isCertain)
     }

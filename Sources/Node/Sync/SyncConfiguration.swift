@@ -29,6 +29,7 @@ package struct SyncConfiguration: ConfigurationSection {
   package var epochConflictTag = BeginEpochCall.Result.conflictTag
   package var connectionsPerMailboxMaximum = SyncLimits.connectionsPerMailboxMaximum
   package var waitingFramesMaximum = ConnectionLimits().outputFrames
+  package var partitions = 1
   package var disabledWorkarounds: [Workaround] = []
   package var files = SyncFilesConfiguration()
   package var federation = SyncFederationConfiguration()
@@ -86,6 +87,10 @@ package struct SyncConfiguration: ConfigurationSection {
       "disabled_workarounds", \.disabledWorkarounds, of: .choice, count: 0...Workaround.allCases.count,
       "Workarounds for the client of betterbase-sync to switch off, if no app needs them. With that client, changes are then delayed or lost."
     )
+    section.key(
+      "partitions", \.partitions, .integer(1...256),
+      "Partitions of the topic sync, among which the spaces are divided. In a cluster with PostgreSQL, different nodes lead them. It cannot be changed once the topic exists."
+    )
     section.section("files", \.files, "Storage of file contents.")
     section.section("federation", \.federation, "Federation with other sync servers.")
     section.constraint("the sync server requires issuers", \.http.addresses, \.issuers) {
@@ -98,6 +103,11 @@ package struct SyncConfiguration: ConfigurationSection {
   }
 
   package var isEnabled: Bool { !http.addresses.isEmpty }
+
+  /// The logins of trial accounts, and the subscriptions and limits of other servers, are in the memory of one node.
+  var needsOneNode: Bool { hasTrialAccounts || !federation.trusted.isEmpty }
+
+  var domain: SyncDomain { get throws { try SyncDomain(policy, partitions: partitions) } }
 
   package var policy: SyncPolicy {
     var policy = SyncPolicy()

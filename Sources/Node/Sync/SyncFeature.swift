@@ -32,6 +32,7 @@ struct SyncFeature: NodeFeature {
   private let configuration: SyncConfiguration
   private let http: HTTPServer.Configuration
   private let isShared: Bool
+  private let isSpread: Bool
   /// True if the node has ports for other clients.
   private let hasNeighbors: Bool
   /// Nil unless the followers of a cluster serve their clients themselves.
@@ -50,19 +51,20 @@ struct SyncFeature: NodeFeature {
     hasNeighbors = Features.all.contains {
       $0.listener != nil && ![Self.name, AdminFeature.name].contains($0.name) && $0.isEnabled(in: node)
     }
-    // The logins of trial accounts, and the subscriptions and limits of other servers, are in the memory of one node.
-    let needsOneNode = configuration.hasTrialAccounts || !configuration.federation.trusted.isEmpty
+    isSpread = node.spreadsSync
     cluster =
-      node.isInCluster && !needsOneNode ? (Proposals(of: "sync", context), PresenceExchange(context)) : nil
+      node.isInCluster && !configuration.needsOneNode
+      ? (Proposals(of: "sync", context), PresenceExchange(context)) : nil
   }
 
   func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
-    let spaces = try await scope.open(try SyncDomain(configuration.policy), isShared: isShared)
+    let spaces = try await scope.open(try configuration.domain, isShared: isShared)
+    try requirePartitions(of: spaces)
     if cluster == nil { try scope.requireLeadership() }
     // This reads the tables, so it comes before anything that could not be repeated after their failure.
     let signer = try await openSigner(spaces, scope)
     let accounts = try await openTrialAccounts(scope)
-    try await cluster?.proposals.connect(spaces, scope)
+    try await cluster?.proposals.connect(spaces, scope, isSpread: isSpread)
     let (logger, time, fileSystem) = (scope.logger, scope.time, scope.context.fileSystem)
     var limits = ConnectionHub.Configuration()
     limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum
@@ -85,8 +87,10 @@ struct SyncFeature: NodeFeature {
       options: try configuration.options(), logger: logger)
 
     // Created before the first connection, so that subscribers miss no event.
-    let notifier = try ChangeNotifier(of: spaces, for: hub)
-    scope.run { try await notify(notifier, scope) }
+    for position in spaces.positions {
+      let notifier = try ChangeNotifier(of: spaces, at: position, for: hub)
+      scope.run { try await notify(notifier, scope) }
+    }
 
     let interruptedPulls = InterruptedPullFile(
       scope.data / "interrupted-pulls.json", files: fileSystem, for: hub, logger: logger)
@@ -106,6 +110,18 @@ struct SyncFeature: NodeFeature {
     try await scope.listen(
       http, as: Self.listener, handler: SyncHTTPHandler(service, files: files, accounts: accounts))
     return spaces
+  }
+
+  /// The setting decides what the nodes of a cluster expect of each other, so it must not differ from the topic in silence.
+  private func requirePartitions(of spaces: DomainService<SyncDomain>) throws {
+    let count = spaces.positions.count
+    if count == configuration.partitions { return }
+    let problem =
+      "sync.partitions is \(configuration.partitions), but the topic sync has \(count.counted("partition"))"
+    let hint = "set it to \(count); see \"More writes with partitions\" in the guide for moving the spaces"
+    throw Postponement(
+      reason: "\(problem): \(hint)", cause: CommandFailure(.configuration, problem, hint: hint),
+      isPermanent: true)
   }
 
   private func openAuthenticator(_ accounts: TrialAccountsHandler?, _ scope: FeatureScope) async throws
@@ -138,7 +154,8 @@ struct SyncFeature: NodeFeature {
       // The file appears with the first signing key, which may be generated while the node runs.
       return try await pool.perform { try file.load() }
     }
-    try await scope.whenLeading { try await check(signer, scope) }
+    // Without federation nothing is signed. And a node that takes over while PostgreSQL is down must not end for that.
+    if !isSpread { try await scope.whenLeading { try await check(signer, scope) } }
     return signer
   }
 

@@ -330,7 +330,7 @@ extension NodeCall {
       // Only the feature knows whether other nodes write to the topic too, so nobody else opens it in a running node.
       if let features = node.serving { _ = try await features.running(SyncFeature.self) }
       return DomainAccess(
-        domain: try SyncDomain(node.configuration.sync.policy), name: "the tables of the spaces",
+        domain: try node.configuration.sync.domain, name: "the tables of the spaces",
         creation: "`varve sync migrate` prepares a sync server in it",
         updater: "a sync server at start, or `varve sync migrate`,",
         missing: CommandFailure(

@@ -66,6 +66,42 @@ public final class Store: Sendable {
     }
   }
 
+  // MARK: Several writers
+
+  /// Returns a store of the same tables whose transactions do not wait for those of this one, unless it is in SQLite. Call
+  /// `disconnectWriter` instead of closing it.
+  public func withOwnWriter() -> Store {
+    guard case .postgres(let backend) = backend else { return self }
+    return Store(.postgres(PostgresBackend(sharingReadersOf: backend)), loop: loop)
+  }
+
+  /// Closes the connection for writing to PostgreSQL until the next transaction. Call it on the store's loop.
+  public func disconnectWriter() async {
+    guard case .postgres(let backend) = backend else { return }
+    await mutex.lock()
+    defer { mutex.unlock() }
+    backend.disconnectWriter()
+  }
+
+  /// Ends the connections of processes that have written to a table, and that keep others waiting although they have sent nothing
+  /// for some time. Returns their number.
+  ///
+  /// PostgreSQL's own timeout for idle transactions does not run in the middle of a pipeline.
+  public func endSilentWriters(of table: String, after silence: Duration) async throws(DatabaseError) -> Int {
+    guard case .postgres(let backend) = backend else { return 0 }
+    return try await backend.readers.withConnection { connection throws(DatabaseError) in
+      try await connection.query(
+        """
+        SELECT pg_terminate_backend(pid)::int::bigint FROM pg_stat_activity
+        WHERE datname = current_database() AND backend_xid IS NOT NULL AND wait_event = 'ClientRead'
+          AND query_start < clock_timestamp() - $2::bigint * interval '1 millisecond'
+          AND pid IN (SELECT unnest(pg_blocking_pids(pid)) FROM pg_stat_activity WHERE wait_event_type = 'Lock')
+          AND pid IN (SELECT pid FROM pg_locks WHERE relation = $1::text::regclass AND mode = 'RowExclusiveLock')
+        """, [.text(table), .integer(Int64(silence / .milliseconds(1)))]
+      ).count
+    }
+  }
+
   /// Waits for running transactions, and closes the connections.
   public func close() async throws(DatabaseError) {
     switch backend {
@@ -329,12 +365,14 @@ final class PostgresBackend: Sendable {
   private let settings: PostgresSettings
   /// Used on the store's loop, by one transaction at a time.
   private let writer = ThreadConfined(Slot())
-  private let readers: PostgresPool
+  let readers: PostgresPool
 
   init(_ settings: PostgresSettings, on loop: EventLoop) {
     self.settings = settings
     readers = PostgresPool(readersOf: settings, on: loop)
   }
+
+  init(sharingReadersOf other: PostgresBackend) { (settings, readers) = (other.settings, other.readers) }
 
   func write<Output, Failure: Error>(
     orThrow wrap: (DatabaseError) -> Failure, _ body: (Tables) async throws(Failure) -> Output
@@ -361,8 +399,7 @@ final class PostgresBackend: Sendable {
   private func writingConnection() async throws(DatabaseError) -> PostgresConnection {
     let slot = writer.value
     if let connection = slot.connection, connection.isAlive { return connection }
-    slot.connection?.close()
-    slot.connection = nil
+    disconnectWriter()
     let connection = try await PostgresConnection.connect(settings, on: readers.loop)
     slot.connection = connection
     return connection
@@ -376,12 +413,10 @@ final class PostgresBackend: Sendable {
 
   func close(on loop: EventLoop) async {
     await readers.shutdown()
-    let writer = writer
-    await loop.run {
-      writer.value.connection?.close()
-      writer.value.connection = nil
-    }
+    await loop.run { [self] in disconnectWriter() }
   }
+
+  func disconnectWriter() { writer.value.connection.take()?.close() }
 }
 
 extension PostgresPool {

@@ -68,7 +68,7 @@ private final class CompiledTables: PublishedTables {
     var digest = ""
 
     func version(_ snapshot: ViewReader.Snapshot) -> TablesVersion {
-      TablesVersion(build: "\(snapshot.generation.number).\(digest)", positions: [snapshot.position])
+      TablesVersion(build: "\(snapshot.generation.number).\(digest)", positions: snapshot.positions)
     }
   }
 
@@ -147,7 +147,8 @@ private final class CompiledTables: PublishedTables {
         try await projection.views(reading: tables)
       }
       try await store.replaceViews(views)
-      return (PublishedSchema(views, queries: queries), positions.map { ConsistencyToken($0, next: $1) })
+      let tokens = positions.sorted { $0.key < $1.key }.map { ConsistencyToken($0, next: $1) }
+      return (PublishedSchema(views, queries: queries), tokens)
     }
     guard let projection = try projections().first(where: { $0.name == name }) else {
       throw EngineError.unknown(kind: "projection", name: name.text)

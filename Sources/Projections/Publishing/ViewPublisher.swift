@@ -80,9 +80,12 @@ public final class ViewPublisher: Sendable {
     async throws
   {
     // Tables that are still being built would take the topic back into the past.
-    let source = try log.partition(PartitionID(projection.topic, 0))
-    let end = source.extent().end
-    while await !reader.wait(for: end, timeout: Self.checkInterval) { try await time.sleep(for: Self.pause) }
+    let sources = try log.topic(projection.topic).partitions
+    for end in sources.map({ ConsistencyToken($0.id, next: $0.extent().end) }) {
+      while await !reader.wait(for: end, timeout: Self.checkInterval) {
+        try await time.sleep(for: Self.pause)
+      }
+    }
 
     let generation = reader.current.generation
     let view = try await view(of: projection, reader)
@@ -90,38 +93,41 @@ public final class ViewPublisher: Sendable {
     let topic = try await ChangeTopic(
       of: view, by: rule.filters, in: name.projection, from: [projection.topic], log: log)
     let diff = try await TableDiff(topic, groupedBy: rule.group)
-    var published: LogOffset?
+    var published: [ConsistencyToken]?
     while reader.current.generation == generation {
       let start = published
-      let position = try await reader.read { tables, snapshot in
-        await Result<ConsistencyToken?, any Error> {
+      let positions = try await reader.read { tables, snapshot in
+        await Result<[ConsistencyToken]?, any Error> {
           guard snapshot.generation == generation, try await projection.views(reading: tables).contains(view),
-            snapshot.position.next >= start ?? .zero
+            zip(start ?? [], snapshot.positions).allSatisfy({ $0.next <= $1.next })
           else { return nil }
           // The file system replies before the sync, and a power failure must not take back a published change.
-          if source.extent().end < snapshot.position.next { try await source.sync() }
+          for (source, position) in zip(sources, snapshot.positions) where source.extent().end < position.next
+          {
+            try await source.sync()
+          }
           if let start,
-            let groups = try await Self.groups(in: start..<snapshot.position.next, rule, reader, tables)
+            let groups = try await Self.groups(from: start, to: snapshot.positions, rule, reader, tables)
           {
             for group in groups { try await Self.add(group, of: view, rule, tables, to: diff) }
             for group in groups { try diff.removeMissing(of: group) }
           } else {
             try await diff.compare(with: tables)
           }
-          return snapshot.position
+          return snapshot.positions
         }
       }.get()
-      guard let position else { return }
-      let count = try await diff.publish(ChangeOrigin(at: [position], generation: generation.number))
+      guard let positions else { return }
+      let count = try await diff.publish(ChangeOrigin(at: positions, generation: generation.number))
       if published == nil {
         logger.info(
           "change topic is current", ["topic": .describing(name.topic), "differences": .describing(count)])
         lastFailure.withLock { $0 = nil }
       }
-      published = position.next
+      published = positions
       repeat {
         try await time.sleep(for: Self.pause)
-      } while await !reader.wait(for: position.next.advanced(by: 1), timeout: Self.checkInterval)
+      } while await !reader.waitForChange(after: positions, timeout: Self.checkInterval)
         && reader.current.generation == generation
     }
   }
@@ -142,22 +148,27 @@ public final class ViewPublisher: Sendable {
       let diff = try await TableDiff(
         ChangeTopic(of: empty, by: [], in: name.projection, from: [projection.topic], log: log))
       try diff.removeAll()
-      try await diff.publish(ChangeOrigin(at: [snapshot.position], generation: snapshot.generation.number))
+      try await diff.publish(ChangeOrigin(at: snapshot.positions, generation: snapshot.generation.number))
     }
     throw missing
   }
 
   /// The groups of rows that some events may have changed, in the order of the events; nil for all rows.
   private static func groups<Event: DomainEvent>(
-    in offsets: Range<LogOffset>, _ rule: ChangeRule<Event>, _ reader: ViewReader, _ tables: TableReader
+    from starts: [ConsistencyToken], to ends: [ConsistencyToken], _ rule: ChangeRule<Event>,
+    _ reader: ViewReader, _ tables: TableReader
   ) async throws -> [[SQLValue]]? {
     var (groups, known): ([[SQLValue]], Set<[SQLValue]>) = ([], [])
-    let isComplete = try await reader.readEvents(offsets) { (event: Event, position) in
-      guard let changed = try await rule.groups(event, position, tables) else { return false }
-      groups += changed.filter { known.insert($0).inserted }
-      return groups.count <= ChangeRule<Event>.groupsMaximum
+    for (start, end) in zip(starts, ends) {
+      let isComplete = try await reader.readEvents(start.next..<end.next, of: end.partition) {
+        (event: Event, position) in
+        guard let changed = try await rule.groups(event, position, tables) else { return false }
+        groups += changed.filter { known.insert($0).inserted }
+        return groups.count <= ChangeRule<Event>.groupsMaximum
+      }
+      if !isComplete { return nil }
     }
-    return isComplete ? groups : nil
+    return groups
   }
 
   private static func add<Event>(

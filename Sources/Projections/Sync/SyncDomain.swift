@@ -16,19 +16,23 @@ public struct SyncDomain: Domain {
   public let schema = Schema("sync", SyncMigrations.migrations, indexes: SyncMigrations.indexes)
   /// The operator's policy.
   public let policy: SyncPolicy
+  public let allowsPartitions = true
+  private let partitions: Int
 
   public static let topicText = "sync"
   /// The maximum size of a push, above that of any protocol frame.
   public static let pushBytesMaximum = SyncLimits.receivedFrameBytesMaximum + (2 << 20)
 
-  public init(_ policy: SyncPolicy = SyncPolicy()) throws(LogError) {
+  /// - Parameter partitions: those of the topic, if it has to be created.
+  public init(_ policy: SyncPolicy = SyncPolicy(), partitions: Int = 1) throws(LogError) {
     topic = try TopicName(Self.topicText)
-    self.policy = policy
+    (self.policy, self.partitions) = (policy, partitions)
   }
 
   /// Allows records for the largest push, which is a single event.
   public var topicSettings: TopicSettings {
     var settings = TopicSettings()
+    settings.partitions = partitions
     settings.recordBytesMaximum = Self.pushBytesMaximum + (1 << 20)
     settings.batchBytesMaximum = Self.pushBytesMaximum + (2 << 20)
     settings.queueBytesMaximum = 4 * settings.batchBytesMaximum
@@ -36,6 +40,13 @@ public struct SyncDomain: Domain {
   }
 
   public func key(of command: SyncCommand) -> ByteBuffer { EventKey.key(of: command) }
+
+  /// Spaces are independent of each other. Everything else is in the first partition, because one event may purge the invitations
+  /// of all mailboxes.
+  public func partition(of command: SyncCommand, among count: Int) -> Int {
+    let key = EventKey.key(of: command)
+    return EventKey.isOfSpace(key) ? KeyPartitioning.index(of: key, partitions: count) : 0
+  }
 
   public func decide(
     _ command: SyncCommand, in context: DecisionContext, reading tables: TableReader

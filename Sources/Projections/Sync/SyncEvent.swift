@@ -96,6 +96,10 @@ enum EventKey {
     return key
   }
 
+  static func isOfSpace(_ key: ByteBuffer) -> Bool {
+    key.withReadableBytes { $0.starts(with: "space/".utf8) }
+  }
+
   static func mailbox(_ id: String) -> ByteBuffer { ByteBuffer("mailbox/\(id)") }
 
   static func actor(_ name: String) -> ByteBuffer { ByteBuffer("actor/\(name)") }

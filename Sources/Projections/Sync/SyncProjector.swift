@@ -219,6 +219,20 @@ struct SyncProjector {
 
   // MARK: Invitations, rate limits and federation
 
+  /// The values of `counted_offset` for the actions that a partition has counted.
+  static func actionNumbers(of partition: Int) -> Range<Int64> {
+    (Int64(partition) << 48)..<(Int64(partition + 1) << 48)
+  }
+
+  private var actionNumbers: Range<Int64> { Self.actionNumbers(of: position.partition) }
+
+  /// It leaves the rows of other partitions alone, or the result would depend on the order in which partitions are applied.
+  private func sweepActions(before time: Int64) throws(DatabaseError) {
+    try tables.write(
+      "DELETE FROM actions WHERE counted_ms < ?1 AND counted_offset >= ?2 AND counted_offset < ?3", time,
+      actionNumbers.lowerBound, actionNumbers.upperBound)
+  }
+
   func applyOther(_ event: SyncEvent) throws(DatabaseError) {
     switch event {
     case .invitationCreated(let event):
@@ -234,10 +248,10 @@ struct SyncProjector {
     case .actionCounted(let event):
       try tables.write(
         "INSERT INTO actions (actor, action, counted_offset, counted_ms) VALUES (?1, ?2, ?3, ?4)",
-        event.actor,
-        event.action.number, position.offset, position.time)
-    case .actionsSwept(let event):
-      try tables.write("DELETE FROM actions WHERE counted_ms < ?1", event.beforeMs)
+        event.actor, event.action.number, actionNumbers.lowerBound + position.offset, position.time)
+      // Only the first partition has events that sweep.
+      if position.partition > 0 { try sweepActions(before: position.time - RateLimitKey.windowMilliseconds) }
+    case .actionsSwept(let event): try sweepActions(before: event.beforeMs)
     case .federationKeyAdded(let event):
       // Another key is still the primary one if the log has lost its deactivation.
       if event.isPrimary {

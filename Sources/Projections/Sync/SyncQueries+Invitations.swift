@@ -68,8 +68,11 @@ extension SyncQueries {
     ) { row throws(DatabaseError) in try row.take() } ?? 0
   }
 
+  /// True if the first partition has counted actions before a time.
   func hasActions(before time: Int64) async throws(DatabaseError) -> Bool {
-    try await tables.hasRow("SELECT 1 FROM actions WHERE counted_ms < ?1 LIMIT 1", time)
+    try await tables.hasRow(
+      "SELECT 1 FROM actions WHERE counted_ms < ?1 AND counted_offset < ?2 LIMIT 1", time,
+      SyncProjector.actionNumbers(of: 0).upperBound)
   }
 
   // MARK: Deleted files

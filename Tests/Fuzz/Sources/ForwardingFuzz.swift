@@ -13,7 +13,8 @@ let forwardedMessageFuzz = FuzzTarget(name: "forwarded-message") { bytes in
     Proposal<SyncCommand>.self, ForwardedResponse<ProposalOutcome<SyncError>>.self, ForwardedCall.self,
     ForwardedResponse<ForwardedCall.Outcome>.self, HubMessage.self, ClusterReads.Request.self,
     FileOutcome<[ClusterReads.Part]>.self, BlobDirectory.Request.self,
-    FileOutcome<BlobDirectory.Response>.self, OperationMessage.self, Session.self,
+    FileOutcome<BlobDirectory.Response>.self, OperationMessage.self, Session.self, ForwardedAppend.self,
+    ForwardedResponse<ForwardedAppend.Outcome>.self,
   ]
   guard let first = bytes.first else { return }
   let message = ByteBuffer(copying: UnsafeRawBufferPointer(rebasing: bytes[1...]))

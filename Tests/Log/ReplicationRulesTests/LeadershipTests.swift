@@ -65,6 +65,14 @@ import Testing
     }
   }
 
+  @Test(arguments: [
+    ([0, 1, 2], 0, "ABCABC"), ([2, 1, 0], 1, "BACBAC"), ([3, 1], 3, "DBDBDB"), ([2], 2, "CCCCCC"),
+  ])
+  func theNodesInSyncLeadThePartitionsInTurn(inSync: [Int], leader: Int, expected: String) {
+    let value = Leadership(nodes: 4, inSync: inSync, leader: leader)
+    #expect((0..<6).map { value.roster.name(of: value.leader(ofPartition: $0)) }.joined() == expected)
+  }
+
   @Test func theMinimumIsTwoFromThreeNodesWithALogOn() {
     var roster = Leadership(nodes: 3).roster
     #expect(roster.inSyncMinimum == 2)

@@ -56,16 +56,19 @@ class Pusher:
         )
         return [(data["cursor"], data["id"]) for name, data in chunks if name == "pull.record"]
 
-    def run(self, is_over):
+    def push(self):
         def is_decided(result):
             return not isinstance(result, tuple) and result.get("error") != "internal"
 
+        record, cursor = sync.change(0, os.urandom(100)), len(self.records) + 1
+        result, _ = self.call("push", is_decided, space=self.user.space, changes=[record], op_id=os.urandom(16))
+        assert result == {"ok": True, "cursor": cursor}, "a push was lost or doubled"
+        assert self.pull(cursor - 1) == [(cursor, record["id"])], "a pull is stale"
+        self.records.append((cursor, record["id"]))
+
+    def run(self, is_over):
         while not is_over.wait(self.pause):
-            record, cursor = sync.change(0, os.urandom(100)), len(self.records) + 1
-            result, _ = self.call("push", is_decided, space=self.user.space, changes=[record], op_id=os.urandom(16))
-            assert result == {"ok": True, "cursor": cursor}, "a push was lost or doubled"
-            assert self.pull(cursor - 1) == [(cursor, record["id"])], "a pull is stale"
-            self.records.append((cursor, record["id"]))
+            self.push()
 
 
 class Shop:
@@ -105,20 +108,21 @@ class Shop:
 class Applications:
     """Configures the nodes of `Hosts` before their start. As a context, it keeps its clients at work."""
 
-    def __init__(self, folder, cluster):
+    def __init__(self, folder, cluster, partitions=1):
         self.cluster, self.provider, self.shop = cluster, IdentityProvider(), Shop(folder / "mysql")
         self.provider.open()
         for node in cluster.nodes:
             node.machine.forward(self.provider.port, self.shop.mysql.port)
             node.settings |= self.shop.settings | {"sync.files.store": "none", "sync.issuers": [self.provider.url]}
             node.settings |= {"sync.http.listen": f"{node.host}:{SYNC_PORT}", "bangumi.requests.maximum": MANY_REQUESTS}
-            node.settings |= {"bangumi.http.listen": f"{node.host}:{BANGUMI_PORT}"}
+            node.settings |= {"bangumi.http.listen": f"{node.host}:{BANGUMI_PORT}", "sync.partitions": partitions}
         import_catalogue(cluster.nodes[0])
 
         self.balancer = Balancer(folder, gateways_of(cluster.nodes))
         self.collector = Writer(USERS[0], self.balancer.ports["bangumi"], [1, 2, 3, 4], retries=True, pause=PAUSE_SECONDS)
-        self.pusher = Pusher(self.balancer.ports["sync"], self.provider.url)
-        self.clients, self.is_over = [self.collector, self.pusher, self.shop], threading.Event()
+        port, count = self.balancer.ports["sync"], 2 * partitions - 1
+        self.pushers = [Pusher(port, self.provider.url, f"pusher-{number}", count * PAUSE_SECONDS) for number in range(count)]
+        self.clients, self.is_over = [self.collector, *self.pushers, self.shop], threading.Event()
 
     def __enter__(self):
         self.pool = ThreadPoolExecutor(len(self.clients))
@@ -148,7 +152,8 @@ class Applications:
         """`postgres` is the server with the tables, unless each node has its own."""
         for future in self.futures:
             future.result()
-        assert self.pusher.pull(0) == self.pusher.records
+        for pusher in self.pushers:
+            assert pusher.pull(0) == pusher.records
         found = self.collector.request(200, "GET", f"/v0/users/u{USERS[0]}/collections")["data"]
         assert {item["subject_id"]: item["rate"] for item in found} == {
             subject: change["rate"] for subject, change in self.collector.collections.items()

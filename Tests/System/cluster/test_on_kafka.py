@@ -80,8 +80,11 @@ def inflict(fault, group, history):
     group.settle()
 
 
-@pytest.mark.parametrize("store", [pytest.param("sqlite", marks=pytest.mark.long), "postgres"])
-def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, store, seed, duration, long):
+@pytest.mark.parametrize(
+    ("store", "partitions"),
+    [*(pytest.param(store, 1, marks=pytest.mark.long) for store in ("sqlite", "postgres")), ("postgres", 3)],
+)
+def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, store, partitions, seed, duration, long):
     choices = random.Random(seed)
     with contextlib.ExitStack() as stack:
         nodes = stack.enter_context(FileHosts(folder, 3))
@@ -92,7 +95,7 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
         for node in nodes.nodes if postgres else []:
             node.machine.forward(postgres.port)
             node.settings |= {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
-        applications, nodes.brokers = Applications(folder, nodes), list(addresses.values())
+        applications, nodes.brokers = Applications(folder, nodes, partitions), list(addresses.values())
         nodes.start().wait_for_disks()
         mount = nodes.mount("mount", nodes.nodes)
         chaos = [sys.executable, "-m", "Tests.System.mount.chaos", mount.path, "--processes=2", "--rounds=1", "--seconds=8"]

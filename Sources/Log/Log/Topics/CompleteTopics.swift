@@ -40,13 +40,14 @@ extension EventLog {
     }
     guard configuration.completeTopics.contains(name.text) || name.text.hasPrefix(TopicName.orderPrefix)
     else { return }
-    let obstacles = settings.obstaclesToReplay
-    if let obstacle = obstacles.first(where: {
-      $0.key != "partitions" || settings.partitions != old?.partitions
-    }) {
+    let isPartitioned = configuration.partitionedTopics.contains(name.text)
+    let keepsPartitions = old.map { $0.partitions == settings.partitions } ?? isPartitioned
+    if let obstacle = settings.obstaclesToReplay.first(where: { $0.key != "partitions" || !keepsPartitions })
+    {
       throw .invalidSetting(
         topic: name.text, key: obstacle.key,
-        reason: "tables are computed from this topic, so it keeps all events unchanged and in one partition")
+        reason: "tables are computed from this topic, so it keeps all events unchanged and in "
+          + (isPartitioned ? "the partitions that it was created with" : "one partition"))
     }
   }
 

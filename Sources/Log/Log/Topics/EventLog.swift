@@ -15,6 +15,8 @@ public final class EventLog: Sendable {
     public var writerThreads = 1
     /// Topics from which tables are computed. They keep all events, and refuse settings that say otherwise.
     public var completeTopics: Set<String> = []
+    /// Those of `completeTopics` that may be created with several partitions.
+    public var partitionedTopics: Set<String> = []
     /// Period of rolling, retention and compaction.
     public var maintenanceInterval: Duration = .seconds(30)
     /// Keys in one compaction pass; partitions with more need several. A pass with this many keys uses up to

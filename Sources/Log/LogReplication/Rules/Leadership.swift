@@ -52,6 +52,16 @@ public struct Leadership: Hashable, Sendable {
     }
   }
 
+  /// The node that should decide the commands of a partition. The nodes in sync take turns, and the leader has the first partition.
+  ///
+  /// Nodes need not agree on this, since the leader appends a node's events only if they were decided on all earlier ones.
+  public func leader(ofPartition index: Int) -> PeerID {
+    let others = roster.nodes.map(\.id).filter { id in id != leader.node && inSync.contains { $0.node == id }
+    }
+    let turn = index % (others.count + 1)
+    return turn == 0 ? leader.node : others[turn - 1]
+  }
+
   /// The value of a new or recovered cluster, whose first node then campaigns.
   public init(founder: Member, generation: UUID, epoch: Int32 = 0, roster: Roster) {
     (self.generation, self.epoch, self.roster) = (generation, epoch, roster)

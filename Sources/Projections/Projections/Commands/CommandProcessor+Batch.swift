@@ -130,6 +130,10 @@ extension CommandProcessor {
           // Nothing was appended, and the events of the other node can still be followed.
           refuse(commands, error)
           return nil
+        case .log(.remote) where replicated != nil:
+          // If the leader of the cluster has appended the events after all, they arrive like those of any other node.
+          refuse(commands, error)
+          return nil
         default: break
         }
         refuse(commands, error)
@@ -273,7 +277,7 @@ extension CommandProcessor {
   private func decide(
     _ commands: [PendingCommand], into batch: inout DecidedBatch, _ tables: Tables
   ) async throws(DatabaseError) {
-    let position = try await EngineTables.lockPosition(partition.id, tables)
+    let position = try await follower.value.lockPosition(in: tables)
     batch.next = position
     for (index, command) in commands.enumerated() {
       // Lets replies of batches synced meanwhile go out.

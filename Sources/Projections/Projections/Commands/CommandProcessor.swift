@@ -73,6 +73,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   let overlapping: LocalPartitionAppender?
   /// The log, if it is part of a cluster.
   let replicated: EventLog?
+  /// Nil unless every node of that cluster may decide commands.
+  private let sharedPositions: SharedPositions?
   /// Used on the store's event loop only.
   let pendingAppends = ThreadConfined(PendingAppends())
 
@@ -82,7 +84,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   init(
     _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionFollower<Decider>,
     damage: LockedValue<EngineError?>, limits: Limits, overlaps: Bool, replicated: EventLog? = nil,
-    time: any TimeSource, random: any RandomSource, logger: Logger, metrics: ProjectionCounts
+    sharedPositions: SharedPositions? = nil, time: any TimeSource, random: any RandomSource, logger: Logger,
+    metrics: ProjectionCounts
   ) {
     precondition(!overlaps || !partition.isShared, "another writer could take the offsets of unsynced events")
     self.damage = damage
@@ -90,6 +93,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     self.partition = partition
     self.limits = limits
     self.replicated = replicated
+    self.sharedPositions = sharedPositions
     self.time = time
     self.random = random
     self.logger = logger
@@ -109,7 +113,9 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       throw .badIdentifier(bytes: id.count, maximum: Self.identifierBytesMaximum)
     }
     if let damage = damage.withLock({ $0 }) { throw .unavailable(damage, isCertain: true) }
-    if replicated?.acceptsAppends == false { throw .unavailable(.log(.notLeader), isCertain: true) }
+    if replicated?.acceptsAppends == false && sharedPositions == nil {
+      throw .unavailable(.log(.notLeader), isCertain: true)
+    }
     let key = domain.key(of: command)
     let answer: CommandResult = await suspend { waiter in
       let pending = Pending(command, id: id, key: key, since: time.monotonic, waiter: waiter)
@@ -171,6 +177,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     }
     observing?.cancel()
     await observing?.value
+    if sharedPositions != nil { await follower.value.store.disconnectWriter() }
   }
 
   private func decide() async {
@@ -251,11 +258,28 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   func catchUp(through end: Int64? = nil) async throws(EngineError) {
     let follower = follower.value
     do throws(EngineError) {
+      if let sharedPositions { return try await catchUp(through: end ?? .max, after: sharedPositions) }
       if let end { try await follower.catchUp(through: end) } else { try await follower.catchUp() }
     } catch {
       if await follower.lacksEvents(after: error) { follower.notifier.recordMissing(because: error) }
       throw error
     }
+  }
+
+  /// Leaves events to the node that has appended them, and applies those that it has not.
+  private func catchUp(through end: Int64, after others: SharedPositions) async throws(EngineError) {
+    let (follower, id) = (follower.value, partition.id)
+    // A conflict may name records that will never be committed.
+    let end = min(end, try await follower.source.ends(of: [id])[id]?.value ?? 0)
+    if follower.next < end {
+      do { follower.recordApplied(before: try await others.wait(for: end, in: id)) } catch {
+        throw .database(error)
+      }
+      // Otherwise every node would end up with a connection for every partition that it has ever led.
+      await follower.store.disconnectWriter()
+      try await follower.catchUp(through: end)
+    }
+    follower.notifier.recordCaughtUp()
   }
 
   /// Rejects commands until a retry is due; false if the processor is closed.

@@ -53,3 +53,39 @@ struct LocalPartitionAppender: PartitionAppender {
     }
   }
 }
+
+/// Has the leader of the cluster append events at an offset, and returns the position after them.
+///
+/// After `LogError.remote` the outcome is unknown. After any other error nothing was appended.
+public typealias AppendForwarder =
+  @Sendable ([Record], PartitionID, LogOffset) async throws(LogError) -> LogOffset
+
+/// A partition that any node of a cluster may lead. A follower passes its events to the leader of the cluster, and reads them in
+/// its own copy of the log.
+struct ClusterPartitionAppender: PartitionAppender {
+  let local: any PartitionAppender
+  let log: EventLog
+  let forward: AppendForwarder
+
+  var id: PartitionID { local.id }
+  var batchBytesMaximum: Int { local.batchBytesMaximum }
+  var isShared: Bool { true }
+
+  func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
+    do throws(LogError) {
+      return log.acceptsAppends
+        ? try await local.append(events, at: first) : try await forward(events, id, first)
+    } catch {
+      // The next attempt needs the events that were first.
+      if case .conflict = error { try await log.passBarrier() }
+      throw error
+    }
+  }
+
+  /// A no-op: the lock on the position in the shared tables already makes the nodes take turns.
+  func yieldAppendTurn() {}
+
+  func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError) {
+    try await local.observeEnd(from: next, onAppend)
+  }
+}

@@ -1,5 +1,6 @@
 public import Core
 public import Database
+import Log
 public import Protobuf
 import Runtime
 
@@ -21,6 +22,9 @@ public protocol Domain: Projection {
   /// served fairly.
   func key(of command: Command) -> ByteBuffer
 
+  /// Returns the partition that decides a command, and gets its events. By default the key selects it, as in Kafka.
+  func partition(of command: Command, among count: Int) -> Int
+
   /// Decides a command. It may only read its own tables; time and randomness come from `context`.
   func decide(
     _ command: Command, in context: DecisionContext, reading tables: TableReader
@@ -35,6 +39,10 @@ public protocol Domain: Projection {
 
 extension Domain {
   public var waitsForSync: Bool { true }
+
+  public func partition(of command: Command, among count: Int) -> Int {
+    KeyPartitioning.index(of: key(of: command), partitions: count)
+  }
 }
 
 /// The result of deciding a command.

@@ -50,8 +50,12 @@ extension DomainLog {
     let current: TopicSettings?
     do { current = try await settings(of: topic) } catch { throw .log(error) }
     if let current {
-      let obstacles = projection.needsCompleteTopic ? current.obstaclesToReplay.map(\.reason) : []
-      if !obstacles.isEmpty { throw .unsuitableTopic(topic, obstacles: obstacles) }
+      let obstacles = current.obstaclesToReplay.filter {
+        $0.key != "partitions" || !projection.allowsPartitions
+      }
+      if projection.needsCompleteTopic && !obstacles.isEmpty {
+        throw .unsuitableTopic(topic, obstacles: obstacles.map(\.reason))
+      }
     }
     do {
       guard let current else { return try await addTopic(topic, needed) }

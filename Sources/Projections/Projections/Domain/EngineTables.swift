@@ -44,11 +44,21 @@ package enum EngineTables {
   static func positions(
     of partitions: [PartitionID], _ tables: TableReader
   ) async throws(DatabaseError) -> [PartitionID: LogOffset] {
-    var positions: [PartitionID: LogOffset] = [:]
-    for partition in partitions {
-      positions[partition] = LogOffset(try await position(partition, tables) ?? 0)
+    var positions = Dictionary(uniqueKeysWithValues: partitions.map { ($0, LogOffset.zero) })
+    for topic in Set(partitions.map(\.topic)) {
+      let rows = try await tables.rows(
+        "SELECT partition, next_offset FROM varve_positions WHERE topic = ?1", topic.text
+      ) { row throws(DatabaseError) in (PartitionID(topic, try row.take()), LogOffset(try row.take())) }
+      for (partition, next) in rows where positions[partition] != nil { positions[partition] = next }
     }
     return positions
+  }
+
+  /// The error for shared tables that lack events which they have had. Queries would miss changes that were acknowledged, revocations
+  /// among them, and later events would hide the loss.
+  static func lostCommits(of topic: TopicName) -> DatabaseError {
+    .damaged(
+      target: "the read model of \(topic)", findings: ["the database has lost commits, as after a restore"])
   }
 
   static func setPosition(

@@ -18,9 +18,11 @@ public protocol Projection: Sendable {
   var topic: TopicName { get }
   /// The settings with which a missing topic is created.
   var topicSettings: TopicSettings { get }
-  /// True if the topic must keep all events unchanged and in one partition, because the tables are rebuilt from it and their
-  /// invariants span all events. The engine refuses to open the projection on any other topic.
+  /// True if the topic must keep all events unchanged, because the tables are rebuilt from it. The engine refuses to open the
+  /// projection on any other topic.
   var needsCompleteTopic: Bool { get }
+  /// True if a complete topic may have several partitions. Events of different partitions must then change different rows.
+  var allowsPartitions: Bool { get }
   var schema: Schema { get }
 
   /// Loads what `apply` needs to know of earlier events, before events are applied to these tables.
@@ -63,6 +65,8 @@ extension Projection {
   public var topicSettings: TopicSettings { TopicSettings() }
 
   public var needsCompleteTopic: Bool { true }
+
+  public var allowsPartitions: Bool { false }
 
   public var oldestBaselineVersion: Int { version }
 

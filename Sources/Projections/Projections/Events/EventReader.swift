@@ -251,7 +251,7 @@ struct EventBatchReader<Event: DomainEvent>: Sendable {
   }
 
   private func checkExtent(_ next: Int64) async throws(LogError) {
-    let extent = try await source.extent(of: partition)
+    let extent = try await source.extent(of: partition, reaching: next)
     if next < extent.first.value || next > extent.end.value {
       throw .offsetOutOfRange(partition, requested: LogOffset(next), first: extent.first, end: extent.end)
     }

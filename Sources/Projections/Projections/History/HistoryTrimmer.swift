@@ -65,6 +65,9 @@ public struct HistoryTrimmer: Sendable {
 
   /// Begins a new segment after each step, and returns the work that is due. Throws if events are overdue, but still needed.
   public func due(dependent: (any HistoryDependent)? = nil) async throws -> Work? {
+    guard try log.topic(id.topic).partitions.count == 1 else {
+      throw HistoryObstacle("the history of a topic with several partitions cannot be limited")
+    }
     let events = try log.partition(id)
     try await Self.prepare(id.topic, in: log)
     try await limitChangeTopics()

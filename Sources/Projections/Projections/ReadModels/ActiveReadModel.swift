@@ -130,7 +130,10 @@ final class ActiveReadModel: Sendable {
       let store = store
       let output: Output
       do {
-        output = try await store.read(isBrief: isBrief, body)
+        // Another node may act on the result, with tables that it has rebuilt already.
+        output =
+          store.isShared && notifiers.count > 1
+          ? try await readChecked(store, body) : try await store.read(isBrief: isBrief, body)
       } catch .closed where store !== self.store {
         // The tables were swapped. The new ones are at least as recent.
         continue
@@ -176,30 +179,34 @@ final class ActiveReadModel: Sendable {
 
   /// Tables that lack acknowledged events would hide a client's own write, or grant a right that was revoked.
   func requireCurrent() throws(QueryError) {
+    if let cause = damage.withLock({ $0 }), store.isShared { throw .outdated(partitions[0], cause: cause) }
     for (partition, notifier) in notifiers {
       if let cause = notifier.causeOfMissing { throw .outdated(partition, cause: cause) }
     }
   }
 
-  /// Notes it as damage if a database server has lost commits, as by a restore or a failover. Queries would miss changes that were
-  /// acknowledged, revocations among them.
+  /// Notes it as damage if a database server has lost commits, as by a restore or a failover.
   func checkPositions() async {
-    let (store, committed, partitions) = (store, positions, partitions)
+    let store = store
     guard store.isShared else { return }
-    let stored: [PartitionID: LogOffset]
-    do {
-      stored = try await store.read { tables throws(DatabaseError) in
-        try await EngineTables.positions(of: partitions, tables)
-      }
-    } catch {
+    do { try await readChecked(store) { _ in } } catch {
       if store === self.store { damage.note(.database(error)) }
-      return
     }
-    guard store === self.store, committed.contains(where: { stored[$0.key] ?? .zero < $0.value }) else {
-      return
+  }
+
+  /// Runs a query, unless its snapshot lacks events that the tables have had.
+  private func readChecked<Output: Sendable>(
+    _ store: Store, _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
+  ) async throws(DatabaseError) -> Output {
+    let committed = positions
+    return try await store.read { tables throws(DatabaseError) in
+      let stored = try await EngineTables.positions(of: self.partitions, tables)
+      guard let (partition, _) = committed.first(where: { stored[$0.key] ?? .zero < $0.value }) else {
+        return try await body(tables)
+      }
+      // The positions may be those of the tables that have just replaced these.
+      throw store === self.store ? EngineTables.lostCommits(of: partition.topic) : .closed
     }
-    let finding = "the database has lost commits, as after a restore"
-    damage.note(.database(.damaged(target: "\(storage.generation)", findings: [finding])))
   }
 
   // MARK: Swapping
@@ -232,6 +239,9 @@ final class ActiveReadModel: Sendable {
       }
       await pause()
       do throws(EngineError) {
+        do throws(LogError) { if store.isShared { try await source.awaitLeader() } } catch {
+          throw .log(error)
+        }
         let reached = try await catchUp(store, projection, from: source)
         // Readers have seen the old position, which must not go back.
         for (partition, next) in reached where next < notifier(partition).next {

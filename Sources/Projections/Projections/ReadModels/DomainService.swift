@@ -5,7 +5,7 @@ import Runtime
 
 /// A running domain: it processes commands, and serves queries and change feeds.
 public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
-  /// Has the leader of the cluster execute a command with its id. Returns nil if this node is the leader.
+  /// Has the leader of a command's partition execute it with its id. Returns nil to leave it to this node.
   public typealias Forwarder =
     @Sendable (Decider.Command, ByteBuffer?) async -> Result<
       AcceptedCommand<Decider.Reply>, CommandError<Decider.DomainError>
@@ -97,9 +97,16 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     {
       let accepted = try outcome.get()
       // The command has succeeded even if the tables are late, and queries wait for them.
-      _ = await tables.reach(accepted.position)
+      if !tables.store.isShared { _ = await tables.reach(accepted.position) }
       return accepted
     }
+    return try await execute(command, id: id)
+  }
+
+  /// Like `submit`, but never forwards the command.
+  public func execute(
+    _ command: Decider.Command, id: ByteBuffer?
+  ) async throws(CommandError<Decider.DomainError>) -> AcceptedCommand<Decider.Reply> {
     while true {
       let processor = await processor(for: command)
       do throws(CommandError<Decider.DomainError>) {
@@ -128,7 +135,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     }
     let processors = state.withLock { $0.processors }
     if processors.count == 1 { return processors[0] }
-    return processors[KeyPartitioning.index(of: domain.key(of: command), partitions: processors.count)]
+    return processors[domain.partition(of: command, among: processors.count)]
   }
 
   /// Waits until the events of all accepted commands are durable: for domains whose replies don't wait for that.

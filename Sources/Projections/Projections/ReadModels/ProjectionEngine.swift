@@ -1,5 +1,5 @@
 import Core
-import Database
+public import Database
 public import Log
 public import Observability
 public import Runtime
@@ -14,6 +14,8 @@ public final class ProjectionEngine: Sendable {
     public var commandsWaitingMaximum = 4096
     /// The maximum number of queued commands per key.
     public var commandsWaitingPerKeyMaximum = 1024
+    /// With this, a follower in a cluster decides commands too, for domains with several partitions and tables in PostgreSQL.
+    public var appendForwarder: AppendForwarder?
 
     public init(readModels: any ReadModels) { self.readModels = readModels }
   }
@@ -36,6 +38,8 @@ public final class ProjectionEngine: Sendable {
 
   /// The delay after a failed swap.
   private static let swapRetryInterval = Duration.seconds(30)
+  /// The time for which a node that hangs can keep other nodes from the tables of a partition.
+  private static let silenceMaximum = Duration.seconds(2)
 
   /// - Parameters:
   ///   - configuration: the storage of read models, and limits.
@@ -139,7 +143,7 @@ public final class ProjectionEngine: Sendable {
   public func appendWithoutTables<Decider: Domain>(
     to domain: Decider, _ decide: (Baseline?, [Decider.Event]) async throws -> NewEvent<Decider.Event>
   ) async throws {
-    precondition(domain.needsCompleteTopic, "the first partition has all events")
+    precondition(domain.needsCompleteTopic && !domain.allowsPartitions, "the first partition has all events")
     let partition = try await log.appenders(of: domain.topic, isShared: false)[0]
     var reader = EventBatchReader<Decider.Event>(partition.id, of: log.events, gaps: .passAll)
     let baseline = try await Baseline.current(of: domain.topic, in: log.events)
@@ -155,12 +159,29 @@ public final class ProjectionEngine: Sendable {
     _ = try await partition.append([record], at: LogOffset(past.next))
   }
 
-  fileprivate func processor<Decider: Domain>(
-    of domain: Decider, _ partition: any PartitionAppender, _ source: any EventSource,
+  fileprivate func processors<Decider: Domain>(
+    of domain: Decider, _ partitions: [any PartitionAppender], _ source: any EventSource,
     _ tables: ActiveReadModel
+  ) -> [CommandProcessor<Decider>] {
+    guard let forward = configuration.appendForwarder, let log = tables.replicated, partitions.count > 1,
+      tables.store.isShared
+    else { return partitions.map { processor(of: domain, $0, source, tables, nil) } }
+    let positions = SharedPositions(of: tables.partitions, in: tables.store, time: time)
+    return partitions.map {
+      processor(
+        of: domain, ClusterPartitionAppender(local: $0, log: log, forward: forward), source, tables, positions
+      )
+    }
+  }
+
+  private func processor<Decider: Domain>(
+    of domain: Decider, _ partition: any PartitionAppender, _ source: any EventSource,
+    _ tables: ActiveReadModel, _ sharedPositions: SharedPositions?
   ) -> CommandProcessor<Decider> {
+    // A transaction stays open during its append, for which other partitions should not wait.
+    let store = sharedPositions == nil ? tables.store : tables.store.withOwnWriter()
     let follower = PartitionFollower(
-      EventApplier(projection: domain, partition: partition.id), into: tables.store,
+      EventApplier(projection: domain, partition: partition.id), into: store,
       from: source, skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition.id),
       time: time)
     var limits = CommandProcessor<Decider>.Limits()
@@ -174,7 +195,8 @@ public final class ProjectionEngine: Sendable {
     let overlaps = !partition.isShared && !tables.store.isShared && tables.partitions.count == 1
     return CommandProcessor(
       domain, of: partition, following: follower, damage: tables.damage, limits: limits, overlaps: overlaps,
-      replicated: tables.replicated, time: time, random: random, logger: logger,
+      replicated: tables.replicated, sharedPositions: sharedPositions, time: time, random: random,
+      logger: logger,
       metrics: metrics.counts(of: domain.name))
   }
 
@@ -388,6 +410,16 @@ public final class ProjectionEngine: Sendable {
     }
   }
 
+  /// Takes the tables of a partition from a node that hangs in a transaction on them, once another node waits for them. Every
+  /// node calls it about once a second, since any other may be the one that hangs.
+  public func endSilentWriters() async throws(DatabaseError) {
+    for service in running.withLock({ $0 }) where service.tables.partitions.count > 1 {
+      let store = service.tables.store
+      if try await store.endSilentWriters(of: "varve_positions", after: Self.silenceMaximum) == 0 { continue }
+      logger.warning("ended the transaction of a silent node", ["projection": .string(service.name.text)])
+    }
+  }
+
   private func adoptDecisions(for service: any RunningProjection) async throws(EngineError) {
     guard service.lastErrors.values.contains(where: { if case .stopped = $0 { true } else { false } }) else {
       return
@@ -499,7 +531,7 @@ extension Domain {
   ) async -> DomainService<Self> {
     let (model, source) = (tables.model, tables.source)
     let service = DomainService(self, tables: model, source: source) {
-      appenders.map { tables.engine.processor(of: self, $0, source, model) }
+      tables.engine.processors(of: self, appenders, source, model)
     }
     await service.start()
     return service

@@ -1,6 +1,7 @@
 public import Database
 import Disk
 import Glibc
+import Log
 import Observability
 public import Runtime
 
@@ -96,6 +97,8 @@ extension ProjectionEngine {
   /// cause it, and the next call tries again.
   func publish(_ service: any RunningProjection) async {
     let storage = service.tables.storage
+    // The views of shared tables are left to the leader of a cluster.
+    if storage.store.isShared && log.replicated?.acceptsAppends == false { return }
     var failure: EngineError?
     do throws(EngineError) {
       let views = try await storage.store.createViews { tables throws(DatabaseError) in

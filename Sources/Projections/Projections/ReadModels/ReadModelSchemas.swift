@@ -31,7 +31,8 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   /// detected by TCP_USER_TIMEOUT instead.
   private static let idleTimeout = Duration.seconds(12 * 3600)
 
-  private let settings: PostgresSettings
+  private let connecting: LockedValue<PostgresSettings>
+  private var settings: PostgresSettings { connecting.withLock { $0 } }
   private let prefix: String
   /// The table of generations.
   private let catalogue: Catalogue
@@ -53,7 +54,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
           target: settings.target,
           reason: "the schema name \(prefix) must have 1 to \(Self.prefixBytesMaximum) bytes"))
     }
-    self.settings = settings
+    connecting = LockedValue(settings)
     settings.statementTimeout = Self.catalogueTimeout
     settings.answerTimeout = Self.catalogueTimeout * 2
     switch access {
@@ -115,6 +116,12 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     } catch {
       throw .database(error)
     }
+  }
+
+  /// Raises a fence, which the tables that are opened from now on are behind.
+  public func raise(_ fence: PostgresFence) async throws(EngineError) {
+    do { try await fence.raise(in: settings, on: writableCatalogue.loop) } catch { throw .database(error) }
+    connecting.withLock { $0.fence = fence }
   }
 
   public var location: String { "\(settings.target), schema \(prefix)" }

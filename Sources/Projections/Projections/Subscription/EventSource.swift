@@ -24,6 +24,8 @@ public protocol EventSource: Sendable {
   var isOtherNode: Bool { get }
   /// Makes a partition's written events durable, and thereby readable, if this process writes them.
   func sync(_ partition: PartitionID) async throws(LogError)
+  /// On a follower in a cluster, waits for the events that the leader has committed. Tables that the nodes share may have them first.
+  func awaitLeader() async throws(LogError)
 }
 
 extension BatchReader.Options {
@@ -58,6 +60,15 @@ public struct PartitionHistory: Sendable {
 extension EventSource {
   public var isOtherNode: Bool { false }
   public func sync(_ partition: PartitionID) async throws(LogError) {}
+  public func awaitLeader() async throws(LogError) {}
+
+  /// The readable offsets, for tables that are at `position`.
+  func extent(of partition: PartitionID, reaching position: Int64) async throws(LogError) -> OffsetRange {
+    let known = try await extent(of: partition)
+    if known.end.value >= position { return known }
+    try await awaitLeader()
+    return try await extent(of: partition)
+  }
 
   public func contains(_ topic: TopicName) async throws(LogError) -> Bool {
     do { return try await partitions(of: topic) > 0 } catch .unknownTopic { return false }
@@ -84,9 +95,10 @@ extension EventSource {
 
   /// Throws `.ahead` if the log ends before one of the tables' positions.
   func requireEnds(_ positions: [PartitionID: Int64]) async throws(EngineError) {
-    for (partition, end) in try await ends(of: positions.keys) {
-      guard let position = positions[partition], end.value < position else { continue }
-      throw .ahead(partition, tables: LogOffset(position), log: end)
+    for (partition, position) in positions {
+      let end: LogOffset
+      do { end = try await extent(of: partition, reaching: position).end } catch { throw .log(error) }
+      if end.value < position { throw .ahead(partition, tables: LogOffset(position), log: end) }
     }
   }
 
@@ -148,6 +160,10 @@ public struct LocalEventSource: EventSource {
 
   public func sync(_ partition: PartitionID) async throws(LogError) {
     try await log.partition(partition).sync()
+  }
+
+  public func awaitLeader() async throws(LogError) {
+    if !log.acceptsAppends { try await log.passBarrierWaitingForLeader(time: SystemTime()) }
   }
 
   public func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {

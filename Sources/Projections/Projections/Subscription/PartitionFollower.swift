@@ -127,8 +127,7 @@ final class PartitionFollower<Applied: Projection> {
     guard store.isShared else { return false }
     let position = try await ProjectionEngine.positions(in: store, of: [partition])[partition] ?? 0
     if position <= gap.lowerBound.value { return false }
-    advance(reached: position, time: nil)
-    reader.reset()
+    recordApplied(before: position)
     return true
   }
 
@@ -174,7 +173,7 @@ final class PartitionFollower<Applied: Projection> {
   ) async throws(DatabaseError) {
     let reached = try await store.write { tables throws(DatabaseError) in
       // Another node may share the tables and be ahead.
-      let position = try await EngineTables.lockPosition(self.partition, tables)
+      let position = try await self.lockPosition(in: tables)
       if offsets.upperBound <= position { return position }
       var skips = self.skips
       if let (index, cause) = failure {
@@ -196,10 +195,24 @@ final class PartitionFollower<Applied: Projection> {
     advance(reached: reached, time: last >= 0 ? batch.positions[last].time : nil)
   }
 
+  /// Locks the partition's position until the end of the transaction, and returns it.
+  func lockPosition(in tables: Tables) async throws(DatabaseError) -> Int64 {
+    let position = try await EngineTables.lockPosition(partition, tables)
+    if store.isShared && position < next { throw EngineTables.lostCommits(of: partition.topic) }
+    return position
+  }
+
   private func advance(reached: Int64, time: Int64?) {
     next = reached
     if let time { newestTime = max(newestTime, time) }
     notifier.advance(to: reached)
+  }
+
+  /// Records that another node has applied the events before an offset to the same tables.
+  func recordApplied(before offset: Int64) {
+    if offset <= next { return }
+    advance(reached: offset, time: nil)
+    reader.reset()
   }
 
   /// Records that a command processor has applied its own events, which need not be read.

@@ -7,12 +7,12 @@ package import Runtime
 package final class ViewReader: Sendable {
   package struct Snapshot: Sendable {
     package let generation: Generation
-    package let position: ConsistencyToken
+    /// In the order of the partitions.
+    package let positions: [ConsistencyToken]
   }
 
   package let projection: any Projection
   private let tables: ActiveReadModel
-  private let partition: PartitionID
   private let engine: ProjectionEngine
   private let loop: EventLoop
   private let allowsLongQueries: Bool
@@ -20,43 +20,55 @@ package final class ViewReader: Sendable {
   private let isClosed = LockedValue(false)
   private let mutex = AsyncMutex()
 
-  /// Returns nil if the projection is not open. Its topic must have one partition.
+  /// Returns nil if the projection is not open.
   package init?(
     _ name: ProjectionName, in engine: ProjectionEngine, on loop: EventLoop, allowsLongQueries: Bool = false
   ) {
     guard let service = engine.running.withLock({ $0.first { $0.name == name } }) else { return nil }
     (projection, tables) = (service.definition, service.tables)
-    partition = PartitionID(projection.topic, 0)
     (self.engine, self.loop, self.allowsLongQueries) = (engine, loop, allowsLongQueries)
   }
 
   // MARK: Positions
 
-  package var current: Snapshot {
-    Snapshot(
-      generation: tables.storage.generation,
-      position: ConsistencyToken(partition, next: LogOffset(tables.notifier(partition).next)))
+  package var current: Snapshot { Snapshot(generation: tables.storage.generation, positions: tables.tokens) }
+
+  /// Waits until the tables have the events before a position. Returns false after the timeout.
+  package func wait(for position: ConsistencyToken, timeout: Duration) async -> Bool {
+    await tables.notifier(position.partition).wait(for: position.next.value, timeout: timeout)
   }
 
-  /// Waits until the tables have the events before `next`. Returns false after the timeout.
-  package func wait(for next: LogOffset, timeout: Duration) async -> Bool {
-    await tables.notifier(partition).wait(for: next.value, timeout: timeout)
+  /// Waits until the tables have an event after one of the positions. Returns false after the timeout.
+  package func waitForChange(after positions: [ConsistencyToken], timeout: Duration) async -> Bool {
+    await withTaskGroup(of: Bool.self) { group in
+      for position in positions {
+        let later = ConsistencyToken(position.partition, next: position.next.advanced(by: 1))
+        group.addTask { await self.wait(for: later, timeout: timeout) }
+      }
+      defer { group.cancelAll() }
+      return await group.next() == true
+    }
   }
 
   /// Waits until the tables have the events before `positions`, and all that a cluster has committed.
   package func catchUp(with positions: [ConsistencyToken], timeout: Duration) async throws(QueryError) {
-    var next = positions.filter { $0.partition == partition }.map(\.next).max() ?? .zero
+    let partitions = tables.partitions
+    var goals = positions.filter { partitions.contains($0.partition) }
     if let log = tables.replicated {
       do throws(LogError) {
         try await log.passBarrierWaitingForLeader(time: tables.time)
-        next = max(next, try log.partition(partition).extent().end)
+        for id in partitions { goals.append(ConsistencyToken(id, next: try log.partition(id).extent().end)) }
       } catch {
-        throw .outdated(partition, cause: .log(error))
+        throw .outdated(partitions[0], cause: .log(error))
       }
     }
-    let isReached = await wait(for: next, timeout: timeout)
+    let deadline = tables.time.monotonic.advanced(by: timeout)
+    for goal in goals.sorted(by: { $0.next > $1.next })
+    where await !wait(for: goal, timeout: deadline.since(min(tables.time.monotonic, deadline))) {
+      try tables.requireCurrent()
+      throw .tooEarly(goal, reached: LogOffset(tables.notifier(goal.partition).next))
+    }
     try tables.requireCurrent()
-    if !isReached { throw .tooEarly(ConsistencyToken(partition, next: next), reached: current.position.next) }
   }
 
   // MARK: Reading
@@ -77,14 +89,13 @@ package final class ViewReader: Sendable {
       let (storage, readers) = try await connect()
       do {
         return try await readers.read { reader throws(DatabaseError) in
-          let next = LogOffset(try await EngineTables.position(self.partition, reader) ?? 0)
+          let stored = try await EngineTables.positions(of: self.tables.partitions, reader)
           if await self.tables.awaitDurable() != nil {
             throw Task.isCancelled
-              ? .cancelled : .storage(target: "\(self.partition)", reason: "its sync has failed")
+              ? .cancelled : .storage(target: "\(self.projection.topic)", reason: "its sync has failed")
           }
-          return try await body(
-            reader,
-            Snapshot(generation: storage.generation, position: ConsistencyToken(self.partition, next: next)))
+          let positions = stored.sorted { $0.key < $1.key }.map { ConsistencyToken($0, next: $1) }
+          return try await body(reader, Snapshot(generation: storage.generation, positions: positions))
         }
       } catch .closed where storage.store !== tables.store {
         continue
@@ -99,7 +110,8 @@ package final class ViewReader: Sendable {
   ///
   /// - Returns: true if it has had them all. An event that an operator has skipped may be undecodable.
   package func readEvents<Event: DomainEvent>(
-    _ offsets: Range<LogOffset>, while body: (Event, EventPosition) async throws -> Bool
+    _ offsets: Range<LogOffset>, of partition: PartitionID,
+    while body: (Event, EventPosition) async throws -> Bool
   ) async throws -> Bool {
     let (source, end) = (engine.log.events, offsets.upperBound.value)
     var reader = EventBatchReader<Event>(partition, of: source, gaps: .passAll)
@@ -133,7 +145,7 @@ package final class ViewReader: Sendable {
     } catch .database(let error) {
       throw .database(error)
     } catch {
-      throw .outdated(partition, cause: error)
+      throw .outdated(tables.partitions[0], cause: error)
     }
   }
 

@@ -7,7 +7,7 @@ public import Projections
 public import Sync
 import SyncProtocol
 
-/// Notifies subscribers of the changes in spaces.
+/// Notifies subscribers of the changes in the spaces of one partition.
 ///
 /// It follows the log, behind the tables: so notifications are in the order of changes, whichever server made
 /// them.
@@ -16,13 +16,13 @@ public struct ChangeNotifier: Sendable {
   private let spaces: DomainService<SyncDomain>
   private var events: EventFeed<SyncEvent>
 
-  /// Starts at the current end of the log. To be created before the first connection.
-  public init(of spaces: DomainService<SyncDomain>, for hub: ConnectionHub) throws(QueryError) {
+  /// Starts at one of the current positions of the spaces. To be created before the first connection.
+  public init(of spaces: DomainService<SyncDomain>, at position: ConsistencyToken, for hub: ConnectionHub)
+    throws(QueryError)
+  {
     self.hub = hub
     self.spaces = spaces
-    // The topic has one partition.
-    guard let now = spaces.positions.first else { preconditionFailure("a topic has a partition") }
-    events = try spaces.events(from: now)
+    events = try spaces.events(from: position)
   }
 
   /// Sends notifications until the task is cancelled or the spaces are closed.
@@ -41,10 +41,10 @@ public struct ChangeNotifier: Sendable {
   private mutating func nextEvents() async throws(EngineError) -> [FeedEvent<SyncEvent>] {
     do { return try await events.next() } catch {
       // A limit of history has deleted events while this node was cut off. Clients pull those changes when they reconnect.
-      guard case .log(.offsetOutOfRange(_, let next, let first, _)) = error, next < first,
-        spaces.positions[0].next >= first
+      let reached = spaces.positions[events.position.partition.index].next
+      guard case .log(.offsetOutOfRange(_, let next, let first, _)) = error, next < first, reached >= first
       else { throw error }
-      events.skip(to: spaces.positions[0].next)
+      events.skip(to: reached)
       hub.broker.disconnectAllSubscribers()
       return []
     }

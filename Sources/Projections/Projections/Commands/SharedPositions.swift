@@ -1,0 +1,50 @@
+import Core
+import Database
+import Log
+import Runtime
+
+/// The positions of tables in PostgreSQL that several nodes write, each for the partitions that it leads.
+///
+/// A node applies the events of another one only if that has failed to. Otherwise it just learns that the tables have them, with one
+/// query for all partitions.
+final class SharedPositions: Sendable {
+  /// The shortest time between two queries.
+  private static let interval = Duration.milliseconds(5)
+  /// The time that a node gets to commit its tables after its append.
+  private static let patience = Duration.milliseconds(250)
+
+  private let store: Store
+  private let partitions: [PartitionID]
+  private let time: any TimeSource
+  private let mutex = AsyncMutex()
+  private let last = LockedValue<(began: MonotonicInstant, positions: [PartitionID: LogOffset])?>(nil)
+
+  init(of partitions: [PartitionID], in store: Store, time: any TimeSource) {
+    (self.partitions, self.store, self.time) = (partitions, store, time)
+  }
+
+  /// Waits a moment for the tables to reach an offset, and returns the one that they have reached.
+  func wait(for end: Int64, in partition: PartitionID) async throws(DatabaseError) -> Int64 {
+    let deadline = time.monotonic.advanced(by: Self.patience)
+    while true {
+      let position = try await read()[partition]?.value ?? 0
+      if position >= end || time.monotonic >= deadline { return position }
+    }
+  }
+
+  private func read() async throws(DatabaseError) -> [PartitionID: LogOffset] {
+    let asked = time.monotonic
+    await mutex.lock()
+    defer { mutex.unlock() }
+    if let (began, positions) = last.withLock({ $0 }) {
+      if began > asked { return positions }
+      do { try await time.sleep(until: began.advanced(by: Self.interval)) } catch { throw .cancelled }
+    }
+    let began = time.monotonic
+    let positions = try await store.read { tables throws(DatabaseError) in
+      try await EngineTables.positions(of: self.partitions, tables)
+    }
+    last.withLock { $0 = (began, positions) }
+    return positions
+  }
+}

@@ -1,0 +1,298 @@
+"""With several partitions and tables in PostgreSQL, every node decides the commands of some spaces."""
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import shutil
+import signal
+import socket
+import threading
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from ..clients import sync_client_peer as sync
+from ..harness import PATIENCE, Node, free_port, wait
+from ..harness.cluster import Cluster, signal_with_etcd
+from ..harness.postgres import Postgres
+from ..sync.accounts import IdentityProvider
+from .applications import Pusher
+from .test_gateways import Ports, forwarded, new_users, presence
+
+pytestmark = pytest.mark.xdist_group("cluster-partitions")
+
+PARTITIONS, SWITCH = 6, "switched to rebuilt read model"
+# Transactions that have locked the position of a partition.
+WRITERS = """SELECT count(*) FROM pg_locks l JOIN pg_class c ON c.oid = l.relation JOIN pg_stat_activity a USING (pid)
+    WHERE c.relname = 'varve_positions' AND l.mode = 'RowExclusiveLock' AND a.application_name = '{}'"""
+
+
+class Link:
+    """A TCP proxy that can hang."""
+
+    def __init__(self, target):
+        self.target, self.port, self.is_up = target, free_port(), threading.Event()
+        self.is_up.set()
+        threading.Thread(target=self.accept, args=[socket.create_server(("127.0.0.1", self.port))], daemon=True).start()
+
+    def accept(self, listener):
+        while True:
+            client = listener.accept()[0]
+            try:
+                server = socket.create_connection(("127.0.0.1", self.target))
+            except OSError:
+                client.close()
+                continue
+            for ends in [(client, server), (server, client)]:
+                threading.Thread(target=self.copy, args=ends, daemon=True).start()
+
+    def copy(self, source, target):
+        with contextlib.suppress(OSError):
+            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while (data := source.recv(1 << 16)) and self.is_up.wait():
+                target.sendall(data)
+        with contextlib.suppress(OSError):
+            target.shutdown(socket.SHUT_RDWR)
+
+
+def sync_settings(node, provider):
+    node.sync = free_port()
+    return {
+        "sync.http.listen": f"127.0.0.1:{node.sync}",
+        "sync.files.store": "none",
+        "sync.issuers": [provider.url],
+        "sync.partitions": PARTITIONS,
+    }
+
+
+@pytest.fixture(scope="module")
+def provider():
+    provider = IdentityProvider()
+    provider.open()
+    with contextlib.closing(provider):
+        yield provider
+
+
+@pytest.fixture(scope="module")
+def cluster(module_folder, provider):
+    def settings(node):
+        node.link = Link(postgres.port)
+        address = postgres.address.replace(str(postgres.port), str(node.link.port))
+        return sync_settings(node, provider) | {
+            "projections.store": "postgres",
+            "projections.postgres.connection": f"{address}?application_name={node.name}",
+            "projections.changes": ["sync.sync_spaces"],
+        }
+
+    with Postgres(module_folder / "postgres") as postgres, Cluster(module_folder, 3, settings) as cluster:
+        cluster.issuer, cluster.postgres = provider.url, postgres
+        cluster.start()
+        for node in cluster.nodes:
+            # Until then the relay has the port.
+            node.wait_for_lines("listening", module="sync")
+        yield cluster
+
+
+def led_partitions(nodes):
+    return [node.metrics()["varve_sync_led_partitions"] for node in nodes]
+
+
+@contextlib.contextmanager
+def pushing(cluster):
+    """Keeps a client at work in every partition. Yields a function that sends them to a node, and waits for more pushes of each."""
+    pushers = [Pusher(cluster.nodes[0].sync, cluster.issuer, user.space) for _ in range(12) for user in new_users(cluster)]
+    is_over = threading.Event()
+
+    def go_on(node, seconds=PATIENCE):
+        goals = [pusher.changes + 2 for pusher in pushers]
+        for pusher in pushers:
+            pusher.port = node.sync
+
+        def is_reached():
+            for future in futures:
+                assert not future.done(), future.result()
+            return all(pusher.changes >= goal for pusher, goal in zip(pushers, goals))
+
+        wait("further pushes", is_reached, seconds)
+
+    with ThreadPoolExecutor(len(pushers)) as pool:
+        for pusher in pushers:
+            pusher.pause = 0.5
+        futures = [pool.submit(pusher.run, is_over) for pusher in pushers]
+        try:
+            yield go_on
+        finally:
+            is_over.set()
+    for pusher, future in zip(pushers, futures):
+        future.result()
+        assert pusher.pull(0) == pusher.records
+    cluster.settle()
+    cluster.leader().run("replay", "--verify")
+
+
+@pytest.mark.any_engine
+def test_every_node_decides_for_the_clients_of_all(cluster):
+    wait("equal shares", lambda: led_partitions(cluster.nodes) == [2, 2, 2])
+    ports = Ports(*cluster.nodes)
+    scenarios = [sync.own_space, sync.repeated_push, sync.shared_space, sync.members_and_keys, sync.many_pushers, presence]
+
+    async def run():
+        await asyncio.gather(*(scenario(ports, *new_users(cluster)) for scenario in [sync.invitations, *scenarios]))
+
+    asyncio.run(run())
+    with pushing(cluster) as go_on:
+        go_on(cluster.leader())
+    assert all(forwarded(node, "append") > 0 for node in cluster.followers())
+
+
+@pytest.mark.any_engine
+def test_the_others_take_the_partitions_of_a_node_that_dies_or_hangs_in_a_transaction(cluster):
+    def freeze_in_transaction(node):
+        signal_with_etcd(node, signal.SIGSTOP)
+        if int(cluster.postgres.query(WRITERS.format(node.name))) > 0:
+            return True
+        signal_with_etcd(node, signal.SIGCONT)
+
+    with pushing(cluster) as go_on:
+        for role in ("follower", "leader"):
+            cluster.settle()
+            victim = cluster.leader() if role == "leader" else cluster.followers()[0]
+            others = [node for node in cluster.nodes if node is not victim]
+            go_on(others[0])
+            wait("a transaction", lambda: freeze_in_transaction(victim))
+            go_on(others[1])
+            wait("new shares", lambda: led_partitions(others) == [3, 3])
+            signal_with_etcd(victim, signal.SIGCONT)
+            cluster.settle()
+
+            victim = cluster.leader() if role == "leader" else cluster.followers()[0]
+            go_on(next(node for node in cluster.nodes if node is not victim))
+            victim.kill()
+            go_on(cluster.leader())
+            victim.launch()
+            cluster.settle()
+            go_on(victim)
+
+
+@pytest.mark.any_engine
+def test_the_leader_stands_in_for_a_follower_that_is_cut_off_from_the_tables(cluster):
+    with pushing(cluster) as go_on:
+        leader, victim = cluster.leader(), cluster.followers()[0]
+        go_on(leader)
+        victim.link.is_up.clear()
+        try:
+            # The node itself gives its connection 45 s.
+            go_on(leader, seconds=40)
+        finally:
+            victim.link.is_up.set()
+
+
+@pytest.mark.any_engine
+def test_tables_that_are_set_back_decide_nothing_and_grant_no_revoked_right(cluster):
+    postgres, (alice, bob), spaces = cluster.postgres, new_users(cluster), [str(uuid.uuid4()) for _ in range(12)]
+    owner = {space: alice.gives(alice, "/space/admin", space) for space in spaces}
+    guest = {space: alice.gives(bob, "/space/write", space, [owner[space]]) for space in spaces}
+    is_over = threading.Event()
+
+    async def as_alice(method, parameters):
+        connection = await sync.Connection.open(cluster.nodes[0].sync, alice.token())
+        for space in spaces:
+            assert not isinstance(await connection.call(method, **parameters(space)), tuple)
+        await connection.socket.close()
+
+    async def intrude(port, space):
+        connection = await sync.Connection.open(port, bob.token())
+        while not is_over.is_set():
+            result = await connection.call(
+                "push", space=space, ucan=guest[space], changes=[sync.change(0, b"x", dek=sync.dek(1))]
+            )
+            assert result["error"] in ("forbidden", "internal"), result
+            await asyncio.sleep(0.1)
+        await connection.socket.close()
+
+    async def intrude_everywhere():
+        await asyncio.gather(*(intrude(cluster.nodes[number % 3].sync, space) for number, space in enumerate(spaces)))
+
+    def revocation(space):
+        return {"space": space, "ucan": owner[space], "ucan_cid": hashlib.sha256(guest[space].encode()).hexdigest()}
+
+    cluster.settle()
+    asyncio.run(as_alice("space.create", lambda space: {"id": space, "root_public_key": sync.compressed(alice.key)}))
+    postgres.run("pg_basebackup", "--pgdata", postgres.data / "backup", "--checkpoint=fast", "--no-sync")
+    backup = (postgres.data / "backup").rename(postgres.folder / "backup")
+    asyncio.run(as_alice("membership.revoke", revocation))
+    with pushing(cluster) as go_on, ThreadPoolExecutor(1) as pool:
+        intruder = pool.submit(asyncio.run, intrude_everywhere())
+        try:
+            go_on(cluster.nodes[0])
+            postgres.kill()
+            shutil.rmtree(postgres.data)
+            backup.rename(postgres.data)
+            postgres.start()
+            for node in cluster.nodes:
+                go_on(node)
+        finally:
+            is_over.set()
+        intruder.result()
+
+
+@pytest.mark.any_engine
+def test_a_node_that_takes_over_without_postgresql_waits_for_it(cluster):
+    with pushing(cluster) as go_on:
+        leader = cluster.leader()
+        go_on(cluster.followers()[0])
+        cluster.postgres.stop()
+        leader.kill()
+        successor = cluster.leader()
+        # This job begins after the last step of taking over.
+        successor.wait_for_lines("periodic job failed", job="sync-cleanup")
+        cluster.postgres.start()
+        go_on(successor)
+        assert len(cluster.running) == 2
+        leader.launch()
+
+
+@pytest.mark.any_engine
+def test_all_nodes_switch_to_rebuilt_tables_and_the_change_topic_has_every_space(cluster):
+    with pushing(cluster) as go_on:
+        leader = cluster.leader()
+        go_on(leader)
+        switches = [len(node.lines(SWITCH, tables="sync")) for node in cluster.nodes]
+        leader.run("replay", "--projection=sync")
+        for node, count in zip(cluster.nodes, switches):
+            node.wait_for_lines(SWITCH, count + 1, tables="sync")
+            go_on(node)
+
+    def is_published():
+        lines = map(json.loads, cluster.leader().run("log", "cat", "changes.sync.sync_spaces", "--json").stdout.splitlines())
+        rows = {row["space_id"]: row["cursor"] for row in (json.loads(line["value"]) for line in lines)}
+        stored = cluster.postgres.query("SELECT space_id, cursor FROM varve_sync.sync_spaces").split()
+        return sorted(f"{space}|{cursor}" for space, cursor in rows.items()) == sorted(stored)
+
+    wait("the changes", is_published)
+
+
+def test_a_topic_keeps_its_partitions_through_a_backup_and_refuses_others(folder, provider):
+    with Node(folder / "node") as node, Node(folder / "restored") as restored:
+        node.settings |= sync_settings(node, provider)
+        pushers = [Pusher(node.sync, provider.url, f"user-{number}") for number in range(12)]
+        node.start()
+        for pusher in pushers:
+            pusher.push()
+        assert "created with" in node.run("log", "topic", "alter", "sync", "--partitions=7", code=64).stderr
+        node.run("backup", "create", folder / "backup", *node.arguments())
+        node.stop()
+
+        for wrong, message in [({"sync.partitions": 1}, "has 6 partitions"), ({"history.sync": "1d"}, "cannot be set")]:
+            other = Node(node.folder, node.settings | wrong)
+            assert message in other.run("serve", *other.arguments(), code=None).stderr
+
+        restored.settings |= node.settings
+        restored.run("backup", "restore", folder / "backup", *restored.arguments())
+        restored.start()
+        for pusher in pushers:
+            # A restore gives later cursors to all records.
+            assert [record for _, record in pusher.pull(0)] == [record for _, record in pusher.records]
+        restored.run("replay", "--verify")
