@@ -436,7 +436,10 @@ let suites: [Target] = [
   tests("CBORTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
   tests(
     "ChunksTests", in: "DataPlane",
-    ["Chunks", "Core", "Disk", "ErasureCoding", "JSON", "Runtime", "SimulatedDisk", "TestKit"]),
+    [
+      "Chunks", "Core", "Disk", "ErasureCoding", "JSON", "Observability", "Runtime", "SimulatedDisk",
+      "TestKit",
+    ]),
   tests(
     "ClusterTests", in: "Projections",
     ["Cluster", "Core", "Database", "DomainTestKit", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),

@@ -33,6 +33,7 @@ ROWS = {
     "write": "a file of 1 GiB, with fsync; ext4 writes 1.5 GiB, which is what 4+2 writes",
     "read": "the file, from the page cache of the disk below, with none of the mount",
     "small": "creating, listing and deleting 100,000 files of 4 KiB in one directory",
+    "space": "the blocks and inodes that 100,000 files of 6 KiB take; only when it is named",
     "stat": "stat of 1,000 files again and again",
     "memory": f"resident memory of the server's processes with {WRITERS} writers",
     "million": "listing 1,000,000 empty files; only when it is named",
@@ -183,6 +184,7 @@ def start_varve(options, folder):
         path.mkdir()
     mount = Mount("varve", folder / "mount", [*disks, folder / "data"])
     settings = [f"admin.listen=unix:{folder / 'admin'}", f"files.mounts={[mount.directory]}", "files.listen=[]"]
+    settings += ["files.packs=true"] * options.packs
     settings.append(f"files.disks={ {disk.name: {'path': str(disk)} for disk in disks} }")
     mount.start(
         "varve",
@@ -326,6 +328,26 @@ class Bench:
         ):
             self.show(name, unit, {mount: values[index] for mount, values in figures.items()})
 
+    def space(self, mount):
+        """Chunks, packs and volumes count as content. The rest is metadata, such as the log and its copies."""
+
+        def usage():
+            self.sync()
+            paths = [path for root in mount.backing for path in pathlib.Path(root).rglob("*")]
+            content = [path for path in paths if path.suffix == ".dat" or path.parent.name == "packs"]
+            return [sum(path.stat().st_blocks * 512 for path in part) for part in (content or paths, paths)] + [len(paths)]
+
+        os.mkdir(f"{mount.directory}/space")
+        count, before = min(self.options.files, mount.maximum or self.options.files), usage()
+        self.load(mount, "create", "space", count, 6144)
+        content, total, inodes = (after - earlier for after, earlier in zip(usage(), before))
+        return content / count / 6144, total / count / 6144, inodes
+
+    def measure_space(self):
+        figures = {mount.name: self.space(mount) for mount in self.mounts if mount.backing}
+        for index, (name, unit) in enumerate([("space", "of the size"), ("  in all", "of the size"), ("  inodes", "")]):
+            self.show(name, unit, {mount: values[index] for mount, values in figures.items()})
+
     def measure_stat(self):
         for mount in self.mounts:
             os.mkdir(f"{mount.directory}/stat")
@@ -390,7 +412,7 @@ def main():
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog="rows:\n" + "\n".join(f"  {name:8} {text}" for name, text in ROWS.items()),
     )
-    parser.add_argument("rows", nargs="*", help="the rows to measure; all but million when there are none")
+    parser.add_argument("rows", nargs="*", help="the rows to measure; all but space and million when there are none")
     parser.add_argument("--varve", help="the program under test, optimized; without it, only others are measured")
     parser.add_argument("--peers", help=f"what to measure: {','.join(PEERS)}", default=",".join(PEERS))
     parser.add_argument("--mount", action="append", default=[], metavar="NAME=DIRECTORY", help="measure a mounted directory, too")
@@ -401,6 +423,7 @@ def main():
     parser.add_argument("--files", type=int, default=100_000, help="the number of small files")
     parser.add_argument("--size", type=int, default=1024, help="the size of the large file in MiB")
     parser.add_argument("--million", type=int, default=1_000_000, help="the number of files of the row million")
+    parser.add_argument("--packs", action="store_true", help="let Varve keep small chunks in packs")
     parser.add_argument("--short", action="store_true", help="one turn with a file of 128 MiB and 5,000 small files")
     options = parser.parse_intermixed_args()
     if unknown := set(options.rows) - set(ROWS):
@@ -426,7 +449,7 @@ def main():
     try:
         bench.start()
         bench.show_head()
-        for row in options.rows or [row for row in ROWS if row != "million"]:
+        for row in options.rows or [row for row in ROWS if row not in ("space", "million")]:
             getattr(bench, f"measure_{row}")()
         bench.show_ratios()
     finally:

@@ -1,6 +1,7 @@
 import Core
 import Disk
 import Glibc
+import Runtime
 
 /// Blocking operations on chunk files and their folders.
 extension FileSystem {
@@ -46,16 +47,7 @@ extension FileSystem {
       var bytes = ByteBuffer(capacity: ChunkHeader.bytesMaximum)
       try file.read(into: &bytes, count: ChunkHeader.bytesMaximum, at: 0)
       try file.close()
-      do throws(ChunkFormatError) {
-        let headerBytes = try bytes.withReadableBytes { bytes throws(ChunkFormatError) in
-          try ChunkHeader.format(of: bytes).headerBytes
-        }
-        let header = try ChunkHeader(parsing: bytes.readable)
-        return FoundChunkFile(
-          status: status, dataBytes: status.bytes - headerBytes, header: .success(header))
-      } catch {
-        return FoundChunkFile(status: status, dataBytes: 0, header: .failure(error))
-      }
+      return FoundChunkFile(bytes, bytes: status.bytes, modified: status.modified)
     }
   }
 
@@ -64,10 +56,10 @@ extension FileSystem {
     guard let found = try readChunkHeader(path) else { return nil }
     guard case .success(let header) = found.header else { return found.header.failure }
     let file = try open(path, .read)
-    var (checksum, offset) = (CRC32(), found.status.bytes - found.dataBytes)
-    while offset < found.status.bytes {
+    var (checksum, offset) = (CRC32(), found.bytes - found.dataBytes)
+    while offset < found.bytes {
       var block = ByteBuffer()
-      try file.read(into: &block, count: min(verifyBlockBytes, found.status.bytes - offset), at: offset)
+      try file.read(into: &block, count: min(verifyBlockBytes, found.bytes - offset), at: offset)
       if block.isEmpty { break }
       checksum.update(block.readable)
       offset += block.count
@@ -116,9 +108,23 @@ private let verifyBlockBytes = 1 << 20
 
 /// The header of a chunk file, and what the file system says about it.
 struct FoundChunkFile {
-  let status: FileStatus
+  let bytes: Int
+  let modified: Timestamp
   let dataBytes: Int
   let header: Result<ChunkHeader, ChunkFormatError>
+
+  init(_ beginning: ByteBuffer, bytes: Int, modified: Timestamp) {
+    (self.bytes, self.modified) = (bytes, modified)
+    do throws(ChunkFormatError) {
+      let headerBytes = try beginning.withReadableBytes { bytes throws(ChunkFormatError) in
+        try ChunkHeader.format(of: bytes).headerBytes
+      }
+      let parsed = try ChunkHeader(parsing: beginning.readable)
+      (dataBytes, header) = (bytes - headerBytes, .success(parsed))
+    } catch {
+      (dataBytes, header) = (0, .failure(error))
+    }
+  }
 }
 
 extension Result {

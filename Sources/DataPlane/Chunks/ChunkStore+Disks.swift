@@ -6,8 +6,16 @@ import Runtime
 extension ChunkStore {
   /// The counts of the local disks, by their names. In a cluster, the holders have them.
   public var transfers: [String: DiskTransfers] {
-    let local = state.withLock { $0.disks }.values.compactMap { $0 as? LocalChunkDisk }
-    return local.reduce(into: [:]) { $0[$1.name] = $1.transfers }
+    localDisks.reduce(into: [:]) { $0[$1.name] = $1.transfers }
+  }
+
+  private var localDisks: [LocalChunkDisk] {
+    state.withLock { $0.disks }.values.compactMap { $0 as? LocalChunkDisk }
+  }
+
+  /// Reclaims the space of removed chunks, and moves small ones into packs. Call it about every second, from one task.
+  public func maintainPacks() async throws(ChunkError) {
+    try await LocalChunkDisk.maintainPacks(of: localDisks)
   }
 
   /// Creates the `ChunkDisk` for a disk of the monitor.

@@ -45,3 +45,34 @@ extension ChunkStore {
     for result in results { try result.get() }
   }
 }
+
+extension LocalChunkDisk {
+  /// Writes the index of a folder.
+  ///
+  /// - Parameter new: describes the file, and has no entries yet.
+  func write(_ new: ChunkIndex, of names: [ChunkFileName], in folder: String) async throws(ChunkError) {
+    try await run(.change) { [self] progress throws(FileError) in
+      let (path, now) = (root / folder / ChunkIndex.fileName, new.modified)
+      var index = try files.readIndex(path).flatMap { $0.fileID == new.fileID ? $0 : nil } ?? new
+      (index.path, index.fileBytes) = (new.path, new.fileBytes)
+      var outdated = Set(index.entries.keys)
+      for name in names {
+        progress.record()
+        guard let found = try files.readChunkHeader(root / name.path),
+          case .success(let header) = found.header
+        else { continue }
+        let id = ChunkIndex.ChunkID(stripe: name.name.stripe, chunk: name.name.chunk)
+        var entry = ChunkIndex.Entry(
+          fileBytes: UInt64(found.bytes), checksum: header.dataChecksum, fileName: name.name.text,
+          created: found.modified)
+        if let known = index.entries[id], known.fileName == entry.fileName, known.checksum == entry.checksum {
+          (entry.created, entry.lastVerified) = (known.created, known.lastVerified)
+        }
+        index.add(entry, as: id, now: now)
+        outdated.remove(id)
+      }
+      for id in outdated { index.remove(id, now: now) }
+      try files.replace(atomically: path, with: index.encoded())
+    }
+  }
+}

@@ -12,6 +12,8 @@ public struct ChunkStoreConfiguration: Sendable {
   public var placement = PlacementPolicy()
   /// The most threads with which a disk reads, and the most with which it writes.
   public var threadsPerDisk = 4
+  /// False gives every new chunk a file of its own. Existing packs are still used.
+  public var packsChunks = true
   var generation: UUID?
 
   public init(nodeID: String, clusterID: String, disks: [DiskConfiguration]) {

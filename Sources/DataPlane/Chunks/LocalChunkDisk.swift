@@ -10,6 +10,8 @@ public struct DiskTransfers: Sendable {
 }
 
 /// A disk that is a directory of this machine. All calls of its file system run on its own `DiskQueue`.
+///
+/// A chunk is in a file of its own, or in one of the `packs`, which are asked first.
 final class LocalChunkDisk: ChunkDisk {
   private struct State {
     /// A descriptor of the root, and its device. It stays open, since it reports the errors since it was opened.
@@ -24,13 +26,18 @@ final class LocalChunkDisk: ChunkDisk {
   let root: FilePath
   let files: any FileSystem
   let queue: DiskQueue
-  private let number: DiskNumber
+  let packs: ChunkPacks
+  /// False if new chunks always get files of their own.
+  let packsChunks: Bool
+  let minFreeBytes: UInt64
+  let conversion = LockedValue(Conversion())
+  let number: DiskNumber
   private let marker: DiskMarker
   /// In a cluster a write returns only when its chunk is durable. Otherwise that takes a `sync`.
   private let isInCluster: Bool
   private let time: any TimeSource
   private let random: any RandomSource
-  private let log: Logger
+  let log: Logger
   private let state = LockedValue(State())
 
   /// - Parameter onStall: called with true when the disk stalls, and with false when it responds again.
@@ -47,6 +54,8 @@ final class LocalChunkDisk: ChunkDisk {
     self.time = time
     self.random = random
     self.log = log
+    packs = ChunkPacks(onDisk: root, files: files, time: time, random: random, log: log)
+    (packsChunks, minFreeBytes) = (store.packsChunks, disk.minFreeBytes)
     queue = try DiskQueue(disk.number, threads: store.threadsPerDisk, policy: store.monitoring, time: time)
     queue.onEvent { [weak self] event in
       if event == .longSync { self?.beginProbe() } else { onStall(event == .stalled) }
@@ -130,6 +139,7 @@ final class LocalChunkDisk: ChunkDisk {
         if writes { try probe(progress) }
         let space = try files.space(at: root)
         lock(try openRoot())
+        try packs.check(progress.record)
         return space
       } catch {
         throw .file(error)
@@ -145,6 +155,7 @@ final class LocalChunkDisk: ChunkDisk {
       // Checks may run at the same time.
       if let first = state.root?.file { return first }
       state.root = (file, device)
+      packs.invalidate()
       return file
     }
   }
@@ -154,6 +165,9 @@ final class LocalChunkDisk: ChunkDisk {
     guard let opened = try? file.status(), let found = try? files.status(of: root) else { return false }
     return opened.device == found.device && opened.inode == found.inode
   }
+
+  /// True if the disk that was checked is still at its path.
+  var isInPlace: Bool { state.withLock { $0.root?.file }.map(isRoot) ?? false }
 
   /// Shows other processes that the disk is in use, for as long as its root is open.
   private func lock(_ file: File) {
@@ -168,6 +182,7 @@ final class LocalChunkDisk: ChunkDisk {
 
   /// Checks that the disk takes writes. A full disk passes: its chunks can be read.
   private func probe(_ progress: DiskQueue.Progress) throws(FileError) {
+    packs.closeOpenPack()
     do {
       // They are missing after `rm -r *`, which spares the marker.
       try files.createTopDirectories(in: root)
@@ -203,19 +218,24 @@ final class LocalChunkDisk: ChunkDisk {
       var (chunks, corrupt) = (0, 0)
       for _ in 0..<Self.sampleMaximum where chunks < Self.sampleMaximum {
         let number = Int(random.next(below: UInt64(FolderHash.topDirectories))) + 1
-        let found = try files.chunkNames(in: FolderHash.directoryName(number), root)
+        let found = try chunkNames(in: FolderHash.directoryName(number))
         let inFolder = try found.folders.first.map { folder throws(FileError) in
           try files.chunkNames(in: folder, root).names
         }
         progress.record()
         for name in (found.names + (inFolder ?? [])).prefix(Self.samplePerDirectory) {
-          if try files.verifyChunk(root / name.path) != nil { corrupt += 1 }
+          if try isCorrupt(name) { corrupt += 1 }
           chunks += 1
           progress.record()
         }
       }
       return (chunks, corrupt)
     }
+  }
+
+  private func isCorrupt(_ name: ChunkFileName) throws(FileError) -> Bool {
+    guard let packed = try packs.read(name) else { return try files.verifyChunk(root / name.path) != nil }
+    return (try? ChunkFile(parsing: packed.bytes)) == nil
   }
 
   // MARK: Syncing
@@ -259,120 +279,6 @@ final class LocalChunkDisk: ChunkDisk {
     }
   }
 
-  // MARK: Reading
-
-  func read(
-    _ name: ChunkFileName, into shard: ShardBuffer, _ patience: Patience
-  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
-    try await run(.read, patience, bytes: shard.bytes.count) { [self] _ throws(FileError) in
-      let file = try files.open(root / name.path, .read)
-      let header = try Self.read(file, into: shard.memory)
-      try file.close()
-      withExtendedLifetime(shard) {}
-      return header
-    }
-  }
-
-  func verify(
-    _ name: ChunkFileName, dataBytes: Int, _ patience: Patience
-  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
-    try await read(name, into: ShardBuffer(bytes: ShardBuffer.allocate(dataBytes)), patience)
-  }
-
-  private static func read(
-    _ file: File, into shard: UnsafeMutableRawBufferPointer
-  ) throws(FileError) -> Result<ChunkHeader, ChunkDamage.Kind> {
-    let fileBytes = try file.status().bytes
-    let headerBytes = fileBytes - shard.count
-    guard ChunkFormat.version1.headerBytesMinimum...ChunkHeader.bytesMaximum ~= headerBytes else {
-      return .failure(.wrongLength(fileBytes))
-    }
-    var header = ByteBuffer(capacity: headerBytes)
-    var bytesRead = 0
-    try header.withWritableBytes(minimum: headerBytes) { memory throws(FileError) in
-      let memory = UnsafeMutableRawBufferPointer(rebasing: memory[..<headerBytes])
-      bytesRead = try file.read(scattering: [memory, shard], at: 0)
-      return headerBytes
-    }
-    guard bytesRead == fileBytes else { return .failure(.wrongLength(bytesRead)) }
-    do throws(ChunkFormatError) {
-      let header = try header.withReadableBytes { bytes throws(ChunkFormatError) in
-        guard try ChunkHeader.format(of: bytes).headerBytes == headerBytes else {
-          throw .invalidHeaderLength(headerBytes)
-        }
-        return try ChunkHeader(parsing: bytes, includingDescription: false)
-      }
-      if header.compression != .none { throw .invalidCompression(header.compression.rawValue) }
-      let calculated = CRC32.checksum(of: UnsafeRawBufferPointer(shard))
-      guard calculated == header.dataChecksum else {
-        throw .dataChecksumMismatch(expected: header.dataChecksum, calculated: calculated)
-      }
-      return .success(header)
-    } catch {
-      return .failure(.corrupt(error))
-    }
-  }
-
-  func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer {
-    try await run(.read, bytes: bytesMaximum) { [self] _ throws(FileError) in
-      try files.contents(of: root / name.path, bytesMaximum: bytesMaximum)
-    }
-  }
-
-  /// Has the next read of a chunk come from the device, as far as the chunk was synced or has failed to be.
-  func dropCache(of name: ChunkFileName) async throws(ChunkError) {
-    try await run(.read) { [self] _ throws(FileError) in
-      let file = try files.open(root / name.path, .read)
-      try file.advise(.dontNeed)
-      try file.close()
-    }
-  }
-
-  func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int {
-    try await run(.read, patience) { [self] _ throws(FileError) in
-      try files.status(of: root / name.path).bytes
-    }
-  }
-
-  func list(_ directory: String) async throws(ChunkError) -> (names: [ChunkFileName], folders: [String]) {
-    try await run(.read) { [self] _ throws(FileError) in
-      try unlessDamaged { () throws(FileError) in try files.chunkNames(in: directory, root) } ?? ([], [])
-    }
-  }
-
-  func headers(of names: [ChunkFileName]) async throws(ChunkError) -> [FoundChunk] {
-    try await run(.read) { [self] progress throws(FileError) in
-      var chunks: [FoundChunk] = []
-      for name in names {
-        progress.record()
-        let found = try unlessDamaged { () throws(FileError) in try files.readChunkHeader(root / name.path) }
-        guard let found else { continue }
-        chunks.append(
-          FoundChunk(
-            disk: number, folder: name.folder, name: name.name, fileBytes: found.status.bytes,
-            dataBytes: found.dataBytes, modified: found.status.modified, header: found.header))
-      }
-      return chunks
-    }
-  }
-
-  /// Returns nil for a file or folder with a damaged inode or sector, so that a scan goes on. The check of its stripe reports it.
-  private func unlessDamaged<Output>(_ read: () throws(FileError) -> Output?) throws(FileError) -> Output? {
-    do { return try read() } catch {
-      guard error.isCorruption || error.number == .inputOutput else { throw error }
-      // This fails too if the whole disk has failed.
-      try files.open(root / DiskMarker.fileName, .read).close()
-      log.warning(
-        "scan skips what the disk cannot read",
-        ["cause": .error(error), "hint": "check its file system with fsck"])
-      return nil
-    }
-  }
-
-  func hasFolder(_ folder: String) async throws(ChunkError) -> Bool {
-    try await run(.read) { [self] _ throws(FileError) in try files.exists(root / folder) }
-  }
-
   // MARK: Writing
 
   /// From this length on, the kernel writes a chunk at once, and not with the next sync.
@@ -386,6 +292,9 @@ final class LocalChunkDisk: ChunkDisk {
     let bytes = pieces.reduce(0) { $0 + $1.count }
     let isMisplaced = LockedValue(false)
     let owner = try await run(.change, patience, bytes: bytes) { [self] progress throws(FileError) -> UUID? in
+      // No `sync` follows in a cluster that would notice another disk at this path.
+      defer { if isInCluster && device != nil && !isInPlace { isMisplaced.withLock { $0 = true } } }
+      if packsChunks, bytes <= Pack.chunkBytesMaximum, try pack(pieces, as: name, progress) { return nil }
       var isCreated = false
       do throws(FileError) {
         switch try createWithTopDirectory(name, of: fileID) {
@@ -396,16 +305,14 @@ final class LocalChunkDisk: ChunkDisk {
           try file.write(gathering: pieces, at: 0)
           if isInCluster {
             try makeDurable(file, as: name)
-            // No `sync` follows that would notice another disk at this path.
-            if let opened = state.withLock({ $0.root?.file }), !isRoot(opened) {
-              isMisplaced.withLock { $0 = true }
-            }
           } else if bytes >= Self.writeBackBytes {
             try file.startWriteBack(at: 0, length: bytes)
           }
           try file.close()
+          let wasPacked = try packs.length(of: name) != nil
+          if wasPacked { try packs.remove([name]) }
           // The caller has put the chunk on another disk. A stripe may still name a file that was replaced.
-          if !replaces, !progress.isAwaited { discard(name, isCreated: true) }
+          if !replaces, !wasPacked, !progress.isAwaited { discard(name, isCreated: true) }
           return nil
         }
       } catch {
@@ -415,6 +322,24 @@ final class LocalChunkDisk: ChunkDisk {
     }
     if isMisplaced.withLock({ $0 }) { throw .disk(.remounted(number)) }
     if let owner { throw .folderTaken(name.folder, by: owner) }
+  }
+
+  /// Returns false if the chunk needs a file. That also finds out what is wrong with a disk whose packs are gone.
+  private func pack(_ pieces: [ByteBuffer], as name: ChunkFileName, _ progress: DiskQueue.Progress)
+    throws(FileError) -> Bool
+  {
+    guard let packed = PackedName(name) else { return false }
+    let chunk = PackedChunk(
+      name: packed, bytes: pieces.reduce(into: ByteBuffer()) { $0.append($1) }, modified: time.wall)
+    let written = try FileError.nilIfNotFound { () throws(FileError) in
+      try packs.write(chunk, isDurable: isInCluster)
+    }
+    guard let wasPacked = written else { return false }
+    state.withLock { $0.hasCreatedChunk = true }
+    let hadFile =
+      try FileError.nilIfNotFound { () throws(FileError) in try files.remove(root / name.path) } != nil
+    if !wasPacked, !hadFile, !progress.isAwaited { try packs.remove([name]) }
+    return true
   }
 
   /// Unlike a sync of the file system, this does not wait for the data of other programs, and its error concerns only this chunk.
@@ -477,7 +402,10 @@ final class LocalChunkDisk: ChunkDisk {
           {
             return .taken(by: header.fileID)
           }
-          _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) }
+          // Not while it is being moved into a pack, which ends by removing whatever has this path.
+          try packs.withWriter { _ throws(FileError) in
+            _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) }
+          }
           replaces = true
         } else if error.isNotFound, name.hasOwnFolder {
           createsFolder = true
@@ -506,6 +434,8 @@ final class LocalChunkDisk: ChunkDisk {
         do throws(FileError) { try removeFile(name) } catch { failure = error }
         progress.record()
       }
+      // After the files, so that none of them is moved into a pack in between.
+      reclaimAtOnce(try packs.remove(names), progress)
       if let failure { throw failure }
     }
   }
@@ -517,34 +447,5 @@ final class LocalChunkDisk: ChunkDisk {
 
   private func removeFolder(of name: ChunkFileName) throws(FileError) {
     if name.hasOwnFolder { try files.removeIfEmpty(root / name.folder) }
-  }
-
-  /// Writes the index of a folder.
-  ///
-  /// - Parameter new: describes the file, and has no entries yet.
-  func write(_ new: ChunkIndex, of names: [ChunkFileName], in folder: String) async throws(ChunkError) {
-    try await run(.change) { [self] progress throws(FileError) in
-      let (path, now) = (root / folder / ChunkIndex.fileName, new.modified)
-      var index = try files.readIndex(path).flatMap { $0.fileID == new.fileID ? $0 : nil } ?? new
-      (index.path, index.fileBytes) = (new.path, new.fileBytes)
-      var outdated = Set(index.entries.keys)
-      for name in names {
-        progress.record()
-        guard let found = try files.readChunkHeader(root / name.path),
-          case .success(let header) = found.header
-        else { continue }
-        let id = ChunkIndex.ChunkID(stripe: name.name.stripe, chunk: name.name.chunk)
-        var entry = ChunkIndex.Entry(
-          fileBytes: UInt64(found.status.bytes), checksum: header.dataChecksum, fileName: name.name.text,
-          created: found.status.modified)
-        if let known = index.entries[id], known.fileName == entry.fileName, known.checksum == entry.checksum {
-          (entry.created, entry.lastVerified) = (known.created, known.lastVerified)
-        }
-        index.add(entry, as: id, now: now)
-        outdated.remove(id)
-      }
-      for id in outdated { index.remove(id, now: now) }
-      try files.replace(atomically: path, with: index.encoded())
-    }
   }
 }

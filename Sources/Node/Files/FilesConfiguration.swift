@@ -32,6 +32,8 @@ package struct FilesConfiguration: ConfigurationSection {
   package var http = ListenerConfiguration.files
   package var uploadsKept = Duration.seconds(86_400)
   package var threads = 8
+  /// Off by default, because an earlier release would take packed chunks for torn ones, and undo their writes.
+  package var packs = false
   package var checkpointInterval = Duration.seconds(5)
   package var lease = Duration.seconds(10)
   package var diskCheckInterval = Duration.seconds(30)
@@ -105,6 +107,10 @@ package struct FilesConfiguration: ConfigurationSection {
     section.key(
       "threads", \.threads, .integer(1...256),
       "Threads that encode stripes. Each disk has up to as many for reads, and as many for writes.")
+    section.key(
+      "packs", \.packs, .bool,
+      "Keep chunks of up to 64 KiB in pack files, and move existing ones there. Never start an earlier release on such disks. Packs stay in use when this is turned off again."
+    )
     section.key(
       "disk_check_interval", \.diskCheckInterval, .duration(.milliseconds(100) ... .seconds(86_400)),
       "Time between checks of a disk's marker and free space.")

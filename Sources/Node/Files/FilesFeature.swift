@@ -96,6 +96,7 @@ package struct FilesFeature: NodeFeature {
       try await registry.report(chunks.disks)
     }
     if scope.isServing {
+      if !chunks.isInCluster { scope.every(.seconds(1), "files-packs") { try await chunks.maintainPacks() } }
       scope.spawn { await Scrubber(service).run() }
       scope.spawn { await Rebuilder(service).run() }
     }
@@ -181,7 +182,7 @@ package struct FilesFeature: NodeFeature {
     settings.placement.allowsDegraded = configuration.allowsFewerDisks
     settings.placement.parityChunksMinimum = configuration.parityChunksMinimum
     settings.placement.awaitsNodes = configuration.awaitsNodes
-    settings.threadsPerDisk = configuration.threads
+    (settings.threadsPerDisk, settings.packsChunks) = (configuration.threads, configuration.packs)
     settings.monitoring.checkInterval = configuration.diskCheckInterval
     settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
     return try ChunkStore(settings, pool: pool, time: scope.time, log: scope.logger)

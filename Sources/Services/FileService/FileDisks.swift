@@ -205,7 +205,7 @@ package struct FileDisks {
       // Nothing can be recovered from a directory that cannot be read.
       let entries = (try? LocalFileSystem().list(directory)) ?? []
       return entries.contains { entry in
-        if entry.kind != .directory { return entry.name.hasSuffix(".dat") }
+        if entry.kind != .directory { return entry.name.hasSuffix(".dat") || entry.name.hasSuffix(".pack") }
         return depth > 0 && hasChunks(in: directory / entry.name, depth: depth - 1)
       }
     }

@@ -112,27 +112,30 @@ struct StallTests {
     #expect(try await fixture.store.check(stripe, .deep).isEmpty)
   }
 
-  @Test(arguments: [4, 3])
-  func `writes go around a disk that hangs, with all their parity, and leave nothing on it`(disks: Int)
+  @Test(arguments: [4, 3], [false, true])
+  func `writes go around a disk that hangs, with all their parity, and leave nothing on it`(
+    disks: Int, packs: Bool
+  )
     async throws
   {
-    let fixture = try await Fixture(disks: disks) { $0.threadsPerDisk = 2 }
-    let disk = DiskNumber(2)
+    let fixture = try await Fixture(disks: disks) { ($0.threadsPerDisk, $0.packsChunks) = (2, packs) }
+    // With packs, the second thread waits for the first.
+    let (disk, threads) = (DiskNumber(2), packs ? 1 : 2)
     fixture.freeze(disk)
     async let written = withThrowingTaskGroup(of: StoredStripe.self) { group in
       for index in 0..<12 as Range<UInt64> { group.addTask { try await fixture.write(index) } }
       return try await group.reduce(into: [StoredStripe]()) { $0.append($1) }
     }
-    try await fixture.pass(seconds: 6, afterBlocking: 2)
+    try await fixture.pass(seconds: 6, afterBlocking: threads)
     let stripes = try await written + [fixture.write(12)]
-    #expect(fixture.suspects == [disk] && fixture.blocked == 2)
+    #expect(fixture.suspects == [disk] && fixture.blocked == threads)
     #expect(stripes.allSatisfy { !$0.disks.contains(disk) && $0.spareChunks == 1 })
     try await fixture.store.sync()
     try await fixture.thaw()
     for stripe in stripes {
       #expect(try await fixture.store.check(stripe, .deep).isEmpty)
-      for chunk in 0..<3 { #expect(try !fixture.has(chunk, of: stripe, on: disk)) }
     }
+    for try await left in fixture.store.scan(disk) { Issue.record("\(left.map(\.path)) are left") }
   }
 
   @Test func `without enough other disks, reads and writes wait and do not fail`() async throws {
@@ -159,7 +162,7 @@ struct StallTests {
   }
 
   @Test func `removals wait for a stalled disk, and none hits a chunk that is written again`() async throws {
-    let fixture = try await Fixture(disks: 3)
+    let fixture = try await Fixture(disks: 3) { $0.packsChunks = false }
     let (stripe, other) = (try await fixture.write(0), try await fixture.write(1))
     let (disk, name) = (try #require(stripe.disks[0]), stripe.fileName(ofChunk: 0))
     let bytes = try fixture.files.contents(of: fixture.root(disk) / name.path, bytesMaximum: 10_000)

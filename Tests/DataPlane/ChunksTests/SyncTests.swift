@@ -144,7 +144,7 @@ struct SyncTests {
   // MARK: Recovery
 
   @Test func `the metadata of all stripes is rebuilt from chunks alone`() async throws {
-    let fixture = try await StoreFixture(disks: 7)
+    let fixture = try await StoreFixture(disks: 7) { $0.packsChunks = false }
     var expected: [StoredStripe] = []
     func description(_ file: UInt64) -> FileDescription {
       FileDescription(path: "/\(file)", fileBytes: 1000, owner: .init(mode: 0o644, user: 1, group: 2))

@@ -27,6 +27,7 @@ let allTargets: [FuzzTarget] = [
   cborCodableFuzz,
   cborFuzz,
   chunkFileFuzz,
+  packFuzz,
   chunkIndexFuzz,
   chunkManifestFuzz,
   commandLineFuzz,

@@ -52,6 +52,8 @@ final class FileServiceFixture {
             number: DiskNumber(UInt32(number)), id: "disk\(number)", path: FilePath(disk(number)),
             minFreeBytes: 1)
         })
+      // These tests damage and count the files of chunks.
+      store.packsChunks = false
       configureStore(&store)
       let chunks = try ChunkStore(store, files: files, pool: domain.pool, time: diskTime)
       for disk in chunks.disks

@@ -6,6 +6,7 @@ import os
 import shutil
 
 from ..files.files_node import read, write
+from ..files.packs import packed_chunks
 from ..harness import VARVE, Process, free_port, wait
 from ..harness.cluster import Cluster
 
@@ -29,6 +30,7 @@ class FilesCluster(Cluster):
             "files.listen": node.api,
             "files.http.listen": node.dav,
             "files.stripe": STRIPE,
+            "files.packs": node.has_packs,
             "files.checkpoint_interval": "1s",
             "files.scrub.quick_interval": "3s",
         } | node.settings
@@ -75,7 +77,8 @@ class FilesCluster(Cluster):
 
     def chunks(self, node):
         folders = os.walk(node.data / "disks")
-        return [os.path.join(folder, name) for folder, _, names in folders for name in names if name.endswith(".dat")]
+        files = [os.path.join(folder, name) for folder, _, names in folders for name in names if name.endswith(".dat")]
+        return files + list(packed_chunks(node.data / "disks/*"))
 
     def destroy(self, node):
         node.kill()

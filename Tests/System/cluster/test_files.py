@@ -20,6 +20,7 @@ import pytest
 
 from ..clients.sync_client_peer import User
 from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, read, write
+from ..files.packs import read_chunk, tear_chunk
 from ..harness import PATIENCE, ROOT, Process, free_port, run, wait
 from ..harness.cluster import Cluster, signal_with_etcd
 from ..harness.disks import cut_power
@@ -93,7 +94,7 @@ def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_an
     before = set(cluster.chunks(near))
     write(one.path / "damaged", content)
     for chunk in set(cluster.chunks(near)) - before:
-        os.truncate(chunk, 300)
+        tear_chunk(chunk, 300)
     assert read(other.path / "damaged") == content
     cluster.command("files", "repair")
 
@@ -264,12 +265,12 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
     first.stop()
     cluster.store("/lost", content)
     # The other nodes encode the file again, which the first one does not learn.
-    old = [chunk for node in others for chunk in cluster.chunks(node) if b"/file" in read(chunk)[:300]]
+    old = [chunk for node in others for chunk in cluster.chunks(node) if b"/file" in read_chunk(chunk)[:300]]
     cluster.command("cluster", "node", "drain", first.name)
-    wait("the old chunks to go", lambda: not any(map(os.path.exists, old)))
+    wait("the old chunks to go", lambda: not any(set(old).intersection(cluster.chunks(node)) for node in others))
     for node in others:
         node.kill()
-    chunks = [chunk for node in others for chunk in cluster.chunks(node) if b"/lost" in read(chunk)[:300]]
+    chunks = [chunk for node in others for chunk in cluster.chunks(node) if b"/lost" in read_chunk(chunk)[:300]]
     assert "part of a cluster" in first.run("files", "recover", *first.arguments(), code=BAD_CONFIGURATION).stderr
     alone = first.run("files", "recover", "--data=empty", *first.arguments(), code=BAD_CONFIGURATION)
     assert "belongs to a cluster" in alone.stderr
@@ -285,7 +286,7 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
     cluster.wait_for_redundancy()
     # They are all that is left of the write that the recovered log lacks.
     cluster.leader().wait_for_lines("chunks found that the log does not know")
-    assert chunks and all(map(os.path.exists, chunks))
+    assert chunks and set(chunks) <= {chunk for node in others for chunk in cluster.chunks(node)}
 
 
 @with_mounts

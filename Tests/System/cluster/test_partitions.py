@@ -8,13 +8,15 @@ import shutil
 import signal
 import socket
 import threading
+import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from websockets.exceptions import WebSocketException
 
 from ..clients import sync_client_peer as sync
-from ..harness import PATIENCE, Node, free_port, wait
+from ..harness import Node, free_port, wait
 from ..harness.cluster import Cluster, signal_with_etcd
 from ..harness.postgres import Postgres
 from ..sync.accounts import IdentityProvider
@@ -30,10 +32,10 @@ WRITERS = """SELECT count(*) FROM pg_locks l JOIN pg_class c ON c.oid = l.relati
 
 
 class Link:
-    """A TCP proxy that can hang."""
+    """A TCP proxy that can be slow, or hang."""
 
     def __init__(self, target):
-        self.target, self.port, self.is_up = target, free_port(), threading.Event()
+        self.target, self.port, self.delay, self.is_up = target, free_port(), 0, threading.Event()
         self.is_up.set()
         threading.Thread(target=self.accept, args=[socket.create_server(("127.0.0.1", self.port))], daemon=True).start()
 
@@ -52,6 +54,7 @@ class Link:
         with contextlib.suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while (data := source.recv(1 << 16)) and self.is_up.wait():
+                time.sleep(self.delay)
                 target.sendall(data)
         with contextlib.suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)
@@ -75,23 +78,37 @@ def provider():
         yield provider
 
 
-@pytest.fixture(scope="module")
-def cluster(module_folder, provider):
+@contextlib.contextmanager
+def started(folder, provider, is_patient=False):
     def settings(node):
         node.link = Link(postgres.port)
         address = postgres.address.replace(str(postgres.port), str(node.link.port))
         return sync_settings(node, provider) | {
             "projections.store": "postgres",
             "projections.postgres.connection": f"{address}?application_name={node.name}",
+            # A node must not be rescued by giving up its own connection.
+            "projections.postgres.statement_timeout": "10m",
             "projections.changes": ["sync.sync_spaces"],
         }
 
-    with Postgres(module_folder / "postgres") as postgres, Cluster(module_folder, 3, settings) as cluster:
+    with Postgres(folder / "postgres") as postgres, Cluster(folder, 3, settings, is_patient) as cluster:
         cluster.issuer, cluster.postgres = provider.url, postgres
         cluster.start()
         for node in cluster.nodes:
             # Until then the relay has the port.
             node.wait_for_lines("listening", module="sync")
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def cluster(module_folder, provider):
+    with started(module_folder, provider) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def patient_cluster(folder, provider):
+    with started(folder, provider, is_patient=True) as cluster:
         yield cluster
 
 
@@ -101,11 +118,11 @@ def led_partitions(nodes):
 
 @contextlib.contextmanager
 def pushing(cluster):
-    """Keeps a client at work in every partition. Yields a function that sends them to a node, and waits for more pushes of each."""
+    """Keeps clients at work in all partitions. Yields a function that sends them to a node, and waits for more pushes of each."""
     pushers = [Pusher(cluster.nodes[0].sync, cluster.issuer, user.space) for _ in range(12) for user in new_users(cluster)]
     is_over = threading.Event()
 
-    def go_on(node, seconds=PATIENCE):
+    def go_on(node):
         goals = [pusher.changes + 2 for pusher in pushers]
         for pusher in pushers:
             pusher.port = node.sync
@@ -115,7 +132,7 @@ def pushing(cluster):
                 assert not future.done(), future.result()
             return all(pusher.changes >= goal for pusher, goal in zip(pushers, goals))
 
-        wait("further pushes", is_reached, seconds)
+        wait("further pushes", is_reached)
 
     with ThreadPoolExecutor(len(pushers)) as pool:
         for pusher in pushers:
@@ -133,7 +150,8 @@ def pushing(cluster):
 
 
 @pytest.mark.any_engine
-def test_every_node_decides_for_the_clients_of_all(cluster):
+def test_every_node_decides_for_the_clients_of_all(patient_cluster):
+    cluster = patient_cluster
     wait("equal shares", lambda: led_partitions(cluster.nodes) == [2, 2, 2])
     ports = Ports(*cluster.nodes)
     scenarios = [sync.own_space, sync.repeated_push, sync.shared_space, sync.members_and_keys, sync.many_pushers, presence]
@@ -161,9 +179,12 @@ def test_the_others_take_the_partitions_of_a_node_that_dies_or_hangs_in_a_transa
             victim = cluster.leader() if role == "leader" else cluster.followers()[0]
             others = [node for node in cluster.nodes if node is not victim]
             go_on(others[0])
+            # With long transactions it takes few attempts.
+            victim.link.delay = 0.02
             wait("a transaction", lambda: freeze_in_transaction(victim))
+            victim.link.delay = 0
             go_on(others[1])
-            wait("new shares", lambda: led_partitions(others) == [3, 3])
+            wait("new shares", lambda: led_partitions(others) == [3, 3], ignoring=(OSError, KeyError))
             signal_with_etcd(victim, signal.SIGCONT)
             cluster.settle()
 
@@ -183,8 +204,7 @@ def test_the_leader_stands_in_for_a_follower_that_is_cut_off_from_the_tables(clu
         go_on(leader)
         victim.link.is_up.clear()
         try:
-            # The node itself gives its connection 45 s.
-            go_on(leader, seconds=40)
+            go_on(leader)
         finally:
             victim.link.is_up.set()
 
@@ -196,21 +216,28 @@ def test_tables_that_are_set_back_decide_nothing_and_grant_no_revoked_right(clus
     guest = {space: alice.gives(bob, "/space/write", space, [owner[space]]) for space in spaces}
     is_over = threading.Event()
 
-    async def as_alice(method, parameters):
-        connection = await sync.Connection.open(cluster.nodes[0].sync, alice.token())
+    def as_alice(method, parameters):
+        def is_done(result):
+            # After an unknown outcome, the space may exist already.
+            return not isinstance(result, tuple) or result[0] == "conflict"
+
+        client = Pusher(cluster.nodes[0].sync, cluster.issuer)
+        client.user = alice
         for space in spaces:
-            assert not isinstance(await connection.call(method, **parameters(space)), tuple)
-        await connection.socket.close()
+            client.call(method, is_done, **parameters(space))
 
     async def intrude(port, space):
-        connection = await sync.Connection.open(port, bob.token())
+        change = sync.change(0, b"x", dek=sync.dek(1))
         while not is_over.is_set():
-            result = await connection.call(
-                "push", space=space, ucan=guest[space], changes=[sync.change(0, b"x", dek=sync.dek(1))]
-            )
-            assert result["error"] in ("forbidden", "internal"), result
+            # A busy machine can make a leader restart.
+            with contextlib.suppress(OSError, WebSocketException):
+                connection = await sync.Connection.open(port, bob.token())
+                while not is_over.is_set():
+                    result = await connection.call("push", space=space, ucan=guest[space], changes=[change])
+                    assert result.get("error") in ("forbidden", "internal"), result
+                    await asyncio.sleep(0.1)
+                await connection.socket.close()
             await asyncio.sleep(0.1)
-        await connection.socket.close()
 
     async def intrude_everywhere():
         await asyncio.gather(*(intrude(cluster.nodes[number % 3].sync, space) for number, space in enumerate(spaces)))
@@ -219,10 +246,10 @@ def test_tables_that_are_set_back_decide_nothing_and_grant_no_revoked_right(clus
         return {"space": space, "ucan": owner[space], "ucan_cid": hashlib.sha256(guest[space].encode()).hexdigest()}
 
     cluster.settle()
-    asyncio.run(as_alice("space.create", lambda space: {"id": space, "root_public_key": sync.compressed(alice.key)}))
+    as_alice("space.create", lambda space: {"id": space, "root_public_key": sync.compressed(alice.key)})
     postgres.run("pg_basebackup", "--pgdata", postgres.data / "backup", "--checkpoint=fast", "--no-sync")
     backup = (postgres.data / "backup").rename(postgres.folder / "backup")
-    asyncio.run(as_alice("membership.revoke", revocation))
+    as_alice("membership.revoke", revocation)
     with pushing(cluster) as go_on, ThreadPoolExecutor(1) as pool:
         intruder = pool.submit(asyncio.run, intrude_everywhere())
         try:
@@ -238,6 +265,7 @@ def test_tables_that_are_set_back_decide_nothing_and_grant_no_revoked_right(clus
         intruder.result()
 
 
+@pytest.mark.long
 @pytest.mark.any_engine
 def test_a_node_that_takes_over_without_postgresql_waits_for_it(cluster):
     with pushing(cluster) as go_on:

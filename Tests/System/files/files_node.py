@@ -7,6 +7,7 @@ import re
 import shutil
 
 from ..harness import Node, free_port, wait
+from .packs import packed_chunks
 
 # Exit codes of the commands.
 ISSUES_FOUND, DATA_LOST, USAGE, BAD_DATA, TRY_LATER, BAD_CONFIGURATION = 3, 4, 64, 65, 75, 78
@@ -35,7 +36,8 @@ class FilesNode(Node):
 
     def __init__(self, folder, settings=None, options=()):
         self.address = f"127.0.0.1:{free_port()}"
-        super().__init__(folder, {"files.listen": self.address} | (settings or {}), options)
+        packs = {"files.packs": True} if self.has_packs else {}
+        super().__init__(folder, {"files.listen": self.address} | packs | (settings or {}), options)
 
     @classmethod
     def with_disks(cls, folder, count, settings=None):
@@ -99,7 +101,8 @@ class FilesNode(Node):
         return read(target)
 
     def chunks(self, disk="d*"):
-        return sorted(path for pattern in ("*", "*/*") for path in glob.glob(f"{self.folder}/{disk}/*/{pattern}.dat"))
+        files = {path for pattern in ("*", "*/*") for path in glob.glob(f"{self.folder}/{disk}/*/{pattern}.dat")}
+        return sorted(files.union(packed_chunks(f"{self.folder}/{disk}")))
 
     def replace_disks(self, *names):
         """Puts empty disks in the place of lost ones, and waits for their chunks."""

@@ -11,6 +11,7 @@ import pytest
 
 from ..harness import PATIENCE, run, wait
 from .files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, ISSUES_FOUND, TRY_LATER, FilesNode, delete_disk, read, write
+from .packs import read_chunk, tear_chunk
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -349,7 +350,8 @@ def corrupt(path):
 
 def test_scrubbing_repairs_damage_and_finds_orphans(folder):
     """Damage that no read meets is repaired. Superseded orphans are removed, those of unknown files only by a command."""
-    with start(folder, 4, {"files.keep_deleted": "0s", "files.lease": "1s", "files.checkpoint_interval": "200ms"}) as node:
+    settings = {"files.keep_deleted": "0s", "files.lease": "1s", "files.checkpoint_interval": "200ms", "files.packs": False}
+    with start(folder, 4, settings) as node:
         write(f"{folder}/mnt/rewritten", b"first")
         write(f"{folder}/mnt/deleted", b"deleted")
         orphans = {path: read(path) for path in node.chunks()}
@@ -388,7 +390,7 @@ def test_torn_writes_are_rolled_back(folder):
         for chunk in written - durable:
             # The first stripe of each file reached all disks, and the others only the last one.
             if "chunk_0_" not in chunk and "/d2/" not in chunk:
-                os.truncate(chunk, 0)
+                tear_chunk(chunk)
         # Nothing is given up while only the disks that are away could show a tear.
         for disk in ("d0", "d1"):
             os.rename(f"{folder}/{disk}", f"{folder}/away-{disk}")
@@ -480,7 +482,7 @@ def test_recovery_adds_what_is_newer_than_a_backup(folder):
             for name in ("changed", "same", "shorter", "hole")
         }
         write(f"{folder}/mnt/empty", b"")
-        chunks = {path: read(path) for path in node.chunks()}
+        chunks = {path: read_chunk(path) for path in node.chunks()}
         run(["fallocate", "--punch-hole", "--length", str(STRIPE + 1), f"{folder}/mnt/hole"])
         files["hole"] = stored(node, "hole")
         node.stop()
@@ -565,7 +567,7 @@ def test_a_new_disk_overlaps_with_no_other(folder):
 
 
 def test_chunks_of_a_nested_disk_are_no_orphans(folder):
-    with start(folder, 3) as node:
+    with start(folder, 3, {"files.packs": False}) as node:
         write(f"{folder}/mnt/file", randbytes(2 * STRIPE))
         node.stop()
         shutil.copytree(folder / "d1", folder / "d0/1000", dirs_exist_ok=True)

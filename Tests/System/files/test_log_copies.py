@@ -10,6 +10,7 @@ import pytest
 from ..harness import get, run
 from ..harness.disks import LoopDisk, cut_power
 from .files_node import BAD_CONFIGURATION, DATA_LOST, ISSUES_FOUND, FilesNode, read, write
+from .packs import read_chunk, tear_chunk
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -93,7 +94,7 @@ def test_a_tree_survives_the_loss_of_the_data_directory_and_of_two_disks(folder,
     with start(folder, 4, settings) as node:
         # A crash or an absent disk can leave the chunks of a file that was removed for good.
         write(mount / "deleted", b"deleted")
-        leftovers = {path: read(path) for path in node.chunks()}
+        leftovers = {path: read_chunk(path) for path in node.chunks()}
         os.unlink(mount / "deleted")
         node.wait_until("the removal of the chunks", lambda: node.chunks() == [])
         run(["rsync", "-aH", f"{source}/", mount / "copy"])
@@ -430,7 +431,7 @@ def test_recover_waits_for_the_disk_that_completes_a_synced_write(folder, mount)
         fsync(write(mount / "file", content))
         node.kill()
         lose(folder, "data")
-        os.truncate(*node.chunks("d2"), 100)
+        tear_chunk(*node.chunks("d2"), 100)
         move(folder, "{}", "away-{}", "d0")
         assert "the last writes cannot be read without the disks d0" in node.files("recover", code=DATA_LOST)
         node.start().stop()

@@ -16,6 +16,7 @@ import pytest
 from ..harness import PATIENCE, ROOT, VARVE, Process, run, wait
 from ..mount.programs import PROGRAMS
 from .files_node import FilesNode, read, write
+from .packs import tear_chunk
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -245,8 +246,8 @@ KILLS_MINIMUM = 3
 
 def damage_chunks(mounts, disk, rng):
     for path in mounts.node.chunks(disk)[:: rng.randrange(5, 50)]:
-        if rng.random() < 0.5:
-            os.truncate(path, 100)
+        if rng.random() < 0.5 or not os.path.exists(path):
+            tear_chunk(path, 100)
         else:
             os.unlink(path)
 

@@ -19,6 +19,7 @@ from ..harness.disks import LoopDisk, cut_power
 from ..mount.unsynced import UnsyncedTree
 from . import watchdog
 from .files_node import ISSUES_FOUND, FilesNode, read, write
+from .packs import packed_chunks, read_chunk, tear_chunk
 from .test_http_clients import KEYS, Client
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -332,7 +333,7 @@ def test_a_rollback_does_not_bring_back_a_name_with_the_permissions_of_another_d
 
 @pytest.mark.needs("loop")
 def test_a_chunk_with_a_damaged_inode_stops_neither_checks_nor_recovery(folder):
-    machine = Machine(folder)
+    machine = Machine(folder, settings={"files.packs": False})
     node, disk, content = machine.node.start(), machine.disks[0], randbytes(STRIPE)
     with_fsync(machine.mount / "file", content)
     node.stop()
@@ -435,17 +436,21 @@ def test_a_disk_that_a_start_has_lacked_is_synced_when_it_returns(folder):
 
 
 @pytest.mark.needs("loop")
-def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder):
-    machine = Machine(folder)
+@pytest.mark.parametrize("packs", [False, True])
+def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder, packs):
+    machine = Machine(folder, settings={"files.packs": packs})
     node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * STRIPE)
     with_fsync(path, old)
-    durable = set(node.chunks("d*/chunks"))
+    # The new chunks then have a pack of their own.
+    node.stop()
+    durable = set(node.start().chunks("d*/chunks"))
     in_place(path, randbytes(2 * STRIPE))
     node.kill()
     watchdog.abort_mounts(machine.mount)
     for disk in machine.disks[:2]:
-        for chunk in set(node.chunks(f"{disk.path.name}/chunks")) - durable:
-            disk.lose_write(chunk)
+        new, packed = set(node.chunks(f"{disk.path.name}/chunks")) - durable, packed_chunks(disk.path / "chunks")
+        for written in {packed[chunk].pack if packs else chunk for chunk in new}:
+            disk.lose_write(written)
     assert node.start().retrieve("/file") == old
     node.verify_and_stop()
 
@@ -510,7 +515,7 @@ def test_one_torn_stripe_undoes_the_whole_save_once_the_disks_are_there(folder):
         old, _, chunks = save_in_all_ways(node)
         for chunk in chunks:
             if "chunk_1_" in chunk and "/d2/" not in chunk:
-                os.truncate(chunk, 0)
+                tear_chunk(chunk)
         for disk in ("d0", "d1"):
             os.rename(folder / disk, folder / f"away-{disk}")
         node.settings["files.checkpoint_interval"] = "100ms"
@@ -538,7 +543,7 @@ def test_a_save_that_is_torn_on_one_disk_while_another_is_away_waits_for_that_di
         old, new, chunks = save_in_all_ways(node)
         for chunk in chunks:
             if "/d1/" in chunk:
-                os.truncate(chunk, 0)
+                tear_chunk(chunk)
         os.rename(folder / "d0", folder / "away")
         node.start().wait_for_lines("a write may be torn")
         assert node.lines("torn write rolled back") == []
@@ -568,7 +573,7 @@ def test_a_rollback_leaves_no_synced_file_without_a_name(folder):
             run(["sh", "-ec", course], cwd=mount / str(number))
         node.kill()
         for chunk in set(node.chunks()) - durable:
-            os.truncate(chunk, 0)
+            tear_chunk(chunk)
         node.start()
         rescued = [mount / line["path"][1:] for line in node.lines("a file cannot get its name back")]
         for number, (course, name) in enumerate(courses.items()):
@@ -582,7 +587,7 @@ def tear(folder, node):
     old, _, chunks = save_in_all_ways(node)
     for chunk in chunks:
         if chunk.startswith((f"{folder}/d0/", f"{folder}/d1/")):
-            os.truncate(chunk, 0)
+            tear_chunk(chunk)
     return {save.__name__: old for save in WAYS}
 
 
@@ -637,7 +642,7 @@ def test_chunks_that_are_torn_on_one_disk_are_repaired_by_the_start(folder, is_a
         old, new, chunks = save_in_all_ways(node)
         for chunk in chunks:
             if "/d0/" in chunk:
-                os.truncate(chunk, 0)
+                tear_chunk(chunk)
         if is_away_at_first:
             os.rename(folder / "d0", folder / "away")
             node.start().stop()
@@ -701,7 +706,7 @@ def test_fsync_of_a_remote_mount_fails_after_a_rollback(folder, by_command):
             os.close(os.dup(file.fileno()))
             node.kill()
             for chunk in set(node.chunks()) - durable:
-                os.truncate(chunk, 0)
+                tear_chunk(chunk)
             if by_command:
                 node.files("repair")
             assert node.start().retrieve("/file") == old
@@ -723,7 +728,7 @@ def test_save_that_continues_on_a_remote_mount_fails_after_a_rollback(folder):
         os.truncate(remote / "closed", len(old))
         node.kill()
         for chunk in set(node.chunks()) - durable:
-            os.truncate(chunk, 0)
+            tear_chunk(chunk)
         node.start()
         with pytest.raises(OSError, match="Input/output"):
             os.rename(remote / "renamed.tmp", remote / "renamed")
@@ -785,7 +790,7 @@ def test_chunks_that_a_crash_has_leaked_are_removed(folder):
         other.stop()
     with start(folder) as node:
         mount = folder / "mnt"
-        unknown = [shutil.copy(chunk, chunk.replace("/other/", "/")) for chunk in other.chunks()]
+        unknown = [write(chunk.replace("/other/", "/"), read_chunk(chunk)) for chunk in other.chunks()]
         files = {name: read(write(mount / name, randbytes(2 * STRIPE))) for name in ("replaced", "truncated", "open")}
         node.stop()
         node.start()

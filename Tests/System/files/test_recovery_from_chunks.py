@@ -14,6 +14,7 @@ from ..harness import free_port, run
 from ..harness.clock import Clock
 from ..harness.web import WITHOUT_PROXIES
 from .files_node import DATA_LOST, FilesNode, read, write
+from .packs import tear_chunk
 from .test_log_copies import move
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -105,7 +106,7 @@ def test_torn_writes_change_nothing_that_was_synced(node, mount):
         change()
         for path in set(node.chunks(disks)) - before:
             if pattern in path:
-                os.unlink(path)
+                tear_chunk(path)
 
     os.rename(mount / "saved", mount / "saved~")
     lose_chunks(lambda: write(mount / "saved", randbytes(STRIPE)), "chunk_0_", "d[01]")

@@ -199,7 +199,7 @@ def test_directories_of_one_file_system_are_counted_once(folder):
 
 
 def test_df_shows_inodes_and_a_disk_without_them_is_full(folder):
-    with start(folder, ["size=8m,nr_inodes=1060"] * 3) as node:
+    with start(folder, ["size=8m,nr_inodes=1060"] * 3, {"files.packs": False}) as node:
         offered = os.statvfs(folder / "mnt").f_favail
         files = fill(node, 100)
         # The copies of the log take some inodes too.

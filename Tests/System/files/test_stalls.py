@@ -111,7 +111,7 @@ def hanging(paths):
 
 
 def test_a_disk_whose_reads_hang_is_read_around_also_at_the_start(folder):
-    node = start(folder, 3, FAST_CHECKS)
+    node = start(folder, 3, FAST_CHECKS | {"files.packs": False})
     files = fill(node)
     with hanging(node.chunks("d1")):
         completes("reads", lambda: compare(node, files))

@@ -17,6 +17,9 @@ class Node:
     between starts. As a context, it kills the process at the end.
     """
 
+    # `pytest --packs` sets it, for the nodes that store files.
+    has_packs = False
+
     def __init__(self, folder, settings=None, options=(), program=VARVE):
         self.folder = Path(folder).absolute()
         self.folder.mkdir(parents=True, exist_ok=True)

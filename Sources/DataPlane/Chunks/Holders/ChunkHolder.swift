@@ -29,13 +29,13 @@ public final class ChunkHolder: Sendable {
   ///
   /// - Parameter epochFile: see `StoredEpoch`.
   public init(
-    _ disks: [DiskConfiguration], epochFile: FilePath, threadsPerDisk: Int,
+    _ disks: [DiskConfiguration], epochFile: FilePath, threadsPerDisk: Int, packsChunks: Bool = true,
     files: any FileSystem = LocalFileSystem(), pool: BlockingPool, time: any TimeSource = SystemTime(),
     log: Logger = .disabled, checkPlace: @escaping PlaceCheck
   ) throws {
     // Each request names the IDs that the marker must have.
     var settings = ChunkStoreConfiguration(nodeID: "", clusterID: "", disks: disks)
-    settings.threadsPerDisk = threadsPerDisk
+    (settings.threadsPerDisk, settings.packsChunks) = (threadsPerDisk, packsChunks)
     let epoch = try StoredEpoch(at: epochFile, files: files, pool: pool, log: log)
     self.checkPlace = checkPlace
     entries = try disks.map { configuration in
@@ -60,6 +60,11 @@ public final class ChunkHolder: Sendable {
         entry.isStalled.withLock { $0 } ? "it does not respond" : entry.failure.withLock { $0 }?.description
       return reason.map { "disk \(entry.configuration.id): \($0)" }
     }
+  }
+
+  /// See `ChunkStore.maintainPacks`. It changes no content, so it needs no leader.
+  public func maintainPacks() async throws(ChunkError) {
+    try await LocalChunkDisk.maintainPacks(of: entries.map(\.disk))
   }
 
   public func respond(to request: ChunkRequest, content: [ByteBuffer]) async -> ChunkReply {

@@ -39,6 +39,7 @@ struct HolderFeature: Feature {
     let principals = try await scope.need(AccessFeature.self).rules.principals
     let holder = try await openHolder(scope)
     scope.provide(DiskCounter { holder.transfers })
+    scope.every(.seconds(1), "files-packs") { try await holder.maintainPacks() }
     scope.reportHealth {
       let problems = holder.problems
       return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
@@ -75,7 +76,7 @@ struct HolderFeature: Feature {
     return try await scope.loops.pool.perform {
       try ChunkHolder(
         disks, epochFile: ClusterDirectory(in: scope.data)[.chunkEpoch],
-        threadsPerDisk: configuration.threads,
+        threadsPerDisk: configuration.threads, packsChunks: configuration.packs,
         pool: scope.loops.pool, time: scope.time, log: scope.logger
       ) { try await places.checkPlace(of: $0) }
     }

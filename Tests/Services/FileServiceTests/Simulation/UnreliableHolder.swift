@@ -110,7 +110,8 @@ actor UnreliableHolder: ChunkTransport {
   private func holder() throws -> ChunkHolder {
     if let running { return running }
     let holder = try ChunkHolder(
-      [disk], epochFile: Self.epochFile, threadsPerDisk: 1, files: files, pool: pool, time: ManualTime()
+      [disk], epochFile: Self.epochFile, threadsPerDisk: 1, packsChunks: false, files: files, pool: pool,
+      time: ManualTime()
     ) { _ in }
     running = holder
     return holder

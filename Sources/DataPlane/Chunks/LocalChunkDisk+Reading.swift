@@ -1,0 +1,179 @@
+import Core
+import Disk
+import Observability
+import Runtime
+
+extension LocalChunkDisk {
+  func read(
+    _ name: ChunkFileName, into shard: ShardBuffer, _ patience: Patience
+  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
+    try await run(.read, patience, bytes: shard.bytes.count) { [self] _ throws(FileError) in
+      defer { withExtendedLifetime(shard) {} }
+      return try find { () throws(FileError) in
+        try packs.read(name).map { Self.copy($0.bytes, into: shard.memory) }
+      } otherwise: { () throws(FileError) in
+        let file = try files.open(root / name.path, .read)
+        let header = try Self.read(file, into: shard.memory)
+        try file.close()
+        return header
+      }
+    }
+  }
+
+  /// Looks for a chunk in the packs, then for its file, and then in the packs again, where it may just have been moved.
+  private func find<Output>(
+    _ packed: () throws(FileError) -> Output?, otherwise file: () throws(FileError) -> Output
+  ) throws(FileError) -> Output {
+    if let found = try packed() { return found }
+    do { return try file() } catch {
+      guard error.isNotFound, let found = try packed() else { throw error }
+      return found
+    }
+  }
+
+  func verify(
+    _ name: ChunkFileName, dataBytes: Int, _ patience: Patience
+  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
+    try await read(name, into: ShardBuffer(bytes: ShardBuffer.allocate(dataBytes)), patience)
+  }
+
+  private static let headerLengths = ChunkFormat.version1.headerBytesMinimum...ChunkHeader.bytesMaximum
+
+  private static func copy(_ chunk: ByteBuffer, into shard: UnsafeMutableRawBufferPointer) -> Result<
+    ChunkHeader, ChunkDamage.Kind
+  > {
+    let headerBytes = chunk.count - shard.count
+    guard headerLengths ~= headerBytes else { return .failure(.wrongLength(chunk.count)) }
+    chunk.slice(from: headerBytes, count: shard.count).withReadableBytes { shard.copyMemory(from: $0) }
+    return verify(chunk.slice(from: 0, count: headerBytes), shard)
+  }
+
+  private static func read(
+    _ file: File, into shard: UnsafeMutableRawBufferPointer
+  ) throws(FileError) -> Result<ChunkHeader, ChunkDamage.Kind> {
+    let fileBytes = try file.status().bytes
+    let headerBytes = fileBytes - shard.count
+    guard headerLengths ~= headerBytes else { return .failure(.wrongLength(fileBytes)) }
+    var header = ByteBuffer(capacity: headerBytes)
+    var bytesRead = 0
+    try header.withWritableBytes(minimum: headerBytes) { memory throws(FileError) in
+      let memory = UnsafeMutableRawBufferPointer(rebasing: memory[..<headerBytes])
+      bytesRead = try file.read(scattering: [memory, shard], at: 0)
+      return headerBytes
+    }
+    guard bytesRead == fileBytes else { return .failure(.wrongLength(bytesRead)) }
+    return verify(header, shard)
+  }
+
+  private static func verify(_ header: ByteBuffer, _ shard: UnsafeMutableRawBufferPointer) -> Result<
+    ChunkHeader, ChunkDamage.Kind
+  > {
+    let headerBytes = header.count
+    do throws(ChunkFormatError) {
+      let header = try header.withReadableBytes { bytes throws(ChunkFormatError) in
+        guard try ChunkHeader.format(of: bytes).headerBytes == headerBytes else {
+          throw .invalidHeaderLength(headerBytes)
+        }
+        return try ChunkHeader(parsing: bytes, includingDescription: false)
+      }
+      if header.compression != .none { throw .invalidCompression(header.compression.rawValue) }
+      let calculated = CRC32.checksum(of: UnsafeRawBufferPointer(shard))
+      guard calculated == header.dataChecksum else {
+        throw .dataChecksumMismatch(expected: header.dataChecksum, calculated: calculated)
+      }
+      return .success(header)
+    } catch {
+      return .failure(.corrupt(error))
+    }
+  }
+
+  func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer {
+    try await run(.read, bytes: bytesMaximum) { [self] _ throws(FileError) in
+      let path = root / name.path
+      let bytes = try find { () throws(FileError) in
+        try packs.read(name)?.bytes
+      } otherwise: { () throws(FileError) in
+        try files.contents(of: path, bytesMaximum: bytesMaximum)
+      }
+      guard bytes.count <= bytesMaximum else {
+        throw .fileTooLarge(path: path, bytes: bytes.count, bytesMaximum: bytesMaximum)
+      }
+      return bytes
+    }
+  }
+
+  /// Has the next read of a chunk come from the device, as far as the chunk was synced or has failed to be.
+  func dropCache(of name: ChunkFileName) async throws(ChunkError) {
+    try await run(.read) { [self] _ throws(FileError) in
+      if try packs.dropCache(of: name) { return }
+      let file = try files.open(root / name.path, .read)
+      try file.advise(.dontNeed)
+      try file.close()
+    }
+  }
+
+  func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int {
+    try await run(.read, patience) { [self] _ throws(FileError) in
+      try find { () throws(FileError) in
+        try packs.length(of: name)
+      } otherwise: { () throws(FileError) in
+        try files.status(of: root / name.path).bytes
+      }
+    }
+  }
+
+  func list(_ directory: String) async throws(ChunkError) -> (names: [ChunkFileName], folders: [String]) {
+    try await run(.read) { [self] _ throws(FileError) in
+      try chunkNames(in: directory)
+    }
+  }
+
+  /// The files come first, so that a chunk which is being moved into a pack is not missed.
+  func chunkNames(in directory: String) throws(FileError) -> (names: [ChunkFileName], folders: [String]) {
+    let found = try unlessDamaged { () throws(FileError) in try files.chunkNames(in: directory, root) }
+    let (names, folders) = found ?? ([], [])
+    guard let number = Int(directory) else { return (names, folders) }
+    let known = Set(names)
+    return (names + (try packs.names(inTopDirectory: number)).filter { !known.contains($0) }, folders)
+  }
+
+  func headers(of names: [ChunkFileName]) async throws(ChunkError) -> [FoundChunk] {
+    try await run(.read) { [self] progress throws(FileError) in
+      var chunks: [FoundChunk] = []
+      for name in names {
+        progress.record()
+        let found = try unlessDamaged { () throws(FileError) -> FoundChunkFile? in
+          if try packs.length(of: name) == nil, let found = try files.readChunkHeader(root / name.path) {
+            return found
+          }
+          return try packs.read(name).map {
+            FoundChunkFile($0.bytes, bytes: $0.bytes.count, modified: $0.modified)
+          }
+        }
+        guard let found else { continue }
+        chunks.append(
+          FoundChunk(
+            disk: number, folder: name.folder, name: name.name, fileBytes: found.bytes,
+            dataBytes: found.dataBytes, modified: found.modified, header: found.header))
+      }
+      return chunks
+    }
+  }
+
+  /// Returns nil for a file or folder with a damaged inode or sector, so that a scan goes on. The check of its stripe reports it.
+  private func unlessDamaged<Output>(_ read: () throws(FileError) -> Output?) throws(FileError) -> Output? {
+    do { return try read() } catch {
+      guard error.isCorruption || error.number == .inputOutput else { throw error }
+      // This fails too if the whole disk has failed.
+      try files.open(root / DiskMarker.fileName, .read).close()
+      log.warning(
+        "scan skips what the disk cannot read",
+        ["cause": .error(error), "hint": "check its file system with fsck"])
+      return nil
+    }
+  }
+
+  func hasFolder(_ folder: String) async throws(ChunkError) -> Bool {
+    try await run(.read) { [self] _ throws(FileError) in try files.exists(root / folder) }
+  }
+}

@@ -1,0 +1,329 @@
+import Core
+import Disk
+import Observability
+import Runtime
+
+/// The small chunks of one disk, in files that are only appended to. docs/internals/packs.md has the rules. All calls block, except
+/// where they say otherwise.
+///
+/// Every call opens a pack by its path, as it would a chunk's own file. So a disk that was unmounted or emptied fails in the same way,
+/// and a failed write-back is reported to every writer that it concerns.
+final class ChunkPacks: Sendable {
+  struct State {
+    var table = PackTable()
+    /// The table is that of the disk while these are equal.
+    var (invalidations, loaded) = (1, 0)
+    /// False while `maintain` would find nothing to do.
+    var needsMaintenance = false
+  }
+
+  /// The pack whose space is being reclaimed, and its chunks in the order of their offsets.
+  typealias Reclaiming = (id: PackTable.ID, entries: [PackEntry])
+
+  static let directoryName = "packs"
+  /// A bad sector costs the chunks in one such block of a pack that has no index.
+  private static let scanBlockBytes = 64 << 10
+
+  let root: FilePath
+  let directory: FilePath
+  let files: any FileSystem
+  /// Never held during a call of the file system, so that a write which hangs holds up no read.
+  let state = LockedValue(State())
+  /// Held during each change of the files.
+  private let writer = LockedValue<Reclaiming?>(nil)
+  private let time: any TimeSource
+  private let random: any RandomSource
+  let log: Logger
+
+  init(
+    onDisk root: FilePath, files: any FileSystem, time: any TimeSource, random: any RandomSource, log: Logger
+  ) {
+    (self.root, directory, self.files) = (root, root / Self.directoryName, files)
+    (self.time, self.random, self.log) = (time, random, log)
+  }
+
+  /// Has the next call read the packs again. It does not block.
+  func invalidate() { state.withLock { $0.invalidations += 1 } }
+
+  /// Has the next chunk begin a new pack, since the end of this one may be lost. It does not block.
+  func closeOpenPack() { change { $0.closeOpenPack() } }
+
+  func change<Output>(_ body: (inout PackTable) -> Output) -> Output {
+    state.withLock { state in
+      state.needsMaintenance = true
+      return body(&state.table)
+    }
+  }
+
+  func withWriter<Output>(
+    _ progress: () -> Void = {}, _ body: (inout Reclaiming?) throws(FileError) -> Output
+  ) throws(FileError) -> Output {
+    try writer.withLock { reclaiming throws(FileError) in
+      let (wanted, loaded) = state.withLock { ($0.invalidations, $0.loaded) }
+      if wanted != loaded {
+        let table = try load(progress)
+        reclaiming = nil
+        state.withLock { ($0.table, $0.loaded, $0.needsMaintenance) = (table, wanted, true) }
+      }
+      return try body(&reclaiming)
+    }
+  }
+
+  private func withTable<Output>(_ progress: () -> Void = {}, _ body: (PackTable) -> Output) throws(FileError)
+    -> Output
+  {
+    if state.withLock({ $0.invalidations != $0.loaded }) { try withWriter(progress) { _ in } }
+    return state.withLock { body($0.table) }
+  }
+
+  // MARK: Loading
+
+  /// Loads the packs if that is due, or if an operator has copied further ones to the disk.
+  func check(_ progress: () -> Void) throws(FileError) {
+    let before = try withTable(progress) { Set($0.packs.values.map(\.pack)) }
+    let unknown = Set(try list()).subtracting(before)
+    if !unknown.isSubset(of: change { $0.packs.values.map(\.pack) }) { invalidate() }
+    try withTable(progress) { _ in }
+  }
+
+  private func list() throws(FileError) -> [Pack] {
+    let entries = try FileError.nilIfNotFound { () throws(FileError) in try files.list(directory) }
+    return (entries ?? []).compactMap { Pack(fileName: $0.name) }.sorted()
+  }
+
+  /// It changes no file. Of several records with one name, the last counts.
+  private func load(_ progress: () -> Void) throws(FileError) -> PackTable {
+    var table = PackTable()
+    for pack in try list() {
+      progress()
+      let found = try unlessUnreadable { () throws(FileError) in try examine(pack, progress) }
+      let (entries, phase, bytes) = found ?? ([], .damaged, 0)
+      if phase == .damaged {
+        log.warning(
+          "pack is damaged",
+          [
+            "path": .describing(directory / pack.fileName),
+            "hint": "remove it after `varve files repair` has succeeded",
+          ])
+      }
+      let id = table.add(pack, phase, bytes: bytes)
+      let removed = try contents(of: pack.removalsName).map(pack.offsets) ?? []
+      for entry in entries where entry.end <= bytes {
+        table.insert(entry, in: id, listsRemoval: false)
+        if removed.contains(entry.offset) { table.remove(entry.name, listsRemoval: false) }
+      }
+    }
+    return table
+  }
+
+  private func examine(_ pack: Pack, _ progress: () -> Void) throws(FileError) -> (
+    [PackEntry], PackTable.Phase, Int
+  ) {
+    let file = try files.open(directory / pack.fileName, .read)
+    let bytes = try file.status().bytes
+    if let entries = try contents(of: pack.indexName).flatMap(pack.entries), bytes <= Pack.bytesMaximum {
+      return (entries, .sealed, bytes)
+    }
+    let length = min(bytes, Pack.bytesMaximum)
+    var (content, isWhole) = (ByteBuffer(capacity: length), length == bytes)
+    for offset in stride(from: 0, to: length, by: Self.scanBlockBytes) {
+      let count = min(Self.scanBlockBytes, length - offset)
+      _ = try unlessUnreadable { () throws(FileError) in
+        try file.read(into: &content, count: count, at: offset)
+      }
+      if content.count < offset + count { isWhole = false }
+      content.append(repeating: 0, count: offset + count - content.count)
+      progress()
+    }
+    try file.close()
+    let entries = pack.scan(content)
+    // A power cut leaves no more than this without one intact record. The file may have been renamed, which changes its salt.
+    let isUnknown =
+      entries.isEmpty && content.withReadableBytes { $0.count { $0 != 0 } } > 2 * Pack.chunkBytesMaximum
+    return (entries, isWhole && !isUnknown ? .closed : .damaged, length)
+  }
+
+  private func contents(of name: String) throws(FileError) -> ByteBuffer? {
+    try unlessUnreadable { () throws(FileError) in
+      try files.contents(of: directory / name, bytesMaximum: Pack.bytesMaximum)
+    }
+  }
+
+  /// Returns nil for a file that is missing or damaged, so that the others can be used. Throws if the whole disk has failed.
+  func unlessUnreadable<Output>(_ read: () throws(FileError) -> Output) throws(FileError) -> Output? {
+    do { return try read() } catch .fileTooLarge { return nil } catch {
+      if error.isNotFound { return nil }
+      guard error.isCorruption || error.number == .inputOutput else { throw error }
+      try files.open(root / DiskMarker.fileName, .read).close()
+      return nil
+    }
+  }
+
+  // MARK: Reading
+
+  func names(inTopDirectory number: Int) throws(FileError) -> [ChunkFileName] {
+    try withTable { $0.names(inTopDirectory: number) }.map(\.fileName)
+  }
+
+  /// Returns nil unless the chunk is in a pack.
+  func read(_ name: ChunkFileName) throws(FileError) -> PackedChunk? {
+    try withRecord(of: name) { file, pack, entry throws(FileError) in try read(entry, of: pack, in: file) }
+  }
+
+  func length(of name: ChunkFileName) throws(FileError) -> Int? {
+    try withRecord(of: name) { file, pack, entry throws(FileError) in
+      let bytes = try file.status().bytes
+      if bytes >= entry.end { return entry.chunkBytes }
+      throw .unexpectedEnd(
+        path: directory / pack.fileName, offset: entry.offset, wanted: entry.end - entry.offset, got: 0)
+    }
+  }
+
+  /// Returns false unless the chunk is in a pack. It drops the whole pack, because the kernel keeps pages that a range only touches.
+  func dropCache(of name: ChunkFileName) throws(FileError) -> Bool {
+    try withRecord(of: name) { file, _, _ throws(FileError) in try file.advise(.dontNeed) } != nil
+  }
+
+  func read(_ entry: PackEntry, of pack: Pack, in file: File) throws(FileError) -> PackedChunk {
+    var record = ByteBuffer(capacity: entry.end - entry.offset)
+    try file.read(exactly: entry.end - entry.offset, into: &record, at: entry.offset)
+    return pack.chunk(named: entry.name, in: record, otherwiseModified: time.wall)
+  }
+
+  private func withRecord<Output>(
+    of name: ChunkFileName, _ body: (File, Pack, PackEntry) throws(FileError) -> Output
+  ) throws(FileError) -> Output? {
+    guard let name = PackedName(name) else { return nil }
+    var missed: (Pack, PackEntry)?
+    while let (_, pack, entry) = try withTable({}, { $0.find(name) }) {
+      do throws(FileError) {
+        let file = try files.open(directory / pack.fileName, .read)
+        let output = try body(file, pack, entry)
+        try file.close()
+        // Otherwise the record may have been freed meanwhile, and read as zeros.
+        if state.withLock({ $0.table.find(name).map { ($0.pack, $0.entry) == (pack, entry) } }) == true {
+          return output
+        }
+      } catch {
+        guard error.isGone, missed.map({ $0 != (pack, entry) }) ?? true else { throw error }
+        missed = (pack, entry)
+        // Unless the chunk has just been moved, another program has removed the pack or cut it short.
+        if state.withLock({ $0.table.find(name)?.pack == pack }) { invalidate() }
+      }
+    }
+    return nil
+  }
+
+  // MARK: Writing
+
+  /// Adds a chunk in the place of any with its name, and returns whether there was one.
+  ///
+  /// - Parameter isDurable: false leaves that to a sync of the file system.
+  func write(_ chunk: PackedChunk, isDurable: Bool) throws(FileError) -> Bool {
+    let (file, replaces) = try withWriter { _ throws(FileError) in
+      let replaces = state.withLock { $0.table.find(chunk.name) != nil }
+      let file = try append([chunk], syncs: false)
+      if replaces { try storeRemovals() }
+      return (file, replaces)
+    }
+    // Without the lock, so that concurrent writers share the work.
+    do throws(FileError) { if isDurable { try file.syncData() } } catch {
+      closeOpenPack()
+      throw error
+    }
+    try file.close()
+    return replaces
+  }
+
+  /// Call it within `withWriter`. After an error the chunks are where they were.
+  func append(_ chunks: [PackedChunk], syncs: Bool) throws(FileError) -> File {
+    let (id, pack, start) = try openPack()
+    var (bytes, entries) = (ByteBuffer(), [PackEntry]())
+    for chunk in chunks {
+      entries.append(PackEntry(name: chunk.name, offset: start + bytes.count, chunkBytes: chunk.bytes.count))
+      pack.append(chunk, to: &bytes)
+    }
+    let file: File
+    do { file = try files.open(directory / pack.fileName, .write) } catch {
+      if error.isNotFound { invalidate() }
+      throw error
+    }
+    do {
+      try file.write(bytes, at: start)
+      if syncs { try file.syncData() }
+    } catch {
+      // The first error is the one to report. A pack whose end is in doubt takes no further chunks.
+      if (try? file.truncate(to: start)) == nil || !error.isOutOfSpace { closeOpenPack() }
+      throw error
+    }
+    state.withLock { state in
+      for entry in entries { state.table.insert(entry, in: id, listsRemoval: true) }
+      state.table.packs[id]?.bytes = start + bytes.count
+    }
+    if start + bytes.count >= Pack.bytesGoal { closeOpenPack() }
+    return file
+  }
+
+  private func openPack() throws(FileError) -> (id: PackTable.ID, pack: Pack, end: Int) {
+    if let (id, usage) = state.withLock({ $0.table.open }) { return (id, usage.pack, usage.bytes) }
+    // Without the marker, the disk is not mounted.
+    _ = try files.status(of: root / DiskMarker.fileName)
+    // A disk that was emptied must fail, so that its chunks are written again.
+    if try !files.exists(directory), try files.hasTopDirectories(in: root) {
+      try files.createDirectory(directory)
+      try keepReserve()
+    }
+    let salt = UInt32(truncatingIfNeeded: random.next())
+    // It is in the table first, or a check would take it for one that an operator has brought.
+    let (id, pack) = change { table in
+      let pack = Pack(number: table.nextNumber, salt: salt)
+      return (table.add(pack, .open, bytes: 0), pack)
+    }
+    do {
+      try files.open(directory / pack.fileName, [.write, .create, .exclusive]).close()
+      try files.syncDirectory(directory)
+      try files.syncDirectory(root)
+    } catch {
+      change { $0.packs[id] = nil }
+      throw error
+    }
+    return (id, pack, 0)
+  }
+
+  /// Removes those of the chunks that are in packs, and returns the places of their records.
+  @discardableResult
+  func remove(_ names: [ChunkFileName]) throws(FileError) -> [Pack: [PackEntry]] {
+    let names = names.compactMap(PackedName.init)
+    if names.isEmpty { return [:] }
+    return try withWriter { _ throws(FileError) in
+      let found = state.withLock { state in names.compactMap { state.table.find($0) } }
+      if found.isEmpty { return [:] }
+      change { table in for name in names { table.remove(name) } }
+      try storeRemovals()
+      return Dictionary(grouping: found) { $0.pack }.mapValues { $0.map(\.entry) }
+    }
+  }
+
+  /// Call it within `withWriter`. On a full disk they wait until there is space, which reclaiming their records makes.
+  func storeRemovals() throws(FileError) {
+    for (id, usage) in state.withLock({ $0.table.packs.filter { !$1.removals.isEmpty } }) {
+      do throws(FileError) {
+        let file = try files.open(directory / usage.pack.removalsName, [.write, .create])
+        let end = try file.status().bytes / Pack.removalBytes * Pack.removalBytes
+        try file.write(usage.pack.removals(of: usage.removals), at: end)
+        try file.close()
+        change { $0.packs[id]?.removals = [] }
+      } catch {
+        if error.isNotFound { return invalidate() }
+        if !error.isOutOfSpace { throw error }
+      }
+    }
+  }
+}
+
+extension FileError {
+  /// True if a pack, or the part of it that was read, does not exist.
+  var isGone: Bool {
+    if case .unexpectedEnd = self { true } else { isNotFound }
+  }
+}

@@ -1,0 +1,245 @@
+import Core
+import Runtime
+
+// The files of a pack. docs/reference/formats/packs.md has the bytes.
+
+/// A `ChunkFileName` of a file without a folder, in the fixed size that packs store.
+struct PackedName: Hashable, Sendable {
+  static let byteCount = 31
+
+  private let fileID: UUID
+  private let version: UInt64
+  private let stripe: UInt32
+  let topDirectory: UInt16
+  private let chunk: UInt8
+
+  /// Returns nil for a chunk that can only be a file.
+  init?(_ name: ChunkFileName) {
+    let parts = name.folder.dropLast().split(separator: "/")
+    guard !name.hasOwnFolder, parts.count == 2, let directory = UInt16(parts[0]),
+      1...FolderHash.topDirectories ~= Int(directory),
+      let id = try? UUID(parsing: String(parts[1]), form: .compact),
+      let stripe = UInt32(exactly: name.name.stripe), let chunk = UInt8(exactly: name.name.chunk)
+    else { return nil }
+    (fileID, version, self.stripe, topDirectory, self.chunk) = (
+      id, name.name.version, stripe, directory, chunk
+    )
+    guard fileName == name else { return nil }
+  }
+
+  var fileName: ChunkFileName {
+    ChunkFileName(
+      folder: "\(FolderHash.directoryName(Int(topDirectory)))/\(fileID.text(form: .compact)).",
+      name: ChunkName(stripe: UInt64(stripe), chunk: Int(chunk), version: version))
+  }
+
+  fileprivate init?(in bytes: UnsafeRawBufferPointer, at start: Int) {
+    fileID = UUID(
+      high: bytes.number(at: start, UInt64.self).byteSwapped,
+      low: bytes.number(at: start + 8, UInt64.self).byteSwapped)
+    (version, stripe) = (bytes.number(at: start + 16), bytes.number(at: start + 24))
+    (topDirectory, chunk) = (bytes.number(at: start + 28), bytes[start + 30])
+    guard 1...FolderHash.topDirectories ~= Int(topDirectory) else { return nil }
+  }
+
+  fileprivate func append(to bytes: inout ByteBuffer) {
+    fileID.append(to: &bytes)
+    bytes.append(littleEndian: version)
+    bytes.append(littleEndian: stripe)
+    bytes.append(littleEndian: topDirectory)
+    bytes.append(chunk)
+  }
+}
+
+/// A chunk with all that its own file would have.
+struct PackedChunk: Sendable {
+  let name: PackedName
+  /// Its header and its data.
+  let bytes: ByteBuffer
+  let modified: Timestamp
+}
+
+/// The place of a chunk in its pack.
+struct PackEntry: Hashable, Sendable {
+  let name: PackedName
+  /// That of its record.
+  let offset: Int
+  let chunkBytes: Int
+
+  var end: Int { offset + Pack.recordHeaderBytes + chunkBytes }
+}
+
+/// The name of a pack, and the encoding of its three files.
+///
+/// All checksums begin with the random `salt`. So no content that a user stores can pass for a record, and no index for that of another
+/// pack. It is in the name, where a flipped bit of the file cannot reach it.
+struct Pack: Hashable, Comparable, Sendable {
+  /// A pack takes no further chunks from this length on.
+  static let bytesGoal = 64 << 20
+  static let bytesMaximum = bytesGoal + (8 << 20)
+  /// The data of a chunk of 64 KiB fits with any header.
+  static let chunkBytesMaximum = (64 << 10) + ChunkHeader.bytesMaximum
+  static let recordHeaderBytes = 55
+  static let removalBytes = 8
+
+  /// `VPK1`
+  private static let magic: UInt32 = 0x314B_5056
+  private static let indexEntryBytes = PackedName.byteCount + 8
+
+  /// Later packs have higher numbers.
+  let number: UInt64
+  let salt: UInt32
+
+  init(number: UInt64, salt: UInt32) { (self.number, self.salt) = (number, salt) }
+
+  /// Returns nil unless the text is exactly the `fileName` of a pack.
+  init?(fileName: String) {
+    let parts = fileName.dropLast(5).split(separator: "-")
+    guard parts.count == 2, let number = UInt64(parts[0]), number < 1 << 62,
+      let salt = UInt32(parts[1], radix: 16)
+    else { return nil }
+    self.init(number: number, salt: salt)
+    guard self.fileName == fileName else { return nil }
+  }
+
+  private var stem: String { "\(number)-\(String(salt, radix: 16))" }
+  var fileName: String { stem + ".pack" }
+  var indexName: String { stem + ".index" }
+  var removalsName: String { stem + ".removed" }
+
+  static func < (left: Self, right: Self) -> Bool { (left.number, left.salt) < (right.number, right.salt) }
+
+  private func checksum(of bytes: UnsafeRawBufferPointer, _ range: Range<Int>) -> UInt32 {
+    var checksum = CRC32C(resuming: salt)
+    checksum.update(UnsafeRawBufferPointer(rebasing: bytes[range]))
+    return checksum.value
+  }
+
+  private func appendChecksum(to bytes: inout ByteBuffer, from start: Int = 0) {
+    bytes.append(littleEndian: bytes.withReadableBytes { checksum(of: $0, start..<$0.count) })
+  }
+
+  /// True if a range of bytes ends with the checksum of the others.
+  private func isIntact(_ bytes: UnsafeRawBufferPointer, _ range: Range<Int>) -> Bool {
+    bytes.number(at: range.upperBound - 4) == checksum(of: bytes, range.dropLast(4))
+  }
+
+  // MARK: Records
+
+  func append(_ chunk: PackedChunk, to bytes: inout ByteBuffer) {
+    let start = bytes.count
+    bytes.append(littleEndian: Self.magic)
+    chunk.name.append(to: &bytes)
+    bytes.append(littleEndian: UInt32(chunk.bytes.count))
+    bytes.append(littleEndian: chunk.modified.nanoseconds)
+    bytes.append(littleEndian: chunk.bytes.withReadableBytes { checksum(of: $0, 0..<$0.count) })
+    appendChecksum(to: &bytes, from: start)
+    bytes.append(chunk.bytes)
+  }
+
+  /// The chunk in a record. It has checksums of its own, so damage to the record's header costs only its time.
+  func chunk(named name: PackedName, in record: ByteBuffer, otherwiseModified: Timestamp) -> PackedChunk {
+    let modified = record.withReadableBytes {
+      isIntact($0, 0..<Self.recordHeaderBytes) ? Timestamp(nanoseconds: $0.number(at: 39)) : otherwiseModified
+    }
+    let bytes = record.slice(from: Self.recordHeaderBytes, count: record.count - Self.recordHeaderBytes)
+    return PackedChunk(name: name, bytes: bytes, modified: modified)
+  }
+
+  /// Finds the intact records in the content of a pack, whatever is between them.
+  func scan(_ content: ByteBuffer) -> [PackEntry] {
+    content.withReadableBytes { bytes in
+      var (entries, offset): ([PackEntry], Int) = ([], 0)
+      while offset + Self.recordHeaderBytes <= bytes.count {
+        guard let entry = record(in: bytes, at: offset) else {
+          offset += 1
+          continue
+        }
+        entries.append(entry)
+        offset = entry.end
+      }
+      return entries
+    }
+  }
+
+  private func record(in bytes: UnsafeRawBufferPointer, at offset: Int) -> PackEntry? {
+    let start = offset + Self.recordHeaderBytes
+    guard bytes.number(at: offset) == Self.magic, isIntact(bytes, offset..<start),
+      let entry = PackEntry(in: bytes, at: offset + 4, offset: offset), entry.end <= bytes.count,
+      bytes.number(at: offset + 47) == checksum(of: bytes, start..<entry.end)
+    else { return nil }
+    return entry
+  }
+
+  // MARK: The index
+
+  func index(of entries: [PackEntry]) -> ByteBuffer {
+    var bytes = ByteBuffer(capacity: 8 + entries.count * Self.indexEntryBytes)
+    bytes.append(littleEndian: Self.magic)
+    for entry in entries {
+      entry.name.append(to: &bytes)
+      bytes.append(littleEndian: UInt32(entry.chunkBytes))
+      bytes.append(littleEndian: UInt32(entry.offset))
+    }
+    appendChecksum(to: &bytes)
+    return bytes
+  }
+
+  /// Returns nil if the index is damaged.
+  func entries(inIndex index: ByteBuffer) -> [PackEntry]? {
+    index.withReadableBytes { bytes in
+      guard bytes.count >= 8, (bytes.count - 8).isMultiple(of: Self.indexEntryBytes),
+        bytes.number(at: 0) == Self.magic,
+        isIntact(bytes, 0..<bytes.count)
+      else { return nil }
+      var entries: [PackEntry] = []
+      for start in stride(from: 4, to: bytes.count - 4, by: Self.indexEntryBytes) {
+        let offset = Int(bytes.number(at: start + PackedName.byteCount + 4, UInt32.self))
+        guard let entry = PackEntry(in: bytes, at: start, offset: offset), offset >= entries.last?.end ?? 0
+        else { return nil }
+        entries.append(entry)
+      }
+      return entries
+    }
+  }
+
+  // MARK: Removals
+
+  func removals(of offsets: [Int]) -> ByteBuffer {
+    var bytes = ByteBuffer(capacity: offsets.count * Self.removalBytes)
+    for offset in offsets {
+      // With a checksum that begins at 0, zeros would otherwise remove the first record.
+      bytes.append(littleEndian: ~UInt32(offset))
+      appendChecksum(to: &bytes, from: bytes.count - 4)
+    }
+    return bytes
+  }
+
+  /// Skips damaged entries. Their chunks are back, as orphans.
+  func offsets(inRemovals removals: ByteBuffer) -> Set<Int> {
+    removals.withReadableBytes { bytes in
+      let starts = stride(from: 0, through: bytes.count - Self.removalBytes, by: Self.removalBytes)
+      return Set(
+        starts.filter { isIntact(bytes, $0..<$0 + Self.removalBytes) }.map {
+          Int(~bytes.number(at: $0, UInt32.self))
+        })
+    }
+  }
+}
+
+extension PackEntry {
+  /// Reads a name and the length after it.
+  fileprivate init?(in bytes: UnsafeRawBufferPointer, at start: Int, offset: Int) {
+    let count = Int(bytes.number(at: start + PackedName.byteCount, UInt32.self))
+    guard let name = PackedName(in: bytes, at: start), count <= Pack.chunkBytesMaximum else { return nil }
+    self.init(name: name, offset: offset, chunkBytes: count)
+  }
+}
+
+extension UnsafeRawBufferPointer {
+  fileprivate func number<Value: FixedWidthInteger & BitwiseCopyable>(
+    at offset: Int, _: Value.Type = Value.self
+  ) -> Value {
+    Value(littleEndian: loadUnaligned(fromByteOffset: offset, as: Value.self))
+  }
+}

@@ -1,0 +1,247 @@
+import Core
+import Disk
+import Observability
+import Runtime
+import SimulatedDisk
+import TestKit
+import Testing
+
+@testable import Chunks
+
+@Suite("Packs") struct PackTests {
+  private static let root = FilePath("/disk")
+
+  private static func disk(capacityBytes: Int = 64 << 20) throws -> SimulatedFileSystem {
+    let files = SimulatedFileSystem(capacityBytes: capacityBytes)
+    try files.createDirectories(root / "001")
+    try files.replace(atomically: root / DiskMarker.fileName, with: ByteBuffer("{}"))
+    return files
+  }
+
+  private static func open(_ files: any FileSystem) -> ChunkPacks {
+    ChunkPacks(onDisk: root, files: files, time: ManualTime(), random: SeededRandom(seed: 1), log: .disabled)
+  }
+
+  private static func name(_ number: Int) -> ChunkFileName {
+    ChunkFileName(
+      folder: "001/\(UUID(high: 1, low: UInt64(number)).text(form: .compact)).",
+      name: ChunkName(stripe: 0, chunk: 0))
+  }
+
+  private static func chunk(_ number: Int, bytes: Int = 1500, version: UInt64 = 0) throws -> ByteBuffer {
+    let header = try ChunkHeader(
+      chunkID: .max, stripeID: .max, fileID: UUID(high: 1, low: UInt64(number)), startOffset: 0,
+      endOffset: UInt64(bytes),
+      chunkIndex: 0, dataChunks: 1, parityChunks: 1, stripeChecksum: 0)
+    return try ChunkFile(header: header, data: content(bytes, seed: UInt64(number) + version << 32)).encoded()
+  }
+
+  private static func write(_ bytes: ByteBuffer, as number: Int, to packs: ChunkPacks) throws {
+    let name = try #require(PackedName(name(number)))
+    _ = try packs.write(
+      PackedChunk(name: name, bytes: bytes, modified: Timestamp(nanoseconds: 7)), isDurable: true)
+  }
+
+  private static func maintain(_ packs: ChunkPacks, isShortOfSpace: Bool = false) throws {
+    repeat { try packs.maintain(isShortOfSpace: isShortOfSpace) } while packs.needsMaintenance
+  }
+
+  private static func paths(_ suffix: String, in files: any FileSystem) throws -> [FilePath] {
+    try files.list(root / "packs").map(\.name).filter { $0.hasSuffix(suffix) }.sorted().map {
+      root / "packs" / $0
+    }
+  }
+
+  private static func packBytes(in files: any FileSystem) throws -> Int {
+    try paths(".pack", in: files).reduce(0) { $0 + (try files.status(of: $1).bytes) }
+  }
+
+  private static func flip(_ offset: Int, of path: FilePath, in files: any FileSystem) throws {
+    let file = try files.open(path, [.read, .write])
+    var byte = ByteBuffer()
+    try file.read(exactly: 1, into: &byte, at: offset)
+    try file.write(ByteBuffer([byte[0] ^ 4]), at: offset)
+  }
+
+  @Test("A power cut while writing, sealing or reclaiming loses no chunk, and shows no torn one")
+  func powerCut() throws {
+    // It takes several steps to reclaim the first pack.
+    let chunks = try (0..<18).map { try Self.chunk($0, bytes: 60_000) }
+    let (removed, start) = (Array(stride(from: 0, to: 14, by: 2)), try Self.disk())
+    let earlier = Self.open(start)
+    for number in 0..<17 { try Self.write(chunks[number], as: number, to: earlier) }
+    for run in CrashExplorer(of: start) {
+      var written = 17
+      try run.attempt {
+        let packs = Self.open(run.files)
+        try Self.write(chunks[17], as: 17, to: packs)
+        written += 1
+        try packs.punchHoles(for: try packs.remove(removed.map(Self.name)))
+        try Self.maintain(packs)
+        #expect(try Self.packBytes(in: run.files) == 11 * (chunks[0].count + Pack.recordHeaderBytes))
+      }
+      for survivor in run.survivors(random: 2) {
+        try Self.maintain(Self.open(survivor.files))
+        let packs = Self.open(survivor.files.afterCrash(.nothing))
+        for (number, chunk) in chunks.enumerated() {
+          let found = try packs.read(Self.name(number))?.bytes
+          let isTorn = found == nil && number >= written
+          // The index may still name a record that is a hole by now. Nothing refers to that chunk.
+          #expect(found == chunk || isTorn || removed.contains(number), "chunk \(number), \(survivor)")
+        }
+      }
+    }
+  }
+
+  @Test("A power cut while files move into a pack leaves each chunk in one of them")
+  func powerCutInConversion() throws {
+    let start = try Self.disk()
+    let torn = try Self.chunk(3).slice(from: 0, count: 1000)
+    let chunks = try (0..<3).map { try Self.chunk($0) } + [torn, try Self.chunk(4, bytes: 100_000)]
+    let names = chunks.indices.map(Self.name)
+    for (name, chunk) in zip(names, chunks) {
+      try start.replace(atomically: Self.root / name.path, with: chunk)
+    }
+    for run in CrashExplorer(of: start) {
+      try run.attempt { try Self.open(run.files).adopt(names) }
+      for survivor in run.survivors() {
+        let packs = Self.open(survivor.files)
+        try packs.adopt(names)
+        #expect(
+          try names.map { try packs.read($0)?.bytes } == [chunks[0], chunks[1], chunks[2], nil, nil],
+          "\(survivor)")
+        #expect(
+          try names.map { try survivor.files.exists(Self.root / $0.path) } == [
+            false, false, false, true, true,
+          ])
+      }
+    }
+  }
+
+  @Test("A flipped bit costs at most one chunk", arguments: [".pack", ".index", ".removed"], [false, true])
+  func flippedBit(suffix: String, losesIndex: Bool) throws {
+    let (start, chunks) = (try Self.disk(), try (0..<5).map { try Self.chunk($0, bytes: 10) })
+    let earlier = Self.open(start)
+    for (number, chunk) in chunks.enumerated() { try Self.write(chunk, as: number, to: earlier) }
+    try earlier.remove([Self.name(4)])
+    try Self.maintain(Self.open(start))
+    let path = try #require(try Self.paths(suffix, in: start).first)
+    for offset in 0..<(try start.status(of: path).bytes) {
+      let files = start.copy()
+      try Self.flip(offset, of: path, in: files)
+      if losesIndex { for index in try Self.paths(".index", in: files) { try files.remove(index) } }
+      let packs = Self.open(files)
+      let intact = try (0..<4).count { try packs.read(Self.name($0))?.bytes == chunks[$0] }
+      #expect(intact >= (suffix == ".pack" ? 3 : 4), "at \(offset)")
+    }
+  }
+
+  @Test("Content that looks like a record is not taken for one") func recordInContent() throws {
+    let files = try Self.disk()
+    var forged = ByteBuffer()
+    let victim = PackedChunk(
+      name: try #require(PackedName(Self.name(0))), bytes: ByteBuffer("forged"),
+      modified: Timestamp(nanoseconds: 0))
+    Pack(number: 1, salt: 0).append(victim, to: &forged)
+    let packs = Self.open(files)
+    try Self.write(try Self.chunk(0), as: 0, to: packs)
+    let start = try Self.packBytes(in: files)
+    try Self.write(forged, as: 1, to: packs)
+    try Self.flip(start, of: try Self.paths(".pack", in: files)[0], in: files)
+    #expect(try Self.open(files).read(Self.name(0))?.bytes == Self.chunk(0))
+  }
+
+  @Test("A pack that was renamed is kept") func renamedPack() throws {
+    let files = try Self.disk()
+    let packs = Self.open(files)
+    for number in 0..<4 { try Self.write(try Self.chunk(number, bytes: 60_000), as: number, to: packs) }
+    let bytes = try Self.packBytes(in: files)
+    try files.rename(try Self.paths(".pack", in: files)[0], to: Self.root / "packs/1-1.pack")
+    try Self.maintain(Self.open(files))
+    #expect(try Self.packBytes(in: files) == bytes)
+  }
+
+  @Test("A disk without a free block reclaims the space of removed chunks") func fullDisk() throws {
+    let files = try Self.disk(capacityBytes: 6 << 20)
+    let packs = Self.open(files)
+    try Self.write(try Self.chunk(0, bytes: 20_000), as: 0, to: packs)
+    try Self.maintain(packs)
+    var count = 1
+    let failure = #expect(throws: FileError.self) {
+      while true {
+        try Self.write(try Self.chunk(count, bytes: 20_000), as: count, to: packs)
+        count += 1
+      }
+    }
+    #expect(failure?.isOutOfSpace == true)
+    let filler = try files.open(Self.root / "filler", [.write, .create])
+    try filler.write(content(Int(try files.space(at: Self.root).availableBytes)), at: 0)
+    let before = try Self.packBytes(in: files)
+    try packs.remove(stride(from: 0, to: count, by: 10).map(Self.name))
+    try Self.maintain(packs, isShortOfSpace: true)
+    #expect(try Self.packBytes(in: files) <= before / 10 * 9 + 1000)
+    let reopened = Self.open(files)
+    for number in 0..<count {
+      let expected = number.isMultiple(of: 10) ? nil : try Self.chunk(number, bytes: 20_000)
+      #expect(try reopened.read(Self.name(number))?.bytes == expected)
+    }
+  }
+
+  @Test("Random changes and restarts agree with a dictionary", arguments: 1...4) func model(seed: UInt64)
+    throws
+  {
+    let (files, random) = (try Self.disk(), SeededRandom(seed: seed))
+    var (packs, expected) = (Self.open(files), [Int: ByteBuffer]())
+    for step in UInt64(0)..<1500 {
+      let number = Int(random.next(below: 60))
+      switch random.next(below: 20) {
+      case 0: packs = Self.open(files)
+      case 1...4: try packs.maintain(isShortOfSpace: step.isMultiple(of: 2))
+      case 5...10:
+        try packs.remove([Self.name(number)])
+        expected[number] = nil
+      default:
+        let chunk = try Self.chunk(number, bytes: Int(random.next(below: 30_000)) + 1, version: step)
+        try Self.write(chunk, as: number, to: packs)
+        expected[number] = chunk
+      }
+      #expect(try packs.read(Self.name(number))?.bytes == expected[number])
+      #expect(try Set(packs.names(inTopDirectory: 1)) == Set(expected.keys.map(Self.name)))
+    }
+    try packs.remove(expected.keys.map(Self.name))
+    try Self.maintain(packs)
+    #expect(try files.list(Self.root / "packs").map(\.name) == ["reserve"])
+  }
+
+  @Test("A store reads, repairs and scans packed chunks, and moves earlier ones into packs") func store()
+    async throws
+  {
+    let files = SimulatedFileSystem()
+    let coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 6000)
+    func write(_ number: UInt64, to store: ChunkStore) async throws -> StoredStripe {
+      let file = UUID(high: 1, low: number)
+      let stripe = NewStripe(
+        fileID: file, folder: FolderHash.prefix(for: file), index: 0, offset: 0, coding: coding)
+      return try await store.write([content(6000, seed: number)], of: stripe)
+    }
+    let earlier = try await StoreFixture(disks: 3, files: files) { $0.packsChunks = false }
+    var stripes = [try await write(0, to: earlier.store)]
+    #expect(try files.exists(earlier.path(0, of: stripes[0])))
+    let fixture = try await StoreFixture(disks: 3, files: files, isNew: false)
+    stripes.append(try await write(1, to: fixture.store))
+    for _ in 0..<50 { try await fixture.store.maintainPacks() }
+    #expect(try stripes.allSatisfy { try !files.exists(fixture.path(0, of: $0)) })
+
+    try files.removeTree("/disks/1/packs")
+    for (number, stripe) in stripes.enumerated() {
+      #expect(try await fixture.store.check(stripe, .deep).count == 1)
+      let repaired = try await fixture.store.repair(stripe)
+      #expect(try await fixture.store.check(repaired, .deep).isEmpty)
+      #expect(try await fixture.store.read(repaired).content == content(6000, seed: UInt64(number)))
+    }
+    await fixture.store.remove([stripes[0]])
+    var found: [String] = []
+    for try await batch in fixture.store.scan(DiskNumber(1)) { found += batch.map(\.folder) }
+    #expect(found == [stripes[1].folder])
+  }
+}

@@ -1,0 +1,61 @@
+"""Small chunks share pack files. With `pytest --packs`, the other tests of the file system use them too."""
+
+import os
+from random import randbytes
+
+from .files_node import ISSUES_FOUND, read, write
+from .packs import packed_chunks
+from .test_disks import start
+
+
+def pack_bytes(folder):
+    return sum(path.stat().st_size for path in folder.glob("d*/packs/*.pack"))
+
+
+def test_earlier_chunks_move_into_packs_while_files_change_and_deleted_ones_free_their_space(folder):
+    settings = {"files.keep_deleted": "0s", "files.lease": "1s", "files.checkpoint_interval": "200ms"}
+    with start(folder, 3, settings | {"files.packs": False}) as node:
+        files = {number: read(write(folder / f"mnt/{number}", randbytes(6000))) for number in range(600)}
+        node.stop()
+        assert not list(folder.glob("d*/packs"))
+
+        node.settings["files.packs"] = True
+        node.start()
+
+        def is_converted():
+            number = len(files) + 1000
+            files[number] = read(write(folder / f"mnt/{number}", randbytes(6000)))
+            assert all(read(folder / f"mnt/{number}") == files[number] for number in range(0, 600, 60))
+            return not list(folder.glob("d*/[0-9]*/*.dat"))
+
+        node.wait_until("the conversion", is_converted)
+        # The files that are written from now on have another pack.
+        node.kill()
+        node.start()
+        before = pack_bytes(folder)
+        for number in list(files)[::2]:
+            os.unlink(folder / f"mnt/{number}")
+            del files[number]
+        node.wait_until("the space", lambda: pack_bytes(folder) < 0.75 * before, ignoring=FileNotFoundError)
+        assert all(read(folder / f"mnt/{number}") == content for number, content in files.items())
+        node.verify_and_stop()
+
+
+def test_a_flipped_bit_costs_one_chunk_and_the_packs_alone_have_the_files(folder):
+    with start(folder, 3, {"files.packs": True}) as node:
+        files = {str(number): read(write(folder / f"mnt/{number}", randbytes(6000))) for number in range(20)}
+        node.stop()
+        record = list(packed_chunks(folder / "d0").values())[5]
+        with open(record.pack, "r+b") as pack:
+            os.pwrite(pack.fileno(), bytes([os.pread(pack.fileno(), 1, record.offset + 8)[0] ^ 1]), record.offset + 8)
+        for index in folder.glob("d*/packs/*.index"):
+            index.unlink()
+        assert "1 issue" in node.files("verify", "--deep", code=ISSUES_FOUND)
+        node.files("repair")
+
+        node.remove_log_copies()
+        (folder / "data").rename(folder / "lost")
+        node.files("recover")
+        node.start()
+        assert {name: read(folder / "mnt" / name) for name in files} == files
+        node.verify_and_stop()
