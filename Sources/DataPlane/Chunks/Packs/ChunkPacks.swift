@@ -103,7 +103,8 @@ final class ChunkPacks: Sendable {
           "pack is damaged",
           [
             "path": .describing(directory / pack.fileName),
-            "hint": "remove it after `varve files repair` has succeeded",
+            "hint":
+              "run `varve files repair`; its other chunks stay in use, so repair again if you remove it",
           ])
       }
       let id = table.add(pack, phase, bytes: bytes)

@@ -275,7 +275,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       do { follower.recordApplied(before: try await others.wait(for: end, in: id)) } catch {
         throw .database(error)
       }
-      // Otherwise every node would end up with a connection for every partition that it has ever led.
+      // Another node writes this partition now, so its connection is not needed here.
       await follower.store.disconnectWriter()
       try await follower.catchUp(through: end)
     }

@@ -96,7 +96,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
       let outcome = await forwarder(command, id)
     {
       let accepted = try outcome.get()
-      // The command has succeeded even if the tables are late, and queries wait for them.
+      // The command has succeeded even if the tables are late, and queries wait for them. Shared tables have its events already.
       if !tables.store.isShared { _ = await tables.reach(accepted.position) }
       return accepted
     }
