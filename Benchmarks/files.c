@@ -2,6 +2,8 @@
 //
 // files-load write  FILE BYTES           the whole, the part in fsync
 // files-load read   FILE                 the whole
+// files-load poke   FILE COUNT           the whole, for COUNT writes of 4 KiB at random places, each with fsync
+// files-load peek   FILE COUNT           the whole, for COUNT reads of 4 KiB at random places, with O_DIRECT
 // files-load create DIRECTORY COUNT SIZE the whole, the parts in open, write and close
 // files-load list   DIRECTORY COUNT      the whole, the part before the first entry; stats every entry as `ls -l` does
 // files-load names  DIRECTORY COUNT      the same without stat
@@ -78,6 +80,23 @@ static void read_file(const char *path) {
   printf("%f %ld\n", now() - began, bytes);
 }
 
+static void use_at_random(const char *path, long count, int writes) {
+  static unsigned char page[4096] __attribute__((aligned(4096)));
+  int file = open(path, writes ? O_WRONLY : O_RDONLY | O_DIRECT);
+  struct stat status;
+  if (file < 0 || fstat(file, &status) != 0) fail("opening", path);
+  fill(page, sizeof page, 1234567);
+  double began = now();
+  srandom(getpid());
+  for (long number = 0; number < count; number++) {
+    off_t offset = random() % (status.st_size / sizeof page) * sizeof page;
+    long done = writes ? pwrite(file, page, sizeof page, offset) : pread(file, page, sizeof page, offset);
+    if (done != sizeof page || (writes && fsync(file) != 0)) fail(writes ? "writing" : "reading", path);
+  }
+  printf("%f\n", now() - began);
+  close(file);
+}
+
 // A name in the working directory. printf would take longer than a cached stat.
 static const char *name_of(long number) {
   static char name[] = "file-0000000";
@@ -152,6 +171,8 @@ int main(int count, char **arguments) {
   long first = count > 3 ? atol(arguments[3]) : 0, second = count > 4 ? atol(arguments[4]) : 0;
   if (!strcmp(command, "write") && count == 4) write_file(path, first);
   else if (!strcmp(command, "read") && count == 3) read_file(path);
+  else if (!strcmp(command, "poke") && count == 4) use_at_random(path, first, 1);
+  else if (!strcmp(command, "peek") && count == 4) use_at_random(path, first, 0);
   else if (!strcmp(command, "create") && count == 5) create_files(path, first, second);
   else if (!strcmp(command, "list") && count == 4) list_files(path, first, 1);
   else if (!strcmp(command, "names") && count == 4) list_files(path, first, 0);

@@ -26,6 +26,7 @@ MIB = 1 << 20
 WRITERS = 32
 DISKS = 6
 STAT_FILES = 1000
+RANDOM_CALLS = 2000
 # No further turn begins after these.
 ROW_SECONDS = 20
 
@@ -34,16 +35,24 @@ ROWS = {
     "read": "the file, from the page cache of the disk below, with none of the mount",
     "small": "creating, listing and deleting 100,000 files of 4 KiB in one directory",
     "space": "the blocks and inodes that 100,000 files of 6 KiB take; only when it is named",
+    "untar": "unpacking the project's Sources and docs, `git add` of them, and `ls -lR`",
+    "poke": "writes of 4 KiB with fsync at random places of the file, and the bytes that are stored for them",
+    "peek": "reads of 4 KiB at random places of the file, with O_DIRECT",
     "stat": "stat of 1,000 files again and again",
     "memory": f"resident memory of the server's processes with {WRITERS} writers",
-    "million": "listing 1,000,000 empty files; only when it is named",
+    "million": "listing 1,000,000 empty files, and a snapshot of them; only when it is named",
+    "repair": "rebuilding a disk with a chunk of each of 100,000 small files; only for Varve, and when it is named",
 }
+NAMED_ROWS = ("space", "million", "repair")
 
 # The figures whose ratio is printed, each with its peer.
 RATIOS = [
     ("write", "ext4"),
     ("read", "passthrough"),
     *((name, peer) for peer in ("weed", "juicefs") for name in ("create", "list", "delete")),
+    ("untar", "weed"),
+    ("poke", "ext4"),
+    ("peek", "weed"),
     ("stat", "passthrough"),
 ]
 
@@ -81,6 +90,13 @@ class Mount:
     def resident_bytes(self):
         return sum(
             int(re.search(r"VmRSS:\s+(\d+)", pathlib.Path(f"/proc/{process.pid}/status").read_text())[1]) * 1024
+            for process in self.processes
+        )
+
+    def stored_bytes(self):
+        """The bytes of the pages that its processes have dirtied."""
+        return sum(
+            int(re.search(r"^write_bytes: (\d+)", pathlib.Path(f"/proc/{process.pid}/io").read_text(), re.M)[1])
             for process in self.processes
         )
 
@@ -184,7 +200,6 @@ def start_varve(options, folder):
         path.mkdir()
     mount = Mount("varve", folder / "mount", [*disks, folder / "data"])
     settings = [f"admin.listen=unix:{folder / 'admin'}", f"files.mounts={[mount.directory]}", "files.listen=[]"]
-    settings += ["files.packs=true"] * options.packs
     settings.append(f"files.disks={ {disk.name: {'path': str(disk)} for disk in disks} }")
     mount.start(
         "varve",
@@ -297,10 +312,77 @@ class Bench:
         [seconds, size] = self.load(mount, "read", "file")
         return [size / MIB / seconds]
 
-    def measure_read(self):
+    def prepare_files(self):
         for mount in self.mounts:
             if not os.path.exists(f"{mount.directory}/file"):
                 self.load(mount, "write", "file", self.options.size)
+
+    def show_all(self, lines, figures):
+        """Prints several lines, each with its name and unit. `figures` has a value of each line for each mount."""
+        for index, (name, unit) in enumerate(lines):
+            self.show(name, unit, {mount: values[index] for mount, values in figures.items()})
+
+    def poke(self, mount):
+        self.sync()
+        before = mount.stored_bytes()
+        [seconds] = self.load(mount, "poke", "file", RANDOM_CALLS)
+        return RANDOM_CALLS / seconds, (mount.stored_bytes() - before) / RANDOM_CALLS / 4096 if mount.processes else None
+
+    def measure_poke(self):
+        self.prepare_files()
+        self.show_all([("poke", "writes/s"), ("  stored", "of the size")], self.in_turns(self.poke))
+
+    def peek(self, mount):
+        drop_caches(3)
+        return [RANDOM_CALLS / self.load(mount, "peek", "file", RANDOM_CALLS)[0]]
+
+    def measure_peek(self):
+        self.prepare_files()
+        self.show_all([("peek", "reads/s")], self.in_turns(self.peek))
+
+    def untar(self, mount):
+        def timed(*command):
+            began = time.monotonic()
+            subprocess.run(command, cwd=tree, check=True, stdout=subprocess.DEVNULL)
+            return time.monotonic() - began
+
+        tree = tempfile.mkdtemp(dir=mount.directory)
+        self.sync()
+        before = busy_seconds()
+        unpacked = timed("tar", "-xf", f"{self.scratch}/tree.tar")
+        busy = busy_seconds() - before
+        count = sum(len(names) for _, _, names in os.walk(tree))
+        timed("git", "init", "--quiet")
+        drop_caches(2)
+        added = timed("git", "add", "--force", ".")
+        drop_caches(2)
+        return count / unpacked, busy / count * 1e6, count / added, count / timed("ls", "-lR")
+
+    def measure_untar(self):
+        subprocess.run(["tar", "-cf", f"{self.scratch}/tree.tar", "-C", HERE.parent, "Sources", "docs"], check=True)
+        lines = [("untar", "files/s"), ("  CPU", "µs a file"), ("git add", "files/s"), ("ls -lR", "files/s")]
+        self.show_all(lines, self.in_turns(self.untar))
+
+    def varve_files(self, mount, *arguments):
+        """Runs a command of `varve files` for the node of a mount, and returns its seconds."""
+        began = time.monotonic()
+        subprocess.run([self.options.varve, "files", *arguments, "--data", mount.backing[-1]], check=True, capture_output=True)
+        return time.monotonic() - began
+
+    def repair(self, mount):
+        os.mkdir(f"{mount.directory}/repair")
+        self.load(mount, "create", "repair", self.options.files, 6144)
+        self.sync()
+        disk = mount.backing[0]
+        disk.rename(disk.with_name("lost"))
+        return self.varve_files(mount, "disk", "add", disk.name, disk) + self.varve_files(mount, "repair")
+
+    def measure_repair(self):
+        speeds = {mount.name: self.options.files / self.repair(mount) if mount.name == "varve" else None for mount in self.mounts}
+        self.show("repair", "chunks/s", speeds)
+
+    def measure_read(self):
+        self.prepare_files()
         self.show("read", "MiB/s", {name: speed for name, [speed] in self.in_turns(self.read_file).items()})
 
     def small_files(self, mount):
@@ -315,8 +397,7 @@ class Bench:
         return [count / created[0], *(part / count * 1e6 for part in created[1:]), count / listed, count / deleted]
 
     def measure_small(self):
-        figures = self.in_turns(self.small_files)
-        for index, (name, unit) in enumerate(
+        self.show_all(
             [
                 ("create", "files/s"),
                 ("  open", "µs a file"),
@@ -324,9 +405,9 @@ class Bench:
                 ("  close", "µs a file"),
                 ("list", "files/s"),
                 ("delete", "files/s"),
-            ]
-        ):
-            self.show(name, unit, {mount: values[index] for mount, values in figures.items()})
+            ],
+            self.in_turns(self.small_files),
+        )
 
     def space(self, mount):
         """Chunks, packs and volumes count as content. The rest is metadata, such as the log and its copies."""
@@ -345,8 +426,7 @@ class Bench:
 
     def measure_space(self):
         figures = {mount.name: self.space(mount) for mount in self.mounts if mount.backing}
-        for index, (name, unit) in enumerate([("space", "of the size"), ("  in all", "of the size"), ("  inodes", "")]):
-            self.show(name, unit, {mount: values[index] for mount, values in figures.items()})
+        self.show_all([("space", "of the size"), ("  in all", "of the size"), ("  inodes", "")], figures)
 
     def measure_stat(self):
         for mount in self.mounts:
@@ -387,9 +467,13 @@ class Bench:
             before = mount.resident_bytes() / MIB
             largest = self.resident_while(mount, [("names", folder, str(count))])
             [seconds, first] = self.load(mount, "names", "million", count)
-            figures[mount.name] = largest and max(0, largest - before), count / seconds, first * 1000
-        for index, (name, unit) in enumerate([("million", "MiB more"), ("  speed", "names/s"), ("  first name", "ms")]):
-            self.show(name, unit, {mount: values[index] for mount, values in figures.items()})
+            snapshot = None
+            if mount.name == "varve":
+                snapshot = (
+                    statistics.median(self.varve_files(mount, "snapshot", "create", f"s{turn}") for turn in range(5)) * 1000
+                )
+            figures[mount.name] = largest and max(0, largest - before), count / seconds, first * 1000, snapshot
+        self.show_all([("million", "MiB more"), ("  speed", "names/s"), ("  first name", "ms"), ("  snapshot", "ms")], figures)
 
     def show_ratios(self):
         for name, peer in RATIOS:
@@ -397,6 +481,12 @@ class Bench:
             if "varve" in figures and peer in figures:
                 ratio = figures["varve"] / figures[peer]
                 print(f"{name:8} {ratio:.2f}x the speed of {peer}")
+
+
+def busy_seconds():
+    """The CPU time of the whole machine, which includes the servers and the threads of the kernel."""
+    user, nice, system, _, _, interrupts, soft = map(int, pathlib.Path("/proc/stat").read_text().split()[1:8])
+    return (user + nice + system + interrupts + soft) / os.sysconf("SC_CLK_TCK")
 
 
 def drop_caches(kinds):
@@ -412,7 +502,7 @@ def main():
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog="rows:\n" + "\n".join(f"  {name:8} {text}" for name, text in ROWS.items()),
     )
-    parser.add_argument("rows", nargs="*", help="the rows to measure; all but space and million when there are none")
+    parser.add_argument("rows", nargs="*", help="the rows to measure; most of them when there are none")
     parser.add_argument("--varve", help="the program under test, optimized; without it, only others are measured")
     parser.add_argument("--peers", help=f"what to measure: {','.join(PEERS)}", default=",".join(PEERS))
     parser.add_argument("--mount", action="append", default=[], metavar="NAME=DIRECTORY", help="measure a mounted directory, too")
@@ -423,7 +513,6 @@ def main():
     parser.add_argument("--files", type=int, default=100_000, help="the number of small files")
     parser.add_argument("--size", type=int, default=1024, help="the size of the large file in MiB")
     parser.add_argument("--million", type=int, default=1_000_000, help="the number of files of the row million")
-    parser.add_argument("--packs", action="store_true", help="let Varve keep small chunks in packs")
     parser.add_argument("--short", action="store_true", help="one turn with a file of 128 MiB and 5,000 small files")
     options = parser.parse_intermixed_args()
     if unknown := set(options.rows) - set(ROWS):
@@ -449,7 +538,7 @@ def main():
     try:
         bench.start()
         bench.show_head()
-        for row in options.rows or [row for row in ROWS if row not in ("space", "million")]:
+        for row in options.rows or [row for row in ROWS if row not in NAMED_ROWS]:
             getattr(bench, f"measure_{row}")()
         bench.show_ratios()
     finally:

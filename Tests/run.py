@@ -174,11 +174,11 @@ def plan(options):
         if options.long and not options.only and Path("Tests/System/cluster") in folders:
             jobs.append(SystemTests("System on Kafka", [*command, "--long", "--engine=kafka"], 2 * limit, jobs[-1], env))
         if options.long and not options.only and Path("Tests/System/files") in folders:
-            with_packs = [word for word in command if word not in folders] + [
+            of_files = [word for word in command if word not in folders] + [
                 "Tests/System/files",
                 "Tests/System/cluster/test_files.py",
             ]
-            jobs.append(SystemTests("Files in packs", [*with_packs, "--packs"], limit, jobs[-1], env))
+            jobs.append(SystemTests("Files without packs", [*of_files, "--no-packs"], limit, jobs[-1], env))
     for path in targets:
         if is_chosen("Swift", *path.parts):
             pattern = f"^{path.name}\\..*{options.only or ''}"

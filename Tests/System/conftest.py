@@ -36,7 +36,7 @@ ABILITIES = {
 
 def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the long tests too, and all tests at their full size")
-    parser.addoption("--packs", action="store_true", help="keep the small chunks of file systems in packs")
+    parser.addoption("--no-packs", action="store_true", help="keep file systems in the format without packs and patches")
     parser.addoption("--engine", choices=["kafka"], help="keep the log of every cluster in a Kafka cluster")
     parser.addoption("--seed", type=int, help="repeat the random choices of an earlier run")
     parser.addoption("--seconds", type=int, help="how long the tests go on that run for a time")
@@ -54,7 +54,7 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    Node.has_packs = config.option.packs
+    Node.has_packs = not config.option.no_packs
     Cluster.has_broker = config.option.engine == "kafka"
 
 

@@ -3,3 +3,5 @@ CREATE INDEX IF NOT EXISTS entries_by_cookie ON entries (directory, cookie);
 CREATE INDEX IF NOT EXISTS inodes_by_file_id ON inodes (file_id);
 CREATE INDEX IF NOT EXISTS deleted_files_by_time ON deleted_files (deleted_ms);
 CREATE INDEX IF NOT EXISTS inodes_of_directories ON inodes (inode) WHERE kind = 2;
+CREATE INDEX IF NOT EXISTS kept_entries_by_cookie ON kept_entries (directory, cookie);
+CREATE INDEX IF NOT EXISTS stripes_of_patches ON stripes (inode, stripe, version) WHERE stripe >= 4503599627370496;

@@ -32,6 +32,10 @@ protocol ChunkDisk: Sendable {
   func read(
     _ name: ChunkFileName, into shard: ShardBuffer, _ patience: Patience
   ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind>
+  /// Returns the header of a chunk, followed by a range of its data, without verifying them. It waits `untilLate`, and returns nothing
+  /// if the chunk cannot be read in part.
+  func read(_ range: Range<Int>, of name: ChunkFileName, dataBytes: Int) async throws(ChunkError)
+    -> ByteBuffer
   /// Like `read`, for a caller that does not need the data.
   func verify(
     _ name: ChunkFileName, dataBytes: Int, _ patience: Patience

@@ -12,7 +12,7 @@ extension ChunkStore {
     try await read(stripe, chunks: nil)
   }
 
-  /// Reads a part of a stripe's content. All bytes are verified, so the chunks that hold them are read whole.
+  /// Reads a part of a stripe's content. All bytes are verified, so the blocks or the chunks that hold them are read whole.
   public func read(
     _ stripe: StoredStripe, range: Range<Int>
   ) async throws(ChunkError) -> (content: ByteBuffer, damage: [ChunkDamage]) {
@@ -22,8 +22,14 @@ extension ChunkStore {
     }
     if range.isEmpty { return (ByteBuffer(), []) }
     let (first, last) = (range.lowerBound / stripe.shardBytes, (range.upperBound - 1) / stripe.shardBytes)
+    let start = range.lowerBound - first * stripe.shardBytes
+    if first == last,
+      let part = await readBlocks(around: start..<start + range.count, ofChunk: first, of: stripe)
+    {
+      return (part, [])
+    }
     let result = try await read(stripe, chunks: first..<(last + 1))
-    let content = result.content.slice(from: range.lowerBound - first * stripe.shardBytes, count: range.count)
+    let content = result.content.slice(from: start, count: range.count)
     return (content, result.damage)
   }
 

@@ -187,23 +187,21 @@ extension ChunkStore {
     }
     var patience = Patience.untilStalled
     repeat {
-      let groups = syncGroups(of: stalled).map { disks in
-        // Waiting is the only choice for disks that cannot be spared.
-        (disks: disks, patience: isDurable(without: Set(disks)) ? patience : patience.extended)
+      // Waiting is the only choice for a disk that cannot be spared.
+      let calls = stalled.sorted().map {
+        (disk: $0, patience: isDurable(without: [$0]) ? patience : patience.extended)
       }
-      let results = await concurrently(groups) { [self] group throws(ChunkError) in
-        try await localDisk(group.disks[0]).sync(group.patience)
+      let results = await concurrently(calls) { [self] call throws(ChunkError) in
+        try await localDisk(call.disk).sync(call.patience)
       }
-      for (group, result) in zip(groups, results) {
+      for ((disk, _), result) in zip(calls, results) {
         if case .failure(let error) = result, error.isStall { continue }
-        stalled.subtract(group.disks)
+        stalled.remove(disk)
         guard case .failure(let error) = result else { continue }
-        for disk in group.disks {
-          failed[disk] = "\(error)"
-          syncs.recordLoss(on: disk, reason: "\(error)")
-          if case .file(let cause) = error { recordFailure(of: disk, cause) }
-          if case .disk(.remounted) = error { recordFailure(of: disk, reason: "\(error)") }
-        }
+        failed[disk] = "\(error)"
+        syncs.recordLoss(on: disk, reason: "\(error)")
+        if case .file(let cause) = error { recordFailure(of: disk, cause) }
+        if case .disk(.remounted) = error { recordFailure(of: disk, reason: "\(error)") }
       }
       patience = patience.extended
     } while isDurable(without: []) && !isDurable(without: stalled)
@@ -226,22 +224,6 @@ extension ChunkStore {
     }
     pending.withLock { $0 = outcome }
     return outcome
-  }
-
-  /// Groups the disks that need only one call, which goes to the first of them.
-  private func syncGroups(of numbers: Set<DiskNumber>) -> [[DiskNumber]] {
-    let (disks, monitor) = state.withLock { ($0.disks, $0.monitor) }
-    var (groups, closed) = ([UInt64: [DiskNumber]](), [[DiskNumber]]())
-    for number in numbers.sorted() {
-      guard let group = disks[number]?.device else {
-        closed.append([number])
-        continue
-      }
-      let members = groups[group] ?? []
-      let isBetter = members.first.map { monitor[$0]?.isStalled == true } ?? false
-      groups[group] = isBetter ? [number] + members : members + [number]
-    }
-    return closed + groups.values
   }
 }
 

@@ -238,12 +238,14 @@ extension ChunkStore {
     description.stripeVersion = stripe.version == 1 ? nil : stripe.version
     description.policyDataChunks = stripe.policyDataChunks == 0 ? nil : UInt64(stripe.policyDataChunks)
     description.generation = generation
+    description.blockChecksums = nil
     let fields = description.encoded()
     var randomBytes = [UInt64](repeating: 0, count: 2 * chunks.count)
     randomBytes.withUnsafeMutableBytes { random.fill($0) }
     var generator = WordSequence(words: randomBytes)
     let stripeID = UUID(version5: stripe.fileID, name: "\(stripe.index)")
     var bytes = ByteBuffer(capacity: chunks.count * (ChunkFormat.version2.headerBytesMinimum + fields.count))
+    var ends = [0]
     do {
       for chunk in chunks {
         let header = try ChunkHeader(
@@ -252,13 +254,14 @@ extension ChunkStore {
           endOffset: stripe.offset + UInt64(stripe.contentBytes), chunkIndex: chunk,
           dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks, stripeChecksum: encoded.checksum,
           stripeIndex: stripe.index)
-        header.append(to: &bytes, fields: fields)
+        description.blockChecksums = encoded.blockChecksums.dropFirst(chunk).first
+        header.append(to: &bytes, fields: description.blockChecksums == nil ? fields : description.encoded())
+        ends.append(bytes.count)
       }
     } catch {
       throw .invalid("\(error)")
     }
-    let length = bytes.count / max(1, chunks.count)
-    return chunks.indices.map { bytes.slice(from: $0 * length, count: length) }
+    return chunks.indices.map { bytes.slice(from: ends[$0], count: ends[$0 + 1] - ends[$0]) }
   }
 
   /// Writes a chunk's file.

@@ -112,10 +112,16 @@ public struct DiskLogCopy: Sendable {
   /// - Parameter segmentBytes: the space to allocate for a new segment, and again for the one after it.
   public func write(_ write: SegmentWrite, to topic: CopiedTopic, segmentBytes: Int) async throws(ChunkError)
   {
-    if write.position == 0 { willCreate() }
+    if write.position == 0 {
+      willCreate()
+      // The segment may take the path of one that is still open, and its directory may be new.
+      disk.unsynced.includeAll()
+    }
     try await disk.run(write.position == 0 ? .sync : .change, bytes: write.bytes.count) {
       _ throws(FileError) in
-      try directory.write(write, to: topic, segmentBytes: segmentBytes)
+      try directory.write(write, to: topic, segmentBytes: segmentBytes) { file throws(FileError) in
+        try disk.unsynced.add(file, at: file.path)
+      }
     }
   }
 
@@ -217,11 +223,15 @@ public struct LogCopyDirectory: Sendable {
     try files.contents(of: path(base, of: topic), bytesMaximum: Self.segmentBytesMaximum)
   }
 
-  public func write(_ write: SegmentWrite, to topic: CopiedTopic, segmentBytes: Int) throws(FileError) {
+  /// - Parameter finish: takes over an existing segment that was appended to.
+  public func write(
+    _ write: SegmentWrite, to topic: CopiedTopic, segmentBytes: Int,
+    finish: (File) throws(FileError) -> Void = { file throws(FileError) in try file.close() }
+  ) throws(FileError) {
     if write.position == 0 { return try create(write, in: topic, segmentBytes: segmentBytes) }
     let file = try files.open(path(write.base, of: topic), .write)
     try file.write(write.bytes, at: write.position)
-    try file.close()
+    try finish(file)
   }
 
   /// A segment gets its name only when its first batches and all earlier ones are durable. So a power failure can tear

@@ -30,6 +30,8 @@ public struct FileDescription: Hashable, Sendable {
   public var policyDataChunks: UInt64?
   /// The generation of the cluster that has written the chunk; nil for a single node.
   public var generation: UUID?
+  /// See `BlockChecksums`. Unlike the other fields, they differ between the chunks of a stripe.
+  var blockChecksums: ByteBuffer?
 
   /// The longest path that fits into a header.
   public static let pathBytesMaximum = 3800
@@ -58,11 +60,12 @@ public struct FileDescription: Hashable, Sendable {
     case stripeBytes = 6
     case policyDataChunks = 7
     case generation = 8
+    case blockChecksums = 9
 
     /// Nil for any length.
     var bytes: Int? {
       switch self {
-      case .path: nil
+      case .path, .blockChecksums: nil
       case .owner: 12
       case .generation: 16
       case .fileBytes, .modified, .stripeVersion, .stripeBytes, .policyDataChunks: 8
@@ -102,6 +105,11 @@ public struct FileDescription: Hashable, Sendable {
       fields.append(bigEndian: generation.high)
       fields.append(bigEndian: generation.low)
     }
+    if let blockChecksums {
+      fields.append(Field.blockChecksums.rawValue)
+      fields.append(littleEndian: UInt16(blockChecksums.count))
+      fields.append(blockChecksums)
+    }
     return fields
   }
 
@@ -133,6 +141,7 @@ public struct FileDescription: Hashable, Sendable {
       case .stripeVersion: stripeVersion = load()
       case .stripeBytes: stripeBytes = load()
       case .policyDataChunks: policyDataChunks = load()
+      case .blockChecksums: blockChecksums = ByteBuffer(copying: value)
       case .generation:
         generation = UUID(
           high: UInt64(bigEndian: value.loadUnaligned(as: UInt64.self)),

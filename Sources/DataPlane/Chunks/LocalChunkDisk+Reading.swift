@@ -20,6 +20,29 @@ extension LocalChunkDisk {
     }
   }
 
+  func read(_ range: Range<Int>, of name: ChunkFileName, dataBytes: Int) async throws(ChunkError)
+    -> ByteBuffer
+  {
+    try await run(.read, .untilLate, bytes: range.count) { [self] _ throws(FileError) in
+      guard
+        let file = try FileError.nilIfNotFound({ () throws(FileError) in
+          try files.open(root / name.path, .read)
+        })
+      else { return ByteBuffer() }
+      let headerBytes = try file.status().bytes - dataBytes
+      var bytes = ByteBuffer()
+      if Self.headerLengths ~= headerBytes {
+        // Otherwise the kernel takes the read of the header for the start of a sequential one.
+        try file.advise(.random)
+        bytes.reserve(headerBytes + range.count)
+        try file.read(into: &bytes, count: headerBytes, at: 0)
+        try file.read(into: &bytes, count: range.count, at: headerBytes + range.lowerBound)
+      }
+      try file.close()
+      return bytes
+    }
+  }
+
   /// Looks for a chunk in the packs, then for its file, and then in the packs again, where it may just have been moved.
   private func find<Output>(
     _ packed: () throws(FileError) -> Output?, otherwise file: () throws(FileError) -> Output
@@ -113,7 +136,8 @@ extension LocalChunkDisk {
   }
 
   func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int {
-    try await run(.read, patience) { [self] _ throws(FileError) in
+    if let bytes = packs.recentLength(of: name) { return bytes }
+    return try await run(.read, patience) { [self] _ throws(FileError) in
       try find { () throws(FileError) in
         try packs.length(of: name)
       } otherwise: { () throws(FileError) in

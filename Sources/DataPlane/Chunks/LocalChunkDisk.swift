@@ -27,6 +27,7 @@ final class LocalChunkDisk: ChunkDisk {
   let files: any FileSystem
   let queue: DiskQueue
   let packs: ChunkPacks
+  let unsynced = UnsyncedFiles()
   /// False if new chunks always get files of their own.
   let packsChunks: Bool
   let minFreeBytes: UInt64
@@ -54,7 +55,9 @@ final class LocalChunkDisk: ChunkDisk {
     self.time = time
     self.random = random
     self.log = log
-    packs = ChunkPacks(onDisk: root, files: files, time: time, random: random, log: log)
+    packs = ChunkPacks(
+      onDisk: root, files: files, unsynced: isInCluster ? nil : unsynced, time: time, random: random, log: log
+    )
     (packsChunks, minFreeBytes) = (store.packsChunks, disk.minFreeBytes)
     queue = try DiskQueue(disk.number, threads: store.threadsPerDisk, policy: store.monitoring, time: time)
     queue.onEvent { [weak self] event in
@@ -68,7 +71,7 @@ final class LocalChunkDisk: ChunkDisk {
   var name: String { marker.diskID }
   var transfers: DiskTransfers { state.withLock { $0.transfers } }
 
-  /// One `sync` covers all disks of a device. Nil after `close`.
+  /// Nil after `close`.
   var device: UInt64? { state.withLock { $0.root?.device } }
 
   /// Runs calls of the file system on the queue, see `DiskQueue.run`.
@@ -178,7 +181,10 @@ final class LocalChunkDisk: ChunkDisk {
   }
 
   /// Releases the disk until the next check, so that it can be unmounted.
-  func close() { _ = state.withLock { $0.root.take() } }
+  func close() {
+    _ = state.withLock { $0.root.take() }
+    unsynced.includeAll()
+  }
 
   /// Checks that the disk takes writes. A full disk passes: its chunks can be read.
   private func probe(_ progress: DiskQueue.Progress) throws(FileError) {
@@ -186,6 +192,7 @@ final class LocalChunkDisk: ChunkDisk {
     do {
       // They are missing after `rm -r *`, which spares the marker.
       try files.createTopDirectories(in: root)
+      unsynced.includeAll()
       progress.record()
       // The root may take files although these do not, as after a `chown` without -R.
       try storeProbeFile(in: root / FolderHash.directoryName(1))
@@ -243,18 +250,14 @@ final class LocalChunkDisk: ChunkDisk {
   /// Makes all that was written before durable.
   func sync(_ patience: Patience) async throws(ChunkError) {
     guard let file = state.withLock({ $0.root?.file }) else { throw .disk(.offline(number, reason: nil)) }
-    try await queue.run(.sync, patience) { [self] _ in
-      if let failure = failure(ofSyncing: file) { state.withLock { $0.syncFailure = failure } }
+    try await queue.run(.sync, patience) { [self] progress in
+      if let failure = failure(ofSyncing: file, progress) { state.withLock { $0.syncFailure = failure } }
     }
     if let failure = state.withLock({ $0.syncFailure.take() }) { throw failure }
   }
 
-  private func failure(ofSyncing file: File) -> ChunkError? {
-    do {
-      try file.syncFileSystem()
-      // Older kernels report success for an ext4 that was shut down, but not to this call.
-      try file.sync()
-    } catch {
+  private func failure(ofSyncing file: File, _ progress: DiskQueue.Progress) -> ChunkError? {
+    do { try unsynced.sync(file, in: files, progress.record) } catch {
       return .file(error)
     }
     // Chunks are written by their paths. A directory without the marker has taken none.
@@ -303,12 +306,8 @@ final class LocalChunkDisk: ChunkDisk {
           isCreated = true
           state.withLock { $0.hasCreatedChunk = true }
           try file.write(gathering: pieces, at: 0)
-          if isInCluster {
-            try makeDurable(file, as: name)
-          } else if bytes >= Self.writeBackBytes {
-            try file.startWriteBack(at: 0, length: bytes)
-          }
-          try file.close()
+          if !isInCluster && bytes >= Self.writeBackBytes { try file.startWriteBack(at: 0, length: bytes) }
+          try finish(file, as: name)
           let wasPacked = try packs.length(of: name) != nil
           if wasPacked { try packs.remove([name]) }
           // The caller has put the chunk on another disk. A stripe may still name a file that was replaced.
@@ -332,7 +331,7 @@ final class LocalChunkDisk: ChunkDisk {
     let chunk = PackedChunk(
       name: packed, bytes: pieces.reduce(into: ByteBuffer()) { $0.append($1) }, modified: time.wall)
     let written = try FileError.nilIfNotFound { () throws(FileError) in
-      try packs.write(chunk, isDurable: isInCluster)
+      try packs.write(chunk)
     }
     guard let wasPacked = written else { return false }
     state.withLock { $0.hasCreatedChunk = true }
@@ -342,12 +341,14 @@ final class LocalChunkDisk: ChunkDisk {
     return true
   }
 
-  /// Unlike a sync of the file system, this does not wait for the data of other programs, and its error concerns only this chunk.
-  private func makeDurable(_ file: File, as name: ChunkFileName) throws(FileError) {
-    let directory = (root / name.path).parent
+  /// Makes a new file durable in a cluster, and otherwise leaves that to the next `sync`.
+  private func finish(_ file: File, as name: ChunkFileName) throws(FileError) {
+    let path = root / name.path
+    let directories = name.hasOwnFolder ? [path.parent, path.parent.parent] : [path.parent]
+    guard isInCluster else { return try unsynced.add(file, at: path, newIn: directories) }
     try file.syncData()
-    try files.syncDirectory(directory)
-    if name.hasOwnFolder { try files.syncDirectory(directory.parent) }
+    for directory in directories { try files.syncDirectory(directory) }
+    try file.close()
   }
 
   private enum Creation {
@@ -370,7 +371,7 @@ final class LocalChunkDisk: ChunkDisk {
     do { try files.createDirectory(name.hasOwnFolder ? directory.parent : directory) } catch {
       guard error.number == .exists else { throw error }
     }
-    if isInCluster { try files.syncDirectory(root) }
+    try files.syncDirectory(root)
     return try create(name, of: fileID)
   }
 
@@ -441,6 +442,7 @@ final class LocalChunkDisk: ChunkDisk {
   }
 
   private func removeFile(_ name: ChunkFileName) throws(FileError) {
+    unsynced.remove(root / name.path)
     _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(root / name.path) }
     try removeFolder(of: name)
   }

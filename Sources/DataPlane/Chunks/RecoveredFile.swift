@@ -11,11 +11,11 @@ public struct RecoveredFile: Sendable {
   /// The time of the last write to a chunk.
   public let modified: Timestamp
   /// Stripes that can be read, in order.
-  public let stripes: [StoredStripe]
+  public var stripes: [StoredStripe]
   /// Stripes of which too few chunks are left.
-  public let lostStripes: [UInt64]
+  public var lostStripes: [UInt64]
   /// Those of `stripes` that also have a later write with too few chunks.
-  public let tornStripes: [UInt64]
+  public var tornStripes: [UInt64]
   /// The file's time when each of these stripes was written. Chunks in version 1 have none.
   public let stripeTimes: [UInt64: Timestamp]
   /// The length of the file, as the newest chunk says. Stripes behind it were cut off, and not yet removed.
@@ -44,8 +44,13 @@ extension RecoveredFile {
   private init(_ fileID: UUID, in folder: String, _ found: [(chunk: FoundChunk, header: ChunkHeader)]) {
     let byIndex = Dictionary(grouping: found) { $0.chunk.name.stripe }
     let readable = byIndex.compactMapValues { StoredStripe(newestOf: $0) }
+    var readableOrders: [UInt64: ContentOrder] = [:]
+    for (chunk, _) in found where chunk.name.version == readable[chunk.name.stripe]?.version {
+      readableOrders[chunk.name.stripe] = max(
+        readableOrders[chunk.name.stripe] ?? ContentOrder(chunk), ContentOrder(chunk))
+    }
     func isTorn(_ chunk: FoundChunk) -> Bool {
-      chunk.name.version > readable[chunk.name.stripe]?.version ?? .max
+      readableOrders[chunk.name.stripe].map { ContentOrder(chunk) > $0 } ?? false
     }
     // The times of chunk files are coarse, and a repair renews them.
     func age(_ chunk: FoundChunk, _ header: ChunkHeader) -> (Timestamp, UInt64) {
@@ -75,6 +80,21 @@ extension RecoveredFile {
   }
 }
 
+/// The order of the contents that a stripe has had. Versions alone do not tell it: content that only a snapshot keeps gets a new version
+/// when it is encoded again, but its time stays.
+private struct ContentOrder: Comparable {
+  private let time: Int64
+  private let version: UInt64
+
+  init(_ chunk: FoundChunk) {
+    let modified: Timestamp? =
+      if case .success(let header) = chunk.header { header.description.modified } else { nil }
+    (time, version) = (modified?.nanoseconds ?? .min, chunk.name.version)
+  }
+
+  static func < (left: Self, right: Self) -> Bool { (left.time, left.version) < (right.time, right.version) }
+}
+
 extension StoredStripe {
   /// Chunks that can only belong to the same write of a stripe.
   private struct WriteKey: Hashable {
@@ -97,7 +117,9 @@ extension StoredStripe {
         dataChunks: header.dataChunks, parityChunks: header.parityChunks, shardBytes: chunk.dataBytes,
         checksum: hasChecksums ? header.stripeChecksum : 0)
     }
-    for (key, chunks) in writes.sorted(by: { $0.key.version > $1.key.version }) {
+    for (key, chunks) in writes.sorted(by: {
+      ContentOrder($0.value[0].chunk) > ContentOrder($1.value[0].chunk)
+    }) {
       var disks = [DiskNumber?](repeating: nil, count: key.dataChunks + key.parityChunks)
       // Of copies, the one that was written last.
       for (chunk, header) in chunks.sorted(by: { $0.chunk.modified < $1.chunk.modified }) {

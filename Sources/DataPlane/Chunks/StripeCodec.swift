@@ -35,6 +35,8 @@ public struct StripeCodec: Sendable {
     public var shards: [ByteBuffer]
     /// The CRC-32 of each shard.
     public var shardChecksums: [UInt32]
+    /// Those of each data shard, if it is long enough to have `BlockChecksums`.
+    var blockChecksums: [ByteBuffer]
     public var contentBytes: Int
     /// The CRC-32 of the content.
     public var checksum: UInt32
@@ -82,8 +84,12 @@ public struct StripeCodec: Sendable {
         checksums.append(CRC32.checksum(of: shard.readable))
       }
     }
+    let blocks = BlockChecksums(dataBytes: shardBytes).map {
+      shards.prefix(dataChunks).map($0.checksums(of:))
+    }
     return EncodedStripe(
-      shards: shards, shardChecksums: checksums, contentBytes: contentBytes, checksum: stripeChecksum)
+      shards: shards, shardChecksums: checksums, blockChecksums: blocks ?? [], contentBytes: contentBytes,
+      checksum: stripeChecksum)
   }
 
   /// Decodes the content of a stripe.

@@ -10,6 +10,8 @@ import Runtime
 /// The file system: erasure-coded files over the disks of this node, or of all nodes of its cluster.
 package struct FilesConfiguration: ConfigurationSection {
   package static let disksMaximum = 255
+  /// The rest of the limit is for those that users take.
+  static let scheduledSnapshotsMaximum = NamespaceLimits.snapshotsMaximum - 100
 
   package var disks: [EntryName: FileDiskConfiguration] = [:]
   package var diskRoot: String?
@@ -32,8 +34,9 @@ package struct FilesConfiguration: ConfigurationSection {
   package var http = ListenerConfiguration.files
   package var uploadsKept = Duration.seconds(86_400)
   package var threads = 8
-  /// Off by default, because an earlier release would take packed chunks for torn ones, and undo their writes.
-  package var packs = false
+  package var packs = true
+  package var mergeDelay = Duration.seconds(600)
+  package var snapshots: [EntryName: SnapshotScheduleConfiguration] = [:]
   package var checkpointInterval = Duration.seconds(5)
   package var lease = Duration.seconds(10)
   package var diskCheckInterval = Duration.seconds(30)
@@ -109,8 +112,23 @@ package struct FilesConfiguration: ConfigurationSection {
       "Threads that encode stripes. Each disk has up to as many for reads, and as many for writes.")
     section.key(
       "packs", \.packs, .bool,
-      "Keep chunks of up to 64 KiB in pack files, and move existing ones there. Never start an earlier release on such disks. Packs stay in use when this is turned off again."
+      "Keep chunks of up to 64 KiB in pack files, store small overwrites as patches, and let copies share stripes. Releases without snapshots cannot read a file system on which this was ever on."
     )
+    section.key(
+      "merge_delay", \.mergeDelay, .duration(.seconds(1) ... .seconds(31_536_000)),
+      "Time without a change of a file after which its patches are merged into their stripes.")
+    section.sections(
+      "snapshots", \.snapshots, by: .entryName, placeholder: "<schedule>", count: 0...16,
+      "Schedules of snapshots by name, such as hourly. The snapshots of a schedule that is removed stay.")
+    section.constraint(
+      "the schedules keep at most \(Self.scheduledSnapshotsMaximum) snapshots together, and their names begin with a letter or digit",
+      \.snapshots, \.disks
+    ) { files in
+      files.snapshots.values.reduce(0) { $0 + $1.keep } <= Self.scheduledSnapshotsMaximum
+        && files.snapshots.keys.allSatisfy {
+          (try? FileSnapshot.checkName("\($0.text)-2026-03-01T120000Z")) != nil
+        }
+    }
     section.key(
       "disk_check_interval", \.diskCheckInterval, .duration(.milliseconds(100) ... .seconds(86_400)),
       "Time between checks of a disk's marker and free space.")
@@ -166,6 +184,10 @@ package struct FilesConfiguration: ConfigurationSection {
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
     service.recordsAccessTimes = recordsAccessTimes
+    (service.usesNewFormat, service.mergeDelay) = (packs, mergeDelay)
+    service.snapshotSchedules = snapshots.sorted { $0.key.text < $1.key.text }.map {
+      SnapshotSchedule(name: $0.key.text, every: $0.value.interval, keep: $0.value.keep)
+    }
     service.owner = .process
     service.owner.needsCheck = false
     (service.checkpointInterval, service.gracePeriod) = (checkpointInterval, lease)
@@ -209,6 +231,23 @@ package struct FileDiskConfiguration: ConfigurationSection {
       "path", \.path, .directory,
       "Directory on the disk. It is created at the first start only, so that a missing mount is noticed.")
     section.key("min_free", \.minFreeBytes, .bytes(0...1 << 50), "Space that stays free.")
+  }
+}
+
+/// A schedule of snapshots.
+package struct SnapshotScheduleConfiguration: ConfigurationSection {
+  package var interval = Duration.seconds(3600)
+  package var keep = 1
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.required(
+      "every", \.interval, .duration(.seconds(1) ... .seconds(31_536_000)),
+      "Time between snapshots. Those of 1h or 1d are taken on the hour, or at midnight in UTC.")
+    section.required(
+      "keep", \.keep, .integer(1...FilesConfiguration.scheduledSnapshotsMaximum),
+      "Snapshots that stay; older ones are deleted.")
   }
 }
 

@@ -37,6 +37,8 @@ package struct FilesFeature: NodeFeature {
     "first stop the node and run `varve files recover`, which takes lost events from the copies on the disks"
 
   private static let heartbeatInterval = Duration.milliseconds(500)
+  /// The most by which a scheduled snapshot is late.
+  private static let scheduleInterval = Duration.seconds(10)
 
   private let configuration: FilesConfiguration
   /// The copied topics whose history is limited.
@@ -97,6 +99,9 @@ package struct FilesFeature: NodeFeature {
     }
     if scope.isServing {
       if !chunks.isInCluster { scope.every(.seconds(1), "files-packs") { try await chunks.maintainPacks() } }
+      scope.every(configuration.mergeDelay, "files-merge") { try await service.mergePatches() }
+      let pause = configuration.snapshots.values.map { $0.interval / 10 }.reduce(Self.scheduleInterval, min)
+      scope.every(pause, "files-snapshots") { try await service.followSchedules() }
       scope.spawn { await Scrubber(service).run() }
       scope.spawn { await Rebuilder(service).run() }
     }

@@ -21,7 +21,7 @@ package enum FilesOperations {
     [
       endpoint, health, statistics, listDisks, addDisk, retireDisk, verify, repair, listDeleted, restoreFile,
       restoreTree,
-    ] + StripeOperations.all + ScrubOperations.all
+    ] + StripeOperations.all + ScrubOperations.all + SnapshotOperations.all
 
   /// The number of findings in the result of a job, which stays in memory after its end.
   private static let findingsMaximum = 1000

@@ -69,7 +69,7 @@ package enum TreeAPI {
     init(_ name: ByteBuffer, _ file: FileAttributes) {
       self.name = String(decoding: [UInt8](name), as: UTF8.self)
       isAddressable = String(validating: name) != nil
-      (kind, fileId, inode, size) = (Kind(file.kind), "\(file.fileID)", file.inode.rawValue, file.size)
+      (kind, fileId, inode, size) = (Kind(file.kind), "\(file.fileID)", file.inode.live.rawValue, file.size)
       (mode, user, group) = (file.mode, file.user, file.group)
       (created, modified) = (file.created, file.modified)
     }
@@ -90,6 +90,8 @@ package enum TreeAPI {
     /// The files that had this path before and can still be restored, the newest first.
     package let versions: [Deletion]
     package let deletedKeptSeconds: Int64
+    /// True for `/.snapshots` and everything below it.
+    package let isInSnapshot: Bool
   }
 
   package struct LayoutRequest: Codable, Sendable {

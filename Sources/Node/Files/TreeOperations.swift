@@ -57,7 +57,7 @@ package enum TreeOperations {
     var entry = TreeAPI.Entry(name, inspector.current(file))
     guard file.kind == .file && file.storedBytes > 0 else { return entry }
     let maximum = inspector.areAllStripesWhole ? 1 : examinedStripesMaximum / count
-    let stripes = try await queries.stripes(of: file.inode, maximum: maximum)
+    let stripes = try await queries.stripes(of: file.inode, in: 0..<UInt64.max, maximum: maximum)
     entry.policy = stripes.first.map { "\($0.dataChunks)+\($0.parityChunks)" }
     let health = TreeAPI.Health(stripes, inspector)
     if inspector.areAllStripesWhole || stripes.count < maximum || health == .lost { entry.health = health }
@@ -83,7 +83,7 @@ package enum TreeOperations {
           handles: inspector.handles(of: file.inode),
           target: target.map { String(decoding: [UInt8]($0), as: UTF8.self) },
           versions: earlier.suffix(versionsMaximum).reversed().map { TreeAPI.Deletion($0, at: request.path) },
-          deletedKeptSeconds: call.deletedKeptSeconds)
+          deletedKeptSeconds: call.deletedKeptSeconds, isInSnapshot: file.inode.isInSnapshot)
       }
     }
   }
@@ -97,7 +97,8 @@ package enum TreeOperations {
       let (file, inspector) = (try await files.attributes(at: request.path), FileInspector(files.service))
       let stripes = try await inspector.read { queries throws(DatabaseError) in
         try await queries.stripes(
-          of: file.inode, from: request.firstStripe ?? 0, maximum: listedStripesMaximum + 1)
+          of: file.inode, in: StripeIndex.ranges(from: request.firstStripe ?? 0)[0],
+          maximum: listedStripesMaximum + 1)
       }
       return TreeAPI.Layout(
         stripes: stripes.prefix(listedStripesMaximum).map { TreeAPI.Stripe($0, inspector) },
@@ -245,6 +246,8 @@ extension FilesFeature.Running {
     if try PathResolver.names(of: path).first == FileName.staging {
       throw CommandFailure(.data, "/.uploads is reserved for unfinished uploads")
     }
-    return try await paths.entry(at: path)
+    let entry = try await paths.entry(at: path)
+    if entry.directory.isInSnapshot { throw FileOperationError.snapshotIsReadOnly }
+    return entry
   }
 }

@@ -29,7 +29,7 @@ public struct DirectorySearch: Sendable {
 
   fileprivate var parameters: [SQLValue] {
     let hidden = directory == .root ? FileName.staging : ByteBuffer("/")
-    return [directory.sqlValue, hidden.sqlValue] + (text.isEmpty ? [] : [ByteBuffer(text).sqlValue])
+    return [directory.live.sqlValue, hidden.sqlValue] + (text.isEmpty ? [] : [ByteBuffer(text).sqlValue])
   }
 
   fileprivate func condition(_ sql: ViewDialect) -> String {
@@ -43,10 +43,33 @@ public struct DirectorySearch: Sendable {
 }
 
 extension NamespaceQueries {
+  /// The SQL for the entries that a search goes through, and for the inodes `i` of these entries `e`.
+  private func source(of search: DirectorySearch) async throws(DatabaseError) -> (
+    entries: String, inodes: String
+  ) {
+    let live = "JOIN inodes i ON i.inode = e.inode"
+    if search.directory == .snapshots {
+      return ("(SELECT 1 AS directory, name, 1 AS inode FROM snapshots)", live)
+    }
+    guard search.directory.isInSnapshot else { return ("entries", live) }
+    let number = try await snapshot(of: search.directory)?.snapshot.number ?? 0
+    func rows(_ columns: String, of table: String) -> String {
+      """
+      (SELECT \(columns) FROM \(table) WHERE since < \(number)
+      UNION ALL SELECT \(columns) FROM kept_\(table) WHERE since < \(number) AND until >= \(number))
+      """
+    }
+    return (
+      rows("directory, name, inode", of: "entries"),
+      "JOIN \(rows("inode, size, modified_ns", of: "inodes")) i ON i.inode = e.inode"
+    )
+  }
+
   /// Returns the number of entries on all pages.
   public func count(_ search: DirectorySearch) async throws(DatabaseError) -> Int {
     var count = 0
-    let sql = ViewDialect.both { "SELECT COUNT(*) FROM entries e WHERE \(search.condition($0))" }
+    let entries = try await source(of: search).entries
+    let sql = ViewDialect.both { "SELECT COUNT(*) FROM \(entries) e WHERE \(search.condition($0))" }
     try await tables.stream(sql, search.parameters) { count = Int(sqlValue: $0[0]) ?? 0 }
     return count
   }
@@ -60,9 +83,10 @@ extension NamespaceQueries {
     var parameters = search.parameters + [maximum.sqlValue]
     let limit = parameters.count
     if let last = search.last { parameters += [last.value.sqlValue, last.name.sqlValue].suffix(keys.count) }
+    let source = try await self.source(of: search)
     let sql = ViewDialect.both { sql in
-      var text = "SELECT \(value ?? "CAST(0 AS BIGINT)"), e.name FROM entries e"
-      if value != nil { text += " JOIN inodes i ON i.inode = e.inode" }
+      var text = "SELECT \(value ?? "CAST(0 AS BIGINT)"), e.name FROM \(source.entries) e"
+      if value != nil { text += " \(source.inodes)" }
       text += " WHERE \(search.condition(sql))"
       if search.last != nil {
         let last = (1...keys.count).map { sql.parameter(limit + $0) }.joined(separator: ", ")

@@ -34,6 +34,12 @@ extension FileName {
   /// The name of a file until all of its content is stored.
   public static func upload(of fileID: UUID) -> ByteBuffer { ByteBuffer(".upload-\(fileID)") }
 
+  /// Like `isUpload`, also for a file in a snapshot, where the second half of its ID is another.
+  public static func isUpload(_ name: ByteBuffer, ofAnyStateOf fileID: UUID) -> Bool {
+    let own = upload(of: fileID)
+    return name.count == own.count && name.slice(from: 0, count: 26) == own.slice(from: 0, count: 26)
+  }
+
   static func isUpload(_ name: ByteBuffer, of fileID: UUID) -> Bool {
     !name.isEmpty && name[0] == UInt8(ascii: ".") && name == upload(of: fileID)
   }

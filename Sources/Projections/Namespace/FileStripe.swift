@@ -1,7 +1,18 @@
+public import Core
 import Database
 
 /// A stored stripe of a file: what is needed to find and decode its chunks.
 public struct FileStripe: Hashable, Sendable {
+  /// The file that has written the chunks of a shared stripe, which are named after it.
+  public struct Origin: Hashable, Sendable {
+    public let fileID: UUID
+    /// See `StoredInode.folder`.
+    public let folder: String
+
+    public init(fileID: UUID, folder: String) { (self.fileID, self.folder) = (fileID, folder) }
+  }
+
+  /// See `StripeIndex`.
   public var index: UInt64
   /// Rises with each write of the stripe, and is part of the names of its chunk files.
   public var version: UInt64
@@ -18,6 +29,14 @@ public struct FileStripe: Hashable, Sendable {
   public var format: Int
   /// The data chunks of its policy, if the disks allowed only fewer. Otherwise 0.
   public var policyDataChunks: Int
+  /// Nil for a stripe that its file has written itself.
+  public var origin: Origin?
+
+  /// The index of the stripe that this patch lies on, or of this stripe.
+  public var base: UInt64 { StripeIndex.base(of: index) }
+  /// The offset in its stripe at which the content ends.
+  public var end: Int { StripeIndex.start(of: index) + contentBytes }
+  public var isPatch: Bool { StripeIndex.isPatch(index) }
 
   public init(
     index: UInt64, version: UInt64, contentBytes: Int, chunkBytes: Int, dataChunks: Int, parityChunks: Int,
@@ -41,6 +60,7 @@ public struct FileStripe: Hashable, Sendable {
       chunkBytes: Int(clamping: stripe.chunkBytes), dataChunks: Int(stripe.dataChunks),
       parityChunks: Int(stripe.parityChunks), checksum: stripe.checksum, disks: stripe.disks,
       format: stripe.format == 0 ? 2 : Int(stripe.format), policyDataChunks: Int(stripe.policyDataChunks))
+    origin = UUID(bytes: stripe.origin.readable).map { Origin(fileID: $0, folder: stripe.originFolder) }
   }
 
   /// Reads the columns of `stripes` after `inode`.
@@ -55,6 +75,8 @@ public struct FileStripe: Hashable, Sendable {
     disks = try Self.disks(inList: try row.take())
     format = try row.take()
     policyDataChunks = try row.take()
+    let (id, folder) = (try row.take(UUID?.self), try row.take(String?.self))
+    origin = id.map { Origin(fileID: $0, folder: folder ?? "") }
   }
 
   /// Parses the column `disks`.
@@ -91,11 +113,12 @@ public struct FileStripe: Hashable, Sendable {
     message.disks = disks
     message.format = format == 2 ? 0 : UInt32(format)
     message.policyDataChunks = UInt32(policyDataChunks)
+    if let origin { (message.origin, message.originFolder) = (bytes(of: origin.fileID), origin.folder) }
     return message
   }
 }
 
-/// The file and index of a stripe.
+/// The file and index of a stripe. The file may be in a snapshot.
 public struct StripeID: Hashable, Sendable {
   public let inode: InodeNumber
   public let index: UInt64
@@ -115,6 +138,9 @@ public struct ListedStripe: Hashable, Sendable {
   public var stripe: FileStripe
 
   public var id: StripeID { StripeID(inode: file.attributes.inode, index: stripe.index) }
+
+  /// The file that has written its chunks.
+  public var origin: FileStripe.Origin { file.origin(of: stripe) }
 }
 
 /// The progress of the scrubber.

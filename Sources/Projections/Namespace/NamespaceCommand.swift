@@ -19,10 +19,9 @@ public enum NamespaceCommand: Hashable, Sendable {
   /// Sets the time of the last access, in nanoseconds since 1970, which is no change of the inode.
   case access(InodeNumber, at: Int64)
   case write(ContentChange)
-  /// Stores new locations of chunks, where the stripes still have the given versions.
-  case moveStripes([FileStripe], InodeNumber)
-  /// Stores another encoding of a stripe's content as a new version, if the stripe still has the version that was read.
-  case recodeStripe(FileStripe, replacing: UInt64, InodeNumber)
+  /// Stores other chunks with the same content in the place of a version of a stripe, in all files and snapshots that have it. If they
+  /// are another encoding, they have a new version.
+  case moveStripe(FileStripe, replacing: UInt64, origin: UUID)
   case setExtendedAttribute(name: ByteBuffer, value: ByteBuffer, ExistenceRule, InodeNumber, Caller)
   case removeExtendedAttribute(name: ByteBuffer, InodeNumber, Caller)
   /// Removes deleted files for good. Inodes that have a name, or do not exist, are ignored.
@@ -40,22 +39,28 @@ public enum NamespaceCommand: Hashable, Sendable {
   case recordSync(SyncRecord)
   case recordScrub(ScrubCursor)
   case recordLockHolder(UUID, isPresent: Bool)
+  /// Changes nothing if the format is that high already.
+  case raiseFormat(to: Int)
+  /// The caller has made the chunks of all earlier events durable.
+  case createSnapshot(String, schedule: String = "", openInodes: Set<InodeNumber> = [])
+  case deleteSnapshot(String)
+  /// Removes the kept rows of inodes that no snapshot has any more. `origins` have written the stripes among them.
+  case pruneSnapshots([InodeNumber], origins: Set<UUID>)
 
   /// The inode or directory whose commands are decided in order.
   var subject: InodeNumber {
     switch self {
     case .createRoot, .removeDeleted, .expireNames, .numberDisk, .skipNumbers, .recordSync, .recordScrub,
-      .recordLockHolder:
+      .recordLockHolder, .moveStripe, .raiseFormat, .createSnapshot, .deleteSnapshot, .pruneSnapshots:
       .root
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
       .removeDirectory(_, let directory, _), .restore(_, _, let directory, _, _):
       directory
     case .removeReplaced(_, let directory, _, _): directory
     case .rename(let rename, _): rename.directory
-    case .setAttributes(_, let inode, _), .moveStripes(_, let inode), .access(let inode, _),
+    case .setAttributes(_, let inode, _), .access(let inode, _),
       .setExtendedAttribute(_, _, _, let inode, _), .removeExtendedAttribute(_, let inode, _):
       inode
-    case .recodeStripe(_, _, let inode): inode
     case .write(let change): change.inode
     }
   }
@@ -123,7 +128,8 @@ public struct ContentChange: Hashable, Sendable {
   public var inode: InodeNumber
   public var size: UInt64
   public var stripeBytes: Int
-  /// Each must have a higher version than the stripe that it replaces, unless it repeats that stripe.
+  /// Each must have a higher version than the stripe that it replaces, unless it repeats that stripe. One with an origin must still be in
+  /// another file or in a snapshot. A stripe that is written or removed loses its former patches, except in a rollback.
   public var stripes: [FileStripe]
   /// Stripes from this index on are removed.
   public var removedFrom: UInt64?
@@ -135,6 +141,8 @@ public struct ContentChange: Hashable, Sendable {
   public var dropsPrivileges: Bool
   /// True if the change undoes torn writes. It may then bring back older versions, and another size of stripes.
   public var isRollback = false
+  /// True if the change only merges patches into their stripe.
+  public var isMerge = false
 
   public init(
     _ inode: InodeNumber, size: UInt64, stripeBytes: Int, stripes: [FileStripe] = [],
@@ -194,4 +202,6 @@ public enum NamespaceLimits {
   public static let extendedAttributeBytesMaximum = 128 << 10
   /// The entries of an ACL, which is read with the attributes of its inode.
   public static let aclEntriesMaximum = 128
+  public static let snapshotsMaximum = 1000
+  public static let snapshotNameBytesMaximum = 100
 }

@@ -9,6 +9,7 @@ import Runtime
 extension NamespaceDecider {
   func write(_ change: ContentChange) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
     let inode = change.inode
+    if inode.isInSnapshot { throw .refused(.snapshotIsReadOnly) }
     guard let stored = try await read({ queries throws(DatabaseError) in try await queries.inode(inode) }),
       stored.attributes.kind == .file
     else { throw refuse(.stale, "the file was removed") }
@@ -17,49 +18,53 @@ extension NamespaceDecider {
     if hasOtherStripes && attributes.storedBytes > 0 && !change.isRollback {
       throw refuse(.stale, "the file has stripes of \(stored.stripeBytes) bytes")
     }
-    var (storedBytes, removed) = (attributes.storedBytes, [FileStripe]())
-    if let first = change.removedFrom, storedBytes > 0 {
-      removed = try await read { queries throws(DatabaseError) in
-        try await queries.stripes(of: inode, from: first, maximum: NamespaceLimits.undoableStripesMaximum + 1)
-      }
-      storedBytes -= try await read { queries throws(DatabaseError) in
-        try await queries.storedBytes(of: inode, from: first)
-      }
-    }
-    for index in Set(change.removed) where change.removedFrom.map({ index < $0 }) ?? true {
-      let stripe = try await read { queries throws(DatabaseError) in
-        try await queries.stripe(index, of: inode)
-      }
-      storedBytes -= UInt64(stripe?.contentBytes ?? 0)
-      if let stripe { removed.append(stripe) }
-    }
     var event = Varve_Files_V1_ContentWritten()
+    (event.isRollback, event.isMerge) = (change.isRollback, change.isMerge)
+    var storedBytes = attributes.storedBytes
+    var (removed, removedRanges) = ([FileStripe](), [Range<UInt64>]())
+    /// Notes the removal of stripes, and returns whether there were any.
+    func remove(_ indexes: Range<UInt64>) async throws(DecisionFailure) -> Bool {
+      if attributes.storedBytes == 0 || removedRanges.contains(where: { $0.contains(indexes.lowerBound) }) {
+        return false
+      }
+      let maximum = max(1, NamespaceLimits.undoableStripesMaximum + 1 - removed.count)
+      let found = try await read { queries throws(DatabaseError) in
+        try await queries.stripes(of: inode, in: indexes, maximum: maximum)
+      }
+      if found.isEmpty { return false }
+      storedBytes -= try await read { queries throws(DatabaseError) in
+        try await queries.storedBytes(of: inode, in: indexes)
+      }
+      removed += found
+      removedRanges.append(indexes)
+      return true
+    }
+    func unpatch(_ index: UInt64) async throws(DecisionFailure) {
+      if change.isRollback || StripeIndex.isPatch(index) { return }
+      if try await remove(StripeIndex.patches(of: index)) { event.unpatched.append(index) }
+    }
+    for indexes in change.removedFrom.map(StripeIndex.ranges(from:)) ?? [] { _ = try await remove(indexes) }
+    for index in change.removed where try await remove(StripeIndex.range(of: index)) {
+      try await unpatch(index)
+    }
+    // A stripe comes before its patches, so that the former ones are gone when the new ones are compared.
+    for stripe in change.stripes.sorted(by: { $0.index < $1.index }) {
+      let current = try await read { queries throws(DatabaseError) in
+        try await queries.stripe(stripe.index, of: inode)
+      }
+      event.stripes.append(try await checked(stripe, replacing: current, in: change).message)
+      if let current, !removedRanges.contains(where: { $0.contains(stripe.index) }) {
+        storedBytes -= UInt64(current.contentBytes)
+        event.replaced.append(current.message)
+        try await unpatch(stripe.index)
+      }
+      storedBytes += UInt64(stripe.contentBytes)
+    }
     if removed.count <= NamespaceLimits.undoableStripesMaximum {
       var former = Varve_Files_V1_FormerContent()
       former.removed = removed.map(\.message)
       (former.stripeBytes, former.modifiedNs) = (UInt64(stored.stripeBytes), attributes.modified.nanoseconds)
       event.former = former
-    }
-    event.isRollback = change.isRollback
-    for stripe in change.stripes {
-      let current = try await read { queries throws(DatabaseError) in
-        try await queries.stripe(stripe.index, of: inode)
-      }
-      if let current, current.version == stripe.version, current.checksum == stripe.checksum {
-        // This repeats a command that failed although its event was recorded. A repair may have moved chunks since.
-        event.stripes.append(current.message)
-      } else if let current, current.version >= stripe.version, !change.isRollback {
-        throw refuse(.stale, "stripe \(stripe.index) was written by another client")
-      } else {
-        event.stripes.append(stripe.message)
-      }
-      let isRemoved =
-        change.removedFrom.map { stripe.index >= $0 } ?? false || change.removed.contains(stripe.index)
-      if let current, !isRemoved {
-        storedBytes -= UInt64(current.contentBytes)
-        event.replaced.append(current.message)
-      }
-      storedBytes += UInt64(stripe.contentBytes)
     }
     event.inode = inode.rawValue
     (event.size, event.formerSize) = (change.size, attributes.size)
@@ -67,48 +72,74 @@ extension NamespaceDecider {
     event.stripeBytes = UInt64(change.stripeBytes)
     if let first = change.removedFrom { event.removedFrom = first }
     event.removed = change.removed
-    event.modifiedNs = change.modified ?? now.nanoseconds
+    event.modifiedNs = change.modified ?? (change.isMerge ? attributes.modified : now).nanoseconds
     if change.dropsPrivileges && attributes.hasPrivileges {
       attributes.dropPrivileges()
       event.mode = attributes.mode
     }
     (attributes.size, attributes.storedBytes) = (change.size, storedBytes)
-    (attributes.modified, attributes.changed) = (Timestamp(nanoseconds: event.modifiedNs), now)
-    attributes.generation += 1
-    return accepted(.written(event), about: inode, attributes)
+    attributes.modified = Timestamp(nanoseconds: event.modifiedNs)
+    return accepted(.written(event), about: inode, change.isMerge ? attributes : changed(attributes))
   }
 
-  func move(
-    _ stripes: [FileStripe], of inode: InodeNumber
-  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    for stripe in stripes {
-      let current = try await read { queries throws(DatabaseError) in
-        try await queries.stripe(stripe.index, of: inode)
-      }
-      if current?.version != stripe.version {
-        throw refuse(.stale, "stripe \(stripe.index) was written again")
-      }
+  /// Returns a stripe of a change as its event has to record it.
+  private func checked(_ stripe: FileStripe, replacing current: FileStripe?, in change: ContentChange)
+    async throws(DecisionFailure) -> FileStripe
+  {
+    if let current,
+      (current.version, current.checksum, current.origin) == (stripe.version, stripe.checksum, stripe.origin)
+    {
+      // This repeats a command that failed although its event was recorded. A repair may have moved chunks since.
+      return current
     }
-    var event = Varve_Files_V1_StripesMoved()
-    (event.inode, event.stripes) = (inode.rawValue, stripes.map(\.message))
-    return accepted(.stripesMoved(event), about: inode)
+    if change.isRollback { return stripe }
+    if let origin = stripe.origin {
+      // Otherwise its chunks may be gone.
+      guard var held = try await held(stripe.index, version: stripe.version, of: origin.fileID)?.stripe else {
+        throw refuse(.stale, "stripe \(stripe.index) of the original was written again")
+      }
+      held.origin = origin
+      return held
+    }
+    // The versions of a shared stripe are those of another file.
+    if let current, current.origin == nil, current.version >= stripe.version {
+      throw refuse(.stale, "stripe \(stripe.index) was written by another client")
+    }
+    return stripe
   }
 
-  func recode(
-    _ stripe: FileStripe, replacing version: UInt64, of inode: InodeNumber
-  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    let current = try await read { queries throws(DatabaseError) in
-      try await queries.stripe(stripe.index, of: inode)
+  private func held(_ index: UInt64, version: UInt64, of origin: UUID) async throws(DecisionFailure)
+    -> ListedStripe?
+  {
+    try await read { queries throws(DatabaseError) in
+      guard let holder = try await queries.holder(of: origin, index: index, version: version) else {
+        return nil
+      }
+      return try await queries.stripe(holder)
     }
-    guard let current, current.version == version else {
+  }
+
+  func move(_ stripe: FileStripe, replacing version: UInt64, of origin: UUID) async throws(DecisionFailure)
+    -> Decision<NamespaceDomain>
+  {
+    guard let current = try await held(stripe.index, version: version, of: origin) else {
       throw refuse(.stale, "stripe \(stripe.index) was written again")
     }
-    guard stripe.version > version, stripe.contentBytes == current.contentBytes,
-      stripe.checksum == current.checksum
-    else { throw refuse(.invalid, "this is not a newer encoding of stripe \(stripe.index)") }
-    var event = Varve_Files_V1_StripesMoved()
-    (event.inode, event.stripes, event.replaced) = (inode.rawValue, [stripe.message], [current.message])
-    return accepted(.stripesMoved(event), about: inode)
+    var (event, reply) = (Varve_Files_V1_StripesMoved(), Reply())
+    event.stripes = [stripe.message]
+    if stripe.version != version {
+      guard stripe.version > version, stripe.contentBytes == current.stripe.contentBytes,
+        stripe.checksum == current.stripe.checksum
+      else { throw refuse(.invalid, "this is not a newer encoding of stripe \(stripe.index)") }
+      event.replaced = [current.stripe.message]
+    }
+    if current.stripe.origin == nil { event.inode = current.id.inode.rawValue }
+    reply.isShared = try await read { queries throws(DatabaseError) in
+      try await queries.sharer(of: origin, index: stripe.index, version: version) != nil
+    }
+    if reply.isShared { event.origin = bytes(of: origin) }
+    return .accepted(
+      [NewEvent(.stripesMoved(event), about: EventKey.inode(current.id.inode.live.rawValue))], reply: reply)
   }
 
   // MARK: Deleted files
@@ -121,7 +152,9 @@ extension NamespaceDecider {
       let stored = try await read { queries throws(DatabaseError) in try await queries.inode(inode) }
       guard let attributes = stored?.attributes, attributes.links == 0 else { continue }
       event.inodes.append(inode.rawValue)
-      if attributes.kind == .file { event.fileIds.append(bytes(of: attributes.fileID)) }
+      guard attributes.kind == .file else { continue }
+      let origins = try await read { queries throws(DatabaseError) in try await queries.origins(of: inode) }
+      event.fileIds += ([attributes.fileID] + origins).map(bytes(of:))
     }
     guard let first = event.inodes.first else { return .accepted([], reply: Reply()) }
     var reply = Reply()
@@ -168,7 +201,7 @@ extension NamespaceDecider {
     NamespaceDomain
   > {
     var event = Varve_Files_V1_NumbersSkipped()
-    event.last = max(try await nextNumber().rawValue + count, next) - 1
+    event.last = max(try await nextNumber().rawValue + count, min(next, InodeNumber.skippedMaximum)) - 1
     return accepted(.numbersSkipped(event), about: .root)
   }
 
@@ -193,19 +226,28 @@ extension NamespaceDecider {
     event.offset = record.offset
     (event.keptFrom, event.keptUntil) = (record.kept.lowerBound, record.kept.upperBound)
     if let offset = record.leaksFrom { event.leaksFrom = offset }
-    return .accepted([NewEvent(.chunksSynced(event), about: EventKey.disks)], reply: Reply())
+    return accepted(.chunksSynced(event), key: EventKey.disks)
   }
 
   func recordLockHolder(_ client: UUID, _ isPresent: Bool) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_LockHolderChanged()
     (event.client, event.isPresent) = (bytes(of: client), isPresent)
-    return .accepted([NewEvent(.lockHolderChanged(event), about: EventKey.locks)], reply: Reply())
+    return accepted(.lockHolderChanged(event), key: EventKey.locks)
   }
 
   func recordScrub(_ cursor: ScrubCursor) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_Scrubbed()
     (event.inode, event.stripe) = (cursor.last.inode.rawValue, cursor.last.index)
     event.beganMs = cursor.began
-    return .accepted([NewEvent(.scrubbed(event), about: EventKey.disks)], reply: Reply())
+    return accepted(.scrubbed(event), key: EventKey.disks)
+  }
+
+  func raiseFormat(to format: Int) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
+    if try await read({ queries throws(DatabaseError) in try await queries.format() }) >= format {
+      return .accepted([], reply: Reply())
+    }
+    var event = Varve_Files_V1_FormatRaised()
+    event.format = UInt32(format)
+    return accepted(.formatRaised(event), key: EventKey.disks)
   }
 }

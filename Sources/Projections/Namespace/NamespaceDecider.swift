@@ -29,9 +29,8 @@ struct NamespaceDecider {
     case .setAttributes(let change, let inode, let caller): try await setAttributes(change, of: inode, caller)
     case .access(let inode, let time): access(inode, at: time)
     case .write(let change): try await write(change)
-    case .moveStripes(let stripes, let inode): try await move(stripes, of: inode)
-    case .recodeStripe(let stripe, let version, let inode):
-      try await recode(stripe, replacing: version, of: inode)
+    case .moveStripe(let stripe, let version, let origin):
+      try await move(stripe, replacing: version, of: origin)
     case .setExtendedAttribute(let name, let value, let rule, let inode, let caller):
       try await setExtendedAttribute(name, to: value, rule, of: inode, caller)
     case .removeExtendedAttribute(let name, let inode, let caller):
@@ -45,6 +44,11 @@ struct NamespaceDecider {
     case .recordSync(let record): recordSync(record)
     case .recordScrub(let cursor): recordScrub(cursor)
     case .recordLockHolder(let client, let isPresent): recordLockHolder(client, isPresent)
+    case .raiseFormat(let format): try await raiseFormat(to: format)
+    case .createSnapshot(let name, let schedule, let open):
+      try await createSnapshot(name, schedule: schedule, openInodes: open)
+    case .deleteSnapshot(let name): try await deleteSnapshot(name)
+    case .pruneSnapshots(let inodes, let origins): pruneSnapshots(inodes, origins: origins)
     }
   }
 
@@ -76,6 +80,11 @@ struct NamespaceDecider {
       [NewEvent(event.at(now.nanoseconds), about: EventKey.inode(inode.rawValue))], reply: reply)
   }
 
+  /// Accepts a command that is not about one inode.
+  func accepted(_ event: NamespaceEvent, key: ByteBuffer) -> Decision<NamespaceDomain> {
+    .accepted([NewEvent(event.at(now.nanoseconds), about: key)], reply: Reply())
+  }
+
   /// Returns attributes as they are after an event that changes their inode.
   func changed(_ attributes: FileAttributes) -> FileAttributes {
     var attributes = attributes
@@ -94,7 +103,9 @@ struct NamespaceDecider {
       events.map { NewEvent($0.at(now.nanoseconds), about: EventKey.inode(inode.rawValue)) }, reply: reply)
   }
 
+  /// Returns an inode that is about to change.
   func existing(_ number: InodeNumber) async throws(DecisionFailure) -> FileAttributes {
+    if number.isInSnapshot { throw .refused(.snapshotIsReadOnly) }
     guard let inode = try await read({ queries throws(DatabaseError) in try await queries.inode(number) })
     else { throw refuse(.stale) }
     return inode.attributes
@@ -111,11 +122,15 @@ struct NamespaceDecider {
     return directory
   }
 
+  /// Returns the inode of a name that is about to change.
   func entry(
     _ name: ByteBuffer, in directory: InodeNumber
   ) async throws(DecisionFailure) -> FileAttributes? {
-    try await read { queries throws(DatabaseError) in try await queries.lookUp(name, in: directory) }?
-      .attributes
+    let found = try await read { queries throws(DatabaseError) in
+      try await queries.lookUp(name, in: directory)
+    }
+    if found?.attributes.inode.isInSnapshot == true { throw .refused(.snapshotIsReadOnly) }
+    return found?.attributes
   }
 
   /// Returns what a name refers to, if the caller may remove the name.
@@ -172,7 +187,7 @@ struct NamespaceDecider {
   ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
     let directory = try await directory(number, with: name, caller)
     if try await read({ queries throws(DatabaseError) in try await queries.cookie(of: name, in: number) })
-      != nil
+      != nil || number == .root && name == FileName.snapshots
     {
       throw refuse(.exists)
     }

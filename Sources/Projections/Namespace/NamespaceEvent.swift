@@ -23,6 +23,10 @@ public enum NamespaceEvent: DomainEvent {
   case chunksSynced(Varve_Files_V1_ChunksSynced)
   case scrubbed(Varve_Files_V1_Scrubbed)
   case lockHolderChanged(Varve_Files_V1_LockHolderChanged)
+  case formatRaised(Varve_Files_V1_FormatRaised)
+  case snapshotCreated(Varve_Files_V1_SnapshotCreated)
+  case snapshotDeleted(Varve_Files_V1_SnapshotDeleted)
+  case snapshotsPruned(Varve_Files_V1_SnapshotsPruned)
 
   /// All event messages of Schemas/events/files.proto.
   public static let types = EventTypes(
@@ -44,7 +48,11 @@ public enum NamespaceEvent: DomainEvent {
     .init(Varve_Files_V1_DiskNumbered.self) { NamespaceEvent.diskNumbered($0) },
     .init(Varve_Files_V1_ChunksSynced.self) { NamespaceEvent.chunksSynced($0) },
     .init(Varve_Files_V1_Scrubbed.self) { NamespaceEvent.scrubbed($0) },
-    .init(Varve_Files_V1_LockHolderChanged.self) { NamespaceEvent.lockHolderChanged($0) })
+    .init(Varve_Files_V1_LockHolderChanged.self) { NamespaceEvent.lockHolderChanged($0) },
+    .init(Varve_Files_V1_FormatRaised.self) { NamespaceEvent.formatRaised($0) },
+    .init(Varve_Files_V1_SnapshotCreated.self) { NamespaceEvent.snapshotCreated($0) },
+    .init(Varve_Files_V1_SnapshotDeleted.self) { NamespaceEvent.snapshotDeleted($0) },
+    .init(Varve_Files_V1_SnapshotsPruned.self) { NamespaceEvent.snapshotsPruned($0) })
 
   public var message: any Message {
     switch self {
@@ -67,6 +75,10 @@ public enum NamespaceEvent: DomainEvent {
     case .chunksSynced(let message): message
     case .scrubbed(let message): message
     case .lockHolderChanged(let message): message
+    case .formatRaised(let message): message
+    case .snapshotCreated(let message): message
+    case .snapshotDeleted(let message): message
+    case .snapshotsPruned(let message): message
     }
   }
 
@@ -84,6 +96,8 @@ public enum NamespaceEvent: DomainEvent {
       case .extendedAttributeSet(let event): event.timeNs
       case .extendedAttributeRemoved(let event): event.timeNs
       case .restored(let event): event.timeNs
+      case .snapshotCreated(let event): event.timeNs
+      case .snapshotDeleted(let event): event.timeNs
       default: 0
       }
     return time == 0 ? nil : time
@@ -107,6 +121,8 @@ public enum NamespaceEvent: DomainEvent {
     case .extendedAttributeSet(let event): .extendedAttributeSet(set(event) { $0.timeNs = time })
     case .extendedAttributeRemoved(let event): .extendedAttributeRemoved(set(event) { $0.timeNs = time })
     case .restored(let event): .restored(set(event) { $0.timeNs = time })
+    case .snapshotCreated(let event): .snapshotCreated(set(event) { $0.timeNs = time })
+    case .snapshotDeleted(let event): .snapshotDeleted(set(event) { $0.timeNs = time })
     default: self
     }
   }
@@ -118,4 +134,5 @@ enum EventKey {
 
   static let disks = ByteBuffer("disks")
   static let locks = ByteBuffer("locks")
+  static let snapshots = ByteBuffer("snapshots")
 }

@@ -16,10 +16,11 @@ extension NamespaceDomain {
     case .created(let event): try projector.create(event)
     case .attributesSet(let event): try projector.setAttributes(event)
     case .accessed(let event):
+      // Snapshots follow this time, or a program that reads all files would have all their inodes kept.
       try tables.write(
         "UPDATE inodes SET accessed_ns = ?2 WHERE inode = ?1", InodeNumber(event.inode), event.accessedNs)
     case .written(let event): try projector.write(event)
-    case .stripesMoved(let event): for stripe in event.stripes { try projector.put(stripe, of: event.inode) }
+    case .stripesMoved(let event): try projector.move(event)
     case .numbersSkipped(let event): try projector.useNumbers(through: event.last)
     case .linked(let event):
       try projector.addEntry(event.name, in: event.directory, event.inode, cookie: event.cookie)
@@ -51,6 +52,11 @@ extension NamespaceDomain {
       try tables.write(
         "UPDATE file_system SET scrub_inode = ?1, scrub_stripe = ?2, scrub_began_ms = ?3 WHERE single = 1",
         InodeNumber(event.inode), Int64(clamping: event.stripe), event.beganMs)
+    case .formatRaised(let event):
+      try tables.write("UPDATE file_system SET format = ?1 WHERE single = 1", event.format)
+    case .snapshotCreated(let event): try projector.createSnapshot(event, at: position.offset)
+    case .snapshotDeleted(let event): try projector.deleteSnapshot(event.number)
+    case .snapshotsPruned(let event): for inode in event.inodes { try projector.prune(InodeNumber(inode)) }
     }
   }
 
@@ -71,7 +77,7 @@ extension NamespaceEvent {
     case .attributesSet(let event): return [event.inode]
     case .written(let event): return [event.inode]
     case .accessed, .stripesMoved, .namesExpired, .numbersSkipped, .chunksSynced, .scrubbed,
-      .lockHolderChanged, .diskNumbered:
+      .lockHolderChanged, .diskNumbered, .formatRaised, .snapshotCreated, .snapshotDeleted, .snapshotsPruned:
       return []
     case .linked(let event): return [event.inode, event.directory]
     case .unlinked(let event): return [event.inode, event.directory]
@@ -90,8 +96,16 @@ extension NamespaceEvent {
   }
 }
 
+extension Varve_Files_V1_ContentWritten {
+  /// The indexes of all stripes and patches that the event removes before it adds its own.
+  public var removedRanges: [Range<UInt64>] {
+    (hasRemovedFrom ? StripeIndex.ranges(from: removedFrom) : []) + removed.map(StripeIndex.range(of:))
+      + unpatched.map { StripeIndex.patches(of: $0) }
+  }
+}
+
 /// The projector of the file system's events.
-private struct NamespaceProjector {
+struct NamespaceProjector {
   let tables: TableWriter
   /// The time of the event.
   let nanoseconds: Int64
@@ -105,8 +119,8 @@ private struct NamespaceProjector {
       """
       INSERT INTO inodes (
         inode, file_id, kind, mode, links, user_id, group_id, size, stored_bytes, accessed_ns, modified_ns,
-        changed_ns, created_ns, generation, device, target, folder, stripe_bytes)
-      VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, 0, ?9, ?9, ?9, ?9, 1, ?10, ?11, ?12, 0)
+        changed_ns, created_ns, generation, device, target, folder, stripe_bytes, since)
+      VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, 0, ?9, ?9, ?9, ?9, 1, ?10, ?11, ?12, 0, (SELECT last_snapshot FROM file_system))
       """, InodeNumber(event.inode), event.fileID, Int(event.kind.rawValue), event.mode, isDirectory ? 2 : 1,
       event.user, event.group, event.target.count, nanoseconds, event.device, event.target, event.folder)
     try tables.write("UPDATE file_system SET inodes = inodes + 1 WHERE single = 1")
@@ -116,11 +130,13 @@ private struct NamespaceProjector {
   }
 
   func setAttributes(_ event: Varve_Files_V1_AttributesSet) throws(DatabaseError) {
+    try keep(InodeNumber(event.inode))
     try tables.write(
       """
       UPDATE inodes SET mode = coalesce(?2, mode), user_id = coalesce(?3, user_id),
         group_id = coalesce(?4, group_id), accessed_ns = coalesce(?5, accessed_ns),
-        modified_ns = coalesce(?6, modified_ns), changed_ns = ?7, generation = generation + 1
+        modified_ns = coalesce(?6, modified_ns), changed_ns = ?7, generation = generation + 1,
+        since = (SELECT last_snapshot FROM file_system)
       WHERE inode = ?1
       """, InodeNumber(event.inode), event.hasMode ? event.mode : nil, event.hasUser ? event.user : nil,
       event.hasGroup ? event.group : nil, event.hasAccessedNs ? event.accessedNs : nil,
@@ -133,6 +149,8 @@ private struct NamespaceProjector {
     throws(DatabaseError)
   {
     let inode = InodeNumber(number)
+    try countLinks(0, of: number)
+    try keep(attribute: name, of: inode)
     switch (AccessControlList.Kind(attribute: name), value) {
     case (.access?, _): try tables.write("UPDATE inodes SET access_acl = ?2 WHERE inode = ?1", inode, value)
     case (.default?, _): try tables.write("UPDATE inodes SET default_acl = ?2 WHERE inode = ?1", inode, value)
@@ -141,54 +159,82 @@ private struct NamespaceProjector {
     case (nil, let value?):
       try tables.write(
         """
-        INSERT INTO extended_attributes (inode, name, value) VALUES (?1, ?2, ?3)
-        ON CONFLICT (inode, name) DO UPDATE SET value = excluded.value
+        INSERT INTO extended_attributes (inode, name, value, since) VALUES (?1, ?2, ?3, (SELECT last_snapshot FROM file_system))
+        ON CONFLICT (inode, name) DO UPDATE SET value = excluded.value, since = excluded.since
         """, inode, name, value)
     }
     if name == ExtendedAttributeName.capabilities {
       try tables.write("UPDATE inodes SET has_capabilities = ?2 WHERE inode = ?1", inode, value != nil)
     }
-    try countLinks(0, of: number)
   }
 
   // MARK: Contents
 
   func write(_ event: Varve_Files_V1_ContentWritten) throws(DatabaseError) {
     let inode = InodeNumber(event.inode)
-    if event.hasRemovedFrom {
-      try tables.write(
-        "DELETE FROM stripes WHERE inode = ?1 AND stripe >= ?2", inode, Int64(clamping: event.removedFrom))
-    }
-    for index in event.removed {
-      try tables.write("DELETE FROM stripes WHERE inode = ?1 AND stripe = ?2", inode, Int64(clamping: index))
-    }
-    for stripe in event.stripes { try put(stripe, of: event.inode) }
+    try keep(inode)
     try tables.write(
       """
-      UPDATE inodes SET size = ?2, stored_bytes = ?3, stripe_bytes = ?4, modified_ns = ?5, changed_ns = ?6,
-        mode = coalesce(?7, mode), generation = generation + 1
+      UPDATE inodes SET size = ?2, stored_bytes = ?3, stripe_bytes = ?4, modified_ns = ?5,
+        changed_ns = coalesce(?6, changed_ns), mode = coalesce(?7, mode), generation = generation + ?8,
+        since = (SELECT last_snapshot FROM file_system)
       WHERE inode = ?1
       """, inode, Int64(clamping: event.size), Int64(clamping: event.storedBytes),
-      Int64(clamping: event.stripeBytes), event.modifiedNs, nanoseconds,
-      event.hasMode ? event.mode : nil)
+      Int64(clamping: event.stripeBytes),
+      event.modifiedNs, event.isMerge ? nil : nanoseconds, event.hasMode ? event.mode : nil,
+      event.isMerge ? 0 : 1)
+    for indexes in event.removedRanges + event.replaced.map({ StripeIndex.range(of: $0.index) }) {
+      try removeStripes(indexes, of: inode)
+    }
+    for stripe in event.stripes { try put(FileStripe(stored: stripe), of: inode) }
   }
 
-  func put(_ message: Varve_Files_V1_Stripe, of inode: UInt64) throws(DatabaseError) {
-    let stripe = FileStripe(stored: message)
+  /// The first events of this type did not list the stripes that they replaced.
+  private func put(_ stripe: FileStripe, of inode: InodeNumber) throws(DatabaseError) {
     try tables.write(
       """
       INSERT INTO stripes (
         inode, stripe, version, content_bytes, chunk_bytes, data_chunks, parity_chunks, checksum, disks, format,
-        policy_data_chunks)
-      VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11)
+        policy_data_chunks, origin, origin_folder, since)
+      VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, (SELECT last_snapshot FROM file_system))
       ON CONFLICT (inode, stripe) DO UPDATE
       SET version = excluded.version, content_bytes = excluded.content_bytes,
         chunk_bytes = excluded.chunk_bytes, data_chunks = excluded.data_chunks,
         parity_chunks = excluded.parity_chunks, checksum = excluded.checksum, disks = excluded.disks,
         format = excluded.format, policy_data_chunks = excluded.policy_data_chunks
-      """, InodeNumber(inode), Int64(clamping: stripe.index), Int64(clamping: stripe.version),
-      stripe.contentBytes, stripe.chunkBytes, stripe.dataChunks, stripe.parityChunks, stripe.checksum,
-      stripe.diskList, stripe.format, stripe.policyDataChunks)
+      """, inode, Int64(clamping: stripe.index), Int64(clamping: stripe.version), stripe.contentBytes,
+      stripe.chunkBytes,
+      stripe.dataChunks, stripe.parityChunks, stripe.checksum, stripe.diskList, stripe.format,
+      stripe.policyDataChunks,
+      stripe.origin?.fileID, stripe.origin?.folder)
+  }
+
+  /// The content is the same, so no row is kept.
+  func move(_ event: Varve_Files_V1_StripesMoved) throws(DatabaseError) {
+    for stripe in event.stripes.map(FileStripe.init(stored:)) {
+      if event.inode != 0 { try put(stripe, of: InodeNumber(event.inode)) }
+      if event.origin.isEmpty { continue }
+      let former = event.replaced.first { $0.index == stripe.index }?.version ?? stripe.version
+      func update(_ sql: StaticString) throws(DatabaseError) {
+        try tables.write(
+          sql, event.origin, Int64(clamping: stripe.index), Int64(clamping: former),
+          Int64(clamping: stripe.version),
+          stripe.chunkBytes, stripe.dataChunks, stripe.parityChunks, stripe.diskList, stripe.format,
+          stripe.policyDataChunks)
+      }
+      try update(
+        """
+        UPDATE stripes SET version = ?4, chunk_bytes = ?5, data_chunks = ?6, parity_chunks = ?7, disks = ?8, format = ?9,
+          policy_data_chunks = ?10
+        WHERE origin = ?1 AND stripe = ?2 AND version = ?3
+        """)
+      try update(
+        """
+        UPDATE kept_stripes SET version = ?4, chunk_bytes = ?5, data_chunks = ?6, parity_chunks = ?7, disks = ?8,
+          format = ?9, policy_data_chunks = ?10
+        WHERE origin = ?1 AND stripe = ?2 AND version = ?3
+        """)
+    }
   }
 
   // MARK: Names
@@ -228,7 +274,10 @@ private struct NamespaceProjector {
     _ name: ByteBuffer, in directory: UInt64, _ inode: UInt64, cookie: UInt64
   ) throws(DatabaseError) {
     try tables.write(
-      "INSERT INTO entries (directory, name, inode, cookie) VALUES (?1, ?2, ?3, ?4)", InodeNumber(directory),
+      """
+      INSERT INTO entries (directory, name, inode, cookie, since)
+      VALUES (?1, ?2, ?3, ?4, (SELECT last_snapshot FROM file_system))
+      """, InodeNumber(directory),
       name, InodeNumber(inode), InodeNumber(cookie))
     try useNumbers(through: cookie)
   }
@@ -239,12 +288,15 @@ private struct NamespaceProjector {
   }
 
   func setEntry(_ name: ByteBuffer, in directory: UInt64, to inode: UInt64) throws(DatabaseError) {
+    try keep(entry: name, in: InodeNumber(directory))
     try tables.write(
-      "UPDATE entries SET inode = ?3 WHERE directory = ?1 AND name = ?2", InodeNumber(directory), name,
+      "UPDATE entries SET inode = ?3, since = (SELECT last_snapshot FROM file_system) WHERE directory = ?1 AND name = ?2",
+      InodeNumber(directory), name,
       InodeNumber(inode))
   }
 
   func removeEntry(_ name: ByteBuffer, from directory: UInt64) throws(DatabaseError) {
+    try keep(entry: name, in: InodeNumber(directory))
     try tables.write(
       "DELETE FROM entries WHERE directory = ?1 AND name = ?2", InodeNumber(directory), name)
   }
@@ -273,20 +325,33 @@ private struct NamespaceProjector {
 
   /// Changes the number of links, and the time of the last change.
   func countLinks(_ change: Int, of inode: UInt64) throws(DatabaseError) {
+    try keep(InodeNumber(inode))
     try tables.write(
-      "UPDATE inodes SET links = links + ?2, changed_ns = ?3, generation = generation + 1 WHERE inode = ?1",
+      """
+      UPDATE inodes SET links = links + ?2, changed_ns = ?3, generation = generation + 1,
+        since = (SELECT last_snapshot FROM file_system)
+      WHERE inode = ?1
+      """,
       InodeNumber(inode), change, nanoseconds)
   }
 
   /// Each subdirectory is a link to its parent.
   func countSubdirectories(_ change: Int, of directory: UInt64) throws(DatabaseError) {
-    try tables.write("UPDATE inodes SET links = links + ?2 WHERE inode = ?1", InodeNumber(directory), change)
+    try keep(InodeNumber(directory))
+    try tables.write(
+      "UPDATE inodes SET links = links + ?2, since = (SELECT last_snapshot FROM file_system) WHERE inode = ?1",
+      InodeNumber(directory), change)
   }
 
   /// Records that the names in a directory have changed.
   func touch(_ directory: UInt64) throws(DatabaseError) {
+    try keep(InodeNumber(directory))
     try tables.write(
-      "UPDATE inodes SET modified_ns = ?2, changed_ns = ?2, generation = generation + 1 WHERE inode = ?1",
+      """
+      UPDATE inodes SET modified_ns = ?2, changed_ns = ?2, generation = generation + 1,
+        since = (SELECT last_snapshot FROM file_system)
+      WHERE inode = ?1
+      """,
       InodeNumber(directory), nanoseconds)
   }
 
@@ -339,7 +404,8 @@ private struct NamespaceProjector {
   func remove(_ inodes: [UInt64]) throws(DatabaseError) {
     for number in inodes {
       let inode = InodeNumber(number)
-      try tables.write("DELETE FROM stripes WHERE inode = ?1", inode)
+      try removeStripes(0..<UInt64.max, of: inode)
+      try keep(attribute: nil, of: inode)
       try tables.write("DELETE FROM extended_attributes WHERE inode = ?1", inode)
       try tables.write("DELETE FROM expired_names WHERE directory = ?1", inode)
       try forgetLastName(of: inode)

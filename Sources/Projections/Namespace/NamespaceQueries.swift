@@ -2,7 +2,7 @@ public import Core
 public import Database
 public import Runtime
 
-/// Queries to the tables of the file system within one snapshot.
+/// Queries to the tables of the file system within one transaction. Those about one inode also take an inode in a snapshot.
 public struct NamespaceQueries {
   let tables: TableReader
 
@@ -12,7 +12,9 @@ public struct NamespaceQueries {
 
   /// Returns an inode, also that of a deleted file, with what the service needs to find its content.
   public func inode(_ number: InodeNumber) async throws(DatabaseError) -> StoredInode? {
-    try await tables.first(
+    if number == .snapshots { return try await snapshotDirectory() }
+    if number.isInSnapshot { return try await snapshot(of: number)?.inode(number) }
+    return try await tables.first(
       """
       SELECT inode, file_id, kind, mode, links, user_id, group_id, size, stored_bytes, accessed_ns, modified_ns,
         changed_ns, created_ns, generation, device, folder, stripe_bytes, access_acl, default_acl, has_capabilities
@@ -32,7 +34,8 @@ public struct NamespaceQueries {
   }
 
   public func target(ofLink number: InodeNumber) async throws(DatabaseError) -> ByteBuffer? {
-    try await tables.first("SELECT target FROM inodes WHERE inode = ?1 AND kind = 3", number) {
+    if number.isInSnapshot { return try await snapshot(of: number)?.target(ofLink: number) }
+    return try await tables.first("SELECT target FROM inodes WHERE inode = ?1 AND kind = 3", number) {
       row throws(DatabaseError) in try row.take()
     }
   }
@@ -50,7 +53,12 @@ public struct NamespaceQueries {
   public func lookUp(_ name: ByteBuffer, in directory: InodeNumber) async throws(DatabaseError)
     -> StoredInode?
   {
-    try await tables.first(
+    if directory == .snapshots {
+      guard let snapshot = try await snapshot(named: name) else { return nil }
+      return try await inode(snapshot.inode(.root))
+    }
+    if directory.isInSnapshot { return try await snapshot(of: directory)?.lookUp(name, in: directory) }
+    let found = try await tables.first(
       """
       SELECT i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
         i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder,
@@ -58,13 +66,20 @@ public struct NamespaceQueries {
       FROM entries e JOIN inodes i ON i.inode = e.inode WHERE e.directory = ?1 AND e.name = ?2
       """, directory, name
     ) { row throws(DatabaseError) in try StoredInode(&row) }
+    // The root does not list this name, so that programs which walk the tree do not walk all its snapshots too.
+    return found == nil && directory == .root && name == FileName.snapshots
+      ? try await snapshotDirectory() : found
   }
 
   /// Returns names of a directory in the order of their cookies.
   public func entries(
     of directory: InodeNumber, after cookie: UInt64, maximum: Int
   ) async throws(DatabaseError) -> [StoredEntry] {
-    try await tables.rows(
+    if directory == .snapshots { return try await snapshotEntries(after: cookie, maximum: maximum) }
+    if directory.isInSnapshot {
+      return try await snapshot(of: directory)?.entries(of: directory, after: cookie, maximum: maximum) ?? []
+    }
+    return try await tables.rows(
       """
       SELECT e.name, e.cookie, i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size,
         i.stored_bytes, i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device,
@@ -104,7 +119,11 @@ public struct NamespaceQueries {
   public func names(
     of inode: InodeNumber
   ) async throws(DatabaseError) -> [(name: ByteBuffer, directory: InodeNumber)] {
-    try await tables.rows("SELECT name, directory FROM entries WHERE inode = ?1 AND directory > 0", inode) {
+    if inode == .snapshots { return [(FileName.snapshots, .root)] }
+    if inode.isInSnapshot { return try await snapshot(of: inode)?.names(of: inode) ?? [] }
+    return try await tables.rows(
+      "SELECT name, directory FROM entries WHERE inode = ?1 AND directory > 0", inode
+    ) {
       row throws(DatabaseError) in (try row.take(), try row.take())
     }
   }
@@ -134,7 +153,8 @@ public struct NamespaceQueries {
   public func name(of inode: InodeNumber) async throws(DatabaseError) -> (
     name: ByteBuffer, directory: InodeNumber
   )? {
-    try await tables.first(
+    if inode.isInSnapshot { return try await names(of: inode).first }
+    return try await tables.first(
       "SELECT name, directory FROM entries WHERE inode = ?1 AND directory > 0 LIMIT 1", inode
     ) { row throws(DatabaseError) in (try row.take(), try row.take()) }
   }
@@ -165,60 +185,7 @@ public struct NamespaceQueries {
     return next
   }
 
-  // MARK: Contents
-
-  /// Returns stripes of a file, in order.
-  public func stripes(
-    of inode: InodeNumber, from first: UInt64 = 0, maximum: Int
-  ) async throws(DatabaseError) -> [FileStripe] {
-    try await tables.rows(
-      """
-      SELECT stripe, version, content_bytes, chunk_bytes, data_chunks, parity_chunks, checksum, disks, format,
-        policy_data_chunks
-      FROM stripes WHERE inode = ?1 AND stripe >= ?2 ORDER BY stripe LIMIT ?3
-      """, inode, Int64(clamping: first), maximum
-    ) { row throws(DatabaseError) in try FileStripe(&row) }
-  }
-
-  func stripe(_ index: UInt64, of inode: InodeNumber) async throws(DatabaseError) -> FileStripe? {
-    try await tables.first(
-      """
-      SELECT stripe, version, content_bytes, chunk_bytes, data_chunks, parity_chunks, checksum, disks, format,
-        policy_data_chunks
-      FROM stripes WHERE inode = ?1 AND stripe = ?2
-      """, inode, Int64(clamping: index)
-    ) { row throws(DatabaseError) in try FileStripe(&row) }
-  }
-
-  func storedBytes(of inode: InodeNumber, from stripe: UInt64) async throws(DatabaseError) -> UInt64 {
-    try await tables.first(
-      "SELECT CAST(coalesce(SUM(content_bytes), 0) AS INTEGER) FROM stripes WHERE inode = ?1 AND stripe >= ?2",
-      inode,
-      Int64(clamping: stripe)
-    ) { row throws(DatabaseError) in UInt64(clamping: try row.take(Int.self)) } ?? 0
-  }
-
-  /// Returns stripes of all files, deleted ones included, in the order of inodes.
-  public func stripes(after last: StripeID, maximum: Int) async throws(DatabaseError) -> [ListedStripe] {
-    try await tables.rows(
-      """
-      SELECT i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
-        i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder, i.stripe_bytes,
-        i.access_acl, i.default_acl, i.has_capabilities,
-        s.stripe, s.version, s.content_bytes, s.chunk_bytes, s.data_chunks, s.parity_chunks, s.checksum, s.disks,
-        s.format, s.policy_data_chunks
-      FROM stripes s JOIN inodes i ON i.inode = s.inode
-      WHERE (s.inode, s.stripe) > (?1, ?2) ORDER BY s.inode, s.stripe LIMIT ?3
-      """, last.inode, Int64(clamping: last.index), maximum
-    ) { row throws(DatabaseError) in ListedStripe(file: try StoredInode(&row), stripe: try FileStripe(&row)) }
-  }
-
-  public func stripe(_ id: StripeID) async throws(DatabaseError) -> ListedStripe? {
-    guard let stripe = try await stripe(id.index, of: id.inode), let file = try await inode(id.inode) else {
-      return nil
-    }
-    return ListedStripe(file: file, stripe: stripe)
-  }
+  // MARK: The file system
 
   /// The offset of the first event whose chunks may not be durable.
   public func syncedOffset() async throws(DatabaseError) -> Int64 {
@@ -325,13 +292,20 @@ public struct NamespaceQueries {
   public func extendedAttribute(
     _ name: ByteBuffer, of inode: InodeNumber
   ) async throws(DatabaseError) -> ByteBuffer? {
-    try await tables.first(
+    if inode.isInSnapshot {
+      return try await snapshot(of: inode)?.extendedAttributes(of: inode).first { $0.name == name }?.value
+    }
+    return try await tables.first(
       "SELECT value FROM extended_attributes WHERE inode = ?1 AND name = ?2", inode, name
     ) { row throws(DatabaseError) in try row.take() }
   }
 
   public func extendedAttributes(of inode: InodeNumber) async throws(DatabaseError) -> [ByteBuffer] {
-    try await tables.rows("SELECT name FROM extended_attributes WHERE inode = ?1 ORDER BY name", inode) {
+    if inode.isInSnapshot {
+      return try await snapshot(of: inode)?.extendedAttributes(of: inode).map(\.name) ?? []
+    }
+    return try await tables.rows("SELECT name FROM extended_attributes WHERE inode = ?1 ORDER BY name", inode)
+    {
       row throws(DatabaseError) in try row.take()
     }
   }
@@ -387,6 +361,11 @@ public struct StoredInode: Hashable, Sendable {
     attributes.accessACL = try row.take(AccessControlList?.self)
     attributes.defaultACL = try row.take(AccessControlList?.self)
     attributes.hasCapabilities = try row.take()
+  }
+
+  /// The file that has written the chunks of one of this file's stripes.
+  public func origin(of stripe: FileStripe) -> FileStripe.Origin {
+    stripe.origin ?? FileStripe.Origin(fileID: attributes.fileID, folder: folder)
   }
 }
 

@@ -91,6 +91,8 @@ public enum FileName {
   public static let parent = ByteBuffer("..")
   /// The directory in the root in which HTTP uploads wait. The node uses it only while it belongs to root.
   public static let staging = ByteBuffer(".uploads")
+  /// The directory in the root that has the snapshots.
+  public static let snapshots = ByteBuffer(".snapshots")
 
   /// Throws ENAMETOOLONG or EINVAL.
   public static func check(_ name: ByteBuffer) throws(FileOperationError) {

@@ -32,7 +32,11 @@ extension NamespaceDecider {
   ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
     guard let removed = try await entry(name, in: directory) else { throw refuse(.notFound) }
     let (tree, source) = (replacement.replaced, replacement.source)
-    guard try await entry(replacement.sourceName, in: replacement.sourceDirectory)?.inode == source,
+    // The source of a copy may be in a snapshot.
+    let named = try await read { queries throws(DatabaseError) in
+      try await queries.lookUp(replacement.sourceName, in: replacement.sourceDirectory)
+    }
+    guard named?.attributes.inode == source,
       (name, directory) != (replacement.sourceName, replacement.sourceDirectory),
       try await !isInside(replacement.sourceDirectory, tree), try await !isInside(directory, source)
     else { throw .refused(Replacement.renamed) }

@@ -13,12 +13,17 @@ public struct StripeGroup: Hashable, Sendable {
 }
 
 extension NamespaceQueries {
-  /// Returns the groups of all stripes, those of deleted files included. It reads every stripe once.
+  /// Returns the groups of all stripes, those of deleted files and of snapshots included. It reads every stripe once.
   public func stripeGroups() async throws(DatabaseError) -> [StripeGroup] {
     try await tables.rows(
       """
       SELECT data_chunks, parity_chunks, policy_data_chunks, disks, COUNT(*), CAST(SUM(content_bytes) AS INTEGER)
-      FROM stripes GROUP BY disks, data_chunks, parity_chunks, policy_data_chunks
+      FROM (
+        SELECT data_chunks, parity_chunks, policy_data_chunks, disks, content_bytes FROM stripes
+        UNION ALL
+        SELECT data_chunks, parity_chunks, policy_data_chunks, disks, content_bytes FROM kept_stripes
+        WHERE EXISTS (SELECT 1 FROM snapshots WHERE number > since AND number <= until)) s
+      GROUP BY disks, data_chunks, parity_chunks, policy_data_chunks
       """
     ) { row throws(DatabaseError) in
       StripeGroup(
@@ -28,28 +33,13 @@ extension NamespaceQueries {
     }
   }
 
-  /// Returns the stripes whose `disks` are one of `placements`, in the order of inodes.
-  public func stripes(after last: StripeID, placedOn placements: [[UInt32]], maximum: Int)
-    async throws(DatabaseError) -> [ListedStripe]
-  {
-    let lists = placements.map { $0.map(\.description).joined(separator: ",") }.joined(separator: ";")
-    return try await tables.rows(
-      """
-      SELECT i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
-        i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder, i.stripe_bytes,
-        i.access_acl, i.default_acl, i.has_capabilities,
-        s.stripe, s.version, s.content_bytes, s.chunk_bytes, s.data_chunks, s.parity_chunks, s.checksum, s.disks,
-        s.format, s.policy_data_chunks
-      FROM stripes s JOIN inodes i ON i.inode = s.inode
-      WHERE (s.inode, s.stripe) > (?1, ?2) AND instr(CAST(?3 AS TEXT), ';' || s.disks || ';') > 0
-      ORDER BY s.inode, s.stripe LIMIT ?4
-      """, last.inode, Int64(clamping: last.index), ";\(lists);", maximum
-    ) { row throws(DatabaseError) in ListedStripe(file: try StoredInode(&row), stripe: try FileStripe(&row)) }
-  }
-
+  /// Returns about the number of stripes that a walk has ahead.
   public func stripeCount(after last: StripeID) async throws(DatabaseError) -> Int {
     try await tables.first(
-      "SELECT COUNT(*) FROM stripes WHERE (inode, stripe) > (?1, ?2)", last.inode, Int64(clamping: last.index)
+      """
+      SELECT (SELECT COUNT(*) FROM stripes WHERE (inode, stripe) > (?1, ?2))
+        + (SELECT COUNT(*) FROM kept_stripes WHERE inode >= ?3)
+      """, last.inode, Int64(clamping: last.index), last.inode.isInSnapshot ? last.inode.live : InodeNumber(0)
     ) { row throws(DatabaseError) in try row.take(Int.self) } ?? 0
   }
 

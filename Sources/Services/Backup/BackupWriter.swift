@@ -29,7 +29,7 @@ package final class BackupWriter {
   private let options: Options
   private let throttle: Throttle
   private let predecessors: [BackupID]
-  private var known: [BackupEntry.Key: BackupEntry] = [:]
+  private var known: [BackupEntry.Key: [BackupEntry]] = [:]
   /// The sizes of the packs to which this backup may refer.
   private var reusable: [PackID: Int] = [:]
   private var pack = (number: 0, pieces: [ByteBuffer](), bytes: 0, completed: [BackupEntry]())
@@ -99,7 +99,8 @@ package final class BackupWriter {
       entries += try await repository.completedEntries(in: id, bytes: bytes)
       reusable[id] = bytes
     }
-    for entry in entries { known[entry.key] = entry }
+    // Snapshots of the file system keep several versions of a stripe.
+    for entry in entries { known[entry.key, default: []].append(entry) }
   }
 
   private func isReusable(_ piece: Piece) -> Bool { piece.offset + piece.bytes <= reusable[piece.pack] ?? 0 }
@@ -111,7 +112,8 @@ package final class BackupWriter {
 
   /// Takes an entry from the last backup. Returns false if that lacks this version.
   package func reuse(_ key: BackupEntry.Key, version: String) -> Bool {
-    guard let entry = known[key], entry.version == version, entry.pieces.allSatisfy(isReusable) else {
+    guard let entry = known[key]?.last(where: { $0.version == version }), entry.pieces.allSatisfy(isReusable)
+    else {
       return false
     }
     manifest.entries.append(entry)
@@ -126,7 +128,7 @@ package final class BackupWriter {
   ) async throws {
     var entry = BackupEntry(key: key, version: version, modified: modified)
     // With the same boundaries as before, a file that has grown needs only its new end.
-    var (former, position) = ((known[key]?.pieces ?? []).makeIterator(), 0)
+    var (former, position) = ((known[key]?.last?.pieces ?? []).makeIterator(), 0)
     while position < bytes {
       try Task.checkCancellation()
       let old = former.next()

@@ -57,6 +57,11 @@ public protocol FileOperations: Sendable {
   func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64) async throws(FileOperationError)
   /// Allocates, zeroes or removes a range, as fallocate(2) does with the same mode. Space is checked, but not reserved.
   func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle) async throws(FileOperationError)
+  /// Extends a file by content of another one, which has the same offset there, without storing it again.
+  ///
+  /// - Returns: the number of bytes, which may be fewer than `count`. After 0 the caller has to copy them.
+  func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
+    async throws(FileOperationError) -> Int
   /// Stores what was written, and reports the errors of earlier writes. Called for each close of a descriptor.
   func flush(_ handle: FileHandle) async throws(FileOperationError)
   /// Stores what was written so that it survives a power failure.
@@ -93,6 +98,11 @@ public protocol FileOperations: Sendable {
   func statistics() async throws(FileOperationError) -> FileSystemStatistics
   /// Delivers the changes that others make, for caches, until the task is cancelled or the node cannot be reached.
   func watch(_ deliver: @escaping @Sendable (FileSystemChange) async -> Void) async throws(FileOperationError)
+}
+
+public enum FileSharing {
+  /// A smaller file is copied: sharing would save little, and a copy with chunks of its own can be recovered without the log.
+  public static let bytesMinimum: UInt64 = 256 << 10
 }
 
 extension FileOperations {

@@ -1,5 +1,6 @@
 import Chunks
 import Core
+import Database
 import Disk
 import FileInterface
 import Log
@@ -198,7 +199,10 @@ final class Checkpointer: Sendable {
       await logCopies?.flush()
       return
     }
+    let unheld: [StoredStripe]
     do {
+      // This comes first, so that the sync covers the event by which the last holder of a stripe has given it up.
+      unheld = try await self.unheld(entries)
       try await sync()
       try await syncLog()
     } catch {
@@ -208,10 +212,29 @@ final class Checkpointer: Sendable {
       return garbage.add(entries)
     }
     await logCopies?.ends.record(end)
-    await chunks.remove(entries)
+    await chunks.remove(unheld)
     // A crash would leak the chunks that a backup keeps, so the next start has to look that far back.
     if garbage.isHeld { return }
     state.withLock { $0.recentEnds = ($0.recentEnds + [end]).suffix(Self.checkpointsUntilRemoved) }
+  }
+
+  /// Leaves out the stripes that a copy or a snapshot still has. The last of these queues them again.
+  private func unheld(_ stripes: [StoredStripe]) async throws(FileOperationError) -> [StoredStripe] {
+    if stripes.isEmpty { return [] }
+    do {
+      return try await namespace.read(isBrief: false, acceptsOutdated: true) { tables throws(DatabaseError) in
+        var unheld: [StoredStripe] = []
+        for stripe in stripes
+        where try await NamespaceQueries(tables).holder(
+          of: stripe.fileID, index: stripe.index, version: stripe.version) == nil
+        {
+          unheld.append(stripe)
+        }
+        return unheld
+      }
+    } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
   }
 
   private func record(syncedUpTo end: Int64) async throws(FileOperationError) {

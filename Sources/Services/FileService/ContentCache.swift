@@ -1,13 +1,14 @@
+import Chunks
 import Core
-import Namespace
 import Runtime
 
 /// The content of stripes that were read last.
 final class ContentCache: Sendable {
   struct Key: Hashable {
-    let inode: InodeNumber
     let stripe: UInt64
     let version: UInt64
+    /// The file that has written the stripe, so that copies and snapshots share its entry.
+    let origin: UUID
   }
 
   private struct Entry {
@@ -50,5 +51,11 @@ final class ContentCache: Sendable {
         state.bytes -= entry.content.count
       }
     }
+  }
+}
+
+extension ContentCache.Key {
+  init(_ stripe: StoredStripe) {
+    self.init(stripe: stripe.index, version: stripe.version, origin: stripe.fileID)
   }
 }

@@ -29,11 +29,11 @@ struct CrashRecovery {
     // A feed waits for further events, so this record marks the end.
     let end = try await checkpointer.recordStart(after: verified)
     var (events, firstWrites) = (UnsyncedEvents(), [InodeNumber: Int64]())
-    var moved: Set<StripeID> = []
+    var moved: [Varve_Files_V1_StripesMoved] = []
     try await service.readEvents(min(verified, end)..<end) { event, position in
       events.add(event, at: position.offset)
       if case .stripesMoved(let event) = event {
-        moved.formUnion(event.stripes.map { StripeID(inode: InodeNumber(event.inode), index: $0.index) })
+        moved.append(event)
       }
       if case .written(let event) = event, firstWrites[InodeNumber(event.inode)] == nil {
         firstWrites[InodeNumber(event.inode)] = position.time
@@ -48,7 +48,7 @@ struct CrashRecovery {
     if !events.files.isEmpty || !moved.isEmpty { try await service.writeCachedChunks() }
     var conditions = try await examine(events, firstWrites: firstWrites)
     // The sync of a repair may have gone around a disk too.
-    for id in moved {
+    for id in try await holders(of: moved) {
       guard let listed = try await service.stripe(id) else { continue }
       try await examine([listed.stripe], of: id.inode, into: &conditions)
     }
@@ -86,6 +86,25 @@ struct CrashRecovery {
           "inode": .describing(inode), "path": .string(path ?? ""),
           "hint": "restart the node when all disks can be read, so that it examines the file again",
         ])
+    }
+  }
+
+  /// Returns a file for each of the stripes that were moved.
+  private func holders(of events: [Varve_Files_V1_StripesMoved]) async throws(FileOperationError) -> Set<
+    StripeID
+  > {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      var holders: Set<StripeID?> = []
+      for event in events {
+        for stripe in event.stripes {
+          if let origin = UUID(bytes: event.origin.readable) {
+            holders.insert(try await queries.holder(of: origin, index: stripe.index, version: stripe.version))
+          } else {
+            holders.insert(StripeID(inode: InodeNumber(event.inode), index: stripe.index))
+          }
+        }
+      }
+      return Set(holders.compactMap(\.self))
     }
   }
 
@@ -250,7 +269,8 @@ struct CrashRecovery {
     let remaining = try await service.damage(of: found, .shallow)
     if remaining.count <= stripe.parityChunks {
       service.chunks.includeInNextSync(found)
-      _ = try await service.submit(.moveStripes([FileStripe(found)], inode))
+      _ = try await service.submit(
+        .moveStripe(FileStripe(found), replacing: found.version, origin: found.fileID))
     }
     return remaining
   }
@@ -360,9 +380,10 @@ extension NamespaceCommand {
   var changesFiles: Bool {
     switch self {
     case .create, .link, .unlink, .removeDirectory, .removeReplaced, .rename, .setAttributes, .write,
-      .setExtendedAttribute, .removeExtendedAttribute, .restore:
+      .setExtendedAttribute, .removeExtendedAttribute, .restore, .createSnapshot, .deleteSnapshot:
       true
-    case .createRoot, .access, .moveStripes, .recodeStripe, .removeDeleted, .expireNames, .numberDisk,
+    case .createRoot, .access, .moveStripe, .raiseFormat, .pruneSnapshots, .removeDeleted, .expireNames,
+      .numberDisk,
       .skipNumbers, .recordSync, .recordScrub, .recordLockHolder:
       false
     }

@@ -98,6 +98,12 @@ extension FileService {
       "varve_files_log_copies_wanted", help: "Copies of the log that the policies need.",
       read: value { $0.logCopies?.wanted ?? 0 })
     registry.gauge(
+      "varve_files_snapshots", help: "Snapshots of the file system.",
+      read: value { $0.state.withLock { $0.snapshots.count } })
+    registry.gauge(
+      "varve_files_last_snapshot_timestamp_seconds", help: "Time of the newest snapshot; 0 if there is none.",
+      read: value { Int($0.state.withLock { $0.snapshots.last?.seconds } ?? 0) })
+    registry.gauge(
       "varve_files_open", help: "Open files.", read: value { $0.state.withLock { $0.files.count } })
     registry.gauge(
       "varve_files_buffered_bytes", help: "Written content in memory.",

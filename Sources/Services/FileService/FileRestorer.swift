@@ -241,22 +241,8 @@ struct FileRestorer: Sendable {
     let owner = Caller(user: original.user, group: original.group, needsCheck: false)
     let copy = try await files.create(
       NewNode(.directory, mode: 0o700), as: entry.name, in: entry.directory, as: owner)
-    for name in try await files.extendedAttributes(of: source) {
-      let value = try await service.read { queries throws(DatabaseError) in
-        try await queries.extendedAttribute(name, of: source)
-      }
-      if let value {
-        try await files.setExtendedAttribute(name, to: value, .createOrReplace, of: copy.inode, as: .root)
-      }
-    }
-    // Also without an ACL of its own, since the copy may have inherited one.
-    for kind in AccessControlList.Kind.allCases where original.acl(kind) != copy.acl(kind) {
-      try await files.setExtendedAttribute(
-        kind.attribute, to: original.acl(kind)?.encoded ?? ByteBuffer(), .createOrReplace, of: copy.inode,
-        as: .root)
-    }
-    let access = AttributeChange(mode: original.mode, user: original.user, group: original.group)
-    return try await files.setAttributes(access, of: copy.inode, through: nil, as: .root).inode
+    try await files.copyAccess(of: original, to: copy.inode)
+    return copy.inode
   }
 
   private func existing(at path: String?) async throws(FileOperationError) -> InodeNumber? {

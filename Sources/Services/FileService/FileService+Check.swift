@@ -57,7 +57,7 @@ extension FileService {
         try await self.issues(of: listed, options.depth, repairs: options.repairs, replacesOffline: true)
       }
       for (listed, issues) in zip(batch, issues) where report.stopped == nil {
-        if listed.id.inode != last.inode { report.files += 1 }
+        if listed.id.inode != last.inode && !listed.id.inode.isInSnapshot { report.files += 1 }
         report.stripes += 1
         report.chunks += listed.stripe.disks.count
         report.bytes += UInt64(listed.stripe.contentBytes)
@@ -155,7 +155,8 @@ extension FileService {
     }
     let remaining =
       repairs && hasDisk && unreadable == nil && !damage.isEmpty
-      ? await Repairer(self).repair(listed.id, replacesOffline: replacesOffline) : nil
+      ? await Repairer(self).repair(
+        listed.id, replacesOffline: replacesOffline, onlyIfMissing: damage.allSatisfy(\.isMissing)) : nil
     var issues = damage.map { damage in
       var issue = FileIssue(
         kind: damage.isMissing ? .missingChunk : .corruptedChunk, severity: .major, chunk: damage.chunk,
@@ -268,10 +269,11 @@ extension FileService {
       if open.isModified { return nil }
     }
     // A repair may write a chunk of this name.
-    await repairs.relocating.lock(id)
-    defer { repairs.relocating.unlock(id) }
+    let name = StripeName(origin: fileID, index: id.index)
+    await repairs.relocating.lock(name)
+    defer { repairs.relocating.unlock(name) }
     var isRemoved = removal == .all
-    if let listed = try await stripe(id) {
+    if let listed = try await read({ queries throws(DatabaseError) in try await queries.stripe(of: chunk) }) {
       if listed.stripe.names(chunk) { return nil }
       let isCurrent = listed.stripe.version == chunk.name.version
       if removal == .none || listed.stripe.isPlaceholder { return false }
@@ -287,24 +289,23 @@ extension FileService {
     // The next start may need the former version of a readable stripe, since a file is rolled back as a whole.
     guard isRemoved, !garbage.isHeld, refusal == nil, namespace.refusal == nil else { return false }
     // Neither a power failure nor the rollback after it must bring back a stripe that refers to it.
-    let changed = try await read { queries throws(DatabaseError) in
-      try await queries.inode(id.inode)?.attributes.changed
-    }
-    if let changed, changed >= state.withLock({ $0.started }) {
-      try await checkpointer.sync()
-    } else {
-      try await checkpointer.syncLog()
-    }
+    try await checkpointer.sync()
+    try await checkpointer.syncLog()
     do { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
     return true
   }
 }
 
 extension NamespaceQueries {
-  /// Returns the current version of the stripe to which a chunk belongs, or has belonged.
+  /// Returns the stripe to which a chunk belongs if a file or a snapshot has its version, and otherwise the one that has replaced it.
   func stripe(of chunk: FoundChunk) async throws(DatabaseError) -> ListedStripe? {
-    guard let id = chunk.fileID, let file = try await inode(withID: id) else { return nil }
-    return try await stripe(StripeID(inode: file.attributes.inode, index: chunk.name.stripe))
+    guard let id = chunk.fileID else { return nil }
+    if let held = try await stripe(of: id, index: chunk.name.stripe, version: chunk.name.version) {
+      return held
+    }
+    guard let file = try await inode(withID: id) else { return nil }
+    let current = try await stripe(StripeID(inode: file.attributes.inode, index: chunk.name.stripe))
+    return current?.stripe.origin == nil ? current : nil
   }
 }
 

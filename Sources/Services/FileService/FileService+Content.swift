@@ -36,17 +36,18 @@ extension FileService {
       let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
       let part = rest.split(min(rest.count, Int(stripeBytes) - start))
       await file.awaitStoring(of: index)
-      var replacedBytes = 0
-      if let stripe = try await stripe(index, of: file) {
-        if start == 0 && part.count >= stripe.contentBytes {
-          replacedBytes = stripe.contentBytes
-        } else {
-          let content = try await content(0..<stripe.contentBytes, of: stripe, in: file)
-          apply(to: file) { $0.load(content, as: index) }
+      if try await !patch(part, of: file, at: position) {
+        var replacedBytes = 0
+        if file.withBuffer({ $0.source(of: index) != .memory }) {
+          replacedBytes = try await contentBytes(of: index, in: file)
+          if replacedBytes > 0 && (start > 0 || part.count < replacedBytes) {
+            let content = try await content(0..<exchange(&replacedBytes, with: 0), of: index, in: file)
+            apply(to: file) { $0.load(content, as: index) }
+          }
         }
+        let now = clock.now()
+        apply(to: file) { $0.write(part, at: position, replacedBytes: replacedBytes, time: now) }
       }
-      let now = clock.now()
-      apply(to: file) { $0.write(part, at: position, replacedBytes: replacedBytes, time: now) }
       position += UInt64(part.count)
       if position.isMultiple(of: stripeBytes) { try await storeInBackground(index, of: file) }
     }
@@ -92,7 +93,9 @@ extension FileService {
       try checkParity(of: file.coding)
       file.withBuffer { $0.forgetFreshNames() }
       let kept = try await content(0..<length, of: index, in: file)
-      if !kept.isEmpty { last = try await writeStripe(StripeBuffer(kept), index, of: file, cut: (size, now)) }
+      if !kept.isEmpty {
+        last = try await writeStripe(StripeBuffer(kept), index, of: file, state: (size, now))
+      }
     }
     apply(to: file) { $0.truncate(to: size, last: last, time: now) }
     try await commitLocked(file)
@@ -170,11 +173,13 @@ extension FileService {
       try await commitLocked(file)
       let first = next
       let stripes = try await read { queries throws(DatabaseError) in
-        try await queries.stripes(of: inode, from: first, maximum: Self.stripesPerEvent)
+        try await queries.stripes(
+          of: inode, in: first..<StripeIndex.firstPatch, maximum: Self.stripesPerEvent)
       }
       for stripe in stripes {
-        let content = stripe.index * stripeBytes..<stripe.index * stripeBytes + UInt64(stripe.contentBytes)
-        if content.lowerBound >= range.upperBound { return }
+        let start = stripe.index * stripeBytes
+        if start >= range.upperBound { return }
+        let content = start..<start + UInt64(try await contentBytes(of: stripe.index, in: file))
         let part = content.clamped(to: range)
         if part == content {
           apply(to: file) { $0.punch(stripe.index, time: now) }
@@ -238,23 +243,24 @@ extension FileService {
 
   /// Writes the chunks of a new version of a stripe.
   ///
-  /// - Parameter cut: the size and time after the truncation that this is a part of. Chunks record them for `recover`.
-  private func writeStripe(
-    _ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile, cut: (size: UInt64, time: Timestamp)? = nil
+  /// - Parameter state: the size and the time that the chunks record for `recover`, in place of those of the buffer.
+  func writeStripe(
+    _ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile, state: (size: UInt64, time: Timestamp)? = nil
   ) async throws(FileOperationError) -> FileStripe {
-    let proposed = newVersion(after: try await committedStripe(index, of: file)?.version ?? 0)
+    let former = try await committedStripes(StripeIndex.base(of: index), of: file)[index]
+    let proposed = newVersion(after: former?.origin == nil ? former?.version ?? 0 : 0)
     let path = await path(of: file)
     let (version, attributes, coding) = file.withBuffer {
       (chunks.isInCluster ? proposed : $0.version(of: index, proposed: proposed), $0.attributes, $0.coding)
     }
     let stripe = NewStripe(
       fileID: file.fileID, folder: file.folder, index: index, version: version,
-      offset: index * UInt64(coding.stripeBytes),
+      offset: StripeIndex.offset(of: index, stripeBytes: UInt64(coding.stripeBytes)),
       coding: FolderHash.isPrefix(file.folder) ? coding.reduced(for: buffer.count) : coding,
       description: FileDescription(
-        path: path, fileBytes: cut?.size ?? attributes.size,
+        path: path, fileBytes: state?.size ?? attributes.size,
         owner: attributes.ownerInChunks,
-        modified: cut?.time ?? attributes.modified, stripeBytes: UInt64(coding.stripeBytes),
+        modified: state?.time ?? attributes.modified, stripeBytes: UInt64(coding.stripeBytes),
         stripeVersion: version))
     let stored: FileStripe
     do { stored = FileStripe(try await writeChunks(buffer, of: stripe)) } catch {
@@ -266,9 +272,7 @@ extension FileService {
     if buffer.count < stripe.coding.stripeBytes {
       // Programs that sync after every write will write here again.
       var buffer = buffer
-      content.insert(
-        buffer.slice(clamped: 0..<buffer.count),
-        ContentCache.Key(inode: file.inode, stripe: index, version: stored.version))
+      content.insert(buffer.slice(clamped: 0..<buffer.count), ContentCache.Key(file.location(of: stored)))
     }
     return stored
   }
@@ -335,7 +339,9 @@ extension FileService {
   }
 
   /// Like `commit`, for a caller that holds the mutex of the file.
-  func commitLocked(_ file: OpenFile) async throws(FileOperationError) {
+  ///
+  /// - Parameter modified: the file's time, in place of that of the last write. The chunks keep the latter, for `recover`.
+  func commitLocked(_ file: OpenFile, modified: Timestamp? = nil) async throws(FileOperationError) {
     if !file.isModified { return }
     if file.state.withLock({ $0.isReplacementRefused && $0.buffer.awaitsContent }),
       lacksDisks(for: file.coding, countsSuspect: false)
@@ -346,12 +352,12 @@ extension FileService {
     // The writes were acknowledged, perhaps to other clients than the one that has cancelled its call.
     try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
       try await provenance.bind { () throws(FileOperationError) in
-        try await self.storeAndCommit(file)
+        try await self.storeAndCommit(file, modified: modified)
       }
     }
   }
 
-  private func storeAndCommit(_ file: OpenFile) async throws(FileOperationError) {
+  private func storeAndCommit(_ file: OpenFile, modified: Timestamp?) async throws(FileOperationError) {
     do throws(FileOperationError) { try await storeDirty(of: file) } catch {
       // The new content may only fit in the place of the old one.
       guard error.number == .noSpace, lacksOnlySpace(for: file.coding),
@@ -361,7 +367,9 @@ extension FileService {
       try await commit(truncation, of: file)
       try await storeDirty(of: file)
     }
-    try await commit(file.withBuffer { $0.beginCommit() }, of: file)
+    var change = file.withBuffer { $0.beginCommit() }
+    if let modified { change.modified = modified.nanoseconds }
+    try await commit(change, of: file)
   }
 
   /// Keeps the beginning of a file that has outgrown the disks, as a local disk does: a recording cannot be written again. The
@@ -386,17 +394,29 @@ extension FileService {
   }
 
   private func fitsInPlaceOfOldContent(_ file: OpenFile) async throws(FileOperationError) -> Bool {
-    let old = try await stripes(of: file.inode, from: 0).map { file.location(of: $0) }
+    // Content that a snapshot or a copy has makes no space.
+    let id = file.fileID
+    let isShared = try await read { queries throws(DatabaseError) in
+      if try await queries.isShared(id) { return true }
+      return try await !queries.snapshots().isEmpty
+    }
+    if isShared { return false }
+    let old = try await stripes(of: file.inode, from: 0).filter { $0.origin == nil }.map {
+      file.location(of: $0)
+    }
     let bytes = file.withBuffer { buffer in
       buffer.dirtyStripes(below: .max).reduce(0) { $0 + buffer.dirtyBytes(of: $1) }
     }
     return chunks.placement.fits(bytes, with: file.coding, on: chunks.disks, without: old)
   }
 
-  private func commit(_ change: ContentChange, of file: OpenFile) async throws(FileOperationError) {
+  func commit(_ change: ContentChange, of file: OpenFile) async throws(FileOperationError) {
     var replaced: [FileStripe] = []
-    for index in Set(change.stripes.map(\.index) + change.removed) where index < change.removedFrom ?? .max {
-      if let old = try await committedStripe(index, of: file) { replaced.append(old) }
+    let changed = Set(change.stripes.map(\.index) + change.removed)
+    for index in Set(changed.map(StripeIndex.base(of:))) where index < change.removedFrom ?? .max {
+      replaced += try await committedStripes(index, of: file).values.filter {
+        changed.contains($0.index) || changed.contains(index)
+      }
     }
     if let first = change.removedFrom { replaced += try await stripes(of: file.inode, from: first) }
     // The event will not list so many stripes, so it cannot be undone and its chunks must be durable first.
@@ -407,7 +427,7 @@ extension FileService {
       throw error
     }
     file.state.withLock { ($0.formerAccess, $0.isReplacementRefused) = (nil, false) }
-    if !replaced.isEmpty { checkpointer.noteOverwrite(of: file.inode) }
+    if !replaced.isEmpty && !change.isMerge { checkpointer.noteOverwrite(of: file.inode) }
     apply(to: file) { $0.commitSucceeded(change, replaced: replaced, result: result) }
   }
 
@@ -440,15 +460,16 @@ extension FileService {
 
   /// Commits what was written to files that stay open, and returns the first error.
   ///
-  /// - Parameter mayPostpone: true to leave files whose content is being replaced to the next call.
+  /// - Parameter skips: true for a file that is to be left out.
   @discardableResult
-  func writeBackAll(mayPostpone: Bool = false) async -> FileOperationError? {
+  func writeBackAll(skipping skips: (inout WriteBuffer) -> Bool = { _ in false }) async -> FileOperationError?
+  {
     await writeBack.lock()
     defer { writeBack.unlock() }
     var failure: FileOperationError?
     var hasCheckedDisks = false
     for file in state.withLock({ Array($0.files.values) }) {
-      if mayPostpone && file.withBuffer({ $0.postponeCommit() }) { continue }
+      if file.withBuffer(skips) { continue }
       if file.withBuffer({ $0.awaitsContent }) {
         // A truncation writes no chunk, so it would succeed where the content that follows it cannot.
         if !hasCheckedDisks { await noticeMissingDisks(for: file.coding) }

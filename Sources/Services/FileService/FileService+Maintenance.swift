@@ -45,12 +45,13 @@ extension FileService {
     return !Task.isCancelled
   }
 
-  /// Removes deleted files whose time has passed, and chunks that nothing refers to. While the disks have no space for a new
+  /// Removes deleted files whose time has passed, deleted snapshots, and chunks that nothing refers to. While the disks have no space for a new
   /// stripe, younger files go too.
   public func removeUnused() async {
     await reclaiming.lock()
     defer { reclaiming.unlock() }
     await removeExpiredFiles()
+    await pruneSnapshots()
     await checkpointer.run()
     let coding = policies.standard
     guard chunks.disks.contains(where: { $0.isFull(for: coding.stripeBytes) }) else { return }
@@ -62,7 +63,8 @@ extension FileService {
   ///
   /// - Parameter mayPostpone: true to leave files whose content is being replaced to the next checkpoint.
   public func checkpoint(mayPostpone: Bool = false) async {
-    await writeBackAll(mayPostpone: mayPostpone)
+    await writeBackAll { mayPostpone && $0.postponeCommit() }
+    await storeAccessTimes()
     await checkpointer.run()
   }
 
@@ -76,7 +78,7 @@ extension FileService {
   // MARK: Folders
 
   func location(of stripe: FileStripe, in inode: StoredInode) -> StoredStripe {
-    StoredStripe(stripe, of: inode.attributes.fileID, in: folder(of: inode), stripeBytes: inode.stripeBytes)
+    StoredStripe(stripe, of: inode.origin(of: stripe), stripeBytes: inode.stripeBytes)
   }
 
   /// Returns a folder that no file has. The caller holds `choosingFolder`.
@@ -104,7 +106,7 @@ extension FileService {
   }
 
   func folder(of inode: StoredInode) -> String {
-    inode.folder.isEmpty ? FolderHash.prefix(for: inode.attributes.fileID) : inode.folder
+    FileStripe.Origin(fileID: inode.attributes.fileID, folder: inode.folder).chunkFolder
   }
 
   // MARK: Deleted files

@@ -9,16 +9,23 @@ import Synchronization
 
 /// Reads of open files: from their buffers, the cache, or chunks.
 extension FileService {
+  private static let smallReadBytes = 32 << 10
+  /// The stripes that one query finds, so that a sequential read needs few.
+  private static let stripesPerQuery: UInt64 = 64
+
   /// Returns up to `count` bytes; fewer only at the end of the file.
   func read(_ file: OpenFile, at offset: UInt64, count: Int) async throws(FileOperationError) -> ByteBuffer {
     let (size, stripeBytes) = file.withBuffer { ($0.attributes.size, $0.stripeBytes) }
     if offset >= size || count <= 0 { return ByteBuffer() }
     let end = offset + min(UInt64(count), size - offset)
     var (position, result) = (offset, ByteBuffer())
+    // A program that reads on from its last read will want the rest of the stripe too.
+    let isSmall =
+      file.state.withLock { exchange(&$0.readEnd, with: end) } != offset && count <= Self.smallReadBytes
     while position < end {
       let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
       let length = Int(min(end - position, stripeBytes - UInt64(start)))
-      var part = try await content(start..<start + length, of: index, in: file)
+      var part = try await content(start..<start + length, of: index, in: file, isSmall: isSmall)
       if part.count < length { part.append(repeating: 0, count: length - part.count) }
       if length == end - offset { return part }
       if result.isEmpty { result.reserve(Int(end - offset)) }
@@ -28,73 +35,105 @@ extension FileService {
     return result
   }
 
-  /// Returns the part of a range in which a stripe has content.
+  /// Returns the part of a range in which a stripe has content, with its patches applied.
+  ///
+  /// - Parameter isSmall: true to fetch only the range, and not all of the stripe for the cache.
   func content(
-    _ range: Range<Int>, of index: UInt64, in file: OpenFile
+    _ range: Range<Int>, of index: UInt64, in file: OpenFile, isSmall: Bool = false
   ) async throws(FileOperationError) -> ByteBuffer {
+    var layers = try await resolve(index, of: file) { $0.layers(of: index, in: range) }
     while true {
-      let (source, bytes) = file.withBuffer { ($0.source(of: index), $0.read(range, of: index)) }
-      switch source {
-      case .memory, .hole: return bytes?.detached ?? ByteBuffer()
-      case .unknown: try await lookUp(index, of: file)
-      case .chunks(let stripe):
-        do { return try await content(range, of: stripe, in: file) } catch {
-          // Its chunks are removed if it was replaced meanwhile.
-          if try await self.stripe(index, of: file) == stripe { throw error }
-        }
+      do { return try await content(range, of: layers, in: file, isSmall: isSmall) } catch {
+        // Its chunks are removed if it was replaced meanwhile, or if another file that shares it was repaired.
+        file.withBuffer { $0.forgetSharedStripes() }
+        let newer = try await resolve(index, of: file) { $0.layers(of: index, in: range) }
+        if exchange(&layers, with: newer) == newer { throw error }
       }
     }
   }
 
-  /// Returns the chunks with the newest content of a stripe; nil if it is in memory, or a hole.
-  func stripe(_ index: UInt64, of file: OpenFile) async throws(FileOperationError) -> FileStripe? {
-    try await resolve(index, of: file) { $0.source(of: index) }
-  }
-
-  func committedStripe(_ index: UInt64, of file: OpenFile) async throws(FileOperationError) -> FileStripe? {
-    try await resolve(index, of: file) { $0.committedSource(of: index) }
-  }
-
-  private func resolve(
-    _ index: UInt64, of file: OpenFile, _ source: (inout WriteBuffer) -> WriteBuffer.Source
-  ) async throws(FileOperationError) -> FileStripe? {
-    while true {
-      switch file.withBuffer(source) {
-      case .chunks(let stripe): return stripe
-      case .memory, .hole: return nil
-      case .unknown: try await lookUp(index, of: file)
-      }
+  private func content(_ range: Range<Int>, of layers: [WriteBuffer.Layer], in file: OpenFile, isSmall: Bool)
+    async throws(FileOperationError) -> ByteBuffer
+  {
+    let range = range.clamped(to: 0..<(layers.map(\.extent.upperBound).max() ?? 0))
+    @Sendable func part(of layer: WriteBuffer.Layer) async throws(FileOperationError) -> ByteBuffer {
+      guard let stripe = layer.chunks else { return layer.bytes?.detached ?? ByteBuffer() }
+      let (part, start) = (range.clamped(to: layer.extent), layer.extent.lowerBound)
+      return try await content(
+        part.lowerBound - start..<part.upperBound - start, of: stripe, in: file, isSmall: isSmall)
     }
-  }
-
-  /// Passes a committed stripe and the following ones to the buffer.
-  private func lookUp(_ index: UInt64, of file: OpenFile) async throws(FileOperationError) {
-    let (inode, ahead, commits) = (file.inode, 64, file.withBuffer { $0.commits })
-    let stripes = try await read { queries throws(DatabaseError) in
-      try await queries.stripes(of: inode, from: index, maximum: ahead)
+    let visible = layers.filter { $0.extent.overlaps(range) }
+    if let top = visible.last, range.clamped(to: top.extent) == range { return try await part(of: top) }
+    var result = StripeBuffer()
+    for (layer, bytes) in zip(visible, try await map(visible, part(of:))) {
+      result.write(bytes, at: max(0, layer.extent.lowerBound - range.lowerBound))
     }
-    file.withBuffer { $0.remember(stripes, in: index..<index + UInt64(ahead), commits: commits) }
+    result.write(zeros(range.count - result.count), at: result.count)
+    return result.slice(clamped: 0..<range.count)
   }
 
-  func stripes(of inode: InodeNumber, from first: UInt64) async throws(FileOperationError) -> [FileStripe] {
-    let page = 1000
-    var (stripes, next) = ([FileStripe](), first)
+  /// Returns the length of a stripe's newest content, with its patches.
+  func contentBytes(of index: UInt64, in file: OpenFile) async throws(FileOperationError) -> Int {
+    try await resolve(index, of: file) { $0.layers(of: index, in: 0..<0) }.map(\.extent.upperBound).max() ?? 0
+  }
+
+  /// Returns the chunks that have all the newest content of a range; nil if there are none.
+  func stripe(_ index: UInt64, with range: Range<Int>, of file: OpenFile) async throws(FileOperationError)
+    -> FileStripe?
+  {
+    let layers = try await resolve(index, of: file) { $0.layers(of: index, in: range) }
+    guard let top = layers.last(where: { $0.extent.overlaps(range) }), top.index == index,
+      range.upperBound <= top.extent.upperBound
+    else { return nil }
+    return top.chunks
+  }
+
+  /// Returns a stripe and its patches as the log has them, by their indexes.
+  func committedStripes(_ index: UInt64, of file: OpenFile) async throws(FileOperationError) -> [UInt64:
+    FileStripe]
+  {
+    try await resolve(index, of: file) { $0.committed(index) }
+  }
+
+  /// Asks the buffer about a stripe until it knows enough of the committed ones to answer.
+  func resolve<Output>(_ index: UInt64, of file: OpenFile, _ question: (inout WriteBuffer) -> Output?)
+    async throws(FileOperationError) -> Output
+  {
     while true {
-      let start = next
+      if let answer = file.withBuffer(question) { return answer }
+      let (inode, commits) = (file.inode, file.withBuffer { $0.commits })
       let found = try await read { queries throws(DatabaseError) in
-        try await queries.stripes(of: inode, from: start, maximum: page)
+        try await queries.content(of: inode, in: index..<index + Self.stripesPerQuery)
       }
-      stripes += found
-      guard found.count == page, let last = found.last else { return stripes }
-      next = last.index + 1
+      guard let found else { throw FileOperationError(.stale, "the snapshot was deleted") }
+      file.withBuffer { $0.remember(found.stripes, in: found.indexes, commits: commits) }
     }
+  }
+
+  /// Returns the stripes of a file from an index on, and their patches.
+  func stripes(of inode: InodeNumber, from first: UInt64) async throws(FileOperationError) -> [FileStripe] {
+    var stripes: [FileStripe] = []
+    for indexes in StripeIndex.ranges(from: first) {
+      var rest = indexes
+      while !rest.isEmpty {
+        let page = rest
+        let found = try await read { queries throws(DatabaseError) in
+          try await queries.stripes(of: inode, in: page, maximum: Self.stripesPerEvent)
+        }
+        stripes += found
+        guard found.count == Self.stripesPerEvent, let last = found.last else { break }
+        rest = last.index + 1..<rest.upperBound
+      }
+    }
+    return stripes
   }
 
   /// Returns what a stripe has of a range, from the cache or its chunks.
-  func content(
-    _ range: Range<Int>, of stripe: FileStripe, in file: OpenFile
+  private func content(
+    _ range: Range<Int>, of stripe: FileStripe, in file: OpenFile, isSmall: Bool
   ) async throws(FileOperationError) -> ByteBuffer {
-    let key = ContentCache.Key(inode: file.inode, stripe: stripe.index, version: stripe.version)
+    let location = file.location(of: stripe)
+    let key = ContentCache.Key(location)
     func part(of bytes: ByteBuffer) -> ByteBuffer {
       let clamped = range.clamped(to: 0..<bytes.count)
       return bytes.slice(from: clamped.lowerBound, count: clamped.count).detached
@@ -110,10 +149,14 @@ extension FileService {
     // Another reader may have loaded it during the wait.
     if let cached = cachedPart() { return cached }
     do {
-      let (bytes, damage) = try await chunks.read(file.location(of: stripe))
+      // A short stripe costs no more than a piece of it.
+      let readsPart = isSmall && stripe.contentBytes > 2 * Self.smallReadBytes
+      let (bytes, damage) =
+        readsPart ? try await chunks.read(location, range: range) : try await chunks.read(location)
       if !damage.isEmpty { reportDamage(damage, of: stripe, in: file.inode) }
-      content.insert(bytes, key)
       counters.readBytes.add(bytes.count, ordering: .relaxed)
+      if readsPart { return bytes.detached }
+      content.insert(bytes, key)
       return part(of: bytes)
     } catch {
       try await confirmLeadership()
@@ -137,15 +180,21 @@ extension FileService {
 }
 
 extension StoredStripe {
-  init(_ stripe: FileStripe, of file: UUID, in folder: String, stripeBytes: Int) {
+  init(_ stripe: FileStripe, of origin: FileStripe.Origin, stripeBytes: Int) {
     self.init(
-      fileID: file, folder: folder, index: stripe.index, version: stripe.version,
-      offset: stripe.index * UInt64(stripeBytes), contentBytes: stripe.contentBytes,
+      fileID: origin.fileID, folder: origin.chunkFolder, index: stripe.index, version: stripe.version,
+      offset: StripeIndex.offset(of: stripe.index, stripeBytes: UInt64(stripeBytes)),
+      contentBytes: stripe.contentBytes,
       shardBytes: stripe.chunkBytes,
       dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks, checksum: stripe.checksum,
       disks: stripe.disks.map { DiskNumber(stored: $0) },
       format: stripe.format == 1 ? .version1 : .version2, policyDataChunks: stripe.policyDataChunks)
   }
+}
+
+extension FileStripe.Origin {
+  /// The folder or the prefix of the chunks on each disk.
+  var chunkFolder: String { folder.isEmpty ? FolderHash.prefix(for: fileID) : folder }
 }
 
 extension StripeCoding {

@@ -37,6 +37,11 @@ public final class FileService: Sendable {
     /// The owner of the missing directories that recovering and restoring create. Its permissions are not checked.
     public var owner = Caller.root
     public var scrub = ScrubPolicy()
+    /// False keeps the file system readable for releases without packs: it gets no patches, and copies share no stripes.
+    public var usesNewFormat = true
+    /// The time without a change of a file after which its patches are merged.
+    public var mergeDelay = Duration.seconds(600)
+    public var snapshotSchedules: [SnapshotSchedule] = []
 
     public init(coding: StripeCoding) { self.coding = coding }
   }
@@ -59,8 +64,15 @@ public final class FileService: Sendable {
     var startOffset: Int64 = 0
     /// The number of times that deleted files have given way to new content.
     var purges = 0
+    /// True while rows of deleted snapshots may be left. An earlier run may have left some.
+    var needsPruning = true
+    /// For the metrics.
+    var snapshots: (count: Int, last: Timestamp?) = (0, nil)
+    /// Those that the tables do not have yet.
+    var accessTimes: [InodeNumber: Timestamp] = [:]
   }
 
+  private static let newFormat = 2
   private static let closedMaximum = 1024
   private static let commandsMaximum = 512
 
@@ -93,6 +105,7 @@ public final class FileService: Sendable {
   private let commands = AsyncSemaphore(permits: FileService.commandsMaximum)
   let writeBack = AsyncMutex()
   let reclaiming = AsyncMutex()
+  let storingAccessTimes = AsyncMutex()
   /// Held from the choice of a new file's folder until the file is open.
   let choosingFolder = AsyncMutex()
   /// Held while a `RecordedRequest` runs.
@@ -154,6 +167,12 @@ public final class FileService: Sendable {
   }
 
   func beginServing() async throws(FileOperationError) {
+    if configuration.usesNewFormat,
+      try await read({ queries throws(DatabaseError) in try await queries.format() }) < Self.newFormat
+    {
+      _ = try await submit(.raiseFormat(to: Self.newFormat))
+      try await checkpointer.syncLog()
+    }
     let end = checkpointer.end
     state.withLock { ($0.started, $0.startOffset) = (time.wall, end) }
     gracePeriod.begin(
@@ -199,6 +218,24 @@ public final class FileService: Sendable {
     }
     defer { commands.release() }
     if let client { try await checkPathLocks(for: command, by: client) }
+    return try await execute(command, by: client)
+  }
+
+  /// Submits a command after `prepare`, with no other command during either of them.
+  func submitAlone(_ command: NamespaceCommand, after prepare: () async throws(FileOperationError) -> Void)
+    async throws(FileOperationError)
+  {
+    do { try await commands.acquire(Self.commandsMaximum) } catch {
+      throw FileOperationError(.interrupted)
+    }
+    defer { commands.release(Self.commandsMaximum) }
+    try await prepare()
+    _ = try await execute(command, by: nil)
+  }
+
+  private func execute(_ command: NamespaceCommand, by client: UUID?) async throws(FileOperationError)
+    -> NamespaceDomain.Reply
+  {
     do throws(CommandError<FileOperationError>) {
       let accepted = try await namespace.submit(command, id: client == nil ? nil : RecordedRequest.takeKey())
       // The event is in the log, but the tables could not take it: the caller's next step would not find what it has made.
@@ -284,30 +321,26 @@ public final class FileService: Sendable {
     return inode
   }
 
-  /// Returns stored attributes with those of uncommitted writes, and of writes that were committed since the query.
-  func current(_ attributes: FileAttributes) -> FileAttributes {
+  /// Returns stored attributes with those of uncommitted reads and writes, and of writes that were committed since the query.
+  func current(_ stored: FileAttributes) -> FileAttributes {
+    var attributes = withWrites(stored)
+    if let time = state.withLock({ $0.accessTimes[stored.inode] }) { attributes.accessed = time }
+    return attributes
+  }
+
+  private func withWrites(_ attributes: FileAttributes) -> FileAttributes {
     guard attributes.kind == .file else { return attributes }
     let inode = attributes.inode
+    if inode.isInSnapshot {
+      // Otherwise users could run the programs that were replaced because of their flaws, with all their privileges.
+      var harmless = attributes
+      harmless.dropPrivileges()
+      harmless.hasCapabilities = false
+      return harmless
+    }
     let (file, closed) = state.withLock { ($0.files[inode], $0.closed.new[inode] ?? $0.closed.old[inode]) }
     let newest = closed.flatMap { $0.generation > attributes.generation ? $0 : nil } ?? attributes
     return file?.update(newest) ?? newest
-  }
-
-  /// Sets the time of the last access as the mount option `relatime` does: after a change, and once a day.
-  func recordAccess(_ attributes: FileAttributes) async {
-    let (now, last) = (clock.now(), attributes.accessed)
-    let isDue =
-      last <= attributes.modified || last <= attributes.changed
-      || last.nanoseconds < now.nanoseconds - 86_400_000_000_000
-    // Otherwise each read of a file from the future would be an event.
-    guard configuration.recordsAccessTimes, isDue, attributes.modified <= now else { return }
-    openFile(attributes.inode)?.withBuffer { $0.recordAccess(at: now) }
-    do {
-      _ = try await submit(.access(attributes.inode, at: now.nanoseconds))
-    } catch {
-      // Reading goes on without the log.
-      logger.debug("recording an access failed", ["cause": .error(error)])
-    }
   }
 
   // MARK: Open files
@@ -318,7 +351,9 @@ public final class FileService: Sendable {
   func open(
     _ inode: StoredInode, isNew: Bool = false, writes: Bool
   ) async throws(FileOperationError) -> OpenFile {
-    if writes, let refusal { throw refusal }
+    if writes, let refusal = inode.attributes.inode.isInSnapshot ? .snapshotIsReadOnly : refusal {
+      throw refusal
+    }
     let coding = writes ? try await coding(of: inode, isNew: isNew) : nil
     let number = inode.attributes.inode
     let folder = folder(of: inode)
@@ -364,7 +399,7 @@ public final class FileService: Sendable {
     }
     if inode.attributes.storedBytes == 0 { return coding }
     let first = try await read { queries throws(DatabaseError) in
-      try await queries.stripes(of: number, from: 0, maximum: 1).first
+      try await queries.stripes(of: number, maximum: 1).first
     }
     return coding.keeping(parityChunks: first?.parityChunks ?? 0, on: chunks.disks.count)
       .with(stripeBytes: inode.stripeBytes)

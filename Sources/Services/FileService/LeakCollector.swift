@@ -20,8 +20,13 @@ struct LeakCollector {
     var since: Timestamp?
     /// The files that were written, with the lowest index of a stripe that they have lost, or `UInt64.max`.
     var files: [UUID: UInt64] = [:]
+    /// The files of which any stripe may have lost its last holder.
     var removed: Set<UUID> = []
     var hasLogFailed = false
+
+    mutating func note(removed ids: [ByteBuffer]) {
+      removed.formUnion(ids.compactMap { UUID(bytes: $0.readable) })
+    }
 
     /// True if the chunk may belong to a write whose event the log has lost.
     func mayBeLost(_ chunk: FoundChunk) -> Bool {
@@ -80,12 +85,13 @@ struct LeakCollector {
       suspects.since = suspects.since ?? Timestamp(nanoseconds: position.time * 1_000_000)
       switch event {
       case .written(let event):
-        let first = min(event.hasRemovedFrom ? event.removedFrom : .max, event.removed.min() ?? .max)
+        let first = event.removedRanges.map(\.lowerBound).min() ?? .max
+        suspects.note(removed: (event.replaced + event.former.removed).map(\.origin))
         written[InodeNumber(event.inode)] = min(first, written[InodeNumber(event.inode)] ?? .max)
       case .stripesMoved(let event):
         written[InodeNumber(event.inode)] = written[InodeNumber(event.inode)] ?? .max
-      case .removed(let event):
-        for bytes in event.fileIds { if let id = UUID(bytes: bytes.readable) { suspects.removed.insert(id) } }
+      case .removed(let event): suspects.note(removed: event.fileIds)
+      case .snapshotsPruned(let event): suspects.note(removed: event.fileIds)
       default: break
       }
     }

@@ -14,7 +14,7 @@ extension LocalFileOperations {
   {
     // The kernel asks for this before writes.
     if name == ExtendedAttributeName.capabilities,
-      service.openFile(inode)?.attributes.hasCapabilities == false
+      inode.isInSnapshot || service.openFile(inode)?.attributes.hasCapabilities == false
     {
       throw FileOperationError(.noData)
     }
@@ -38,7 +38,9 @@ extension LocalFileOperations {
     try await service.read { queries throws(DatabaseError) in
       let attributes = try await queries.inode(inode)?.attributes
       let lists = AccessControlList.Kind.allCases.filter { attributes?.acl($0) != nil }
-      return try await queries.extendedAttributes(of: inode) + lists.map(\.attribute)
+      let names = try await queries.extendedAttributes(of: inode)
+      return names.filter { !inode.isInSnapshot || $0 != ExtendedAttributeName.capabilities }
+        + lists.map(\.attribute)
     }
   }
 
@@ -86,6 +88,7 @@ extension LocalFileOperations {
   private func setPolicy(
     _ coding: StripeCoding?, ofDirectory inode: InodeNumber, as caller: Caller
   ) async throws(FileOperationError) -> Bool {
+    if inode.isInSnapshot { throw .snapshotIsReadOnly }
     guard try await existing(inode).kind == .directory else { return false }
     if caller.user != 0 {
       throw FileOperationError(.notPermitted, "only root sets the policies of directories")
@@ -103,6 +106,42 @@ extension LocalFileOperations {
       try await service.settleBeforeWideningAccess(to: inode)
     }
     try await service.changeExtendedAttribute(.removeExtendedAttribute(name: name, inode, caller), by: id)
+    publish(.inode(inode))
+  }
+
+  /// Gives an inode the owner, the permissions and the extended attributes of another one.
+  func copyAccess(of original: FileAttributes, to inode: InodeNumber) async throws(FileOperationError) {
+    func extendedAttributes(of file: FileAttributes) async throws(FileOperationError) -> [ByteBuffer:
+      ByteBuffer]
+    {
+      try await service.read { queries throws(DatabaseError) in
+        var values: [ByteBuffer: ByteBuffer] = [:]
+        for name in try await queries.extendedAttributes(of: file.inode) {
+          values[name] = try await queries.extendedAttribute(name, of: file.inode)
+        }
+        for kind in AccessControlList.Kind.allCases { values[kind.attribute] = file.acl(kind)?.encoded }
+        return values
+      }
+    }
+    var copy = try await existing(inode)
+    // This comes first, because it clears the privileges of a program.
+    if (copy.user, copy.group) != (original.user, original.group) {
+      let owner = AttributeChange(user: original.user, group: original.group)
+      copy = try await service.change(.setAttributes(owner, inode, .root), by: id)
+    }
+    let (wanted, present) = (
+      try await extendedAttributes(of: original), try await extendedAttributes(of: copy)
+    )
+    for name in present.keys where wanted[name] == nil {
+      copy = try await service.change(.removeExtendedAttribute(name: name, inode, .root), by: id)
+    }
+    for (name, value) in wanted where present[name] != value {
+      copy = try await service.change(
+        .setExtendedAttribute(name: name, value: value, .any, inode, .root), by: id)
+    }
+    if copy.mode != original.mode {
+      _ = try await service.change(.setAttributes(AttributeChange(mode: original.mode), inode, .root), by: id)
+    }
     publish(.inode(inode))
   }
 }

@@ -96,8 +96,15 @@ public final class LocalFileOperations: FileOperations {
     }
     var rest = change
     rest.size = nil
-    var attributes = service.current(try await existing(inode))
-    if rest != AttributeChange() {
+    if rest.accessed != nil, service.state.withLock({ $0.accessTimes[inode] != nil }) {
+      await service.storeAccessTimes()
+    }
+    // An open file knows its permissions, and the reply to the command has the rest.
+    let known = rest == AttributeChange() ? nil : service.openFile(inode)?.attributes
+    var attributes = if let known { known } else { service.current(try await existing(inode)) }
+    if let committed = try await commitContent(of: inode, with: rest, as: caller) {
+      attributes = service.current(committed)
+    } else if rest != AttributeChange() {
       if rest.widensAccess(to: attributes) {
         try await service.settleBeforeWideningAccess(to: inode, sparesTruncation: true)
       }
@@ -115,6 +122,24 @@ public final class LocalFileOperations: FileOperations {
     if attributes.links == 0 && service.openFile(inode) == nil { throw FileOperationError(.stale) }
     publish(.inode(inode))
     return attributes
+  }
+
+  /// Programs that unpack or copy a file set its time before they close it. One event can record that with the content.
+  ///
+  /// - Returns: nil if the change needs a command of its own, as it does in a cluster, which records the request with it.
+  private func commitContent(of inode: InodeNumber, with change: AttributeChange, as caller: Caller)
+    async throws(FileOperationError) -> FileAttributes?
+  {
+    guard case .at(let time)? = change.modified, change == AttributeChange(modified: .at(time)),
+      !service.chunks.isInCluster, let file = service.openFile(inode),
+      [0, file.attributes.user].contains(caller.user)
+    else { return nil }
+    try await service.checkPathLocks(against: .inode(inode), by: id)
+    await file.mutex.lock()
+    defer { file.mutex.unlock() }
+    guard file.withBuffer({ $0.isModified && $0.uncommittedStripes > 0 }) else { return nil }
+    try await service.commitLocked(file, modified: time)
+    return file.attributes
   }
 
   private func resize(
@@ -402,6 +427,21 @@ public final class LocalFileOperations: FileOperations {
     try await service.dropPrivileges(of: file, byRoot: found.isRoot)
     try await service.allocate(range, mode, of: file)
     publish(.inode(file.inode))
+  }
+
+  public func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
+    async throws(FileOperationError) -> Int
+  {
+    let (original, found) = (try await beginReading(source), try writable(handle))
+    guard service.configuration.usesNewFormat, original.attributes.size >= FileSharing.bytesMinimum,
+      count > 0,
+      offset < original.attributes.size, !found.mode.contains(.append)
+    else { return 0 }
+    try await service.dropPrivileges(of: found.file, byRoot: found.isRoot)
+    let shared = try await service.share(
+      offset..<offset + UInt64(count), of: original.inode, with: found.file)
+    if shared > 0 { publish(.inode(found.file.inode)) }
+    return Int(shared)
   }
 
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {

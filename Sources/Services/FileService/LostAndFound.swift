@@ -161,7 +161,7 @@ struct LostAndFound {
       NewNode(.file, mode: 0o600), as: partial, in: directory, [.write, .truncate], as: .root)
     let inode = opened.attributes.inode
     let written = await Result { () async throws(FileOperationError) in
-      for stripe in stripes.sorted(by: { $0.offset < $1.offset }) {
+      for stripe in stripes.sorted(by: { $0.index < $1.index }) {
         let content: ByteBuffer
         do throws(ChunkError) { content = try await service.chunks.read(stripe).content } catch {
           throw FileOperationError(error)

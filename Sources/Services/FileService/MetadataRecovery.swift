@@ -82,7 +82,7 @@ public struct MetadataRecovery {
       do { found = try await service.chunks.recoverFiles(inTopDirectory: number) } catch {
         throw FileOperationError(error)
       }
-      for file in found
+      for file in found.map(\.withoutMergedPatches)
       where !removals.files.contains(file.fileID) || (isLogOutdated && file.lostStripes.isEmpty) {
         if wasEmpty && !report.hasClosedRoot {
           try await lostAndFound.closeRoot()
@@ -140,6 +140,12 @@ public struct MetadataRecovery {
       guard let inode = try await queries.inode(withID: file.fileID) else { return nil }
       let path = try await queries.path(of: inode.attributes.inode)
       return (inode, path)
+    }
+    // The chunks of a file that is gone stay for its copies and snapshots.
+    if known == nil,
+      try await service.read({ queries throws(DatabaseError) in try await queries.isShared(file.fileID) })
+    {
+      return nil
     }
     var wasDoubtful = false
     if let known { wasDoubtful = try await service.isDoubtful(known.0.attributes.inode) }
@@ -210,9 +216,11 @@ public struct MetadataRecovery {
     for stripe in file.stripes {
       guard let old = logged[stripe.index] else { continue }
       guard old.version < stripe.version, try await !isReadable(old, of: known) else { continue }
-      if !old.isPlaceholder && (old.checksum, old.contentBytes) == (stripe.checksum, stripe.contentBytes) {
+      if !old.isPlaceholder && old.origin == nil
+        && (old.checksum, old.contentBytes) == (stripe.checksum, stripe.contentBytes)
+      {
         _ = try await service.submit(
-          .recodeStripe(FileStripe(stripe), replacing: old.version, attributes.inode))
+          .moveStripe(FileStripe(stripe), replacing: old.version, origin: stripe.fileID))
         isChanged = true
       } else if later.replaces(old) {
         // A node removes replaced chunks only after their successors are committed and synced.
@@ -254,7 +262,7 @@ public struct MetadataRecovery {
         .removeExtendedAttribute(name: ExtendedAttributeName.capabilities, file.inode, .root))
     }
     let end = (later.size + stripeBytes - 1) / stripeBytes
-    let lost = later.lostStripes.filter { $0 < end }
+    let lost = later.lostStripes.filter { StripeIndex.base(of: $0) < end }
       .map { FileStripe(placeholder: $0, size: later.size, stripeBytes: stripeBytes) }
     try await commit(
       later.stripes.map(FileStripe.init) + lost, to: file.inode, size: later.size, stripeBytes: stripeBytes,
@@ -306,7 +314,7 @@ public struct MetadataRecovery {
     async throws(FileOperationError) -> Bool
   {
     let before = service.location(of: logged, in: file)
-    guard before.version == found.version, before.checksum == found.checksum,
+    guard before.fileID == found.fileID, before.version == found.version, before.checksum == found.checksum,
       before.disks.count == found.disks.count, before.disks != found.disks
     else { return false }
     var after = before
@@ -314,7 +322,8 @@ public struct MetadataRecovery {
       if let disk = found.disks[damage.chunk] { after.disks[damage.chunk] = disk }
     }
     if after == before { return false }
-    _ = try await service.submit(.moveStripes([FileStripe(after)], file.attributes.inode))
+    _ = try await service.submit(
+      .moveStripe(FileStripe(after), replacing: after.version, origin: after.fileID))
     return true
   }
 
@@ -322,10 +331,13 @@ public struct MetadataRecovery {
     _ stripes: [FileStripe], to inode: InodeNumber, size: UInt64, stripeBytes: UInt64,
     removedFrom: UInt64? = nil, modified: Timestamp
   ) async throws(FileOperationError) {
+    // A stripe that came after its patches would remove them.
+    let stripes = stripes.sorted { $0.index < $1.index }
     for first in stride(from: 0, to: stripes.count, by: FileService.stripesPerEvent) {
       let change = ContentChange(
         inode, size: size, stripeBytes: Int(stripeBytes),
-        stripes: Array(stripes[first...].prefix(FileService.stripesPerEvent)), removedFrom: removedFrom,
+        stripes: Array(stripes[first...].prefix(FileService.stripesPerEvent)),
+        removedFrom: first == 0 ? removedFrom : nil,
         modified: modified.nanoseconds, dropsPrivileges: true)
       _ = try await service.submit(.write(change))
     }
@@ -343,12 +355,19 @@ public struct MetadataRecovery {
   {
     let (stripeBytes, size) = (stripeBytes(of: file), min(file.fileBytes, UInt64(Int64.max)))
     let lost = (file.lostStripes + file.stripes.filter { !$0.fits(stripeBytes) }.map(\.index))
-      .filter { $0 < (size + stripeBytes - 1) / stripeBytes }
+      .filter { StripeIndex.offset(of: $0, stripeBytes: stripeBytes) < size }
       .map { FileStripe(placeholder: $0, size: size, stripeBytes: stripeBytes) }
     let logged = try await loggedStripes(of: inode)
     let found = file.stripes.filter { $0.fits(stripeBytes) && $0.offset < size }.map(FileStripe.init) + lost
+    let new = Set(
+      found.filter { stripe in logged[stripe.index].map { $0.version < stripe.version } ?? true }.map(\.index)
+    )
+    // A stripe loses its patches when it is replaced, so they are repeated.
     try await commit(
-      found.filter { stripe in logged[stripe.index].map { $0.version < stripe.version } ?? true }, to: inode,
+      found.filter {
+        new.contains($0.index)
+          || new.contains($0.base) && logged[$0.index]?.version == $0.version && !$0.isPlaceholder
+      }, to: inode,
       size: size, stripeBytes: stripeBytes, modified: file.description.modified ?? file.modified)
     return lost.count
   }
@@ -385,18 +404,30 @@ private struct LaterContent {
     (self.size, self.stripes, self.indexes) = (size, stripes, indexes)
     modified = written ?? known.modified
     isAfterLastChange = !stripes.isEmpty && written.map { $0 > known.changed } == true
-    keptStripes = logged.values.filter { $0.index < end && !indexes.contains($0.index) }
-    lostStripes = file.lostStripes.filter { logged[$0] == nil && $0 < end && isLater($0) }
-    tornStripes = file.tornStripes.filter { $0 < end }
-    let stored = (stripes.map(\.contentBytes) + keptStripes.map(\.contentBytes)).reduce(0) { $0 + UInt64($1) }
+    keptStripes = logged.values.filter {
+      $0.base < end && !indexes.contains($0.index) && !indexes.contains($0.base)
+    }
+    lostStripes = file.lostStripes.filter {
+      logged[$0] == nil && StripeIndex.base(of: $0) < end && isLater($0)
+    }
+    tornStripes = file.tornStripes.filter { StripeIndex.base(of: $0) < end }
+    let stored = (stripes.map(FileStripe.init) + keptStripes).coveredBytes
     // The stripe in which a file is cut is always written again.
-    let lacksCut = keptStripes.contains { UInt64($0.contentBytes) > size - $0.index * stripeBytes }
+    let lacksCut = keptStripes.contains { UInt64($0.end) > size - $0.base * stripeBytes }
     isWhole =
       lostStripes.isEmpty && tornStripes.isEmpty && !lacksCut
-      && stored + known.size >= size + known.storedBytes
+      && stored + known.size >= size + logged.values.coveredBytes
   }
 
   func replaces(_ stripe: FileStripe) -> Bool { indexes.contains(stripe.index) }
+}
+
+extension Sequence<FileStripe> {
+  /// The bytes of a file that are no holes. Patches count only as far as they reach beyond their stripes.
+  fileprivate var coveredBytes: UInt64 {
+    let ends = Dictionary(map { ($0.base, $0.end) }, uniquingKeysWith: Swift.max)
+    return filter { !$0.isPatch }.reduce(0) { $0 + UInt64(ends[$1.index] ?? 0) }
+  }
 }
 
 /// The disks whose chunks a recovery does not see. A stripe that is entirely on them looks like a hole, or like the end of its file.
@@ -429,7 +460,7 @@ private struct AbsentDisks {
     if offline.count > parityChunks { return true }
     let new = emptyTimes.count { $0 >= doubted?.milliseconds ?? Self.stillEmpty }
     // Lost disks do not return, so only a hole or a full last stripe is worth the doubt.
-    let found = file.stripes.filter { $0.offset < file.fileBytes }.reduce(0) { $0 + UInt64($1.contentBytes) }
+    let found = file.stripes.filter { $0.offset < file.fileBytes }.map(FileStripe.init).coveredBytes
     return offline.count + max(new, doubted == nil ? 0 : retired) > parityChunks
       && (found < file.fileBytes || file.fileBytes.isMultiple(of: stripeBytes))
   }
@@ -445,13 +476,17 @@ extension FileAttributes {
 
 extension StoredStripe {
   fileprivate func fits(_ stripeBytes: UInt64) -> Bool {
-    offset.quotientAndRemainder(dividingBy: stripeBytes) == (index, 0) && contentBytes <= stripeBytes
+    let start = UInt64(StripeIndex.start(of: index))
+    return offset.quotientAndRemainder(dividingBy: stripeBytes) == (StripeIndex.base(of: index), start)
+      && contentBytes
+        <= min(stripeBytes - start, StripeIndex.isPatch(index) ? UInt64(StripeIndex.blockBytes) : .max)
   }
 }
 
 extension FileStripe {
   fileprivate init(placeholder index: UInt64, size: UInt64, stripeBytes: UInt64) {
-    let bytes = Int(min(stripeBytes, size - index * stripeBytes))
+    let rest = size - min(size - 1, StripeIndex.offset(of: index, stripeBytes: stripeBytes))
+    let bytes = Int(min(StripeIndex.isPatch(index) ? UInt64(StripeIndex.blockBytes) : stripeBytes, rest))
     self.init(
       index: index, version: 0, contentBytes: bytes, chunkBytes: bytes, dataChunks: 1, parityChunks: 1,
       checksum: 0, disks: [0, 0])

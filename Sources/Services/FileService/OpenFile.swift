@@ -14,6 +14,8 @@ final class OpenFile: Sendable {
     var isReplacementRefused = false
     /// The owner and permissions that protected the old content, if they were widened while its truncation was not committed.
     var formerAccess: AttributeChange?
+    /// The offset after the last read.
+    var readEnd: UInt64 = 0
     /// Tasks that wait until stripes are stored.
     fileprivate var waiting: [Waiter<Bool>] = []
   }
@@ -59,7 +61,9 @@ final class OpenFile: Sendable {
 
   /// The location of a stripe's chunks.
   func location(of stripe: FileStripe) -> StoredStripe {
-    StoredStripe(stripe, of: fileID, in: folder, stripeBytes: coding.stripeBytes)
+    StoredStripe(
+      stripe, of: stripe.origin ?? FileStripe.Origin(fileID: fileID, folder: folder),
+      stripeBytes: coding.stripeBytes)
   }
 
   /// Waits while the chunks of a stripe, or with nil those of any stripe, are being written.

@@ -159,13 +159,15 @@ public struct Rebuilder: Sendable {
     var (last, failure) = (StripeID.start, FileOperationError?.none)
     var readBytes = service.counters.readBytes.load(ordering: .relaxed)
     var lastRead: MonotonicInstant?
+    var page: ArraySlice<ListedStripe> = []
     totals.passes += 1
     service.logger.info("\(activity.rawValue) started")
     defer { service.repairs.progress.withLock { $0 = nil } }
     while !totals.isInterrupted, let planner = plan() {
       if Task.isCancelled { throw FileOperationError(.interrupted) }
       service.repairs.progress.withLock { [progress] in $0 = progress }
-      let page = try await page(after: last)
+      // Each job checks that its stripe is still as it was listed.
+      if page.isEmpty { page = try await self.page(after: last)[...] }
       if page.isEmpty { break }
       var (batch, contentBytes) = ([(listed: ListedStripe, job: Job)](), 0)
       let now = service.time.monotonic
@@ -174,10 +176,9 @@ public struct Rebuilder: Sendable {
       }
       let yields = chunks.isInCluster && lastRead.map { now.since($0) < .seconds(1) } == true
       let stripesMaximum = yields ? Self.stripesBesideReaders : FileService.batchMaximum.stripes
-      for listed in page {
-        if batch.count == stripesMaximum || contentBytes >= FileService.batchMaximum.bytes {
-          break
-        }
+      while batch.count < stripesMaximum, contentBytes < FileService.batchMaximum.bytes,
+        let listed = page.popFirst()
+      {
         (last, progress.examinedStripes) = (
           listed.id, min(progress.examinedStripes + 1, progress.totalStripes)
         )
@@ -249,7 +250,8 @@ public struct Rebuilder: Sendable {
     if damage.count > listed.stripe.parityChunks {
       return try await service.stripe(listed.id)?.stripe == listed.stripe ? .lost : .unchanged
     }
-    let remaining = try await Repairer(service).restore(listed.id, replacesOffline: false)
+    let remaining = try await Repairer(service).restore(
+      listed.id, replacesOffline: false, onlyIfMissing: true)
     return remaining.count < damage.count ? .changed : .unchanged
   }
 }

@@ -8,12 +8,22 @@ import Observability
 import Runtime
 import Synchronization
 
+/// All versions of a stripe that one file has written, whichever files and snapshots have them now.
+struct StripeName: Hashable, Sendable {
+  let origin: UUID
+  let index: UInt64
+}
+
+extension ListedStripe {
+  var name: StripeName { StripeName(origin: origin.fileID, index: stripe.index) }
+}
+
 /// The state of a file service's repairs.
 final class RepairState: Sendable {
   /// Stripes in which reads have found damage.
   let queue = RepairQueue()
   /// Held while chunks of a stripe are repaired, moved or encoded again.
-  let relocating = KeyedMutex<StripeID>()
+  let relocating = KeyedMutex<StripeName>()
   /// Nil unless a `Rebuilder` is at work.
   let progress = LockedValue<RepairProgress?>(nil)
   let redundancy = LockedValue(RedundancyMonitor.State())
@@ -72,7 +82,7 @@ struct Repairer: Sendable {
   private func repair(doubtful stripe: StoredStripe) async -> Bool {
     do {
       guard let id = try await id(of: stripe) else { return true }
-      if await hasUncommittedContent(id),
+      if try await hasUncommittedContent(StripeName(origin: stripe.fileID, index: stripe.index)),
         try await service.stripe(id)?.stripe.version ?? 0 < FileStripe(stripe).version
       {
         return false
@@ -100,8 +110,15 @@ struct Repairer: Sendable {
   /// Returns nil if the stripe's file is gone.
   private func id(of stripe: StoredStripe) async throws(FileOperationError) -> StripeID? {
     try await service.read { queries throws(DatabaseError) in
-      try await queries.inode(withID: stripe.fileID)
-    }.map { StripeID(inode: $0.attributes.inode, index: stripe.index) }
+      if let holder = try await queries.holder(
+        of: stripe.fileID, index: stripe.index, version: stripe.version)
+      {
+        return holder
+      }
+      return try await queries.inode(withID: stripe.fileID).map {
+        StripeID(inode: $0.attributes.inode, index: stripe.index)
+      }
+    }
   }
 
   /// Repairs the stripes in which reads have found damage.
@@ -132,10 +149,12 @@ struct Repairer: Sendable {
 
   /// Restores the missing and damaged chunks of a stripe, and returns those that are still missing; nil after an error.
   ///
-  /// - Parameter replacesOffline: also replaces the chunks of disks that may come back.
-  func repair(_ id: StripeID, replacesOffline: Bool) async -> [ChunkDamage]? {
+  /// - Parameters:
+  ///   - replacesOffline: also replaces the chunks of disks that may come back.
+  ///   - onlyIfMissing: reads nothing if all chunks are there by now. A command and the `Rebuilder` may walk over the same stripes.
+  func repair(_ id: StripeID, replacesOffline: Bool, onlyIfMissing: Bool = false) async -> [ChunkDamage]? {
     do {
-      return try await restore(id, replacesOffline: replacesOffline)
+      return try await restore(id, replacesOffline: replacesOffline, onlyIfMissing: onlyIfMissing)
     } catch {
       if Task.isCancelled { return nil }
       service.logger.error(
@@ -146,14 +165,20 @@ struct Repairer: Sendable {
   }
 
   /// Like `repair`, but throws.
-  func restore(_ id: StripeID, replacesOffline: Bool) async throws(FileOperationError) -> [ChunkDamage] {
+  func restore(_ id: StripeID, replacesOffline: Bool, onlyIfMissing: Bool = false)
+    async throws(FileOperationError) -> [ChunkDamage]
+  {
     let repaired = try await relocate(id) { stripe throws(ChunkError) in
+      if onlyIfMissing, try await chunks.check(stripe, .quick).isEmpty { return stripe }
       let known = chunks.disks.map(\.number)
       let hasRetiredDisk = stripe.disks.contains { $0.map { !known.contains($0) } ?? false }
       return try await chunks.repair(stripe, replacesOffline: replacesOffline || hasRetiredDisk)
     }
     guard let repaired else { return [] }
-    let missing = try await service.damage(of: repaired, .quick)
+    // The repair has read or written every chunk whose disk is online.
+    let online = chunks.disks.filter { $0.state == .online }.map(\.number)
+    let isWhole = repaired.disks.allSatisfy { $0.map(online.contains) ?? false }
+    let missing = isWhole ? [] : try await service.damage(of: repaired, .quick)
     if missing.isEmpty {
       service.counters.repairedStripes.add(1, ordering: .relaxed)
       state.findings.withLock { $0.recordRepair(of: id) }
@@ -179,7 +204,7 @@ struct Repairer: Sendable {
   /// Moves a chunk to a disk, unless its stripe has changed since it was listed.
   func move(chunk: Int, of listed: ListedStripe, to target: DiskNumber) async throws(FileOperationError) {
     try await relocate(listed.id) { stripe throws(ChunkError) in
-      guard FileStripe(stripe) == listed.stripe else { return stripe }
+      guard stripe == service.location(of: listed.stripe, in: listed.file) else { return stripe }
       return try await chunks.move(chunk: chunk, of: stripe, to: target)
     }
   }
@@ -191,9 +216,10 @@ struct Repairer: Sendable {
   private func relocate(
     _ id: StripeID, _ change: (StoredStripe) async throws(ChunkError) -> StoredStripe
   ) async throws(FileOperationError) -> StoredStripe? {
-    await state.relocating.lock(id)
-    defer { state.relocating.unlock(id) }
-    guard let listed = try await service.stripe(id) else { return nil }
+    guard let name = try await service.stripe(id)?.name else { return nil }
+    await state.relocating.lock(name)
+    defer { state.relocating.unlock(name) }
+    guard let listed = try await service.stripe(id), listed.name == name else { return nil }
     let before = service.location(of: listed.stripe, in: listed.file)
     let after: StoredStripe
     do {
@@ -204,14 +230,22 @@ struct Repairer: Sendable {
       if try await service.stripe(id)?.stripe != listed.stripe { return nil }
       throw FileOperationError(error)
     }
+    let isShared: Bool
     do {
-      _ = try await service.submit(.moveStripes([FileStripe(after)], id.inode))
+      isShared = try await service.submit(
+        .moveStripe(FileStripe(after), replacing: after.version, origin: name.origin)
+      ).isShared
     } catch {
       if error.number != .stale { throw error }
       service.garbage.add([after])
       return nil
     }
-    service.openFile(id.inode)?.remember(FileStripe(after))
+    try await openFile(name.origin)?.remember(FileStripe(after))
+    if isShared {
+      service.forgetSharedStripes()
+      // Otherwise a rollback could give one of its files the stripe back with its former chunks.
+      try await service.checkpointer.sync()
+    }
     try await service.checkpointer.syncLog()
     await chunks.remove(before, replacedBy: after)
     return after
@@ -224,12 +258,12 @@ struct Repairer: Sendable {
   /// - Returns: false if that is no improvement, or if a client writes the stripe.
   func recode(_ listed: ListedStripe) async throws(FileOperationError) -> Bool {
     let (id, old) = (listed.id, listed.stripe)
-    await state.relocating.lock(id)
-    defer { state.relocating.unlock(id) }
+    await state.relocating.lock(listed.name)
+    defer { state.relocating.unlock(listed.name) }
     // The log refuses a write whose version is lower than the stripe's. So the version is drawn first: a write with a lower one
     // is then either still in the file's buffer or already in the tables, and later writes get higher ones.
     let version = service.newVersion(after: old.version)
-    if await hasUncommittedContent(id) { return false }
+    if try await hasUncommittedContent(listed.name) { return false }
     guard try await service.stripe(id)?.stripe == old else { return false }
     let before = service.location(of: old, in: listed.file)
     let after: StoredStripe
@@ -244,7 +278,7 @@ struct Repairer: Sendable {
       await chunks.remove([after])
       return false
     }
-    guard try await commit(FileStripe(after), replacing: old, of: id.inode) else {
+    guard try await commit(FileStripe(after), replacing: listed) else {
       await chunks.remove([after])
       return false
     }
@@ -253,28 +287,36 @@ struct Repairer: Sendable {
     return true
   }
 
-  private func hasUncommittedContent(_ id: StripeID) async -> Bool {
-    guard let file = service.openFile(id.inode) else { return false }
+  private func openFile(_ id: UUID) async throws(FileOperationError) -> OpenFile? {
+    let file = try await service.read { queries throws(DatabaseError) in try await queries.inode(withID: id) }
+    return file.flatMap { service.openFile($0.attributes.inode) }
+  }
+
+  private func hasUncommittedContent(_ name: StripeName) async throws(FileOperationError) -> Bool {
+    guard let file = try await openFile(name.origin) else { return false }
     // A truncation writes its last stripe before the buffer knows of it.
     await file.mutex.lock()
     defer { file.mutex.unlock() }
-    return file.withBuffer { $0.hasUncommittedContent(of: id.index) }
+    return file.withBuffer { $0.hasUncommittedContent(of: name.index) }
   }
 
   /// Returns false if the stripe was replaced or removed meanwhile.
-  func commit(
-    _ stripe: FileStripe, replacing old: FileStripe, of inode: InodeNumber
-  ) async throws(FileOperationError) -> Bool {
+  func commit(_ stripe: FileStripe, replacing old: ListedStripe) async throws(FileOperationError) -> Bool {
     // A commit of the file must know which version it replaces, to remove its chunks.
-    let file = service.openFile(inode)
+    let origin = old.origin.fileID
+    let inode = try await service.read { queries throws(DatabaseError) in
+      try await queries.inode(withID: origin)
+    }?.attributes.inode
+    let file = inode.flatMap(service.openFile)
     await file?.mutex.lock()
     defer { file?.mutex.unlock() }
     // After an error it is unknown which version the log has.
-    defer { service.openFile(inode)?.withBuffer { $0.forgetCommittedStripes() } }
+    defer {
+      inode.flatMap(service.openFile)?.withBuffer { $0.forgetCommittedStripes() }
+      service.forgetSharedStripes()
+    }
     do {
-      _ = try await service.submit(
-        stripe.version == old.version
-          ? .moveStripes([stripe], inode) : .recodeStripe(stripe, replacing: old.version, inode))
+      _ = try await service.submit(.moveStripe(stripe, replacing: old.stripe.version, origin: origin))
       return true
     } catch {
       if error.number == .stale { return false }
@@ -293,21 +335,38 @@ struct Repairer: Sendable {
   ) async throws(FileOperationError) -> FileCheckReport {
     // Open files may have chunks there that the tables don't know yet.
     if let failure = await service.writeBackAll(), !isForced { throw failure }
-    var (report, last) = (FileCheckReport(), StripeID.start)
+    var report = FileCheckReport()
+    // A copy, or the deletion of a snapshot, can put a stripe behind the walk. So it ends with one that finds nothing to move.
+    var moved = 0
+    while try await drain(disk, isForced: isForced, &report, progress) > moved { moved = report.stripes }
+    await service.removeUnused()
+    return report
+  }
+
+  /// Walks over all stripes once, and returns the total of those that were moved.
+  private func drain(
+    _ disk: DiskNumber, isForced: Bool, _ report: inout FileCheckReport,
+    _ progress: (FileCheckReport) async -> Void
+  ) async throws(FileOperationError) -> Int {
+    var last = StripeID.start
+    report.lostStripes = 0
     while case let batch = try await service.batch(after: last), let end = batch.last {
       if Task.isCancelled { throw FileOperationError(.interrupted) }
       let stripes = batch.filter { $0.stripe.disks.contains(disk.rawValue) }
       let failures = try await service.map(stripes) { await failure(ofMoving: $0, from: disk) }
       for (listed, failure) in zip(stripes, failures) {
         if let failure, !isForced { throw failure }
-        if failure == nil { report.stripes += 1 } else { report.lostStripes += 1 }
-        report.bytes += UInt64(listed.stripe.chunkBytes)
+        if failure != nil {
+          report.lostStripes += 1
+        } else if try await service.stripe(listed.id)?.stripe != listed.stripe {
+          report.stripes += 1
+          report.bytes += UInt64(listed.stripe.chunkBytes)
+        }
       }
       await progress(report)
       last = end.id
     }
-    await service.removeUnused()
-    return report
+    return report.stripes
   }
 
   /// Moves the chunks of a stripe off the nodes that are drained.

@@ -169,8 +169,9 @@ struct ContentHistory {
 
   mutating func add(_ event: Varve_Files_V1_ContentWritten, at offset: Int64) {
     writes.append((offset, event))
-    if event.hasRemovedFrom { current.stripes = current.stripes.filter { $0.key < event.removedFrom } }
-    for index in event.removed { current.stripes[index] = nil }
+    if case let removed = event.removedRanges, !removed.isEmpty {
+      current.stripes = current.stripes.filter { index, _ in !removed.contains { $0.contains(index) } }
+    }
     for stripe in event.stripes { current.stripes[stripe.index] = FileStripe(stored: stripe) }
     (current.size, current.stripeBytes, current.modified) = (event.size, event.stripeBytes, event.modifiedNs)
   }
@@ -260,18 +261,24 @@ extension ContentHistory.Content {
     guard condition(listed) == .torn else { return condition(listed) == .readable }
     var (version, formerSize) = (FileStripe?.some(listed), size)
     var kept: FileStripe?
+    // The patches that each version had when it was replaced.
+    var patches: [FileStripe: [FileStripe]] = [:]
     for (offset, event) in writes.reversed() where event.stripes.contains(where: { $0.index == index }) {
       guard let torn = version, condition(torn) == .torn else { break }
       if kept == nil && isKept(offset) { kept = torn }
       version = event.formerStripes.first { $0.index == index }
       formerSize = event.formerSize
+      if let version { patches[version] = event.formerStripes.filter { $0.isPatch && $0.base == index } }
     }
     if version.map(condition) == .unknown { return false }
     stripes[index] = version.map(condition) == .readable ? version : kept ?? version
-    if stripes[index] == listed { return true }
+    if stripes[index] == listed || listed.isPatch { return true }
+    // Newer patches would be parts of a write whose other parts are gone.
+    stripes = stripes.filter { !StripeIndex.patches(of: index).contains($0.key) }
+    for patch in stripes[index].flatMap({ patches[$0] }) ?? [] { stripes[patch.index] = patch }
     let start = index * stripeBytes
     if size <= start + stripeBytes {
-      let end = stripes[index].map { start + UInt64($0.contentBytes) } ?? 0
+      let end = stripes.values.filter { $0.base == index }.map { start + UInt64($0.end) }.max() ?? 0
       size = max(end, min(size, max(formerSize, start)))
     }
     return true

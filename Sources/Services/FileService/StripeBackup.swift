@@ -24,14 +24,16 @@ package struct StripeBackup: Sendable {
   /// Keeps the chunks of replaced and deleted stripes on their disks.
   package var deletions: Hold { service.garbage.hold }
 
-  /// Returns the stripes of all files as of a durable position of their topic.
+  /// Returns the stripes of all files and snapshots as of a durable position of their topic, each once.
   package func list() async throws -> (stripes: [StoredStripe], partition: PartitionID, end: Int64) {
     let listing = try await service.read(isBrief: false) { queries throws(DatabaseError) in
-      var (stripes, last) = ([StoredStripe](), StripeID.start)
+      var (stripes, last, listed) = ([StoredStripe](), StripeID.start, Set<ContentCache.Key>())
       while case let page = try await queries.stripes(after: last, maximum: Self.stripesPerPage),
         let end = page.last
       {
-        stripes += page.map { service.location(of: $0.stripe, in: $0.file) }
+        stripes += page.map { service.location(of: $0.stripe, in: $0.file) }.filter {
+          listed.insert(ContentCache.Key($0)).inserted
+        }
         last = end.id
       }
       let end = try await queries.nextOffset()
@@ -58,21 +60,32 @@ package struct StripeBackup: Sendable {
   }
 
   private func locate(_ stripe: StoredStripe) async throws -> StoredStripe? {
-    let current = try await service.read { queries throws(DatabaseError) -> ListedStripe? in
-      guard let file = try await queries.inode(withID: stripe.fileID) else { return nil }
-      return try await queries.stripe(StripeID(inode: file.attributes.inode, index: stripe.index))
+    try await holder(of: stripe).map { service.location(of: $0.stripe, in: $0.file) }
+      ?? service.garbage.find(stripe)
+  }
+
+  private func holder(of stripe: StoredStripe) async throws -> ListedStripe? {
+    try await service.read { queries throws(DatabaseError) in
+      try await queries.stripe(of: stripe.fileID, index: stripe.index, version: stripe.version)
     }
-    if let current, current.stripe.version == stripe.version {
-      return service.location(of: current.stripe, in: current.file)
-    }
-    return service.garbage.find(stripe)
   }
 
   /// Returns nil for a deleted file.
   package func path(of stripe: StoredStripe) async throws -> String? {
     try await service.read { queries throws(DatabaseError) -> String? in
-      guard let file = try await queries.inode(withID: stripe.fileID) else { return nil }
-      return try await queries.path(of: file.attributes.inode)
+      if let holder = try await queries.holder(
+        of: stripe.fileID, index: stripe.index, version: stripe.version),
+        let path = try await queries.path(of: holder.inode)
+      {
+        return path
+      }
+      guard let file = try await queries.inode(withID: stripe.fileID),
+        let path = try await queries.path(of: file.attributes.inode)
+      else {
+        return try await queries.isShared(stripe.fileID)
+          ? "a copy or snapshot of the file \(stripe.fileID)" : nil
+      }
+      return path
     }
   }
 
@@ -90,14 +103,18 @@ package struct StripeBackup: Sendable {
     defer { service.reclaiming.unlock() }
     try await CrashRecovery(service).skipLostNumbers(hasCrashed: false, isRecovery: true)
     var (last, incomplete) = (StripeID.start, Set<InodeNumber>())
+    // The former and the new versions. A stripe that files share is written once, and changes in all of them.
+    let written = LockedValue<Set<ContentCache.Key>>([])
     while case let batch = try await service.batch(after: last), let end = batch.last {
       try await withThrowingTaskGroup(of: InodeNumber?.self) { group in
         for listed in batch {
           group.addTask {
-            guard let bytes = try await content(service.location(of: listed.stripe, in: listed.file)) else {
-              return listed.id.inode
-            }
-            try await write(bytes, inPlaceOf: listed)
+            let old = service.location(of: listed.stripe, in: listed.file)
+            if written.withLock({ $0.contains(ContentCache.Key(old)) }) { return nil }
+            guard let bytes = try await content(old) else { return listed.id.inode }
+            guard written.withLock({ $0.insert(ContentCache.Key(old)).inserted }) else { return nil }
+            let new = try await write(bytes, inPlaceOf: listed)
+            written.withLock { _ = $0.insert(ContentCache.Key(new)) }
             return nil
           }
         }
@@ -121,7 +138,9 @@ package struct StripeBackup: Sendable {
     try await service.read { queries throws(DatabaseError) in try await queries.path(of: inode) }
   }
 
-  private func write(_ content: ByteBuffer, inPlaceOf listed: ListedStripe) async throws(FileOperationError) {
+  private func write(_ content: ByteBuffer, inPlaceOf listed: ListedStripe) async throws(FileOperationError)
+    -> StoredStripe
+  {
     let (old, attributes) = (service.location(of: listed.stripe, in: listed.file), listed.file.attributes)
     let coding: StripeCoding
     do {
@@ -139,7 +158,8 @@ package struct StripeBackup: Sendable {
       version: service.newVersion(after: old.version),
       offset: old.offset, coding: coding,
       description: FileDescription(
-        path: try await path(of: attributes.inode), fileBytes: attributes.size,
+        path: attributes.inode.isInSnapshot ? nil : try await path(of: attributes.inode),
+        fileBytes: attributes.size,
         owner: attributes.ownerInChunks,
         modified: attributes.modified))
     let stored: StoredStripe
@@ -147,7 +167,8 @@ package struct StripeBackup: Sendable {
       throw FileOperationError(error)
     }
     // The decider compares the checksums of the two versions.
-    _ = try await service.submit(.recodeStripe(FileStripe(stored), replacing: old.version, attributes.inode))
+    _ = try await service.submit(.moveStripe(FileStripe(stored), replacing: old.version, origin: old.fileID))
+    return stored
   }
 }
 

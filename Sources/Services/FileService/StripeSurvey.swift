@@ -91,8 +91,7 @@ public struct StripeSurvey: Sendable {
     while examined < Self.examinedMaximum {
       let after = last
       let page = try await service.read(isBrief: false) { queries throws(DatabaseError) in
-        guard let placements else { return try await queries.stripes(after: after, maximum: maximum + 1) }
-        return try await queries.stripes(after: after, placedOn: placements, maximum: maximum + 1)
+        try await queries.stripes(after: after, placedOn: placements, maximum: maximum + 1)
       }
       for listed in page {
         if matches(StripeLayout(listed.stripe)) {

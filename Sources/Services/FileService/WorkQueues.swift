@@ -3,8 +3,8 @@ import Log
 import Namespace
 import Runtime
 
-/// Stripes that the log no longer refers to. Their chunks are removed after the next sync, because until then a power failure
-/// may bring back the older events, which do refer to them.
+/// Stripes that a file or a snapshot has given up. Unless another one has them, their chunks are removed after the next sync: until then
+/// a power failure may bring back the older events, which refer to them.
 final class GarbageQueue: Sendable {
   private let entries = LockedValue<[StoredStripe]>([])
 

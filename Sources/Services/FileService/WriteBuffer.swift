@@ -9,6 +9,8 @@ import Runtime
 /// A written stripe is first `dirty` in memory, then `storing` while its chunks are written, and then `stored` until a commit
 /// records the chunks in the log. Reads look there in this order, and then at the committed stripes.
 ///
+/// Patches go the same way under their own indexes. A stripe that is written again, or removed, takes all its earlier patches with it.
+///
 /// The driver holds the file's mutex for the events that change content, and from `beginCommit` to the commit's result.
 struct WriteBuffer: Sendable {
   /// The work that an event leaves to the driver.
@@ -28,6 +30,17 @@ struct WriteBuffer: Sendable {
     case unknown
   }
 
+  /// A stripe or a patch, as far as it lies in the range of a read.
+  struct Layer: Equatable {
+    let index: UInt64
+    /// The range of the stripe in which it has content.
+    let extent: Range<Int>
+    /// Nil if it is in memory.
+    let chunks: FileStripe?
+    /// The part that is in the range, if it is in memory.
+    let bytes: ByteBuffer?
+  }
+
   private struct Version: Hashable {
     let index: UInt64
     let version: UInt64
@@ -35,8 +48,12 @@ struct WriteBuffer: Sendable {
     init(_ stripe: FileStripe) { (index, version) = (stripe.index, stripe.version) }
   }
 
-  /// The number of committed stripes to remember.
-  static let committedMaximum = 4096
+  /// The number of committed stripes and patches to remember.
+  static let committedMaximum = 16_384
+  /// Patches may cover a quarter of a stripe, which then takes 1.5 times its space at 4+2. The next write merges them.
+  private static let (blocksPerPatch, patchesMaximum) = (4, 256)
+  /// More new patches in one commit take longer to store than their stripe.
+  private static let dirtyPatchesMaximum = 16
 
   /// The attributes with the size, stored bytes and times of uncommitted changes.
   private(set) var attributes: FileAttributes
@@ -54,8 +71,12 @@ struct WriteBuffer: Sendable {
   /// The next commit removes the committed stripes from this index on, and those in `removed`.
   private var removedFrom: UInt64?
   private var removed: Set<UInt64> = []
-  /// A cache of the tables; a nil value is a hole.
-  private var committed: [UInt64: FileStripe?] = [:]
+  /// A cache of the tables: for each stripe, it and all its patches by their indexes. A hole has none.
+  private var committed: [UInt64: [UInt64: FileStripe]] = [:]
+  /// The number of entries that were added since the cache was empty.
+  private var rememberedCount = 0
+  /// True if the cache may have stripes that another file has written.
+  private var hasSharedStripes = false
   /// The stripes that failed commits would have added or replaced. Their events may have reached the log all the same, so
   /// it is unknown which of them are live until a commit succeeds.
   private var doubtful: [Version: FileStripe] = [:]
@@ -129,14 +150,55 @@ struct WriteBuffer: Sendable {
   func source(of index: UInt64) -> Source {
     if dirty[index] != nil || storing[index] != nil { return .memory }
     if let stripe = stored[index] { return .chunks(stripe) }
-    return index >= removedFrom ?? .max || removed.contains(index) ? .hole : committedSource(of: index)
+    return isSuperseded(StripeIndex.base(of: index)) ? .hole : committedSource(of: index)
+  }
+
+  /// True if the next commit replaces or removes a stripe, and so its committed patches.
+  private func isSuperseded(_ stripe: UInt64) -> Bool {
+    stripe >= removedFrom ?? .max || removed.contains(stripe) || hasUncommittedContent(of: stripe)
   }
 
   /// Returns the stripe that the log has, whatever has been written or removed since.
   func committedSource(of index: UInt64) -> Source {
+    guard let known = committed(StripeIndex.base(of: index)) else { return .unknown }
+    return known[index].map { .chunks($0) } ?? .hole
+  }
+
+  /// Returns a stripe and its patches as the log has them; nil if that is unknown.
+  func committed(_ stripe: UInt64) -> [UInt64: FileStripe]? {
     // A new file has no stripes other than those that were committed here.
-    guard let known = committed[index] else { return hasFreshNames ? .hole : .unknown }
-    return known.map { .chunks($0) } ?? .hole
+    committed[stripe] ?? (hasFreshNames ? [:] : nil)
+  }
+
+  /// Returns the indexes of the patches that lie on a stripe now; nil if they are unknown.
+  private func patches(of stripe: UInt64) -> Set<UInt64>? {
+    let indexes = StripeIndex.patches(of: stripe)
+    guard let known = isSuperseded(stripe) ? [:] : committed(stripe) else { return nil }
+    var patches = Set(known.keys.lazy.filter(indexes.contains))
+    for keys in [dirty.keys, storing.keys] { patches.formUnion(keys.lazy.filter(indexes.contains)) }
+    return patches.union(stored.keys.lazy.filter(indexes.contains))
+  }
+
+  /// Returns a stripe and its patches, in this order, as far as they reach into a range or beyond it; nil if they are unknown.
+  mutating func layers(of stripe: UInt64, in range: Range<Int>) -> [Layer]? {
+    guard let patches = patches(of: stripe) else { return nil }
+    var layers: [Layer] = []
+    for index in [stripe] + patches.sorted() {
+      let start = StripeIndex.start(of: index)
+      switch source(of: index) {
+      case .unknown: return nil
+      case .hole: continue
+      case .chunks(let found):
+        layers.append(
+          Layer(index: index, extent: start..<start + found.contentBytes, chunks: found, bytes: nil))
+      case .memory:
+        let extent = start..<start + (dirty[index] ?? storing[index] ?? StripeBuffer()).count
+        let part = range.clamped(to: extent)
+        let bytes = read(part.lowerBound - start..<part.upperBound - start, of: index)
+        layers.append(Layer(index: index, extent: extent, chunks: nil, bytes: bytes))
+      }
+    }
+    return layers.filter { $0.extent.upperBound > range.lowerBound }
   }
 
   /// Returns the part of a range that a stripe in memory has; nil if the stripe is not in memory.
@@ -145,28 +207,37 @@ struct WriteBuffer: Sendable {
   }
 
   /// All stripes of a file that has fresh names.
-  var committedStripes: [FileStripe] { committed.values.compactMap(\.self) }
+  var committedStripes: [FileStripe] { committed.values.flatMap(\.values) }
 
-  /// Keeps the result of a query, unless the committed stripes have changed since it began.
+  /// Keeps some stripes with all their patches, unless the committed stripes have changed since their query began.
   mutating func remember(_ stripes: [FileStripe], in range: Range<UInt64>, commits: Int) {
     if self.commits != commits { return }
-    if committed.count > Self.committedMaximum { committed = [:] }
-    for index in range { committed[index] = .some(nil) }
-    for stripe in stripes { committed[stripe.index] = stripe }
+    if rememberedCount > Self.committedMaximum { (committed, rememberedCount) = ([:], 0) }
+    rememberedCount += range.count + stripes.count(where: \.isPatch)
+    for index in range { committed[index] = [:] }
+    for stripe in stripes { committed[stripe.base]?[stripe.index] = stripe }
+    hasSharedStripes = hasSharedStripes || stripes.contains { $0.origin != nil }
   }
 
-  /// Records that chunks of a committed stripe were moved.
+  /// Records that chunks of a stripe that this file has written were moved.
   mutating func remember(moved stripe: FileStripe) {
     commits += 1
-    if (committed[stripe.index] ?? nil)?.version == stripe.version { committed[stripe.index] = stripe }
+    if let known = committed[stripe.base]?[stripe.index], known.version == stripe.version, known.origin == nil
+    {
+      committed[stripe.base]?[stripe.index] = stripe
+    }
     if stored[stripe.index]?.version == stripe.version { stored[stripe.index] = stripe }
     if doubtful[Version(stripe)] != nil { doubtful[Version(stripe)] = stripe }
   }
 
   /// Drops the cache of the tables, which may have other versions now.
   mutating func forgetCommittedStripes() {
-    (committed, hasFreshNames) = ([:], false)
+    (committed, rememberedCount, hasFreshNames) = ([:], 0, false)
     commits += 1
+  }
+
+  mutating func forgetSharedStripes() {
+    if hasSharedStripes { forgetCommittedStripes() }
   }
 
   /// Returns true if a stripe has new content that the log does not have yet.
@@ -182,12 +253,47 @@ struct WriteBuffer: Sendable {
     return stripeBytes
   }
 
-  /// Makes `content` the content of a stripe, without changing the size or the times.
+  /// Makes `content`, which includes the patches, the content of a stripe, without changing the size or the times.
   mutating func load(_ content: ByteBuffer, as index: UInt64) -> Effects {
-    precondition(storing[index] == nil, "a stripe does not change while it is stored")
+    precondition(!isStoring(index), "a stripe does not change while it is stored")
     isModified = true
     let former = dirty.updateValue(StripeBuffer(content), forKey: index)
-    return Effects(dirtyBytes: content.count - (former?.count ?? 0))
+    var effects = Effects(dirtyBytes: content.count - (former?.count ?? 0))
+    dropPatches(of: index, &effects)
+    return effects
+  }
+
+  /// Returns whether a write should become patches; nil if that is unknown.
+  func takesPatches(for range: Range<Int>, of index: UInt64) -> Bool? {
+    let blocks = range.lowerBound / StripeIndex.blockBytes...(range.upperBound - 1) / StripeIndex.blockBytes
+    guard blocks.count <= Self.dirtyPatchesMaximum, coding.stripeBytes <= StripeIndex.patchedBytesMaximum
+    else { return false }
+    guard case .chunks(let stripe) = source(of: index) else {
+      return source(of: index) == .unknown ? nil : false
+    }
+    guard let present = patches(of: index) else { return nil }
+    let new = Set(blocks.map { StripeIndex.patch(ofBlock: $0, in: index) })
+    let maximum = min(stripe.contentBytes / StripeIndex.blockBytes / Self.blocksPerPatch, Self.patchesMaximum)
+    return new.union(present).count <= maximum
+      && new.union(present.filter { dirty[$0] != nil }).count <= Self.dirtyPatchesMaximum
+  }
+
+  /// Writes bytes into one block, which becomes a patch.
+  ///
+  /// - Parameter former: the content of the block, unless the bytes replace all of it.
+  mutating func patch(_ bytes: ByteBuffer, at offset: UInt64, over former: ByteBuffer, time: Timestamp)
+    -> Effects
+  {
+    let (block, start) = Int(offset % stripeBytes).quotientAndRemainder(dividingBy: StripeIndex.blockBytes)
+    let index = StripeIndex.patch(ofBlock: block, in: offset / stripeBytes)
+    precondition(start + bytes.count <= StripeIndex.blockBytes, "a write stays within its block")
+    precondition(storing[index] == nil, "a patch does not change while it is stored")
+    var content = StripeBuffer(former)
+    content.write(bytes, at: start)
+    let replaced = dirty.updateValue(content, forKey: index)
+    attributes.size = max(attributes.size, offset + UInt64(bytes.count))
+    touch(at: time)
+    return Effects(dirtyBytes: content.count - (replaced?.count ?? 0))
   }
 
   /// Writes bytes into one stripe. Content that they do not replace must have been loaded.
@@ -200,11 +306,13 @@ struct WriteBuffer: Sendable {
     precondition(start + bytes.count <= coding.stripeBytes, "a write stays within its stripe")
     precondition(storing[index] == nil, "a stripe does not change while it is stored")
     let growth = max(0, start + bytes.count - dirtyBytes(of: index))
+    var effects = Effects(dirtyBytes: growth)
+    if dirty[index] == nil { dropPatches(of: index, &effects) }
     dirty[index, default: StripeBuffer()].write(bytes, at: start)
     attributes.size = max(attributes.size, offset + UInt64(bytes.count))
     attributes.storedBytes += UInt64(growth - replacedBytes)
     touch(at: time)
-    return Effects(dirtyBytes: growth)
+    return effects
   }
 
   /// Cuts or extends the file.
@@ -215,7 +323,9 @@ struct WriteBuffer: Sendable {
     if size <= attributes.size {
       let end = (size + stripeBytes - 1) / stripeBytes
       removedFrom = min(removedFrom ?? end, end)
-      for index in Array(dirty.keys) + stored.keys where index >= last?.index ?? end { drop(index, &effects) }
+      for index in Array(dirty.keys) + stored.keys where StripeIndex.base(of: index) >= last?.index ?? end {
+        drop(index, &effects)
+      }
       precondition(storing.isEmpty, "a file is not cut while stripes are stored")
       if let last { stored[last.index] = last }
     }
@@ -227,9 +337,10 @@ struct WriteBuffer: Sendable {
 
   /// Turns a whole stripe into a hole.
   mutating func punch(_ index: UInt64, time: Timestamp) -> Effects {
-    precondition(storing[index] == nil, "a stripe does not change while it is stored")
+    precondition(!isStoring(index), "a stripe does not change while it is stored")
     var effects = Effects()
     drop(index, &effects)
+    dropPatches(of: index, &effects)
     removed.insert(index)
     hasFreshNames = false
     touch(at: time)
@@ -244,6 +355,13 @@ struct WriteBuffer: Sendable {
     return effects
   }
 
+  private mutating func dropPatches(of stripe: UInt64, _ effects: inout Effects) {
+    let indexes = StripeIndex.patches(of: stripe)
+    for index in dirty.keys.filter(indexes.contains) + stored.keys.filter(indexes.contains) {
+      drop(index, &effects)
+    }
+  }
+
   private mutating func drop(_ index: UInt64, _ effects: inout Effects) {
     effects.dirtyBytes -= dirty.removeValue(forKey: index)?.count ?? 0
     if let stripe = stored.removeValue(forKey: index), doubtful[Version(stripe)] == nil {
@@ -255,19 +373,25 @@ struct WriteBuffer: Sendable {
 
   func dirtyBytes(of index: UInt64) -> Int { dirty[index]?.count ?? 0 }
 
-  func dirtyStripes(below end: UInt64) -> [UInt64] { dirty.keys.filter { $0 < end }.sorted() }
+  func dirtyStripes(below end: UInt64) -> [UInt64] {
+    dirty.keys.filter { StripeIndex.base(of: $0) < end }.sorted()
+  }
 
-  /// Returns true while the chunks of a stripe, or with nil those of any stripe, are being written.
-  func isStoring(_ index: UInt64?) -> Bool { index.map { storing[$0] != nil } ?? !storing.isEmpty }
+  /// Returns true while the chunks of a stripe or its patches, or with nil those of any stripe, are being written.
+  func isStoring(_ index: UInt64?) -> Bool {
+    storing.keys.contains { index == nil || StripeIndex.base(of: $0) == index }
+  }
 
   /// Returns the reason why stripes are still dirty after an attempt to store them.
   func storingError(below end: UInt64) -> FileOperationError? {
-    dirty.keys.contains { $0 < end } ? storingError : nil
+    dirty.keys.contains { StripeIndex.base(of: $0) < end } ? storingError : nil
   }
 
   /// The offset at which newly stored stripes end and the first dirty one begins; nil if there is no such place.
   var storedEnd: UInt64? {
-    guard storing.isEmpty, let first = dirty.keys.min(), first > 0, stored[first - 1] != nil else {
+    guard storing.isEmpty, let first = dirty.keys.map(StripeIndex.base(of:)).min(), first > 0,
+      stored[first - 1] != nil
+    else {
       return nil
     }
     return first * stripeBytes
@@ -284,7 +408,8 @@ struct WriteBuffer: Sendable {
 
   /// Returns the version for new chunks of a stripe: `proposed`, or 1 for the first ones, which have the plain names of WormFS.
   func version(of index: UInt64, proposed: UInt64) -> UInt64 {
-    hasFreshNames && stored[index] == nil && committedSource(of: index) == .hole ? 1 : proposed
+    hasFreshNames && !StripeIndex.isPatch(index) && stored[index] == nil
+      && committedSource(of: index) == .hole ? 1 : proposed
   }
 
   mutating func didStore(_ stripe: FileStripe) -> Effects {
@@ -340,8 +465,16 @@ struct WriteBuffer: Sendable {
     (removedFrom, removed, doubtful, isPostponed) = (nil, [], [:], false)
     commits += 1
     if let first = change.removedFrom { committed = committed.filter { $0.key < first } }
-    for index in change.removed { committed[index] = .some(nil) }
-    for stripe in change.stripes { committed[stripe.index] = stored.removeValue(forKey: stripe.index) }
+    for index in change.removed { committed[index] = [:] }
+    // Stripes come before their patches. Those that have not passed the buffer are merged or shared ones.
+    for stripe in change.stripes {
+      if !stripe.isPatch { committed[stripe.index] = [:] }
+      let located = stored.removeValue(forKey: stripe.index) ?? stripe
+      committed[stripe.base]?[stripe.index] = located
+      hasSharedStripes = hasSharedStripes || stripe.origin != nil
+    }
+    rememberedCount += change.stripes.count
+    attributes.size = max(attributes.size, change.size)
     // A writer that waits for the mutex may have dropped the privileges meanwhile.
     if change.dropsPrivileges { dropsPrivileges = false }
     let isComplete = uncommittedStripes == 0 && change.size == attributes.size

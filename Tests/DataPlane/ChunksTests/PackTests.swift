@@ -19,7 +19,9 @@ import Testing
   }
 
   private static func open(_ files: any FileSystem) -> ChunkPacks {
-    ChunkPacks(onDisk: root, files: files, time: ManualTime(), random: SeededRandom(seed: 1), log: .disabled)
+    ChunkPacks(
+      onDisk: root, files: files, unsynced: nil, time: ManualTime(), random: SeededRandom(seed: 1),
+      log: .disabled)
   }
 
   private static func name(_ number: Int) -> ChunkFileName {
@@ -39,7 +41,7 @@ import Testing
   private static func write(_ bytes: ByteBuffer, as number: Int, to packs: ChunkPacks) throws {
     let name = try #require(PackedName(name(number)))
     _ = try packs.write(
-      PackedChunk(name: name, bytes: bytes, modified: Timestamp(nanoseconds: 7)), isDurable: true)
+      PackedChunk(name: name, bytes: bytes, modified: Timestamp(nanoseconds: 7)))
   }
 
   private static func maintain(_ packs: ChunkPacks, isShortOfSpace: Bool = false) throws {

@@ -181,7 +181,6 @@ struct StallTests {
   }
 
   @Test func `a sync on which the content depends waits for its disks`() async throws {
-    // The disks are in one file system.
     let fixture = try await Fixture(disks: 3)
     _ = try await fixture.write(0)
     for disk in fixture.store.disks { fixture.freeze(disk.number) }
@@ -191,9 +190,8 @@ struct StallTests {
       isSynced.withLock { $0 = true }
     }()
     try await fixture.pass(seconds: 100)
-    #expect(fixture.suspects.isEmpty)
     try await fixture.pass(seconds: 100)
-    #expect(fixture.suspects == [DiskNumber(1)] && !isSynced.withLock { $0 })
+    #expect(fixture.suspects.count == 3 && !isSynced.withLock { $0 })
     try await fixture.thaw()
     try await synced
     #expect(fixture.store.syncFailures == 0 && !fixture.store.hasUnsyncedChunks)

@@ -63,8 +63,9 @@ struct SyncTests {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(files: files)
     _ = try await fixture.write(content(1000), .fourPlusTwo)
-    files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem], at: .call(1)))
+    files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem, .syncData]))
     await #expect(throws: ChunkError.self) { try await fixture.store.sync() }
+    files.faults.removeAll()
     await fixture.store.checkDisks()
     _ = try await fixture.write(content(1000), .fourPlusTwo, index: 1)
     try await fixture.store.sync()
@@ -92,7 +93,7 @@ struct SyncTests {
     let stripe = try await fixture.write(content(1000), .fourPlusTwo)
     try await fixture.store.sync()
     try files.remove(fixture.path(0, of: stripe))
-    files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem], at: .call(1)))
+    files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem, .syncData]))
     await #expect(throws: ChunkError.self) {
       if recodes {
         _ = try await fixture.store.recode(stripe, version: 2, stripeBytes: 4096)
@@ -100,6 +101,7 @@ struct SyncTests {
         _ = try await fixture.store.repair(stripe)
       }
     }
+    files.faults.removeAll()
     try await fixture.store.sync()
     #expect(fixture.store.syncFailures == 0)
     #expect(try await fixture.store.read(stripe).content == content(1000))
@@ -136,7 +138,8 @@ struct SyncTests {
       await fixture.store.checkDisks()
       _ = try await fixture.write(content(100), coding, index: 1)
       files.faults.add(
-        FaultRule(.fail(.inputOutput), on: [.syncFileSystem], of: .containing(FilePath(folder.path).name)))
+        FaultRule(
+          .fail(.inputOutput), on: [.syncFileSystem, .syncData], of: .containing(FilePath(folder.path).name)))
       await #expect(throws: ChunkError.self) { try await fixture.store.sync() }
     }
   }

@@ -172,6 +172,12 @@ final class CrashingFileSystem: FileOperations {
     store(state.withLock { $0.inodes.removeValue(forKey: handle) })
   }
 
+  func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
+    async throws(FileOperationError) -> Int
+  {
+    try await model.share(count, at: offset, of: source, with: handle)
+  }
+
   func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle) async throws(FileOperationError) {
     store(state.withLock { $0.inodes[handle] })
     try await change { () throws(FileOperationError) in

@@ -80,7 +80,7 @@ import Testing
   @Test func content() async throws {
     try await NamespaceFixture.with { tree in
       try await tree.run(.create("/f", mode: 0o4755))
-      let file = try await tree.inode("/f")
+      let (file, id) = (try await tree.inode("/f"), try await tree.attributes("/f").fileID)
       func stripe(_ index: UInt64, version: UInt64, bytes: Int = 100) -> FileStripe {
         FileStripe(
           index: index, version: version, contentBytes: bytes, chunkBytes: bytes, dataChunks: 1,
@@ -101,10 +101,13 @@ import Testing
         (change(stripe(0, version: 1)), nil, 300),
         (change(stripe(2, version: 1), stripeBytes: 200), .stale, 300),
         (change(stripe(0, version: 2, bytes: 10)), nil, 210),
-        (.moveStripes([stripe(0, version: 1)], file), .stale, 210),
-        (.moveStripes([stripe(2, version: 1)], file), .stale, 210),
-        (.moveStripes([stripe(1, version: 1)], file), nil, 210),
-        (change(stripe(3, version: 2, bytes: 5), from: 2, removed: [2, 3]), nil, 115),
+        (.moveStripe(stripe(0, version: 1), replacing: 1, origin: id), .stale, 210),
+        (.moveStripe(stripe(2, version: 1), replacing: 1, origin: id), .stale, 210),
+        (.moveStripe(stripe(1, version: 1), replacing: 1, origin: id), nil, 210),
+        // A patch stays until its stripe is written or removed.
+        (change(stripe(StripeIndex.patch(ofBlock: 0, in: 1), version: 1, bytes: 7)), nil, 217),
+        (change(stripe(StripeIndex.patch(ofBlock: 0, in: 3), version: 1, bytes: 3)), nil, 220),
+        (change(stripe(3, version: 2, bytes: 5), from: 2, removed: [2, 3]), nil, 122),
         (change(stripe(1, version: 2, bytes: 50), removed: [1]), nil, 65),
         (change(removed: [1, 1, 2]), nil, 15),
         (change(from: 0), nil, 0),
@@ -114,7 +117,7 @@ import Testing
       for (index, (command, error, storedBytes)) in rows.enumerated() {
         #expect(try await tree.refusal(of: .command(command)) == error, "row \(index)")
         let stripes = try await tree.read { queries throws(DatabaseError) in
-          try await queries.stripes(of: file, maximum: 10)
+          try await queries.stripes(of: file, in: 0..<StripeIndex.firstPatch * 2, maximum: 10)
         }
         #expect(stripes.reduce(0) { $0 + UInt64($1.contentBytes) } == storedBytes, "row \(index)")
         #expect(try await tree.attributes("/f").storedBytes == storedBytes, "row \(index)")

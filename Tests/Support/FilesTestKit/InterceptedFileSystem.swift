@@ -128,6 +128,13 @@ public struct InterceptedFileSystem: FileOperations {
     try await base.allocate(range, mode: mode, of: handle)
   }
 
+  public func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
+    async throws(FileOperationError) -> Int
+  {
+    try await before(.write)
+    return try await base.share(count, at: offset, of: source, with: handle)
+  }
+
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {
     try await before(.flush)
     try await base.flush(handle)

@@ -334,6 +334,11 @@ extension ModelFileSystem {
     }
   }
 
+  /// The model has no stripes, so its callers copy.
+  public func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
+    async throws(FileOperationError) -> Int
+  { 0 }
+
   public func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle)
     async throws(FileOperationError)
   {

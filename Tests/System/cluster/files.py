@@ -11,6 +11,11 @@ from ..harness import VARVE, Process, free_port, wait
 from ..harness.cluster import Cluster
 
 STRIPE = 256 << 10
+NAMED_CHUNKS = """
+    SELECT total(chunks) FROM (
+        SELECT coalesce(origin, file_id), stripe, version, data_chunks + parity_chunks AS chunks FROM stripes JOIN inodes USING (inode)
+        UNION SELECT origin, stripe, version, data_chunks + parity_chunks FROM kept_stripes)
+"""
 
 
 def credentials(node):
@@ -96,7 +101,7 @@ class FilesCluster(Cluster):
         """Checks that each chunk is intact and exists exactly once, and that the log gives the tables of each node."""
 
         def are_collected():
-            named = self.leader().tables("files").execute("SELECT total(data_chunks + parity_chunks) FROM stripes").fetchone()[0]
+            named = self.leader().tables("files").execute(NAMED_CHUNKS).fetchone()[0]
             return named == sum(len(self.chunks(node)) for node in self.running)
 
         self.wait_for_redundancy()

@@ -79,6 +79,28 @@ def test_files_of_a_single_node_spread_out_and_survive_the_loss_of_each_node(fol
 
 @with_mounts
 @pytest.mark.any_engine
+def test_a_snapshot_and_a_copy_with_patches_outlast_the_loss_of_the_leader(cluster):
+    leader, mount = cluster.leader(), cluster.mount("one", cluster.followers()).path
+    content = bytearray(os.urandom(5 * STRIPE))
+    with open(write(mount / "file", content), "r+b", 0) as file:
+        content[STRIPE + 9 : STRIPE + 14] = b"patch"
+        os.pwrite(file.fileno(), b"patch", STRIPE + 9)
+    cluster.command("files", "snapshot", "create", "s")
+    run(["cp", mount / "file", mount / "copy"])
+    write(mount / "file", "replaced")
+    os.truncate(mount / "copy", 2 * STRIPE)
+    cluster.destroy(leader)
+    assert read(mount / ".snapshots/s/file") == content and read(mount / "copy") == content[: 2 * STRIPE]
+    cluster.replace(leader)
+    cluster.verify()
+    assert download(cluster.followers()[0], "/.snapshots/s/file") == content
+    cluster.command("files", "snapshot", "delete", "s")
+    wait("the space", lambda: not cluster.leader().tables("files").execute("SELECT 1 FROM kept_stripes").fetchall())
+    cluster.verify()
+
+
+@with_mounts
+@pytest.mark.any_engine
 def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_and_of_the_leader(cluster):
     leader, (near, far) = cluster.leader(), cluster.followers()
     one, other = cluster.mount("one", [near, leader, far]), cluster.mount("other", [far])

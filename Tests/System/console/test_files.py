@@ -99,6 +99,23 @@ def test_a_deleted_folder_is_restored_with_its_contents(files):
     assert "/trip/" not in files.names("/", tab="deleted")
 
 
+def test_a_snapshot_is_browsed_and_restored(files):
+    files.create("/diary")
+    files.upload("/diary", {"b": b"yesterday", "a": b"1"})
+    files.act("create-snapshot", {}, name="monday")
+    files.upload("/diary", {"b": b"today", "c": b""}, replaces="true")
+    assert "monday" in files.names("/", tab="snapshots") and "monday" in files.names("/.snapshots")
+    assert files.names("/.snapshots/monday/diary", order="-size") == ["b", "a"]
+    assert files.content("/.snapshots/monday/diary/b") == b"yesterday"
+    assert "Restore" in (page := files.get(at("/.snapshots/monday/diary/b")).text) and "Rename" not in page
+
+    files.finish(files.act("restore-snapshot", {"name": "monday", "path": "/diary"}))
+    assert files.names("/diary") == ["a", "b"] and files.content("/diary/b") == b"yesterday"
+    for name in files.names("/", tab="snapshots"):
+        files.act("delete-snapshot", {"name": name})
+    files.get(at("/.snapshots/monday"), status=404)
+
+
 def test_a_file_is_replaced_only_on_request_and_its_earlier_version_can_be_restored(files):
     files.create("/drafts")
     files.upload("/drafts", {"a": b"first", "b": b"other"})
@@ -167,7 +184,10 @@ def check_orders_and_search(files):
     assert names(order="size") == names(order="-size")[::-1] == ["a", "c", "d303", "Bär"]
     assert names(order="modified") == ["c", "Bär", "a", "d303"]
     assert [files.names("/sorted", q=text) for text in ("bäR", "303", "%")] == [["Bär"], ["d303"], []]
+    files.act("create-snapshot", {}, name="sorted")
     files.act("delete-file", {"path": "/sorted/c"})
+    assert files.names("/.snapshots/sorted/sorted", order="modified") == ["c", "Bär", "a", "d303"]
+    files.act("delete-snapshot", {"name": "sorted"})
     assert files.names("/", tab="deleted")[0] == "/sorted/c"
 
 

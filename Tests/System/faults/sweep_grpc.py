@@ -208,7 +208,7 @@ class Files(Service):
             "StoreFileRequest.policy": None if self.uid else {"data_shards": 1, "parity_shards": 1, "stripe_size": 4096},
             "StripeRequest.crc32": 0x8CDC1683,
             "stripe_size": 4096,
-            "handle": self.handle or b"",
+            **dict.fromkeys(["handle", "source"], self.handle or b""),
             "groups": [self.uid],
             "mode": 0o644,
             "FallocateRequest.mode": 0,

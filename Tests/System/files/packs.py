@@ -23,6 +23,8 @@ def records(pack):
     removed = {~number & 0xFFFFFFFF for number, _ in struct.iter_unpack("<II", removals[: len(removals) // 8 * 8])}
     while (offset := content.find(b"VPK1", offset)) >= 0 and offset + HEADER.size <= len(content):
         _, file, version, stripe, directory, chunk, length, *_ = HEADER.unpack_from(content, offset)
+        # The highest bit marks a patch.
+        stripe, directory = stripe | directory >> 15 << 52, directory & 0x7FFF
         name = f"{directory:03}/{file.hex()}.chunk_{stripe}_{chunk}{'' if version == 1 else f'.{version}'}.dat"
         start = offset + HEADER.size
         record = Record(pack, offset, content[start : start + length])

@@ -151,7 +151,8 @@ def test_commit_is_repeated_after_a_failure_that_left_its_event_in_the_log(folde
         resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, limits)
         wait("fsync to succeed", lambda: os.fsync(file.fileno()) is None, ignoring=(OSError,))
     node.stop()
-    assert len(node.chunks()) == 3
+    # A patch has two chunks.
+    assert len(node.chunks()) == 3 + 2 * node.has_packs
     assert node.retrieve("/file") == NEW + OLD[len(NEW) :]
 
 

@@ -1,4 +1,4 @@
-"""Small chunks share pack files. With `pytest --packs`, the other tests of the file system use them too."""
+"""Small chunks share pack files. The other tests of the file system use them too, unless pytest has `--no-packs`."""
 
 import os
 from random import randbytes

@@ -359,7 +359,8 @@ def test_a_file_is_not_emptied_while_too_few_disks_are_online_to_write_it(folder
 
 def test_deleted_files_do_not_give_way_to_an_upload_that_cannot_fit(folder):
     address = f"127.0.0.1:{free_port()}"
-    with start(folder, ["size=4m"] * 3, {"files.http.listen": address}) as node:
+    # A copy that shared its stripes would fit.
+    with start(folder, ["size=4m"] * 3, {"files.http.listen": address, "files.packs": False}) as node:
         files, large = store(node, 1), bytes(12 * MIB)
         os.unlink(folder / "mnt/f0")
         os.truncate(write(folder / "mnt/sparse", b""), len(large))

@@ -17,8 +17,8 @@ class Node:
     between starts. As a context, it kills the process at the end.
     """
 
-    # `pytest --packs` sets it, for the nodes that store files.
-    has_packs = False
+    # `pytest --no-packs` clears it, for the nodes that store files.
+    has_packs = True
 
     def __init__(self, folder, settings=None, options=(), program=VARVE):
         self.folder = Path(folder).absolute()

@@ -127,6 +127,12 @@ public final class ChunkHolder: Sendable {
     case .read where names.count == 1:
       let maximum = min(Int(request.fileBytesMaximum), ChunkProtocol.contentBytesMaximum)
       reply.content = try await disk.contents(of: names[0], bytesMaximum: maximum)
+    case .readPart
+    where names.count == 1
+      && request.length <= min(Int(request.fileBytesMaximum), ChunkProtocol.contentBytesMaximum):
+      let start = Int(request.offset)
+      reply.content = try await disk.read(
+        start..<start + Int(request.length), of: names[0], dataBytes: Int(request.dataBytes))
     case .verify where names.count == 1 && request.fileBytesMaximum <= ChunkProtocol.contentBytesMaximum:
       guard
         case .success(let header) = try await disk.verify(

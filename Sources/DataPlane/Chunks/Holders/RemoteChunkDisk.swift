@@ -97,6 +97,20 @@ final class RemoteChunkDisk: ChunkDisk {
     }
   }
 
+  func read(_ range: Range<Int>, of name: ChunkFileName, dataBytes: Int) async throws(ChunkError)
+    -> ByteBuffer
+  {
+    var request = ChunkRequest(.readPart, on: marker, [name])
+    (request.offset, request.length) = (UInt32(clamping: range.lowerBound), UInt32(clamping: range.count))
+    request.fileBytesMaximum = UInt32(clamping: range.count + ChunkHeader.bytesMaximum)
+    request.dataBytes = UInt32(clamping: dataBytes)
+    do { return try await call(request, .untilLate).content } catch {
+      // A holder of an older release does not know the request.
+      guard case .holder = error else { throw error }
+      return ByteBuffer()
+    }
+  }
+
   /// The holder reads the chunk. Only a damaged one travels, to find out what is wrong with it.
   func verify(
     _ name: ChunkFileName, dataBytes: Int, _ patience: Patience

@@ -10,6 +10,7 @@ extension ChunkStore {
     guard stripe.isValid else { return nil }
     var location = StripeLocation()
     (location.contentBytes, location.checksum) = (UInt32(clamping: stripe.contentBytes), stripe.checksum)
+    location.fileID = stripe.fileID.text()
     for (index, number) in stripe.disks.prefix(stripe.dataChunks).enumerated() {
       let found = state.withLock { state in
         number.flatMap { state.monitor[$0]?.state == .online ? state.disks[$0] : nil }

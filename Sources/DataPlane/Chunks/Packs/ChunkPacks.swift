@@ -15,6 +15,8 @@ final class ChunkPacks: Sendable {
     var (invalidations, loaded) = (1, 0)
     /// False while `maintain` would find nothing to do.
     var needsMaintenance = false
+    /// The lengths that packs had when they were last opened for a quick check.
+    var lengths: [Pack: (bytes: Int, at: MonotonicInstant)] = [:]
   }
 
   /// The pack whose space is being reclaimed, and its chunks in the order of their offsets.
@@ -27,6 +29,8 @@ final class ChunkPacks: Sendable {
   let root: FilePath
   let directory: FilePath
   let files: any FileSystem
+  /// Nil if each write has to be durable at once.
+  private let unsynced: UnsyncedFiles?
   /// Never held during a call of the file system, so that a write which hangs holds up no read.
   let state = LockedValue(State())
   /// Held during each change of the files.
@@ -36,10 +40,11 @@ final class ChunkPacks: Sendable {
   let log: Logger
 
   init(
-    onDisk root: FilePath, files: any FileSystem, time: any TimeSource, random: any RandomSource, log: Logger
+    onDisk root: FilePath, files: any FileSystem, unsynced: UnsyncedFiles?, time: any TimeSource,
+    random: any RandomSource, log: Logger
   ) {
     (self.root, directory, self.files) = (root, root / Self.directoryName, files)
-    (self.time, self.random, self.log) = (time, random, log)
+    (self.unsynced, self.time, self.random, self.log) = (unsynced, time, random, log)
   }
 
   /// Has the next call read the packs again. It does not block.
@@ -80,6 +85,7 @@ final class ChunkPacks: Sendable {
 
   /// Loads the packs if that is due, or if an operator has copied further ones to the disk.
   func check(_ progress: () -> Void) throws(FileError) {
+    state.withLock { $0.lengths = [:] }
     let before = try withTable(progress) { Set($0.packs.values.map(\.pack)) }
     let unknown = Set(try list()).subtracting(before)
     if !unknown.isSubset(of: change { $0.packs.values.map(\.pack) }) { invalidate() }
@@ -173,10 +179,24 @@ final class ChunkPacks: Sendable {
 
   func length(of name: ChunkFileName) throws(FileError) -> Int? {
     try withRecord(of: name) { file, pack, entry throws(FileError) in
-      let bytes = try file.status().bytes
+      let (bytes, now) = (try file.status().bytes, time.monotonic)
+      state.withLock { $0.lengths[pack] = (bytes, now) }
       if bytes >= entry.end { return entry.chunkBytes }
       throw .unexpectedEnd(
         path: directory / pack.fileName, offset: entry.offset, wanted: entry.end - entry.offset, got: 0)
+    }
+  }
+
+  /// Like `length`, if the chunk's pack was examined within the last second. It does not block, so a walk over many small stripes
+  /// needs no thread of the disk for most of them.
+  func recentLength(of name: ChunkFileName) -> Int? {
+    guard let name = PackedName(name) else { return nil }
+    let now = time.monotonic
+    return state.withLock { state in
+      guard state.invalidations == state.loaded, let (_, pack, entry) = state.table.find(name),
+        let (bytes, seen) = state.lengths[pack], bytes >= entry.end, now.since(seen) < .seconds(1)
+      else { return nil }
+      return entry.chunkBytes
     }
   }
 
@@ -218,17 +238,19 @@ final class ChunkPacks: Sendable {
   // MARK: Writing
 
   /// Adds a chunk in the place of any with its name, and returns whether there was one.
-  ///
-  /// - Parameter isDurable: false leaves that to a sync of the file system.
-  func write(_ chunk: PackedChunk, isDurable: Bool) throws(FileError) -> Bool {
+  func write(_ chunk: PackedChunk) throws(FileError) -> Bool {
     let (file, replaces) = try withWriter { _ throws(FileError) in
       let replaces = state.withLock { $0.table.find(chunk.name) != nil }
       let file = try append([chunk], syncs: false)
       if replaces { try storeRemovals() }
       return (file, replaces)
     }
+    if let unsynced {
+      try unsynced.add(file, at: file.path)
+      return replaces
+    }
     // Without the lock, so that concurrent writers share the work.
-    do throws(FileError) { if isDurable { try file.syncData() } } catch {
+    do { try file.syncData() } catch {
       closeOpenPack()
       throw error
     }
@@ -312,7 +334,11 @@ final class ChunkPacks: Sendable {
         let file = try files.open(directory / usage.pack.removalsName, [.write, .create])
         let end = try file.status().bytes / Pack.removalBytes * Pack.removalBytes
         try file.write(usage.pack.removals(of: usage.removals), at: end)
-        try file.close()
+        if let unsynced {
+          try unsynced.add(file, at: file.path, newIn: end == 0 ? [directory] : [])
+        } else {
+          try file.close()
+        }
         change { $0.packs[id]?.removals = [] }
       } catch {
         if error.isNotFound { return invalidate() }

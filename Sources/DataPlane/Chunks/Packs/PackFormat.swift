@@ -6,31 +6,39 @@ import Runtime
 /// A `ChunkFileName` of a file without a folder, in the fixed size that packs store.
 struct PackedName: Hashable, Sendable {
   static let byteCount = 31
+  /// The file system numbers the patches of stripes from here on.
+  private static let firstPatch: UInt64 = 1 << 52
+  private static let patchBit: UInt16 = 1 << 15
 
   private let fileID: UUID
   private let version: UInt64
   private let stripe: UInt32
   let topDirectory: UInt16
   private let chunk: UInt8
+  /// True if `stripe` counts from `firstPatch` on. It is stored as the highest bit of the directory.
+  private let isPatch: Bool
 
   /// Returns nil for a chunk that can only be a file.
   init?(_ name: ChunkFileName) {
-    let parts = name.folder.dropLast().split(separator: "/")
+    let parts = name.folder.utf8.dropLast().split(separator: UInt8(ascii: "/")).map(Substring.init)
     guard !name.hasOwnFolder, parts.count == 2, let directory = UInt16(parts[0]),
       1...FolderHash.topDirectories ~= Int(directory),
       let id = try? UUID(parsing: String(parts[1]), form: .compact),
-      let stripe = UInt32(exactly: name.name.stripe), let chunk = UInt8(exactly: name.name.chunk)
+      let stripe = UInt32(exactly: name.name.stripe & ~Self.firstPatch),
+      let chunk = UInt8(exactly: name.name.chunk)
     else { return nil }
     (fileID, version, self.stripe, topDirectory, self.chunk) = (
       id, name.name.version, stripe, directory, chunk
     )
+    isPatch = name.name.stripe >= Self.firstPatch
     guard fileName == name else { return nil }
   }
 
   var fileName: ChunkFileName {
     ChunkFileName(
       folder: "\(FolderHash.directoryName(Int(topDirectory)))/\(fileID.text(form: .compact)).",
-      name: ChunkName(stripe: UInt64(stripe), chunk: Int(chunk), version: version))
+      name: ChunkName(
+        stripe: UInt64(stripe) | (isPatch ? Self.firstPatch : 0), chunk: Int(chunk), version: version))
   }
 
   fileprivate init?(in bytes: UnsafeRawBufferPointer, at start: Int) {
@@ -38,7 +46,10 @@ struct PackedName: Hashable, Sendable {
       high: bytes.number(at: start, UInt64.self).byteSwapped,
       low: bytes.number(at: start + 8, UInt64.self).byteSwapped)
     (version, stripe) = (bytes.number(at: start + 16), bytes.number(at: start + 24))
-    (topDirectory, chunk) = (bytes.number(at: start + 28), bytes[start + 30])
+    let directory: UInt16 = bytes.number(at: start + 28)
+    (topDirectory, isPatch, chunk) = (
+      directory & ~Self.patchBit, directory & Self.patchBit != 0, bytes[start + 30]
+    )
     guard 1...FolderHash.topDirectories ~= Int(topDirectory) else { return nil }
   }
 
@@ -46,7 +57,7 @@ struct PackedName: Hashable, Sendable {
     fileID.append(to: &bytes)
     bytes.append(littleEndian: version)
     bytes.append(littleEndian: stripe)
-    bytes.append(littleEndian: topDirectory)
+    bytes.append(littleEndian: topDirectory | (isPatch ? Self.patchBit : 0))
     bytes.append(chunk)
   }
 }

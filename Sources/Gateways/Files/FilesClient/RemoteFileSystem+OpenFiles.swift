@@ -261,6 +261,37 @@ extension RemoteFileSystem {
     }
   }
 
+  public func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
+    async throws(FileOperationError) -> Int
+  {
+    let (original, file) = (try files.file(source), try files.file(handle))
+    for other in files.writers(of: file.inode) where other !== file { try await store(other) }
+    let writes = file.doneWrites
+    return try await perform { attempt throws(CallError) in
+      var request = Wormfs_ShareRequest()
+      request.source = try await self.files.handle(of: original, in: attempt.session)
+      request.handle = try await self.files.handle(of: file, in: attempt.session)
+      (request.offset, request.size) = (offset, UInt64(count))
+      try file.checkWritable()
+      try self.unsynced.reportIncomplete(file.inode)
+      // The call has no number, so the session would execute it again too.
+      try await attempt.doubts.checkNotExecuted(witness: file.inode, in: attempt.session)
+      let response: Wormfs_ShareResponse
+      do throws(CallError) { response = try await attempt.session.call(Methods.share, request) } catch {
+        // A node of an older release does not know the call.
+        guard case .failed(let cause) = error, cause.number == .notImplemented else { throw error }
+        return 0
+      }
+      if response.size == 0 { return 0 }
+      // The node has committed the earlier changes too. Repeating a truncation would undo the copy.
+      file.drop { writes.contains($0) }
+      self.unsynced.note([file.inode], changesContent: true, in: attempt.session)
+      self.files.noteVersion(try attempt.session.received(response.attr))
+      self.files.resize(file.inode, to: response.attr.size)
+      return Int(min(response.size, request.size))
+    }
+  }
+
   // MARK: Storing and closing
 
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {

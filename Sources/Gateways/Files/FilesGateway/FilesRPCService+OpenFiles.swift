@@ -236,6 +236,20 @@ extension FilesRPCService {
     }
   }
 
+  public func share(_ request: Wormfs_ShareRequest, _ call: GRPCCall) async throws(GRPCStatus)
+    -> Wormfs_ShareResponse
+  {
+    try await respond(to: call, .changing) { client throws(FileOperationError) in
+      let (open, source) = (try handle(request.handle, of: client), try handle(request.source, of: client))
+      var shared = Wormfs_ShareResponse()
+      shared.size = UInt64(
+        try await client.files.share(
+          Int(clamping: request.size), at: request.offset, of: source.handle, with: open.handle))
+      shared.attr = try await response(of: open.inode, client, isBrief: false).attr
+      return shared
+    }
+  }
+
   // MARK: Storing and closing
 
   public func flush(

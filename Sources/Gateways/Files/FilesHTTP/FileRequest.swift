@@ -88,6 +88,8 @@ struct FileRequest: Sendable {
 
   /// Checks the permission to create, replace or remove an entry, before the first step of doing so.
   func checkChange(of entry: Entry) throws(FileOperationError) {
+    // Otherwise a MOVE would fail only after its destination is gone, and a PUT after its upload.
+    if (entry.existing ?? entry.directory).inode.isInSnapshot { throw .snapshotIsReadOnly }
     guard let existing = entry.existing else {
       return try Permissions.check(.changeNames, of: entry.directory, for: caller)
     }

@@ -11,6 +11,8 @@ final class KernelFile: Sendable {
   let handle: FileHandle
   let inode: InodeNumber
   let mode: OpenMode
+  /// The size when it was opened.
+  let size: UInt64
   private let opener: Caller
   /// The number of writes that have ended.
   private let writes = Atomic(0)
@@ -24,7 +26,7 @@ final class KernelFile: Sendable {
   init(_ opened: OpenedFile, _ mode: OpenMode, by opener: Caller) {
     handle = opened.handle
     inode = opened.attributes.inode
-    self.mode = mode
+    (self.mode, size) = (mode, opened.attributes.size)
     self.opener = opener
   }
 

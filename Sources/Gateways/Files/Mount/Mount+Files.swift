@@ -117,6 +117,14 @@ extension Mount {
       }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         // The caller continues where this ends.
+        if source == target, from.size >= FileSharing.bytesMinimum, UInt64(source) < from.size,
+          case let shared = try await mount.operations.share(
+            min(count, Mount.sharedBytesMaximum), at: UInt64(source), of: from.handle, with: to.handle),
+          shared > 0
+        {
+          fuse_reply_write(request.pointer, shared)
+          return
+        }
         let count = min(count, Mount.copiedBytesMaximum)
         var copied = 0
         while copied < count {
@@ -134,6 +142,8 @@ extension Mount {
 
   /// The bytes that one request copies between files, so that it can be interrupted.
   private static let copiedBytesMaximum = 16 << 20
+  /// The reply has 32 bits for them.
+  private static let sharedBytesMaximum = 1 << 30
 
   /// Remembers an opened file and replies with it. If the program was killed in the meantime, the kernel does not know the file
   /// and will not release it.

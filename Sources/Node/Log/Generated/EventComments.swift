@@ -151,7 +151,7 @@ enum EventComments {
     varve.files.v1.AttributesSet Attributes were set.
     varve.files.v1.AttributesSet.accessed_ns Nanoseconds since 1970.
     varve.files.v1.Accessed A file or directory was read, for the first time since its last change or in a day.
-    varve.files.v1.Stripe A stripe of a file: a range of its content, encoded into chunks.
+    varve.files.v1.Stripe A stripe of a file: a range of its content, encoded into chunks. From the index 2^52 on it is a patch, which replaces a block of 4096 bytes in a stripe. Its index is 2^52 + 4096 * stripe + block.
     varve.files.v1.Stripe.version Rises with each write of the stripe, and is part of the names of its chunk files.
     varve.files.v1.Stripe.content_bytes The bytes of content.
     varve.files.v1.Stripe.chunk_bytes The bytes of each chunk without its header.
@@ -159,17 +159,20 @@ enum EventComments {
     varve.files.v1.Stripe.disks The numbers of the disks, by chunk; 0: the chunk is lost.
     varve.files.v1.Stripe.format The version of the chunk files' format, if it is not 2.
     varve.files.v1.Stripe.policy_data_chunks The data chunks of its policy, if the disks allowed only fewer. Such a stripe is encoded again when they allow more.
+    varve.files.v1.Stripe.origin For a stripe that a copy shares: the id (16 bytes) and the folder of the file that has written its chunks.
     varve.files.v1.ContentWritten The content of a file has changed. Stripes that are neither written nor removed remain; ranges without a stripe are zeros.
     varve.files.v1.ContentWritten.size The size of the file.
     varve.files.v1.ContentWritten.stored_bytes The bytes of content in all stripes.
     varve.files.v1.ContentWritten.stripe_bytes The bytes of a stripe that is not the last.
-    varve.files.v1.ContentWritten.removed_from Stripes from this index on were removed, if there is one.
+    varve.files.v1.ContentWritten.removed_from Stripes from this index on were removed with their patches, if there is one.
     varve.files.v1.ContentWritten.removed Further removed stripes.
     varve.files.v1.ContentWritten.modified_ns When the content was written, in nanoseconds since 1970.
     varve.files.v1.ContentWritten.mode The permission bits, if writing has cleared some.
     varve.files.v1.ContentWritten.replaced The former versions of `stripes`, and the former size: for the case that a power failure tears the new chunks.
     varve.files.v1.ContentWritten.former The rest of what the event has changed. Without it the event cannot be undone: it is from an earlier release, or has removed too many stripes to list them.
     varve.files.v1.ContentWritten.is_rollback The event undoes torn writes, so its stripes may have lower versions than those that they replace.
+    varve.files.v1.ContentWritten.unpatched Stripes that were written or removed, and have lost all their former patches by that.
+    varve.files.v1.ContentWritten.is_merge Patches were merged into their stripe. The content, the times and the generation of the file are the same.
     varve.files.v1.FormerContent The state of a file before a `ContentWritten`.
     varve.files.v1.FormerContent.removed The stripes that the event has removed.
     varve.files.v1.ChunksSynced A checkpoint or an fsync has synced the disks. The chunks of all events before `offset` are durable, and these events are never undone.
@@ -178,7 +181,9 @@ enum EventComments {
     varve.files.v1.Scrubbed The scrubber has checked all stripes up to this one, in the order of inodes. Inode 0: the pass is complete.
     varve.files.v1.Scrubbed.began_ms When the pass began, in milliseconds since 1970.
     varve.files.v1.StripesMoved Chunks were repaired, moved or lost, or stripes were encoded again as new versions. The content is the same.
+    varve.files.v1.StripesMoved.inode The file that has written the stripes; 0 if only copies or snapshots still have them.
     varve.files.v1.StripesMoved.replaced The former versions of the stripes that were encoded again.
+    varve.files.v1.StripesMoved.origin The id of that file, if copies or snapshots share the stripes. They change there too.
     varve.files.v1.Linked An inode got another name.
     varve.files.v1.Unlinked A name was removed.
     varve.files.v1.Unlinked.is_last The inode has no other name. A file is kept until `InodesRemoved`.
@@ -188,7 +193,7 @@ enum EventComments {
     varve.files.v1.ExtendedAttributeSet An extended attribute was set.
     varve.files.v1.ExtendedAttributeRemoved An extended attribute was removed.
     varve.files.v1.InodesRemoved Deleted files were removed for good. Their chunks may be deleted.
-    varve.files.v1.InodesRemoved.file_ids The ids of the regular files among them, 16 bytes each, by which their chunks are found after a crash.
+    varve.files.v1.InodesRemoved.file_ids The ids of the regular files among them and of those whose stripes they shared, 16 bytes each, by which their chunks are found after a crash.
     varve.files.v1.Restored A deleted inode, or a deleted hard link, got a name again.
     varve.files.v1.Restored.former_directory The deleted name that has returned. 0: the inode's last name, which is forgotten.
     varve.files.v1.Restored.directory_id 16 bytes if the inode is a directory, which returns with a new id; otherwise empty.
@@ -199,6 +204,14 @@ enum EventComments {
     varve.files.v1.DiskNumbered.disk_id 16 bytes: the disk's id in the cluster.
     varve.files.v1.LockHolderChanged A client on another machine has begun to use locks, or has gone. After a restart the node waits for such clients to reclaim their locks before it grants others.
     varve.files.v1.LockHolderChanged.client 16 bytes.
+    varve.files.v1.FormatRaised The file system may use a newer format from now on. A release that does not know this event stops at it, and so cannot misread that.
+    varve.files.v1.FormatRaised.format 2: packs, patches, and copies that share stripes.
+    varve.files.v1.SnapshotCreated The state of the file system after all earlier events is kept. Their chunks are durable.
+    varve.files.v1.SnapshotCreated.number Never used again.
+    varve.files.v1.SnapshotCreated.schedule The schedule that has created it; empty if a user has.
+    varve.files.v1.SnapshotDeleted A snapshot was deleted. What only it had is removed by `SnapshotsPruned`.
+    varve.files.v1.SnapshotsPruned The former states of some inodes that no snapshot has any more were removed. Their chunks may be deleted.
+    varve.files.v1.SnapshotsPruned.file_ids The ids of the files that have written these chunks, 16 bytes each, by which they are found after a crash.
     varve.log.v1.TopicSettings All settings of a topic. Settings left out of the request have the defaults of that time.
     varve.log.v1.TopicSettings.partitions The number of partitions; it never decreases.
     varve.log.v1.TopicSettings.segment_bytes A segment of at least this many bytes is closed and the next one begun.

@@ -197,6 +197,8 @@ public struct Varve_Files_V1_Accessed: Protobuf.Message {
 }
 
 /// A stripe of a file: a range of its content, encoded into chunks.
+///
+/// From the index 2^52 on it is a patch, which replaces a block of 4096 bytes in a stripe. Its index is 2^52 + 4096 * stripe + block.
 public struct Varve_Files_V1_Stripe: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -227,6 +229,16 @@ public struct Varve_Files_V1_Stripe: Protobuf.Message {
   /// The data chunks of its policy, if the disks allowed only fewer. Such a stripe is encoded again when they allow more.
   public var policyDataChunks: UInt32 = 0
 
+  /// For a stripe that a copy shares: the id (16 bytes) and the folder of the file that has written its chunks.
+  public var origin: ByteBuffer {
+    get { self._origin ?? ByteBuffer() }
+    set { self._origin = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var originFolder: String = ""
+
+  private var _origin: ByteBuffer?
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.Stripe", [
@@ -240,6 +252,8 @@ public struct Varve_Files_V1_Stripe: Protobuf.Message {
     .packed(8, .uint32, MemoryLayout<Self>.offset(of: \.disks)),
     .plain(9, .uint32, MemoryLayout<Self>.offset(of: \.format)),
     .plain(10, .uint32, MemoryLayout<Self>.offset(of: \.policyDataChunks)),
+    .plain(11, .bytes, MemoryLayout<Self>.offset(of: \._origin)),
+    .plain(12, .string, MemoryLayout<Self>.offset(of: \.originFolder)),
   ])
 }
 
@@ -260,7 +274,7 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
 
   public var stripes: [Varve_Files_V1_Stripe] = []
 
-  /// Stripes from this index on were removed, if there is one.
+  /// Stripes from this index on were removed with their patches, if there is one.
   public var removedFrom: UInt64 {
     get { self._removedFrom ?? 0 }
     set { self._removedFrom = newValue }
@@ -299,7 +313,13 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
   /// The event undoes torn writes, so its stripes may have lower versions than those that they replace.
   public var isRollback: Bool = false
 
+  /// Stripes that were written or removed, and have lost all their former patches by that.
+  public var unpatched: [UInt64] = []
+
   public var timeNs: Int64 = 0
+
+  /// Patches were merged into their stripe. The content, the times and the generation of the file are the same.
+  public var isMerge: Bool = false
 
   private var _removedFrom: UInt64?
   private var _mode: UInt32?
@@ -321,7 +341,9 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
     .plain(11, .uint64, MemoryLayout<Self>.offset(of: \.formerSize)),
     .optional(12, Varve_Files_V1_FormerContent.self, MemoryLayout<Self>.offset(of: \._former)),
     .plain(13, .bool, MemoryLayout<Self>.offset(of: \.isRollback)),
+    .packed(14, .uint64, MemoryLayout<Self>.offset(of: \.unpatched)),
     .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
+    .plain(16, .bool, MemoryLayout<Self>.offset(of: \.isMerge)),
   ])
 }
 
@@ -401,6 +423,7 @@ public struct Varve_Files_V1_Scrubbed: Protobuf.Message {
 public struct Varve_Files_V1_StripesMoved: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
+  /// The file that has written the stripes; 0 if only copies or snapshots still have them.
   public var inode: UInt64 = 0
 
   public var stripes: [Varve_Files_V1_Stripe] = []
@@ -408,12 +431,21 @@ public struct Varve_Files_V1_StripesMoved: Protobuf.Message {
   /// The former versions of the stripes that were encoded again.
   public var replaced: [Varve_Files_V1_Stripe] = []
 
+  /// The id of that file, if copies or snapshots share the stripes. They change there too.
+  public var origin: ByteBuffer {
+    get { self._origin ?? ByteBuffer() }
+    set { self._origin = newValue.isEmpty ? nil : newValue }
+  }
+
+  private var _origin: ByteBuffer?
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.StripesMoved", [
     .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.inode)),
     .repeated(2, Varve_Files_V1_Stripe.self, MemoryLayout<Self>.offset(of: \.stripes)),
     .repeated(3, Varve_Files_V1_Stripe.self, MemoryLayout<Self>.offset(of: \.replaced)),
+    .plain(4, .bytes, MemoryLayout<Self>.offset(of: \._origin)),
   ])
 }
 
@@ -641,7 +673,8 @@ public struct Varve_Files_V1_InodesRemoved: Protobuf.Message {
 
   public var inodes: [UInt64] = []
 
-  /// The ids of the regular files among them, 16 bytes each, by which their chunks are found after a crash.
+  /// The ids of the regular files among them and of those whose stripes they shared, 16 bytes each, by which their chunks are found
+  /// after a crash.
   public var fileIds: [ByteBuffer] = []
 
   public init() {}
@@ -779,5 +812,79 @@ public struct Varve_Files_V1_LockHolderChanged: Protobuf.Message {
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.LockHolderChanged", [
     .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._client)),
     .plain(2, .bool, MemoryLayout<Self>.offset(of: \.isPresent)),
+  ])
+}
+
+/// The file system may use a newer format from now on. A release that does not know this event stops at it, and so cannot misread that.
+public struct Varve_Files_V1_FormatRaised: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// 2: packs, patches, and copies that share stripes.
+  public var format: UInt32 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.FormatRaised", [
+    .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.format)),
+  ])
+}
+
+/// The state of the file system after all earlier events is kept. Their chunks are durable.
+public struct Varve_Files_V1_SnapshotCreated: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// Never used again.
+  public var number: UInt64 = 0
+
+  public var name: String = ""
+
+  /// The schedule that has created it; empty if a user has.
+  public var schedule: String = ""
+
+  public var timeNs: Int64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.SnapshotCreated", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.number)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .plain(3, .string, MemoryLayout<Self>.offset(of: \.schedule)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
+  ])
+}
+
+/// A snapshot was deleted. What only it had is removed by `SnapshotsPruned`.
+public struct Varve_Files_V1_SnapshotDeleted: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var number: UInt64 = 0
+
+  public var name: String = ""
+
+  public var timeNs: Int64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.SnapshotDeleted", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.number)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
+  ])
+}
+
+/// The former states of some inodes that no snapshot has any more were removed. Their chunks may be deleted.
+public struct Varve_Files_V1_SnapshotsPruned: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var inodes: [UInt64] = []
+
+  /// The ids of the files that have written these chunks, 16 bytes each, by which they are found after a crash.
+  public var fileIds: [ByteBuffer] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.SnapshotsPruned", [
+    .packed(1, .uint64, MemoryLayout<Self>.offset(of: \.inodes)),
+    .repeated(2, .bytes, MemoryLayout<Self>.offset(of: \.fileIds)),
   ])
 }

@@ -104,6 +104,9 @@ public struct Varve_Files_Api_V1_FilesReply: Protobuf.Message {
   /// The deleted inodes that were removed for good.
   public var removed: [UInt64] = []
 
+  /// A copy or a snapshot has the stripe that was moved.
+  public var isShared: Bool = false
+
   private var _attributes: Protobuf.ProtobufBox<Varve_Files_Api_V1_Attributes>?
 
   public init() {}
@@ -113,5 +116,6 @@ public struct Varve_Files_Api_V1_FilesReply: Protobuf.Message {
     .packed(2, .uint64, MemoryLayout<Self>.offset(of: \.renamed)),
     .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.disk)),
     .packed(4, .uint64, MemoryLayout<Self>.offset(of: \.removed)),
+    .plain(5, .bool, MemoryLayout<Self>.offset(of: \.isShared)),
   ])
 }

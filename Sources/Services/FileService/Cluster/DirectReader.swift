@@ -27,7 +27,7 @@ extension LocalFileOperations {
     while position < end {
       let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
       let length = Int(min(end - position, stripeBytes - UInt64(start)))
-      if let stripe = try await service.stripe(index, of: file), start + length <= stripe.contentBytes,
+      if let stripe = try await service.stripe(index, with: start..<start + length, of: file),
         stripe.contentBytes <= DirectReader.stripeBytesMaximum,
         let location = service.chunks.locate(file.location(of: stripe))
       {
@@ -86,7 +86,8 @@ public final class DirectReader: Sendable {
 
   private func load(_ location: StripeLocation, of inode: InodeNumber) async throws -> ByteBuffer {
     guard let name = location.chunks.first?.request.names.first else { throw FileOperationError(.invalid) }
-    let key = ContentCache.Key(inode: inode, stripe: name.stripe, version: name.version)
+    let origin = UUID(location.fileID) ?? UUID(high: 0, low: inode.rawValue)
+    let key = ContentCache.Key(stripe: name.stripe, version: name.version, origin: origin)
     await loading.lock(key)
     defer { loading.unlock(key) }
     if let cached = cache.value(key) { return cached }

@@ -49,14 +49,16 @@ struct OrphanAdoption {
 
   /// Returns false if the stripe needs no other chunks, or these do not give its content either.
   private func adopt(_ found: StoredStripe, as id: StripeID) async throws(FileOperationError) -> Bool {
-    await service.repairs.relocating.lock(id)
-    defer { service.repairs.relocating.unlock(id) }
-    guard let listed = try await service.stripe(id), listed.stripe.version <= found.version,
+    let name = StripeName(origin: found.fileID, index: found.index)
+    await service.repairs.relocating.lock(name)
+    defer { service.repairs.relocating.unlock(name) }
+    guard let listed = try await service.stripe(id), listed.name == name,
+      listed.stripe.version <= found.version,
       listed.stripe.checksum == found.checksum,
       try await !isReadable(service.location(of: listed.stripe, in: listed.file)),
       try await isReadable(found)
     else { return false }
-    return try await Repairer(service).commit(FileStripe(found), replacing: listed.stripe, of: id.inode)
+    return try await Repairer(service).commit(FileStripe(found), replacing: listed)
   }
 
   private func isReadable(_ stripe: StoredStripe) async throws(FileOperationError) -> Bool {

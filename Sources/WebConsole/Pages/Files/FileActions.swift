@@ -171,7 +171,7 @@ enum FileActions {
     return Done(showing: notice + .when(!result.problems.isEmpty, table.markup(result.problems)))
   }
 
-  private static func finish<Output: Decodable>(_ job: Job, _ request: PageCall, done: (Output) -> Done)
+  static func finish<Output: Decodable>(_ job: Job, _ request: PageCall, done: (Output) -> Done)
     async throws -> Done
   {
     let job = try await request.job(job.id, waitMs: jobPatienceMilliseconds)

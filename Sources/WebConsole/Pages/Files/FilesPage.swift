@@ -7,7 +7,8 @@ import Runtime
 /// The file browser. The path is in the query, because proxies rewrite some names in the path of a URL.
 enum FilesPage {
   static let section = Section(
-    .files, routes: [.page("/files", show)] + FileTransfers.routes, actions: FileActions.all)
+    .files, routes: [.page("/files", show)] + FileTransfers.routes,
+    actions: FileActions.all + FileSnapshots.actions)
 
   private static let summary: Markup =
     "Files are cut into stripes, which are stored with parity on several disks."
@@ -24,19 +25,33 @@ enum FilesPage {
       return view
     }
     view.parents = path.ancestors.map { ($0.name, $0.link) }
-    if path.isRoot { view.body = request.tabs([("files", "Files"), ("deleted", "Recently deleted")]) }
+    if path.isRoot {
+      view.body = request.tabs([
+        ("files", "Files"), ("deleted", "Recently deleted"), ("snapshots", "Snapshots"),
+      ])
+    }
+    if path.isRoot && request["tab"] == "snapshots" {
+      try await FileSnapshots.add(to: &view, request)
+      return view
+    }
     if path.isRoot && request["tab"] == "deleted" {
       view.body += try await deletions(request)
       return view
     }
     let details = try await request.call(TreeOperations.show, TreeAPI.Path(path.text))
     let isFolder = details.entry.kind == .directory
+    if details.isInSnapshot && path.inSnapshot == nil {
+      try await FileSnapshots.add(to: &view, request)
+      return view
+    }
     if isFolder {
-      try await addFolder(path, to: &view, request)
+      try await addFolder(path, isReadOnly: details.isInSnapshot, to: &view, request)
     } else {
       await addFile(path, details, to: &view, request)
     }
-    if !path.isRoot {
+    if details.isInSnapshot, let (name, original) = path.inSnapshot {
+      view.actions.append(request.button(FileSnapshots.restore, ["name": name, "path": original.text]))
+    } else if !path.isRoot {
       view.actions.append(request.button(FileActions.rename, path.parameters))
       view.actions.append(
         request.button(
@@ -47,13 +62,18 @@ enum FilesPage {
 
   // MARK: Folders
 
-  private static func addFolder(_ path: BrowsedPath, to view: inout View, _ request: PageCall) async throws {
+  private static func addFolder(
+    _ path: BrowsedPath, isReadOnly: Bool, to view: inout View, _ request: PageCall
+  ) async throws {
     var listing = TreeAPI.Listing(path: path.text)
     (listing.search, listing.order, listing.cursor) = (request["q"], request["order"], request["cursor"])
     let page = try await request.call(TreeOperations.list, listing)
     var table = Table<TreeAPI.Entry>("Contents of \(path.text)")
     table.search = "Search this folder by name"
-    table.empty = .empty("This folder is empty", "Upload files, or create a folder in it.")
+    table.empty = .empty(
+      "This folder is empty",
+      isReadOnly
+        ? "It had no entries when the snapshot was taken." : "Upload files, or create a folder in it.")
     table.column("Name", style: .wide, order: "name") { entry in
       let name = label(entry.name, entry)
       return entry.isAddressable
@@ -64,16 +84,18 @@ enum FilesPage {
     table.column("Mode", style: .code) { .text(mode(of: $0)) }
     table.column("Policy") { "\($0.policy)" }
     table.column("Health") { $0.health.map(state) ?? .when($0.policy != nil, .state(.off, "not examined")) }
-    view.body += FileTransfers.form(for: path, request)
+    if !isReadOnly { view.body += FileTransfers.form(for: path, request) }
     view.body += table.markup(page.items, next: page.next, total: page.total, request)
+    view.actions = [.button("Download as tar", to: Link("files", "archive").with("path", path.text))]
+    if isReadOnly {
+      view.summary = "A folder in a snapshot, which cannot be changed."
+      return
+    }
     if !path.isRoot {
       let deleted = Markup.link("Restore deleted files", to: Link("files").with("tab", "deleted"))
       view.body += "<p>\(deleted)</p>"
     }
-    view.actions = [
-      request.button(FileActions.createFolder, path.parameters),
-      .button("Download as tar", to: Link("files", "archive").with("path", path.text)),
-    ]
+    view.actions.insert(request.button(FileActions.createFolder, path.parameters), at: 0)
     view.scripts = ["upload"]
     if listing.search != nil { return }
     if !path.isRoot {

@@ -9,7 +9,7 @@ import Runtime
 import SimulatedDisk
 import TestKit
 
-/// A random run of leaders and three holders. After each step, every chunk that the log names must be intact on its disk.
+/// A random run of leaders and three holders. After each step, every chunk that the log names, also for a snapshot, must be intact on its disk.
 ///
 /// The code under test has real threads, so a seed can repeat a run only because each step ends before the next begins. Operations
 /// still overlap: a write and its commit are separate steps, delayed requests arrive in later ones, and a move can be paused.
@@ -23,13 +23,14 @@ actor ChunkSimulation {
 
   private enum Step {
     case write, close, removeReplaced, move, repair, collect, collectDuringMove
-    case deliverDelayed, cutPower, failOver, failOverDuringMove, resumeDeposed
+    case deliverDelayed, cutPower, failOver, failOverDuringMove, resumeDeposed, snapshot, maintainPacks
   }
 
   /// Moves are frequent, since a late deletion does harm only to a chunk that has moved back.
   private static let weights: KeyValuePairs<Step, Int> = [
     .write: 2, .close: 3, .removeReplaced: 1, .move: 12, .repair: 2, .collect: 3, .collectDuringMove: 1,
-    .deliverDelayed: 3, .cutPower: 3, .failOver: 1, .failOverDuringMove: 2, .resumeDeposed: 1,
+    .deliverDelayed: 3, .cutPower: 3, .failOver: 1, .failOverDuringMove: 2, .resumeDeposed: 1, .snapshot: 1,
+    .maintainPacks: 2,
   ]
   private static let steps = weights.flatMap { repeatElement($0.key, count: $0.value) }
   private static let stepsPerRun = 150
@@ -103,6 +104,7 @@ actor ChunkSimulation {
     switch step {
     case .write: await attempt { try await leader.write(UInt8(truncatingIfNeeded: stepsLeft)) }
     case .close: await attempt { try await leader.close() }
+    case .snapshot: await attempt { try await leader.takeOrDeleteSnapshot() }
     case .removeReplaced: await leader.removeReplaced()
     case .move, .collectDuringMove, .failOverDuringMove: try await move(step)
     case .repair: await attempt { try await leader.repair() }
@@ -112,6 +114,7 @@ actor ChunkSimulation {
         try await bug == .collectWhileWriting ? leader.collectIgnoringWrites(found) : leader.collect(found)
       }
     case .deliverDelayed: try await choose(holders).deliverDelayed()
+    case .maintainPacks: try await choose(holders).maintainPacks()
     case .cutPower:
       let holder = choose(holders)
       try await holder.cutPower()
@@ -138,7 +141,8 @@ actor ChunkSimulation {
   }
 
   private func move(_ step: Step) async throws {
-    guard let stripe = try await leader.committedStripe() else { return }
+    let stripes = try await leader.stripes()
+    guard let (listed, stripe) = stripes.count > 1 ? choose(stripes) : stripes.first else { return }
     let chunk = choose([0, 0, 0, 1])
     let target = choose(holders.filter { !stripe.disks.contains($0.disk.number) })
     if step == .failOverDuringMove {
@@ -149,7 +153,7 @@ actor ChunkSimulation {
     } else {
       await target.pause(.afterWrite) { await self.checkBeforeCommit(ofMoving: chunk, of: stripe) }
     }
-    let hasMoved = (try? await leader.move(chunk: chunk, to: target.disk.number)) != nil
+    let hasMoved = (try? await leader.move(chunk: chunk, of: listed, to: target.disk.number)) != nil
     // The collection must have ended before anything is added to the trace.
     await attempt { try await collection.take()?.value }
     await record(hasMoved ? "  moved" : "  not moved")
@@ -185,7 +189,10 @@ actor ChunkSimulation {
   // MARK: The invariant
 
   private func checkInvariant() async throws {
-    guard outcome.violation == nil, let stripe = try await leader.committedStripe() else { return }
+    for (_, stripe) in try await leader.stripes() where outcome.violation == nil { await check(stripe) }
+  }
+
+  private func check(_ stripe: StoredStripe) async {
     for (chunk, disk) in stripe.disks.enumerated() {
       for holder in holders where holder.disk.number == disk {
         if await holder.hasIntact(chunk: chunk, of: stripe) { continue }

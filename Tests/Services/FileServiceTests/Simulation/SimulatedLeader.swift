@@ -81,6 +81,11 @@ actor SimulatedLeader {
     try await service.stripe(id).map { service.location(of: $0.stripe, in: $0.file) }
   }
 
+  /// The stripe of the file, and the one that only the snapshot has.
+  func stripes() async throws -> [(ListedStripe, StoredStripe)] {
+    try await service.batch(after: .start).map { ($0, service.location(of: $0.stripe, in: $0.file)) }
+  }
+
   func sendHeartbeats() async {
     for holder in holders { await holder.sendHeartbeat() }
     service.chunks.followHolders()
@@ -101,8 +106,15 @@ actor SimulatedLeader {
     if let handle = handle.take() { try await client.close(handle) }
   }
 
-  func move(chunk: Int, to disk: DiskNumber) async throws {
-    guard let listed = try await service.stripe(id) else { return }
+  func takeOrDeleteSnapshot() async throws {
+    if try await service.snapshots().isEmpty {
+      try await service.createSnapshot("s")
+    } else {
+      try await service.deleteSnapshot("s")
+    }
+  }
+
+  func move(chunk: Int, of listed: ListedStripe, to disk: DiskNumber) async throws {
     try await Repairer(service).move(chunk: chunk, of: listed, to: disk)
   }
 

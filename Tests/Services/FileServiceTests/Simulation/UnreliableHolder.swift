@@ -1,5 +1,6 @@
 import Core
 import Disk
+import Observability
 import Runtime
 import SimulatedDisk
 import TestKit
@@ -26,6 +27,8 @@ actor UnreliableHolder: ChunkTransport {
   let marker: DiskMarker
   private let bug: PlantedChunkBug?
   private let pool: BlockingPool
+  /// The first holder keeps its chunks in files, and the others in packs.
+  private var packsChunks: Bool { disk.number.rawValue > 1 }
   private var random: SeededGenerator
   private var files = SimulatedFileSystem()
   private var running: ChunkHolder?
@@ -49,10 +52,14 @@ actor UnreliableHolder: ChunkTransport {
 
   /// Looks at the disk itself, so that checking the invariant does not affect the run.
   func hasIntact(chunk: Int, of stripe: StoredStripe) -> Bool {
-    let path = disk.path / stripe.filePath(ofChunk: chunk)
-    guard let file = try? ChunkFile(parsing: files.contents(of: path, bytesMaximum: 1 << 20)) else {
-      return false
-    }
+    let name = stripe.fileName(ofChunk: chunk)
+    let packs = ChunkPacks(
+      onDisk: disk.path, files: files, unsynced: nil, time: ManualTime(), random: SystemRandom(),
+      log: .disabled)
+    guard
+      let file = try? ChunkFile(
+        parsing: packs.read(name)?.bytes ?? files.contents(of: disk.path / name.path, bytesMaximum: 1 << 20))
+    else { return false }
     return stripe.has(file.header, asChunk: chunk)
   }
 
@@ -70,6 +77,16 @@ actor UnreliableHolder: ChunkTransport {
     // Requests end with their connections, but a deposed leader may connect again.
     delayed.removeAll { $0.request.epoch >= accepted.epoch }
     if bug == .holderForgetsEpoch, try files.exists(Self.epochFile) { try files.remove(Self.epochFile) }
+  }
+
+  /// Seals packs and reclaims their space, in half of the cases until the power fails.
+  func maintainPacks() async throws {
+    let fails = Bool.random(using: &random)
+    if fails { files.faults.turnOff(afterChanges: Int.random(in: 0...12, using: &random)) }
+    do { try await running?.maintainPacks() } catch {
+      if !fails { throw error }
+    }
+    if fails { try cutPower() }
   }
 
   func deliverDelayed() async throws {
@@ -110,7 +127,8 @@ actor UnreliableHolder: ChunkTransport {
   private func holder() throws -> ChunkHolder {
     if let running { return running }
     let holder = try ChunkHolder(
-      [disk], epochFile: Self.epochFile, threadsPerDisk: 1, packsChunks: false, files: files, pool: pool,
+      [disk], epochFile: Self.epochFile, threadsPerDisk: 1, packsChunks: packsChunks, files: files,
+      pool: pool,
       time: ManualTime()
     ) { _ in }
     running = holder
@@ -128,7 +146,7 @@ actor UnreliableHolder: ChunkTransport {
     record(sent, failure == .none ? "done" : failure == .fenced ? "fenced" : "failed")
     guard failure == .none, !files.faults.isOff else { return reply }
     accepted = max(accepted, ChunkFence.Token(epoch: request.epoch, session: request.session))
-    if bug == .respondBeforeSync && request.operation == .write {
+    if bug == .respondBeforeSync && !packsChunks && request.operation == .write {
       // This fails only in a power cut, which loses the response anyway.
       try? undoSync(of: content, at: disk.path / ChunkFileName(request.names[0]).path)
     }

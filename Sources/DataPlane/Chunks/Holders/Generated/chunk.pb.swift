@@ -59,6 +59,12 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
   /// A longer file is not read.
   public var fileBytesMaximum: UInt32 = 0
 
+  public var offset: UInt32 = 0
+
+  public var length: UInt32 = 0
+
+  public var dataBytes: UInt32 = 0
+
   public init() {}
 
   /// The enum `varve.chunk.v1.Request.Operation`.
@@ -93,6 +99,9 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     case readHeaders // = 13
     /// Reads the file of one name, and returns its `headers` only if it is intact and has exactly `file_bytes_maximum` of data.
     case verify // = 14
+    /// Returns the header of one name, and `length` bytes of its data from `offset` on. The content is empty if the chunk cannot be
+    /// read in part, or does not have `data_bytes`.
+    case readPart // = 15
     case UNRECOGNIZED(Int)
 
     public init() { self = .unspecified }
@@ -114,6 +123,7 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
       case 12: self = .list
       case 13: self = .readHeaders
       case 14: self = .verify
+      case 15: self = .readPart
       default: self = .UNRECOGNIZED(Int(number))
       }
     }
@@ -135,11 +145,12 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
       case .list: 12
       case .readHeaders: 13
       case .verify: 14
+      case .readPart: 15
       case .UNRECOGNIZED(let number): Int32(truncatingIfNeeded: number)
       }
     }
 
-    public static var allCases: [Self] { [.unspecified, .heartbeat, .readMarker, .initialize, .checkMarker, .check, .probe, .sample, .write, .read, .length, .delete, .list, .readHeaders, .verify] }
+    public static var allCases: [Self] { [.unspecified, .heartbeat, .readMarker, .initialize, .checkMarker, .check, .probe, .sample, .write, .read, .length, .delete, .list, .readHeaders, .verify, .readPart] }
   }
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.chunk.v1.Request", [
@@ -154,6 +165,9 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     .plain(9, .string, MemoryLayout<Self>.offset(of: \.fileID)),
     .plain(10, .uint32, MemoryLayout<Self>.offset(of: \.contentBytes)),
     .plain(11, .uint32, MemoryLayout<Self>.offset(of: \.fileBytesMaximum)),
+    .plain(12, .uint32, MemoryLayout<Self>.offset(of: \.offset)),
+    .plain(13, .uint32, MemoryLayout<Self>.offset(of: \.length)),
+    .plain(14, .uint32, MemoryLayout<Self>.offset(of: \.dataBytes)),
   ])
 }
 
@@ -362,6 +376,9 @@ public struct Varve_Chunk_V1_StripeLocation: Protobuf.Message {
   /// The CRC-32 of the content.
   public var checksum: UInt32 = 0
 
+  /// The file that has written the stripe. A leader of an older release leaves it out, and has no files that share stripes.
+  public var fileID: String = ""
+
   public init() {}
 
   /// The message `varve.chunk.v1.StripeLocation.Chunk`.
@@ -373,19 +390,19 @@ public struct Varve_Chunk_V1_StripeLocation: Protobuf.Message {
 
     /// A READ of its file.
     public var request: Varve_Chunk_V1_Request {
-      get { self._request ?? Varve_Chunk_V1_Request() }
-      set { self._request = newValue }
+      get { self._request?.value ?? Varve_Chunk_V1_Request() }
+      set { self._request = Protobuf.ProtobufBox(newValue) }
     }
     public var hasRequest: Bool { self._request != nil }
     public mutating func clearRequest() { self._request = nil }
 
-    private var _request: Varve_Chunk_V1_Request?
+    private var _request: Protobuf.ProtobufBox<Varve_Chunk_V1_Request>?
 
     public init() {}
 
     public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.chunk.v1.StripeLocation.Chunk", [
       .plain(1, .string, MemoryLayout<Self>.offset(of: \.holder)),
-      .optional(2, Varve_Chunk_V1_Request.self, MemoryLayout<Self>.offset(of: \._request)),
+      .boxed(2, Varve_Chunk_V1_Request.self, MemoryLayout<Self>.offset(of: \._request)),
     ])
   }
 
@@ -393,5 +410,6 @@ public struct Varve_Chunk_V1_StripeLocation: Protobuf.Message {
     .repeated(1, Varve_Chunk_V1_StripeLocation.Chunk.self, MemoryLayout<Self>.offset(of: \.chunks)),
     .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.contentBytes)),
     .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.checksum)),
+    .plain(4, .string, MemoryLayout<Self>.offset(of: \.fileID)),
   ])
 }

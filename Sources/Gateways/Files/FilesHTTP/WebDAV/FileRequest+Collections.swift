@@ -282,8 +282,16 @@ extension FileRequest {
   }
 
   private func copyContent(of source: OpenedFile, to copy: OpenedFile) async throws {
-    try await files.checkSpace(forUploadOf: source.attributes.size, to: copy.handle)
-    try await files.read(0..<Int64(source.attributes.size), of: source, into: contentMemory()) {
+    let size = source.attributes.size
+    var done: UInt64 = 0
+    while done < size,
+      case let shared = try await files.share(
+        Int(size - done), at: done, of: source.handle, with: copy.handle), shared > 0
+    {
+      done += UInt64(shared)
+    }
+    if done == 0 { try await files.checkSpace(forUploadOf: size, to: copy.handle) }
+    try await files.read(Int64(done)..<Int64(size), of: source, into: contentMemory()) {
       bytes, offset in
       try server.checkNotRevoked(user)
       try await files.write(bytes, to: copy.handle, at: offset)

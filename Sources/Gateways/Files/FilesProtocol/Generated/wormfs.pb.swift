@@ -1338,6 +1338,63 @@ public struct Wormfs_FallocateRequest: Protobuf.Message {
   ])
 }
 
+/// The message `wormfs.ShareRequest`.
+public struct Wormfs_ShareRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// The file that is extended, which is open for writing and has at most `offset` bytes.
+  public var handle: ByteBuffer {
+    get { self._handle ?? ByteBuffer() }
+    set { self._handle = newValue.isEmpty ? nil : newValue }
+  }
+
+  /// The original, which is open for reading.
+  public var source: ByteBuffer {
+    get { self._source ?? ByteBuffer() }
+    set { self._source = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var offset: UInt64 = 0
+
+  public var size: UInt64 = 0
+
+  private var _handle: ByteBuffer?
+  private var _source: ByteBuffer?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.ShareRequest", [
+    .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._handle)),
+    .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._source)),
+    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.offset)),
+    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.size)),
+  ])
+}
+
+/// The message `wormfs.ShareResponse`.
+public struct Wormfs_ShareResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// It may be less than was requested. After 0 the client has to read and write the content.
+  public var size: UInt64 = 0
+
+  public var attr: Wormfs_Attr {
+    get { self._attr?.value ?? Wormfs_Attr() }
+    set { self._attr = Protobuf.ProtobufBox(newValue) }
+  }
+  public var hasAttr: Bool { self._attr != nil }
+  public mutating func clearAttr() { self._attr = nil }
+
+  private var _attr: Protobuf.ProtobufBox<Wormfs_Attr>?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.ShareResponse", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.size)),
+    .boxed(2, Wormfs_Attr.self, MemoryLayout<Self>.offset(of: \._attr)),
+  ])
+}
+
 /// The message `wormfs.HandleRequest`.
 public struct Wormfs_HandleRequest: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -2781,7 +2838,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      CspzChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CrN1ChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIs8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2850,135 +2907,138 @@ public enum Wormfs_WormFSService {
       UgVicmllZhIYCgdyZXF1ZXN0GA4gASgEUgdyZXF1ZXN0ImMKDVdyaXRlUmVzcG9uc2USGAoHd3JpdHRlbhgBIAEoBFIHd3JpdHRl\
       bhIgCgRhdHRyGAIgASgLMgwud29ybWZzLkF0dHJSBGF0dHISFgoGb2Zmc2V0GAMgASgEUgZvZmZzZXQihwEKEEZhbGxvY2F0ZVJl\
       cXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmEhIKBHNpemUYAiABKARSBHNpemUSEgoEbW9kZRgDIAEoDVIEbW9k\
-      ZRIWCgZvZmZzZXQYBCABKARSBm9mZnNldBIUCgVicmllZhgFIAEoCFIFYnJpZWYiawoNSGFuZGxlUmVxdWVzdBIWCgZoYW5kbGUY\
-      ASABKAxSBmhhbmRsZRIaCghkYXRhc3luYxgCIAEoCFIIZGF0YXN5bmMSEAoDaW5vGAMgASgEUgNpbm8SFAoFYnJpZWYYBSABKAhS\
-      BWJyaWVmIpUBCg1TdHJpcGVSZXF1ZXN0EhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBIhCgxzdHJpcGVfaW5kZXgYAiABKARSC3N0\
-      cmlwZUluZGV4Eh4KCmdlbmVyYXRpb24YAyABKARSCmdlbmVyYXRpb24SEgoEZGF0YRgEIAEoDFIEZGF0YRIUCgVjcmMzMhgFIAEo\
-      B1IFY3JjMzIingEKDlN0cmlwZVJlc3BvbnNlEiEKDHN0cmlwZV9pbmRleBgBIAEoBFILc3RyaXBlSW5kZXgSHgoKZ2VuZXJhdGlv\
-      bhgCIAEoBFIKZ2VuZXJhdGlvbhISCgRkYXRhGAMgASgMUgRkYXRhEhQKBWNyYzMyGAQgASgHUgVjcmMzMhIfCgtzdHJpcGVfc2l6\
-      ZRgFIAEoBFIKc3RyaXBlU2l6ZSLDAgoITG9ja0luZm8SFwoHbG9ja19pZBgBIAEoDFIGbG9ja0lkEikKBG1vZGUYAiABKA4yFS53\
-      b3JtZnMuTG9ja0luZm8uTW9kZVIEbW9kZRIUCgVzdGFydBgDIAEoBFIFc3RhcnQSEAoDZW5kGAQgASgEUgNlbmQSFAoFb3duZXIY\
-      BSABKAlSBW93bmVyEhUKBnR0bF9tcxgGIAEoDVIFdHRsTXMSFAoFZXBvY2gYByABKARSBWVwb2NoEiEKDG93bmVyX251bWJlchgI\
-      IAEoBFILb3duZXJOdW1iZXISHQoKd2hvbGVfZmlsZRgJIAEoCFIJd2hvbGVGaWxlEhgKB3Byb2Nlc3MYCiABKA1SB3Byb2Nlc3Mi\
-      LAoETW9kZRIPCgtVTlNQRUNJRklFRBAAEggKBFJFQUQQARIJCgVXUklURRACIoUBCgtMb2NrUmVxdWVzdBIdCgNyZWYYASABKAsy\
-      Cy53b3JtZnMuUmVmUgNyZWYSJAoEbG9jaxgCIAEoCzIQLndvcm1mcy5Mb2NrSW5mb1IEbG9jaxIXCgd3YWl0X21zGAMgASgNUgZ3\
-      YWl0TXMSGAoHcmVjbGFpbRgEIAEoCFIHcmVjbGFpbSJ6CgxMb2NrUmVzcG9uc2USJAoEbG9jaxgBIAEoCzIQLndvcm1mcy5Mb2Nr\
-      SW5mb1IEbG9jaxIYCgdncmFudGVkGAIgASgIUgdncmFudGVkEioKB2Jsb2NrZXIYAyABKAsyEC53b3JtZnMuTG9ja0luZm9SB2Js\
-      b2NrZXIiSAoST3BlblNlc3Npb25SZXF1ZXN0EhoKCHByZXZpb3VzGAEgASgJUghwcmV2aW91cxIWCgZjbGllbnQYAiABKAlSBmNs\
-      aWVudCLNAgoTT3BlblNlc3Npb25SZXNwb25zZRIYCgdzZXNzaW9uGAEgASgJUgdzZXNzaW9uEhUKBnR0bF9tcxgCIAEoDVIFdHRs\
-      TXMSFAoFZXBvY2gYAyABKARSBWVwb2NoEiIKBHVzZXIYBSABKAsyDi53b3JtZnMuQ2FsbGVyUgR1c2VyEhIKBHJvbGUYBiABKAlS\
-      BHJvbGUSHAoJbmFtZXNwYWNlGAcgASgMUgluYW1lc3BhY2USHgoDbm93GAggASgLMgwud29ybWZzLlRpbWVSA25vdxIXCgdib290\
-      X2lkGAkgASgJUgZib290SWQSEgoEbWFyaxgKIAEoCVIEbWFyaxIhCgxkaXJlY3RfcmVhZHMYCyABKAhSC2RpcmVjdFJlYWRzEikK\
-      EHJlY29yZHNfcmVxdWVzdHMYDCABKAhSD3JlY29yZHNSZXF1ZXN0cyImChBDaGVja01hcmtSZXF1ZXN0EhIKBG1hcmsYASABKAlS\
-      BG1hcmsiMgoRQ2hlY2tNYXJrUmVzcG9uc2USHQoKaXNfZHVyYWJsZRgBIAEoCFIJaXNEdXJhYmxlInoKE0NoZWNrUmVxdWVzdFJl\
-      cXVlc3QSHAoJbmFtZXNwYWNlGAEgASgMUgluYW1lc3BhY2USGAoHcmVxdWVzdBgCIAEoBFIHcmVxdWVzdBIrCgpzZW50X2FmdGVy\
-      GAMgASgLMgwud29ybWZzLlRpbWVSCXNlbnRBZnRlciKgAQoUQ2hlY2tSZXF1ZXN0UmVzcG9uc2USPgoHb3V0Y29tZRgBIAEoDjIk\
-      Lndvcm1mcy5DaGVja1JlcXVlc3RSZXNwb25zZS5PdXRjb21lUgdvdXRjb21lEhAKA2lubxgCIAEoBFIDaW5vIjYKB091dGNvbWUS\
-      CwoHVU5LTk9XThAAEgwKCEVYRUNVVEVEEAESEAoMTk9UX0VYRUNVVEVEEAIiXwoQTGlzdEZpbGVzUmVxdWVzdBIWCgZwcmVmaXgY\
-      ASABKAlSBnByZWZpeBIWCgZjdXJzb3IYAiABKAxSBmN1cnNvchIbCglwYWdlX3NpemUYAyABKA1SCHBhZ2VTaXplItMBCghGaWxl\
-      SW5mbxIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBISCgRzaXplGAMgASgEUgRzaXplEiEKDHN0\
-      cmlwZV9jb3VudBgEIAEoBFILc3RyaXBlQ291bnQSHwoLY2h1bmtfY291bnQYBSABKARSCmNodW5rQ291bnQSJgoHY3JlYXRlZBgG\
-      IAEoCzIMLndvcm1mcy5UaW1lUgdjcmVhdGVkEhoKCGNoZWNrc3VtGAcgASgHUghjaGVja3N1bSJuChFMaXN0RmlsZXNSZXNwb25z\
-      ZRImCgVmaWxlcxgBIAMoCzIQLndvcm1mcy5GaWxlSW5mb1IFZmlsZXMSHwoLbmV4dF9jdXJzb3IYAiABKAxSCm5leHRDdXJzb3IS\
-      EAoDZW5kGAMgASgIUgNlbmQibgoOVG90YWxzUmVzcG9uc2USFAoFZmlsZXMYASABKARSBWZpbGVzEhQKBWJ5dGVzGAIgASgEUgVi\
-      eXRlcxIYCgdzdHJpcGVzGAMgASgEUgdzdHJpcGVzEhYKBmNodW5rcxgEIAEoBFIGY2h1bmtzIsgBChhMaXN0RGVsZXRlZEZpbGVz\
-      UmVzcG9uc2USOwoFZmlsZXMYASADKAsyJS53b3JtZnMuTGlzdERlbGV0ZWRGaWxlc1Jlc3BvbnNlLkZpbGVSBWZpbGVzGm8KBEZp\
-      bGUSFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHBhdGgYAiABKAlSBHBhdGgSEgoEc2l6ZRgDIAEoBFIEc2l6ZRImCgdkZWxl\
-      dGVkGAQgASgLMgwud29ybWZzLlRpbWVSB2RlbGV0ZWQiQQoSUmVzdG9yZUZpbGVSZXF1ZXN0EhcKB2ZpbGVfaWQYASABKAxSBmZp\
-      bGVJZBISCgRwYXRoGAIgASgJUgRwYXRoIikKE1Jlc3RvcmVGaWxlUmVzcG9uc2USEgoEcGF0aBgBIAEoCVIEcGF0aCJtChJSZXN0\
-      b3JlVHJlZVJlcXVlc3QSEgoEcGF0aBgBIAEoCVIEcGF0aBIhCgVhc19vZhgCIAEoCzIMLndvcm1mcy5UaW1lUgRhc09mEiAKC2Rl\
-      c3RpbmF0aW9uGAMgASgJUgtkZXN0aW5hdGlvbiLaAgoTUmVzdG9yZVRyZWVSZXNwb25zZRI/Cghwcm9ibGVtcxgBIAMoCzIjLndv\
-      cm1mcy5SZXN0b3JlVHJlZVJlc3BvbnNlLlByb2JsZW1SCHByb2JsZW1zEiIKBXNpbmNlGAIgASgLMgwud29ybWZzLlRpbWVSBXNp\
-      bmNlEhQKBXRvdGFsGAMgASgEUgV0b3RhbBIaCghyZXN0b3JlZBgEIAEoBFIIcmVzdG9yZWQSGAoHc2tpcHBlZBgFIAEoBFIHc2tp\
-      cHBlZBInCg9yZXN0b3JlZF9iZWZvcmUYBiABKARSDnJlc3RvcmVkQmVmb3JlEhQKBW9sZGVyGAcgASgEUgVvbGRlchpTCgdQcm9i\
-      bGVtEhIKBGtpbmQYASABKAlSBGtpbmQSEgoEcGF0aBgCIAEoCVIEcGF0aBIgCgtkZXNjcmlwdGlvbhgDIAEoCVILZGVzY3JpcHRp\
-      b24iyQEKEUNoZWNrRmlsZXNSZXF1ZXN0EjIKBG1vZGUYASABKA4yHi53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QuTW9kZVIEbW9k\
-      ZRIXCgdmaWxlX2lkGAIgASgMUgZmaWxlSWQSFgoGcmVwYWlyGAMgASgIUgZyZXBhaXISJQoOcmVtb3ZlX29ycGhhbnMYBCABKAhS\
-      DXJlbW92ZU9ycGhhbnMiKAoETW9kZRILCgdTSEFMTE9XEAASCQoFUVVJQ0sQARIICgRERUVQEAIiogQKEkNoZWNrRmlsZXNSZXNw\
-      b25zZRI4CgZpc3N1ZXMYASADKAsyIC53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlLklzc3VlUgZpc3N1ZXMSFAoFZmlsZXMYAiAB\
-      KARSBWZpbGVzEhgKB3N0cmlwZXMYAyABKARSB3N0cmlwZXMSFgoGY2h1bmtzGAQgASgEUgZjaHVua3MSFAoFYnl0ZXMYBSABKARS\
-      BWJ5dGVzEhgKB29ycGhhbnMYBiABKARSB29ycGhhbnMSIQoMbG9zdF9zdHJpcGVzGAcgASgEUgtsb3N0U3RyaXBlcxIQCgNlbmQY\
-      CCABKAhSA2VuZBIYCgdzdG9wcGVkGAkgASgJUgdzdG9wcGVkGooCCgVJc3N1ZRISCgRraW5kGAEgASgJUgRraW5kEhoKCHNldmVy\
-      aXR5GAIgASgJUghzZXZlcml0eRIXCgdmaWxlX2lkGAMgASgMUgZmaWxlSWQSEgoEcGF0aBgEIAEoCVIEcGF0aBIhCgxzdHJpcGVf\
-      aW5kZXgYBSABKARSC3N0cmlwZUluZGV4Eh8KC2NodW5rX2luZGV4GAYgASgNUgpjaHVua0luZGV4EiAKC2Rlc2NyaXB0aW9uGAcg\
-      ASgJUgtkZXNjcmlwdGlvbhIdCgpjYW5fcmVwYWlyGAggASgIUgljYW5SZXBhaXISHwoLaXNfcmVwYWlyZWQYCSABKAhSCmlzUmVw\
-      YWlyZWQizgIKEFN0b3JlRmlsZVJlcXVlc3QSEgoEcGF0aBgBIAEoCVIEcGF0aBISCgRtb2RlGAIgASgNUgRtb2RlEiYKBnBvbGlj\
-      eRgDIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeRISCgRkYXRhGAQgASgMUgRkYXRhEhwKCWV4Y2x1c2l2ZRgFIAEoCFIJZXhj\
-      bHVzaXZlEhcKB2ZpbGVfaWQYBiABKAxSBmZpbGVJZBIiCgVtdGltZRgHIAEoCzIMLndvcm1mcy5UaW1lUgVtdGltZRIXCgRzaXpl\
-      GAggASgESABSBHNpemWIAQESGQoFY3JjMzIYCSABKAdIAVIFY3JjMzKIAQESJAoLc291cmNlX21vZGUYCiABKA1IAlIKc291cmNl\
-      TW9kZYgBAUIHCgVfc2l6ZUIICgZfY3JjMzJCDgoMX3NvdXJjZV9tb2RlIlYKEVN0b3JlRmlsZVJlc3BvbnNlEhcKB2ZpbGVfaWQY\
-      ASABKAxSBmZpbGVJZBISCgRzaXplGAIgASgEUgRzaXplEhQKBWNyYzMyGAMgASgHUgVjcmMzMiI0ChNSZXRyaWV2ZUZpbGVSZXF1\
-      ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiIqChRSZXRyaWV2ZUZpbGVSZXNwb25zZRISCgRkYXRhGAEgASgMUgRk\
-      YXRhIjIKEURlbGV0ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiJdChRTdG9yYWdlUG9saWN5UmVx\
-      dWVzdBIdCgpzY29wZV9wYXRoGAEgASgJUglzY29wZVBhdGgSJgoGcG9saWN5GAIgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5\
-      Ij8KFVN0b3JhZ2VQb2xpY3lSZXNwb25zZRImCgZwb2xpY3kYASABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiLAoRTm9kZUhl\
-      YWx0aFJlcXVlc3QSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkIl4KDkFkZERpc2tSZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUS\
-      EgoEcGF0aBgCIAEoCVIEcGF0aBIkCg5taW5fZnJlZV9ieXRlcxgDIAEoBFIMbWluRnJlZUJ5dGVzIj0KEVJldGlyZURpc2tSZXF1\
-      ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUSFAoFZm9yY2UYAiABKAhSBWZvcmNlIrkBCgpEaXNrU3RhdHVzEhcKB2Rpc2tfaWQYASAB\
-      KAlSBmRpc2tJZBISCgRwYXRoGAIgASgJUgRwYXRoEh8KC3RvdGFsX2J5dGVzGAMgASgEUgp0b3RhbEJ5dGVzEh0KCmZyZWVfYnl0\
-      ZXMYBCABKARSCWZyZWVCeXRlcxIUCgVzdGF0ZRgFIAEoCVIFc3RhdGUSFAoFZXJyb3IYBiABKAlSBWVycm9yEhIKBG5hbWUYByAB\
-      KAlSBG5hbWUi+wEKCk5vZGVTdGF0dXMSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhcKB3BlZXJfaWQYAiABKAlSBnBlZXJJZBIU\
-      CgVzdGF0ZRgDIAEoCVIFc3RhdGUSKQoJbGFzdF9zZWVuGAQgASgLMgwud29ybWZzLlRpbWVSCGxhc3RTZWVuEhUKBnJ0dF9tcxgF\
-      IAEoDVIFcnR0TXMSHwoLYXBwbGllZF9zZXEYBiABKARSCmFwcGxpZWRTZXESKAoFZGlza3MYByADKAsyEi53b3JtZnMuRGlza1N0\
-      YXR1c1IFZGlza3MSGAoHdmVyc2lvbhgIIAEoCVIHdmVyc2lvbiKeBAoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEhIKBHRlcm0YASAB\
-      KARSBHRlcm0SFgoGbWFzdGVyGAIgASgJUgZtYXN0ZXISKAoFbm9kZXMYAyADKAsyEi53b3JtZnMuTm9kZVN0YXR1c1IFbm9kZXMS\
-      KQoQZGVncmFkZWRfc3RyaXBlcxgEIAEoBFIPZGVncmFkZWRTdHJpcGVzEiEKDGxvc3Rfc3RyaXBlcxgFIAEoBFILbG9zdFN0cmlw\
-      ZXMSJQoOcmVwYWlyX2JhY2tsb2cYBiABKARSDXJlcGFpckJhY2tsb2cSSAoKcmVkdW5kYW5jeRgHIAMoCzIoLndvcm1mcy5DbHVz\
-      dGVyU3RhdHVzUmVzcG9uc2UuUmVkdW5kYW5jeVIKcmVkdW5kYW5jeRIlCg5uYXJyb3dfc3RyaXBlcxgIIAEoBFINbmFycm93U3Ry\
-      aXBlcxIaCghhY3Rpdml0eRgJIAEoCVIIYWN0aXZpdHkSKQoQZXhhbWluZWRfc3RyaXBlcxgKIAEoBFIPZXhhbWluZWRTdHJpcGVz\
-      EiMKDXRvdGFsX3N0cmlwZXMYCyABKARSDHRvdGFsU3RyaXBlcxpdCgpSZWR1bmRhbmN5Eh8KC3NwYXJlX2Rpc2tzGAEgASgNUgpz\
-      cGFyZURpc2tzEhgKB3N0cmlwZXMYAiABKARSB3N0cmlwZXMSFAoFYnl0ZXMYAyABKARSBWJ5dGVzIogBChFMaXN0Tm9kZXNSZXNw\
-      b25zZRI0CgVub2RlcxgBIAMoCzIeLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZS5Ob2RlUgVub2Rlcxo9CgROb2RlEhcKB25vZGVf\
-      aWQYASABKAlSBm5vZGVJZBIcCglhZGRyZXNzZXMYAiADKAlSCWFkZHJlc3NlcyKiAQoTSGVhbHRoQ2hlY2tSZXNwb25zZRI6CgZz\
-      dGF0dXMYASABKA4yIi53b3JtZnMuSGVhbHRoQ2hlY2tSZXNwb25zZS5TdGF0dXNSBnN0YXR1cxIaCghwcm9ibGVtcxgCIAMoCVII\
-      cHJvYmxlbXMiMwoGU3RhdHVzEgsKB1VOS05PV04QABILCgdTRVJWSU5HEAESDwoLTk9UX1NFUlZJTkcQAiLeAQoJTWV0YUV2ZW50\
-      EhAKA3NlcRgBIAEoBFIDc2VxEioKBGtpbmQYAiABKA4yFi53b3JtZnMuTWV0YUV2ZW50LktpbmRSBGtpbmQSEAoDaW5vGAMgASgE\
-      UgNpbm8SFgoGcGFyZW50GAQgASgEUgZwYXJlbnQSHgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2VuZXJhdGlvbhISCgRuYW1lGAYgASgM\
-      UgRuYW1lIjUKBEtpbmQSDwoLVU5TUEVDSUZJRUQQABIJCgVJTk9ERRABEggKBE5BTUUQAhIHCgNBTEwQAzKyGQoNV29ybUZTU2Vy\
-      dmljZRI1CgZMb29rdXASFS53b3JtZnMuTG9va3VwUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHR2V0QXR0chIWLndv\
-      cm1mcy5HZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHU2V0QXR0chIWLndvcm1mcy5TZXRBdHRyUmVxdWVz\
-      dBoULndvcm1mcy5BdHRyUmVzcG9uc2USOQoIVHJ1bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJS\
-      ZXNwb25zZRIzCgVNa2RpchIULndvcm1mcy5Na2RpclJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEi0KBVJtZGlyEhUud29y\
-      bWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGVW5saW5rEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMu\
-      RW1wdHkSLgoGUmVuYW1lEhUud29ybWZzLlJlbmFtZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSNwoHU3ltbGluaxIWLndvcm1mcy5T\
-      eW1saW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoIUmVhZExpbmsSFy53b3JtZnMuUmVhZExpbmtSZXF1ZXN0Ghgu\
-      d29ybWZzLlJlYWRMaW5rUmVzcG9uc2USMQoETGluaxITLndvcm1mcy5MaW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2US\
-      MwoFTWtub2QSFC53b3JtZnMuTWtub2RSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI8CgdSZWFkRGlyEhYud29ybWZzLlJl\
-      YWREaXJSZXF1ZXN0Ghcud29ybWZzLlJlYWREaXJSZXNwb25zZTABEjoKCEdldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoY\
-      Lndvcm1mcy5HZXRYYXR0clJlc3BvbnNlEi8KCFNldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRI8\
-      CglMaXN0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJlc3BvbnNlEjIKC1JlbW92ZVhhdHRy\
-      EhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIvCgZTdGF0RnMSDS53b3JtZnMuRW1wdHkaFi53b3JtZnMuU3Rh\
-      dEZzUmVzcG9uc2USNwoGQ3JlYXRlEhUud29ybWZzLkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMuQ3JlYXRlUmVzcG9uc2USMQoET3Bl\
-      bhITLndvcm1mcy5PcGVuUmVxdWVzdBoULndvcm1mcy5PcGVuUmVzcG9uc2USMwoEUmVhZBITLndvcm1mcy5SZWFkUmVxdWVzdBoU\
-      Lndvcm1mcy5SZWFkUmVzcG9uc2UwARI2CgVXcml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3QaFS53b3JtZnMuV3JpdGVSZXNwb25z\
-      ZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5GYWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGbHVzaBIV\
-      Lndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGc3luYxIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0\
-      GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3Bv\
-      bnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVSZXNwb25zZTABEj4KC1dyaXRl\
-      U3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UoARI4CgtBY3F1aXJlTG9jaxITLndv\
-      cm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQu\
-      d29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9u\
-      c2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEkYKC09wZW5TZXNzaW9uEhou\
-      d29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3BvbnNlEiwKDENsb3NlU2Vzc2lvbhINLndv\
-      cm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJACglDaGVja01hcmsSGC53b3JtZnMuQ2hlY2tNYXJrUmVxdWVzdBoZLndvcm1mcy5D\
-      aGVja01hcmtSZXNwb25zZRJJCgxDaGVja1JlcXVlc3QSGy53b3JtZnMuQ2hlY2tSZXF1ZXN0UmVxdWVzdBocLndvcm1mcy5DaGVj\
-      a1JlcXVlc3RSZXNwb25zZRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVzUmVxdWVzdBoZLndvcm1mcy5MaXN0RmlsZXNS\
-      ZXNwb25zZTABEjIKCUdldFRvdGFscxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5Ub3RhbHNSZXNwb25zZRJCCglTdG9yZUZpbGUS\
-      GC53b3JtZnMuU3RvcmVGaWxlUmVxdWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNwb25zZSgBEksKDFJldHJpZXZlRmlsZRIbLndv\
-      cm1mcy5SZXRyaWV2ZUZpbGVSZXF1ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJlc3BvbnNlMAESNgoKRGVsZXRlRmlsZRIZLndv\
-      cm1mcy5EZWxldGVGaWxlUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVsZXRlZEZpbGVzEg0ud29ybWZzLkVtcHR5GiAu\
-      d29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxlEhoud29ybWZzLlJlc3RvcmVGaWxlUmVxdWVz\
-      dBobLndvcm1mcy5SZXN0b3JlRmlsZVJlc3BvbnNlEkgKC1Jlc3RvcmVUcmVlEhoud29ybWZzLlJlc3RvcmVUcmVlUmVxdWVzdBob\
-      Lndvcm1mcy5SZXN0b3JlVHJlZVJlc3BvbnNlMAESRQoKQ2hlY2tGaWxlcxIZLndvcm1mcy5DaGVja0ZpbGVzUmVxdWVzdBoaLndv\
-      cm1mcy5DaGVja0ZpbGVzUmVzcG9uc2UwARIwCgdBZGREaXNrEhYud29ybWZzLkFkZERpc2tSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5\
-      EkUKClJldGlyZURpc2sSGS53b3JtZnMuUmV0aXJlRGlza1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESTwoQ\
-      U2V0U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9u\
-      c2USTwoQR2V0U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5\
-      UmVzcG9uc2USQAoQR2V0Q2x1c3RlclN0YXR1cxINLndvcm1mcy5FbXB0eRodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2US\
-      SQoNR2V0Tm9kZUhlYWx0aBIZLndvcm1mcy5Ob2RlSGVhbHRoUmVxdWVzdBodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2US\
-      NQoJTGlzdE5vZGVzEg0ud29ybWZzLkVtcHR5Ghkud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlEjkKC0hlYWx0aENoZWNrEg0ud29y\
-      bWZzLkVtcHR5Ghsud29ybWZzLkhlYWx0aENoZWNrUmVzcG9uc2USMQoLV2F0Y2hFdmVudHMSDS53b3JtZnMuRW1wdHkaES53b3Jt\
-      ZnMuTWV0YUV2ZW50MAFiBnByb3RvMw==
+      ZRIWCgZvZmZzZXQYBCABKARSBm9mZnNldBIUCgVicmllZhgFIAEoCFIFYnJpZWYiagoMU2hhcmVSZXF1ZXN0EhYKBmhhbmRsZRgB\
+      IAEoDFIGaGFuZGxlEhYKBnNvdXJjZRgCIAEoDFIGc291cmNlEhYKBm9mZnNldBgDIAEoBFIGb2Zmc2V0EhIKBHNpemUYBCABKARS\
+      BHNpemUiRQoNU2hhcmVSZXNwb25zZRISCgRzaXplGAEgASgEUgRzaXplEiAKBGF0dHIYAiABKAsyDC53b3JtZnMuQXR0clIEYXR0\
+      ciJrCg1IYW5kbGVSZXF1ZXN0EhYKBmhhbmRsZRgBIAEoDFIGaGFuZGxlEhoKCGRhdGFzeW5jGAIgASgIUghkYXRhc3luYxIQCgNp\
+      bm8YAyABKARSA2lubxIUCgVicmllZhgFIAEoCFIFYnJpZWYilQEKDVN0cmlwZVJlcXVlc3QSFwoHZmlsZV9pZBgBIAEoDFIGZmls\
+      ZUlkEiEKDHN0cmlwZV9pbmRleBgCIAEoBFILc3RyaXBlSW5kZXgSHgoKZ2VuZXJhdGlvbhgDIAEoBFIKZ2VuZXJhdGlvbhISCgRk\
+      YXRhGAQgASgMUgRkYXRhEhQKBWNyYzMyGAUgASgHUgVjcmMzMiKeAQoOU3RyaXBlUmVzcG9uc2USIQoMc3RyaXBlX2luZGV4GAEg\
+      ASgEUgtzdHJpcGVJbmRleBIeCgpnZW5lcmF0aW9uGAIgASgEUgpnZW5lcmF0aW9uEhIKBGRhdGEYAyABKAxSBGRhdGESFAoFY3Jj\
+      MzIYBCABKAdSBWNyYzMyEh8KC3N0cmlwZV9zaXplGAUgASgEUgpzdHJpcGVTaXplIsMCCghMb2NrSW5mbxIXCgdsb2NrX2lkGAEg\
+      ASgMUgZsb2NrSWQSKQoEbW9kZRgCIAEoDjIVLndvcm1mcy5Mb2NrSW5mby5Nb2RlUgRtb2RlEhQKBXN0YXJ0GAMgASgEUgVzdGFy\
+      dBIQCgNlbmQYBCABKARSA2VuZBIUCgVvd25lchgFIAEoCVIFb3duZXISFQoGdHRsX21zGAYgASgNUgV0dGxNcxIUCgVlcG9jaBgH\
+      IAEoBFIFZXBvY2gSIQoMb3duZXJfbnVtYmVyGAggASgEUgtvd25lck51bWJlchIdCgp3aG9sZV9maWxlGAkgASgIUgl3aG9sZUZp\
+      bGUSGAoHcHJvY2VzcxgKIAEoDVIHcHJvY2VzcyIsCgRNb2RlEg8KC1VOU1BFQ0lGSUVEEAASCAoEUkVBRBABEgkKBVdSSVRFEAIi\
+      hQEKC0xvY2tSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZhIkCgRsb2NrGAIgASgLMhAud29ybWZzLkxvY2tJ\
+      bmZvUgRsb2NrEhcKB3dhaXRfbXMYAyABKA1SBndhaXRNcxIYCgdyZWNsYWltGAQgASgIUgdyZWNsYWltInoKDExvY2tSZXNwb25z\
+      ZRIkCgRsb2NrGAEgASgLMhAud29ybWZzLkxvY2tJbmZvUgRsb2NrEhgKB2dyYW50ZWQYAiABKAhSB2dyYW50ZWQSKgoHYmxvY2tl\
+      chgDIAEoCzIQLndvcm1mcy5Mb2NrSW5mb1IHYmxvY2tlciJIChJPcGVuU2Vzc2lvblJlcXVlc3QSGgoIcHJldmlvdXMYASABKAlS\
+      CHByZXZpb3VzEhYKBmNsaWVudBgCIAEoCVIGY2xpZW50Is0CChNPcGVuU2Vzc2lvblJlc3BvbnNlEhgKB3Nlc3Npb24YASABKAlS\
+      B3Nlc3Npb24SFQoGdHRsX21zGAIgASgNUgV0dGxNcxIUCgVlcG9jaBgDIAEoBFIFZXBvY2gSIgoEdXNlchgFIAEoCzIOLndvcm1m\
+      cy5DYWxsZXJSBHVzZXISEgoEcm9sZRgGIAEoCVIEcm9sZRIcCgluYW1lc3BhY2UYByABKAxSCW5hbWVzcGFjZRIeCgNub3cYCCAB\
+      KAsyDC53b3JtZnMuVGltZVIDbm93EhcKB2Jvb3RfaWQYCSABKAlSBmJvb3RJZBISCgRtYXJrGAogASgJUgRtYXJrEiEKDGRpcmVj\
+      dF9yZWFkcxgLIAEoCFILZGlyZWN0UmVhZHMSKQoQcmVjb3Jkc19yZXF1ZXN0cxgMIAEoCFIPcmVjb3Jkc1JlcXVlc3RzIiYKEENo\
+      ZWNrTWFya1JlcXVlc3QSEgoEbWFyaxgBIAEoCVIEbWFyayIyChFDaGVja01hcmtSZXNwb25zZRIdCgppc19kdXJhYmxlGAEgASgI\
+      Uglpc0R1cmFibGUiegoTQ2hlY2tSZXF1ZXN0UmVxdWVzdBIcCgluYW1lc3BhY2UYASABKAxSCW5hbWVzcGFjZRIYCgdyZXF1ZXN0\
+      GAIgASgEUgdyZXF1ZXN0EisKCnNlbnRfYWZ0ZXIYAyABKAsyDC53b3JtZnMuVGltZVIJc2VudEFmdGVyIqABChRDaGVja1JlcXVl\
+      c3RSZXNwb25zZRI+CgdvdXRjb21lGAEgASgOMiQud29ybWZzLkNoZWNrUmVxdWVzdFJlc3BvbnNlLk91dGNvbWVSB291dGNvbWUS\
+      EAoDaW5vGAIgASgEUgNpbm8iNgoHT3V0Y29tZRILCgdVTktOT1dOEAASDAoIRVhFQ1VURUQQARIQCgxOT1RfRVhFQ1VURUQQAiJf\
+      ChBMaXN0RmlsZXNSZXF1ZXN0EhYKBnByZWZpeBgBIAEoCVIGcHJlZml4EhYKBmN1cnNvchgCIAEoDFIGY3Vyc29yEhsKCXBhZ2Vf\
+      c2l6ZRgDIAEoDVIIcGFnZVNpemUi0wEKCEZpbGVJbmZvEhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJUgRw\
+      YXRoEhIKBHNpemUYAyABKARSBHNpemUSIQoMc3RyaXBlX2NvdW50GAQgASgEUgtzdHJpcGVDb3VudBIfCgtjaHVua19jb3VudBgF\
+      IAEoBFIKY2h1bmtDb3VudBImCgdjcmVhdGVkGAYgASgLMgwud29ybWZzLlRpbWVSB2NyZWF0ZWQSGgoIY2hlY2tzdW0YByABKAdS\
+      CGNoZWNrc3VtIm4KEUxpc3RGaWxlc1Jlc3BvbnNlEiYKBWZpbGVzGAEgAygLMhAud29ybWZzLkZpbGVJbmZvUgVmaWxlcxIfCgtu\
+      ZXh0X2N1cnNvchgCIAEoDFIKbmV4dEN1cnNvchIQCgNlbmQYAyABKAhSA2VuZCJuCg5Ub3RhbHNSZXNwb25zZRIUCgVmaWxlcxgB\
+      IAEoBFIFZmlsZXMSFAoFYnl0ZXMYAiABKARSBWJ5dGVzEhgKB3N0cmlwZXMYAyABKARSB3N0cmlwZXMSFgoGY2h1bmtzGAQgASgE\
+      UgZjaHVua3MiyAEKGExpc3REZWxldGVkRmlsZXNSZXNwb25zZRI7CgVmaWxlcxgBIAMoCzIlLndvcm1mcy5MaXN0RGVsZXRlZEZp\
+      bGVzUmVzcG9uc2UuRmlsZVIFZmlsZXMabwoERmlsZRIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0\
+      aBISCgRzaXplGAMgASgEUgRzaXplEiYKB2RlbGV0ZWQYBCABKAsyDC53b3JtZnMuVGltZVIHZGVsZXRlZCJBChJSZXN0b3JlRmls\
+      ZVJlcXVlc3QSFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHBhdGgYAiABKAlSBHBhdGgiKQoTUmVzdG9yZUZpbGVSZXNwb25z\
+      ZRISCgRwYXRoGAEgASgJUgRwYXRoIm0KElJlc3RvcmVUcmVlUmVxdWVzdBISCgRwYXRoGAEgASgJUgRwYXRoEiEKBWFzX29mGAIg\
+      ASgLMgwud29ybWZzLlRpbWVSBGFzT2YSIAoLZGVzdGluYXRpb24YAyABKAlSC2Rlc3RpbmF0aW9uItoCChNSZXN0b3JlVHJlZVJl\
+      c3BvbnNlEj8KCHByb2JsZW1zGAEgAygLMiMud29ybWZzLlJlc3RvcmVUcmVlUmVzcG9uc2UuUHJvYmxlbVIIcHJvYmxlbXMSIgoF\
+      c2luY2UYAiABKAsyDC53b3JtZnMuVGltZVIFc2luY2USFAoFdG90YWwYAyABKARSBXRvdGFsEhoKCHJlc3RvcmVkGAQgASgEUghy\
+      ZXN0b3JlZBIYCgdza2lwcGVkGAUgASgEUgdza2lwcGVkEicKD3Jlc3RvcmVkX2JlZm9yZRgGIAEoBFIOcmVzdG9yZWRCZWZvcmUS\
+      FAoFb2xkZXIYByABKARSBW9sZGVyGlMKB1Byb2JsZW0SEgoEa2luZBgBIAEoCVIEa2luZBISCgRwYXRoGAIgASgJUgRwYXRoEiAK\
+      C2Rlc2NyaXB0aW9uGAMgASgJUgtkZXNjcmlwdGlvbiLJAQoRQ2hlY2tGaWxlc1JlcXVlc3QSMgoEbW9kZRgBIAEoDjIeLndvcm1m\
+      cy5DaGVja0ZpbGVzUmVxdWVzdC5Nb2RlUgRtb2RlEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIWCgZyZXBhaXIYAyABKAhSBnJl\
+      cGFpchIlCg5yZW1vdmVfb3JwaGFucxgEIAEoCFINcmVtb3ZlT3JwaGFucyIoCgRNb2RlEgsKB1NIQUxMT1cQABIJCgVRVUlDSxAB\
+      EggKBERFRVAQAiKiBAoSQ2hlY2tGaWxlc1Jlc3BvbnNlEjgKBmlzc3VlcxgBIAMoCzIgLndvcm1mcy5DaGVja0ZpbGVzUmVzcG9u\
+      c2UuSXNzdWVSBmlzc3VlcxIUCgVmaWxlcxgCIAEoBFIFZmlsZXMSGAoHc3RyaXBlcxgDIAEoBFIHc3RyaXBlcxIWCgZjaHVua3MY\
+      BCABKARSBmNodW5rcxIUCgVieXRlcxgFIAEoBFIFYnl0ZXMSGAoHb3JwaGFucxgGIAEoBFIHb3JwaGFucxIhCgxsb3N0X3N0cmlw\
+      ZXMYByABKARSC2xvc3RTdHJpcGVzEhAKA2VuZBgIIAEoCFIDZW5kEhgKB3N0b3BwZWQYCSABKAlSB3N0b3BwZWQaigIKBUlzc3Vl\
+      EhIKBGtpbmQYASABKAlSBGtpbmQSGgoIc2V2ZXJpdHkYAiABKAlSCHNldmVyaXR5EhcKB2ZpbGVfaWQYAyABKAxSBmZpbGVJZBIS\
+      CgRwYXRoGAQgASgJUgRwYXRoEiEKDHN0cmlwZV9pbmRleBgFIAEoBFILc3RyaXBlSW5kZXgSHwoLY2h1bmtfaW5kZXgYBiABKA1S\
+      CmNodW5rSW5kZXgSIAoLZGVzY3JpcHRpb24YByABKAlSC2Rlc2NyaXB0aW9uEh0KCmNhbl9yZXBhaXIYCCABKAhSCWNhblJlcGFp\
+      chIfCgtpc19yZXBhaXJlZBgJIAEoCFIKaXNSZXBhaXJlZCLOAgoQU3RvcmVGaWxlUmVxdWVzdBISCgRwYXRoGAEgASgJUgRwYXRo\
+      EhIKBG1vZGUYAiABKA1SBG1vZGUSJgoGcG9saWN5GAMgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5EhIKBGRhdGEYBCABKAxS\
+      BGRhdGESHAoJZXhjbHVzaXZlGAUgASgIUglleGNsdXNpdmUSFwoHZmlsZV9pZBgGIAEoDFIGZmlsZUlkEiIKBW10aW1lGAcgASgL\
+      Mgwud29ybWZzLlRpbWVSBW10aW1lEhcKBHNpemUYCCABKARIAFIEc2l6ZYgBARIZCgVjcmMzMhgJIAEoB0gBUgVjcmMzMogBARIk\
+      Cgtzb3VyY2VfbW9kZRgKIAEoDUgCUgpzb3VyY2VNb2RliAEBQgcKBV9zaXplQggKBl9jcmMzMkIOCgxfc291cmNlX21vZGUiVgoR\
+      U3RvcmVGaWxlUmVzcG9uc2USFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHNpemUYAiABKARSBHNpemUSFAoFY3JjMzIYAyAB\
+      KAdSBWNyYzMyIjQKE1JldHJpZXZlRmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIioKFFJldHJpZXZl\
+      RmlsZVJlc3BvbnNlEhIKBGRhdGEYASABKAxSBGRhdGEiMgoRRGVsZXRlRmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZz\
+      LlJlZlIDcmVmIl0KFFN0b3JhZ2VQb2xpY3lSZXF1ZXN0Eh0KCnNjb3BlX3BhdGgYASABKAlSCXNjb3BlUGF0aBImCgZwb2xpY3kY\
+      AiABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiPwoVU3RvcmFnZVBvbGljeVJlc3BvbnNlEiYKBnBvbGljeRgBIAEoCzIOLndv\
+      cm1mcy5Qb2xpY3lSBnBvbGljeSIsChFOb2RlSGVhbHRoUmVxdWVzdBIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQiXgoOQWRkRGlz\
+      a1JlcXVlc3QSEgoEbmFtZRgBIAEoCVIEbmFtZRISCgRwYXRoGAIgASgJUgRwYXRoEiQKDm1pbl9mcmVlX2J5dGVzGAMgASgEUgxt\
+      aW5GcmVlQnl0ZXMiPQoRUmV0aXJlRGlza1JlcXVlc3QSEgoEbmFtZRgBIAEoCVIEbmFtZRIUCgVmb3JjZRgCIAEoCFIFZm9yY2Ui\
+      uQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlza0lkEhIKBHBhdGgYAiABKAlSBHBhdGgSHwoLdG90YWxfYnl0ZXMY\
+      AyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEoBFIJZnJlZUJ5dGVzEhQKBXN0YXRlGAUgASgJUgVzdGF0ZRIUCgVl\
+      cnJvchgGIAEoCVIFZXJyb3ISEgoEbmFtZRgHIAEoCVIEbmFtZSL7AQoKTm9kZVN0YXR1cxIXCgdub2RlX2lkGAEgASgJUgZub2Rl\
+      SWQSFwoHcGVlcl9pZBgCIAEoCVIGcGVlcklkEhQKBXN0YXRlGAMgASgJUgVzdGF0ZRIpCglsYXN0X3NlZW4YBCABKAsyDC53b3Jt\
+      ZnMuVGltZVIIbGFzdFNlZW4SFQoGcnR0X21zGAUgASgNUgVydHRNcxIfCgthcHBsaWVkX3NlcRgGIAEoBFIKYXBwbGllZFNlcRIo\
+      CgVkaXNrcxgHIAMoCzISLndvcm1mcy5EaXNrU3RhdHVzUgVkaXNrcxIYCgd2ZXJzaW9uGAggASgJUgd2ZXJzaW9uIp4EChVDbHVz\
+      dGVyU3RhdHVzUmVzcG9uc2USEgoEdGVybRgBIAEoBFIEdGVybRIWCgZtYXN0ZXIYAiABKAlSBm1hc3RlchIoCgVub2RlcxgDIAMo\
+      CzISLndvcm1mcy5Ob2RlU3RhdHVzUgVub2RlcxIpChBkZWdyYWRlZF9zdHJpcGVzGAQgASgEUg9kZWdyYWRlZFN0cmlwZXMSIQoM\
+      bG9zdF9zdHJpcGVzGAUgASgEUgtsb3N0U3RyaXBlcxIlCg5yZXBhaXJfYmFja2xvZxgGIAEoBFINcmVwYWlyQmFja2xvZxJICgpy\
+      ZWR1bmRhbmN5GAcgAygLMigud29ybWZzLkNsdXN0ZXJTdGF0dXNSZXNwb25zZS5SZWR1bmRhbmN5UgpyZWR1bmRhbmN5EiUKDm5h\
+      cnJvd19zdHJpcGVzGAggASgEUg1uYXJyb3dTdHJpcGVzEhoKCGFjdGl2aXR5GAkgASgJUghhY3Rpdml0eRIpChBleGFtaW5lZF9z\
+      dHJpcGVzGAogASgEUg9leGFtaW5lZFN0cmlwZXMSIwoNdG90YWxfc3RyaXBlcxgLIAEoBFIMdG90YWxTdHJpcGVzGl0KClJlZHVu\
+      ZGFuY3kSHwoLc3BhcmVfZGlza3MYASABKA1SCnNwYXJlRGlza3MSGAoHc3RyaXBlcxgCIAEoBFIHc3RyaXBlcxIUCgVieXRlcxgD\
+      IAEoBFIFYnl0ZXMiiAEKEUxpc3ROb2Rlc1Jlc3BvbnNlEjQKBW5vZGVzGAEgAygLMh4ud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNl\
+      Lk5vZGVSBW5vZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhwKCWFkZHJlc3NlcxgCIAMoCVIJYWRkcmVzc2Vz\
+      IqIBChNIZWFsdGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1cxgBIAEoDjIiLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlLlN0YXR1\
+      c1IGc3RhdHVzEhoKCHByb2JsZW1zGAIgAygJUghwcm9ibGVtcyIzCgZTdGF0dXMSCwoHVU5LTk9XThAAEgsKB1NFUlZJTkcQARIP\
+      CgtOT1RfU0VSVklORxACIt4BCglNZXRhRXZlbnQSEAoDc2VxGAEgASgEUgNzZXESKgoEa2luZBgCIAEoDjIWLndvcm1mcy5NZXRh\
+      RXZlbnQuS2luZFIEa2luZBIQCgNpbm8YAyABKARSA2lubxIWCgZwYXJlbnQYBCABKARSBnBhcmVudBIeCgpnZW5lcmF0aW9uGAUg\
+      ASgEUgpnZW5lcmF0aW9uEhIKBG5hbWUYBiABKAxSBG5hbWUiNQoES2luZBIPCgtVTlNQRUNJRklFRBAAEgkKBUlOT0RFEAESCAoE\
+      TkFNRRACEgcKA0FMTBADMugZCg1Xb3JtRlNTZXJ2aWNlEjUKBkxvb2t1cBIVLndvcm1mcy5Mb29rdXBSZXF1ZXN0GhQud29ybWZz\
+      LkF0dHJSZXNwb25zZRI3CgdHZXRBdHRyEhYud29ybWZzLkdldEF0dHJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI3CgdT\
+      ZXRBdHRyEhYud29ybWZzLlNldEF0dHJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI5CghUcnVuY2F0ZRIXLndvcm1mcy5U\
+      cnVuY2F0ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rZGlyEhQud29ybWZzLk1rZGlyUmVxdWVzdBoULndvcm1m\
+      cy5BdHRyUmVzcG9uc2USLQoFUm1kaXISFS53b3JtZnMuVW5saW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIuCgZVbmxpbmsSFS53\
+      b3JtZnMuVW5saW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIuCgZSZW5hbWUSFS53b3JtZnMuUmVuYW1lUmVxdWVzdBoNLndvcm1m\
+      cy5FbXB0eRI3CgdTeW1saW5rEhYud29ybWZzLlN5bWxpbmtSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CghSZWFkTGlu\
+      axIXLndvcm1mcy5SZWFkTGlua1JlcXVlc3QaGC53b3JtZnMuUmVhZExpbmtSZXNwb25zZRIxCgRMaW5rEhMud29ybWZzLkxpbmtS\
+      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa25vZBIULndvcm1mcy5Na25vZFJlcXVlc3QaFC53b3JtZnMuQXR0clJl\
+      c3BvbnNlEjwKB1JlYWREaXISFi53b3JtZnMuUmVhZERpclJlcXVlc3QaFy53b3JtZnMuUmVhZERpclJlc3BvbnNlMAESOgoIR2V0\
+      WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghgud29ybWZzLkdldFhhdHRyUmVzcG9uc2USLwoIU2V0WGF0dHISFC53b3JtZnMu\
+      WGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjwKCUxpc3RYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGS53b3JtZnMuTGlz\
+      dFhhdHRyUmVzcG9uc2USMgoLUmVtb3ZlWGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei8KBlN0YXRG\
+      cxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5TdGF0RnNSZXNwb25zZRI3CgZDcmVhdGUSFS53b3JtZnMuQ3JlYXRlUmVxdWVzdBoW\
+      Lndvcm1mcy5DcmVhdGVSZXNwb25zZRIxCgRPcGVuEhMud29ybWZzLk9wZW5SZXF1ZXN0GhQud29ybWZzLk9wZW5SZXNwb25zZRIz\
+      CgRSZWFkEhMud29ybWZzLlJlYWRSZXF1ZXN0GhQud29ybWZzLlJlYWRSZXNwb25zZTABEjYKBVdyaXRlEhQud29ybWZzLldyaXRl\
+      UmVxdWVzdBoVLndvcm1mcy5Xcml0ZVJlc3BvbnNlKAESOwoJRmFsbG9jYXRlEhgud29ybWZzLkZhbGxvY2F0ZVJlcXVlc3QaFC53\
+      b3JtZnMuQXR0clJlc3BvbnNlEjQKBVNoYXJlEhQud29ybWZzLlNoYXJlUmVxdWVzdBoVLndvcm1mcy5TaGFyZVJlc3BvbnNlEjQK\
+      BUZsdXNoEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjQKBUZzeW5jEhUud29ybWZzLkhhbmRs\
+      ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjYKB1JlbGVhc2USFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5B\
+      dHRyUmVzcG9uc2USPQoKUmVhZFN0cmlwZRIVLndvcm1mcy5TdHJpcGVSZXF1ZXN0GhYud29ybWZzLlN0cmlwZVJlc3BvbnNlMAES\
+      PgoLV3JpdGVTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVSZXNwb25zZSgBEjgKC0FjcXVpcmVM\
+      b2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI2CglSZW5ld0xvY2sSEy53b3JtZnMuTG9ja1Jl\
+      cXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjgKC1JlbGVhc2VMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxv\
+      Y2tSZXNwb25zZRI1CghUZXN0TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USRgoLT3BlblNl\
+      c3Npb24SGi53b3JtZnMuT3BlblNlc3Npb25SZXF1ZXN0Ghsud29ybWZzLk9wZW5TZXNzaW9uUmVzcG9uc2USLAoMQ2xvc2VTZXNz\
+      aW9uEg0ud29ybWZzLkVtcHR5Gg0ud29ybWZzLkVtcHR5EkAKCUNoZWNrTWFyaxIYLndvcm1mcy5DaGVja01hcmtSZXF1ZXN0Ghku\
+      d29ybWZzLkNoZWNrTWFya1Jlc3BvbnNlEkkKDENoZWNrUmVxdWVzdBIbLndvcm1mcy5DaGVja1JlcXVlc3RSZXF1ZXN0Ghwud29y\
+      bWZzLkNoZWNrUmVxdWVzdFJlc3BvbnNlEkIKCUxpc3RGaWxlcxIYLndvcm1mcy5MaXN0RmlsZXNSZXF1ZXN0Ghkud29ybWZzLkxp\
+      c3RGaWxlc1Jlc3BvbnNlMAESMgoJR2V0VG90YWxzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlRvdGFsc1Jlc3BvbnNlEkIKCVN0\
+      b3JlRmlsZRIYLndvcm1mcy5TdG9yZUZpbGVSZXF1ZXN0Ghkud29ybWZzLlN0b3JlRmlsZVJlc3BvbnNlKAESSwoMUmV0cmlldmVG\
+      aWxlEhsud29ybWZzLlJldHJpZXZlRmlsZVJlcXVlc3QaHC53b3JtZnMuUmV0cmlldmVGaWxlUmVzcG9uc2UwARI2CgpEZWxldGVG\
+      aWxlEhkud29ybWZzLkRlbGV0ZUZpbGVSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EkUKEExpc3REZWxldGVkRmlsZXMSDS53b3JtZnMu\
+      RW1wdHkaIC53b3JtZnMuTGlzdERlbGV0ZWRGaWxlc1Jlc3BvbnNlMAESRgoLUmVzdG9yZUZpbGUSGi53b3JtZnMuUmVzdG9yZUZp\
+      bGVSZXF1ZXN0Ghsud29ybWZzLlJlc3RvcmVGaWxlUmVzcG9uc2USSAoLUmVzdG9yZVRyZWUSGi53b3JtZnMuUmVzdG9yZVRyZWVS\
+      ZXF1ZXN0Ghsud29ybWZzLlJlc3RvcmVUcmVlUmVzcG9uc2UwARJFCgpDaGVja0ZpbGVzEhkud29ybWZzLkNoZWNrRmlsZXNSZXF1\
+      ZXN0Ghoud29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZTABEjAKB0FkZERpc2sSFi53b3JtZnMuQWRkRGlza1JlcXVlc3QaDS53b3Jt\
+      ZnMuRW1wdHkSRQoKUmV0aXJlRGlzaxIZLndvcm1mcy5SZXRpcmVEaXNrUmVxdWVzdBoaLndvcm1mcy5DaGVja0ZpbGVzUmVzcG9u\
+      c2UwARJPChBTZXRTdG9yYWdlUG9saWN5Ehwud29ybWZzLlN0b3JhZ2VQb2xpY3lSZXF1ZXN0Gh0ud29ybWZzLlN0b3JhZ2VQb2xp\
+      Y3lSZXNwb25zZRJPChBHZXRTdG9yYWdlUG9saWN5Ehwud29ybWZzLlN0b3JhZ2VQb2xpY3lSZXF1ZXN0Gh0ud29ybWZzLlN0b3Jh\
+      Z2VQb2xpY3lSZXNwb25zZRJAChBHZXRDbHVzdGVyU3RhdHVzEg0ud29ybWZzLkVtcHR5Gh0ud29ybWZzLkNsdXN0ZXJTdGF0dXNS\
+      ZXNwb25zZRJJCg1HZXROb2RlSGVhbHRoEhkud29ybWZzLk5vZGVIZWFsdGhSZXF1ZXN0Gh0ud29ybWZzLkNsdXN0ZXJTdGF0dXNS\
+      ZXNwb25zZRI1CglMaXN0Tm9kZXMSDS53b3JtZnMuRW1wdHkaGS53b3JtZnMuTGlzdE5vZGVzUmVzcG9uc2USOQoLSGVhbHRoQ2hl\
+      Y2sSDS53b3JtZnMuRW1wdHkaGy53b3JtZnMuSGVhbHRoQ2hlY2tSZXNwb25zZRIxCgtXYXRjaEV2ZW50cxINLndvcm1mcy5FbXB0\
+      eRoRLndvcm1mcy5NZXRhRXZlbnQwAWIGcHJvdG8z
       """
 
   /// The service's methods.
@@ -3074,6 +3134,10 @@ public enum Wormfs_WormFSService {
     /// The method `Fallocate`.
     public static let fallocate = GRPC.GRPCMethod<Wormfs_FallocateRequest, Wormfs_AttrResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "Fallocate"), .unary)
+
+    /// Extends a file by content of another one, which has the same offset there, without storing it again.
+    public static let share = GRPC.GRPCMethod<Wormfs_ShareRequest, Wormfs_ShareResponse>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "Share"), .unary)
 
     /// Stores what was written, and fails if an earlier write was lost.
     public static let flush = GRPC.GRPCMethod<Wormfs_HandleRequest, Wormfs_AttrResponse>(
@@ -3279,6 +3343,9 @@ public enum Wormfs_WormFSService {
         },
         .unary(Methods.fallocate) { request, call throws(GRPC.GRPCStatus) in
           try await provider.fallocate(request, call)
+        },
+        .unary(Methods.share) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.share(request, call)
         },
         .unary(Methods.flush) { request, call throws(GRPC.GRPCStatus) in
           try await provider.flush(request, call)
@@ -3497,6 +3564,11 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
   func fallocate(
     _ request: Wormfs_FallocateRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Wormfs_AttrResponse
+
+  /// Extends a file by content of another one, which has the same offset there, without storing it again.
+  func share(
+    _ request: Wormfs_ShareRequest, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_ShareResponse
 
   /// Stores what was written, and fails if an earlier write was lost.
   func flush(
@@ -3842,6 +3914,13 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     _ request: Wormfs_FallocateRequest, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> Wormfs_AttrResponse {
     try await self.caller.unary(Wormfs_WormFSService.Methods.fallocate, request, options)
+  }
+
+  /// Extends a file by content of another one, which has the same offset there, without storing it again.
+  public func share(
+    _ request: Wormfs_ShareRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_ShareResponse {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.share, request, options)
   }
 
   /// Stores what was written, and fails if an earlier write was lost.

@@ -1,0 +1,71 @@
+import Core
+import Disk
+import Runtime
+
+/// The checksums of the blocks of a long data chunk. They are a field of its header, and let a small read fetch a small piece.
+struct BlockChecksums {
+  /// So many fit into a header beside the longest path.
+  private static let blocksMaximum = 16
+  private static let pageBytes = 4096
+  /// A shorter chunk is read whole in about the same time.
+  private static let dataBytesMinimum = 64 << 10 + 1
+
+  let dataBytes: Int
+  let blockBytes: Int
+
+  /// Returns nil for a chunk that is too short to have them.
+  init?(dataBytes: Int) {
+    guard dataBytes >= Self.dataBytesMinimum else { return nil }
+    let pages = (dataBytes - 1) / (Self.blocksMaximum * Self.pageBytes) + 1
+    (self.dataBytes, blockBytes) = (dataBytes, pages * Self.pageBytes)
+  }
+
+  /// The range of the whole blocks that contain a range of the data.
+  func blocks(around range: Range<Int>) -> Range<Int> {
+    let end = (range.upperBound + blockBytes - 1) / blockBytes * blockBytes
+    return range.lowerBound / blockBytes * blockBytes..<min(end, dataBytes)
+  }
+
+  /// Returns the checksums of some whole blocks, as the header has them.
+  func checksums(of blocks: ByteBuffer) -> ByteBuffer {
+    var checksums = ByteBuffer(capacity: 4 * Self.blocksMaximum)
+    for start in stride(from: 0, to: blocks.count, by: blockBytes) {
+      let block = blocks.slice(from: start, count: min(blockBytes, blocks.count - start))
+      let checksum = CRC32.checksum(of: block.readable)
+      checksums.append(littleEndian: checksum)
+    }
+    return checksums
+  }
+
+  /// True if a header has the checksums of blocks that begin at an offset of the data.
+  func match(_ blocks: ByteBuffer, at offset: Int, _ header: ChunkHeader) -> Bool {
+    let (found, start) = (checksums(of: blocks), offset / blockBytes * 4)
+    guard let all = header.description.blockChecksums, start + found.count <= all.count else { return false }
+    return all.slice(from: start, count: found.count) == found
+  }
+}
+
+extension ChunkStore {
+  /// Reads only the blocks around a range of one data chunk. Returns nil if it takes the whole chunk to tell what is in the way: the
+  /// chunk may be damaged, or older than these checksums.
+  func readBlocks(around range: Range<Int>, ofChunk chunk: Int, of stripe: StoredStripe) async -> ByteBuffer?
+  {
+    guard let layout = BlockChecksums(dataBytes: stripe.shardBytes), let number = stripe.disks[chunk] else {
+      return nil
+    }
+    let wanted = layout.blocks(around: range)
+    let read = await Result { () async throws(ChunkError) in
+      try await onDisk(number) { disk throws(ChunkError) in
+        try await disk.read(wanted, of: stripe.fileName(ofChunk: chunk), dataBytes: stripe.shardBytes)
+      }
+    }
+    guard case .success(let bytes) = read, case let headerBytes = bytes.count - wanted.count, headerBytes > 0,
+      case let start = bytes.slice(from: 0, count: headerBytes),
+      let header = try? ChunkHeader(parsing: start.readable),
+      stripe.has(header, asChunk: chunk),
+      case let blocks = bytes.slice(from: headerBytes, count: wanted.count),
+      layout.match(blocks, at: wanted.lowerBound, header)
+    else { return nil }
+    return blocks.slice(from: range.lowerBound - wanted.lowerBound, count: range.count)
+  }
+}

@@ -1,0 +1,47 @@
+import Core
+import FileInterface
+import Namespace
+import Observability
+import Runtime
+
+/// Access times wait in memory and are stored together, so that the first read of a file does not wait for the log.
+extension FileService {
+  static let accessTimesMaximum = 256
+
+  /// Sets the time of the last access as the mount option `relatime` does: after a change, and once a day.
+  func recordAccess(_ attributes: FileAttributes) async {
+    let (inode, now) = (attributes.inode, clock.now())
+    let last = state.withLock { $0.accessTimes[inode] } ?? attributes.accessed
+    let isDue =
+      last <= attributes.modified || last <= attributes.changed
+      || last.nanoseconds < now.nanoseconds - 86_400_000_000_000
+    // Otherwise each read of a file from the future would be an event.
+    guard configuration.recordsAccessTimes, isDue, attributes.modified <= now, !inode.isInSnapshot else {
+      return
+    }
+    openFile(inode)?.withBuffer { $0.recordAccess(at: now) }
+    let count = state.withLock { state in
+      state.accessTimes[inode] = now
+      return state.accessTimes.count
+    }
+    if count >= Self.accessTimesMaximum { await storeAccessTimes() }
+  }
+
+  /// Stores the times that wait. Their commands share a few transactions.
+  func storeAccessTimes() async {
+    await storingAccessTimes.lock()
+    defer { storingAccessTimes.unlock() }
+    let times = state.withLock { $0.accessTimes }.sorted { $0.value < $1.value }
+    do {
+      _ = try await map(times) { inode, time throws(FileOperationError) in
+        try await self.submit(.access(inode, at: time.nanoseconds))
+      }
+    } catch {
+      // Reading goes on without the log.
+      logger.debug("recording accesses failed", ["cause": .error(error)])
+    }
+    state.withLock { state in
+      for (inode, time) in times where state.accessTimes[inode] == time { state.accessTimes[inode] = nil }
+    }
+  }
+}

@@ -1,0 +1,108 @@
+import Chunks
+import Core
+import Database
+import Disk
+import FileInterface
+public import Namespace
+import Observability
+import Runtime
+
+/// Small writes become patches of their stripe, which are merged into it later. docs/internals/snapshots.md has the rules.
+extension FileService {
+  /// Writes a part of a stripe as patches, unless that would cost more than the whole stripe. The caller holds the mutex of the file.
+  func patch(_ bytes: ByteBuffer, of file: OpenFile, at offset: UInt64) async throws(FileOperationError)
+    -> Bool
+  {
+    // A folder of its own is for a file that other programs can read from its chunks.
+    guard configuration.usesNewFormat, FolderHash.isPrefix(file.folder) else { return false }
+    let stripeBytes = file.withBuffer { $0.stripeBytes }
+    let (index, start) = (offset / stripeBytes, Int(offset % stripeBytes))
+    guard try await resolve(index, of: file, { $0.takesPatches(for: start..<start + bytes.count, of: index) })
+    else {
+      return false
+    }
+    var rest = bytes
+    while !rest.isEmpty {
+      let done = bytes.count - rest.count
+      let (block, position) = (start + done).quotientAndRemainder(dividingBy: StripeIndex.blockBytes)
+      let part = rest.split(min(rest.count, StripeIndex.blockBytes - position))
+      let first = block * StripeIndex.blockBytes
+      let former =
+        part.count == StripeIndex.blockBytes
+        ? ByteBuffer()
+        : try await content(first..<first + StripeIndex.blockBytes, of: index, in: file, isSmall: true)
+      let now = clock.now()
+      apply(to: file) { $0.patch(part, at: offset + UInt64(done), over: former, time: now) }
+    }
+    return true
+  }
+
+  /// Merges the patches of the files that have not changed for a while. It runs at the scrubber's rate.
+  public func mergePatches() async throws(FileOperationError) {
+    let delay = Int64(configuration.mergeDelay.wholeNanoseconds)
+    var last: StripeID?
+    // Merging must neither cost redundancy, nor make deleted files give way.
+    while !Task.isCancelled, refusal == nil, !checkpointer.hasUnverifiedWrites, canReclaimSpace,
+      !chunks.disks.contains(where: { $0.isFull(for: StripeIndex.patchedBytesMaximum) })
+    {
+      let (after, time) = (last, Timestamp(nanoseconds: clock.now().nanoseconds - delay))
+      last = try await read(isBrief: false) { queries throws(DatabaseError) in
+        try await queries.patchedStripe(after: after, unchangedSince: time)
+      }
+      guard let id = last else { return }
+      do {
+        await Scrubber(self).pause(stripes: 1, bytes: try await merge(id))
+      } catch {
+        if error.number == .interrupted || error.number == .stale { continue }
+        logger.warning(
+          "merging patches failed",
+          ["inode": .describing(id.inode), "stripe": .describing(id.index), "cause": .error(error)])
+      }
+    }
+  }
+
+  /// Returns the number of bytes that it has written.
+  private func merge(_ id: StripeID) async throws(FileOperationError) -> Int {
+    let file = try await open(try await inode(id.inode), writes: true)
+    await file.mutex.lock()
+    let result = await Result { () async throws(FileOperationError) in
+      // The buffer is not used, because content that fails to be stored from there counts as a lost write.
+      if file.isModified { return 0 }
+      let (attributes, stripeBytes) = file.withBuffer { ($0.attributes, $0.coding.stripeBytes) }
+      let content = try await content(0..<stripeBytes, of: id.index, in: file)
+      if content.isEmpty { return 0 }
+      // `recover` goes by times, so this one has to be later than those of the patches, whatever a program has set.
+      let stripe = try await writeStripe(
+        StripeBuffer(content), id.index, of: file, state: (attributes.size, attributes.changed))
+      do throws(ChunkError) { try await chunks.sync() } catch {
+        garbage.add([file.location(of: stripe)])
+        throw FileOperationError(error)
+      }
+      var change = ContentChange(id.inode, size: attributes.size, stripeBytes: stripeBytes, stripes: [stripe])
+      change.isMerge = true
+      do throws(FileOperationError) { try await commit(change, of: file) } catch {
+        // A repair has encoded the stripe again meanwhile.
+        if error.number == .stale { garbage.add([file.location(of: stripe)]) }
+        throw error
+      }
+      return content.count
+    }
+    file.mutex.unlock()
+    try await close(file, commits: false)
+    return try result.get()
+  }
+}
+
+extension RecoveredFile {
+  /// Without the patches that a later version of their stripe has absorbed. A snapshot or a crash may have left their chunks.
+  var withoutMergedPatches: RecoveredFile {
+    func isCurrent(_ index: UInt64) -> Bool {
+      guard StripeIndex.isPatch(index), let time = stripeTimes[index] else { return true }
+      return stripeTimes[StripeIndex.base(of: index)].map { $0 <= time } ?? true
+    }
+    var file = self
+    file.stripes = stripes.filter { isCurrent($0.index) }
+    (file.lostStripes, file.tornStripes) = (lostStripes.filter(isCurrent), tornStripes.filter(isCurrent))
+    return file
+  }
+}

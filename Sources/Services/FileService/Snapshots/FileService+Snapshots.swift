@@ -1,0 +1,122 @@
+import Chunks
+import Core
+import Database
+import Disk
+import FileInterface
+public import Namespace
+import Observability
+import Runtime
+
+extension FileService {
+  private static let inodesPerPruning = 200
+  /// Stripes in memory that wait for their removal, before a pruning goes on.
+  private static let prunedStripesMaximum = 20_000
+
+  /// Returns the snapshots, the oldest first.
+  public func snapshots() async throws(FileOperationError) -> [FileSnapshot] {
+    let snapshots = try await read { queries throws(DatabaseError) in try await queries.snapshots() }
+    state.withLock { $0.snapshots = (snapshots.count, snapshots.last?.created) }
+    return snapshots
+  }
+
+  /// Takes a snapshot, and returns when it is durable.
+  ///
+  /// - Parameter schedule: the one that is to delete it again.
+  @discardableResult
+  public func createSnapshot(_ name: String, schedule: String = "") async throws(FileOperationError)
+    -> FileSnapshot
+  {
+    try FileSnapshot.checkName(name)
+    if let refusal { throw refusal }
+    // A file that is being saved is taken as it was before, and so is one whose new content cannot be stored.
+    await writeBackAll { $0.replacesContent }
+    // No rollback may reach into a snapshot, so all events before it must be synced. The first sync keeps the second one short.
+    try await checkpointer.sync()
+    let open = state.withLock { Set($0.files.keys.filter(\.isInSnapshot)) }
+    try await submitAlone(.createSnapshot(name, schedule: schedule, openInodes: open)) {
+      () throws(FileOperationError) in
+      try await checkpointer.sync()
+    }
+    try await settle(snapshot: name)
+    guard let created = try await snapshots().first(where: { $0.name == name }) else {
+      throw .noSnapshot(name)
+    }
+    logger.info("snapshot created", ["name": .string(name)])
+    return created
+  }
+
+  /// Deletes a snapshot. Its space comes back in the background.
+  public func deleteSnapshot(_ name: String) async throws(FileOperationError) {
+    // A pruning must remove no more rows than it has read.
+    await reclaiming.lock()
+    defer { reclaiming.unlock() }
+    state.withLock { $0.needsPruning = true }
+    _ = try await submit(.deleteSnapshot(name))
+    try await settle(snapshot: name)
+    _ = try await snapshots()
+    logger.info("snapshot deleted", ["name": .string(name)])
+  }
+
+  private func settle(snapshot name: String) async throws(FileOperationError) {
+    changes.publish([.name(ByteBuffer(name), in: .snapshots), .inode(.snapshots)], from: .zero)
+    try await checkpointer.sync()
+  }
+
+  /// Takes the snapshots that are due, and deletes those that their schedules no longer keep.
+  public func followSchedules() async throws(FileOperationError) {
+    var existing = try await snapshots()
+    guard refusal == nil else { return }
+    var failure: FileOperationError?
+    for schedule in configuration.snapshotSchedules {
+      do {
+        if let name = schedule.due(among: existing, at: time.wall) {
+          existing.append(try await createSnapshot(name, schedule: schedule.name))
+        }
+      } catch {
+        failure = error
+      }
+      for name in schedule.expired(among: existing) { try await deleteSnapshot(name) }
+    }
+    if let failure { throw failure }
+  }
+
+  /// Removes what only deleted snapshots had. The caller holds `reclaiming`.
+  func pruneSnapshots() async {
+    guard refusal == nil, state.withLock({ $0.needsPruning }) else { return }
+    do {
+      // Stripes come first, since a pruning removes all kinds of rows.
+      for table in NamespaceQueries.KeptRows.allCases {
+        var last = InodeNumber(0)
+        while let next = try await prune(table, after: last) { last = next }
+      }
+      state.withLock { $0.needsPruning = false }
+    } catch {
+      if !Task.isCancelled { logger.error("freeing the space of snapshots failed", ["cause": .error(error)]) }
+    }
+  }
+
+  /// Returns the last inode that it has pruned; nil if there was none.
+  private func prune(_ table: NamespaceQueries.KeptRows, after last: InodeNumber)
+    async throws(FileOperationError)
+    -> InodeNumber?
+  {
+    if Task.isCancelled { throw FileOperationError(.interrupted) }
+    let (inodes, stripes) = try await read(isBrief: false) { queries throws(DatabaseError) in
+      var (inodes, stripes) = ([InodeNumber](), [StoredStripe]())
+      for inode in try await queries.inodesToPrune(in: table, after: last, maximum: Self.inodesPerPruning)
+      where stripes.count < Self.stripesPerEvent {
+        inodes.append(inode)
+        // Chunks are removed by their names, so the offsets of the stripes do not matter.
+        stripes += try await queries.stripesToPrune(of: inode).compactMap { stripe in
+          stripe.origin.map { StoredStripe(stripe, of: $0, stripeBytes: 0) }
+        }
+      }
+      return (inodes, stripes)
+    }
+    if inodes.isEmpty { return nil }
+    _ = try await submit(.pruneSnapshots(inodes, origins: Set(stripes.map(\.fileID))))
+    garbage.add(stripes)
+    if garbage.count >= Self.prunedStripesMaximum { await checkpointer.run() }
+    return inodes.last
+  }
+}

@@ -1,0 +1,56 @@
+import Chunks
+import Core
+import Disk
+import SimulatedDisk
+import TestKit
+import Testing
+
+/// Small reads of long chunks, and the files that a sync covers.
+struct BlockTests {
+  @Test func `a small read verifies its blocks, and needs no others`() async throws {
+    let (fixture, bytes) = (try await StoreFixture(), content(1_000_001))
+    let stripe = try await fixture.write(bytes, .fourPlusTwo)
+    // The last block of the second chunk.
+    try fixture.corrupt(1, of: stripe)
+    let end = 2 * stripe.shardBytes
+    let rows: [(Range<Int>, damaged: [Int])] = [
+      (0..<1, []), (end - 100_000..<end - 95_000, []), (999_000..<1_000_001, []), (end - 1..<end, [1]),
+      (end - 9..<end + 9, [1]),
+    ]
+    for (range, damaged) in rows {
+      let (found, damage) = try await fixture.store.read(stripe, range: range)
+      #expect(
+        found == bytes.slice(from: range.lowerBound, count: range.count) && damage.map(\.chunk) == damaged,
+        "\(range)")
+    }
+  }
+
+  @Test func `a header has space for the checksums beside the longest path`() async throws {
+    let (fixture, path) = (
+      try await StoreFixture(), String(repeating: "p", count: FileDescription.pathBytesMaximum)
+    )
+    var new = fixture.newStripe(.fourPlusTwo, version: 2, path: path)
+    new.description = FileDescription(
+      path: path, fileBytes: 1, owner: FileDescription.Owner(mode: 0, user: 0, group: 0),
+      modified: fixture.time.wall)
+    #expect(try await fixture.store.check(fixture.store.write([content(1 << 20)], of: new), .deep).isEmpty)
+  }
+
+  @Test(arguments: [(12, false), (13, true)])
+  func `a sync covers only our files, unless they are many`(stripes: UInt64, syncsAll: Bool) async throws {
+    let files = SimulatedFileSystem()
+    let fixture = try await StoreFixture(files: files)
+    _ = try await fixture.write(content(10), .fourPlusTwo, path: "/first")
+    try await fixture.store.sync()
+    try files.open("/disks/foreign", [.write, .create]).close()
+    var written: [StoredStripe] = []
+    for index in 0..<stripes {
+      written.append(try await fixture.write(content(1000), .fourPlusTwo, index: index))
+    }
+    try await fixture.store.sync()
+    let after = files.afterCrash(.nothing)
+    #expect(try after.exists("/disks/foreign") == syncsAll)
+    let survivor = try await StoreFixture(files: after, isNew: false)
+    for stripe in written { #expect(try await survivor.store.check(stripe, .deep).isEmpty) }
+  }
+}

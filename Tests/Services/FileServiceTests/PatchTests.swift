@@ -1,0 +1,132 @@
+import Chunks
+import Core
+import Disk
+import FileInterface
+import Foundation
+import Namespace
+import Runtime
+import Synchronization
+import TestKit
+import Testing
+
+@testable import FileService
+
+struct PatchTests {
+  private static let client = Core.UUID(high: 0, low: 1)
+  private static let stripeBytes = 1 << 20
+
+  private static func bytes(_ count: Int, _ value: UInt8) -> [UInt8] {
+    [UInt8](repeating: value, count: count)
+  }
+
+  private static func written(by service: FileService) -> Int {
+    service.counters.writtenBytes.load(ordering: .relaxed)
+  }
+
+  /// The size of a stripe, the writes into it, each with a flush, and the content that these store.
+  private static let rows: [(size: Int, writes: [Range<Int>], stored: Int)] = [
+    (stripeBytes, [8192..<12288], 4096),
+    (stripeBytes, [100..<101, 100..<101], 2 * 4096),
+    (stripeBytes, [4095..<4097], 2 * 4096),
+    (stripeBytes, [0..<16 * 4096], 16 * 4096),
+    (stripeBytes, [0..<17 * 4096], stripeBytes),
+    // The write after the limit merges the patches.
+    (stripeBytes, (0..<65).map { $0 * 8192..<$0 * 8192 + 1 }, 64 * 4096 + stripeBytes),
+    // Appends, and a file that is too small for patches to pay.
+    (20_000, [20_000..<20_010], 20_010 - 16_384), (16_000, [0..<1], 16_000),
+  ]
+
+  @Test(arguments: rows.indices) func `a small write stores about what it has changed`(_ row: Int)
+    async throws
+  {
+    let (size, writes, stored) = Self.rows[row]
+    try await FileServiceFixture(stripeBytes: Self.stripeBytes).withService { service in
+      let files = service.connect(as: Self.client)
+      var expected = Self.bytes(size, 1)
+      try await files.write(ByteBuffer(expected), as: "file")
+      let before = Self.written(by: service)
+      let inode = try await files.lookUp(ByteBuffer("file"), in: .root, as: .root).inode
+      let handle = try await files.open(inode, .write, as: .root).handle
+      for range in writes {
+        try await files.write(
+          ByteBuffer(Self.bytes(range.count, 2)), to: handle, at: UInt64(range.lowerBound))
+        try await files.flush(handle)
+        expected.replaceSubrange(range.clamped(to: expected.indices), with: Self.bytes(range.count, 2))
+      }
+      #expect(Self.written(by: service) - before == stored)
+      let isEqual = try await files.content(of: "file") == ByteBuffer(expected)
+      #expect(isEqual)
+    }
+  }
+
+  @Test func `a file and its time take one event, and reads none until a checkpoint`() async throws {
+    try await FileServiceFixture(stripeBytes: Self.stripeBytes).withService { service in
+      let files = service.connect(as: Self.client)
+      let opened = try await files.createAndOpen(
+        NewNode(.file, mode: 0o644), as: ByteBuffer("file"), in: .root, [.read, .write], as: .root)
+      let (inode, time, start) = (
+        opened.attributes.inode, Timestamp(nanoseconds: 5), service.checkpointer.end
+      )
+      try await files.write(ByteBuffer([1]), to: opened.handle, at: 0)
+      _ = try await files.setAttributes(
+        AttributeChange(modified: .at(time)), of: inode, through: nil, as: .root)
+      _ = try await files.read(opened.handle, at: 0, count: 1)
+      try await files.close(opened.handle)
+      let seen = try await files.attributes(of: inode)
+      #expect(service.checkpointer.end == start + 1)
+      #expect(seen.modified == time && seen.size == 1 && seen.accessed > seen.changed)
+      await service.checkpoint()
+      #expect(try await service.inode(inode).attributes == seen)
+    }
+  }
+
+  @Test func `a merge changes neither the times nor the generation, and frees the patches`() async throws {
+    let fixture = try FileServiceFixture(stripeBytes: Self.stripeBytes)
+    try await fixture.withService {
+      $0.mergeDelay = .zero
+    } _: { service in
+      let files = service.connect(as: Self.client)
+      try await files.write(ByteBuffer(Self.bytes(100_000, 1)), as: "file")
+      let inode = try await files.lookUp(ByteBuffer("file"), in: .root, as: .root).inode
+      let handle = try await files.open(inode, .write, as: .root).handle
+      try await files.write(ByteBuffer([2]), to: handle, at: 50_000)
+      try await files.close(handle)
+      var before = try await files.attributes(of: inode)
+      #expect(fixture.chunkFiles() == 3 + 2)
+      try await service.mergePatches()
+      await service.checkpoint()
+      before.storedBytes -= 4096
+      #expect(try await service.inode(inode).attributes == before)
+      #expect(fixture.chunkFiles() == 3)
+      #expect(try await files.content(of: "file")[50_000] == 2)
+    }
+  }
+
+  /// - Parameter isKept: true for a write that was synced although its disks were in doubt, so that only its stripe goes back.
+  @Test(arguments: [false, true]) func `a torn stripe gives its predecessor back with the patches`(
+    isKept: Bool
+  ) throws {
+    func stripe(_ index: UInt64, version: UInt64) -> Varve_Files_V1_Stripe {
+      var stripe = Varve_Files_V1_Stripe()
+      (stripe.index, stripe.version, stripe.contentBytes) = (index, version, 4096)
+      return stripe
+    }
+    let (synced, later) = (StripeIndex.patch(ofBlock: 1, in: 0), StripeIndex.patch(ofBlock: 2, in: 0))
+    var (merge, write, history) = (
+      Varve_Files_V1_ContentWritten(), Varve_Files_V1_ContentWritten(), ContentHistory()
+    )
+    (merge.stripes, merge.replaced, merge.unpatched) = ([stripe(0, version: 3)], [stripe(0, version: 1)], [0])
+    (merge.former.removed, write.former.stripeBytes) = ([stripe(synced, version: 2)], 1 << 20)
+    write.stripes = [stripe(later, version: 4)]
+    history.add(merge, at: 1)
+    history.add(write, at: 2)
+    let rollback = try #require(
+      history.decide { _ in
+        isKept
+      } condition: {
+        $0.version == 3 ? .torn : .readable
+      }.rollback)
+    #expect(rollback.content.stripes.mapValues(\.version) == [0: 1, synced: 2])
+    #expect(rollback.discarded.map(\.version) == [3, 4])
+  }
+}
