@@ -13,7 +13,8 @@ from ..harness.cluster import Cluster
 STRIPE = 256 << 10
 NAMED_CHUNKS = """
     SELECT total(chunks) FROM (
-        SELECT coalesce(origin, file_id), stripe, version, data_chunks + parity_chunks AS chunks FROM stripes JOIN inodes USING (inode)
+        SELECT coalesce(origin, file_id), stripe, version, data_chunks + parity_chunks AS chunks
+        FROM stripes JOIN inodes USING (inode)
         UNION SELECT origin, stripe, version, data_chunks + parity_chunks FROM kept_stripes)
 """
 

@@ -262,10 +262,10 @@ def test_power_cuts_during_patches_merges_and_prunings_undo_nothing_that_was_syn
             node.files("snapshot", "delete", name := chance.choice(sorted(taken)))
             del taken[name]
         states[:] = [synced[busy]]
-        before = idle_patches()
+        before = max(idle_patches(), 1)
         writer = threading.Thread(target=keep_writing)
         writer.start()
-        node.wait_until("a merge", lambda limit=max(before, 1): idle_patches() < limit)
+        node.wait_until("a merge", lambda limit=before: idle_patches() < limit)
         machine.cut(chance.choice([[], [machine.data], [machine.data, machine.disks[0]]]))
         writer.join()
         node.start()

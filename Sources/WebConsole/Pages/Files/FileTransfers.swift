@@ -17,7 +17,9 @@ enum FileTransfers {
   // MARK: Downloads
 
   private static func download(_ request: PageCall, _ exchange: inout Exchange) async throws {
-    let file = try await request.call(TreeOperations.show, TreeAPI.Path(try request.required("path"))).entry
+    let path = try request.required("path")
+    let details = try await request.call(TreeOperations.show, TreeAPI.Path(path))
+    let file = details.entry
     guard file.kind == .file else { throw CommandFailure(.data, "\(file.name) is not a file") }
     let size = Int64(clamping: file.size)
     let tag = EntityTag("\(file.inode)-\(file.modified.nanoseconds)-\(size)")
@@ -39,8 +41,8 @@ enum FileTransfers {
       return try await exchange.respond(
         HTTPResponse(416, fields: ["Content-Range": ContentRange.unsatisfied(length: size)]))
     }
-    // By now the path may belong to another file.
-    var content = FilesAPI.FileRange(file: file.fileId)
+    // By now the path may belong to another file, unless it is in a snapshot, whose files cannot be found by their IDs.
+    var content = FilesAPI.FileRange(file: details.isInSnapshot ? path : file.fileId)
     (content.offset, content.length) = (UInt64(range.lowerBound), UInt64(range.count))
     let sent = try await request.download(
       ContentOperations.retrieve, content, to: &exchange, convert: ContentLines.decode
