@@ -45,7 +45,7 @@ struct ClusterInitCommand: DataCommand {
       Creates the data directory and its log if they are missing. The given storage policy applies to all \
       paths without their own; its defaults are files.data_chunks, files.parity_chunks and files.stripe. With \
       --advertise the node, which must be stopped, becomes the first of a cluster that replicates its log. It \
-      keeps its data, needs etcd from then on, and cannot have files.disks.
+      keeps its data, and needs etcd from then on.
       """,
     examples: [
       CommandExample("varve cluster init lake --data ./data", "4+2 shards and stripes of 1 MiB."),

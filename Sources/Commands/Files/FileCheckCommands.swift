@@ -138,7 +138,9 @@ struct FileRecoverCommand: DataCommand {
       throw CommandFailure(
         .lost,
         "\(report.doubtfulFiles.counted("file")) may have zeros in the place of stripes, or end early"
-          + (offline.isEmpty ? ": more disks are empty or replaced than they have parity chunks" : offline),
+          + (offline.isEmpty
+            ? ": more disks are empty or replaced than they have parity chunks, or they have shared stripes with another file or a snapshot"
+            : offline),
         hint: remount
           + "such files were put in \(report.directory) with the attribute user.maybe_incomplete; "
           + "see \"What only the chunks have\" in docs/guides/files/overview.md before you use or delete one")

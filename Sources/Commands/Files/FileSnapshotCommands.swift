@@ -103,8 +103,9 @@ struct FileSnapshotRestoreCommand: DataCommand {
     "restore", "Make a file or a tree what it was in a snapshot.",
     purpose: """
       Changed files are replaced, and newer ones are deleted. The command first takes the snapshot before-restore-TIME, so \
-      that this can be undone. With --path it leaves the present files alone. No content is copied. If the command is \
-      interrupted, run it again.
+      that this can be undone. With --path it leaves the present files alone. No content is copied or read. After \
+      an interruption run it again; the snapshot of the first run then has the original state. With --path, first delete \
+      what it has made.
       """,
     examples: [
       CommandExample("varve files snapshot restore before-upgrade /app", "Take a directory back."),
@@ -133,7 +134,8 @@ struct FileSnapshotRestoreCommand: DataCommand {
       "names: \(result.restored) restored, \(result.removed) deleted, \(result.unchanged) unchanged")
     if let backup = result.backup {
       try console.print(
-        TerminalText.sanitized("the state before is in the snapshot \(backup); delete it when you are sure"))
+        TerminalText.sanitized(
+          "the state before this run is in the snapshot \(backup); delete it when you are sure"))
     }
   }
 }

@@ -30,6 +30,8 @@ public struct FileDescription: Hashable, Sendable {
   public var policyDataChunks: UInt64?
   /// The generation of the cluster that has written the chunk; nil for a single node.
   public var generation: UUID?
+  /// The bytes of the file that are no holes, with its patches; nil if this stripe is all of the file.
+  public var storedBytes: UInt64?
   /// See `BlockChecksums`. Unlike the other fields, they differ between the chunks of a stripe.
   var blockChecksums: ByteBuffer?
 
@@ -38,7 +40,7 @@ public struct FileDescription: Hashable, Sendable {
 
   public init(
     path: String? = nil, fileBytes: UInt64? = nil, owner: Owner? = nil, modified: Timestamp? = nil,
-    stripeBytes: UInt64? = nil, stripeVersion: UInt64? = nil
+    stripeBytes: UInt64? = nil, stripeVersion: UInt64? = nil, storedBytes: UInt64? = nil
   ) {
     self.path = path
     self.fileBytes = fileBytes
@@ -46,6 +48,7 @@ public struct FileDescription: Hashable, Sendable {
     self.modified = modified
     self.stripeBytes = stripeBytes
     self.stripeVersion = stripeVersion
+    self.storedBytes = storedBytes
   }
 
   // MARK: Encoding
@@ -61,6 +64,7 @@ public struct FileDescription: Hashable, Sendable {
     case policyDataChunks = 7
     case generation = 8
     case blockChecksums = 9
+    case storedBytes = 10
 
     /// Nil for any length.
     var bytes: Int? {
@@ -68,7 +72,7 @@ public struct FileDescription: Hashable, Sendable {
       case .path, .blockChecksums: nil
       case .owner: 12
       case .generation: 16
-      case .fileBytes, .modified, .stripeVersion, .stripeBytes, .policyDataChunks: 8
+      case .fileBytes, .modified, .stripeVersion, .stripeBytes, .policyDataChunks, .storedBytes: 8
       }
     }
   }
@@ -99,6 +103,7 @@ public struct FileDescription: Hashable, Sendable {
     append(.stripeVersion, stripeVersion)
     append(.stripeBytes, stripeBytes)
     append(.policyDataChunks, policyDataChunks)
+    append(.storedBytes, storedBytes)
     if let generation {
       fields.append(Field.generation.rawValue)
       fields.append(littleEndian: UInt16(16))
@@ -141,6 +146,7 @@ public struct FileDescription: Hashable, Sendable {
       case .stripeVersion: stripeVersion = load()
       case .stripeBytes: stripeBytes = load()
       case .policyDataChunks: policyDataChunks = load()
+      case .storedBytes: storedBytes = load()
       case .blockChecksums: blockChecksums = ByteBuffer(copying: value)
       case .generation:
         generation = UUID(

@@ -335,8 +335,7 @@ final class LocalChunkDisk: ChunkDisk {
     }
     guard let wasPacked = written else { return false }
     state.withLock { $0.hasCreatedChunk = true }
-    let hadFile =
-      try FileError.nilIfNotFound { () throws(FileError) in try files.remove(root / name.path) } != nil
+    let hadFile = try unsynced.remove(root / name.path, in: files)
     if !wasPacked, !hadFile, !progress.isAwaited { try packs.remove([name]) }
     return true
   }
@@ -404,9 +403,7 @@ final class LocalChunkDisk: ChunkDisk {
             return .taken(by: header.fileID)
           }
           // Not while it is being moved into a pack, which ends by removing whatever has this path.
-          try packs.withWriter { _ throws(FileError) in
-            _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) }
-          }
+          _ = try packs.withWriter { _ throws(FileError) in try unsynced.remove(path, in: files) }
           replaces = true
         } else if error.isNotFound, name.hasOwnFolder {
           createsFolder = true
@@ -442,8 +439,7 @@ final class LocalChunkDisk: ChunkDisk {
   }
 
   private func removeFile(_ name: ChunkFileName) throws(FileError) {
-    unsynced.remove(root / name.path)
-    _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(root / name.path) }
+    try unsynced.remove(root / name.path, in: files)
     try removeFolder(of: name)
   }
 

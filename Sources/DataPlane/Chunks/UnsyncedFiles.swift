@@ -34,8 +34,21 @@ final class UnsyncedFiles: Sendable {
     if !isKept { try file.close() }
   }
 
-  /// Releases a file that was removed, and so its space.
-  func remove(_ path: FilePath) { _ = state.withLock { $0.files.removeValue(forKey: path) } }
+  /// Removes a file, and returns false if there was none. The next sync makes that durable: without a journal, a name that came back
+  /// after a power cut could point to the inode of a newer chunk.
+  @discardableResult
+  func remove(_ path: FilePath, in fileSystem: any FileSystem) throws(FileError) -> Bool {
+    // The descriptor would keep the space in use.
+    _ = state.withLock { $0.files.removeValue(forKey: path) }
+    guard try FileError.nilIfNotFound({ () throws(FileError) in try fileSystem.remove(path) }) != nil else {
+      return false
+    }
+    state.withLock { state in
+      if !state.needsAll { state.directories.insert(path.parent) }
+      if state.directories.count > Self.filesMaximum { state.needsAll = true }
+    }
+    return true
+  }
 
   /// Has the next sync cover the whole file system, and closes all files.
   func includeAll() { _ = state.withLock { exchange(&$0, with: State()) } }
@@ -51,13 +64,18 @@ final class UnsyncedFiles: Sendable {
         // Older kernels report success for an ext4 that was shut down, but not to this call.
         return try root.sync()
       }
-      for file in taken.files.values {
-        try file.syncData()
+      for directory in taken.directories {
+        do throws(FileError) { try fileSystem.syncDirectory(directory) } catch {
+          guard error.isNotFound else { throw error }
+          // A folder goes with its last chunk.
+          _ = try FileError.nilIfNotFound { () throws(FileError) in
+            try fileSystem.syncDirectory(directory.parent)
+          }
+        }
         progress()
       }
-      for directory in taken.directories {
-        // A folder goes with its last chunk.
-        _ = try FileError.nilIfNotFound { () throws(FileError) in try fileSystem.syncDirectory(directory) }
+      for file in taken.files.values {
+        try file.syncData()
         progress()
       }
     } catch {

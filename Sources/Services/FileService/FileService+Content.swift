@@ -261,7 +261,8 @@ extension FileService {
         path: path, fileBytes: state?.size ?? attributes.size,
         owner: attributes.ownerInChunks,
         modified: state?.time ?? attributes.modified, stripeBytes: UInt64(coding.stripeBytes),
-        stripeVersion: version))
+        stripeVersion: version,
+        storedBytes: index == 0 && attributes.size <= coding.stripeBytes ? nil : attributes.storedBytes))
     let stored: FileStripe
     do { stored = FileStripe(try await writeChunks(buffer, of: stripe)) } catch {
       try await confirmLeadership()
@@ -456,6 +457,8 @@ extension FileService {
       let old = state.buffer.attributes
       state.formerAccess = AttributeChange(mode: old.mode & 0o700, user: old.user, group: old.group)
     }
+    // A snapshot that has begun may have passed this file, and would keep its old content with the new permissions.
+    if state.withLock({ $0.snapshotsBeingTaken > 0 }) { try await settleContent(of: inode) }
   }
 
   /// Commits what was written to files that stay open, and returns the first error.

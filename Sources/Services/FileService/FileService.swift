@@ -68,6 +68,7 @@ public final class FileService: Sendable {
     var needsPruning = true
     /// For the metrics.
     var snapshots: (count: Int, last: Timestamp?) = (0, nil)
+    var snapshotsBeingTaken = 0
     /// Those that the tables do not have yet.
     var accessTimes: [InodeNumber: Timestamp] = [:]
   }

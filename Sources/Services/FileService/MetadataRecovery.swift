@@ -175,8 +175,11 @@ public struct MetadataRecovery {
       inode = try await lostAndFound.create(node, as: "\(file.fileID)", user: owner.user, group: owner.group)
     }
     let lost = try await addStripes(of: file, to: inode)
-    let isDoubtful = absent.mayHideStripes(
-      of: file, stripeBytes: stripeBytes(of: file), doubted: wasDoubtful ? known?.0.attributes.created : nil)
+    let isDoubtful =
+      file.hasOtherStripesThanItRecords
+      || absent.mayHideStripes(
+        of: file, stripeBytes: stripeBytes(of: file), doubted: wasDoubtful ? known?.0.attributes.created : nil
+      )
     if isDoubtful != wasDoubtful { try await lostAndFound.mark(inode, asDoubtful: isDoubtful) }
     report.files += 1
     report.doubtfulFiles += isDoubtful ? 1 : 0
@@ -427,6 +430,17 @@ extension Sequence<FileStripe> {
   fileprivate var coveredBytes: UInt64 {
     let ends = Dictionary(map { ($0.base, $0.end) }, uniquingKeysWith: Swift.max)
     return filter { !$0.isPatch }.reduce(0) { $0 + UInt64(ends[$1.index] ?? 0) }
+  }
+}
+
+extension RecoveredFile {
+  /// True for a copy that lacks the stripes which it has shared, or for a file with holes in which a snapshot has left former content.
+  fileprivate var hasOtherStripesThanItRecords: Bool {
+    guard let recorded = description.storedBytes, lostStripes.isEmpty else { return false }
+    let found = stripes.filter { $0.offset < fileBytes }.map(FileStripe.init)
+    let bases = found.filter { !$0.isPatch }.reduce(0) { $0 + UInt64($1.contentBytes) }
+    let all = found.reduce(0) { $0 + UInt64($1.contentBytes) }
+    return bases > recorded || found.coveredBytes < fileBytes && all < recorded
   }
 }
 

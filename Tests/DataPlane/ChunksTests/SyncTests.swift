@@ -57,6 +57,27 @@ struct SyncTests {
     #expect(durable.withLock(\.count) == 150)
   }
 
+  @Test(arguments: [(1, false), (13, true)])
+  func `a sync covers only what was written and removed, unless that is much`(count: Int, isWhole: Bool)
+    async throws
+  {
+    let files = SimulatedFileSystem()
+    let fixture = try await StoreFixture(files: files)
+    let removed = try await fixture.write(content(1000), .fourPlusTwo, index: 100)
+    try await fixture.store.sync()
+    let before = Self.syncs(files)
+    await fixture.store.remove([removed])
+    var stripes: [StoredStripe] = []
+    for index in 0..<UInt64(count) {
+      stripes.append(try await fixture.write(content(1000), .fourPlusTwo, index: index))
+    }
+    try await fixture.store.sync()
+    #expect((Self.syncs(files) > before) == isWhole)
+    let survivor = try await StoreFixture(files: files.afterCrash(.nothing), isNew: false)
+    for stripe in stripes { #expect(try await survivor.store.check(stripe, .deep).isEmpty) }
+    #expect(try await survivor.store.check(removed, .quick).count == 6)
+  }
+
   @Test func `a failed sync that loses content is an error for all callers, and not for later ones`()
     async throws
   {

@@ -12,7 +12,7 @@ import pytest
 
 from ..backup.commands import backup, create
 from ..harness import free_port, run
-from .files_node import BAD_DATA, FilesNode, delete_disk, read, write
+from .files_node import BAD_DATA, DATA_LOST, FilesNode, delete_disk, read, write
 from .test_disks import FAST_CHECKS, SETTINGS, STRIPE, start, stored
 from .test_http_clients import KEYS, Client
 from .test_power import NO_TIMED_SYNCS, Machine
@@ -215,11 +215,28 @@ def test_chunks_alone_give_a_file_its_current_patches_and_not_those_of_a_snapsho
         for offset in (9000, STRIPE + 1, 3 * STRIPE + 30_000):
             overwrite(path, offset, b"current")
         content = read(path)
+        run(["cp", write(folder / "mnt/original", randbytes(5 * STRIPE)), folder / "mnt/copy"])
+        overwrite(folder / "mnt/copy", STRIPE, b"its only own chunks")
+        write(folder / "mnt/sparse", randbytes(3 * STRIPE))
+        node.files("snapshot", "create", "dense")
+        os.truncate(folder / "mnt/sparse", 0)
+        overwrite(folder / "mnt/sparse", 2 * STRIPE, b"after a hole")
         node.stop()
         node.remove_log_copies()
         shutil.rmtree(folder / "data")
-        node.files("recover")
+        assert "2 files may have zeros" in node.command("files", "recover", code=DATA_LOST).stderr
         assert node.retrieve("/file") == content
+        assert {file["path"] for file in node.objects("list") if "lost+found" not in file["path"]} == {"/file", "/original"}
+
+
+def test_a_snapshot_does_not_show_old_content_under_the_permissions_for_the_new_one(folder):
+    with start(folder, 3, {"files.checkpoint_interval": "1h"}) as node:
+        os.chmod(path := write(folder / "mnt/settings", "secret"), 0o600)
+        with open(path, "wb", 0):
+            node.files("snapshot", "create", "closed")
+            os.chmod(path, 0o644)
+            node.files("snapshot", "create", "open")
+        assert [read(folder / "mnt/.snapshots" / name / "settings") for name in ("closed", "open")] == [b"secret", b""]
 
 
 @pytest.mark.needs("loop")

@@ -123,6 +123,7 @@ extension ChunkPacks {
   }
 
   private func remove(file path: FilePath) throws(FileError) {
+    if try unsynced?.remove(path, in: files) != nil { return }
     _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) }
   }
 

@@ -30,7 +30,7 @@ final class ChunkPacks: Sendable {
   let directory: FilePath
   let files: any FileSystem
   /// Nil if each write has to be durable at once.
-  private let unsynced: UnsyncedFiles?
+  let unsynced: UnsyncedFiles?
   /// Never held during a call of the file system, so that a write which hangs holds up no read.
   let state = LockedValue(State())
   /// Held during each change of the files.

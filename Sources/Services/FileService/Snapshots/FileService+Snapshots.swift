@@ -30,6 +30,13 @@ extension FileService {
     if let refusal { throw refusal }
     // A file that is being saved is taken as it was before, and so is one whose new content cannot be stored.
     await writeBackAll { $0.replacesContent }
+    state.withLock { $0.snapshotsBeingTaken += 1 }
+    defer { state.withLock { $0.snapshotsBeingTaken -= 1 } }
+    // But its old content must not appear under the wider permissions that are meant for the new one.
+    for file in state.withLock({ Array($0.files.values) })
+    where file.state.withLock({ $0.formerAccess != nil }) {
+      try await commit(file)
+    }
     // No rollback may reach into a snapshot, so all events before it must be synced. The first sync keeps the second one short.
     try await checkpointer.sync()
     let open = state.withLock { Set($0.files.keys.filter(\.isInSnapshot)) }
