@@ -107,7 +107,7 @@ def test_a_snapshot_is_browsed_and_restored(files):
     assert "monday" in files.names("/", tab="snapshots") and "monday" in files.names("/.snapshots")
     assert files.names("/.snapshots/monday/diary", order="-size") == ["b", "a"]
     assert files.content("/.snapshots/monday/diary/b") == b"yesterday"
-    assert "Restore" in (page := files.get(at("/.snapshots/monday/diary/b")).text) and "Rename" not in page
+    assert "Download Checksum Restore Attributes" in files.get(at("/.snapshots/monday/diary/b")).text
 
     files.finish(files.act("restore-snapshot", {"name": "monday", "path": "/diary"}))
     assert files.names("/diary") == ["a", "b"] and files.content("/diary/b") == b"yesterday"
