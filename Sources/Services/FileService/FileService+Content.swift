@@ -110,8 +110,10 @@ extension FileService {
     let now = clock.now()
     apply(to: file) { $0.truncate(to: 0, time: now) }
     discarded.remove(file.inode)
-    // If nothing is written, a later error would not reach the caller.
-    if namespace.refusal != nil { try await commitLocked(file) }
+    // If nothing is written, a later error would not reach the caller. A snapshot that has begun may have passed this file.
+    if namespace.refusal != nil || state.withLock({ $0.snapshotsBeingTaken > 0 }) {
+      try await commitLocked(file)
+    }
   }
 
   /// Allocates, zeroes or removes a range as fallocate(2) does.
@@ -457,8 +459,6 @@ extension FileService {
       let old = state.buffer.attributes
       state.formerAccess = AttributeChange(mode: old.mode & 0o700, user: old.user, group: old.group)
     }
-    // A snapshot that has begun may have passed this file, and would keep its old content with the new permissions.
-    if state.withLock({ $0.snapshotsBeingTaken > 0 }) { try await settleContent(of: inode) }
   }
 
   /// Commits what was written to files that stay open, and returns the first error.

@@ -157,6 +157,7 @@ extension FileService {
       counters.readBytes.add(bytes.count, ordering: .relaxed)
       if readsPart { return bytes.detached }
       content.insert(bytes, key)
+      if file.attributes.size <= ReadAhead.stripeBytesMaximum { readAhead(around: file.inode) }
       return part(of: bytes)
     } catch {
       try await confirmLeadership()

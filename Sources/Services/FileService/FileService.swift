@@ -69,6 +69,7 @@ public final class FileService: Sendable {
     /// For the metrics.
     var snapshots: (count: Int, last: Timestamp?) = (0, nil)
     var snapshotsBeingTaken = 0
+    var readAhead = ReadAhead()
     /// Those that the tables do not have yet.
     var accessTimes: [InodeNumber: Timestamp] = [:]
   }
@@ -97,6 +98,7 @@ public final class FileService: Sendable {
   let counters = FileCounters()
   /// The bytes in the buffers of all files.
   let buffered = Atomic(0)
+  let isReadingAhead = Atomic(false)
   let encoding: AsyncSemaphore
   /// Stripes that are read from their chunks. Its holders wait for nothing but the disks.
   let loading = StripeMemory()

@@ -80,6 +80,24 @@ struct PatchTests {
     }
   }
 
+  @Test func `the neighbours of small files that are read come from the cache`() async throws {
+    let fixture = try FileServiceFixture()
+    try await fixture.withService { service in
+      let files = service.connect(as: Self.client)
+      for number in 0..<10 {
+        try await files.write(ByteBuffer(Self.bytes(100, UInt8(number))), as: "\(number)")
+      }
+    }
+    try await fixture.withService { service in
+      let files = service.connect(as: Self.client)
+      for number in 0..<10 {
+        #expect(try await files.content(of: "\(number)") == ByteBuffer(Self.bytes(100, UInt8(number))))
+        try await waitUntil { !service.isReadingAhead.load(ordering: .acquiring) }
+      }
+      #expect(service.counters.cacheHits.load(ordering: .relaxed) == 7)
+    }
+  }
+
   @Test func `a merge changes neither the times nor the generation, and frees the patches`() async throws {
     let fixture = try FileServiceFixture(stripeBytes: Self.stripeBytes)
     try await fixture.withService {

@@ -107,8 +107,6 @@ private struct SnapshotRun {
       _ = try await files.setAttributes(AttributeChange(mode: mode), of: inode, through: nil, as: .root)
       live[name] = File(content: live[name]?.content ?? [], mode: mode, label: label)
     case .snapshot:
-      // A file whose truncation is pending would be taken as it was before.
-      for handle in handles.values { try await files.flush(handle) }
       snapshots[try await service.createSnapshot("s\(trace.count)").name] = live
     case .deleteSnapshot:
       guard let name = snapshots.keys.sorted().randomElement(using: &random) else { return }

@@ -229,14 +229,19 @@ def test_chunks_alone_give_a_file_its_current_patches_and_not_those_of_a_snapsho
         assert {file["path"] for file in node.objects("list") if "lost+found" not in file["path"]} == {"/file", "/original"}
 
 
-def test_a_snapshot_does_not_show_old_content_under_the_permissions_for_the_new_one(folder):
+def test_neither_a_snapshot_nor_a_restoration_puts_old_content_under_newer_permissions(folder):
     with start(folder, 3, {"files.checkpoint_interval": "1h"}) as node:
-        os.chmod(path := write(folder / "mnt/settings", "secret"), 0o600)
+        path = write(folder / "mnt/etc/settings", "secret")
+        os.chmod(path.parent, 0o700)
+        node.files("snapshot", "create", "closed")
         with open(path, "wb", 0):
-            node.files("snapshot", "create", "closed")
-            os.chmod(path, 0o644)
+            os.chmod(path.parent, 0o755)
             node.files("snapshot", "create", "open")
-        assert [read(folder / "mnt/.snapshots" / name / "settings") for name in ("closed", "open")] == [b"secret", b""]
+        assert [read(folder / "mnt/.snapshots" / name / "etc/settings") for name in ("closed", "open")] == [b"secret", b""]
+        refused = node.command("files", "snapshot", "restore", "closed", "/etc/settings", code=None)
+        assert "/etc has another owner or wider permissions" in refused.stderr and read(path) == b""
+        node.files("snapshot", "restore", "closed", "/etc")
+        assert node.retrieve("/etc/settings") == b"secret"
 
 
 @pytest.mark.needs("loop")

@@ -28,15 +28,9 @@ extension FileService {
   {
     try FileSnapshot.checkName(name)
     if let refusal { throw refusal }
-    // A file that is being saved is taken as it was before, and so is one whose new content cannot be stored.
-    await writeBackAll { $0.replacesContent }
     state.withLock { $0.snapshotsBeingTaken += 1 }
     defer { state.withLock { $0.snapshotsBeingTaken -= 1 } }
-    // But its old content must not appear under the wider permissions that are meant for the new one.
-    for file in state.withLock({ Array($0.files.values) })
-    where file.state.withLock({ $0.formerAccess != nil }) {
-      try await commit(file)
-    }
+    try await commitTruncations()
     // No rollback may reach into a snapshot, so all events before it must be synced. The first sync keeps the second one short.
     try await checkpointer.sync()
     let open = state.withLock { Set($0.files.keys.filter(\.isInSnapshot)) }
@@ -50,6 +44,17 @@ extension FileService {
     }
     logger.info("snapshot created", ["name": .string(name)])
     return created
+  }
+
+  /// Commits what was written. Content that a program has truncated must not get into a snapshot, since the file or its directories
+  /// may have been opened to other users after that.
+  private func commitTruncations() async throws(FileOperationError) {
+    let failure = await writeBackAll()
+    for file in state.withLock({ Array($0.files.values) }) {
+      await file.mutex.lock()
+      defer { file.mutex.unlock() }
+      if file.withBuffer({ $0.replacesContent }) { throw failure ?? Self.tooFewDisks }
+    }
   }
 
   /// Deletes a snapshot. Its space comes back in the background.

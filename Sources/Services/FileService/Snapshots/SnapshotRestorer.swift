@@ -57,13 +57,19 @@ public struct SnapshotRestorer: Sendable {
     }
     var pending: [Pair] = []
     if let destination {
-      let entry = try await PathResolver(files: files, caller: .root, followsLinks: false).entry(
-        at: destination)
+      let entry: PathResolver.Entry
+      do {
+        entry = try await PathResolver(files: files, caller: .root, followsLinks: false).entry(
+          at: destination)
+      } catch {
+        throw FileOperationError(error.number, "the directory of \(destination) cannot be used")
+      }
       if try await lookUp(entry.name, in: entry.directory) != nil {
         throw FileOperationError(.exists, "\(destination) exists")
       }
       pending += try await place(originals[names.count], as: entry.name, in: entry.directory)
     } else {
+      try await checkProtection(originals, along: names)
       let backup = try await backUp()
       report.withLock { $0.backup = backup }
       progress(report.withLock { $0 })
@@ -74,6 +80,26 @@ public struct SnapshotRestorer: Sendable {
     }
     try await service.checkpointer.sync()
     return report.withLock { $0 }
+  }
+
+  /// Refuses a path on which a private directory has been opened or replaced, since what it has hidden would return within reach of
+  /// other users.
+  private func checkProtection(_ originals: [FileAttributes], along names: [ByteBuffer])
+    async throws(FileOperationError)
+  {
+    var present = try await service.inode(.root).attributes
+    for (depth, (name, original)) in zip(names, originals).enumerated() {
+      let wasPrivate = original.mode & 0o011 != 0o011 || original.accessACL != nil
+      if wasPrivate && !present.protects(asWellAs: original) {
+        let path = FileName.path(Array(names.prefix(depth)), below: "/")
+        throw FileOperationError(
+          .notPermitted,
+          "\(path) has another owner or wider permissions than it had: restore it too, or choose another path"
+        )
+      }
+      guard let next = try await lookUp(name, in: present.inode), next.kind == .directory else { return }
+      present = next
+    }
   }
 
   private func backUp() async throws(FileOperationError) -> String {
