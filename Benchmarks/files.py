@@ -26,7 +26,7 @@ MIB = 1 << 20
 WRITERS = 32
 DISKS = 6
 STAT_FILES = 1000
-RANDOM_CALLS = 2000
+RANDOM_CALLS = 1000
 # No further turn begins after these.
 ROW_SECONDS = 20
 
