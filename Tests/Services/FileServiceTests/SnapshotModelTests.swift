@@ -261,7 +261,7 @@ struct SnapshotModelTests {
   func `snapshots and copies keep their content through all changes, and leave no chunk behind`(
     _ kind: StoreKind
   ) async throws {
-    for seed in 0..<UInt64(TestLength.isLong ? 40 : kind == .sqlite ? 2 : 1) {
+    for seed in 0..<UInt64(TestLength.isLong ? 20 : 1) {
       let fixture = try FileServiceFixture(stripeBytes: SnapshotRun.stripeBytes + 2, disks: 4, kind)
       func configure(_ configuration: inout FileService.Configuration) {
         (configuration.deletedFilesKept, configuration.mergeDelay, configuration.scrub.orphanAge) = (

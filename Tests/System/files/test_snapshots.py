@@ -240,8 +240,22 @@ def test_neither_a_snapshot_nor_a_restoration_puts_old_content_under_newer_permi
         assert [read(folder / "mnt/.snapshots" / name / "etc/settings") for name in ("closed", "open")] == [b"secret", b""]
         refused = node.command("files", "snapshot", "restore", "closed", "/etc/settings", code=None)
         assert "/etc has another owner or wider permissions" in refused.stderr and read(path) == b""
+        opened = os.stat(path.parent).st_ino
         node.files("snapshot", "restore", "closed", "/etc")
+        # Other users may have the opened directory, or one below it, as their working directory.
+        node.wait_until("a new directory", lambda: os.stat(path.parent).st_ino != opened)
         assert node.retrieve("/etc/settings") == b"secret"
+
+
+def test_no_snapshot_is_taken_while_an_overwrite_cannot_be_stored(folder):
+    with start(folder, 3, {"files.checkpoint_interval": "1h"}) as node:
+        path = write(folder / "mnt/file", "secret")
+        with contextlib.suppress(OSError), open(path, "r+b", 0) as file:
+            file.write(b"public")
+            for name in ("d0", "d1"):
+                delete_disk(folder / name)
+            refused = node.command("files", "snapshot", "create", code=None)
+        assert refused.returncode != 0 and not snapshots(node)
 
 
 @pytest.mark.needs("loop")

@@ -30,7 +30,7 @@ extension FileService {
     if let refusal { throw refusal }
     state.withLock { $0.snapshotsBeingTaken += 1 }
     defer { state.withLock { $0.snapshotsBeingTaken -= 1 } }
-    try await commitTruncations()
+    try await commitOpenFiles()
     // No rollback may reach into a snapshot, so all events before it must be synced. The first sync keeps the second one short.
     try await checkpointer.sync()
     let open = state.withLock { Set($0.files.keys.filter(\.isInSnapshot)) }
@@ -46,14 +46,14 @@ extension FileService {
     return created
   }
 
-  /// Commits what was written. Content that a program has truncated must not get into a snapshot, since the file or its directories
+  /// Commits what was written. Content that a program has overwritten or truncated must not get into a snapshot, since the file or its directories
   /// may have been opened to other users after that.
-  private func commitTruncations() async throws(FileOperationError) {
-    let failure = await writeBackAll()
+  private func commitOpenFiles() async throws(FileOperationError) {
+    if let failure = await writeBackAll() { throw failure }
     for file in state.withLock({ Array($0.files.values) }) {
       await file.mutex.lock()
       defer { file.mutex.unlock() }
-      if file.withBuffer({ $0.replacesContent }) { throw failure ?? Self.tooFewDisks }
+      if file.withBuffer({ $0.replacesContent }) { throw Self.tooFewDisks }
     }
   }
 

@@ -89,8 +89,7 @@ public struct SnapshotRestorer: Sendable {
   {
     var present = try await service.inode(.root).attributes
     for (depth, (name, original)) in zip(names, originals).enumerated() {
-      let wasPrivate = original.mode & 0o011 != 0o011 || original.accessACL != nil
-      if wasPrivate && !present.protects(asWellAs: original) {
+      if !present.mayStandIn(for: original) {
         let path = FileName.path(Array(names.prefix(depth)), below: "/")
         throw FileOperationError(
           .notPermitted,
@@ -216,8 +215,9 @@ public struct SnapshotRestorer: Sendable {
     async throws(FileOperationError) -> [Pair]
   {
     let present = try await lookUp(name, in: directory).map(service.current)
+    // A directory that cannot stand in is replaced, since other users may have its subdirectories open.
     if let present,
-      original.kind == .directory ? present.kind == .directory : present.isUnchanged(since: original)
+      original.kind == .directory ? present.mayStandIn(for: original) : present.isUnchanged(since: original)
     {
       report.withLock { $0.unchanged += 1 }
       if original.hasSeveralNames { linked.withLock { $0[original.inode] = present.inode } }
@@ -306,6 +306,12 @@ public struct SnapshotRestorer: Sendable {
 
 extension FileAttributes {
   fileprivate var hasSeveralNames: Bool { kind != .directory && links > 1 }
+
+  /// True for a directory that hides its content as well as a former one did.
+  fileprivate func mayStandIn(for original: FileAttributes) -> Bool {
+    let wasPrivate = original.mode & 0o011 != 0o011 || original.accessACL != nil
+    return kind == .directory && (!wasPrivate || protects(asWellAs: original))
+  }
 
   /// Writes that are not committed yet only move the time.
   fileprivate func isUnchanged(since original: FileAttributes) -> Bool {
