@@ -261,7 +261,7 @@ struct FileCheckRun: ArgumentGroup {
 
   private func print(_ issue: FilesAPI.Issue, _ console: Console) throws {
     if options.isJSON { return try console.printJSON(issue) }
-    let place = issue.path.isEmpty ? "" : "\(issue.path), stripe \(issue.stripe): "
+    let place = issue.path.isEmpty ? "" : "\(issue.path), \(issue.place): "
     try console.print(
       TerminalText.sanitized(
         "\(issue.severity) \(issue.type)\(issue.repaired ? ", repaired" : ""): \(place)\(issue.description)"))

@@ -36,14 +36,11 @@ protocol ChunkDisk: Sendable {
   /// if the chunk cannot be read in part.
   func read(_ range: Range<Int>, of name: ChunkFileName, dataBytes: Int) async throws(ChunkError)
     -> ByteBuffer
-  /// Like `read`, for a caller that does not need the data.
-  func verify(
-    _ name: ChunkFileName, dataBytes: Int, _ patience: Patience
-  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind>
+  /// Examines chunks one after the other. An error that it throws concerns them all.
+  func examine(_ chunks: [ChunkProbe], _ depth: CheckDepth, _ patience: Patience) async throws(ChunkError)
+    -> [Result<ExaminedChunk, ChunkError>]
   /// Reads a chunk's file as it is.
   func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer
-  /// Returns the length of a chunk's file.
-  func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int
   /// Removes chunks, and the folders that this empties. A stalled disk throws, and may remove them later.
   func remove(_ names: [ChunkFileName]) async throws(ChunkError)
 
@@ -51,6 +48,27 @@ protocol ChunkDisk: Sendable {
   func list(_ directory: String) async throws(ChunkError) -> (names: [ChunkFileName], folders: [String])
   /// Reads the headers of chunks. Missing chunks are left out.
   func headers(of names: [ChunkFileName]) async throws(ChunkError) -> [FoundChunk]
+}
+
+/// A chunk to examine.
+struct ChunkProbe: Sendable {
+  let name: ChunkFileName
+  let dataBytes: Int
+}
+
+enum ExaminedChunk: Sendable {
+  /// The length of its file, from a quick check.
+  case length(Int)
+  /// Only a deep check returns the data, and the description in the header.
+  case intact(ChunkHeader, data: ByteBuffer)
+  case damaged(ChunkDamage.Kind)
+
+  init(_ header: Result<ChunkHeader, ChunkDamage.Kind>, data: ByteBuffer = ByteBuffer()) {
+    switch header {
+    case .success(let header): self = .intact(header, data: data)
+    case .failure(let damage): self = .damaged(damage)
+    }
+  }
 }
 
 /// The time for which a caller waits for a disk. It depends on what else the caller could do.

@@ -55,8 +55,10 @@ extension ChunkStore {
     if isComplete, stripe.format != .version1 || !hasChecksum || chunks.count < stripe.dataChunks {
       return (memory.slice(from: 0, count: count), [])
     }
-    try await complete(&found, .untilLate) { [self] chunk, patience throws(ChunkError) in
-      try await read(chunk, of: stripe, patience)
+    try await complete(&found, .untilLate) { chunks, patience, found in
+      await examine(chunks, adding: &found) { [self] chunk throws(ChunkError) in
+        try await read(chunk, of: stripe, patience)
+      }
     }
     let (shards, codec) = (
       found.shards, codec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks)
@@ -96,6 +98,8 @@ extension ChunkStore {
     var late: Set<Int> = []
     /// A lack of descriptors or threads among the failures. A check must not report it as damage.
     var shortage: ChunkError?
+    /// That of the first intact chunk, after a deep examination.
+    var description: FileDescription?
 
     init(_ stripe: StoredStripe) {
       self.stripe = stripe
@@ -103,6 +107,18 @@ extension ChunkStore {
     }
 
     var count: Int { shards.count { $0 != nil } }
+
+    mutating func add(_ result: Result<ChunkReading, ChunkError>, of chunk: Int) {
+      late.remove(chunk)
+      switch result {
+      case .success(.success(let shard)): (shards[chunk], failures[chunk]) = (shard, nil)
+      case .success(.failure(let kind)): failures[chunk] = kind
+      case .failure(let error):
+        failures[chunk] = ChunkDamage.Kind(error)
+        if error.isStall { late.insert(chunk) }
+        if error.isOutOfResources { shortage = error }
+      }
+    }
   }
 
   func chunkDamage(in found: FoundShards) -> [ChunkDamage] {
@@ -112,28 +128,18 @@ extension ChunkStore {
   }
 
   /// Calls `read` for chunks at the same time, and adds the results.
-  func examine(
+  private func examine(
     _ chunks: [Int], adding found: inout FoundShards,
     _ read: @escaping @Sendable (Int) async throws(ChunkError) -> ChunkReading
   ) async {
-    for (chunk, result) in zip(chunks, await concurrently(chunks, read)) {
-      found.late.remove(chunk)
-      switch result {
-      case .success(.success(let shard)): (found.shards[chunk], found.failures[chunk]) = (shard, nil)
-      case .success(.failure(let kind)): found.failures[chunk] = kind
-      case .failure(let error):
-        found.failures[chunk] = ChunkDamage.Kind(error)
-        if error.isStall { found.late.insert(chunk) }
-        if error.isOutOfResources { found.shortage = error }
-      }
-    }
+    for (chunk, result) in zip(chunks, await concurrently(chunks, read)) { found.add(result, of: chunk) }
   }
 
   /// Reads further chunks until they suffice for the content, or cannot. Only if it depends on late chunks does this wait for
   /// their disks.
   func complete(
     _ found: inout FoundShards, _ firstPatience: Patience,
-    _ read: @escaping @Sendable (Int, Patience) async throws(ChunkError) -> ChunkReading
+    _ read: ([Int], Patience, inout FoundShards) async -> Void
   ) async throws(ChunkError) {
     var untried = found.shards.indices.filter { found.shards[$0] == nil && found.failures[$0] == nil }
     var patience = firstPatience
@@ -145,14 +151,12 @@ extension ChunkStore {
       }
       let chunks = Array(untried.prefix(needed))
       untried.removeFirst(chunks.count)
-      await examine(chunks, adding: &found) { [patience] chunk throws(ChunkError) in
-        try await read(chunk, patience)
-      }
+      await read(chunks, patience, &found)
     }
   }
 
   /// Reads and verifies the data of a chunk.
-  func read(
+  private func read(
     _ chunk: Int, of stripe: StoredStripe, into shard: ShardBuffer? = nil, _ patience: Patience
   ) async throws(ChunkError) -> ChunkReading {
     guard let number = stripe.disks[chunk] else { return .failure(.lost) }

@@ -15,10 +15,19 @@ public enum CheckDepth: Hashable, Sendable {
 }
 
 extension ChunkStore {
-  /// Checks all chunks of a stripe, and returns those that are damaged.
+  /// Checks all chunks of some stripes, and returns those of each that are damaged.
+  public func check(_ stripes: [StoredStripe], _ depth: CheckDepth) async -> [Result<
+    [ChunkDamage], ChunkError
+  >] {
+    let found = await examineAll(of: stripes, depth)
+    guard depth == .deep else { return found.map { $0.map(chunkDamage(in:)) } }
+    return await concurrently(found) { [self] found throws(ChunkError) in
+      try await inspect(found.get()).damage
+    }
+  }
+
   public func check(_ stripe: StoredStripe, _ depth: CheckDepth) async throws(ChunkError) -> [ChunkDamage] {
-    depth == .deep
-      ? try await inspect(stripe).damage : chunkDamage(in: try await examineAll(of: stripe, depth))
+    try await check([stripe], depth)[0].get()
   }
 
   /// Returns a stripe with the disks on which its damaged chunks are intact, as far as there are any.
@@ -28,8 +37,7 @@ extension ChunkStore {
       for disk in disks where disk.state == .online && disk.number != stripe.disks[chunk] {
         var candidate = found
         candidate.disks[chunk] = disk.number
-        // Most disks fail, since they have no such file.
-        if case .success? = try? await verify(chunk, of: candidate, .untilStalled) { found = candidate }
+        if await examine([(FoundShards(candidate), [chunk])], .shallow)[0].count == 1 { found = candidate }
       }
     }
     return found
@@ -48,64 +56,86 @@ extension ChunkStore {
     for case .failure(let error) in results { log.debug("chunk cache not dropped", ["cause": .error(error)]) }
   }
 
-  /// Examines all chunks of a stripe. Those on stalled disks count as offline, unless the content depends on them.
+  /// Examines all chunks of some stripes. Those on stalled disks count as offline, unless the content depends on them.
   /// Only a deep examination returns their data.
-  private func examineAll(of stripe: StoredStripe, _ depth: CheckDepth) async throws(ChunkError)
-    -> FoundShards
-  {
-    guard stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(stripe)") }
-    if Task.isCancelled { throw .notRun(.cancelled) }
-    @Sendable func check(_ chunk: Int, _ patience: Patience) async throws(ChunkError) -> ChunkReading {
-      switch depth {
-      case .quick: try await checkLength(chunk, of: stripe, patience)
-      case .shallow: try await verify(chunk, of: stripe, patience)
-      case .deep: try await read(chunk, of: stripe, patience)
+  private func examineAll(of stripes: [StoredStripe], _ depth: CheckDepth) async -> [Result<
+    FoundShards, ChunkError
+  >] {
+    if Task.isCancelled { return stripes.map { _ in .failure(.notRun(.cancelled)) } }
+    let all = stripes.map { (FoundShards($0), $0.isValid ? Array($0.disks.indices) : []) }
+    var results: [Result<FoundShards, ChunkError>] = []
+    for var found in await examine(all, depth) {
+      do throws(ChunkError) {
+        guard found.stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(found.stripe)") }
+        try await complete(&found, .untilStalled) { chunks, patience, found in
+          found = await examine([(found, chunks)], depth, patience)[0]
+        }
+        results.append(found.shortage.map(Result.failure) ?? .success(found))
+      } catch {
+        results.append(.failure(error))
       }
     }
-    var found = FoundShards(stripe)
-    await examine(Array(stripe.disks.indices), adding: &found) { chunk throws(ChunkError) in
-      try await check(chunk, .untilStalled)
+    return results
+  }
+
+  /// The data that one call of a local disk examines, unless a single chunk has more.
+  private static let examinedBytesMaximum = 1 << 20
+
+  /// Examines the given chunks of each stripe, with few calls of each disk, and adds the results.
+  private func examine(
+    _ stripes: [(found: FoundShards, chunks: [Int])], _ depth: CheckDepth,
+    _ patience: Patience = .untilStalled
+  ) async -> [FoundShards] {
+    struct Call {
+      let disk: DiskNumber
+      var places: [(stripe: Int, chunk: Int)] = []
+      var probes: [ChunkProbe] = []
+      var bytes = 0
     }
-    try await complete(&found, .untilStalled, check)
-    if let shortage = found.shortage { throw shortage }
+    var (found, calls, filling) = (stripes.map(\.found), [Call](), [DiskNumber: Int]())
+    for (index, (shards, chunks)) in stripes.enumerated() {
+      let stripe = shards.stripe
+      for chunk in chunks {
+        guard let disk = stripe.disks[chunk] else {
+          found[index].add(.success(.failure(.lost)), of: chunk)
+          continue
+        }
+        let call = filling[disk] ?? calls.count
+        if call == calls.count { calls.append(Call(disk: disk)) }
+        calls[call].places.append((index, chunk))
+        calls[call].probes.append(
+          ChunkProbe(name: stripe.fileName(ofChunk: chunk), dataBytes: stripe.shardBytes))
+        calls[call].bytes += stripe.shardBytes
+        // Other nodes get a request for each chunk, all at the same time.
+        filling[disk] = isInCluster || calls[call].bytes >= Self.examinedBytesMaximum ? nil : call
+      }
+    }
+    let results = await concurrently(calls) { [self] call throws(ChunkError) in
+      try await onDisk(call.disk) { disk throws(ChunkError) in
+        try await disk.examine(call.probes, depth, patience)
+      }
+    }
+    for (call, result) in zip(calls, results) {
+      for (position, (index, chunk)) in call.places.enumerated() {
+        if case .success(let chunks) = result, case .failure(let error) = chunks[position] {
+          recordFailure(of: call.disk, in: error)
+        }
+        found[index].add(result.flatMap { $0[position] }, of: chunk, depth)
+      }
+    }
     return found
   }
 
-  /// Verifies the checksums of a chunk, and returns no data.
-  private func verify(
-    _ chunk: Int, of stripe: StoredStripe, _ patience: Patience
-  ) async throws(ChunkError) -> ChunkReading {
-    guard let number = stripe.disks[chunk] else { return .failure(.lost) }
-    let header = try await onDisk(number) { disk throws(ChunkError) in
-      try await disk.verify(stripe.fileName(ofChunk: chunk), dataBytes: stripe.shardBytes, patience)
-    }
-    return header.flatMap { stripe.has($0, asChunk: chunk) ? .success(ByteBuffer()) : .failure(.foreign) }
-  }
-
-  /// Compares the length of a chunk's file with the expected one, and returns no data.
-  private func checkLength(
-    _ chunk: Int, of stripe: StoredStripe, _ patience: Patience
-  ) async throws(ChunkError) -> ChunkReading {
-    guard let number = stripe.disks[chunk] else { return .failure(.lost) }
-    let fileBytes = try await onDisk(number) { disk throws(ChunkError) in
-      try await disk.length(of: stripe.fileName(ofChunk: chunk), patience)
-    }
-    let isRight = stripe.format.headerBytesMinimum...ChunkHeader.bytesMaximum ~= fileBytes - stripe.shardBytes
-    return isRight ? .success(ByteBuffer()) : .failure(.wrongLength(fileBytes))
-  }
-
   /// The result of reading all chunks of a stripe.
-  struct Inspection {
+  private struct Inspection {
     /// The content, encoded again.
     var encoded: StripeCodec.EncodedStripe
     var damage: [ChunkDamage]
   }
 
-  /// Reads all chunks and compares them with each other.
-  func inspect(_ stripe: StoredStripe) async throws(ChunkError) -> Inspection {
-    let found = try await examineAll(of: stripe, .deep)
-    return try await compute(bytes: stripe.contentBytes) { [self] () throws(ChunkError) in try compare(found)
-    }
+  /// Compares the chunks of a deep examination with each other.
+  private func inspect(_ found: FoundShards) async throws(ChunkError) -> Inspection {
+    try await compute(bytes: found.stripe.contentBytes) { [self] () throws(ChunkError) in try compare(found) }
   }
 
   private func compare(_ found: FoundShards) throws(ChunkError) -> Inspection {
@@ -146,37 +176,54 @@ extension ChunkStore {
     return try codec.encode([content], shardBytes: stripe.shardBytes)
   }
 
-  /// Writes the missing and damaged chunks of a stripe again, to disks that hold none of it, and verifies them.
+  /// Writes the missing and damaged chunks of some stripes again, to disks that hold none of their stripe, and verifies them.
   ///
-  /// The caller stores the result, and then calls `remove(_:replacedBy:)`. With too few disks some chunks stay lost.
+  /// The caller stores the results, and then calls `remove(_:replacedBy:)`. With too few disks some chunks stay lost.
   ///
-  /// - Parameter replacesOffline: also replaces chunks on disks that are offline and may come back.
+  /// - Parameter replacesOffline: true for a stripe whose chunks are also replaced on disks that are offline and may come back.
   public func repair(
-    _ stripe: StoredStripe, replacesOffline: Bool = true
-  ) async throws(ChunkError) -> StoredStripe {
-    let inspection = try await inspect(stripe)
+    _ stripes: [StoredStripe], replacesOffline: @escaping @Sendable (StoredStripe) -> Bool
+  ) async -> [Result<StoredStripe, ChunkError>] {
+    let rewritten = await concurrently(await examineAll(of: stripes, .deep)) {
+      [self] found throws(ChunkError) in
+      let found = try found.get()
+      return try await rewrite(found, replacesOffline: replacesOffline(found.stripe))
+    }
+    let written = zip(stripes, rewritten).map { stripe, result in
+      guard case .success(let (repaired, chunks)) = result else { return (FoundShards(stripe), [Int]()) }
+      return (FoundShards(repaired), chunks)
+    }
+    return zip(rewritten, await examine(written, .shallow)).map { result, verified in
+      verified.failures.isEmpty
+        ? result.map(\.stripe) : .failure(verified.shortage ?? .notRepaired(chunkDamage(in: verified)))
+    }
+  }
+
+  public func repair(_ stripe: StoredStripe, replacesOffline: Bool = true) async throws(ChunkError)
+    -> StoredStripe
+  {
+    try await repair([stripe]) { _ in replacesOffline }[0].get()
+  }
+
+  /// Returns the stripe with its new chunks, which are durable, and their numbers.
+  private func rewrite(_ examined: FoundShards, replacesOffline: Bool) async throws(ChunkError) -> (
+    stripe: StoredStripe, chunks: [Int]
+  ) {
+    let inspection = try await inspect(examined)
     let found = inspection.damage.filter { replacesOffline || $0.kind != .diskOffline }
-    if found.isEmpty { return stripe }
-    var repaired = stripe
+    var repaired = examined.stripe
+    if found.isEmpty { return (repaired, []) }
     for damage in found { repaired.disks[damage.chunk] = nil }
     let chunks = found.map(\.chunk).sorted()
-    let description = await description(of: repaired)
-    let epoch = try await write(inspection.encoded, chunks, of: &repaired, description)
+    let epoch = try await write(
+      inspection.encoded, chunks, of: &repaired, examined.description ?? FileDescription())
     let written = chunks.filter { repaired.disks[$0] != nil }
     // Without a replacement, the chunk is needed when its disk comes back.
     for damage in found where !written.contains(damage.chunk) && !repaired.disks.contains(damage.disk) {
       if await mayComeBack(damage) { repaired.disks[damage.chunk] = damage.disk }
     }
-    if written.isEmpty { return repaired }
-    try await sync(rewritten: written, of: repaired, since: epoch)
-    var verified = FoundShards(repaired)
-    await examine(written, adding: &verified) { [self, repaired] chunk throws(ChunkError) in
-      try await verify(chunk, of: repaired, .untilStalled)
-    }
-    guard verified.failures.isEmpty else {
-      throw verified.shortage ?? .notRepaired(chunkDamage(in: verified))
-    }
-    return repaired
+    if !written.isEmpty { try await sync(rewritten: written, of: repaired, since: epoch) }
+    return (repaired, written)
   }
 
   private func mayComeBack(_ damage: ChunkDamage) async -> Bool {
@@ -200,5 +247,27 @@ extension ChunkStore {
       }
     }
     return FileDescription()
+  }
+}
+
+extension ChunkStore.FoundShards {
+  fileprivate mutating func add(
+    _ result: Result<ExaminedChunk, ChunkError>, of chunk: Int, _ depth: CheckDepth
+  ) {
+    let reading = result.map { examined -> ChunkStore.ChunkReading in
+      switch examined {
+      case .damaged(let kind): return .failure(kind)
+      case .length(let fileBytes):
+        let isRight =
+          stripe.format.headerBytesMinimum...ChunkHeader.bytesMaximum ~= fileBytes - stripe.shardBytes
+        return isRight ? .success(ByteBuffer()) : .failure(.wrongLength(fileBytes))
+      case .intact(let header, let data):
+        guard stripe.has(header, asChunk: chunk) else { return .failure(.foreign) }
+        // Chunks that WormFS wrote have none.
+        if depth == .deep && header.format != .version1 { description = description ?? header.description }
+        return .success(data)
+      }
+    }
+    add(reading, of: chunk)
   }
 }

@@ -142,10 +142,14 @@ public final class ChunkStore: Sendable {
     guard let info, let disk else { throw .disk(.notFound(number)) }
     guard info.state != .offline else { throw .disk(.offline(number, reason: info.lastError)) }
     do { return try await call(disk) } catch {
-      if case .file(let cause) = error { recordFailure(of: number, cause) }
-      if case .holder(let reason) = error { recordFailure(of: number, reason: reason) }
+      recordFailure(of: number, in: error)
       throw error
     }
+  }
+
+  func recordFailure(of disk: DiskNumber, in error: ChunkError) {
+    if case .file(let cause) = error { recordFailure(of: disk, cause) }
+    if case .holder(let reason) = error { recordFailure(of: disk, reason: reason) }
   }
 
   /// Runs `work` for all inputs at the same time, so that no disk waits for another, and returns the results in their order.

@@ -8,14 +8,46 @@ extension LocalChunkDisk {
     _ name: ChunkFileName, into shard: ShardBuffer, _ patience: Patience
   ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
     try await run(.read, patience, bytes: shard.bytes.count) { [self] _ throws(FileError) in
-      defer { withExtendedLifetime(shard) {} }
-      return try find { () throws(FileError) in
-        try packs.read(name).map { Self.copy($0.bytes, into: shard.memory) }
-      } otherwise: { () throws(FileError) in
-        let file = try files.open(root / name.path, .read)
-        let header = try Self.read(file, into: shard.memory)
-        try file.close()
-        return header
+      try read(name, into: shard, describes: false, with: ChunkPacks.Reader())
+    }
+  }
+
+  private func read(
+    _ name: ChunkFileName, into shard: ShardBuffer, describes: Bool, with reader: ChunkPacks.Reader
+  )
+    throws(FileError) -> Result<ChunkHeader, ChunkDamage.Kind>
+  {
+    defer { withExtendedLifetime(shard) {} }
+    let header = try find { () throws(FileError) in
+      try packs.read(name, with: reader).map { Self.copy($0.bytes, into: shard.memory) }
+    } otherwise: { () throws(FileError) in
+      let file = try files.open(root / name.path, .read)
+      let header = try Self.read(file, into: shard.memory)
+      try file.close()
+      return header
+    }
+    return header.flatMap { Self.verify($0, shard.memory, describes: describes) }
+  }
+
+  /// One call serves them all, since waking a thread costs more than reading a small chunk.
+  func examine(_ chunks: [ChunkProbe], _ depth: CheckDepth, _ patience: Patience) async throws(ChunkError)
+    -> [Result<ExaminedChunk, ChunkError>]
+  {
+    let bytes = depth == .quick ? 0 : chunks.reduce(0) { $0 + $1.dataBytes }
+    return try await run(.read, patience, bytes: bytes, transfers: chunks.count) { [self] progress in
+      let reader = ChunkPacks.Reader()
+      return chunks.map { chunk in
+        // A disk that has stalled is not to be kept busy for a caller that has given up.
+        guard progress.isAwaited else { return .failure(.disk(.stalled(number))) }
+        defer { progress.record() }
+        do throws(FileError) {
+          if depth == .quick { return .success(.length(try length(of: chunk.name, with: reader))) }
+          let shard = ShardBuffer(bytes: ShardBuffer.allocate(chunk.dataBytes))
+          let header = try read(chunk.name, into: shard, describes: depth == .deep, with: reader)
+          return .success(ExaminedChunk(header, data: depth == .deep ? shard.bytes : ByteBuffer()))
+        } catch {
+          return .failure(.file(error))
+        }
       }
     }
   }
@@ -62,18 +94,19 @@ extension LocalChunkDisk {
 
   private static let headerLengths = ChunkFormat.version1.headerBytesMinimum...ChunkHeader.bytesMaximum
 
+  /// Returns the bytes of the header, as `read` does.
   private static func copy(_ chunk: ByteBuffer, into shard: UnsafeMutableRawBufferPointer) -> Result<
-    ChunkHeader, ChunkDamage.Kind
+    ByteBuffer, ChunkDamage.Kind
   > {
     let headerBytes = chunk.count - shard.count
     guard headerLengths ~= headerBytes else { return .failure(.wrongLength(chunk.count)) }
     chunk.slice(from: headerBytes, count: shard.count).withReadableBytes { shard.copyMemory(from: $0) }
-    return verify(chunk.slice(from: 0, count: headerBytes), shard)
+    return .success(chunk.slice(from: 0, count: headerBytes))
   }
 
   private static func read(
     _ file: File, into shard: UnsafeMutableRawBufferPointer
-  ) throws(FileError) -> Result<ChunkHeader, ChunkDamage.Kind> {
+  ) throws(FileError) -> Result<ByteBuffer, ChunkDamage.Kind> {
     let fileBytes = try file.status().bytes
     let headerBytes = fileBytes - shard.count
     guard headerLengths ~= headerBytes else { return .failure(.wrongLength(fileBytes)) }
@@ -85,19 +118,21 @@ extension LocalChunkDisk {
       return headerBytes
     }
     guard bytesRead == fileBytes else { return .failure(.wrongLength(bytesRead)) }
-    return verify(header, shard)
+    return .success(header)
   }
 
-  private static func verify(_ header: ByteBuffer, _ shard: UnsafeMutableRawBufferPointer) -> Result<
-    ChunkHeader, ChunkDamage.Kind
-  > {
+  private static func verify(_ header: ByteBuffer, _ shard: UnsafeMutableRawBufferPointer, describes: Bool)
+    -> Result<
+      ChunkHeader, ChunkDamage.Kind
+    >
+  {
     let headerBytes = header.count
     do throws(ChunkFormatError) {
       let header = try header.withReadableBytes { bytes throws(ChunkFormatError) in
         guard try ChunkHeader.format(of: bytes).headerBytes == headerBytes else {
           throw .invalidHeaderLength(headerBytes)
         }
-        return try ChunkHeader(parsing: bytes, includingDescription: false)
+        return try ChunkHeader(parsing: bytes, includingDescription: describes)
       }
       if header.compression != .none { throw .invalidCompression(header.compression.rawValue) }
       let calculated = CRC32.checksum(of: UnsafeRawBufferPointer(shard))
@@ -136,13 +171,16 @@ extension LocalChunkDisk {
   }
 
   func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int {
-    if let bytes = packs.recentLength(of: name) { return bytes }
-    return try await run(.read, patience) { [self] _ throws(FileError) in
-      try find { () throws(FileError) in
-        try packs.length(of: name)
-      } otherwise: { () throws(FileError) in
-        try files.status(of: root / name.path).bytes
-      }
+    try await run(.read, patience) { [self] _ throws(FileError) in
+      try length(of: name, with: ChunkPacks.Reader())
+    }
+  }
+
+  private func length(of name: ChunkFileName, with reader: ChunkPacks.Reader) throws(FileError) -> Int {
+    try find { () throws(FileError) in
+      try packs.length(of: name, with: reader)
+    } otherwise: { () throws(FileError) in
+      try files.status(of: root / name.path).bytes
     }
   }
 
@@ -164,13 +202,16 @@ extension LocalChunkDisk {
   func headers(of names: [ChunkFileName]) async throws(ChunkError) -> [FoundChunk] {
     try await run(.read) { [self] progress throws(FileError) in
       var chunks: [FoundChunk] = []
+      let reader = ChunkPacks.Reader()
       for name in names {
         progress.record()
         let found = try unlessDamaged { () throws(FileError) -> FoundChunkFile? in
-          if try packs.length(of: name) == nil, let found = try files.readChunkHeader(root / name.path) {
+          if try packs.length(of: name, with: reader) == nil,
+            let found = try files.readChunkHeader(root / name.path)
+          {
             return found
           }
-          return try packs.read(name).map {
+          return try packs.read(name, with: reader).map {
             FoundChunkFile($0.bytes, bytes: $0.bytes.count, modified: $0.modified)
           }
         }

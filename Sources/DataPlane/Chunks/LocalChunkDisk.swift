@@ -77,11 +77,13 @@ final class LocalChunkDisk: ChunkDisk {
   /// Runs calls of the file system on the queue, see `DiskQueue.run`.
   func run<Output: Sendable>(
     _ lane: DiskQueue.Schedule.Lane, _ patience: Patience = .untilStalled, bytes: Int = 0,
-    mustRun: Bool = false,
+    transfers: Int = 1, mustRun: Bool = false,
     _ body: @escaping @Sendable (DiskQueue.Progress) throws(FileError) -> Output
   ) async throws(ChunkError) -> Output {
     if bytes > 0 {
-      state.withLock { if lane == .read { $0.transfers.reads += 1 } else { $0.transfers.writes += 1 } }
+      state.withLock {
+        if lane == .read { $0.transfers.reads += transfers } else { $0.transfers.writes += transfers }
+      }
     }
     return try await queue.run(lane, patience, bytes: bytes, mustRun: mustRun) {
       progress throws(ChunkError) in

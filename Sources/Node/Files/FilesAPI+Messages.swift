@@ -72,6 +72,9 @@ extension FilesAPI.Issue {
       path: issue.path, stripe: issue.stripeIndex, chunk: UInt64(issue.chunkIndex),
       description: issue.description_p, repaired: issue.isRepaired)
   }
+
+  /// The stripe or the patch, in words.
+  package var place: String { StripeIndex.describe(stripe) }
 }
 
 extension FilesAPI.CheckResult {

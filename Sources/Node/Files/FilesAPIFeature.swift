@@ -90,7 +90,7 @@ struct MountsFeature: NodeFeature {
     let service = try await scope.need(FilesFeature.self).service
     for directory in directories {
       var random = SystemRandomNumberGenerator()
-      let client = service.connect(as: UUID(version4: &random))
+      let client = service.connect(as: UUID(version4: &random), defersCreations: true)
       let (user, root) = (Caller.process, try await client.attributes(of: .root))
       // Nobody else may use the mount of a user other than root.
       if (try? Permissions.check(.changeNames, of: root, for: user)) == nil {

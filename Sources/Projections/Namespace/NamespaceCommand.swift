@@ -8,6 +8,7 @@ public enum NamespaceCommand: Hashable, Sendable {
   /// Creates the root directory; changes nothing if it exists.
   case createRoot(mode: UInt32, user: UInt32, group: UInt32)
   case create(NewInode, name: ByteBuffer, in: InodeNumber, Caller)
+  case createFile(NewFile)
   case link(InodeNumber, name: ByteBuffer, in: InodeNumber, Caller)
   case unlink(name: ByteBuffer, in: InodeNumber, Caller)
   case removeDirectory(name: ByteBuffer, in: InodeNumber, Caller)
@@ -56,6 +57,7 @@ public enum NamespaceCommand: Hashable, Sendable {
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
       .removeDirectory(_, let directory, _), .restore(_, _, let directory, _, _):
       directory
+    case .createFile(let file): file.directory
     case .removeReplaced(_, let directory, _, _): directory
     case .rename(let rename, _): rename.directory
     case .setAttributes(_, let inode, _), .access(let inode, _),

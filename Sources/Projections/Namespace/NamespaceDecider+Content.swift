@@ -7,12 +7,17 @@ import Runtime
 
 /// Commands about stripes, deleted files and disks.
 extension NamespaceDecider {
-  func write(_ change: ContentChange) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    let inode = change.inode
+  /// Returns a file whose content is about to change.
+  func file(_ inode: InodeNumber) async throws(DecisionFailure) -> StoredInode {
     if inode.isInSnapshot { throw .refused(.snapshotIsReadOnly) }
     guard let stored = try await read({ queries throws(DatabaseError) in try await queries.inode(inode) }),
       stored.attributes.kind == .file
     else { throw refuse(.stale, "the file was removed") }
+    return stored
+  }
+
+  func write(_ change: ContentChange, to stored: StoredInode) async throws(DecisionFailure) -> Change {
+    let inode = change.inode
     var attributes = stored.attributes
     let hasOtherStripes = stored.stripeBytes != 0 && stored.stripeBytes != change.stripeBytes
     if hasOtherStripes && attributes.storedBytes > 0 && !change.isRollback {
@@ -79,7 +84,7 @@ extension NamespaceDecider {
     }
     (attributes.size, attributes.storedBytes) = (change.size, storedBytes)
     attributes.modified = Timestamp(nanoseconds: event.modifiedNs)
-    return accepted(.written(event), about: inode, change.isMerge ? attributes : changed(attributes))
+    return ([.written(event)], change.isMerge ? attributes : changed(attributes))
   }
 
   /// Returns a stripe of a change as its event has to record it.
@@ -184,7 +189,7 @@ extension NamespaceDecider {
     if let directoryModified { event.directoryModifiedNs = directoryModified.nanoseconds }
     if isDirectory {
       // A kernel never uses a removed directory again. The new id tells mounts that this is another one.
-      attributes.fileID = context.newIdentifier()
+      attributes.fileID = newIdentifier()
       event.directoryID = bytes(of: attributes.fileID)
     }
     attributes.links += isDirectory ? 2 : 1

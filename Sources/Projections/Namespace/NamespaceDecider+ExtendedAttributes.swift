@@ -83,7 +83,7 @@ extension NamespaceDecider {
     }
     if !events.isEmpty { attributes.changed = now }
     attributes.generation += UInt64(events.count)
-    return accepted(all: events, about: inode.inode, attributes)
+    return accepted((events, attributes), about: inode.inode)
   }
 }
 

@@ -3,21 +3,25 @@ import Database
 import Disk
 import Projections
 import Protobuf
-import Runtime
+public import Runtime
 
 /// The decider of the namespace's commands.
 struct NamespaceDecider {
   typealias Reply = NamespaceDomain.Reply
 
+  /// Events that take effect together, and the attributes of their inode afterwards.
+  typealias Change = (events: [NamespaceEvent], attributes: FileAttributes)
+
   let queries: NamespaceQueries
-  let context: DecisionContext
   let now: Timestamp
+  let newIdentifier: () -> UUID
 
   func decide(_ command: NamespaceCommand) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
     switch command {
     case .createRoot(let mode, let user, let group): try await createRoot(mode, user, group)
     case .create(let node, let name, let directory, let caller):
-      try await create(node, name, in: directory, caller)
+      accepted(try await creation(of: node, name, in: directory, caller), about: directory)
+    case .createFile(let file): try await create(file)
     case .link(let inode, let name, let directory, let caller):
       try await link(inode, name, in: directory, caller)
     case .unlink(let name, let directory, let caller): try await unlink(name, in: directory, caller)
@@ -26,9 +30,11 @@ struct NamespaceDecider {
     case .removeReplaced(let name, let directory, let replacement, let caller):
       try await remove(name, in: directory, for: replacement, caller)
     case .rename(let rename, let caller): try await self.rename(rename, caller)
-    case .setAttributes(let change, let inode, let caller): try await setAttributes(change, of: inode, caller)
+    case .setAttributes(let change, let inode, let caller):
+      accepted(try set(change, of: try await existing(inode), caller), about: inode)
     case .access(let inode, let time): access(inode, at: time)
-    case .write(let change): try await write(change)
+    case .write(let change):
+      accepted(try await write(change, to: try await file(change.inode)), about: change.inode)
     case .moveStripe(let stripe, let version, let origin):
       try await move(stripe, replacing: version, of: origin)
     case .setExtendedAttribute(let name, let value, let rule, let inode, let caller):
@@ -93,14 +99,12 @@ struct NamespaceDecider {
     return attributes
   }
 
-  /// Accepts a command with several events, which take effect together.
-  func accepted(
-    all events: [NamespaceEvent], about inode: InodeNumber, _ attributes: FileAttributes
-  ) -> Decision<NamespaceDomain> {
+  func accepted(_ change: Change, about inode: InodeNumber) -> Decision<NamespaceDomain> {
     var reply = Reply()
-    reply.attributes = attributes.message
+    reply.attributes = change.attributes.message
     return .accepted(
-      events.map { NewEvent($0.at(now.nanoseconds), about: EventKey.inode(inode.rawValue)) }, reply: reply)
+      change.events.map { NewEvent($0.at(now.nanoseconds), about: EventKey.inode(inode.rawValue)) },
+      reply: reply)
   }
 
   /// Returns an inode that is about to change.
@@ -176,15 +180,15 @@ struct NamespaceDecider {
     }
     var event = Varve_Files_V1_InodeCreated()
     event.inode = InodeNumber.root.rawValue
-    event.fileID = bytes(of: context.newIdentifier())
+    event.fileID = bytes(of: newIdentifier())
     event.kind = .directory
     (event.mode, event.user, event.group) = (mode & 0o7777, user, group)
     return accepted(.created(event), about: .root)
   }
 
-  private func create(
-    _ node: NewInode, _ name: ByteBuffer, in number: InodeNumber, _ caller: Caller
-  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
+  func creation(
+    of node: NewInode, _ name: ByteBuffer, in number: InodeNumber, _ caller: Caller
+  ) async throws(DecisionFailure) -> Change {
     let directory = try await directory(number, with: name, caller)
     if try await read({ queries throws(DatabaseError) in try await queries.cookie(of: name, in: number) })
       != nil || number == .root && name == FileName.snapshots
@@ -205,7 +209,7 @@ struct NamespaceDecider {
     }
     var event = Varve_Files_V1_InodeCreated()
     event.inode = try await nextNumber().rawValue
-    let id = node.fileID ?? context.newIdentifier()
+    let id = node.fileID ?? newIdentifier()
     event.fileID = bytes(of: id)
     (event.directory, event.name) = (number.rawValue, name)
     event.kind = Varve_Files_V1_Kind(rawValue: node.kind.rawValue) ?? .unspecified
@@ -240,7 +244,7 @@ struct NamespaceDecider {
       events.append(.setting(kind.attribute, to: list.encoded, of: attributes.inode))
     }
     attributes.generation = UInt64(events.count)
-    return accepted(all: events, about: number, attributes)
+    return (events, attributes)
   }
 
   private func link(
@@ -406,10 +410,11 @@ struct NamespaceDecider {
 
   // MARK: Attributes
 
-  private func setAttributes(
-    _ change: AttributeChange, of inode: InodeNumber, _ caller: Caller
-  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    var attributes = try await existing(inode)
+  func set(_ change: AttributeChange, of attributes: FileAttributes, _ caller: Caller) throws(DecisionFailure)
+    -> Change
+  {
+    var attributes = attributes
+    let inode = attributes.inode
     try check { () throws(FileOperationError) in try checkOwner(change, attributes, caller) }
     var event = Varve_Files_V1_AttributesSet()
     event.inode = inode.rawValue
@@ -443,7 +448,7 @@ struct NamespaceDecider {
     attributes.changed = now
     events.append(.attributesSet(event))
     attributes.generation += UInt64(events.count)
-    return accepted(all: events, about: inode, attributes)
+    return (events, attributes)
   }
 
   private func access(_ inode: InodeNumber, at time: Int64) -> Decision<NamespaceDomain> {
@@ -477,7 +482,7 @@ func bytes(of id: UUID) -> ByteBuffer {
 }
 
 extension AttributeChange.Time {
-  func timestamp(_ now: Timestamp) -> Timestamp {
+  public func timestamp(_ now: Timestamp) -> Timestamp {
     switch self {
     case .now: now
     case .at(let time): time

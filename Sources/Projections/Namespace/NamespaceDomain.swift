@@ -40,7 +40,8 @@ public struct NamespaceDomain: Domain {
     _ command: NamespaceCommand, in context: DecisionContext, reading tables: TableReader
   ) async throws(DatabaseError) -> Decision<NamespaceDomain> {
     let decider = NamespaceDecider(
-      queries: NamespaceQueries(tables), context: context, now: clock.now(notBefore: context.now * 1_000_000))
+      queries: NamespaceQueries(tables), now: clock.now(notBefore: context.now * 1_000_000),
+      newIdentifier: context.newIdentifier)
     do {
       return try await decider.decide(command)
     } catch {

@@ -47,6 +47,11 @@ public enum StripeIndex {
     isPatch(index) ? Int(index % (1 << blockBits)) * blockBytes : 0
   }
 
+  /// Names a stripe or a patch for operators.
+  public static func describe(_ index: UInt64) -> String {
+    "stripe \(base(of: index))" + (isPatch(index) ? ", patch at \(start(of: index))" : "")
+  }
+
   /// The offset in the file.
   public static func offset(of index: UInt64, stripeBytes: UInt64) -> UInt64 {
     base(of: index) &* stripeBytes &+ UInt64(start(of: index))

@@ -51,11 +51,11 @@ extension FileService {
       }
     }
     while report.stopped == nil {
-      let batch = try await batch(after: last).filter { only == nil || $0.id.inode == only }
-      if batch.isEmpty { break }
-      let issues = try await map(batch) { listed throws(FileOperationError) in
-        try await self.issues(of: listed, options.depth, repairs: options.repairs, replacesOffline: true)
+      let batch = try await batch(after: last, maximum: checkedStripesMaximum).filter {
+        only == nil || $0.id.inode == only
       }
+      if batch.isEmpty { break }
+      let issues = try await issues(of: batch, options.depth, repairs: options.repairs, replacesOffline: true)
       for (listed, issues) in zip(batch, issues) where report.stopped == nil {
         if listed.id.inode != last.inode && !listed.id.inode.isInSnapshot { report.files += 1 }
         report.stripes += 1
@@ -117,76 +117,137 @@ extension FileService {
     }
   }
 
-  /// Examines a stripe, and repairs it if that is wanted.
-  func issues(
-    of listed: ListedStripe, _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
-  ) async throws(FileOperationError) -> [FileIssue] {
-    let issues = try await examine(listed, depth, repairs: repairs, replacesOffline: replacesOffline)
-    self.repairs.findings.withLock { $0.record(issues, of: listed.id, listed.stripe, depth, at: time.wall) }
-    return issues
+  /// A stripe with something to report.
+  private struct Finding: Sendable {
+    let listed: ListedStripe
+    var damage: [ChunkDamage] = []
+    /// The reason why its content is lost.
+    var unreadable: String?
+    /// True if chunks share a disk although there are enough.
+    var isCrowded = false
+    /// The damage after a repair; nil without one.
+    var remaining: [ChunkDamage]?
   }
 
-  private func examine(
-    _ listed: ListedStripe, _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
-  ) async throws(FileOperationError) -> [FileIssue] {
-    let stripe = listed.stripe
-    var (damage, unreadable) = ([ChunkDamage](), String?.none)
-    do {
-      damage = try await chunks.check(location(of: stripe, in: listed.file), depth.chunkDepth)
-    } catch {
-      switch error {
-      case .tooFewChunks(_, _, let missing): damage = missing
-      case .contentMismatch, .invalid: unreadable = "\(error)"
-      default: throw FileOperationError(error)
+  /// Examines stripes, repairs them if that is wanted, and returns the issues of each.
+  func issues(
+    of batch: [ListedStripe], _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
+  ) async throws(FileOperationError) -> [[FileIssue]] {
+    var findings = try await examine(batch, depth)
+    if repairs { await repair(&findings, replacesOffline: replacesOffline) }
+    let paths = try await paths(of: findings.map(\.listed.id.inode))
+    var issues: [StripeID: [FileIssue]] = [:]
+    for (finding, path) in zip(findings, paths) {
+      issues[finding.listed.id] = await self.issues(of: finding, at: path, spreads: repairs)
+    }
+    return batch.map { listed in
+      let issues = issues[listed.id] ?? []
+      self.repairs.findings.withLock { $0.record(issues, of: listed.id, listed.stripe, depth, at: time.wall) }
+      return issues
+    }
+  }
+
+  /// Neighbours mostly share their directory, whose path is queried once.
+  private func paths(of inodes: [InodeNumber]) async throws(FileOperationError) -> [String?] {
+    if inodes.isEmpty { return [] }
+    return try await read(isBrief: false) { queries throws(DatabaseError) in
+      var (paths, directories) = ([String?](), [InodeNumber: String]())
+      for inode in inodes {
+        guard let (name, directory) = try await queries.name(of: inode) else {
+          paths.append(nil)
+          continue
+        }
+        if directories[directory] == nil { directories[directory] = try await queries.path(of: directory) }
+        paths.append(directories[directory].map { FileName.path([name], below: $0) })
+      }
+      return paths
+    }
+  }
+
+  private func examine(_ batch: [ListedStripe], _ depth: FileCheckOptions.Depth)
+    async throws(FileOperationError)
+    -> [Finding]
+  {
+    let checks = await chunks.check(batch.map { location(of: $0.stripe, in: $0.file) }, depth.chunkDepth)
+    let writable = chunks.disks.count(where: \.takesWrites)
+    var findings: [Finding] = []
+    for (listed, check) in zip(batch, checks) {
+      var finding = Finding(listed: listed)
+      do { finding.damage = try check.get() } catch {
+        switch error {
+        case .tooFewChunks(_, _, let missing): finding.damage = missing
+        case .contentMismatch, .invalid: finding.unreadable = "\(error)"
+        default: throw FileOperationError(error)
+        }
+      }
+      let (stripe, used) = (listed.stripe, listed.stripe.disks.filter { $0 != 0 })
+      if finding.damage.count > stripe.parityChunks {
+        finding.unreadable = "\(finding.damage.count) of \(stripe.disks.count) chunks are damaged"
+      }
+      finding.isCrowded = Set(used).count < used.count && writable >= stripe.disks.count
+      if !finding.damage.isEmpty || finding.unreadable != nil || finding.isCrowded {
+        findings.append(finding)
       }
     }
-    let used = stripe.disks.filter { $0 != 0 }
-    let writable = chunks.disks.filter(\.takesWrites)
-    let isCrowded = Set(used).count < used.count && writable.count >= stripe.disks.count
-    if damage.isEmpty && unreadable == nil && !isCrowded { return [] }
-    // Nothing is wrong if it was replaced or removed meanwhile.
-    if try await self.stripe(listed.id)?.stripe != stripe { return [] }
-    if damage.count > stripe.parityChunks {
-      unreadable = "\(damage.count) of \(stripe.disks.count) chunks are damaged"
+    // Nothing is wrong with those that were replaced or removed meanwhile.
+    let current = Dictionary(try await self.current(findings.map(\.listed)).map { ($0.id, $0.stripe) }) { $1 }
+    return findings.filter { current[$0.listed.id] == $0.listed.stripe }
+  }
+
+  private func repair(_ findings: inout [Finding], replacesOffline: Bool) async {
+    let (repairer, writable) = (Repairer(self), chunks.disks.filter(\.takesWrites).map(\.number))
+    let repairable = findings.indices.filter { index in
+      let (damage, used) = (findings[index].damage, findings[index].listed.stripe.disks)
+      // Without a disk for a new chunk, reading the others would be in vain.
+      let hasDisk = writable.contains { disk in
+        !used.contains(disk.rawValue) || damage.contains { $0.disk == disk }
+      }
+      return hasDisk && findings[index].unreadable == nil && !damage.isEmpty
     }
-    // Without a disk for a new chunk, reading the others would be in vain.
-    let hasDisk = writable.contains { disk in
-      !used.contains(disk.number.rawValue) || damage.contains { $0.disk == disk.number }
+    for (isMissing, indexes) in Dictionary(
+      grouping: repairable, by: { findings[$0].damage.allSatisfy(\.isMissing) })
+    {
+      let results = await repairer.restore(
+        indexes.map { findings[$0].listed }, replacesOffline: replacesOffline, onlyIfMissing: isMissing)
+      for (index, result) in zip(indexes, results) {
+        do { findings[index].remaining = try result.get() } catch {
+          repairer.log(error, ofRepairing: findings[index].listed.id)
+        }
+      }
     }
-    let remaining =
-      repairs && hasDisk && unreadable == nil && !damage.isEmpty
-      ? await Repairer(self).repair(
-        listed.id, replacesOffline: replacesOffline, onlyIfMissing: damage.allSatisfy(\.isMissing)) : nil
-    var issues = damage.map { damage in
+  }
+
+  /// - Parameter spreads: moves the chunks that share a disk.
+  private func issues(of finding: Finding, at path: String?, spreads: Bool) async -> [FileIssue] {
+    let listed = finding.listed
+    var issues = finding.damage.map { damage in
       var issue = FileIssue(
         kind: damage.isMissing ? .missingChunk : .corruptedChunk, severity: .major, chunk: damage.chunk,
         description: "\(damage)")
-      issue.isRepaired = remaining?.contains { $0.chunk == damage.chunk } == false
+      issue.isRepaired = finding.remaining?.contains { $0.chunk == damage.chunk } == false
       return issue
     }
-    if let unreadable {
+    if let unreadable = finding.unreadable {
       issues.append(FileIssue(kind: .unrecoverableStripe, severity: .critical, description: unreadable))
-    } else if isCrowded {
+    } else if finding.isCrowded {
       var issue = FileIssue(
         kind: .invalidChunkPlacement, severity: .minor, description: "chunks share a disk")
       do {
-        if repairs { try await Repairer(self).spread(listed.id) }
-        issue.isRepaired = repairs
+        if spreads { try await Repairer(self).spread(listed.id) }
+        issue.isRepaired = spreads
       } catch {
         issue.description += ", and cannot be moved: \(error)"
       }
       issues.append(issue)
     }
-    let inode = listed.id.inode
-    let path = try await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
+    let file = listed.file.attributes
     return issues.map { issue in
       var issue = issue
       (issue.inode, issue.file, issue.path, issue.stripe) = (
-        inode, listed.file.attributes.fileID, path, stripe.index
+        listed.id.inode, file.fileID, path, listed.stripe.index
       )
-      if listed.file.attributes.links == 0 {
-        issue.description +=
-          " (the file \(listed.file.attributes.fileID) is deleted, and is kept for files.keep_deleted)"
+      if file.links == 0 {
+        issue.description += " (the file \(file.fileID) is deleted, and is kept for files.keep_deleted)"
       }
       return issue
     }

@@ -252,9 +252,9 @@ extension FileService {
     let former = try await committedStripes(StripeIndex.base(of: index), of: file)[index]
     let proposed = newVersion(after: former?.origin == nil ? former?.version ?? 0 : 0)
     let path = await path(of: file)
-    let (version, attributes, coding) = file.withBuffer {
-      (chunks.isInCluster ? proposed : $0.version(of: index, proposed: proposed), $0.attributes, $0.coding)
-    }
+    let (attributes, coding, written) = file.withBuffer { ($0.attributes, $0.coding, $0.written) }
+    let version =
+      chunks.isInCluster ? proposed : file.withBuffer { $0.version(of: index, proposed: proposed) }
     let stripe = NewStripe(
       fileID: file.fileID, folder: file.folder, index: index, version: version,
       offset: StripeIndex.offset(of: index, stripeBytes: UInt64(coding.stripeBytes)),
@@ -262,7 +262,7 @@ extension FileService {
       description: FileDescription(
         path: path, fileBytes: state?.size ?? attributes.size,
         owner: attributes.ownerInChunks,
-        modified: state?.time ?? attributes.modified, stripeBytes: UInt64(coding.stripeBytes),
+        modified: state?.time ?? written, stripeBytes: UInt64(coding.stripeBytes),
         stripeVersion: version,
         storedBytes: index == 0 && attributes.size <= coding.stripeBytes ? nil : attributes.storedBytes))
     let stored: FileStripe
@@ -306,7 +306,7 @@ extension FileService {
 
   /// The path that chunks record, for `recover`.
   func path(of file: OpenFile) async -> String? {
-    if let path = file.state.withLock({ $0.path }) { return path }
+    if let path = file.state.withLock({ $0.path }) ?? deferredCreation(of: file.inode)?.path { return path }
     let inode = file.inode
     do {
       let path = try await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
@@ -335,17 +335,15 @@ extension FileService {
   /// Makes all that was written the content of the file. After an error it is kept for the next commit.
   func commit(_ file: OpenFile) async throws(FileOperationError) {
     // The file stays modified until a running commit has ended, so that this waits for it.
-    if !file.isModified { return }
+    if !file.isModified { return try await recordCreation(of: file) }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     try await commitLocked(file)
   }
 
   /// Like `commit`, for a caller that holds the mutex of the file.
-  ///
-  /// - Parameter modified: the file's time, in place of that of the last write. The chunks keep the latter, for `recover`.
-  func commitLocked(_ file: OpenFile, modified: Timestamp? = nil) async throws(FileOperationError) {
-    if !file.isModified { return }
+  func commitLocked(_ file: OpenFile) async throws(FileOperationError) {
+    if !file.isModified { return try await recordCreation(of: file) }
     if file.state.withLock({ $0.isReplacementRefused && $0.buffer.awaitsContent }),
       lacksDisks(for: file.coding, countsSuspect: false)
     {
@@ -355,12 +353,12 @@ extension FileService {
     // The writes were acknowledged, perhaps to other clients than the one that has cancelled its call.
     try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
       try await provenance.bind { () throws(FileOperationError) in
-        try await self.storeAndCommit(file, modified: modified)
+        try await self.storeAndCommit(file)
       }
     }
   }
 
-  private func storeAndCommit(_ file: OpenFile, modified: Timestamp?) async throws(FileOperationError) {
+  private func storeAndCommit(_ file: OpenFile) async throws(FileOperationError) {
     do throws(FileOperationError) { try await storeDirty(of: file) } catch {
       // The new content may only fit in the place of the old one.
       guard error.number == .noSpace, lacksOnlySpace(for: file.coding),
@@ -370,9 +368,7 @@ extension FileService {
       try await commit(truncation, of: file)
       try await storeDirty(of: file)
     }
-    var change = file.withBuffer { $0.beginCommit() }
-    if let modified { change.modified = modified.nanoseconds }
-    try await commit(change, of: file)
+    try await commit(file.withBuffer { $0.beginCommit() }, of: file)
   }
 
   /// Keeps the beginning of a file that has outgrown the disks, as a local disk does: a recording cannot be written again. The

@@ -72,6 +72,10 @@ public final class FileService: Sendable {
     var readAhead = ReadAhead()
     /// Those that the tables do not have yet.
     var accessTimes: [InodeNumber: Timestamp] = [:]
+    var creation: DeferredCreation?
+    var runningCommands = 0
+    /// Rises with each command, and with everything else that makes the plan of a creation outdated.
+    var begunChanges = 0
   }
 
   private static let newFormat = 2
@@ -109,6 +113,7 @@ public final class FileService: Sendable {
   let writeBack = AsyncMutex()
   let reclaiming = AsyncMutex()
   let storingAccessTimes = AsyncMutex()
+  let recordingCreation = AsyncMutex()
   /// Held from the choice of a new file's folder until the file is open.
   let choosingFolder = AsyncMutex()
   /// Held while a `RecordedRequest` runs.
@@ -187,8 +192,12 @@ public final class FileService: Sendable {
 
   /// Returns a client with handles and locks of its own.
   ///
-  /// - Parameter id: identifies the client in locks and in `watch`.
-  public func connect(as id: UUID) -> LocalFileOperations { LocalFileOperations(id, of: self) }
+  /// - Parameters:
+  ///   - id: identifies the client in locks and in `watch`.
+  ///   - defersCreations: lets a crash lose a new file that is still open. That suits only clients that end with this process.
+  public func connect(as id: UUID, defersCreations: Bool = false) -> LocalFileOperations {
+    LocalFileOperations(id, of: self, defersCreations: defersCreations)
+  }
 
   // MARK: The namespace
 
@@ -239,8 +248,19 @@ public final class FileService: Sendable {
   private func execute(_ command: NamespaceCommand, by client: UUID?) async throws(FileOperationError)
     -> NamespaceDomain.Reply
   {
+    state.withLock { ($0.runningCommands, $0.begunChanges) = ($0.runningCommands + 1, $0.begunChanges + 1) }
+    defer { state.withLock { $0.runningCommands -= 1 } }
+    let content: ContentChange? = if case .write(let change) = command { change } else { nil }
+    if let reply = try await recordCreation(with: content) { return reply }
+    return try await send(command, id: client == nil ? nil : RecordedRequest.takeKey())
+  }
+
+  /// Only for `execute` and `recordCreation`, which keep the order of commands.
+  func send(_ command: NamespaceCommand, id: ByteBuffer?) async throws(FileOperationError)
+    -> NamespaceDomain.Reply
+  {
     do throws(CommandError<FileOperationError>) {
-      let accepted = try await namespace.submit(command, id: client == nil ? nil : RecordedRequest.takeKey())
+      let accepted = try await namespace.submit(command, id: id)
       // The event is in the log, but the tables could not take it: the caller's next step would not find what it has made.
       if let reached = namespace.positions.first, reached.next < accepted.position.next,
         let cause = namespace.refusal
@@ -257,8 +277,9 @@ public final class FileService: Sendable {
     }
   }
 
-  /// Waits for the commands that have been submitted.
+  /// Waits for the commands that have been submitted. A creation that is being planned becomes a later command.
   func awaitCommands() async throws(FileOperationError) {
+    state.withLock { $0.begunChanges += 1 }
     do { try await commands.acquire(Self.commandsMaximum) } catch {
       throw FileOperationError(.interrupted)
     }
@@ -303,6 +324,7 @@ public final class FileService: Sendable {
     isBrief: Bool = true,
     _ query: @escaping @Sendable (NamespaceQueries) async throws(DatabaseError) -> Output
   ) async throws(FileOperationError) -> Output {
+    await recordCreationIfPossible()
     do {
       // Files stay readable on a full disk: `submit` confirms no change that the tables lack.
       return try await namespace.read(isBrief: isBrief, acceptsOutdated: true) {
@@ -390,7 +412,9 @@ public final class FileService: Sendable {
   func coding(of inode: StoredInode, isNew: Bool) async throws(FileOperationError) -> StripeCoding {
     let (number, policies) = (inode.attributes.inode, state.withLock { $0.policies })
     var coding = policies.standard
-    if !policies.scopes.isEmpty || !isNew {
+    if isNew, let path = deferredCreation(of: number)?.path {
+      coding = policies.coding(of: path)
+    } else if !policies.scopes.isEmpty || !isNew {
       let found = try await read { queries throws(DatabaseError) in
         (
           isNew ? nil : try await queries.extendedAttribute(StripeCoding.attribute, of: number),

@@ -22,6 +22,7 @@ extension LocalFileOperations: WebDAVOperations {
   public func hasRangeLocks(_ inode: InodeNumber) -> Bool { service.locks.isLocked(inode) }
 
   public func lock(_ lock: PathLock) async throws(FileOperationError) -> PathLocks.Refusal? {
+    if lock.root.first == FileName.snapshots { throw .snapshotIsReadOnly }
     try await service.gracePeriod.admit(reclaimer: nil)
     var used = try await usedFiles(under: lock)
     for _ in 0..<Self.closingPolls where !used.isEmpty {

@@ -33,11 +33,13 @@ public final class LocalFileOperations: FileOperations {
 
   public let id: UUID
   let service: FileService
+  private let defersCreations: Bool
   private let state = LockedValue(State())
 
-  init(_ id: UUID, of service: FileService) {
+  init(_ id: UUID, of service: FileService, defersCreations: Bool) {
     self.id = id
     self.service = service
+    self.defersCreations = defersCreations
   }
 
   /// Closes all files and removes all locks.
@@ -71,7 +73,10 @@ public final class LocalFileOperations: FileOperations {
   }
 
   public func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
-    service.current(try await service.inode(inode).attributes)
+    if service.deferredCreation(of: inode) != nil, let file = service.openFile(inode) {
+      return service.current(file.attributes)
+    }
+    return service.current(try await service.inode(inode).attributes)
   }
 
   /// Returns the stored attributes of an inode that has a name or is open.
@@ -102,8 +107,9 @@ public final class LocalFileOperations: FileOperations {
     // An open file knows its permissions, and the reply to the command has the rest.
     let known = rest == AttributeChange() ? nil : service.openFile(inode)?.attributes
     var attributes = if let known { known } else { service.current(try await existing(inode)) }
-    if let committed = try await commitContent(of: inode, with: rest, as: caller) {
-      attributes = service.current(committed)
+    if known != nil, let file = service.openFile(inode), try await join(rest, withContentOf: file, as: caller)
+    {
+      attributes = service.current(file.attributes)
     } else if rest != AttributeChange() {
       if rest.widensAccess(to: attributes) {
         try await service.settleBeforeWideningAccess(to: inode, sparesTruncation: true)
@@ -124,22 +130,24 @@ public final class LocalFileOperations: FileOperations {
     return attributes
   }
 
-  /// Programs that unpack or copy a file set its time before they close it. One event can record that with the content.
+  /// Programs that unpack or copy a file set its attributes before they close it. One command can record them with the content.
   ///
-  /// - Returns: nil if the change needs a command of its own, as it does in a cluster, which records the request with it.
-  private func commitContent(of inode: InodeNumber, with change: AttributeChange, as caller: Caller)
-    async throws(FileOperationError) -> FileAttributes?
+  /// - Returns: false if the change needs a command of its own, as it does in a cluster, which records the request with it.
+  private func join(_ change: AttributeChange, withContentOf file: OpenFile, as caller: Caller)
+    async throws(FileOperationError) -> Bool
   {
-    guard case .at(let time)? = change.modified, change == AttributeChange(modified: .at(time)),
-      !service.chunks.isInCluster, let file = service.openFile(inode),
-      [0, file.attributes.user].contains(caller.user)
-    else { return nil }
-    try await service.checkPathLocks(against: .inode(inode), by: id)
+    try await service.checkPathLocks(against: .inode(file.inode), by: id)
+    if defersCreations, !caller.needsCheck, await service.deferChange(change, of: file) { return true }
+    guard case .at? = change.modified, change == AttributeChange(modified: change.modified),
+      !service.chunks.isInCluster, [0, file.attributes.user].contains(caller.user)
+    else { return false }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
-    guard file.withBuffer({ $0.isModified && $0.uncommittedStripes > 0 }) else { return nil }
-    try await service.commitLocked(file, modified: time)
-    return file.attributes
+    guard file.withBuffer({ $0.isModified && $0.uncommittedStripes > 0 }) else { return false }
+    let now = service.clock.now()
+    file.withBuffer { _ = $0.set(change, at: now) }
+    try await service.commitLocked(file)
+    return true
   }
 
   private func resize(
@@ -181,17 +189,24 @@ public final class LocalFileOperations: FileOperations {
   public func create(_ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await create(node, folder: "", as: name, in: directory, as: caller)
+    try await create(node, folder: "", mayDefer: false, as: name, in: directory, as: caller)
   }
 
   private func create(
-    _ node: NewNode, folder: String, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller
+    _ node: NewNode, folder: String, mayDefer: Bool, as name: ByteBuffer, in directory: InodeNumber,
+    as caller: Caller
   ) async throws(FileOperationError) -> FileAttributes {
     let inode = NewInode(
       node.kind, mode: node.mode, maskedBits: node.maskedBits, device: node.device, target: node.target,
       folder: folder,
       fileID: node.fileID)
-    let attributes = try await service.change(.create(inode, name: name, in: directory, caller), by: id)
+    let deferred =
+      mayDefer
+      ? try await service.deferCreation(of: inode, name: name, in: directory, as: caller, by: id) : nil
+    let attributes =
+      if let deferred { deferred } else {
+        try await service.change(.create(inode, name: name, in: directory, caller), by: id)
+      }
     publish(.name(name, in: directory), .inode(directory))
     return attributes
   }
@@ -292,7 +307,9 @@ public final class LocalFileOperations: FileOperations {
     let folder = if let folderPath { try await service.unusedFolder(for: folderPath) } else { "" }
     var inode: StoredInode
     do {
-      inode = StoredInode(try await create(node, folder: folder, as: name, in: directory, as: caller))
+      inode = StoredInode(
+        try await create(node, folder: folder, mayDefer: defersCreations, as: name, in: directory, as: caller)
+      )
     } catch {
       if error.number != .exists || mode.contains(.exclusive) { throw error }
       let existing = try await lookUp(name, in: directory, as: caller)
@@ -377,6 +394,10 @@ public final class LocalFileOperations: FileOperations {
     guard let found = state.withLock({ $0.handles[handle] }) else { throw FileOperationError(.stale) }
     return found
   }
+
+  func file(of handle: FileHandle) throws(FileOperationError) -> OpenFile { try self.handle(handle).file }
+
+  func isOpen(_ inode: InodeNumber) -> Bool { state.withLock { $0.counts[inode] != nil } }
 
   private func writable(_ handle: FileHandle) throws(FileOperationError) -> Handle {
     let found = try self.handle(handle)
@@ -493,46 +514,9 @@ public final class LocalFileOperations: FileOperations {
       }
       failure = failure ?? service.discarded.error(of: inode)
     }
+    try await service.recordCreation()
     try await service.checkpointer.sync()
     if let failure { throw failure }
-  }
-
-  // MARK: Locks
-
-  public func conflict(with lock: RangeLock, of handle: FileHandle) async throws(FileOperationError)
-    -> RangeLock?
-  {
-    let inode = try self.handle(handle).file.inode
-    if try await service.pathLock(against: .inode(inode), by: id) == nil {
-      return service.locks.conflict(with: lock, of: inode)
-    }
-    // A path lock appears as a write lock of the whole file, by no process.
-    let owner = LockOwner(client: UUID(high: 0, low: 0), number: 0, isWholeFile: lock.owner.isWholeFile)
-    return RangeLock(owner: owner, isExclusive: true, range: 0..<UInt64.max, process: 0)
-  }
-
-  public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
-    let inode = try self.handle(handle).file.inode
-    try await service.gracePeriod.admit(reclaimer: lock.reclaimer)
-    service.locks.beginUse(of: inode, by: id)
-    defer { service.locks.endUse(of: inode, by: id) }
-    try await awaitPathLocks(of: inode, waits: waits)
-    if service.locks.isFull(inode) { throw FileOperationError(.noLocks) }
-    if !service.locks.tryLock(lock, of: inode) {
-      if !waits { throw FileOperationError(.wouldBlock) }
-      try await service.locks.lock(lock, of: inode)
-    }
-    try await service.confirmLeadership()
-    if state.withLock({ $0.counts[inode] != nil }) { return }
-    // The file was closed during the wait, say because the session has expired. Nobody would release the lock.
-    service.locks.unlockAll(of: inode) { $0.client == id }
-    throw FileOperationError(.stale)
-  }
-
-  public func unlock(_ range: Range<UInt64>, of owner: LockOwner, of handle: FileHandle)
-    async throws(FileOperationError)
-  {
-    service.locks.unlock(range, of: owner, of: try self.handle(handle).file.inode)
   }
 
   // MARK: The file system

@@ -16,7 +16,7 @@ import Synchronization
 /// There are no stored jobs: the work follows from the tables and
 /// the disks, so that a restart finds what is left. Stripes are only listed if one of their groups can be improved.
 public struct Rebuilder: Sendable {
-  private enum Job: Sendable {
+  private enum Job: Equatable, Sendable {
     case remedy(RedundancyRules.Remedy)
     case move(chunk: Int, to: DiskNumber)
   }
@@ -175,7 +175,8 @@ public struct Rebuilder: Sendable {
         lastRead = now
       }
       let yields = chunks.isInCluster && lastRead.map { now.since($0) < .seconds(1) } == true
-      let stripesMaximum = yields ? Self.stripesBesideReaders : FileService.batchMaximum.stripes
+      let largest = activity == .rebuilding ? service.checkedStripesMaximum : FileService.batchMaximum.stripes
+      let stripesMaximum = yields ? Self.stripesBesideReaders : largest
       while batch.count < stripesMaximum, contentBytes < FileService.batchMaximum.bytes,
         let listed = page.popFirst()
       {
@@ -186,7 +187,7 @@ public struct Rebuilder: Sendable {
         batch.append((listed, job))
         contentBytes += listed.stripe.contentBytes
       }
-      for outcome in try await service.map(batch, { await self.outcome(of: $0.job, for: $0.listed) }) {
+      for outcome in try await run(batch) {
         switch outcome {
         case .changed: totals.changed += 1
         case .unchanged: break
@@ -223,11 +224,19 @@ public struct Rebuilder: Sendable {
     }
   }
 
+  /// Returns the outcomes in any order.
+  private func run(_ batch: [(listed: ListedStripe, job: Job)]) async throws(FileOperationError) -> [Outcome]
+  {
+    let repaired = await repair(batch.filter { $0.job == .remedy(.repair) }.map(\.listed))
+    let others = batch.filter { $0.job != .remedy(.repair) }
+    return try await repaired + service.map(others) { await self.outcome(of: $0.job, for: $0.listed) }
+  }
+
   private func outcome(of job: Job, for listed: ListedStripe) async -> Outcome {
     let repairer = Repairer(service)
     do {
       switch job {
-      case .remedy(.repair): return try await repair(listed)
+      case .remedy(.repair): return await repair([listed])[0]
       case .remedy(.drain): try await repairer.drain(listed)
       case .remedy(.narrow), .remedy(.widen), .remedy(.disperse):
         return try await repairer.recode(listed) ? .changed : .unchanged
@@ -240,19 +249,34 @@ public struct Rebuilder: Sendable {
     }
   }
 
-  private func repair(_ listed: ListedStripe) async throws(FileOperationError) -> Outcome {
+  /// Returns the outcomes in any order.
+  private func repair(_ stripes: [ListedStripe]) async -> [Outcome] {
     // A rebuild that was interrupted does not read again what it has written.
-    let damage = try await service.damage(of: service.location(of: listed.stripe, in: listed.file), .quick)
+    let checks = await chunks.check(stripes.map { service.location(of: $0.stripe, in: $0.file) }, .quick)
     let known = chunks.disks.map(\.number)
-    if damage.allSatisfy({ $0.kind == .diskOffline && $0.disk.map(known.contains) == true }) {
-      return .unchanged
+    var (outcomes, damaged) = ([Outcome](), [(listed: ListedStripe, chunks: Int)]())
+    for (listed, check) in zip(stripes, checks) {
+      do throws(FileOperationError) {
+        let damage = try check.mapError { FileOperationError($0) }.get()
+        if damage.allSatisfy({ $0.kind == .diskOffline && $0.disk.map(known.contains) == true }) {
+          outcomes.append(.unchanged)
+        } else if damage.count > listed.stripe.parityChunks {
+          outcomes.append(try await service.stripe(listed.id)?.stripe == listed.stripe ? .lost : .unchanged)
+        } else {
+          damaged.append((listed, damage.count))
+        }
+      } catch {
+        outcomes.append(.failed(error))
+      }
     }
-    if damage.count > listed.stripe.parityChunks {
-      return try await service.stripe(listed.id)?.stripe == listed.stripe ? .lost : .unchanged
+    let results = await Repairer(service).restore(
+      damaged.map(\.listed), replacesOffline: false, onlyIfMissing: true)
+    for (stripe, result) in zip(damaged, results) {
+      do { outcomes.append(try result.get().count < stripe.chunks ? .changed : .unchanged) } catch {
+        outcomes.append(.failed(error))
+      }
     }
-    let remaining = try await Repairer(service).restore(
-      listed.id, replacesOffline: false, onlyIfMissing: true)
-    return remaining.count < damage.count ? .changed : .unchanged
+    return outcomes
   }
 }
 

@@ -9,9 +9,13 @@ import Runtime
 import Synchronization
 
 /// All versions of a stripe that one file has written, whichever files and snapshots have them now.
-struct StripeName: Hashable, Sendable {
+struct StripeName: Hashable, Comparable, Sendable {
   let origin: UUID
   let index: UInt64
+
+  static func < (left: Self, right: Self) -> Bool {
+    (left.origin.high, left.origin.low, left.index) < (right.origin.high, right.origin.low, right.index)
+  }
 }
 
 extension ListedStripe {
@@ -22,7 +26,7 @@ extension ListedStripe {
 final class RepairState: Sendable {
   /// Stripes in which reads have found damage.
   let queue = RepairQueue()
-  /// Held while chunks of a stripe are repaired, moved or encoded again.
+  /// Held while chunks of a stripe are repaired, moved or encoded again. Several are taken in their order.
   let relocating = KeyedMutex<StripeName>()
   /// Nil unless a `Rebuilder` is at work.
   let progress = LockedValue<RepairProgress?>(nil)
@@ -39,9 +43,9 @@ final class RepairState: Sendable {
 /// Each change writes new chunks beside the old ones, syncs them, commits one event, and removes the old chunks only when that
 /// event is durable. So a stripe is complete after a crash or a power failure at any step.
 struct Repairer: Sendable {
-  private let service: FileService
-  private var chunks: ChunkStore { service.chunks }
-  private var state: RepairState { service.repairs }
+  let service: FileService
+  var chunks: ChunkStore { service.chunks }
+  var state: RepairState { service.repairs }
 
   init(_ service: FileService) { self.service = service }
 
@@ -103,7 +107,7 @@ struct Repairer: Sendable {
       // The query has logged its failure.
       return false
     }
-    _ = await repair(id, replacesOffline: false)
+    await repair(id)
     return true
   }
 
@@ -126,7 +130,7 @@ struct Repairer: Sendable {
     let queued = state.queue.takeAll()
     // The same disk may lack many more chunks.
     if !queued.isEmpty { RedundancyMonitor(service).suspectEmptiedDisk() }
-    for id in queued where !Task.isCancelled { _ = await repair(id, replacesOffline: false) }
+    for id in queued where !Task.isCancelled { await repair(id) }
   }
 
   /// Writes the chunks that a stalled disk has not synced to other disks, so that an `fsync` does not cost their redundancy.
@@ -138,7 +142,7 @@ struct Repairer: Sendable {
       }
       do {
         guard let id = try await id(of: stripe) else { continue }
-        _ = try await restore(id, replacesOffline: true)
+        try await restore(id, replacesOffline: true)
       } catch {
         if Task.isCancelled { return }
         service.logger.warning(
@@ -147,43 +151,60 @@ struct Repairer: Sendable {
     }
   }
 
-  /// Restores the missing and damaged chunks of a stripe, and returns those that are still missing; nil after an error.
+  private func repair(_ id: StripeID) async {
+    do { try await restore(id, replacesOffline: false) } catch { log(error, ofRepairing: id) }
+  }
+
+  func log(_ error: FileOperationError, ofRepairing id: StripeID) {
+    if Task.isCancelled { return }
+    service.logger.error(
+      "repairing a stripe failed",
+      ["inode": .describing(id.inode), "stripe": .describing(id.index), "cause": .describing(error)])
+  }
+
+  @discardableResult
+  func restore(_ id: StripeID, replacesOffline: Bool) async throws(FileOperationError) -> [ChunkDamage] {
+    guard let listed = try await service.stripe(id) else { return [] }
+    return try await restore([listed], replacesOffline: replacesOffline, onlyIfMissing: false)[0].get()
+  }
+
+  /// Restores the missing and damaged chunks of stripes, and returns those of each that are still missing.
   ///
   /// - Parameters:
   ///   - replacesOffline: also replaces the chunks of disks that may come back.
   ///   - onlyIfMissing: reads nothing if all chunks are there by now. A command and the `Rebuilder` may walk over the same stripes.
-  func repair(_ id: StripeID, replacesOffline: Bool, onlyIfMissing: Bool = false) async -> [ChunkDamage]? {
-    do {
-      return try await restore(id, replacesOffline: replacesOffline, onlyIfMissing: onlyIfMissing)
-    } catch {
-      if Task.isCancelled { return nil }
-      service.logger.error(
-        "repairing a stripe failed",
-        ["inode": .describing(id.inode), "stripe": .describing(id.index), "cause": .describing(error)])
-      return nil
-    }
-  }
-
-  /// Like `repair`, but throws.
-  func restore(_ id: StripeID, replacesOffline: Bool, onlyIfMissing: Bool = false)
-    async throws(FileOperationError) -> [ChunkDamage]
+  func restore(_ batch: [ListedStripe], replacesOffline: Bool, onlyIfMissing: Bool) async
+    -> [Result<[ChunkDamage], FileOperationError>]
   {
-    let repaired = try await relocate(id) { stripe throws(ChunkError) in
-      if onlyIfMissing, try await chunks.check(stripe, .quick).isEmpty { return stripe }
+    let relocated = await relocate(batch) { stripes in
+      let checks = onlyIfMissing ? await chunks.check(stripes, .quick) : []
+      let damaged = stripes.indices.filter { !onlyIfMissing || checks[$0] != .success([]) }
       let known = chunks.disks.map(\.number)
-      let hasRetiredDisk = stripe.disks.contains { $0.map { !known.contains($0) } ?? false }
-      return try await chunks.repair(stripe, replacesOffline: replacesOffline || hasRetiredDisk)
+      let repaired = await chunks.repair(damaged.map { stripes[$0] }) { stripe in
+        // A retired disk does not come back.
+        replacesOffline || stripe.disks.contains { $0.map { !known.contains($0) } ?? false }
+      }
+      var results = stripes.map(Result<StoredStripe, ChunkError>.success)
+      for (index, result) in zip(damaged, repaired) { results[index] = result }
+      return results
     }
-    guard let repaired else { return [] }
-    // The repair has read or written every chunk whose disk is online.
     let online = chunks.disks.filter { $0.state == .online }.map(\.number)
-    let isWhole = repaired.disks.allSatisfy { $0.map(online.contains) ?? false }
-    let missing = isWhole ? [] : try await service.damage(of: repaired, .quick)
-    if missing.isEmpty {
-      service.counters.repairedStripes.add(1, ordering: .relaxed)
-      state.findings.withLock { $0.recordRepair(of: id) }
+    var results: [Result<[ChunkDamage], FileOperationError>] = []
+    for id in batch.map(\.id) {
+      let result = await Result { () async throws(FileOperationError) -> [ChunkDamage] in
+        guard let repaired = try relocated[id]?.get() else { return [] }
+        // The repair has read or written every chunk whose disk is online.
+        let isWhole = repaired.disks.allSatisfy { $0.map(online.contains) ?? false }
+        let missing = isWhole ? [] : try await service.damage(of: repaired, .quick)
+        if missing.isEmpty {
+          service.counters.repairedStripes.add(1, ordering: .relaxed)
+          state.findings.withLock { $0.recordRepair(of: id) }
+        }
+        return missing
+      }
+      results.append(result)
     }
-    return missing
+    return results
   }
 
   // MARK: Moves
@@ -207,48 +228,6 @@ struct Repairer: Sendable {
       guard stripe == service.location(of: listed.stripe, in: listed.file) else { return stripe }
       return try await chunks.move(chunk: chunk, of: stripe, to: target)
     }
-  }
-
-  /// Lets `change` write chunks of a stripe, stores their location, and removes the chunks that they replace.
-  ///
-  /// - Returns: nil if the stripe was replaced or removed meanwhile.
-  @discardableResult
-  private func relocate(
-    _ id: StripeID, _ change: (StoredStripe) async throws(ChunkError) -> StoredStripe
-  ) async throws(FileOperationError) -> StoredStripe? {
-    guard let name = try await service.stripe(id)?.name else { return nil }
-    await state.relocating.lock(name)
-    defer { state.relocating.unlock(name) }
-    guard let listed = try await service.stripe(id), listed.name == name else { return nil }
-    let before = service.location(of: listed.stripe, in: listed.file)
-    let after: StoredStripe
-    do {
-      after = try await change(before)
-      if after == before { return after }
-      try await chunks.sync()
-    } catch {
-      if try await service.stripe(id)?.stripe != listed.stripe { return nil }
-      throw FileOperationError(error)
-    }
-    let isShared: Bool
-    do {
-      isShared = try await service.submit(
-        .moveStripe(FileStripe(after), replacing: after.version, origin: name.origin)
-      ).isShared
-    } catch {
-      if error.number != .stale { throw error }
-      service.garbage.add([after])
-      return nil
-    }
-    try await openFile(name.origin)?.remember(FileStripe(after))
-    if isShared {
-      service.forgetSharedStripes()
-      // Otherwise a rollback could give one of its files the stripe back with its former chunks.
-      try await service.checkpointer.sync()
-    }
-    try await service.checkpointer.syncLog()
-    await chunks.remove(before, replacedBy: after)
-    return after
   }
 
   // MARK: Encoding again
@@ -287,9 +266,13 @@ struct Repairer: Sendable {
     return true
   }
 
-  private func openFile(_ id: UUID) async throws(FileOperationError) -> OpenFile? {
-    let file = try await service.read { queries throws(DatabaseError) in try await queries.inode(withID: id) }
-    return file.flatMap { service.openFile($0.attributes.inode) }
+  func openFile(_ id: UUID) async throws(FileOperationError) -> OpenFile? {
+    try await inode(withID: id).flatMap(service.openFile)
+  }
+
+  private func inode(withID id: UUID) async throws(FileOperationError) -> InodeNumber? {
+    try await service.read { queries throws(DatabaseError) in try await queries.inode(withID: id) }?
+      .attributes.inode
   }
 
   private func hasUncommittedContent(_ name: StripeName) async throws(FileOperationError) -> Bool {
@@ -304,9 +287,7 @@ struct Repairer: Sendable {
   func commit(_ stripe: FileStripe, replacing old: ListedStripe) async throws(FileOperationError) -> Bool {
     // A commit of the file must know which version it replaces, to remove its chunks.
     let origin = old.origin.fileID
-    let inode = try await service.read { queries throws(DatabaseError) in
-      try await queries.inode(withID: origin)
-    }?.attributes.inode
+    let inode = try await inode(withID: origin)
     let file = inode.flatMap(service.openFile)
     await file?.mutex.lock()
     defer { file?.mutex.unlock() }
@@ -411,10 +392,17 @@ extension FileService {
   /// Stripes that are examined or repaired at the same time. They share the syncs of the disks.
   static let batchMaximum = (stripes: 32, bytes: 32 << 20)
 
+  /// Checks and repairs take more, since a local disk examines them with one call.
+  var checkedStripesMaximum: Int { chunks.isInCluster ? Self.batchMaximum.stripes : 256 }
+
   /// Returns the next stripes, as many as are worked on at the same time.
-  func batch(after last: StripeID) async throws(FileOperationError) -> [ListedStripe] {
-    let stripes = try await read { queries throws(DatabaseError) in
-      try await queries.stripes(after: last, maximum: Self.batchMaximum.stripes)
+  func batch(after last: StripeID, maximum: Int = FileService.batchMaximum.stripes)
+    async throws(FileOperationError)
+    -> [ListedStripe]
+  {
+    let stripes = try await read(isBrief: maximum <= Self.batchMaximum.stripes) {
+      queries throws(DatabaseError) in
+      try await queries.stripes(after: last, maximum: maximum)
     }
     var bytes = 0
     return Array(
@@ -444,5 +432,18 @@ extension FileService {
 
   func stripe(_ id: StripeID) async throws(FileOperationError) -> ListedStripe? {
     try await read { queries throws(DatabaseError) in try await queries.stripe(id) }
+  }
+
+  /// Lists stripes again, without those that no longer exist.
+  func current(_ batch: [ListedStripe]) async throws(FileOperationError) -> [ListedStripe] {
+    guard let first = batch.first?.id else { return [] }
+    let ids = batch.map(\.id)
+    return try await read(isBrief: ids.count == 1) { queries throws(DatabaseError) in
+      // After the loss of a disk they follow each other, so one statement finds nearly all.
+      let page = ids.count == 1 ? [] : try await queries.stripes(after: first, maximum: ids.count - 1)
+      var found = Dictionary(page.map { ($0.id, $0) }) { $1 }
+      for id in ids where found[id] == nil { found[id] = try await queries.stripe(id) }
+      return ids.compactMap { found[$0] }
+    }
   }
 }

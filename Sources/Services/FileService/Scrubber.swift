@@ -166,8 +166,12 @@ public struct Scrubber: Sendable {
       if depth == .deep { _ = await service.scrub.waitWhilePaused() }
       if Task.isCancelled { throw FileOperationError(.interrupted) }
       var bytes = 0
-      for listed in batch {
-        let issues = try await service.issues(of: listed, depth, repairs: true, replacesOffline: false)
+      var found: [[FileIssue]] = []
+      // Reading one stripe at a time leaves the disks to clients.
+      for part in depth == .deep ? batch.map({ [$0] }) : [batch] {
+        found += try await service.issues(of: part, depth, repairs: true, replacesOffline: false)
+      }
+      for (listed, issues) in zip(batch, found) {
         if issues.contains(where: { !$0.canRepair }) {
           pass.lost += 1
         } else if issues.contains(where: { !$0.isRepaired }) {

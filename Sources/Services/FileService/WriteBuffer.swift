@@ -83,6 +83,8 @@ struct WriteBuffer: Sendable {
   /// True if a user other than root has written since the last commit.
   private var dropsPrivileges = false
   private var isPostponed = false
+  /// The time of the last uncommitted change, if a program has given the file another one since.
+  private var lastChange: Timestamp?
   /// The reason why a stripe last returned from `storing` to `dirty`.
   private var storingError: FileOperationError?
 
@@ -130,6 +132,22 @@ struct WriteBuffer: Sendable {
     if policy.stripeBytes == coding.stripeBytes || (attributes.size == 0 && !isModified) { coding = policy }
   }
 
+  /// Takes over attributes that the next command records, and returns the result.
+  @discardableResult
+  mutating func set(_ change: AttributeChange, at time: Timestamp) -> FileAttributes {
+    attributes.mode = change.mode.map { $0 & 0o7777 } ?? attributes.mode
+    (attributes.user, attributes.group) = (change.user ?? attributes.user, change.group ?? attributes.group)
+    if let accessed = change.accessed { attributes.accessed = accessed.timestamp(time) }
+    if let modified = change.modified {
+      (lastChange, attributes.modified) = (written, modified.timestamp(time))
+    }
+    attributes.changed = time
+    return attributes
+  }
+
+  /// The time for new chunks, by which `recover` finds the newest content.
+  var written: Timestamp { lastChange ?? attributes.modified }
+
   mutating func recordAccess(at time: Timestamp) { attributes.accessed = time }
 
   /// Clears the set-user-id bit with the next commit.
@@ -142,7 +160,7 @@ struct WriteBuffer: Sendable {
   mutating func forgetFreshNames() { hasFreshNames = false }
 
   private mutating func touch(at time: Timestamp) {
-    (attributes.modified, attributes.changed, isModified) = (time, time, true)
+    (attributes.modified, attributes.changed, lastChange, isModified) = (time, time, nil, true)
   }
 
   // MARK: Reading
@@ -478,7 +496,7 @@ struct WriteBuffer: Sendable {
     // A writer that waits for the mutex may have dropped the privileges meanwhile.
     if change.dropsPrivileges { dropsPrivileges = false }
     let isComplete = uncommittedStripes == 0 && change.size == attributes.size
-    if isComplete { attributes.storedBytes = result.storedBytes }
+    if isComplete { (attributes.storedBytes, lastChange) = (result.storedBytes, nil) }
     isModified = !isComplete || dropsPrivileges
     update(result)
     return effects

@@ -153,6 +153,20 @@ import Testing
     #expect(try Self.open(files).read(Self.name(0))?.bytes == Self.chunk(0))
   }
 
+  private static let id = "0123456789abcdef0123456789abcdef"
+
+  @Test(arguments: [
+    ("001/\(id).", true), ("1000/\(id).", true), ("000/\(id).", false), ("0001/\(id).", false),
+    ("1001/\(id).", false),
+    ("01/\(id).", false), ("+01/\(id).", false), ("00a/\(id).", false), ("001/\(id)", false),
+    ("001.\(id).", false),
+    ("001/\(id.uppercased()).", false), ("001/\(id.dropLast())g.", false), ("001/\(id)0.", false),
+    ("", false),
+  ]) func `a name is packed only if it comes back the same`(folder: String, isPacked: Bool) {
+    let name = ChunkFileName(folder: folder, name: ChunkName(stripe: 3, chunk: 1))
+    #expect(PackedName(name)?.fileName == (isPacked ? name : nil))
+  }
+
   @Test("A pack that was renamed is kept") func renamedPack() throws {
     let files = try Self.disk()
     let packs = Self.open(files)

@@ -59,45 +59,6 @@ struct PatchTests {
     }
   }
 
-  @Test func `a file and its time take one event, and reads none until a checkpoint`() async throws {
-    try await FileServiceFixture(stripeBytes: Self.stripeBytes).withService { service in
-      let files = service.connect(as: Self.client)
-      let opened = try await files.createAndOpen(
-        NewNode(.file, mode: 0o644), as: ByteBuffer("file"), in: .root, [.read, .write], as: .root)
-      let (inode, time, start) = (
-        opened.attributes.inode, Timestamp(nanoseconds: 5), service.checkpointer.end
-      )
-      try await files.write(ByteBuffer([1]), to: opened.handle, at: 0)
-      _ = try await files.setAttributes(
-        AttributeChange(modified: .at(time)), of: inode, through: nil, as: .root)
-      _ = try await files.read(opened.handle, at: 0, count: 1)
-      try await files.close(opened.handle)
-      let seen = try await files.attributes(of: inode)
-      #expect(service.checkpointer.end == start + 1)
-      #expect(seen.modified == time && seen.size == 1 && seen.accessed > seen.changed)
-      await service.checkpoint()
-      #expect(try await service.inode(inode).attributes == seen)
-    }
-  }
-
-  @Test func `the neighbours of small files that are read come from the cache`() async throws {
-    let fixture = try FileServiceFixture()
-    try await fixture.withService { service in
-      let files = service.connect(as: Self.client)
-      for number in 0..<10 {
-        try await files.write(ByteBuffer(Self.bytes(100, UInt8(number))), as: "\(number)")
-      }
-    }
-    try await fixture.withService { service in
-      let files = service.connect(as: Self.client)
-      for number in 0..<10 {
-        #expect(try await files.content(of: "\(number)") == ByteBuffer(Self.bytes(100, UInt8(number))))
-        try await waitUntil { !service.isReadingAhead.load(ordering: .acquiring) }
-      }
-      #expect(service.counters.cacheHits.load(ordering: .relaxed) == 7)
-    }
-  }
-
   @Test func `a merge changes neither the times nor the generation, and frees the patches`() async throws {
     let fixture = try FileServiceFixture(stripeBytes: Self.stripeBytes)
     try await fixture.withService {

@@ -163,4 +163,42 @@ import Testing
       #expect(try await service.check(.deep) { _ in }.issueCount == 0)
     }
   }
+
+  @Test("A batch repairs each stripe by itself, also beside shared and lost ones", arguments: [false, true])
+  func mixedBatch(isDrained: Bool) async throws {
+    let fixture = try FileServiceFixture(stripeBytes: 1 << 20, disks: isDrained ? 4 : 3)
+    let large = ByteBuffer([UInt8](repeating: 3, count: 1 << 20))
+    try await fixture.withService { service in
+      let client = service.connect(as: Self.client)
+      for name in 0..<20 { try await client.write(Self.content, as: "\(name)") }
+      try await client.write(large, as: "original")
+      let original = try await client.lookUp(ByteBuffer("original"), in: .root, as: .root).inode
+      let source = try await client.open(original, .read, as: .root).handle
+      let copy = try await client.createAndOpen(
+        NewNode(.file, mode: 0o644), as: ByteBuffer("copy"), in: .root, .write, as: .root)
+      #expect(try await client.share(large.count, at: 0, of: source, with: copy.handle) == large.count)
+      await client.disconnect()
+      await service.checkpoint()
+
+      let first = try #require(try await stripes(service).first)
+      let lost = service.location(of: first.stripe, in: first.file)
+      await service.chunks.remove([lost])
+      for path in fixture.chunkPaths() where path.hasPrefix(fixture.disk(1)) {
+        try FileManager.default.removeItem(atPath: path)
+      }
+      // The chunks then go to other disks, which takes events.
+      service.chunks.setDraining(DiskNumber(1), isDrained)
+      var options = FileCheckOptions.quick
+      (options.repairs, options.continuesAfterCritical) = (true, true)
+      #expect(try await service.check(options) { _ in }.lostStripes == 1)
+
+      var damaged: Set<String?> = []
+      (options.repairs, options.depth) = (false, .deep)
+      _ = try await service.check(options) { damaged.insert($0.path) }
+      #expect(damaged == ["/0"])
+      // A small file has one data chunk.
+      #expect(fixture.chunkFiles() == 19 * 2 + 3)
+      #expect(try await client.content(of: "copy") == large)
+    }
+  }
 }

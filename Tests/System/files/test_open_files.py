@@ -1,6 +1,8 @@
 """The changes of open files that are not committed yet: truncations, failed commits, attributes and memory."""
 
+import contextlib
 import errno
+import mmap
 import os
 import resource
 import signal
@@ -43,6 +45,47 @@ def start_saving(node, path):
     shell = Process(["sh", "-c", 'exec cat > "$0"', path], node.folder / "shell.log", stdin=subprocess.PIPE)
     shell.wait_until("the program after the redirection", lambda: read(f"/proc/{shell.pid}/comm") == b"cat\n")
     return shell
+
+
+def test_a_new_file_is_recorded_with_its_first_close(folder):
+    node = create_node(folder).start()
+
+    def create(name):
+        descriptor = os.open(folder / "own" / name, os.O_WRONLY | os.O_CREAT, 0o600)
+        os.write(descriptor, NEW)
+        os.utime(descriptor, (5, 5))
+        os.fchown(descriptor, 7, 8)
+        os.fchmod(descriptor, 0o640)
+        return descriptor
+
+    os.close(create("closed"))
+    seen = create("seen")
+    assert node.retrieve("/seen") == NEW
+    os.close(os.open(folder / "own/empty", os.O_WRONLY | os.O_CREAT))
+    still_open = create("open")
+    node.kill()
+    for descriptor in (seen, still_open):
+        with contextlib.suppress(OSError):
+            os.close(descriptor)
+    node.start()
+    assert sorted(os.listdir(folder / "own")) == ["closed", "empty", "seen"]
+    status = os.stat(folder / "own/closed")
+    assert (status.st_mode & 0o7777, status.st_uid, status.st_gid, status.st_mtime) == (0o640, 7, 8, 5)
+    assert read(folder / "own/closed") == NEW
+    node.verify_and_stop()
+
+
+def test_readers_follow_a_file_that_is_written_past_the_page_cache(folder):
+    node = create_node(folder).start()
+    path = folder / "own/file"
+    with open(path, "wb", 0) as writer, open(path, "rb", 0) as reader:
+        writer.write(b"first")
+        with mmap.mmap(reader.fileno(), 5, prot=mmap.PROT_READ) as mapping:
+            assert reader.read() == mapping[:] == b"first"
+            writer.write(b" second")
+            os.pwrite(writer.fileno(), b"F", 0)
+            assert (reader.read(), mapping[:]) == (b" second", b"First")
+    node.verify_and_stop()
 
 
 def test_crash_after_a_redirection_leaves_the_old_file(folder):

@@ -14,7 +14,7 @@ from ..backup.commands import backup, create
 from ..harness import free_port, run
 from .files_node import BAD_DATA, DATA_LOST, FilesNode, delete_disk, read, write
 from .test_disks import FAST_CHECKS, SETTINGS, STRIPE, start, stored
-from .test_http_clients import KEYS, Client
+from .test_http_clients import EXCLUSIVE, KEYS, Client
 from .test_power import NO_TIMED_SYNCS, Machine
 from .test_users import remote_mount
 
@@ -161,6 +161,7 @@ def test_copies_share_stripes_and_users_see_only_what_they_could(folder):
         assert client.names("/.snapshots/") == ["s"] and client.get("/.snapshots/s/original", user="ann") == content
         client.request(403, "MOVE", "/.snapshots/s/private", fields={"Destination": client.url("/private")})
         client.request(403, "PUT", "/.snapshots/s/new", b"")
+        client.request(403, "LOCK", "/.snapshots/s/original", EXCLUSIVE)
         assert read(folder / "mnt/private/file") == b"secret"
         assert os.stat(remote / ".snapshots/s/program").st_mode & 0o7777 == 0o755
 

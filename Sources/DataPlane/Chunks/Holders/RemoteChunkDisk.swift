@@ -97,6 +97,30 @@ final class RemoteChunkDisk: ChunkDisk {
     }
   }
 
+  func examine(_ chunks: [ChunkProbe], _ depth: CheckDepth, _ patience: Patience) async throws(ChunkError)
+    -> [Result<ExaminedChunk, ChunkError>]
+  {
+    var results: [Result<ExaminedChunk, ChunkError>] = []
+    for chunk in chunks {
+      results.append(
+        await Result { () async throws(ChunkError) in try await examine(chunk, depth, patience) })
+    }
+    return results
+  }
+
+  private func examine(_ chunk: ChunkProbe, _ depth: CheckDepth, _ patience: Patience)
+    async throws(ChunkError)
+    -> ExaminedChunk
+  {
+    switch depth {
+    case .quick: return .length(try await length(of: chunk.name, patience))
+    case .shallow: return ExaminedChunk(try await verify(chunk.name, dataBytes: chunk.dataBytes, patience))
+    case .deep:
+      let shard = ShardBuffer(bytes: ShardBuffer.allocate(chunk.dataBytes))
+      return ExaminedChunk(try await read(chunk.name, into: shard, patience), data: shard.bytes)
+    }
+  }
+
   func read(_ range: Range<Int>, of name: ChunkFileName, dataBytes: Int) async throws(ChunkError)
     -> ByteBuffer
   {

@@ -15,8 +15,11 @@ final class ChunkPacks: Sendable {
     var (invalidations, loaded) = (1, 0)
     /// False while `maintain` would find nothing to do.
     var needsMaintenance = false
-    /// The lengths that packs had when they were last opened for a quick check.
-    var lengths: [Pack: (bytes: Int, at: MonotonicInstant)] = [:]
+  }
+
+  /// Keeps a pack open from one read to the next, for the length of one call of the disk.
+  final class Reader {
+    fileprivate var last: (pack: Pack, file: File)?
   }
 
   /// The pack whose space is being reclaimed, and its chunks in the order of their offsets.
@@ -85,7 +88,6 @@ final class ChunkPacks: Sendable {
 
   /// Loads the packs if that is due, or if an operator has copied further ones to the disk.
   func check(_ progress: () -> Void) throws(FileError) {
-    state.withLock { $0.lengths = [:] }
     let before = try withTable(progress) { Set($0.packs.values.map(\.pack)) }
     let unknown = Set(try list()).subtracting(before)
     if !unknown.isSubset(of: change { $0.packs.values.map(\.pack) }) { invalidate() }
@@ -173,36 +175,23 @@ final class ChunkPacks: Sendable {
   }
 
   /// Returns nil unless the chunk is in a pack.
-  func read(_ name: ChunkFileName) throws(FileError) -> PackedChunk? {
-    try withRecord(of: name) { file, pack, entry throws(FileError) in try read(entry, of: pack, in: file) }
+  func read(_ name: ChunkFileName, with reader: Reader = Reader()) throws(FileError) -> PackedChunk? {
+    try withRecord(of: name, reader) { file, pack, entry throws(FileError) in
+      try read(entry, of: pack, in: file)
+    }
   }
 
-  func length(of name: ChunkFileName) throws(FileError) -> Int? {
-    try withRecord(of: name) { file, pack, entry throws(FileError) in
-      let (bytes, now) = (try file.status().bytes, time.monotonic)
-      state.withLock { $0.lengths[pack] = (bytes, now) }
-      if bytes >= entry.end { return entry.chunkBytes }
+  func length(of name: ChunkFileName, with reader: Reader = Reader()) throws(FileError) -> Int? {
+    try withRecord(of: name, reader) { file, pack, entry throws(FileError) in
+      if try file.status().bytes >= entry.end { return entry.chunkBytes }
       throw .unexpectedEnd(
         path: directory / pack.fileName, offset: entry.offset, wanted: entry.end - entry.offset, got: 0)
     }
   }
 
-  /// Like `length`, if the chunk's pack was examined within the last second. It does not block, so a walk over many small stripes
-  /// needs no thread of the disk for most of them.
-  func recentLength(of name: ChunkFileName) -> Int? {
-    guard let name = PackedName(name) else { return nil }
-    let now = time.monotonic
-    return state.withLock { state in
-      guard state.invalidations == state.loaded, let (_, pack, entry) = state.table.find(name),
-        let (bytes, seen) = state.lengths[pack], bytes >= entry.end, now.since(seen) < .seconds(1)
-      else { return nil }
-      return entry.chunkBytes
-    }
-  }
-
   /// Returns false unless the chunk is in a pack. It drops the whole pack, because the kernel keeps pages that a range only touches.
   func dropCache(of name: ChunkFileName) throws(FileError) -> Bool {
-    try withRecord(of: name) { file, _, _ throws(FileError) in try file.advise(.dontNeed) } != nil
+    try withRecord(of: name, Reader()) { file, _, _ throws(FileError) in try file.advise(.dontNeed) } != nil
   }
 
   func read(_ entry: PackEntry, of pack: Pack, in file: File) throws(FileError) -> PackedChunk {
@@ -212,15 +201,16 @@ final class ChunkPacks: Sendable {
   }
 
   private func withRecord<Output>(
-    of name: ChunkFileName, _ body: (File, Pack, PackEntry) throws(FileError) -> Output
+    of name: ChunkFileName, _ reader: Reader, _ body: (File, Pack, PackEntry) throws(FileError) -> Output
   ) throws(FileError) -> Output? {
     guard let name = PackedName(name) else { return nil }
     var missed: (Pack, PackEntry)?
     while let (_, pack, entry) = try withTable({}, { $0.find(name) }) {
       do throws(FileError) {
-        let file = try files.open(directory / pack.fileName, .read)
+        let kept = reader.last.take().flatMap { $0.pack == pack ? $0.file : nil }
+        let file = if let kept { kept } else { try files.open(directory / pack.fileName, .read) }
         let output = try body(file, pack, entry)
-        try file.close()
+        reader.last = (pack, file)
         // Otherwise the record may have been freed meanwhile, and read as zeros.
         if state.withLock({ $0.table.find(name).map { ($0.pack, $0.entry) == (pack, entry) } }) == true {
           return output

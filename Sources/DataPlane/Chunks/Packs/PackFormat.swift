@@ -20,10 +20,8 @@ struct PackedName: Hashable, Sendable {
 
   /// Returns nil for a chunk that can only be a file.
   init?(_ name: ChunkFileName) {
-    let parts = name.folder.utf8.dropLast().split(separator: UInt8(ascii: "/")).map(Substring.init)
-    guard !name.hasOwnFolder, parts.count == 2, let directory = UInt16(parts[0]),
-      1...FolderHash.topDirectories ~= Int(directory),
-      let id = try? UUID(parsing: String(parts[1]), form: .compact),
+    var folder = name.folder
+    guard let (directory, id) = folder.withUTF8(Self.parse),
       let stripe = UInt32(exactly: name.name.stripe & ~Self.firstPatch),
       let chunk = UInt8(exactly: name.name.chunk)
     else { return nil }
@@ -31,7 +29,26 @@ struct PackedName: Hashable, Sendable {
       id, name.name.version, stripe, directory, chunk
     )
     isPatch = name.name.stripe >= Self.firstPatch
-    guard fileName == name else { return nil }
+  }
+
+  /// Accepts exactly the folders that `fileName` returns. Every read and write of a small chunk comes here, so it makes no strings.
+  private static func parse(_ folder: UnsafeBufferPointer<UInt8>) -> (directory: UInt16, id: UUID)? {
+    func number(_ range: Range<Int>, radix: UInt64) -> UInt64? {
+      var number: UInt64 = 0
+      for byte in folder[range] {
+        let digit = byte <= UInt8(ascii: "9") ? byte &- UInt8(ascii: "0") : byte &- UInt8(ascii: "a") &+ 10
+        guard FolderHash.isDigit(byte), digit < radix else { return nil }
+        number = number * radix + UInt64(digit)
+      }
+      return number
+    }
+    let slash = folder.count - 34
+    guard 3...4 ~= slash, folder[slash] == UInt8(ascii: "/"), folder.last == UInt8(ascii: "."),
+      let directory = number(0..<slash, radix: 10), 1...FolderHash.topDirectories ~= Int(directory),
+      slash == (directory < 1000 ? 3 : 4), let high = number(slash + 1..<slash + 17, radix: 16),
+      let low = number(slash + 17..<slash + 33, radix: 16)
+    else { return nil }
+    return (UInt16(directory), UUID(high: high, low: low))
   }
 
   var fileName: ChunkFileName {

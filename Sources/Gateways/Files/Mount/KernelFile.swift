@@ -13,9 +13,11 @@ final class KernelFile: Sendable {
   let mode: OpenMode
   /// The size when it was opened.
   let size: UInt64
+  /// True if its reads and writes bypass the page cache.
+  let isDirect: Bool
   private let opener: Caller
   /// The number of writes that have ended.
-  private let writes = Atomic(0)
+  private let writes: Atomic<Int>
   /// The number of writes that a flush has stored.
   private let flushedWrites = Atomic(0)
   /// The same file, opened for appending if `handle` is not, and the other way round.
@@ -23,7 +25,10 @@ final class KernelFile: Sendable {
   /// The attributes at the last lock.
   private let observed = LockedValue<FileAttributes?>(nil)
 
-  init(_ opened: OpenedFile, _ mode: OpenMode, by opener: Caller) {
+  init(_ opened: OpenedFile, _ mode: OpenMode, by opener: Caller, isCreated: Bool, isDirect: Bool) {
+    // The service may leave the creation to the first flush.
+    writes = Atomic(isCreated ? 1 : 0)
+    self.isDirect = isDirect
     handle = opened.handle
     inode = opened.attributes.inode
     (self.mode, size) = (mode, opened.attributes.size)
@@ -122,10 +127,7 @@ final class KernelFileTable: Sendable {
   var inodes: Set<InodeNumber> { state.withLock { Set($0.files.values.map(\.inode)) } }
 
   /// Adds a file and sets what the kernel needs to know of it.
-  func add(_ opened: OpenedFile, _ mode: OpenMode, by caller: Caller, _ information: inout fuse_file_info)
-    -> KernelFile
-  {
-    let file = KernelFile(opened, mode, by: caller)
+  func add(_ file: KernelFile, _ opened: OpenedFile, _ information: inout fuse_file_info) {
     information.fh = UInt64(UInt(bitPattern: Unmanaged.passUnretained(file).toOpaque()))
     let (address, generation) = (information.fh, (opened.attributes.generation, opened.attributes.modified))
     let isUnchanged = state.withLock { state in
@@ -137,7 +139,6 @@ final class KernelFileTable: Sendable {
     }
     // Close-to-open consistency: a file that is opened shows what other clients wrote before they closed it.
     information.keep_cache = isUnchanged ? 1 : 0
-    return file
   }
 
   func remove(_ file: KernelFile) {

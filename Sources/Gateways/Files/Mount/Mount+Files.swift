@@ -63,7 +63,7 @@ extension Mount {
         let handle = try await file.handle(appends: appends, mount.operations)
         try await file.write(written, through: handle, at: UInt64(offset), mount.operations)
         // The kernel follows such a write with an fsync only if it has passed through the page cache.
-        if isSynchronous && !mount.options.usesCache { try await mount.operations.sync(handle) }
+        if isSynchronous && file.isDirect { try await mount.operations.sync(handle) }
         fuse_reply_write(request.pointer, count)
       }
     }
@@ -153,12 +153,15 @@ extension Mount {
     _ reply: (inout fuse_file_info) -> Int32
   ) async throws(FileOperationError) {
     var information = information
-    let file = openFiles.add(opened, mode, by: caller, &information)
+    // The next `open` drops the cached pages of a changed file, so filling them for a program that cannot read would be in vain.
+    let isDirect = !options.usesCache || isCreated && !mode.contains(.read) && mixesDirectAndCachedFiles
+    let file = KernelFile(opened, mode, by: caller, isCreated: isCreated, isDirect: isDirect)
+    openFiles.add(file, opened, &information)
     // The kernel drops the content of a file that has changed, but not its size.
     if information.keep_cache == 0 && !isCreated {
       fuse_lowlevel_notify_inval_inode(session, file.inode.rawValue, -1, 0)
     }
-    if !options.usesCache {
+    if isDirect {
       information.direct_io = 1
       information.keep_cache = 0
     }

@@ -115,7 +115,7 @@ enum IntegrityPage {
       "No findings", "The scrubs and checks since the file system started have left nothing to repair.")
     table.column("Place", style: .wide) { finding in
       let issue = finding.issue
-      let name: Markup = "\(issue.path.isEmpty ? "a deleted file" : issue.path), stripe \(issue.stripe)"
+      let name: Markup = "\(issue.path.isEmpty ? "a deleted file" : issue.path), \(issue.place)"
       return issue.fileId.map { .link(name, to: Link("stripes", $0, String(issue.stripe))) } ?? name
     }
     table.column("Severity") { finding in
