@@ -15,6 +15,10 @@ struct DeferredCreation {
   let provenance = Provenance.current
   /// False from the first attempt to record it.
   var takesChanges = true
+  /// The entries in the caches of clients that it makes invalid.
+  let changes: [FileSystemChange]
+  /// True once queries may have gone on without it, because the log has failed.
+  var wasMissed = false
 }
 
 /// Creating a file, writing it and setting its time, owner and mode would take four commands. If one program does that alone, the
@@ -39,7 +43,8 @@ extension FileService {
       )
     }
     let creation = DeferredCreation(
-      file: try plan.get(), path: parent.map { FileName.path([name], below: $0) })
+      file: try plan.get(), path: parent.map { FileName.path([name], below: $0) },
+      changes: [.name(name, in: directory), .inode(directory)])
     return state.withLock { state in
       guard state.begunChanges == changes else { return nil }
       (state.creation, state.begunChanges) = (creation, changes + 1)
@@ -94,10 +99,19 @@ extension FileService {
     var file = waiting.file
     // The content has the newest time, whether a write or a call has set it.
     if content?.inode == file.attributes.inode { (file.content, file.change.modified) = (content, nil) }
-    let reply = try await waiting.provenance.bind { [file] () throws(FileOperationError) in
-      try await send(.createFile(file), id: nil)
+    let reply: NamespaceDomain.Reply
+    do {
+      reply = try await waiting.provenance.bind { [file] () throws(FileOperationError) in
+        try await send(.createFile(file), id: nil)
+      }
+    } catch {
+      state.withLock { $0.creation?.wasMissed = true }
+      throw error
     }
-    state.withLock { $0.creation = nil }
+    // The creator's own cache may lack the file too, so no client is left out.
+    if state.withLock({ $0.creation.take() })?.wasMissed == true {
+      changes.publish(waiting.changes, from: .zero)
+    }
     return file.content == nil ? nil : reply
   }
 
@@ -107,7 +121,8 @@ extension FileService {
 
   /// For queries, which go on without the log.
   func recordCreationIfPossible() async {
-    guard state.withLock({ $0.creation != nil }), namespace.refusal == nil else { return }
+    if state.withLock({ $0.creation == nil }) { return }
+    if namespace.refusal != nil { return state.withLock { $0.creation?.wasMissed = true } }
     do { try await recordCreation() } catch {
       logger.debug("recording a new file failed", ["cause": .error(error)])
     }

@@ -2,7 +2,6 @@
 
 import contextlib
 import errno
-import mmap
 import os
 import resource
 import signal
@@ -75,16 +74,34 @@ def test_a_new_file_is_recorded_with_its_first_close(folder):
     node.verify_and_stop()
 
 
-def test_readers_follow_a_file_that_is_written_past_the_page_cache(folder):
+def test_a_new_file_is_listed_once_the_tables_take_it(folder):
+    node = create_node(folder).start(prefix=["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"])
+    limits = resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE)
+    directory = folder / "own/directory"
+    directory.mkdir()
+    with open(directory / "file", "wb", 0) as file:
+        file.write(NEW)
+        resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (48 << 10, limits[1]))
+        assert os.listdir(directory) == []
+        resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, limits)
+        wait("fsync to succeed", lambda: os.fsync(file.fileno()) is None, ignoring=(OSError,))
+    # The kernel would keep the first listing for a minute.
+    wait("the name", lambda: os.listdir(directory) == ["file"], seconds=20)
+    assert node.retrieve("/directory/file") == NEW
+    node.verify_and_stop()
+
+
+def test_a_write_through_a_descriptor_of_root_clears_the_set_user_id_bit(folder):
     node = create_node(folder).start()
-    path = folder / "own/file"
-    with open(path, "wb", 0) as writer, open(path, "rb", 0) as reader:
-        writer.write(b"first")
-        with mmap.mmap(reader.fileno(), 5, prot=mmap.PROT_READ) as mapping:
-            assert reader.read() == mapping[:] == b"first"
-            writer.write(b" second")
-            os.pwrite(writer.fileno(), b"F", 0)
-            assert (reader.read(), mapping[:]) == (b" second", b"First")
+    with mount_remotely(node) as client:
+        for path in (folder / "own/near", folder / "remote/far"):
+            with open(path, "wb", 0) as file:
+                os.fchmod(file.fileno(), 0o4755)
+                file.write(b"root ")
+                assert os.stat(path).st_mode & 0o7777 == 0o4755
+                subprocess.run(["echo", "user"], stdout=file, user=1000, cwd="/", check=True)
+            assert (os.stat(path).st_mode & 0o7777, read(path)) == (0o755, b"root user\n")
+        client.stop()
     node.verify_and_stop()
 
 

@@ -665,11 +665,9 @@ def remote_mount(node, *options):
 
 
 @pytest.mark.needs("loop")
-@pytest.mark.parametrize("cache", ["off", "on"])
-def test_a_synchronous_write_without_the_page_cache_outlasts_a_power_cut(folder, cache):
-    """A new file that is opened only for writing bypasses the cache of any mount."""
+def test_a_synchronous_write_without_the_page_cache_outlasts_a_power_cut(folder):
     machine = Machine(folder)
-    with machine.node as node, remote_mount(node.start(), "-o", f"cache={cache}") as (remote, _):
+    with machine.node as node, remote_mount(node.start(), "-o", "cache=off") as (remote, _):
         descriptor = os.open(remote / "file", os.O_WRONLY | os.O_CREAT | os.O_DSYNC)
         os.write(descriptor, b"synced")
         os.close(descriptor)

@@ -8,27 +8,29 @@ import Synchronization
 
 /// A file as the kernel has opened it, with one handle of `FileOperations`. The kernel names it by its address.
 final class KernelFile: Sendable {
+  /// The properties of a handle that decide what a write through it does.
+  private struct Access: Hashable {
+    let appends: Bool
+    /// Only the writes of root leave the set-user-id bit.
+    let isRoot: Bool
+  }
+
   let handle: FileHandle
   let inode: InodeNumber
   let mode: OpenMode
   /// The size when it was opened.
   let size: UInt64
-  /// True if its reads and writes bypass the page cache.
-  let isDirect: Bool
   private let opener: Caller
   /// The number of writes that have ended.
-  private let writes: Atomic<Int>
+  private let writes = Atomic(0)
   /// The number of writes that a flush has stored.
   private let flushedWrites = Atomic(0)
-  /// The same file, opened for appending if `handle` is not, and the other way round.
-  private let counterpart = LockedValue<FileHandle?>(nil)
+  /// The same file, opened for the writes that `handle` does not suit.
+  private let counterparts = LockedValue<[Access: FileHandle]>([:])
   /// The attributes at the last lock.
   private let observed = LockedValue<FileAttributes?>(nil)
 
-  init(_ opened: OpenedFile, _ mode: OpenMode, by opener: Caller, isCreated: Bool, isDirect: Bool) {
-    // The service may leave the creation to the first flush.
-    writes = Atomic(isCreated ? 1 : 0)
-    self.isDirect = isDirect
+  init(_ opened: OpenedFile, _ mode: OpenMode, by opener: Caller) {
     handle = opened.handle
     inode = opened.attributes.inode
     (self.mode, size) = (mode, opened.attributes.size)
@@ -61,6 +63,9 @@ final class KernelFile: Sendable {
   /// content too, and report its errors.
   var needsFlush: Bool { flushedWrites.load(ordering: .acquiring) < writes.load(ordering: .acquiring) }
 
+  /// The service may leave the creation of a file to its first flush.
+  func noteCreation() { writes.add(1, ordering: .releasing) }
+
   func flush(_ operations: any FileOperations) async throws(FileOperationError) {
     let count = writes.load(ordering: .acquiring)
     for handle in handles { try await operations.flush(handle) }
@@ -75,25 +80,35 @@ final class KernelFile: Sendable {
     }
   }
 
-  var handles: [FileHandle] { [handle] + [counterpart.withLock { $0 }].compactMap(\.self) }
+  var handles: [FileHandle] { [handle] + counterparts.withLock { Array($0.values) } }
 
-  /// The handle for a write. A program may have changed O_APPEND since it opened the file, and pages that were changed through a
-  /// memory mapping are written to their place, through whichever open file the kernel finds.
-  func handle(appends: Bool, _ operations: any FileOperations) async throws(FileOperationError) -> FileHandle
+  /// The handle for a write. A program may have changed O_APPEND since it opened the file, or passed the descriptor to another user.
+  /// Pages that were changed through a memory mapping are written to their place, through whichever open file the kernel finds.
+  func handle(appends: Bool, for writer: Caller, _ operations: any FileOperations)
+    async throws(FileOperationError)
+    -> FileHandle
   {
-    if appends == mode.contains(.append) { return handle }
-    if let existing = counterpart.withLock({ $0 }) { return existing }
-    let mode = mode.symmetricDifference(.append).subtracting([.truncate, .exclusive])
-    // Opened as the same user, since writes clear the set-user-id bit unless that user is root.
-    let caller = Caller(user: opener.user, group: opener.group, needsCheck: false)
+    let user = opener.user == 0 ? writer : opener
+    let access = Access(appends: appends, isRoot: user.user == 0)
+    if access == Access(appends: mode.contains(.append), isRoot: opener.user == 0) { return handle }
+    if let existing = counterparts.withLock({ $0[access] }) { return existing }
+    let mode = mode.subtracting([.append, .truncate, .exclusive]).union(appends ? .append : [])
+    let caller = Caller(user: user.user, group: user.group, needsCheck: false)
     let opened = try await operations.open(inode, mode, as: caller).handle
-    let used = counterpart.withLock { counterpart in
-      if counterpart == nil { counterpart = opened }
-      return counterpart ?? opened
+    let used = counterparts.withLock { counterparts in
+      if counterparts[access] == nil { counterparts[access] = opened }
+      return counterparts[access] ?? opened
     }
     // Another write was first.
     if used != opened { try await operations.close(opened) }
     return used
+  }
+
+  /// The handle for a change that does not depend on O_APPEND.
+  func handle(for writer: Caller, _ operations: any FileOperations) async throws(FileOperationError)
+    -> FileHandle
+  {
+    try await handle(appends: mode.contains(.append), for: writer, operations)
   }
 }
 
@@ -127,7 +142,10 @@ final class KernelFileTable: Sendable {
   var inodes: Set<InodeNumber> { state.withLock { Set($0.files.values.map(\.inode)) } }
 
   /// Adds a file and sets what the kernel needs to know of it.
-  func add(_ file: KernelFile, _ opened: OpenedFile, _ information: inout fuse_file_info) {
+  func add(_ opened: OpenedFile, _ mode: OpenMode, by caller: Caller, _ information: inout fuse_file_info)
+    -> KernelFile
+  {
+    let file = KernelFile(opened, mode, by: caller)
     information.fh = UInt64(UInt(bitPattern: Unmanaged.passUnretained(file).toOpaque()))
     let (address, generation) = (information.fh, (opened.attributes.generation, opened.attributes.modified))
     let isUnchanged = state.withLock { state in
@@ -139,6 +157,7 @@ final class KernelFileTable: Sendable {
     }
     // Close-to-open consistency: a file that is opened shows what other clients wrote before they closed it.
     information.keep_cache = isUnchanged ? 1 : 0
+    return file
   }
 
   func remove(_ file: KernelFile) {

@@ -60,10 +60,10 @@ extension Mount {
       let appends = information.pointee.flags & O_APPEND != 0 && !isFromPageCache
       let isSynchronous = information.pointee.flags & O_DSYNC != 0 && !isFromPageCache
       request.execute { request, mount throws(FileOperationError) in
-        let handle = try await file.handle(appends: appends, mount.operations)
+        let handle = try await file.handle(appends: appends, for: request.caller, mount.operations)
         try await file.write(written, through: handle, at: UInt64(offset), mount.operations)
         // The kernel follows such a write with an fsync only if it has passed through the page cache.
-        if isSynchronous && file.isDirect { try await mount.operations.sync(handle) }
+        if isSynchronous && !mount.options.usesCache { try await mount.operations.sync(handle) }
         fuse_reply_write(request.pointer, count)
       }
     }
@@ -107,7 +107,8 @@ extension Mount {
       guard let file = KernelFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
       let range = UInt64(offset)..<UInt64(offset) + UInt64(length)
       MountRequest(request).execute { request, mount throws(FileOperationError) in
-        try await mount.operations.allocate(range, mode: mode, of: file.handle)
+        let handle = try await file.handle(for: request.caller, mount.operations)
+        try await mount.operations.allocate(range, mode: mode, of: handle)
         request.succeed()
       }
     }
@@ -116,10 +117,11 @@ extension Mount {
         return MountRequest(request).fail(.badDescriptor)
       }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
+        let handle = try await to.handle(for: request.caller, mount.operations)
         // The caller continues where this ends.
         if source == target, from.size >= FileSharing.bytesMinimum, UInt64(source) < from.size,
           case let shared = try await mount.operations.share(
-            min(count, Mount.sharedBytesMaximum), at: UInt64(source), of: from.handle, with: to.handle),
+            min(count, Mount.sharedBytesMaximum), at: UInt64(source), of: from.handle, with: handle),
           shared > 0
         {
           fuse_reply_write(request.pointer, shared)
@@ -132,7 +134,7 @@ extension Mount {
             from.handle, at: UInt64(source) + UInt64(copied),
             count: min(count - copied, MountChannel.transferBytesMaximum))
           if part.isEmpty { break }
-          try await to.write(part, through: to.handle, at: UInt64(target) + UInt64(copied), mount.operations)
+          try await to.write(part, through: handle, at: UInt64(target) + UInt64(copied), mount.operations)
           copied += part.count
         }
         fuse_reply_write(request.pointer, copied)
@@ -153,15 +155,13 @@ extension Mount {
     _ reply: (inout fuse_file_info) -> Int32
   ) async throws(FileOperationError) {
     var information = information
-    // The next `open` drops the cached pages of a changed file, so filling them for a program that cannot read would be in vain.
-    let isDirect = !options.usesCache || isCreated && !mode.contains(.read) && mixesDirectAndCachedFiles
-    let file = KernelFile(opened, mode, by: caller, isCreated: isCreated, isDirect: isDirect)
-    openFiles.add(file, opened, &information)
+    let file = openFiles.add(opened, mode, by: caller, &information)
+    if isCreated { file.noteCreation() }
     // The kernel drops the content of a file that has changed, but not its size.
     if information.keep_cache == 0 && !isCreated {
       fuse_lowlevel_notify_inval_inode(session, file.inode.rawValue, -1, 0)
     }
-    if isDirect {
+    if !options.usesCache {
       information.direct_io = 1
       information.keep_cache = 0
     }

@@ -36,7 +36,6 @@ public final class Mount: @unchecked Sendable {
   private struct State {
     var device: String?
     var isInitialized = false
-    var mixesDirectAndCachedFiles = false
     var initializationWaiter: Waiter<Void>?
     var openChannels: [MountChannel] = []
     var isDetached = false
@@ -156,16 +155,13 @@ public final class Mount: @unchecked Sendable {
   // MARK: Called by the channels
 
   /// Libfuse and the kernel have agreed on a protocol.
-  func didInitialize(mixesDirectAndCachedFiles: Bool) {
+  func didInitialize() {
     let waiter = state.withLock { state in
-      (state.isInitialized, state.mixesDirectAndCachedFiles) = (true, mixesDirectAndCachedFiles)
+      state.isInitialized = true
       return state.initializationWaiter.take()
     }
     waiter?.resume()
   }
-
-  /// True if a direct write drops the pages that other descriptors of the file have cached, as it does since Linux 6.6.
-  var mixesDirectAndCachedFiles: Bool { state.withLock { $0.mixesDirectAndCachedFiles } }
 
   /// A channel has ended, and sends no more replies.
   func channelDidEnd(_ channel: MountChannel) async {

@@ -23,8 +23,6 @@ final class MountChannel: @unchecked Sendable {
   private static let idleTasksMaximum = 16
   /// Requests executed without a pause for other tasks of the loop.
   private static let requestsPerJob = 32
-  /// FUSE_DIRECT_IO_ALLOW_MMAP: shared mappings also without the page cache.
-  private static let allowsDirectMappings: UInt32 = 1 << 4
 
   let loop: EventLoop
   private let mount: Mount
@@ -229,8 +227,8 @@ final class MountChannel: @unchecked Sendable {
       buffer.mem = UnsafeMutableRawPointer(mutating: bytes.baseAddress)
       fuse_session_process_buf(mount.session, &buffer)
       if isInitialization {
-        let moreFlags = offered.take()?.moreFlags ?? 0
-        mount.didInitialize(mixesDirectAndCachedFiles: moreFlags & Self.allowsDirectMappings != 0)
+        offered = nil
+        mount.didInitialize()
       }
     }
   }
@@ -298,7 +296,8 @@ final class MountChannel: @unchecked Sendable {
     let settings = reply.assumingMemoryBound(to: fuse_init_out.self)
     // Otherwise the kernel asks before each write whether the file has capabilities that the write removes.
     settings.pointee.flags |= offered.flags & UInt32(FUSE_HANDLE_KILLPRIV_V2)
-    settings.pointee.flags2 |= offered.moreFlags & allowsDirectMappings
+    // FUSE_DIRECT_IO_ALLOW_MMAP: shared mappings also without the page cache.
+    settings.pointee.flags2 |= offered.moreFlags & 1 << 4
   }
 }
 
