@@ -82,10 +82,11 @@ def test_a_new_file_is_listed_once_the_tables_take_it(folder):
     with open(directory / "file", "wb", 0) as file:
         file.write(NEW)
         resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (48 << 10, limits[1]))
-        assert os.listdir(directory) == []
+        # The first listing makes the kernel ask for the directory's times again. After the second it has all that it needs.
+        assert os.listdir(directory) == os.listdir(directory) == []
         resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, limits)
         wait("fsync to succeed", lambda: os.fsync(file.fileno()) is None, ignoring=(OSError,))
-    # The kernel would keep the first listing for a minute.
+    # The kernel would keep the empty listing for a minute.
     wait("the name", lambda: os.listdir(directory) == ["file"], seconds=20)
     assert node.retrieve("/directory/file") == NEW
     node.verify_and_stop()
