@@ -16,9 +16,9 @@ public enum CheckDepth: Hashable, Sendable {
 
 extension ChunkStore {
   /// Checks all chunks of some stripes, and returns those of each that are damaged.
-  public func check(_ stripes: [StoredStripe], _ depth: CheckDepth) async -> [Result<
-    [ChunkDamage], ChunkError
-  >] {
+  public func check(
+    _ stripes: [StoredStripe], _ depth: CheckDepth
+  ) async -> [Result<[ChunkDamage], ChunkError>] {
     let found = await examineAll(of: stripes, depth)
     guard depth == .deep else { return found.map { $0.map(chunkDamage(in:)) } }
     return await concurrently(found) { [self] found throws(ChunkError) in
@@ -58,9 +58,9 @@ extension ChunkStore {
 
   /// Examines all chunks of some stripes. Those on stalled disks count as offline, unless the content depends on them.
   /// Only a deep examination returns their data.
-  private func examineAll(of stripes: [StoredStripe], _ depth: CheckDepth) async -> [Result<
-    FoundShards, ChunkError
-  >] {
+  private func examineAll(
+    of stripes: [StoredStripe], _ depth: CheckDepth
+  ) async -> [Result<FoundShards, ChunkError>] {
     if Task.isCancelled { return stripes.map { _ in .failure(.notRun(.cancelled)) } }
     let all = stripes.map { (FoundShards($0), $0.isValid ? Array($0.disks.indices) : []) }
     var results: [Result<FoundShards, ChunkError>] = []

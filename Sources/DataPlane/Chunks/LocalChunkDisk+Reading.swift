@@ -14,9 +14,7 @@ extension LocalChunkDisk {
 
   private func read(
     _ name: ChunkFileName, into shard: ShardBuffer, describes: Bool, with reader: ChunkPacks.Reader
-  )
-    throws(FileError) -> Result<ChunkHeader, ChunkDamage.Kind>
-  {
+  ) throws(FileError) -> Result<ChunkHeader, ChunkDamage.Kind> {
     defer { withExtendedLifetime(shard) {} }
     let header = try find { () throws(FileError) in
       try packs.read(name, with: reader).map { Self.copy($0.bytes, into: shard.memory) }
@@ -121,11 +119,9 @@ extension LocalChunkDisk {
     return .success(header)
   }
 
-  private static func verify(_ header: ByteBuffer, _ shard: UnsafeMutableRawBufferPointer, describes: Bool)
-    -> Result<
-      ChunkHeader, ChunkDamage.Kind
-    >
-  {
+  private static func verify(
+    _ header: ByteBuffer, _ shard: UnsafeMutableRawBufferPointer, describes: Bool
+  ) -> Result<ChunkHeader, ChunkDamage.Kind> {
     let headerBytes = header.count
     do throws(ChunkFormatError) {
       let header = try header.withReadableBytes { bytes throws(ChunkFormatError) in

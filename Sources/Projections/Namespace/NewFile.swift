@@ -54,10 +54,8 @@ extension NamespaceDecider {
       events += change.events.map { NewEvent($0.at(time.nanoseconds), about: EventKey.inode(inode.rawValue)) }
       stored.attributes = change.attributes
     }
-    if let found = try await read({ queries throws(DatabaseError) in try await queries.inode(planned.inode) }
-    ),
-      found.attributes.fileID == planned.fileID
-    {
+    let found = try await read { queries throws(DatabaseError) in try await queries.inode(planned.inode) }
+    if let found, found.attributes.fileID == planned.fileID {
       // This repeats a command that failed although its events were recorded.
       stored = found
     } else {

@@ -21,6 +21,26 @@ struct DeferredCreation {
   var wasMissed = false
 }
 
+/// The commands of a service, as far as they decide whether the tables are a sound basis for planning a creation.
+struct CommandActivity {
+  /// A plan is outdated once this has changed.
+  private(set) var serial = 0
+  private var running = 0
+  /// The serial at the last failure, until a later command has succeeded. Meanwhile the log may have events that the tables lack.
+  private var failure: Int?
+
+  var isSettled: Bool { running == 0 && failure == nil }
+
+  mutating func begin() { (running, serial) = (running + 1, serial + 1) }
+  mutating func end() { running -= 1 }
+  mutating func outdatePlans() { serial += 1 }
+  mutating func noteFailure() { failure = serial }
+
+  mutating func noteSuccess(ofCommandSentAt sent: Int) {
+    if let last = failure, sent > last { failure = nil }
+  }
+}
+
 /// Creating a file, writing it and setting its time, owner and mode would take four commands. If one program does that alone, the
 /// creation waits in memory until the file is closed, and one command records all of it.
 ///
@@ -32,7 +52,7 @@ extension FileService {
     of node: NewInode, name: ByteBuffer, in directory: InodeNumber, as caller: Caller, by client: UUID
   ) async throws(FileOperationError) -> FileAttributes? {
     guard !chunks.isInCluster, refusal == nil, namespace.refusal == nil,
-      let changes = state.withLock({ $0.creation == nil && $0.runningCommands == 0 ? $0.begunChanges : nil })
+      let serial = state.withLock({ $0.creation == nil && $0.activity.isSettled ? $0.activity.serial : nil })
     else { return nil }
     try await checkPathLocks(against: .name(name, in: directory), by: client)
     let now = clock.now()
@@ -46,8 +66,9 @@ extension FileService {
       file: try plan.get(), path: parent.map { FileName.path([name], below: $0) },
       changes: [.name(name, in: directory), .inode(directory)])
     return state.withLock { state in
-      guard state.begunChanges == changes else { return nil }
-      (state.creation, state.begunChanges) = (creation, changes + 1)
+      guard state.activity.serial == serial else { return nil }
+      state.creation = creation
+      state.activity.outdatePlans()
       return creation.file.attributes
     }
   }

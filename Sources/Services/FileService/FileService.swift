@@ -48,6 +48,8 @@ public final class FileService: Sendable {
 
   struct State: ~Copyable {
     var policies: StoragePolicies
+    /// Rises whenever an open file may have got another policy.
+    var policyChanges = 0
     /// Those of the cluster that files cannot have, so that each is logged once.
     var ignoredPolicies: Set<ScopePath> = []
     var files: [InodeNumber: OpenFile] = [:]
@@ -73,9 +75,9 @@ public final class FileService: Sendable {
     /// Those that the tables do not have yet.
     var accessTimes: [InodeNumber: Timestamp] = [:]
     var creation: DeferredCreation?
-    var runningCommands = 0
-    /// Rises with each command, and with everything else that makes the plan of a creation outdated.
-    var begunChanges = 0
+    var activity = CommandActivity()
+    /// True after a command has failed that may take effect all the same, which no client has been told.
+    var mayHaveUnpublishedChanges = false
   }
 
   private static let newFormat = 2
@@ -248,8 +250,8 @@ public final class FileService: Sendable {
   private func execute(_ command: NamespaceCommand, by client: UUID?) async throws(FileOperationError)
     -> NamespaceDomain.Reply
   {
-    state.withLock { ($0.runningCommands, $0.begunChanges) = ($0.runningCommands + 1, $0.begunChanges + 1) }
-    defer { state.withLock { $0.runningCommands -= 1 } }
+    state.withLock { $0.activity.begin() }
+    defer { state.withLock { $0.activity.end() } }
     let content: ContentChange? = if case .write(let change) = command { change } else { nil }
     if let reply = try await recordCreation(with: content) { return reply }
     return try await send(command, id: client == nil ? nil : RecordedRequest.takeKey())
@@ -259,6 +261,7 @@ public final class FileService: Sendable {
   func send(_ command: NamespaceCommand, id: ByteBuffer?) async throws(FileOperationError)
     -> NamespaceDomain.Reply
   {
+    let serial = state.withLock { $0.activity.serial }
     do throws(CommandError<FileOperationError>) {
       let accepted = try await namespace.submit(command, id: id)
       // The event is in the log, but the tables could not take it: the caller's next step would not find what it has made.
@@ -267,10 +270,18 @@ public final class FileService: Sendable {
       {
         throw CommandError<FileOperationError>.unavailable(cause, isCertain: false)
       }
+      state.withLock { state in
+        state.activity.noteSuccess(ofCommandSentAt: serial)
+        if case .rename = command, !state.policies.scopes.isEmpty { state.policyChanges += 1 }
+      }
       return accepted.reply
     } catch .refused(let error) {
       throw error
     } catch {
+      state.withLock { state in
+        state.activity.noteFailure()
+        if command.changesFiles { state.mayHaveUnpublishedChanges = true }
+      }
       try await confirmLeadership()
       logger.error("file system command failed", ["cause": .describing(error)])
       throw FileOperationError(error)
@@ -279,7 +290,7 @@ public final class FileService: Sendable {
 
   /// Waits for the commands that have been submitted. A creation that is being planned becomes a later command.
   func awaitCommands() async throws(FileOperationError) {
-    state.withLock { $0.begunChanges += 1 }
+    state.withLock { $0.activity.outdatePlans() }
     do { try await commands.acquire(Self.commandsMaximum) } catch {
       throw FileOperationError(.interrupted)
     }
@@ -379,6 +390,7 @@ public final class FileService: Sendable {
     if writes, let refusal = inode.attributes.inode.isInSnapshot ? .snapshotIsReadOnly : refusal {
       throw refusal
     }
+    let policyChanges = state.withLock { $0.policyChanges }
     let coding = writes ? try await coding(of: inode, isNew: isNew) : nil
     let number = inode.attributes.inode
     let folder = folder(of: inode)
@@ -391,7 +403,9 @@ public final class FileService: Sendable {
       state.files[number] = file
       file.state.withLock { file in
         file.handles += 1
-        if writes { file.buffer.adopt(coding) }
+        guard writes else { return }
+        file.buffer.adopt(coding)
+        if file.buffer.coding == coding { file.policyChanges = policyChanges }
       }
       return file
     }
@@ -432,11 +446,24 @@ public final class FileService: Sendable {
       .with(stripeBytes: inode.stripeBytes)
   }
 
+  /// Gives a file that has stayed open the policy that its path has now. Its stripes keep their size.
+  func refreshPolicy(of file: OpenFile) async throws(FileOperationError) {
+    let changes = state.withLock { $0.policyChanges }
+    if file.state.withLock({ $0.policyChanges }) == changes { return }
+    let isNew = deferredCreation(of: file.inode) != nil
+    let stored = isNew ? StoredInode(file.attributes) : try await inode(file.inode)
+    let policy = try await coding(of: stored, isNew: isNew)
+    file.state.withLock { file in
+      file.buffer.adopt(policy.with(stripeBytes: file.buffer.coding.stripeBytes))
+      file.policyChanges = changes
+    }
+  }
+
   /// The policies for new stripes.
   public var policies: StoragePolicies {
     get { state.withLock { $0.policies } }
     set {
-      state.withLock { $0.policies = newValue }
+      state.withLock { if exchange(&$0.policies, with: newValue) != newValue { $0.policyChanges += 1 } }
       logCopies?.follow(newValue)
     }
   }

@@ -8,6 +8,8 @@ final class OpenFile: Sendable {
   struct State: ~Copyable {
     var buffer: WriteBuffer
     var handles = 0
+    /// The service's count when the policy in the buffer was looked up.
+    var policyChanges = 0
     /// The path for the headers of chunks; nil until it is needed.
     var path: String?
     /// True if a call has failed for lack of disks while a truncation was not committed. The `close` that follows must not commit it.

@@ -51,7 +51,8 @@ extension Repairer {
     if listed.isEmpty { return [:] }
     let before = listed.map { service.location(of: $0.stripe, in: $0.file) }
     var after = await change(before)
-    let written = listed.indices.filter { index in after[index].map { $0 != before[index] } == .success(true)
+    let written = listed.indices.filter { index in
+      if case .success(let stripe) = after[index] { stripe != before[index] } else { false }
     }
     if !written.isEmpty {
       do { try await chunks.sync() } catch { for index in written { after[index] = .failure(error) } }
@@ -94,13 +95,9 @@ extension Repairer {
       if try await service.stripe(listed.id)?.stripe != listed.stripe { return nil }
       throw FileOperationError(error)
     }
+    let move = NamespaceCommand.moveStripe(FileStripe(stripe), replacing: stripe.version, origin: origin)
     let isShared: Bool
-    do {
-      isShared = try await service.submit(
-        .moveStripe(FileStripe(stripe), replacing: stripe.version, origin: origin)
-      )
-      .isShared
-    } catch {
+    do { isShared = try await service.submit(move).isShared } catch {
       if error.number != .stale { throw error }
       service.garbage.add([stripe])
       return nil

@@ -201,4 +201,27 @@ import Testing
       #expect(try await client.content(of: "copy") == large)
     }
   }
+
+  @Test("A file that stays open follows a new policy, and a move", arguments: [false, true])
+  func policyOfOpenFile(isMoved: Bool) async throws {
+    try await FileServiceFixture().withService { service in
+      let client = service.connect(as: Self.client, defersCreations: true)
+      let (name, safe) = (
+        ByteBuffer("file"), try StripeCoding(dataChunks: 2, parityChunks: 2, stripeBytes: 2000)
+      )
+      let directory = try await client.create(
+        NewNode(.directory, mode: 0o755), as: ByteBuffer("safe"), in: .root, as: .root)
+      if isMoved { service.policies.scopes["/safe"] = safe }
+      let opened = try await client.createAndOpen(
+        NewNode(.file, mode: 0o644), as: name, in: isMoved ? .root : directory.inode, .write, as: .root)
+      if isMoved {
+        try await client.rename(name, in: .root, to: name, in: directory.inode, .keep, as: .root)
+      } else {
+        service.policies.scopes["/safe"] = safe
+      }
+      try await client.write(Self.content, to: opened.handle, at: 0)
+      try await client.close(opened.handle)
+      #expect(try await stripes(service).map(\.stripe.parityChunks) == [2, 2, 2])
+    }
+  }
 }

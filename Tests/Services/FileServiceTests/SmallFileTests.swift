@@ -86,6 +86,23 @@ struct SmallFileTests {
     #expect(try await fixture.domain.verify().holds)
   }
 
+  @Test func `nothing is planned from a failure until a later command has succeeded`() {
+    var activity = CommandActivity()
+    activity.begin()
+    let early = activity.serial
+    activity.begin()
+    activity.noteFailure()
+    activity.noteSuccess(ofCommandSentAt: early)
+    activity.end()
+    activity.end()
+    #expect(!activity.isSettled)
+    activity.begin()
+    activity.noteSuccess(ofCommandSentAt: activity.serial)
+    #expect(!activity.isSettled)
+    activity.end()
+    #expect(activity.isSettled)
+  }
+
   @Test func `other clients find a file whose creation waits`() async throws {
     try await FileServiceFixture().withService { service in
       let (files, others) = (

@@ -439,7 +439,8 @@ def test_replaced_disks_that_return_are_merged_with_their_replacements(folder):
         assert "If a replaced disk returns" in node.files("repair", code=DATA_LOST)
         node.stop()
         for disk in ("d0", "d1"):
-            run(["sh", "-c", f"cp -an away-{disk}/[0-9]* {disk}/"], cwd=folder)
+            away = folder / f"away-{disk}"
+            run(["cp", "-an", *away.glob("[0-9]*"), *away.glob("packs"), folder / disk])
         node.start().files("repair")
         compare(node, files)
 

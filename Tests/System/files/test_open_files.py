@@ -92,6 +92,22 @@ def test_a_new_file_is_listed_once_the_tables_take_it(folder):
     node.verify_and_stop()
 
 
+def test_a_mount_shows_a_change_that_has_failed_and_taken_effect(folder):
+    node = create_node(folder, settings={"files.checkpoint_interval": "1s"})
+    node.start(prefix=["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"])
+    path = write(folder / "own/file", OLD)
+    # No checkpoint may be the first to fail.
+    run(["sync", path])
+    limits = resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE)
+    resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (48 << 10, limits[1]))
+    with pytest.raises(OSError):
+        os.chmod(path, 0o606)
+    assert os.stat(path).st_mode & 0o777 != 0o606
+    resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, limits)
+    wait("the mode", lambda: os.stat(path).st_mode & 0o777 == 0o606, seconds=30)
+    node.verify_and_stop()
+
+
 def test_a_write_through_a_descriptor_of_root_clears_the_set_user_id_bit(folder):
     node = create_node(folder).start()
     with mount_remotely(node) as client:
