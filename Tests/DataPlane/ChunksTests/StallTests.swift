@@ -189,8 +189,8 @@ struct StallTests {
       try await fixture.store.sync()
       isSynced.withLock { $0 = true }
     }()
-    try await fixture.pass(seconds: 100)
-    try await fixture.pass(seconds: 100)
+    // Time that passes before a disk's thread has begun does not count against it.
+    try await fixture.pass(seconds: 200, afterBlocking: 3)
     #expect(fixture.suspects.count == 3 && !isSynced.withLock { $0 })
     try await fixture.thaw()
     try await synced

@@ -32,7 +32,7 @@ struct SmallFileTests {
 
   private static let past = AttributeChange.Time.at(Timestamp(nanoseconds: 5))
 
-  /// What a program does to its new file, and whether the log gets nothing before the file is closed.
+  /// The steps of a program on its new file. `waits` is true if the log gets nothing before the file is closed.
   private static let programs: [(steps: [Step], waits: Bool)] = [
     ([], true), ([.write], true), ([.set(AttributeChange(accessed: past, modified: past))], true),
     // tar
