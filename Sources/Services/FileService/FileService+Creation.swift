@@ -15,26 +15,25 @@ struct DeferredCreation {
   let provenance = Provenance.current
   /// False from the first attempt to record it.
   var takesChanges = true
-  /// The entries in the caches of clients that it makes invalid.
-  let changes: [FileSystemChange]
-  /// True once queries may have gone on without it, because the log has failed.
-  var wasMissed = false
 }
 
-/// The commands of a service, as far as they decide whether the tables are a sound basis for planning a creation.
+/// The commands of a service. A command that has failed may take effect all the same, so neither a plan nor the cache of a client can
+/// rely on what the tables have shown meanwhile.
 struct CommandActivity {
   /// A plan is outdated once this has changed.
   private(set) var serial = 0
   private var running = 0
-  /// The serial at the last failure, until a later command has succeeded. Meanwhile the log may have events that the tables lack.
+  /// The serial at the last failure, until a later command has succeeded.
   private var failure: Int?
+  /// True from a failure until the clients are told to drop their caches.
+  var hasUnpublishedFailure = false
 
   var isSettled: Bool { running == 0 && failure == nil }
 
   mutating func begin() { (running, serial) = (running + 1, serial + 1) }
   mutating func end() { running -= 1 }
   mutating func outdatePlans() { serial += 1 }
-  mutating func noteFailure() { failure = serial }
+  mutating func noteFailure() { (failure, hasUnpublishedFailure) = (serial, true) }
 
   mutating func noteSuccess(ofCommandSentAt sent: Int) {
     if let last = failure, sent > last { failure = nil }
@@ -63,8 +62,7 @@ extension FileService {
       )
     }
     let creation = DeferredCreation(
-      file: try plan.get(), path: parent.map { FileName.path([name], below: $0) },
-      changes: [.name(name, in: directory), .inode(directory)])
+      file: try plan.get(), path: parent.map { FileName.path([name], below: $0) })
     return state.withLock { state in
       guard state.activity.serial == serial else { return nil }
       state.creation = creation
@@ -120,19 +118,12 @@ extension FileService {
     var file = waiting.file
     // The content has the newest time, whether a write or a call has set it.
     if content?.inode == file.attributes.inode { (file.content, file.change.modified) = (content, nil) }
-    let reply: NamespaceDomain.Reply
-    do {
-      reply = try await waiting.provenance.bind { [file] () throws(FileOperationError) in
-        try await send(.createFile(file), id: nil)
-      }
-    } catch {
-      state.withLock { $0.creation?.wasMissed = true }
-      throw error
+    let reply = try await waiting.provenance.bind { [file] () throws(FileOperationError) in
+      try await send(.createFile(file), id: nil)
     }
-    // The creator's own cache may lack the file too, so no client is left out.
-    if state.withLock({ $0.creation.take() })?.wasMissed == true {
-      changes.publish(waiting.changes, from: .zero)
-    }
+    state.withLock { $0.creation = nil }
+    // Queries may have gone on without the file while the log was failing.
+    publishFailures()
     return file.content == nil ? nil : reply
   }
 
@@ -143,7 +134,7 @@ extension FileService {
   /// For queries, which go on without the log.
   func recordCreationIfPossible() async {
     if state.withLock({ $0.creation == nil }) { return }
-    if namespace.refusal != nil { return state.withLock { $0.creation?.wasMissed = true } }
+    if namespace.refusal != nil { return state.withLock { $0.activity.noteFailure() } }
     do { try await recordCreation() } catch {
       logger.debug("recording a new file failed", ["cause": .error(error)])
     }

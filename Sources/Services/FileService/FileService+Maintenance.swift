@@ -65,10 +65,7 @@ extension FileService {
   public func checkpoint(mayPostpone: Bool = false) async {
     await writeBackAll { mayPostpone && $0.postponeCommit() }
     await recordCreationIfPossible()
-    // The tables have caught up with the log once commands are taken again.
-    if namespace.refusal == nil, state.withLock({ exchange(&$0.mayHaveUnpublishedChanges, with: false) }) {
-      changes.publish([.all], from: .zero)
-    }
+    publishFailures()
     await storeAccessTimes()
     await checkpointer.run()
   }

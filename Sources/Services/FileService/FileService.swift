@@ -76,8 +76,6 @@ public final class FileService: Sendable {
     var accessTimes: [InodeNumber: Timestamp] = [:]
     var creation: DeferredCreation?
     var activity = CommandActivity()
-    /// True after a command has failed that may take effect all the same, which no client has been told.
-    var mayHaveUnpublishedChanges = false
   }
 
   private static let newFormat = 2
@@ -278,14 +276,19 @@ public final class FileService: Sendable {
     } catch .refused(let error) {
       throw error
     } catch {
-      state.withLock { state in
-        state.activity.noteFailure()
-        if command.changesFiles { state.mayHaveUnpublishedChanges = true }
-      }
+      state.withLock { $0.activity.noteFailure() }
       try await confirmLeadership()
       logger.error("file system command failed", ["cause": .describing(error)])
       throw FileOperationError(error)
     }
+  }
+
+  /// Has all clients drop their caches after a command has failed. The tables have caught up with the log once it takes commands again.
+  func publishFailures() {
+    guard namespace.refusal == nil,
+      state.withLock({ exchange(&$0.activity.hasUnpublishedFailure, with: false) })
+    else { return }
+    changes.publish([.all], from: .zero)
   }
 
   /// Waits for the commands that have been submitted. A creation that is being planned becomes a later command.
