@@ -806,7 +806,7 @@ def test_chunks_that_a_crash_has_leaked_are_removed(folder):
             os.close(descriptor)
         node.start().wait_for_lines("leaked chunks removed")
         assert len(node.chunks()) == 4 * 3 + len(unknown)
-        assert all(map(os.path.exists, unknown))
+        assert set(unknown) <= set(node.chunks())
         assert contents(node) == files
 
 

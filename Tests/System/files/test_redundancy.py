@@ -209,7 +209,9 @@ def test_df_shows_inodes_and_a_disk_without_them_is_full(folder):
 
 
 def test_chunks_leave_inodes_for_the_copies_of_the_log(folder):
-    with start(folder, ["size=16m,nr_inodes=1300"] * 3, {"files.disk_check_interval": "1h"}) as node:
+    # With packs the disks would run out of bytes first.
+    settings = {"files.disk_check_interval": "1h", "files.packs": False}
+    with start(folder, ["size=16m,nr_inodes=1300"] * 3, settings) as node:
         # Many segments of the log, which no check of the disks counts.
         for _ in range(40):
             os.setxattr(folder / "mnt", "user.filler", randbytes(15_000))
