@@ -77,7 +77,10 @@ func system(_ name: String, pkgConfig: String, debian: String) -> Target {
 func tests(_ name: String, in layer: String, _ dependencies: [Target.Dependency]) -> Target {
   .testTarget(
     name: name, dependencies: dependencies, path: "Tests/\(layer)/\(name)",
-    swiftSettings: settings(name, .off) + [.unsafeFlags(["-gnone"], .when(configuration: .release))],
+    // SwiftPM puts `-g` after our flags, so only an option of the frontend overrides it.
+    swiftSettings: settings(name, .off) + [
+      .unsafeFlags(["-Xfrontend", "-gnone"], .when(configuration: .release))
+    ],
     linkerSettings: [.unsafeFlags(["-use-ld=lld"])])
 }
 

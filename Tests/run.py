@@ -135,8 +135,8 @@ def cpu_seconds_of_children():
 
 def plan(options):
     """The jobs for the chosen parts, in the order in which they are to start."""
-    # The targets of the whole program take longest, so they come first.
-    targets = sorted(Path("Tests").glob("*/*Tests"), key=lambda path: (path.parent.name != "Program", path))
+    # The targets of these layers take longest, so they come first.
+    targets = sorted(Path("Tests").glob("*/*Tests"), key=lambda path: (path.parent.name not in ("Program", "Services"), path))
     folders = sorted({path.parent for path in Path("Tests/System").rglob("test_*.py")})
     known = {part for path in targets + folders for part in path.parts[1:]} | {"Swift", "Fuzz", "Probes"}
     if unknown := set(options.parts) - known:
@@ -170,7 +170,7 @@ def plan(options):
         # Autobahn, which is long, tests one of the probes.
         after = everything if options.long else varve
         # They share the cores with the compiler, and each of them has a limit of its own.
-        jobs.append(SystemTests("System", command + ["--long"] * options.long, 2 * limit, after, env))
+        jobs.append(SystemTests("System", command + ["--long"] * options.long, 3 * limit, after, env))
         if options.long and not options.only and Path("Tests/System/cluster") in folders:
             jobs.append(SystemTests("System on Kafka", [*command, "--long", "--engine=kafka"], 2 * limit, jobs[-1], env))
         if options.long and not options.only and Path("Tests/System/files") in folders:

@@ -79,6 +79,7 @@ struct VolumesFeature: Feature {
   private func openVolumes(_ parts: VolumeDependencies, _ pool: BlockingPool, _ logger: Logger) async throws
     -> VolumeServer
   {
+    try VolumeServer.loadImageLibrary()
     if let width = options.offsetWidth { return try await open(width, parts, pool, logger) }
     let wide: String
     do {

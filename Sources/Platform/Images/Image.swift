@@ -15,14 +15,26 @@ public struct Image: ~Copyable {
   #if canImport(CGD)
     private let handle: gdImagePtr
 
-    private static let isSilent: Void = cgd_be_silent()
+    private static let library = {
+      var functions = cgd_functions()
+      let failure = cgd_load(&functions).map { String(cString: $0) }
+      return (functions: functions, failure: failure)
+    }()
+
+    /// An image exists only if the library has been loaded.
+    private static var gd: cgd_functions { library.functions }
+
+    /// Loads libgd. The first image does that too, but a server should learn of a failure when it starts.
+    public static func loadLibrary() throws(ImageError) {
+      if let failure = library.failure { throw .missingLibrary(failure) }
+    }
 
     private init(_ handle: gdImagePtr?, _ step: String) throws(ImageError) {
       guard let handle else { throw .failed(step) }
       self.handle = handle
     }
 
-    deinit { gdImageDestroy(handle) }
+    deinit { Self.gd.gdImageDestroy(handle) }
 
     /// Decodes an image, or the first frame of an animation.
     ///
@@ -30,26 +42,26 @@ public struct Image: ~Copyable {
     public init(decoding file: ByteBuffer) throws(ImageError) {
       guard let header = file.withReadableBytes(ImageHeader.init) else { throw .undecodable }
       try Self.check(header.size)
-      Self.isSilent
+      try Self.loadLibrary()
       let handle = file.withReadableBytes { bytes -> gdImagePtr? in
         // libgd takes a mutable pointer but only reads.
         let (data, count) = (
           UnsafeMutableRawPointer(mutating: bytes.baseAddress), Int32(clamping: bytes.count)
         )
         return switch header.format {
-        case .jpeg: gdImageCreateFromJpegPtr(count, data)
-        case .png: gdImageCreateFromPngPtr(count, data)
-        case .gif: gdImageCreateFromGifPtr(count, data)
-        case .webp: gdImageCreateFromWebpPtr(count, data)
+        case .jpeg: Self.gd.gdImageCreateFromJpegPtr(count, data)
+        case .png: Self.gd.gdImageCreateFromPngPtr(count, data)
+        case .gif: Self.gd.gdImageCreateFromGifPtr(count, data)
+        case .webp: Self.gd.gdImageCreateFromWebpPtr(count, data)
         }
       }
       guard let handle else { throw .undecodable }
-      guard gdImagePaletteToTrueColor(handle) != 0 else {
-        gdImageDestroy(handle)
+      guard Self.gd.gdImagePaletteToTrueColor(handle) != 0 else {
+        Self.gd.gdImageDestroy(handle)
         throw .failed("read")
       }
-      gdImageAlphaBlending(handle, 0)
-      gdImageSaveAlpha(handle, 1)
+      Self.gd.gdImageAlphaBlending(handle, 0)
+      Self.gd.gdImageSaveAlpha(handle, 1)
       self.handle = handle
     }
 
@@ -59,14 +71,14 @@ public struct Image: ~Copyable {
 
     /// The colour of a pixel: transparency (0 to 127), red, green and blue, one byte each.
     func color(column: Int, row: Int) -> UInt32 {
-      UInt32(bitPattern: gdImageGetTrueColorPixel(handle, Int32(column), Int32(row)))
+      UInt32(bitPattern: Self.gd.gdImageGetTrueColorPixel(handle, Int32(column), Int32(row)))
     }
 
     private static func blank(_ size: ImageSize) throws(ImageError) -> Image {
       try check(size)
-      let image = try Image(gdImageCreateTrueColor(Int32(size.width), Int32(size.height)), "created")
-      gdImageAlphaBlending(image.handle, 0)
-      gdImageSaveAlpha(image.handle, 1)
+      let image = try Image(Self.gd.gdImageCreateTrueColor(Int32(size.width), Int32(size.height)), "created")
+      Self.gd.gdImageAlphaBlending(image.handle, 0)
+      Self.gd.gdImageSaveAlpha(image.handle, 1)
       return image
     }
 
@@ -76,7 +88,7 @@ public struct Image: ~Copyable {
       precondition(
         area.top >= 0 && area.top + area.size.height <= size.height, "the area must be within the image")
       let part = try Self.blank(area.size)
-      gdImageCopy(
+      Self.gd.gdImageCopy(
         part.handle, handle, 0, 0, Int32(area.left), Int32(area.top), Int32(area.size.width),
         Int32(area.size.height))
       return part
@@ -86,10 +98,10 @@ public struct Image: ~Copyable {
     public func scaled(to size: ImageSize) throws(ImageError) -> Image {
       precondition(size.width > 0 && size.height > 0, "the size must be positive")
       try Self.check(size)
-      gdImageSetInterpolationMethod(handle, GD_LANCZOS3)
-      let scaled = try Image(gdImageScale(handle, UInt32(size.width), UInt32(size.height)), "scaled")
-      gdImageAlphaBlending(scaled.handle, 0)
-      gdImageSaveAlpha(scaled.handle, 1)
+      _ = Self.gd.gdImageSetInterpolationMethod(handle, GD_LANCZOS3)
+      let scaled = try Image(Self.gd.gdImageScale(handle, UInt32(size.width), UInt32(size.height)), "scaled")
+      Self.gd.gdImageAlphaBlending(scaled.handle, 0)
+      Self.gd.gdImageSaveAlpha(scaled.handle, 1)
       return scaled
     }
 
@@ -127,16 +139,18 @@ public struct Image: ~Copyable {
       var count: Int32 = 0
       let bytes =
         switch format {
-        case .jpeg: gdImageJpegPtr(handle, &count, Int32(quality))
-        case .png: gdImagePngPtr(handle, &count)
-        case .gif: gdImageGifPtr(handle, &count)
-        case .webp: gdImageWebpPtrEx(handle, &count, Int32(quality))
+        case .jpeg: Self.gd.gdImageJpegPtr(handle, &count, Int32(quality))
+        case .png: Self.gd.gdImagePngPtr(handle, &count)
+        case .gif: Self.gd.gdImageGifPtr(handle, &count)
+        case .webp: Self.gd.gdImageWebpPtrEx(handle, &count, Int32(quality))
         }
       guard let bytes else { throw .failed("written") }
-      defer { gdFree(bytes) }
+      defer { Self.gd.gdFree(bytes) }
       return ByteBuffer(copying: UnsafeRawBufferPointer(start: bytes, count: Int(count)))
     }
   #else
+    public static func loadLibrary() throws(ImageError) {}
+
     public init(decoding file: ByteBuffer) throws(ImageError) { throw .unavailable }
 
     public var size: ImageSize { ImageSize(width: 0, height: 0) }
@@ -193,6 +207,8 @@ public enum ImageError: Error, Equatable, Sendable, CustomStringConvertible {
   case failed(String)
   /// Built without libgd.
   case unavailable
+  /// The text is that of the dynamic loader.
+  case missingLibrary(String)
 
   public var description: String {
     switch self {
@@ -200,6 +216,7 @@ public enum ImageError: Error, Equatable, Sendable, CustomStringConvertible {
     case .tooLarge(let size, let maximum): "an image of \(size) exceeds the limit of \(maximum) pixels"
     case .failed(let step): "the image could not be \(step)"
     case .unavailable: "built without image support"
+    case .missingLibrary(let cause): "images need libgd (Debian: apt-get install libgd3): \(cause)"
     }
   }
 }

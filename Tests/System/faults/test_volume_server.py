@@ -14,7 +14,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from ..harness import PATIENCE, VARVE, Process, free_port, get, wait
+from ..harness import PATIENCE, VARVE, Process, free_port, get, run, wait
 from ..harness.clock import Clock
 from ..harness.disks import LoopDisk, cut_power
 from ..harness.seaweedfs import Master, VolumeServer
@@ -712,3 +712,13 @@ def test_a_suffix_does_not_extend_a_token_to_the_empty_files_of_others(folder):
     server.start()
     assert [server.ask(method, f"{MINE}_2", None, token(MINE))[0] for method in ("GET", "DELETE")] == [404, 400]
     assert [server.ask(method, THIRD, None, token(THIRD))[0] for method in ("GET", "DELETE")] == [200, 202]
+
+
+def test_only_the_volume_server_needs_libgd(folder):
+    (folder / "libgd.so.3").write_bytes(b"")
+    run([VARVE, "--version"], env={"LD_LIBRARY_PATH": folder})
+    server = Server(folder)
+    server.process.stop()
+    server.environment["LD_LIBRARY_PATH"] = folder
+    server.launch()
+    assert server.process.wait(PATIENCE) != 0 and "apt-get install libgd3" in server.process.output()

@@ -1,4 +1,5 @@
 import Disk
+import Images
 public import Needles
 public import Observability
 public import Runtime
@@ -22,6 +23,9 @@ public final class VolumeServer: Sendable {
   /// The modes in which the last scrub of a volume found damage.
   private let failedScrubs = LockedValue<[VolumeID: Set<VolumeServerPb_VolumeScrubMode>]>([:])
   private let scrubObservers = LockedValue<[@Sendable (VolumeServer) -> Void]>([])
+
+  /// Call it at the start. Without the library, images would be served in their full size, and no client would be told.
+  public static func loadImageLibrary() throws { try Image.loadLibrary() }
 
   /// Opens the volumes and reads the persistent state. A master must have responded before.
   ///
