@@ -138,6 +138,26 @@ import Testing
     }
   }
 
+  @Test("A chunk that a read finds intact is still there after a start", arguments: [false, true])
+  func damagedRecord(isSealed: Bool) throws {
+    let (start, chunk) = (try Self.disk(), try Self.chunk(0, bytes: 10))
+    try Self.write(chunk, as: 0, to: Self.open(start))
+    if isSealed { try Self.maintain(Self.open(start)) }
+    let path = try Self.paths(".pack", in: start)[0]
+    for offset in 0..<Pack.recordHeaderBytes + chunk.count {
+      let files = start.copy()
+      let packs = Self.open(files)
+      try packs.check {}
+      try Self.flip(offset, of: path, in: files)
+      let found = try #require(try packs.read(Self.name(0))).bytes
+      #expect((found == chunk) == (offset < Pack.recordHeaderBytes))
+      guard case .success = Result(catching: { try ChunkFile(parsing: found) }) else { continue }
+      let later = files.afterCrash(.nothing)
+      for index in try Self.paths(".index", in: later) { try later.remove(index) }
+      #expect(try Self.open(later).read(Self.name(0))?.bytes == found, "at \(offset)")
+    }
+  }
+
   @Test("Content that looks like a record is not taken for one") func recordInContent() throws {
     let files = try Self.disk()
     var forged = ByteBuffer()

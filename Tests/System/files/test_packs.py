@@ -41,13 +41,28 @@ def test_earlier_chunks_move_into_packs_while_files_change_and_deleted_ones_free
         node.verify_and_stop()
 
 
+def flip_header(record):
+    with open(record.pack, "r+b") as pack:
+        os.pwrite(pack.fileno(), bytes([os.pread(pack.fileno(), 1, record.offset + 8)[0] ^ 1]), record.offset + 8)
+
+
+def test_a_check_mends_the_headers_of_records_that_the_next_start_would_skip(folder):
+    with start(folder, 3, {"files.packs": True}) as node:
+        content = read(write(folder / "mnt/file", randbytes(6000)))
+        for record in packed_chunks(folder / "d*").values():
+            flip_header(record)
+        assert "no issues" in node.files("verify", "--deep")
+        node.kill()
+        node.start()
+        assert read(folder / "mnt/file") == content
+        node.verify_and_stop()
+
+
 def test_a_flipped_bit_costs_one_chunk_and_the_packs_alone_have_the_files(folder):
     with start(folder, 3, {"files.packs": True}) as node:
         files = {str(number): read(write(folder / f"mnt/{number}", randbytes(6000))) for number in range(20)}
         node.stop()
-        record = list(packed_chunks(folder / "d0").values())[5]
-        with open(record.pack, "r+b") as pack:
-            os.pwrite(pack.fileno(), bytes([os.pread(pack.fileno(), 1, record.offset + 8)[0] ^ 1]), record.offset + 8)
+        flip_header(list(packed_chunks(folder / "d0").values())[5])
         for index in folder.glob("d*/packs/*.index"):
             index.unlink()
         assert "1 issue" in node.files("verify", "--deep", code=ISSUES_FOUND)

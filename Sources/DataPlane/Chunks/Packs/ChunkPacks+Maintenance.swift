@@ -159,13 +159,13 @@ extension ChunkPacks {
           let bytes = try unlessUnreadable({ () throws(FileError) in
             try files.contents(of: path, bytesMaximum: Pack.chunkBytesMaximum)
           }),
-          (try? ChunkFile(parsing: bytes)) != nil
+          case let chunk = PackedChunk(name: packed, bytes: bytes, modified: status.modified), chunk.isIntact
         else { continue }
         if let pack = state.withLock({ $0.table.find(packed)?.pack }) {
           // A crash has come between the copy and the removal.
           try sync(pack)
         } else {
-          chunks.append(PackedChunk(name: packed, bytes: bytes, modified: status.modified))
+          chunks.append(chunk)
         }
         paths.append(path)
       }

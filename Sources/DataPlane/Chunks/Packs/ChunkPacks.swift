@@ -176,9 +176,12 @@ final class ChunkPacks: Sendable {
 
   /// Returns nil unless the chunk is in a pack.
   func read(_ name: ChunkFileName, with reader: Reader = Reader()) throws(FileError) -> PackedChunk? {
-    try withRecord(of: name, reader) { file, pack, entry throws(FileError) in
-      try read(entry, of: pack, in: file)
+    let found = try withRecord(of: name, reader) { file, pack, entry throws(FileError) in
+      (try read(entry, of: pack, in: file), pack, entry)
     }
+    guard let (chunk, pack, entry) = found else { return nil }
+    if chunk.hasDamagedRecord { rewrite(chunk, from: entry, of: pack) }
+    return chunk
   }
 
   func length(of name: ChunkFileName, with reader: Reader = Reader()) throws(FileError) -> Int? {
@@ -212,9 +215,7 @@ final class ChunkPacks: Sendable {
         let output = try body(file, pack, entry)
         reader.last = (pack, file)
         // Otherwise the record may have been freed meanwhile, and read as zeros.
-        if state.withLock({ $0.table.find(name).map { ($0.pack, $0.entry) == (pack, entry) } }) == true {
-          return output
-        }
+        if isCurrent(entry, of: pack) { return output }
       } catch {
         guard error.isGone, missed.map({ $0 != (pack, entry) }) ?? true else { throw error }
         missed = (pack, entry)
@@ -225,7 +226,29 @@ final class ChunkPacks: Sendable {
     return nil
   }
 
+  private func isCurrent(_ entry: PackEntry, of pack: Pack) -> Bool {
+    state.withLock { $0.table.find(entry.name).map { ($0.pack, $0.entry) == (pack, entry) } } == true
+  }
+
   // MARK: Writing
+
+  /// Gives an intact chunk a new record in the place of a damaged one. Otherwise it would pass every check, and be gone after the next
+  /// start. A chunk that is damaged itself is left to the repair of its stripe.
+  private func rewrite(_ chunk: PackedChunk, from entry: PackEntry, of pack: Pack) {
+    guard chunk.isIntact else { return }
+    let path = directory / pack.fileName
+    do throws(FileError) {
+      try withWriter { _ throws(FileError) in
+        guard isCurrent(entry, of: pack) else { return }
+        try append([chunk], syncs: true).close()
+        try storeRemovals()
+        log.warning("damaged record rewritten", ["path": .describing(path), "offset": .int(entry.offset)])
+      }
+    } catch {
+      // The reader still gets the chunk, and the next one tries again.
+      log.error("rewriting a damaged record failed", ["path": .describing(path), "cause": .error(error)])
+    }
+  }
 
   /// Adds a chunk in the place of any with its name, and returns whether there was one.
   func write(_ chunk: PackedChunk) throws(FileError) -> Bool {

@@ -85,6 +85,11 @@ struct PackedChunk: Sendable {
   /// Its header and its data.
   let bytes: ByteBuffer
   let modified: Timestamp
+  /// True if it was read from a record that a scan of its pack would skip.
+  var hasDamagedRecord = false
+
+  /// By its own checksums.
+  var isIntact: Bool { (try? ChunkFile(parsing: bytes)) != nil }
 }
 
 /// The place of a chunk in its pack.
@@ -168,10 +173,11 @@ struct Pack: Hashable, Comparable, Sendable {
   /// The chunk in a record. It has checksums of its own, so damage to the record's header costs only its time.
   func chunk(named name: PackedName, in record: ByteBuffer, otherwiseModified: Timestamp) -> PackedChunk {
     let modified = record.withReadableBytes {
-      isIntact($0, 0..<Self.recordHeaderBytes) ? Timestamp(nanoseconds: $0.number(at: 39)) : otherwiseModified
+      self.record(in: $0, at: 0) == nil ? nil : Timestamp(nanoseconds: $0.number(at: 39))
     }
     let bytes = record.slice(from: Self.recordHeaderBytes, count: record.count - Self.recordHeaderBytes)
-    return PackedChunk(name: name, bytes: bytes, modified: modified)
+    return PackedChunk(
+      name: name, bytes: bytes, modified: modified ?? otherwiseModified, hasDamagedRecord: modified == nil)
   }
 
   /// Finds the intact records in the content of a pack, whatever is between them.
