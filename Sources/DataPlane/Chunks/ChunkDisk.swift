@@ -39,6 +39,8 @@ protocol ChunkDisk: Sendable {
   /// Examines chunks one after the other. An error that it throws concerns them all.
   func examine(_ chunks: [ChunkProbe], _ depth: CheckDepth, _ patience: Patience) async throws(ChunkError)
     -> [Result<ExaminedChunk, ChunkError>]
+  /// Has the next reads of chunks come from the device, as far as they were synced or have failed to be.
+  func dropCache(of names: [ChunkFileName]) async throws(ChunkError)
   /// Reads a chunk's file as it is.
   func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer
   /// Removes chunks, and the folders that this empties. A stalled disk throws, and may remove them later.

@@ -43,16 +43,20 @@ extension ChunkStore {
     return found
   }
 
-  /// Has the next check of a stripe read what its disks have stored. After a failed write, the kernel keeps the pages as if they
-  /// had been written. Call it after a sync, since pages that are still to be written stay in the cache.
-  public func dropCache(of stripe: StoredStripe) async {
-    let results = await concurrently(Array(stripe.disks.indices)) { [self] chunk throws(ChunkError) in
-      guard let number = stripe.disks[chunk] else { return }
-      try await onDisk(number) { _ throws(ChunkError) in
-        try await localDisk(number).dropCache(of: stripe.fileName(ofChunk: chunk))
+  /// Has the next check of stripes read what their disks have stored. The kernel's cache would hide a failed write, or a bit that has
+  /// flipped on the device. Pages that are still to be written stay in the cache.
+  public func dropCache(of stripes: [StoredStripe]) async {
+    var names: [DiskNumber: [ChunkFileName]] = [:]
+    for stripe in stripes where stripe.isValid {
+      for case (let chunk, let number?) in stripe.disks.enumerated() {
+        names[number, default: []].append(stripe.fileName(ofChunk: chunk))
       }
     }
-    // The check reports the chunks that cannot be opened.
+    let results = await concurrently(names.map { (disk: $0.key, names: $0.value) }) {
+      [self] call throws(ChunkError) in
+      try await onDisk(call.disk) { disk throws(ChunkError) in try await disk.dropCache(of: call.names) }
+    }
+    // The check reports the disks that fail.
     for case .failure(let error) in results { log.debug("chunk cache not dropped", ["cause": .error(error)]) }
   }
 

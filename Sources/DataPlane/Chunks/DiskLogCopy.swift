@@ -219,8 +219,10 @@ public struct LogCopyDirectory: Sendable {
     }
   }
 
+  /// Reads from the device, since the kernel's cache would hide its damage.
   public func read(_ base: Int64, of topic: CopiedTopic) throws(FileError) -> ByteBuffer {
-    try files.contents(of: path(base, of: topic), bytesMaximum: Self.segmentBytesMaximum)
+    try files.open(path(base, of: topic), .read).advise(.dontNeed)
+    return try files.contents(of: path(base, of: topic), bytesMaximum: Self.segmentBytesMaximum)
   }
 
   /// - Parameter finish: takes over an existing segment that was appended to.

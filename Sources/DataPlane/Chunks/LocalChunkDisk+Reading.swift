@@ -156,13 +156,22 @@ extension LocalChunkDisk {
     }
   }
 
-  /// Has the next read of a chunk come from the device, as far as the chunk was synced or has failed to be.
-  func dropCache(of name: ChunkFileName) async throws(ChunkError) {
-    try await run(.read) { [self] _ throws(FileError) in
-      if try packs.dropCache(of: name) { return }
-      let file = try files.open(root / name.path, .read)
-      try file.advise(.dontNeed)
-      try file.close()
+  /// It drops whole packs, because the kernel keeps the pages that a range only touches.
+  func dropCache(of names: [ChunkFileName]) async throws(ChunkError) {
+    try await run(.read, transfers: names.count) { [self] progress throws(FileError) in
+      for path in Set(
+        try names.map { name throws(FileError) in try packs.path(of: name) ?? root / name.path })
+      {
+        do throws(FileError) {
+          let file = try files.open(path, .read)
+          try file.advise(.dontNeed)
+          try file.close()
+        } catch {
+          // The read that follows reports it.
+          log.debug("chunk cache not dropped", ["cause": .error(error)])
+        }
+        progress.record()
+      }
     }
   }
 
@@ -201,15 +210,16 @@ extension LocalChunkDisk {
       let reader = ChunkPacks.Reader()
       for name in names {
         progress.record()
-        let found = try unlessDamaged { () throws(FileError) -> FoundChunkFile? in
-          if try packs.length(of: name, with: reader) == nil,
-            let found = try files.readChunkHeader(root / name.path)
-          {
-            return found
-          }
-          return try packs.read(name, with: reader).map {
+        func packed() throws(FileError) -> FoundChunkFile? {
+          try packs.read(name, with: reader).map {
             FoundChunkFile($0.bytes, bytes: $0.bytes.count, modified: $0.modified)
           }
+        }
+        let found = try unlessDamaged { () throws(FileError) -> FoundChunkFile? in
+          // The order is that of `find`.
+          if let found = try packed() { return found }
+          if let found = try files.readChunkHeader(root / name.path) { return found }
+          return try packed()
         }
         guard let found else { continue }
         chunks.append(

@@ -213,7 +213,7 @@ struct CrashRecovery {
     let (inode, location) = (file.attributes.inode, service.location(of: stripe, in: file))
     // The record of the next sync covers this stripe, so that sync has to notice a disk that keeps failing.
     service.chunks.includeInNextSync(location)
-    await service.chunks.dropCache(of: location)
+    await service.chunks.dropCache(of: [location])
     let damage: [ChunkDamage]
     let givenUp: Set<DiskNumber>
     do {
@@ -265,7 +265,7 @@ struct CrashRecovery {
       try await service.stripe(StripeID(inode: inode, index: stripe.index))?.stripe.version == stripe.version,
       case let found = await service.chunks.search(for: damage, of: stripe), found != stripe
     else { return damage }
-    await service.chunks.dropCache(of: found)
+    await service.chunks.dropCache(of: [found])
     let remaining = try await service.damage(of: found, .shallow)
     if remaining.count <= stripe.parityChunks {
       service.chunks.includeInNextSync(found)

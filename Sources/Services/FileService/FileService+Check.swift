@@ -168,7 +168,9 @@ extension FileService {
     async throws(FileOperationError)
     -> [Finding]
   {
-    let checks = await chunks.check(batch.map { location(of: $0.stripe, in: $0.file) }, depth.chunkDepth)
+    let stripes = batch.map { location(of: $0.stripe, in: $0.file) }
+    if depth.chunkDepth != .quick { await chunks.dropCache(of: stripes) }
+    let checks = await chunks.check(stripes, depth.chunkDepth)
     let writable = chunks.disks.count(where: \.takesWrites)
     var findings: [Finding] = []
     for (listed, check) in zip(batch, checks) {

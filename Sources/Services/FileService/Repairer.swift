@@ -102,7 +102,7 @@ struct Repairer: Sendable {
   private func repairFromDisks(_ id: StripeID) async -> Bool {
     do {
       guard let listed = try await service.stripe(id) else { return true }
-      await chunks.dropCache(of: service.location(of: listed.stripe, in: listed.file))
+      await chunks.dropCache(of: [service.location(of: listed.stripe, in: listed.file)])
     } catch {
       // The query has logged its failure.
       return false

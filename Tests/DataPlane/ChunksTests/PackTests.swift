@@ -158,6 +158,30 @@ import Testing
     }
   }
 
+  @Test("A damaged record counts as missing while its disk cannot take a new one")
+  func damagedRecordOnFullDisk() throws {
+    let (files, chunk) = (try Self.disk(capacityBytes: 1 << 20), try Self.chunk(0, bytes: 60_000))
+    let packs = Self.open(files)
+    try Self.write(chunk, as: 0, to: packs)
+    try Self.flip(8, of: try Self.paths(".pack", in: files)[0], in: files)
+    let filler = content(Int(try files.space(at: Self.root).availableBytes) - 20_000, seed: 1)
+    try files.replace(atomically: Self.root / "filler", with: filler)
+    #expect(try packs.read(Self.name(0)) == nil)
+    try files.remove(Self.root / "filler")
+    #expect(try packs.read(Self.name(0))?.bytes == chunk)
+  }
+
+  @Test("A damaged record neither hides nor replaces an intact file") func damagedRecordAndFile() throws {
+    let (files, chunk) = (try Self.disk(), try Self.chunk(0))
+    let packs = Self.open(files)
+    try Self.write(chunk, as: 0, to: packs)
+    try Self.flip(1000, of: try Self.paths(".pack", in: files)[0], in: files)
+    try files.replace(atomically: Self.root / Self.name(0).path, with: chunk)
+    #expect(try packs.read(Self.name(0)) == nil)
+    try packs.adopt([Self.name(0)])
+    #expect(try Self.open(files).read(Self.name(0))?.bytes == chunk)
+  }
+
   @Test("Content that looks like a record is not taken for one") func recordInContent() throws {
     let files = try Self.disk()
     var forged = ByteBuffer()

@@ -435,6 +435,11 @@ def test_a_disk_that_a_start_has_lacked_is_synced_when_it_returns(folder):
     assert node.start().retrieve("/file") == content
 
 
+def lose_chunk(disk, chunk):
+    record = packed_chunks(disk.path / "chunks").get(chunk)
+    disk.lose_write(*((record.pack, record.offset) if record else (chunk,)))
+
+
 @pytest.mark.needs("loop")
 @pytest.mark.parametrize("packs", [False, True])
 def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder, packs):
@@ -448,10 +453,23 @@ def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder, packs):
     node.kill()
     watchdog.abort_mounts(machine.mount)
     for disk in machine.disks[:2]:
-        new, packed = set(node.chunks(f"{disk.path.name}/chunks")) - durable, packed_chunks(disk.path / "chunks")
-        for written in {packed[chunk].pack if packs else chunk for chunk in new}:
-            disk.lose_write(written)
+        for chunk in set(node.chunks(f"{disk.path.name}/chunks")) - durable:
+            lose_chunk(disk, chunk)
     assert node.start().retrieve("/file") == old
+    node.verify_and_stop()
+
+
+@pytest.mark.needs("loop")
+def test_a_check_reads_the_devices_and_not_the_cache(folder):
+    machine = Machine(folder, NO_TIMED_SYNCS)
+    node, disk = machine.node.start(), machine.disks[0]
+    with_fsync(machine.mount / "file", randbytes(2 * STRIPE))
+    assert "no issues" in node.files("verify", "--deep")
+    lose_chunk(disk, node.chunks("d0/chunks")[0])
+    disk.lose_write(min(disk.path.glob("chunks/log-copy/files/*.log")))
+    found = node.command("files", "verify", "--deep", code=ISSUES_FOUND).stdout
+    assert "/file" in found and "log-copy" in found
+    node.files("repair")
     node.verify_and_stop()
 
 

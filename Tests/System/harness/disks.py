@@ -62,11 +62,11 @@ class LoopDisk:
         """Makes all that was written to this disk survive `cut_power`."""
         run(["sync", "--file-system", self.path])
 
-    def lose_write(self, path):
-        """Leaves the first block of a file in the kernel's cache only, as a write does that the device has failed."""
+    def lose_write(self, path, offset=0):
+        """Leaves a block of a file in the kernel's cache only, as a write does that the device has failed."""
         with open(path, "rb") as file, open(self.image, "r+b") as image:
             os.fsync(file.fileno())
-            (block,) = struct.unpack("i", fcntl.ioctl(file, FIBMAP, struct.pack("i", 0)))
+            (block,) = struct.unpack("i", fcntl.ioctl(file, FIBMAP, struct.pack("i", offset // 4096)))
             assert block > 0
             os.pwrite(image.fileno(), bytes(4096), block * 4096)
 

@@ -142,6 +142,7 @@ public final class ChunkHolder: Sendable {
       found.name = names[0].message
       header.append(to: &found.header)
       reply.response.headers = [found]
+    case .dropCache: try await disk.dropCache(of: names)
     case .length where names.count == 1:
       reply.response.fileBytes = UInt64(try await disk.length(of: names[0], .untilStalled))
     case .list

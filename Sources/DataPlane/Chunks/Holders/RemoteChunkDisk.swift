@@ -154,6 +154,13 @@ final class RemoteChunkDisk: ChunkDisk {
     return try await read(name, into: ShardBuffer(bytes: ShardBuffer.allocate(dataBytes)), patience)
   }
 
+  func dropCache(of names: [ChunkFileName]) async throws(ChunkError) {
+    do { _ = try await call(ChunkRequest(.dropCache, on: marker, names)) } catch {
+      // A holder of an older release does not know the request.
+      guard case .holder = error else { throw error }
+    }
+  }
+
   func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer {
     try await contents(of: name, bytesMaximum: bytesMaximum, .untilStalled)
   }

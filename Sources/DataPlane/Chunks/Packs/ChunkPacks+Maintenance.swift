@@ -161,7 +161,9 @@ extension ChunkPacks {
           }),
           case let chunk = PackedChunk(name: packed, bytes: bytes, modified: status.modified), chunk.isIntact
         else { continue }
-        if let pack = state.withLock({ $0.table.find(packed)?.pack }) {
+        if let (_, pack, entry) = state.withLock({ $0.table.find(packed) }),
+          try read(entry, of: pack, in: files.open(directory / pack.fileName, .read)).isIntact
+        {
           // A crash has come between the copy and the removal.
           try sync(pack)
         } else {

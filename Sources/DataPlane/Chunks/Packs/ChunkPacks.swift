@@ -174,14 +174,16 @@ final class ChunkPacks: Sendable {
     try withTable { $0.names(inTopDirectory: number) }.map(\.fileName)
   }
 
-  /// Returns nil unless the chunk is in a pack.
+  /// Returns nil unless the chunk is in a pack, with a record that the next start will find.
   func read(_ name: ChunkFileName, with reader: Reader = Reader()) throws(FileError) -> PackedChunk? {
     let found = try withRecord(of: name, reader) { file, pack, entry throws(FileError) in
       (try read(entry, of: pack, in: file), pack, entry)
     }
     guard let (chunk, pack, entry) = found else { return nil }
-    if chunk.hasDamagedRecord { rewrite(chunk, from: entry, of: pack) }
-    return chunk
+    guard chunk.hasDamagedRecord else { return chunk }
+    if chunk.isIntact { return rewrite(chunk, from: entry, of: pack) ? chunk : nil }
+    // A repair may have written the chunk as a file, and the removal of this record may have been lost.
+    return try files.exists(root / name.path) ? nil : chunk
   }
 
   func length(of name: ChunkFileName, with reader: Reader = Reader()) throws(FileError) -> Int? {
@@ -192,9 +194,10 @@ final class ChunkPacks: Sendable {
     }
   }
 
-  /// Returns false unless the chunk is in a pack. It drops the whole pack, because the kernel keeps pages that a range only touches.
-  func dropCache(of name: ChunkFileName) throws(FileError) -> Bool {
-    try withRecord(of: name, Reader()) { file, _, _ throws(FileError) in try file.advise(.dontNeed) } != nil
+  /// Returns the path of the pack that has a chunk, if any does.
+  func path(of name: ChunkFileName) throws(FileError) -> FilePath? {
+    guard let name = PackedName(name) else { return nil }
+    return try withTable { $0.find(name)?.pack }.map { directory / $0.fileName }
   }
 
   func read(_ entry: PackEntry, of pack: Pack, in file: File) throws(FileError) -> PackedChunk {
@@ -232,10 +235,8 @@ final class ChunkPacks: Sendable {
 
   // MARK: Writing
 
-  /// Gives an intact chunk a new record in the place of a damaged one. Otherwise it would pass every check, and be gone after the next
-  /// start. A chunk that is damaged itself is left to the repair of its stripe.
-  private func rewrite(_ chunk: PackedChunk, from entry: PackEntry, of pack: Pack) {
-    guard chunk.isIntact else { return }
+  /// Gives an intact chunk a new record in the place of a damaged one, which a scan would skip. Returns false if it cannot.
+  private func rewrite(_ chunk: PackedChunk, from entry: PackEntry, of pack: Pack) -> Bool {
     let path = directory / pack.fileName
     do throws(FileError) {
       try withWriter { _ throws(FileError) in
@@ -244,9 +245,10 @@ final class ChunkPacks: Sendable {
         try storeRemovals()
         log.warning("damaged record rewritten", ["path": .describing(path), "offset": .int(entry.offset)])
       }
+      return true
     } catch {
-      // The reader still gets the chunk, and the next one tries again.
       log.error("rewriting a damaged record failed", ["path": .describing(path), "cause": .error(error)])
+      return false
     }
   }
 

@@ -102,6 +102,8 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     /// Returns the header of one name, and `length` bytes of its data from `offset` on. The content is empty if the chunk cannot be
     /// read in part, or does not have `data_bytes`.
     case readPart // = 15
+    /// Has the next reads of the names come from the device instead of the kernel's cache.
+    case dropCache // = 16
     case UNRECOGNIZED(Int)
 
     public init() { self = .unspecified }
@@ -124,6 +126,7 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
       case 13: self = .readHeaders
       case 14: self = .verify
       case 15: self = .readPart
+      case 16: self = .dropCache
       default: self = .UNRECOGNIZED(Int(number))
       }
     }
@@ -146,11 +149,12 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
       case .readHeaders: 13
       case .verify: 14
       case .readPart: 15
+      case .dropCache: 16
       case .UNRECOGNIZED(let number): Int32(truncatingIfNeeded: number)
       }
     }
 
-    public static var allCases: [Self] { [.unspecified, .heartbeat, .readMarker, .initialize, .checkMarker, .check, .probe, .sample, .write, .read, .length, .delete, .list, .readHeaders, .verify, .readPart] }
+    public static var allCases: [Self] { [.unspecified, .heartbeat, .readMarker, .initialize, .checkMarker, .check, .probe, .sample, .write, .read, .length, .delete, .list, .readHeaders, .verify, .readPart, .dropCache] }
   }
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.chunk.v1.Request", [
