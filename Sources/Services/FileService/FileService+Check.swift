@@ -134,7 +134,7 @@ extension FileService {
     of batch: [ListedStripe], _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
   ) async throws(FileOperationError) -> [[FileIssue]] {
     var findings = try await examine(batch, depth)
-    if repairs { await repair(&findings, replacesOffline: replacesOffline) }
+    if repairs { await repair(&findings, depth, replacesOffline: replacesOffline) }
     let paths = try await paths(of: findings.map(\.listed.id.inode))
     var issues: [StripeID: [FileIssue]] = [:]
     for (finding, path) in zip(findings, paths) {
@@ -196,7 +196,9 @@ extension FileService {
     return findings.filter { current[$0.listed.id] == $0.listed.stripe }
   }
 
-  private func repair(_ findings: inout [Finding], replacesOffline: Bool) async {
+  private func repair(_ findings: inout [Finding], _ depth: FileCheckOptions.Depth, replacesOffline: Bool)
+    async
+  {
     let (repairer, writable) = (Repairer(self), chunks.disks.filter(\.takesWrites).map(\.number))
     let repairable = findings.indices.filter { index in
       let (damage, used) = (findings[index].damage, findings[index].listed.stripe.disks)
@@ -206,15 +208,13 @@ extension FileService {
       }
       return hasDisk && findings[index].unreadable == nil && !damage.isEmpty
     }
-    for (isMissing, indexes) in Dictionary(
-      grouping: repairable, by: { findings[$0].damage.allSatisfy(\.isMissing) })
-    {
-      let results = await repairer.restore(
-        indexes.map { findings[$0].listed }, replacesOffline: replacesOffline, onlyIfMissing: isMissing)
-      for (index, result) in zip(indexes, results) {
-        do { findings[index].remaining = try result.get() } catch {
-          repairer.log(error, ofRepairing: findings[index].listed.id)
-        }
+    // A quick look cannot tell that damage is gone which only a deeper check has found.
+    let results = await repairer.restore(
+      repairable.map { findings[$0].listed }, replacesOffline: replacesOffline,
+      onlyIfMissing: depth.chunkDepth == .quick)
+    for (index, result) in zip(repairable, results) {
+      do { findings[index].remaining = try result.get() } catch {
+        repairer.log(error, ofRepairing: findings[index].listed.id)
       }
     }
   }

@@ -3,9 +3,15 @@
 import os
 from random import randbytes
 
+import pytest
+
+from ..harness import run
 from .files_node import ISSUES_FOUND, read, write
 from .packs import packed_chunks
 from .test_disks import start
+from .test_power import Machine
+
+pytestmark = pytest.mark.needs("root", "fuse")
 
 
 def pack_bytes(folder):
@@ -56,6 +62,18 @@ def test_a_check_mends_the_headers_of_records_that_the_next_start_would_skip(fol
         node.start()
         assert read(folder / "mnt/file") == content
         node.verify_and_stop()
+
+
+@pytest.mark.needs("loop")
+def test_a_record_that_cannot_be_mended_does_not_pass_for_repaired(folder):
+    machine = Machine(folder, {"files.packs": True})
+    with machine.node.start() as node:
+        write(machine.mount / "file", randbytes(6000))
+        [record] = packed_chunks(folder / "d0/chunks").values()
+        flip_header(record)
+        run(["chattr", "+i", record.pack, os.path.dirname(record.pack)])
+        node.files("verify", "--deep", code=ISSUES_FOUND)
+        node.files("repair", code=ISSUES_FOUND)
 
 
 def test_a_flipped_bit_costs_one_chunk_and_the_packs_alone_have_the_files(folder):
