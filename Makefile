@@ -21,7 +21,7 @@ cluster: varve ## start a cluster of three nodes on 127.0.0.1 to 127.0.0.3, with
 
 varve: ## build bin/varve
 	@scripts/setup --run-only
-	@[ -d .build ] || echo "The first build takes 6 to 16 minutes on 2 cores, depending on their speed."
+	@[ -d .build ] || echo "The first build takes 10 to 22 minutes on 2 cores, depending on their speed."
 	scripts/build -c $(CONFIGURATION) --product varve
 	@mkdir -p bin && ln -sf "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" bin/varve
 
