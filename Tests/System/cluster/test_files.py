@@ -253,6 +253,7 @@ def test_calls_have_the_results_of_ext4_while_leaders_are_killed(cluster, folder
     mount.stop()
 
 
+@pytest.mark.long
 def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
     content = os.urandom(4 * STRIPE)
     cluster.store("/file", content)
@@ -280,6 +281,7 @@ def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
     cluster.verify()
 
 
+@pytest.mark.long
 def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
     content, (first, *others) = os.urandom(4 * STRIPE), cluster.nodes
     cluster.store("/file", content)

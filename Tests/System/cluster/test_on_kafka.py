@@ -80,11 +80,9 @@ def inflict(fault, group, history):
     group.settle()
 
 
-@pytest.mark.parametrize(
-    ("store", "partitions"),
-    [*(pytest.param(store, 1, marks=pytest.mark.long) for store in ("sqlite", "postgres")), ("postgres", 3)],
-)
-def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, store, partitions, seed, duration, long):
+@pytest.mark.long
+@pytest.mark.parametrize(("store", "partitions"), [("sqlite", 1), ("postgres", 1), ("postgres", 3)])
+def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, store, partitions, seed, duration):
     choices = random.Random(seed)
     with contextlib.ExitStack() as stack:
         nodes = stack.enter_context(FileHosts(folder, 3))
@@ -104,7 +102,7 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
         faults = list(itertools.product([restart_in_turn, kill_leader, pause_leader, kill_all], [brokers, nodes]))
         faults += [(cut_leader_off_kafka, nodes), (lose_leaders_log, nodes)]
         with History([f"{node.host}:{GRPC_PORT}" for node in nodes.nodes]) as history, applications:
-            end, least = time.monotonic() + duration(0, 600), len(faults) if long else 2
+            end, least = time.monotonic() + duration(0, 600), len(faults)
             for number in itertools.takewhile(lambda number: number < least or time.monotonic() < end, itertools.count()):
                 history.wait_for_writes()
                 applications.wait_for_changes()

@@ -399,7 +399,7 @@ def traffic(ledger, partitions, seed):
     ledger.verify()
 
 
-@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+@pytest.mark.parametrize("store", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
 def test_kills_lose_and_repeat_nothing(request, store, folder, seed, long):
     with new_node(folder, store_settings(request, store, "killed")).start() as node:
         with traffic(Ledger(node, "killed", partitions=8), 8, seed) as more:
