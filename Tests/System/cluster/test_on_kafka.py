@@ -102,8 +102,8 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
         faults = list(itertools.product([restart_in_turn, kill_leader, pause_leader, kill_all], [brokers, nodes]))
         faults += [(cut_leader_off_kafka, nodes), (lose_leaders_log, nodes)]
         with History([f"{node.host}:{GRPC_PORT}" for node in nodes.nodes]) as history, applications:
-            end, least = time.monotonic() + duration(0, 600), len(faults)
-            for number in itertools.takewhile(lambda number: number < least or time.monotonic() < end, itertools.count()):
+            end = time.monotonic() + duration(0, 600)
+            for number in itertools.takewhile(lambda number: number < len(faults) or time.monotonic() < end, itertools.count()):
                 history.wait_for_writes()
                 applications.wait_for_changes()
                 fault, group = faults[number] if number < len(faults) else choices.choice(faults)

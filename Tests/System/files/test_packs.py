@@ -5,6 +5,7 @@ from random import randbytes
 
 import pytest
 
+from ..faults.test_flipped_bits import flip
 from ..harness import run
 from .files_node import ISSUES_FOUND, read, write
 from .packs import packed_chunks
@@ -48,8 +49,7 @@ def test_earlier_chunks_move_into_packs_while_files_change_and_deleted_ones_free
 
 
 def flip_header(record):
-    with open(record.pack, "r+b") as pack:
-        os.pwrite(pack.fileno(), bytes([os.pread(pack.fileno(), 1, record.offset + 8)[0] ^ 1]), record.offset + 8)
+    flip(record.pack, record.offset + 8)
 
 
 def test_a_check_mends_the_headers_of_records_that_the_next_start_would_skip(folder):
