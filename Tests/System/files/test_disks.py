@@ -364,7 +364,7 @@ def test_scrubbing_repairs_damage_and_finds_orphans(folder):
             (corrupt if number % 2 else os.unlink)(path)
     for path, content in orphans.items():
         os.utime(write(path, content), (1, 1))
-    with start(folder, 4, FAST_CHECKS | {"files.scrub.interval": "1s"}) as node:
+    with start(folder, 4, FAST_CHECKS | {"files.scrub.interval": "1s", "files.packs": False}) as node:
         wait("the scrub", lambda: node.lines("chunks found that the log does not know"))
         assert sum(map(os.path.exists, orphans)) == 2
         assert "no issues" in node.files("verify")
