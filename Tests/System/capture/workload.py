@@ -97,6 +97,9 @@ class Client:
                 self.stopped.wait(RECONNECT_SECONDS)
             except pymysql.MySQLError:
                 continue  # a duplicate key, or a value that another type does not accept
+        # An error may have left a transaction open. Another client's ALTER TABLE would wait for it, and hold up every snapshot.
+        if self.connection:
+            self.connection.close()
 
     def columns(self, cursor, table):
         cursor.execute(

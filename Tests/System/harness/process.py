@@ -53,14 +53,19 @@ class Process(subprocess.Popen):
             return file.read().decode(errors="replace")
 
     def wait_until(self, what, condition, seconds=PATIENCE, ignoring=()):
-        """Like `wait`, but fails at once if the process ends."""
+        """Like `wait`, but fails at once if the process ends. An error gets the end of the log, which CI does not keep."""
         __tracebackhide__ = True
 
         def checked():
             assert self.poll() is None, f"waited for {what}, but {self.describe_end()}"
             return condition()
 
-        return wait(what, checked, seconds, ignoring)
+        try:
+            return wait(what, checked, seconds, ignoring)
+        except AssertionError as error:
+            if self.returncode is None:
+                error.add_note(f"The end of {self.log}:\n{self.output()[-3000:]}")
+            raise
 
     def finish(self, code=0, seconds=PATIENCE):
         """Waits for the end, checks the exit code, and returns the output."""
