@@ -41,14 +41,16 @@ extension FileSystem {
 
   /// Reads the header of a chunk file; nil if there is none.
   func readChunkHeader(_ path: FilePath) throws(FileError) -> FoundChunkFile? {
-    try FileError.nilIfNotFound { () throws(FileError) in
-      let file = try open(path, .read)
-      let status = try file.status()
-      var bytes = ByteBuffer(capacity: ChunkHeader.bytesMaximum)
-      try file.read(into: &bytes, count: ChunkHeader.bytesMaximum, at: 0)
-      try file.close()
-      return FoundChunkFile(bytes, bytes: status.bytes, modified: status.modified)
-    }
+    try FileError.nilIfNotFound { () throws(FileError) in try readExistingChunkHeader(path) }
+  }
+
+  func readExistingChunkHeader(_ path: FilePath) throws(FileError) -> FoundChunkFile {
+    let file = try open(path, .read)
+    let status = try file.status()
+    var bytes = ByteBuffer(capacity: ChunkHeader.bytesMaximum)
+    try file.read(into: &bytes, count: ChunkHeader.bytesMaximum, at: 0)
+    try file.close()
+    return FoundChunkFile(bytes, bytes: status.bytes, modified: status.modified)
   }
 
   /// Verifies the checksums of a chunk file in blocks, whatever its length. A missing file is intact.

@@ -210,16 +210,8 @@ extension LocalChunkDisk {
       let reader = ChunkPacks.Reader()
       for name in names {
         progress.record()
-        func packed() throws(FileError) -> FoundChunkFile? {
-          try packs.read(name, with: reader).map {
-            FoundChunkFile($0.bytes, bytes: $0.bytes.count, modified: $0.modified)
-          }
-        }
-        let found = try unlessDamaged { () throws(FileError) -> FoundChunkFile? in
-          // The order is that of `find`.
-          if let found = try packed() { return found }
-          if let found = try files.readChunkHeader(root / name.path) { return found }
-          return try packed()
+        let found = try unlessDamaged { () throws(FileError) in
+          try FileError.nilIfNotFound { () throws(FileError) in try header(of: name, with: reader) }
         }
         guard let found else { continue }
         chunks.append(
@@ -228,6 +220,18 @@ extension LocalChunkDisk {
             dataBytes: found.dataBytes, modified: found.modified, header: found.header))
       }
       return chunks
+    }
+  }
+
+  private func header(of name: ChunkFileName, with reader: ChunkPacks.Reader) throws(FileError)
+    -> FoundChunkFile
+  {
+    try find { () throws(FileError) in
+      try packs.read(name, with: reader).map {
+        FoundChunkFile($0.bytes, bytes: $0.bytes.count, modified: $0.modified)
+      }
+    } otherwise: { () throws(FileError) in
+      try files.readExistingChunkHeader(root / name.path)
     }
   }
 

@@ -28,8 +28,7 @@ extension NamespaceQueries {
     let decider = NamespaceDecider(queries: self, now: now) {
       // Like the IDs that commands draw, it begins with the time. That keeps new rows together in the index.
       var random = SystemRandomNumberGenerator()
-      let id = UUID(version4: &random)
-      return UUID(high: UInt64(bitPattern: now.milliseconds) << 16 | 0x7000 | id.high & 0x0fff, low: id.low)
+      return UUID(version7: now.milliseconds, random: (random.next(), random.next()))
     }
     do {
       let attributes = try await decider.creation(of: node, name, in: directory, caller).attributes

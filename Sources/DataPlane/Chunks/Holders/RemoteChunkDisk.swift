@@ -41,6 +41,16 @@ final class RemoteChunkDisk: ChunkDisk {
     }
   }
 
+  /// Returns nil if the holder refuses the request, as one of an older release does with those that it does not know.
+  private func callIfKnown(_ request: ChunkRequest, _ patience: Patience = .untilStalled)
+    async throws(ChunkError) -> ChunkReply?
+  {
+    do { return try await call(request, patience) } catch {
+      guard case .holder = error else { throw error }
+      return nil
+    }
+  }
+
   // MARK: Checks
 
   func initialize() async throws(ChunkError) { _ = try await call(ChunkRequest(.initialize, on: marker)) }
@@ -128,11 +138,7 @@ final class RemoteChunkDisk: ChunkDisk {
     (request.offset, request.length) = (UInt32(clamping: range.lowerBound), UInt32(clamping: range.count))
     request.fileBytesMaximum = UInt32(clamping: range.count + ChunkHeader.bytesMaximum)
     request.dataBytes = UInt32(clamping: dataBytes)
-    do { return try await call(request, .untilLate).content } catch {
-      // A holder of an older release does not know the request.
-      guard case .holder = error else { throw error }
-      return ByteBuffer()
-    }
+    return try await callIfKnown(request, .untilLate)?.content ?? ByteBuffer()
   }
 
   /// The holder reads the chunk. Only a damaged one travels, to find out what is wrong with it.
@@ -141,24 +147,16 @@ final class RemoteChunkDisk: ChunkDisk {
   ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
     var request = ChunkRequest(.verify, on: marker, [name])
     request.fileBytesMaximum = UInt32(clamping: dataBytes)
-    do {
-      if let found = try await call(request, patience).response.headers.first,
-        case .success(let header) = try FoundChunk(found, on: number).header
-      {
-        return .success(header)
-      }
-    } catch {
-      // A holder of an older release does not know the request.
-      guard case .holder = error else { throw error }
+    if let found = try await callIfKnown(request, patience)?.response.headers.first,
+      case .success(let header) = try FoundChunk(found, on: number).header
+    {
+      return .success(header)
     }
     return try await read(name, into: ShardBuffer(bytes: ShardBuffer.allocate(dataBytes)), patience)
   }
 
   func dropCache(of names: [ChunkFileName]) async throws(ChunkError) {
-    do { _ = try await call(ChunkRequest(.dropCache, on: marker, names)) } catch {
-      // A holder of an older release does not know the request.
-      guard case .holder = error else { throw error }
-    }
+    _ = try await callIfKnown(ChunkRequest(.dropCache, on: marker, names))
   }
 
   func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer {

@@ -174,7 +174,8 @@ final class ChunkPacks: Sendable {
     try withTable { $0.names(inTopDirectory: number) }.map(\.fileName)
   }
 
-  /// Returns nil unless the chunk is in a pack, with a record that the next start will find.
+  /// Returns nil if the chunk is in no pack, or if it is intact but the next start would not find its record. A corrupt chunk is
+  /// returned for the caller to report, unless it has a file too.
   func read(_ name: ChunkFileName, with reader: Reader = Reader()) throws(FileError) -> PackedChunk? {
     let found = try withRecord(of: name, reader) { file, pack, entry throws(FileError) in
       (try read(entry, of: pack, in: file), pack, entry)

@@ -73,9 +73,5 @@ public struct DecisionContext: Sendable {
   let random: any RandomSource
 
   /// Returns a new UUID that sorts by time.
-  public func newIdentifier() -> UUID {
-    // Version 7 (RFC 9562): 48 bits of milliseconds, 74 random bits.
-    let high = UInt64(bitPattern: now) << 16 | 0x7000 | random.next() & 0x0fff
-    return UUID(high: high, low: random.next() >> 2 | 0x8000_0000_0000_0000)
-  }
+  public func newIdentifier() -> UUID { UUID(version7: now, random: (random.next(), random.next())) }
 }
