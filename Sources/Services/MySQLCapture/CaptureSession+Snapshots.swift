@@ -36,8 +36,8 @@ extension CaptureSession {
       }
       do {
         guard let table = try await server.table(next.database, next.name) else {
-          // It was dropped, and the binlog will say so.
-          forget(Name(next.database, next.name))
+          // It was dropped or renamed, and the binlog will say so.
+          try await finish(Name(next.database, next.name))
           continue
         }
         // The table has become due while the binlog was read up to the view. The next round locks it.
@@ -98,10 +98,16 @@ extension CaptureSession {
     event.table = id
     event.rows = state.rows
     try writer.append(event, at: time.wall.milliseconds)
-    forget(name)
+    try await finish(name)
     try await flush()
     logger.info(
       "table read", ["table": .string("\(name.database).\(name.table)"), "rows": .int(Int(state.rows))])
+  }
+
+  /// Ends the turn of a table that was read, or was not found.
+  private func finish(_ name: Name) async throws(CaptureError) {
+    lastLookup = try await server.binlogEnd()
+    forget(name)
   }
 
   /// Appends the rows of a query.

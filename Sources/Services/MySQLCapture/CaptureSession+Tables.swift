@@ -19,7 +19,9 @@ extension CaptureSession {
     let requested = captured.requests.flatMap(\.event.tables)
     let selected = try await server.tables(configuration.tables)
     let names = Set(selected.map { Name($0.database, $0.name) })
-    snapshots.removeAll { !names.contains(Name($0.database, $0.name)) }
+    // A table that the server lacks stays due, because the binlog may give it another name.
+    snapshots.removeAll { !configuration.tables.contains(database: $0.database, table: $0.name) }
+    progress.update { $0.pendingTables = snapshots.count }
     for name in knownTables where !names.contains(name) {
       let isExcluded = !configuration.tables.contains(database: name.database, table: name.table)
       if position == nil {
@@ -87,7 +89,7 @@ extension CaptureSession {
     progress.update { $0.pendingTables = snapshots.count }
   }
 
-  private func isPending(_ name: Name) -> Bool { snapshots.contains { Name($0.database, $0.name) == name } }
+  func isPending(_ name: Name) -> Bool { snapshots.contains { Name($0.database, $0.name) == name } }
 
   // MARK: Failures
 
@@ -226,7 +228,7 @@ extension CaptureSession {
     }
     // A table that was waiting to be read still has to be, and so does one that has missed changes.
     let hasMissedChanges = captured.tables[old].map { excludedTables.contains($0.table) } ?? false
-    let isIncomplete = isPending(old) || hasFailed(old) || hasMissedChanges
+    let isIncomplete = isPending(old) || hasFailed(old) || hasMissedChanges || precedesLookup
     forget(old)
     if let columns = captured.tables[old]?.columns {
       try drop(new, because: "\(old) has got its name")

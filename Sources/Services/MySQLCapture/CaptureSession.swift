@@ -43,6 +43,9 @@ final class CaptureSession {
   var excludedTables: [UInt32] = []
   /// The XA transactions that may still be rolled back.
   var prepared: [Varve_Canal_V1_PreparedTransaction] = []
+  /// The end of the binlog when a snapshot last looked for a table. The server resolves names as they are at that time, and not as they
+  /// were in the snapshot's view, so a table that is renamed before this position may have been missed, or taken for another.
+  var lastLookup: SourceServer.Position?
   /// The foreign keys of which this session has warned.
   var foreignKeys: Set<MySQLForeignKey> = []
   private var stored: MonotonicInstant
@@ -97,6 +100,7 @@ final class CaptureSession {
       position = try Self.position(last, on: server)
       skippedRows = Int(clamping: last.rows)
       prepared = last.prepared
+      if last.precedesLookup { lastLookup = try await server.binlogEnd() }
     }
   }
 
@@ -157,12 +161,15 @@ final class CaptureSession {
     event.failures = failures
     event.excludedTables = excludedTables
     event.prepared = prepared
+    event.precedesLookup = precedesLookup
     event.requestsOffset = requestsOffset
     try await writer.flush(event, at: time.wall.milliseconds)
     captured.apply(.positionReached(event))
     stored = time.monotonic
     progress.update { $0.rows = writer.rows }
   }
+
+  var precedesLookup: Bool { lastLookup.map { !isReached($0) } ?? false }
 
   private func isReached(_ target: SourceServer.Position) -> Bool {
     guard let position else { return true }
@@ -455,6 +462,8 @@ final class CaptureSession {
       var event = Varve_Canal_V1_TableTruncated()
       event.table = description.table
       try writer.append(event, at: transaction.time)
+      // An interrupted snapshot must not keep the rows that it has read.
+      if isPending(name(table)) { requestSnapshot(of: name(table)) }
     case .changeRows:
       // Thousands of such statements may precede the snapshot that includes them all.
       let unread = Set(snapshots.filter { $0.table == 0 }.map { Name($0.database, $0.name) })

@@ -343,6 +343,12 @@ struct SourceServer {
     return Position(server: identity, binlog: position, gtids: gtids)
   }
 
+  /// The end of the binlog, without the ids of transactions, which the server updates a little later.
+  func binlogEnd() async throws(CaptureError) -> Position {
+    let end = try await withConnection { connection throws(MySQLError) in try await self.end(&connection) }
+    return Position(server: identity, binlog: end.binlog, gtids: GTIDSet())
+  }
+
   /// The end of the binlog.
   private func end(_ connection: inout MySQLConnection) async throws(MySQLError) -> Position {
     let row = try await Self.status(&connection)

@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 import cbor2
 import pytest
 
-from ..harness import PATIENCE, Process, wait
+from ..harness import PATIENCE, Process, free_port, wait
 from ..harness.mysql import MARIADB, MYSQL_RELEASES, MySQL
 from .node import CaptureNode
 from .workload import Client, create_database
@@ -77,6 +77,52 @@ def test_a_transaction_goes_on_after_a_rollback_to_a_savepoint(folder, server):
     # The binlog has the rollback only because a table without transactions was changed.
     undone = ["INSERT INTO undone VALUES (1)", "SAVEPOINT s", "INSERT INTO kept VALUES (2)", "INSERT INTO undone VALUES (3)"]
     server.sql("BEGIN", *undone, "ROLLBACK TO s", "INSERT INTO later VALUES (4)", "COMMIT", database="shop")
+    catch_up(server, node)
+    compare(server, node)
+
+
+@pytest.mark.parametrize("release", [MARIADB])
+@pytest.mark.parametrize("is_killed", [False, True], ids=["running", "killed"])
+def test_tables_that_are_renamed_before_their_turn_in_a_snapshot_are_read(folder, server, is_killed):
+    def is_waiting():
+        return server.sql("SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE = 'Waiting for table metadata lock'")
+
+    def for_each_table(statement):
+        server.sql(*(statement.format(name) for name in ("a_locked", "b_replaced", "c_renamed")), database="shop")
+
+    server.sql("CREATE DATABASE shop")
+    for_each_table("CREATE TABLE {0} (id varchar(20) PRIMARY KEY) SELECT '{0}' AS id")
+    node = CaptureNode(folder / "node", server, ["shop.*"]).start_streaming()
+    node.stop()
+    # Only a snapshot can bring the new values.
+    for_each_table("ALTER TABLE {0} ADD COLUMN added int DEFAULT 7")
+    with server.connect(database="shop") as connection:
+        connection.query("LOCK TABLES a_locked WRITE")
+        node.start()
+        node.wait_until("the snapshot to reach the lock", is_waiting)
+        server.sql("RENAME TABLE b_replaced TO former, c_renamed TO b_replaced", database="shop")
+        if is_killed:
+            node.kill()
+    if is_killed:
+        node.start()
+    catch_up(server, node)
+    compare(server, node)
+
+
+@pytest.mark.parametrize("release", [MARIADB])
+@pytest.mark.parametrize("statement", ["DELETE FROM large WHERE id % 100 = 1", "TRUNCATE large", "RENAME TABLE large TO other"])
+def test_a_table_is_changed_while_its_snapshot_is_interrupted(folder, server, statement):
+    server.sql("CREATE DATABASE shop")
+    rows = "SELECT seq AS id, REPEAT('x', 10000) AS a FROM seq_1_to_500"
+    server.sql(f"CREATE TABLE large (id int PRIMARY KEY, a text) {rows}", database="shop")
+    # The relay passes more than one batch of rows, and then stalls.
+    port, stalling = free_port(), f"TCP:127.0.0.1:{server.port},readbytes=3000000,ignoreeof"
+    Process(["socat", f"TCP-LISTEN:{port},bind=127.0.0.1,fork", stalling], folder / "relay.log")
+    node = CaptureNode(folder / "node", server, ["shop.*"], {"canal.mysql.address": f"127.0.0.1:{port}"}).start()
+    node.wait_until("the first rows", lambda: unfinished_snapshots(node), ignoring=sqlite3.OperationalError)
+    node.kill()
+    server.sql(statement, database="shop")
+    node = CaptureNode(node.folder, server, ["shop.*"]).start()
     catch_up(server, node)
     compare(server, node)
 
@@ -144,19 +190,21 @@ def kill_at_random(node, server, victims, rng, seconds):
             server.start()
 
 
+def unfinished_snapshots(node):
+    return node.tables("canal").execute("SELECT name FROM sqlite_schema WHERE name LIKE 'varve_new_%'").fetchall()
+
+
 def catch_up(server, node):
     """Waits until the read model has everything that was committed before this call."""
     server.sql("CREATE TABLE markers (id int PRIMARY KEY)", database="shop")
 
     def pass_marker(number):
         def has_marker():
-            tables = node.tables("canal")
-            found = tables.execute("SELECT id FROM markers WHERE id = ?", (number,)).fetchall()
-            unfinished = tables.execute("SELECT name FROM sqlite_schema WHERE name LIKE 'varve_new_%'").fetchall()
-            return found and not unfinished and node.is_streaming()
+            found = node.tables("canal").execute("SELECT id FROM markers WHERE id = ?", (number,)).fetchall()
+            return found and not unfinished_snapshots(node) and node.is_streaming()
 
         server.sql(f"INSERT INTO markers VALUES ({number})", database="shop")
-        node.wait_until(f"marker {number}", has_marker, 5 * PATIENCE, ignoring=(OSError, sqlite3.OperationalError))
+        node.wait_until(f"marker {number}", has_marker, 3 * PATIENCE, ignoring=(OSError, sqlite3.OperationalError))
 
     pass_marker(1)
     # The log has everything now, but the snapshots of some tables may follow the first marker.

@@ -346,6 +346,9 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
 
   public var prepared: [Varve_Canal_V1_PreparedTransaction] = []
 
+  /// True if a snapshot has looked for a table by the name that it had at a later position, so that it may have read another.
+  public var precedesLookup: Bool = false
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.PositionReached", [
@@ -364,6 +367,7 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
     .plain(13, .fixed32, MemoryLayout<Self>.offset(of: \.eventChecksum)),
     .packed(14, .uint32, MemoryLayout<Self>.offset(of: \.excludedTables)),
     .repeated(15, Varve_Canal_V1_PreparedTransaction.self, MemoryLayout<Self>.offset(of: \.prepared)),
+    .plain(16, .bool, MemoryLayout<Self>.offset(of: \.precedesLookup)),
   ])
 }
 
