@@ -137,7 +137,7 @@ struct FileRecoverCommand: DataCommand {
     if report.doubtfulFiles > 0 {
       throw CommandFailure(
         .lost,
-        "\(report.doubtfulFiles.counted("file")) may have zeros in the place of stripes, or end early"
+        "\(report.doubtfulFiles.counted("file")) may have zeros or former content in the place of stripes, or end early"
           + (offline.isEmpty
             ? ": more disks are empty or replaced than they have parity chunks, or they have shared stripes with another file or a snapshot"
             : offline),

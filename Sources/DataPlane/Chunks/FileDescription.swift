@@ -32,6 +32,8 @@ public struct FileDescription: Hashable, Sendable {
   public var generation: UUID?
   /// The bytes of the file that are no holes, with its patches; nil if this stripe is all of the file.
   public var storedBytes: UInt64?
+  /// True if the file has stripes that it got as a copy. Their chunks do not name it.
+  public var sharesStripes = false
   /// See `BlockChecksums`. Unlike the other fields, they differ between the chunks of a stripe.
   var blockChecksums: ByteBuffer?
 
@@ -40,7 +42,8 @@ public struct FileDescription: Hashable, Sendable {
 
   public init(
     path: String? = nil, fileBytes: UInt64? = nil, owner: Owner? = nil, modified: Timestamp? = nil,
-    stripeBytes: UInt64? = nil, stripeVersion: UInt64? = nil, storedBytes: UInt64? = nil
+    stripeBytes: UInt64? = nil, stripeVersion: UInt64? = nil, storedBytes: UInt64? = nil,
+    sharesStripes: Bool = false
   ) {
     self.path = path
     self.fileBytes = fileBytes
@@ -49,6 +52,7 @@ public struct FileDescription: Hashable, Sendable {
     self.stripeBytes = stripeBytes
     self.stripeVersion = stripeVersion
     self.storedBytes = storedBytes
+    self.sharesStripes = sharesStripes
   }
 
   // MARK: Encoding
@@ -65,11 +69,13 @@ public struct FileDescription: Hashable, Sendable {
     case generation = 8
     case blockChecksums = 9
     case storedBytes = 10
+    case sharesStripes = 11
 
     /// Nil for any length.
     var bytes: Int? {
       switch self {
       case .path, .blockChecksums: nil
+      case .sharesStripes: 0
       case .owner: 12
       case .generation: 16
       case .fileBytes, .modified, .stripeVersion, .stripeBytes, .policyDataChunks, .storedBytes: 8
@@ -104,6 +110,10 @@ public struct FileDescription: Hashable, Sendable {
     append(.stripeBytes, stripeBytes)
     append(.policyDataChunks, policyDataChunks)
     append(.storedBytes, storedBytes)
+    if sharesStripes {
+      fields.append(Field.sharesStripes.rawValue)
+      fields.append(littleEndian: UInt16(0))
+    }
     if let generation {
       fields.append(Field.generation.rawValue)
       fields.append(littleEndian: UInt16(16))
@@ -147,6 +157,7 @@ public struct FileDescription: Hashable, Sendable {
       case .stripeBytes: stripeBytes = load()
       case .policyDataChunks: policyDataChunks = load()
       case .storedBytes: storedBytes = load()
+      case .sharesStripes: sharesStripes = true
       case .blockChecksums: blockChecksums = ByteBuffer(copying: value)
       case .generation:
         generation = UUID(

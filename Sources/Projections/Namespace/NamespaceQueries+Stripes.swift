@@ -102,10 +102,24 @@ extension NamespaceQueries {
   }
 
   /// Returns the files whose stripes an inode shares.
-  func origins(of inode: InodeNumber) async throws(DatabaseError) -> [UUID] {
+  public func origins(of inode: InodeNumber) async throws(DatabaseError) -> [UUID] {
     try await tables.rows(
       "SELECT DISTINCT origin FROM stripes WHERE inode = ?1 AND origin IS NOT NULL ORDER BY origin", inode
     ) { row throws(DatabaseError) in try row.take() }
+  }
+
+  /// Returns the path of a deleted file in the newest snapshot that has one of its stripes.
+  public func pathInSnapshot(of id: StripeID) async throws(DatabaseError) -> String? {
+    let inode = try await tables.first(
+      """
+      SELECT n.slot FROM stripes s CROSS JOIN kept_inodes i CROSS JOIN snapshots n
+      WHERE s.inode = ?1 AND s.stripe = ?2 AND i.inode = s.inode
+        AND n.number > s.since AND n.number > i.since AND n.number <= i.until
+      ORDER BY n.number DESC LIMIT 1
+      """, id.inode, Int64(clamping: id.index)
+    ) { row throws(DatabaseError) in InodeNumber(id.inode, inSlot: UInt64(try row.take(Int64.self))) }
+    guard let inode else { return nil }
+    return try await path(of: inode)
   }
 
   // MARK: All files

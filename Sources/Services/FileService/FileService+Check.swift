@@ -133,28 +133,32 @@ extension FileService {
   func issues(
     of batch: [ListedStripe], _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
   ) async throws(FileOperationError) -> [[FileIssue]] {
+    let arrivals = chunks.diskArrivals
     var findings = try await examine(batch, depth)
     if repairs { await repair(&findings, depth, replacesOffline: replacesOffline) }
-    let paths = try await paths(of: findings.map(\.listed.id.inode))
+    let paths = try await paths(of: findings)
     var issues: [StripeID: [FileIssue]] = [:]
     for (finding, path) in zip(findings, paths) {
       issues[finding.listed.id] = await self.issues(of: finding, at: path, spreads: repairs)
     }
     return batch.map { listed in
       let issues = issues[listed.id] ?? []
-      self.repairs.findings.withLock { $0.record(issues, of: listed.id, listed.stripe, depth, at: time.wall) }
+      self.repairs.findings.withLock {
+        $0.record(issues, of: listed.id, listed.stripe, depth, at: time.wall, after: arrivals)
+      }
       return issues
     }
   }
 
   /// Neighbours mostly share their directory, whose path is queried once.
-  private func paths(of inodes: [InodeNumber]) async throws(FileOperationError) -> [String?] {
-    if inodes.isEmpty { return [] }
+  private func paths(of findings: [Finding]) async throws(FileOperationError) -> [String?] {
+    if findings.isEmpty { return [] }
     return try await read(isBrief: false) { queries throws(DatabaseError) in
       var (paths, directories) = ([String?](), [InodeNumber: String]())
-      for inode in inodes {
-        guard let (name, directory) = try await queries.name(of: inode) else {
-          paths.append(nil)
+      for finding in findings {
+        let id = finding.listed.id
+        guard let (name, directory) = try await queries.name(of: id.inode) else {
+          paths.append(try await queries.pathInSnapshot(of: id))
           continue
         }
         if directories[directory] == nil { directories[directory] = try await queries.path(of: directory) }
@@ -248,7 +252,7 @@ extension FileService {
       (issue.inode, issue.file, issue.path, issue.stripe) = (
         listed.id.inode, file.fileID, path, listed.stripe.index
       )
-      if file.links == 0 {
+      if file.links == 0 && path == nil {
         issue.description += " (the file \(file.fileID) is deleted, and is kept for files.keep_deleted)"
       }
       return issue

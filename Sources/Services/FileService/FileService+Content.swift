@@ -256,6 +256,8 @@ extension FileService {
     let (attributes, coding, written) = file.withBuffer { ($0.attributes, $0.coding, $0.written) }
     let version =
       chunks.isInCluster ? proposed : file.withBuffer { $0.version(of: index, proposed: proposed) }
+    let isWholeFile = index == 0 && attributes.size <= coding.stripeBytes
+    let sharesStripes = isWholeFile ? false : try await isCopy(file)
     let stripe = NewStripe(
       fileID: file.fileID, folder: file.folder, index: index, version: version,
       offset: StripeIndex.offset(of: index, stripeBytes: UInt64(coding.stripeBytes)),
@@ -264,8 +266,8 @@ extension FileService {
         path: path, fileBytes: state?.size ?? attributes.size,
         owner: attributes.ownerInChunks,
         modified: state?.time ?? written, stripeBytes: UInt64(coding.stripeBytes),
-        stripeVersion: version,
-        storedBytes: index == 0 && attributes.size <= coding.stripeBytes ? nil : attributes.storedBytes))
+        stripeVersion: version, storedBytes: isWholeFile ? nil : attributes.storedBytes,
+        sharesStripes: sharesStripes))
     let stored: FileStripe
     do { stored = FileStripe(try await writeChunks(buffer, of: stripe)) } catch {
       try await confirmLeadership()

@@ -153,7 +153,10 @@ extension FileService {
       let readsPart = isSmall && stripe.contentBytes > 2 * Self.smallReadBytes
       let (bytes, damage) =
         readsPart ? try await chunks.read(location, range: range) : try await chunks.read(location)
-      if !damage.isEmpty { reportDamage(damage, of: stripe, in: file.inode) }
+      if !damage.isEmpty {
+        counters.degradedReads.add(1, ordering: .relaxed)
+        reportDamage(damage, of: stripe, in: file.inode)
+      }
       counters.readBytes.add(bytes.count, ordering: .relaxed)
       if readsPart { return bytes.detached }
       content.insert(bytes, key)
@@ -164,12 +167,12 @@ extension FileService {
       logger.error(
         "reading a stripe failed",
         ["inode": .describing(file.inode), "stripe": .describing(stripe.index), "cause": .describing(error)])
+      if case .tooFewChunks(_, _, let damage) = error { reportDamage(damage, of: stripe, in: file.inode) }
       throw FileOperationError(error)
     }
   }
 
   private func reportDamage(_ damage: [ChunkDamage], of stripe: FileStripe, in inode: InodeNumber) {
-    counters.degradedReads.add(1, ordering: .relaxed)
     // The failure of a disk is logged once, and the scrubber repairs when there is a disk again.
     let online = chunks.disks.filter { $0.state == .online }.map(\.number)
     guard damage.contains(where: { $0.disk.map(online.contains) ?? false }) else { return }

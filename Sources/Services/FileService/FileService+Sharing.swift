@@ -47,6 +47,7 @@ extension FileService {
     if file.withBuffer({ $0.uncommittedStripes > 0 }) { try await commitLocked(file) }
     var change = file.withBuffer { buffer in
       buffer.forgetFreshNames()
+      buffer.isCopy = true
       return buffer.beginCommit()
     }
     (change.size, change.modified) = (end, clock.now().nanoseconds)
@@ -61,6 +62,19 @@ extension FileService {
       throw error
     }
     return end - range.lowerBound
+  }
+
+  /// Returns true if a file may have stripes that it got as a copy.
+  func isCopy(_ file: OpenFile) async throws(FileOperationError) -> Bool {
+    if let known = file.withBuffer({ $0.isCopy }) { return known }
+    let (inode, stripes) = (file.inode, file.withBuffer { $0.attributes.size / $0.stripeBytes })
+    let origins = try await read(isBrief: stripes <= Self.stripesPerEvent) { queries throws(DatabaseError) in
+      try await queries.origins(of: inode)
+    }
+    return file.withBuffer { buffer in
+      buffer.isCopy = buffer.isCopy ?? !origins.isEmpty
+      return buffer.isCopy == true
+    }
   }
 
   /// Has the open copies and files of snapshots look for their chunks again, since some of them have moved.

@@ -417,8 +417,9 @@ private struct LaterContent {
     let stored = (stripes.map(FileStripe.init) + keptStripes).coveredBytes
     // The stripe in which a file is cut is always written again.
     let lacksCut = keptStripes.contains { UInt64($0.end) > size - $0.base * stripeBytes }
+    let lacksCopy = file.description.sharesStripes && logged.values.allSatisfy { $0.origin == nil }
     isWhole =
-      lostStripes.isEmpty && tornStripes.isEmpty && !lacksCut
+      lostStripes.isEmpty && tornStripes.isEmpty && !lacksCut && !lacksCopy
       && stored + known.size >= size + logged.values.coveredBytes
   }
 
@@ -436,6 +437,8 @@ extension Sequence<FileStripe> {
 extension RecoveredFile {
   /// True for a copy that lacks the stripes which it has shared, or for a file with holes in which a snapshot has left former content.
   fileprivate var hasOtherStripesThanItRecords: Bool {
+    // The counts cannot tell if former content of the same length is in the place of shared stripes.
+    if description.sharesStripes { return true }
     guard let recorded = description.storedBytes, lostStripes.isEmpty else { return false }
     let found = stripes.filter { $0.offset < fileBytes }.map(FileStripe.init)
     let bases = found.filter { !$0.isPatch }.reduce(0) { $0 + UInt64($1.contentBytes) }

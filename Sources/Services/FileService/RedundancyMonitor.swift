@@ -45,6 +45,8 @@ public struct RedundancyMonitor: Sendable {
     var sampledArrivals: Int?
     /// The stripes that the last scrub, check or rebuild could not read. The tables do not know of corrupt chunks.
     var foundLost = 0
+    /// The lost stripes among the `StripeFindings`. These also have the results of failed reads, and outlast a quick scrub.
+    var lostInFindings = 0
   }
 
   /// While the disks stay as they are, this many stripes add one second to the interval between queries. That keeps their cost
@@ -61,7 +63,7 @@ public struct RedundancyMonitor: Sendable {
   var redundancy: FileRedundancy {
     state.withLock { state in
       var redundancy = state.redundancy
-      redundancy.count(asLost: state.foundLost)
+      redundancy.count(asLost: max(state.foundLost, state.lostInFindings))
       return redundancy
     }
   }
@@ -163,6 +165,8 @@ public struct RedundancyMonitor: Sendable {
     await service.repairs.refreshing.lock()
     defer { service.repairs.refreshing.unlock() }
     try await findEmptiedDisks()
+    let lost = try await service.lostStripesInFindings()
+    state.withLock { $0.lostInFindings = lost }
     let (before, conditions) = (state.withLock { $0 }, conditions)
     let (position, now) = (service.namespace.positions.first?.next, service.time.monotonic)
     let interval = Duration.seconds(max(1, before.stripes / Self.stripesPerSecond))

@@ -152,7 +152,17 @@ struct Repairer: Sendable {
   }
 
   private func repair(_ id: StripeID) async {
-    do { try await restore(id, replacesOffline: false) } catch { log(error, ofRepairing: id) }
+    do throws(FileOperationError) {
+      do { try await restore(id, replacesOffline: false) } catch {
+        // If the stripe is lost, the check records that for the health and the metrics.
+        if let listed = try await service.stripe(id) {
+          _ = try await service.issues(of: [listed], .shallow, repairs: false, replacesOffline: false)
+        }
+        throw error
+      }
+    } catch {
+      log(error, ofRepairing: id)
+    }
   }
 
   func log(_ error: FileOperationError, ofRepairing id: StripeID) {

@@ -1,4 +1,6 @@
+import Chunks
 import Core
+import Database
 public import FileInterface
 public import Namespace
 public import Runtime
@@ -9,6 +11,8 @@ public struct StripeFindings: Sendable {
     let stripe: FileStripe
     public let time: Timestamp
     public fileprivate(set) var issues: [FileIssue]
+    /// The number of disk arrivals before the check.
+    fileprivate let arrivals: Int
 
     /// Entries of a lower rank give way first.
     fileprivate var rank: Int {
@@ -24,7 +28,7 @@ public struct StripeFindings: Sendable {
   /// Records the result of a check, which has no issues if the stripe is intact.
   mutating func record(
     _ issues: [FileIssue], of id: StripeID, _ stripe: FileStripe, _ depth: FileCheckOptions.Depth,
-    at time: Timestamp
+    at time: Timestamp, after arrivals: Int
   ) {
     if let known = entries[id] {
       if known.rank == 0 && issues.isEmpty { return }
@@ -33,11 +37,16 @@ public struct StripeFindings: Sendable {
       if depth == .quick && open.contains(.corruptedChunk) { return }
       if depth != .deep && open == [.unrecoverableStripe] { return }
     }
-    entries[id] = issues.isEmpty ? nil : Entry(stripe: stripe, time: time, issues: issues)
+    entries[id] = issues.isEmpty ? nil : Entry(stripe: stripe, time: time, issues: issues, arrivals: arrivals)
     guard entries.count > Self.stripesMaximum,
       let least = entries.min(by: { ($0.value.rank, $0.value.time) < ($1.value.rank, $1.value.time) })
     else { return }
     entries[least.key] = nil
+  }
+
+  /// Counts the stripes that cannot be read, unless a disk has arrived since their check. It may have brought their chunks.
+  func lostStripes(after arrivals: Int) -> Int {
+    entries.values.count { $0.rank == 2 && $0.arrivals == arrivals }
   }
 
   mutating func recordRepair(of id: StripeID) {
@@ -50,10 +59,29 @@ public struct StripeFindings: Sendable {
 extension FileService {
   /// Returns the latest findings, without the damage of stripes that have been replaced or removed since.
   public func findings() async throws(FileOperationError) -> [StripeID: StripeFindings.Entry] {
-    for (id, entry) in repairs.findings.withLock({ $0.entries }) where entry.rank > 0 {
-      if try await stripe(id)?.stripe.version == entry.stripe.version { continue }
-      repairs.findings.withLock { if $0.entries[id]?.time == entry.time { $0.entries[id] = nil } }
-    }
+    try await dropOutdatedFindings()
     return repairs.findings.withLock { $0.entries }
+  }
+
+  /// Counts the findings of stripes that cannot be read.
+  func lostStripesInFindings() async throws(FileOperationError) -> Int {
+    var count: Int { repairs.findings.withLock { $0.lostStripes(after: chunks.diskArrivals) } }
+    if count > 0 { try await dropOutdatedFindings() }
+    return count
+  }
+
+  private func dropOutdatedFindings() async throws(FileOperationError) {
+    let open = repairs.findings.withLock { $0.entries }.filter { $0.value.rank > 0 }
+    if open.isEmpty { return }
+    let outdated = try await read(isBrief: false) { queries throws(DatabaseError) in
+      var outdated: [StripeID] = []
+      for (id, entry) in open where try await queries.stripe(id)?.stripe.version != entry.stripe.version {
+        outdated.append(id)
+      }
+      return outdated
+    }
+    repairs.findings.withLock { findings in
+      for id in outdated where findings.entries[id]?.time == open[id]?.time { findings.entries[id] = nil }
+    }
   }
 }

@@ -62,6 +62,8 @@ struct WriteBuffer: Sendable {
   private(set) var isModified = false
   /// True while no stripe of a new file was ever replaced or removed, so that the names of its first chunks are free.
   private(set) var hasFreshNames: Bool
+  /// True if the file may have stripes that it got as a copy; nil until the tables were asked. Only emptying the file clears it.
+  var isCopy: Bool?
   /// Rises whenever the committed stripes change, which invalidates queries that began before.
   private(set) var commits = 0
 
@@ -92,6 +94,7 @@ struct WriteBuffer: Sendable {
     self.attributes = attributes
     self.coding = coding
     hasFreshNames = isNew
+    if isNew { isCopy = false }
   }
 
   var stripeBytes: UInt64 { UInt64(coding.stripeBytes) }
@@ -348,6 +351,7 @@ struct WriteBuffer: Sendable {
       if let last { stored[last.index] = last }
     }
     if size < attributes.size { hasFreshNames = false }
+    if size == 0 { isCopy = false }
     (attributes.size, attributes.storedBytes) = (size, min(attributes.storedBytes, size))
     touch(at: time)
     return effects

@@ -13,6 +13,7 @@ import pytest
 from ..backup.commands import backup, create
 from ..harness import free_port, run
 from .files_node import BAD_DATA, DATA_LOST, FilesNode, delete_disk, read, write
+from .packs import tear_chunk
 from .test_disks import FAST_CHECKS, SETTINGS, STRIPE, start, stored
 from .test_http_clients import EXCLUSIVE, KEYS, Client
 from .test_power import NO_TIMED_SYNCS, Machine
@@ -219,15 +220,35 @@ def test_chunks_alone_give_a_file_its_current_patches_and_not_those_of_a_snapsho
         run(["cp", write(folder / "mnt/original", randbytes(5 * STRIPE)), folder / "mnt/copy"])
         overwrite(folder / "mnt/copy", STRIPE, b"its only own chunks")
         write(folder / "mnt/sparse", randbytes(3 * STRIPE))
+        write(folder / "mnt/replaced", randbytes(5 * STRIPE))
         node.files("snapshot", "create", "dense")
+        # The snapshot keeps as many bytes as the file now shares.
+        run(["cp", folder / "mnt/original", folder / "mnt/replaced"])
+        overwrite(folder / "mnt/replaced", 10, b"not a patch of the former content")
         os.truncate(folder / "mnt/sparse", 0)
         overwrite(folder / "mnt/sparse", 2 * STRIPE, b"after a hole")
         node.stop()
         node.remove_log_copies()
         shutil.rmtree(folder / "data")
-        assert "2 files may have zeros" in node.command("files", "recover", code=DATA_LOST).stderr
+        assert "3 files may have zeros" in node.command("files", "recover", code=DATA_LOST).stderr
         assert node.retrieve("/file") == content
         assert {file["path"] for file in node.objects("list") if "lost+found" not in file["path"]} == {"/file", "/original"}
+
+
+def test_a_loss_that_a_read_finds_reaches_the_health_and_a_check_names_its_snapshot(folder):
+    def health():
+        return node.command("files", "health-check", code=None).stderr
+
+    with start(folder, 3, {"files.checkpoint_interval": "200ms"}) as node:
+        write(folder / "mnt/report", randbytes(STRIPE))
+        node.files("snapshot", "create", "daily")
+        os.unlink(folder / "mnt/report")
+        for chunk in node.chunks("d[01]"):
+            tear_chunk(chunk, 1000)
+        with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+            stored(node, ".snapshots/daily/report")
+        node.wait_until("the health", lambda: "1 stripe is lost" in health())
+        assert "/.snapshots/daily/report" in node.command("files", "verify", code=DATA_LOST).stdout
 
 
 def test_neither_a_snapshot_nor_a_restoration_puts_old_content_under_newer_permissions(folder):
