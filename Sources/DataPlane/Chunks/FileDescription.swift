@@ -34,6 +34,8 @@ public struct FileDescription: Hashable, Sendable {
   public var storedBytes: UInt64?
   /// True if the file has stripes that it got as a copy. Their chunks do not name it.
   public var sharesStripes = false
+  /// For the result of a merge, the fingerprint of the stripe and the patches whose content it has.
+  public var mergedLayers: UInt32?
   /// See `BlockChecksums`. Unlike the other fields, they differ between the chunks of a stripe.
   var blockChecksums: ByteBuffer?
 
@@ -43,7 +45,7 @@ public struct FileDescription: Hashable, Sendable {
   public init(
     path: String? = nil, fileBytes: UInt64? = nil, owner: Owner? = nil, modified: Timestamp? = nil,
     stripeBytes: UInt64? = nil, stripeVersion: UInt64? = nil, storedBytes: UInt64? = nil,
-    sharesStripes: Bool = false
+    sharesStripes: Bool = false, mergedLayers: UInt32? = nil
   ) {
     self.path = path
     self.fileBytes = fileBytes
@@ -53,6 +55,7 @@ public struct FileDescription: Hashable, Sendable {
     self.stripeVersion = stripeVersion
     self.storedBytes = storedBytes
     self.sharesStripes = sharesStripes
+    self.mergedLayers = mergedLayers
   }
 
   // MARK: Encoding
@@ -70,12 +73,14 @@ public struct FileDescription: Hashable, Sendable {
     case blockChecksums = 9
     case storedBytes = 10
     case sharesStripes = 11
+    case mergedLayers = 12
 
     /// Nil for any length.
     var bytes: Int? {
       switch self {
       case .path, .blockChecksums: nil
       case .sharesStripes: 0
+      case .mergedLayers: 4
       case .owner: 12
       case .generation: 16
       case .fileBytes, .modified, .stripeVersion, .stripeBytes, .policyDataChunks, .storedBytes: 8
@@ -86,10 +91,10 @@ public struct FileDescription: Hashable, Sendable {
   /// The fields as type, length and value.
   func encoded() -> ByteBuffer {
     var fields = ByteBuffer(capacity: 64 + (path?.utf8.count ?? 0))
-    func append(_ field: Field, _ value: UInt64?) {
+    func append<Value: FixedWidthInteger & BitwiseCopyable>(_ field: Field, _ value: Value?) {
       guard let value else { return }
       fields.append(field.rawValue)
-      fields.append(littleEndian: UInt16(8))
+      fields.append(littleEndian: UInt16(MemoryLayout<Value>.size))
       fields.append(littleEndian: value)
     }
     if let path, path.utf8.count <= Self.pathBytesMaximum {
@@ -114,6 +119,7 @@ public struct FileDescription: Hashable, Sendable {
       fields.append(Field.sharesStripes.rawValue)
       fields.append(littleEndian: UInt16(0))
     }
+    append(.mergedLayers, mergedLayers)
     if let generation {
       fields.append(Field.generation.rawValue)
       fields.append(littleEndian: UInt16(16))
@@ -158,6 +164,7 @@ public struct FileDescription: Hashable, Sendable {
       case .policyDataChunks: policyDataChunks = load()
       case .storedBytes: storedBytes = load()
       case .sharesStripes: sharesStripes = true
+      case .mergedLayers: mergedLayers = load()
       case .blockChecksums: blockChecksums = ByteBuffer(copying: value)
       case .generation:
         generation = UUID(

@@ -107,6 +107,19 @@ extension StoredStripe {
     let checksum: UInt32
   }
 
+  /// The stripe that a header describes, without any disks.
+  public init(of chunk: FoundChunk, _ header: ChunkHeader) {
+    self.init(
+      fileID: header.fileID, folder: chunk.folder, index: chunk.name.stripe, version: chunk.name.version,
+      offset: header.startOffset,
+      contentBytes: Int(truncatingIfNeeded: header.endOffset - header.startOffset),
+      shardBytes: chunk.dataBytes, dataChunks: header.dataChunks, parityChunks: header.parityChunks,
+      checksum: header.stripeChecksum,
+      disks: [DiskNumber?](repeating: nil, count: header.dataChunks + header.parityChunks),
+      format: header.format,
+      policyDataChunks: Int(min(header.description.policyDataChunks ?? 0, UInt64(255 - header.parityChunks))))
+  }
+
   /// The newest version of a stripe that has enough chunks; nil if there is none.
   fileprivate init?(newestOf chunks: [(chunk: FoundChunk, header: ChunkHeader)]) {
     // WormFS writes another checksum than a repair of its stripe.
@@ -126,16 +139,9 @@ extension StoredStripe {
         disks[header.chunkIndex] = chunk.disk
       }
       guard disks.count(where: { $0 != nil }) >= key.dataChunks else { continue }
-      let first = chunks[0]
-      self.init(
-        fileID: first.header.fileID, folder: first.chunk.folder, index: first.chunk.name.stripe,
-        version: key.version, offset: key.startOffset,
-        contentBytes: Int(truncatingIfNeeded: key.endOffset - key.startOffset), shardBytes: key.shardBytes,
-        dataChunks: key.dataChunks, parityChunks: key.parityChunks,
-        checksum: chunks.first { $0.header.format > .version1 }?.header.stripeChecksum ?? 0, disks: disks,
-        format: chunks.map(\.header.format).min() ?? .newest,
-        policyDataChunks: Int(
-          min(first.header.description.policyDataChunks ?? 0, UInt64(255 - key.parityChunks))))
+      self.init(of: chunks[0].chunk, chunks[0].header)
+      (self.disks, format) = (disks, chunks.map(\.header.format).min() ?? .newest)
+      checksum = chunks.first { $0.header.format > .version1 }?.header.stripeChecksum ?? 0
       if isValid { return }
     }
     return nil

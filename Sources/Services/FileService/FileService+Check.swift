@@ -136,6 +136,12 @@ extension FileService {
     let arrivals = chunks.diskArrivals
     var findings = try await examine(batch, depth)
     if repairs { await repair(&findings, depth, replacesOffline: replacesOffline) }
+    if findings.contains(where: { $0.unreadable != nil }), try await !snapshots().isEmpty {
+      // A stripe is listed only once, however many snapshots have it.
+      for index in findings.indices {
+        findings[index].unreadable? += ", also in every snapshot with this content"
+      }
+    }
     let paths = try await paths(of: findings)
     var issues: [StripeID: [FileIssue]] = [:]
     for (finding, path) in zip(findings, paths) {

@@ -246,11 +246,15 @@ extension FileService {
 
   /// Writes the chunks of a new version of a stripe.
   ///
-  /// - Parameter state: the size and the time that the chunks record for `recover`, in place of those of the buffer.
+  /// - Parameters:
+  ///   - state: the size and the time that the chunks record for `recover`, in place of those of the buffer.
+  ///   - merges: true if the content is that of the committed stripe with its patches.
   func writeStripe(
-    _ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile, state: (size: UInt64, time: Timestamp)? = nil
+    _ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile, state: (size: UInt64, time: Timestamp)? = nil,
+    merges: Bool = false
   ) async throws(FileOperationError) -> FileStripe {
-    let former = try await committedStripes(StripeIndex.base(of: index), of: file)[index]
+    let layers = try await committedStripes(StripeIndex.base(of: index), of: file)
+    let former = layers[index]
     let proposed = newVersion(after: former?.origin == nil ? former?.version ?? 0 : 0)
     let path = await path(of: file)
     let (attributes, coding, written) = file.withBuffer { ($0.attributes, $0.coding, $0.written) }
@@ -267,7 +271,7 @@ extension FileService {
         owner: attributes.ownerInChunks,
         modified: state?.time ?? written, stripeBytes: UInt64(coding.stripeBytes),
         stripeVersion: version, storedBytes: isWholeFile ? nil : attributes.storedBytes,
-        sharesStripes: sharesStripes))
+        sharesStripes: sharesStripes, mergedLayers: merges ? layers.values.fingerprint : nil))
     let stored: FileStripe
     do { stored = FileStripe(try await writeChunks(buffer, of: stripe)) } catch {
       try await confirmLeadership()

@@ -63,33 +63,60 @@ extension FileService {
 
   /// Returns the number of bytes that it has written.
   private func merge(_ id: StripeID) async throws(FileOperationError) -> Int {
-    let file = try await open(try await inode(id.inode), writes: true)
-    await file.mutex.lock()
-    let result = await Result { () async throws(FileOperationError) in
+    try await withUnmodifiedFile(id.inode) { file throws(FileOperationError) in
       // The buffer is not used, because content that fails to be stored from there counts as a lost write.
-      if file.isModified { return 0 }
       let (attributes, stripeBytes) = file.withBuffer { ($0.attributes, $0.coding.stripeBytes) }
       let content = try await content(0..<stripeBytes, of: id.index, in: file)
       if content.isEmpty { return 0 }
       // `recover` goes by times, so this one has to be later than those of the patches, whatever a program has set.
       let stripe = try await writeStripe(
-        StripeBuffer(content), id.index, of: file, state: (attributes.size, attributes.changed))
+        StripeBuffer(content), id.index, of: file, state: (attributes.size, attributes.changed), merges: true)
       do throws(ChunkError) { try await chunks.sync() } catch {
         garbage.add([file.location(of: stripe)])
         throw FileOperationError(error)
       }
-      var change = ContentChange(id.inode, size: attributes.size, stripeBytes: stripeBytes, stripes: [stripe])
-      change.isMerge = true
-      do throws(FileOperationError) { try await commit(change, of: file) } catch {
+      do throws(FileOperationError) { try await commit(merged: stripe, of: file) } catch {
         // A repair has encoded the stripe again meanwhile.
         if error.number == .stale { garbage.add([file.location(of: stripe)]) }
         throw error
       }
       return content.count
+    } ?? 0
+  }
+
+  /// Puts a stripe in the place of the one with its index, and of its patches. The caller holds the mutex of the file.
+  func commit(merged stripe: FileStripe, of file: OpenFile) async throws(FileOperationError) {
+    var change = ContentChange(
+      file.inode, size: file.attributes.size, stripeBytes: file.coding.stripeBytes, stripes: [stripe])
+    change.isMerge = true
+    try await commit(change, of: file)
+  }
+
+  /// Opens a file and holds its mutex. Returns nil if it has uncommitted changes.
+  func withUnmodifiedFile<Output>(
+    _ number: InodeNumber, _ body: (OpenFile) async throws(FileOperationError) -> Output
+  ) async throws(FileOperationError) -> Output? {
+    let file = try await open(try await inode(number), writes: true)
+    await file.mutex.lock()
+    let result = await Result { () async throws(FileOperationError) -> Output? in
+      file.isModified ? nil : try await body(file)
     }
     file.mutex.unlock()
     try await close(file, commits: false)
     return try result.get()
+  }
+}
+
+extension Sequence<FileStripe> {
+  /// Identifies the content of a stripe and its patches, wherever their chunks are and however they are encoded.
+  var fingerprint: UInt32 {
+    var bytes = ByteBuffer()
+    for layer in sorted(by: { $0.index < $1.index }) {
+      bytes.append(littleEndian: layer.index)
+      bytes.append(littleEndian: UInt32(clamping: layer.contentBytes))
+      bytes.append(littleEndian: layer.checksum)
+    }
+    return CRC32.checksum(of: bytes.readable)
   }
 }
 

@@ -71,6 +71,8 @@ public final class FileService: Sendable {
     /// For the metrics.
     var snapshots: (count: Int, last: Timestamp?) = (0, nil)
     var snapshotsBeingTaken = 0
+    /// The name of the snapshot of each running restoration.
+    var restoredSnapshots: [String] = []
     var readAhead = ReadAhead()
     /// Those that the tables do not have yet.
     var accessTimes: [InodeNumber: Timestamp] = [:]

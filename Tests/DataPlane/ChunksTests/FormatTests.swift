@@ -191,7 +191,7 @@ struct FormatTests {
       FileDescription(
         path: "/ü/file", fileBytes: .max, owner: .init(mode: 0o4755, user: 7, group: .max),
         modified: Timestamp(nanoseconds: -5), stripeBytes: 1 << 20, stripeVersion: 9, storedBytes: 3,
-        sharesStripes: true),
+        sharesStripes: true, mergedLayers: 5),
       FileDescription(path: String(repeating: "p", count: FileDescription.pathBytesMaximum)),
     ]
     for description in descriptions {

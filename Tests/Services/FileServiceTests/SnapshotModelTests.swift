@@ -301,6 +301,21 @@ struct SnapshotModelTests {
     }
   }
 
+  @Test func `a snapshot is not deleted while it is being restored`() async throws {
+    try await FileServiceFixture().withService { service in
+      try await service.createSnapshot("old")
+      // The restoration waits for this when it takes its own snapshot.
+      await service.writeBack.lock()
+      async let report = SnapshotRestorer(service).restore("/", from: "old", to: nil) { _ in }
+      try await waitUntil { service.state.withLock { !$0.restoredSnapshots.isEmpty } }
+      let error = await #expect(throws: FileOperationError.self) { try await service.deleteSnapshot("old") }
+      #expect(error?.number == .busy)
+      service.writeBack.unlock()
+      _ = try await report
+      try await service.deleteSnapshot("old")
+    }
+  }
+
   @Test func `a schedule takes one snapshot in each interval, and deletes only its own`() {
     func snapshot(_ name: String, _ schedule: String, at seconds: Int64) -> FileSnapshot {
       FileSnapshot(

@@ -314,6 +314,41 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
 
 
 @with_mounts
+def test_a_recovered_cluster_finds_a_merge_that_its_log_lacks(folder):
+    content, settings = bytearray(os.urandom(STRIPE)), {"files.packs": True, "files.merge_delay": "1h"}
+    with FilesCluster(folder, settings=settings) as cluster:
+        cluster.start().wait_for_disks()
+        (first, *others), mount = cluster.nodes, cluster.mount("one", cluster.nodes)
+        with open(write(mount.path / "file", content), "r+b", 0) as file:
+            content[:5] = b"patch"
+            file.write(b"patch")
+        mount.stop()
+        cluster.settle()
+        old = {chunk for node in cluster.nodes for chunk in cluster.chunks(node)}
+        for node in cluster.nodes:
+            node.kill()
+            node.settings["files.merge_delay"] = "1s"
+        shutil.copytree(first.data, folder / "earlier", ignore=shutil.ignore_patterns("disks", "*.sock*"))
+        for node in cluster.nodes:
+            node.launch()
+        wait("the merge", lambda: not any(old.intersection(cluster.chunks(node)) for node in cluster.nodes))
+        for node in cluster.nodes:
+            node.kill()
+        (first.data / "disks").rename(folder / "earlier/disks")
+        shutil.rmtree(first.data)
+        (folder / "earlier").rename(first.data)
+        first.run("cluster", "recover", *first.arguments())
+        first.launch()
+        for node in others:
+            cluster.join(node)
+            node.launch()
+        cluster.settle()
+        cluster.wait_for_disks()
+        cluster.leader().run("files", "repair")
+        assert cluster.retrieve("/file") == content
+
+
+@with_mounts
 def test_node_with_unchecked_writes_or_its_own_mount_cannot_found_a_cluster(folder):
     settings = {"files.parity_chunks": 1, "files.checkpoint_interval": "1h", "files.mounts": ["own"]}
     with FilesCluster(folder, 1, settings) as cluster:

@@ -9,17 +9,30 @@ import Runtime
 
 /// Finds the chunks of unreadable stripes among the orphans of a recovered cluster.
 ///
-/// Its log may lack the events by which chunks were moved or encoded again. It then names chunks that are gone, while the same content
-/// is on the disks under other names. The headers of these chunks have the length and the checksum that the log knows.
+/// Its log may lack the events by which chunks were moved, encoded again or merged. It then names chunks that are gone, while the same
+/// content is on the disks under other names. The headers of these chunks have the checksum that the log knows, or the fingerprint of the
+/// stripe and the patches that were merged.
 struct OrphanAdoption {
+  /// The result of a merge that the log lacks.
+  private struct Merge: Hashable {
+    let id: StripeID
+    let version: UInt64
+    let layers: UInt32
+  }
+
   private let service: FileService
 
   init(_ service: FileService) { self.service = service }
 
   func run() async throws(FileOperationError) {
     var candidates: [StripeID: [UInt64: StoredStripe]] = [:]
+    var merges: [Merge: StoredStripe] = [:]
     try await service.scanUnnamedChunks { chunk, _ throws(FileOperationError) in
-      guard case .success(let header) = chunk.header, !service.isOfOwnGeneration(chunk),
+      guard case .success(let header) = chunk.header, !service.isOfOwnGeneration(chunk) else { return }
+      if let merge = try await merge(of: chunk, header) {
+        return merges[merge, default: StoredStripe(of: chunk, header)].add(chunk)
+      }
+      guard
         let listed = try await service.read({ queries throws(DatabaseError) in
           try await queries.stripe(of: chunk)
         }),
@@ -27,23 +40,19 @@ struct OrphanAdoption {
         chunk.dataBytes > (listed.stripe.contentBytes - 1) / header.dataChunks,
         chunk.name.version >= listed.stripe.version
       else { return }
-      var stripe =
-        candidates[listed.id]?[chunk.name.version] ?? service.location(of: listed.stripe, in: listed.file)
+      var stripe = service.location(of: listed.stripe, in: listed.file)
       if stripe.version != chunk.name.version {
-        (stripe.version, stripe.shardBytes, stripe.format) = (
-          chunk.name.version, chunk.dataBytes, header.format
-        )
-        (stripe.dataChunks, stripe.parityChunks) = (header.dataChunks, header.parityChunks)
-        stripe.policyDataChunks = Int(min(header.description.policyDataChunks ?? 0, 255))
-        stripe.disks = [DiskNumber?](repeating: nil, count: stripe.chunks)
+        let recoded = StoredStripe(of: chunk, header)
+        guard recoded.contentBytes == stripe.contentBytes else { return }
+        stripe = recoded
       }
-      if stripe.disks.indices.contains(chunk.name.chunk) { stripe.disks[chunk.name.chunk] = chunk.disk }
-      candidates[listed.id, default: [:]][chunk.name.version] = stripe
+      candidates[listed.id, default: [:]][chunk.name.version, default: stripe].add(chunk)
     }
     var adopted = 0
     for (id, versions) in candidates {
       for stripe in versions.values where try await adopt(stripe, as: id) { adopted += 1 }
     }
+    for (merge, stripe) in merges where try await adopt(stripe, for: merge) { adopted += 1 }
     if adopted > 0 { service.logger.info("stripes restored from orphans", ["stripes": .int(adopted)]) }
   }
 
@@ -61,7 +70,40 @@ struct OrphanAdoption {
     return try await Repairer(service).commit(FileStripe(found), replacing: listed)
   }
 
+  /// Returns nil unless the chunk is from a merge of layers that the log still has.
+  private func merge(of chunk: FoundChunk, _ header: ChunkHeader) async throws(FileOperationError) -> Merge? {
+    guard let layers = header.description.mergedLayers, chunk.name.stripe < StripeIndex.firstPatch else {
+      return nil
+    }
+    return try await service.read { queries throws(DatabaseError) in
+      let index = chunk.name.stripe
+      guard let inode = try await queries.inode(withID: header.fileID)?.attributes.inode,
+        try await queries.content(of: inode, in: index..<index + 1)?.stripes.fingerprint == layers
+      else { return nil }
+      return Merge(id: StripeID(inode: inode, index: index), version: chunk.name.version, layers: layers)
+    }
+  }
+
+  /// Returns false if the file has changed meanwhile, or its layers are readable, or the merged stripe is not.
+  private func adopt(_ found: StoredStripe, for merge: Merge) async throws(FileOperationError) -> Bool {
+    try await service.withUnmodifiedFile(merge.id.inode) { file throws(FileOperationError) in
+      let layers = try await service.committedStripes(merge.id.index, of: file).values
+      guard layers.fingerprint == merge.layers, try await isReadable(found) else { return false }
+      for layer in layers where try await !isReadable(file.location(of: layer)) {
+        try await service.commit(merged: FileStripe(found), of: file)
+        return true
+      }
+      return false
+    } ?? false
+  }
+
   private func isReadable(_ stripe: StoredStripe) async throws(FileOperationError) -> Bool {
     try await service.damage(of: stripe, .shallow).count <= stripe.parityChunks
+  }
+}
+
+extension StoredStripe {
+  fileprivate mutating func add(_ chunk: FoundChunk) {
+    if disks.indices.contains(chunk.name.chunk) { disks[chunk.name.chunk] = chunk.disk }
   }
 }

@@ -62,11 +62,19 @@ extension FileService {
     // A pruning must remove no more rows than it has read.
     await reclaiming.lock()
     defer { reclaiming.unlock() }
+    if isBeingRestored(name) {
+      throw FileOperationError(
+        .busy, "the snapshot \(name) is being restored: wait for that job, or cancel it")
+    }
     state.withLock { $0.needsPruning = true }
     _ = try await submit(.deleteSnapshot(name))
     try await settle(snapshot: name)
     _ = try await snapshots()
     logger.info("snapshot deleted", ["name": .string(name)])
+  }
+
+  private func isBeingRestored(_ name: String) -> Bool {
+    state.withLock { $0.restoredSnapshots.contains(name) }
   }
 
   private func settle(snapshot name: String) async throws(FileOperationError) {
@@ -87,7 +95,9 @@ extension FileService {
       } catch {
         failure = error
       }
-      for name in schedule.expired(among: existing) { try await deleteSnapshot(name) }
+      for name in schedule.expired(among: existing) where !isBeingRestored(name) {
+        try await deleteSnapshot(name)
+      }
     }
     if let failure { throw failure }
   }

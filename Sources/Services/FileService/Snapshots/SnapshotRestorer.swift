@@ -39,6 +39,14 @@ public struct SnapshotRestorer: Sendable {
   public func restore(_ path: String, from name: String, to destination: String?, progress: (Report) -> Void)
     async throws(FileOperationError) -> Report
   {
+    service.state.withLock { $0.restoredSnapshots.append(name) }
+    defer {
+      service.state.withLock { state in
+        if let index = state.restoredSnapshots.firstIndex(of: name) {
+          state.restoredSnapshots.remove(at: index)
+        }
+      }
+    }
     guard let snapshot = try await service.snapshots().first(where: { $0.name == name }) else {
       throw .noSnapshot(name)
     }
