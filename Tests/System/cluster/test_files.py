@@ -314,6 +314,7 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
 
 
 @with_mounts
+@pytest.mark.long
 def test_a_recovered_cluster_finds_a_merge_that_its_log_lacks(folder):
     content, settings = bytearray(os.urandom(STRIPE)), {"files.packs": True, "files.merge_delay": "1h"}
     with FilesCluster(folder, settings=settings) as cluster:
