@@ -185,8 +185,17 @@ struct AppendQueue: ~Copyable {
     let header = admitted.batch.header
     let count = Int(header.lastOffsetDelta) + 1
     if let producer = header.producerSequence {
+      let beginsTransaction =
+        header.attributes.isTransactional && !admitted.isImported
+        && producers.openTransactions[producer.id] == nil
       switch producers.evaluate(producer, count: count, acceptsUnknown: true) {
       case .new: break
+      case .duplicate where beginsTransaction, .refused(.sequenceTooOld) where beginsTransaction:
+        // This is no retry, since the earlier batches belong to transactions that have ended. librdkafka uses the sequences of
+        // unacknowledged batches again after an abort, and would commit without the records.
+        let last = producers.entries[producer.id]?.stored.last?.lastSequence ?? -1
+        let expected = ProducerTable.sequence(last, plus: 1)
+        return .refused(.sequenceGap(producer: producer.id, expected: expected, got: producer.sequence))
       case .refused(let error): return .refused(error)
       case .duplicate(let first):
         return accept(

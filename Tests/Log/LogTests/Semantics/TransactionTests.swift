@@ -93,6 +93,27 @@ import Testing
     }
   }
 
+  @Test(arguments: [1, 2]) func aBatchOfAnEndedTransactionHasNoDuplicates(count: Int) async throws {
+    func batch(count: Int, sequence: Int32) throws -> RecordBatch {
+      try makeBatch((0..<count).map { Record("\($0)") }) { header in
+        (header.producerID, header.producerEpoch, header.baseSequence) = (7, 0, sequence)
+        header.attributes.isTransactional = true
+      }
+    }
+    try await LogFixture().withLog { log in
+      let partition = try await log.createTopic(TopicName("orders")).partitions[0]
+      try await partition.append(batch(count: 2, sequence: 0))
+      #expect(try await partition.append(batch(count: 2, sequence: 0)).isDuplicate)
+      try await partition.append(
+        RecordBatch(ending: .abort, producerID: 7, producerEpoch: 0, coordinatorEpoch: 0, timestamp: 1))
+      let reusing = try batch(count: count, sequence: 0)
+      await #expect(throws: LogError.sequenceGap(producer: 7, expected: 2, got: 0)) {
+        try await partition.append(reusing)
+      }
+      #expect(try await !partition.append(batch(count: count, sequence: 2)).isDuplicate)
+    }
+  }
+
   @Test(arguments: 1...12)
   func readersSeeCommittedRecordsOnly(_ seed: UInt64) async throws {
     var random = SeededGenerator(seed: seed)
