@@ -166,7 +166,8 @@ struct AppendQueue: ~Copyable {
       records, placement: placement, at: first, now: wall, producer: options.producer,
       leaderEpoch: leaderEpoch, timestampType: settings.timestampType)
     nextOffset += Int64(records.count)
-    assert(arena.drafts.last?.header.nextOffset == nextOffset, "the queued batches end at the next offset")
+    precondition(
+      arena.drafts.last?.header.nextOffset == nextOffset, "the queued batches end at the next offset")
     if options.producer != nil, let draft = arena.drafts.last { producers.note(draft.header) }
     return accept(
       AppendReceipt(first: LogOffset(first), count: records.count), waiter, now, waitsForSync: waitsForSync,
@@ -213,7 +214,8 @@ struct AppendQueue: ~Copyable {
     let first = nextOffset
     arena.add(admitted.batch, at: first, leaderEpoch: leaderEpoch)
     nextOffset += Int64(count)
-    assert(arena.drafts.last?.header.nextOffset == nextOffset, "the queued batches end at the next offset")
+    precondition(
+      arena.drafts.last?.header.nextOffset == nextOffset, "the queued batches end at the next offset")
     if let draft = arena.drafts.last { producers.note(draft.header) }
     return accept(AppendReceipt(first: LogOffset(first), count: count), completion, now)
   }

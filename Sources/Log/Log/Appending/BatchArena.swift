@@ -91,8 +91,8 @@ struct BatchArena: ~Copyable {
     }
     let index = drafts.count - 1
     var draft = drafts[index]
-    assert(!draft.isEncoded, "a batch that a client has encoded gets no further records")
-    assert(draft.header.nextOffset == offset, "the records of a batch have consecutive offsets")
+    precondition(!draft.isEncoded, "a batch that a client has encoded gets no further records")
+    precondition(draft.header.nextOffset == offset, "the records of a batch have consecutive offsets")
     var target = memory + draft.end
     var delta = draft.header.recordCount
     var latest = draft.header.maxTimestamp
@@ -118,7 +118,8 @@ struct BatchArena: ~Copyable {
     var header = batch.header
     header.baseOffset = offset
     header.leaderEpoch = leaderEpoch
-    assert(drafts.last?.header.nextOffset ?? offset == offset, "queued batches have consecutive offsets")
+    precondition(
+      drafts.last?.header.nextOffset ?? offset == offset, "queued batches have consecutive offsets")
     let start = usedBytes
     grow(toHold: start + header.totalBytes)
     batch.bytes.withReadableBytes { bytes in

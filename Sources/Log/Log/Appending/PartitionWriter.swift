@@ -126,7 +126,7 @@ final class PartitionWriter {
   }
 
   private func writeAndAcknowledge(_ now: MonotonicInstant) throws(FileError) {
-    assert(spare.isEmpty, "the records of the last cycle were written or dropped")
+    precondition(spare.isEmpty, "the records of the last cycle were written or dropped")
     if isRollDue { return }
     guard var pending = isReplicated ? try takeUnlessRollWaits() : queue.withLock({ $0.take(&spare) }) else {
       return
@@ -171,7 +171,7 @@ final class PartitionWriter {
 
   func acknowledge(_ waiters: ContiguousArray<DurableWaiter>) {
     if waiters.isEmpty { return }
-    assert(
+    precondition(
       waiters.allSatisfy { $0.receipt.next.value <= highWatermark }, "only durable records are acknowledged")
     let end = shared.time.monotonic
     let queued = queue.withLock { $0.waitingCount }
@@ -188,7 +188,7 @@ final class PartitionWriter {
     let sealed = compressor.seal(&spare, compression: settings.compression)
     // Recovery would take a gap or an overlap for damage, and refuse the records from there on.
     precondition(sealed.batches[0].baseOffset == writtenEnd, "the queue continues where the segment ends")
-    assert(
+    precondition(
       zip(sealed.batches, sealed.batches.dropFirst()).allSatisfy { $0.nextOffset == $1.baseOffset },
       "queued batches have consecutive offsets")
     if isReplicated { try noteEpoch(of: sealed.batches[0]) }
@@ -391,7 +391,7 @@ final class PartitionWriter {
     guard let old = segment else { return }
     // A segment is named after its base, so the new file would replace the old one.
     precondition(base > old.base, "a segment begins after the one before it")
-    assert(base >= writtenEnd, "a sealed segment keeps all records that were written to it")
+    precondition(base >= writtenEnd, "a sealed segment keeps all records that were written to it")
     precondition(base <= commitLimit, "only committed records are sealed")
     try removeMarker()
     try old.close()
@@ -474,7 +474,7 @@ final class PartitionWriter {
       queue.withLock { $0.status = .refusing(.damaged(damage)) }
       throw .damaged(damage)
     }
-    assert(spare.isEmpty, "the records of a failed write were dropped")
+    precondition(spare.isEmpty, "the records of a failed write were dropped")
     segment = recovered.writer
     producers = recovered.producers
     hasMarker = recovered.hasMarker

@@ -206,7 +206,7 @@ extension Partition {
           if let immediate = resolve(result) { waiter.resume(returning: immediate) }
         }
       case .written:
-        assert(onWritten == nil, "onWritten is only for durable appends")
+        precondition(onWritten == nil, "onWritten is only for durable appends")
         let result = records.withUnsafeBufferPointer { self.attempt($0, options, waiter: nil) }
         outcome = resolve(result) ?? .capacityAvailable
       }

@@ -52,6 +52,16 @@ public struct ProducerSnapshot: Equatable, Sendable {
     return try bytes.withUnsafeBytes { bytes throws(RecordError) in try parse(bytes) }
   }
 
+  /// Parses the snapshot of the records before `offset`. One that knows later records belongs to another log, and would let new
+  /// batches pass for repeated ones.
+  static func parse(_ bytes: RawSpan, before offset: Int64) throws(RecordError) -> ProducerSnapshot {
+    let snapshot = try parse(bytes)
+    if snapshot.entries.contains(where: { max($0.lastOffset, $0.currentTransactionFirstOffset) >= offset }) {
+      throw malformed("it names records from offset \(offset) on")
+    }
+    return snapshot
+  }
+
   private static func parse(_ bytes: UnsafeRawBufferPointer) throws(RecordError) -> ProducerSnapshot {
     guard let base = bytes.baseAddress else { throw .truncated(needed: prefixBytes, got: 0) }
     let version: Int16 = base.bigEndian(at: 0)
@@ -156,7 +166,9 @@ struct ProducerSnapshots {
         try directory.files.contents(of: directory.snapshot(offset), bytesMaximum: Self.bytesMaximum)
       }
       guard let bytes else { continue }
-      do throws(RecordError) { return (offset, try ProducerSnapshot.parse(bytes.readable)) } catch {
+      do throws(RecordError) {
+        return (offset, try ProducerSnapshot.parse(bytes.readable, before: offset))
+      } catch {
         continue
       }
     }

@@ -81,8 +81,9 @@ struct PartitionRecovery {
     precondition(
       writer.base == recovered.segments.last?.base && writer.bytes == recovered.segments.last?.bytes,
       "the writer continues at the end of the last segment")
-    assert(recovered.damage == nil, "a damaged partition has no writer")
-    assert(recovered.first <= recovered.end && writer.base <= recovered.end, "the end is in the last segment")
+    precondition(recovered.damage == nil, "a damaged partition has no writer")
+    precondition(
+      recovered.first <= recovered.end && writer.base <= recovered.end, "the end is in the last segment")
     try beginRestoredEpoch(in: &recovered)
     // From the first append on, other processes read up to the published high watermark.
     try HighWatermark.publish(recovered.highWatermark, directory)
@@ -257,7 +258,7 @@ struct PartitionRecovery {
     do {
       let bytes = try files.contents(
         of: directory.snapshot(offset), bytesMaximum: ProducerSnapshots.bytesMaximum)
-      return try ProducerSnapshot.parse(bytes.readable)
+      return try ProducerSnapshot.parse(bytes.readable, before: offset)
     } catch let error as FileError {
       if error.isNotFound { return nil }
       throw error

@@ -40,10 +40,11 @@ final class SegmentTable: BatchSource {
     var isRetired = false
 
     /// Lookups search the segments by their bases, and the writer's reports apply to the last one.
-    func assertOrder() {
-      assert(zip(segments, segments.dropFirst()).allSatisfy { $0.base < $1.base }, "segments are sorted")
-      assert(active == nil || active?.base == segments.last?.base, "the active segment is the last")
-      assert(highWatermark <= writtenEnd, "durable records are written")
+    func checkOrder() {
+      precondition(
+        zip(segments, segments.dropFirst()).allSatisfy { $0.base < $1.base }, "segments are sorted")
+      precondition(active == nil || active?.base == segments.last?.base, "the active segment is the last")
+      precondition(highWatermark <= writtenEnd, "durable records are written")
     }
   }
 
@@ -83,7 +84,7 @@ final class SegmentTable: BatchSource {
         settings: settings, segments: segments, active: active, first: first, writtenEnd: end,
         highWatermark: highWatermark ?? end, firstOpenTransaction: firstOpenTransaction, aborted: aborted,
         failure: failure, history: history))
-    state.withLock { $0.assertOrder() }
+    state.withLock { $0.checkOrder() }
   }
 
   // MARK: For readers
@@ -202,7 +203,7 @@ final class SegmentTable: BatchSource {
   /// Records up to `end` are written; the active segment has `bytes` bytes.
   func recordWritten(end: Int64, bytes: Int) {
     let woken = state.withLock { state in
-      assert(end > state.writtenEnd, "a write adds records")
+      precondition(end > state.writtenEnd, "a write adds records")
       state.writtenEnd = end
       state.segments[state.segments.count - 1].bytes = bytes
       return Self.wake(.written, in: &state)
@@ -219,7 +220,7 @@ final class SegmentTable: BatchSource {
     end: Int64, firstOpenTransaction: Int64?, _ aborted: [AbortedTransaction]
   ) -> ContiguousArray<RecordNotification> {
     state.withLock { state in
-      assert(end > state.highWatermark, "the high watermark only advances")
+      precondition(end > state.highWatermark, "the high watermark only advances")
       state.highWatermark = end
       // A roll in the middle of a write makes records durable before the write is reported.
       state.writtenEnd = max(state.writtenEnd, end)
@@ -235,8 +236,8 @@ final class SegmentTable: BatchSource {
       state.segments[state.segments.count - 1].bytes = sealedBytes
       state.segments.append(SegmentInfo(base: active.base, bytes: 0))
       state.active = active
-      assert(state.writtenEnd == state.highWatermark, "a segment is durable before the next one begins")
-      state.assertOrder()
+      precondition(state.writtenEnd == state.highWatermark, "a segment is durable before the next one begins")
+      state.checkOrder()
     }
   }
 
@@ -268,7 +269,7 @@ final class SegmentTable: BatchSource {
       state.aborted = recovered.aborted
       state.failure = nil
       state.truncations += 1
-      state.assertOrder()
+      state.checkOrder()
       // The last sync may have succeeded although its result was lost.
       return Self.wake(.durable, in: &state) + Self.wake(.written, in: &state)
     }
@@ -309,7 +310,7 @@ final class SegmentTable: BatchSource {
       state.segments.insert(
         SegmentInfo(base: range.lowerBound, bytes: bytes, version: state.lastVersion, isSwap: true), at: index
       )
-      state.assertOrder()
+      state.checkOrder()
     }
   }
 

@@ -30,7 +30,7 @@ final class SegmentWriter {
   init(
     _ directory: SegmentDirectory, file: File, index: ActiveIndex, bytes: Int, preallocatedEnd: Int
   ) {
-    assert(bytes <= preallocatedEnd, "the batches are within the file")
+    precondition(bytes <= preallocatedEnd, "the batches are within the file")
     self.directory = directory
     self.base = index.base
     self.index = index
@@ -96,8 +96,9 @@ final class SegmentWriter {
   func write(
     _ headers: some Collection<RecordBatchHeader>, _ batches: UnsafeRawBufferPointer, preallocationBytes: Int
   ) throws(FileError) {
-    assert(headers.allSatisfy { $0.baseOffset >= base }, "a segment has no record before its base")
-    assert(headers.reduce(0) { $0 + $1.totalBytes } == batches.count, "the headers are those of the batches")
+    precondition(headers.allSatisfy { $0.baseOffset >= base }, "a segment has no record before its base")
+    precondition(
+      headers.reduce(0) { $0 + $1.totalBytes } == batches.count, "the headers are those of the batches")
     let file = try openFile()
     if indexFiles == nil { indexFiles = try IndexFiles(directory, base: base) }
     isDirty = true

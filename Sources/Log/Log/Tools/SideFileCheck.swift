@@ -137,7 +137,7 @@ struct SideFileCheck {
         found: "offset \(offset), after the last record")
     }
     return try check(path, "a snapshot of producers") { bytes throws(RecordError) in
-      _ = try ProducerSnapshot.parse(bytes.readable)
+      _ = try ProducerSnapshot.parse(bytes.readable, before: offset)
     }
   }
 

@@ -205,7 +205,7 @@ package final class PositionNotifier: Sendable {
           if state.next >= next { return true }
           if state.isClosed || Task.isCancelled || state.waiting.count >= Self.waitersMaximum { return false }
           if state.isStalled && next <= state.ahead { return false }
-          assert(state.waiting[serial] == nil, "no waiter replaces another, which would never be woken")
+          precondition(state.waiting[serial] == nil, "no waiter replaces another, which would never be woken")
           state.waiting[serial] = Waiting(next: next, waiter: waiter)
           return nil
         }

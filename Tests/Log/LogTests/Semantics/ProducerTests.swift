@@ -1,4 +1,5 @@
 import Core
+import Disk
 import SimulatedDisk
 import Testing
 
@@ -93,6 +94,22 @@ import Testing
         if crashes { files = survivor }
       }
     }
+  }
+
+  @Test func snapshotOfLaterRecordsIsNotBelieved() async throws {
+    let (fixture, topic) = (try LogFixture(), try TopicName("events"))
+    let steps = [
+      Step(sequence: 0, count: 2, outcome: .stored(0)), Step(sequence: 2, count: 5, outcome: .stored(2)),
+    ]
+    try await fixture.withLog { log in
+      try await expect(steps[0], log.createTopic(topic, smallSegments()).partitions[0])
+      let other = try await log.createTopic(TopicName("other"), smallSegments()).partitions[0]
+      for step in steps { try await expect(step, other) }
+    }
+    try fixture.files.rename(
+      fixture.path / "other-0" / SegmentFileName.name(7, .snapshot),
+      to: fixture.path / "events-0" / SegmentFileName.name(2, .snapshot))
+    try await fixture.withLog { try await expect(steps[1], $0.partition(PartitionID(topic, 0))) }
   }
 
   private func expect(_ step: Step, _ partition: Partition) async throws {
