@@ -125,12 +125,7 @@ enum IntegrityPage {
     }
     table.column("Cause", style: .wide) { finding in
       let advice: Markup = ". Bring back the disks that are offline, or restore the file from a backup."
-      // The internal number of a disk could be mistaken for its name, which the page of the stripe has.
-      var cause = finding.issue.description
-      let chunk = "chunk \(finding.issue.chunk)"
-      let place = "\(chunk) on disk "
-      if cause.hasPrefix(place) { cause = chunk + String(cause.dropFirst(place.count).drop { $0.isNumber }) }
-      return .text(cause) + .when(finding.issue.severity == "Critical", advice)
+      return .text(finding.issue.description) + .when(finding.issue.severity == "Critical", advice)
     }
     table.column("Found") { "\($0.foundAt)" }
     table.column("", style: .actions) { finding in
