@@ -46,7 +46,8 @@ struct SearchUpdater: Sendable {
       let part = Array(ids[start..<min(start + Self.documentsMaximum, ids.count)])
       start += part.count
       let list = part.map { "\($0)" }.joined(separator: ", ")
-      let documents = try await documents(index, where: "\(index.keyColumn) IN (\(list))")
+      // MySQL sends a transaction to the readers of its binlog before other sessions see it. A locking read waits for that.
+      let documents = try await documents(index, where: "\(index.keyColumn) IN (\(list)) LOCK IN SHARE MODE")
       let missing = Set(part).subtracting(documents.map(\.id))
       try await engine.put(documents.compactMap(\.content), in: index)
       let hidden = documents.filter { $0.content == nil }.map(\.id)
