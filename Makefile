@@ -1,13 +1,16 @@
 # `make` prints the targets.
 
-CONFIGURATION ?= release
 DATA ?= data
 PREFIX ?= /usr/local
-export PREFIX DESTDIR
-TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
+# RELEASE=1 chooses the optimized profile for the targets that use the quick one.
+# Two parts of the tests are about the optimized program, and so imply it.
+RELEASE ?= $(if $(filter package% Probes,$(PART)),1)
+export PREFIX DESTDIR RELEASE
+PROGRAMS = .build/$(if $(filter 1,$(RELEASE)),release,quick)
+TEST = scripts/setup build test && .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)") $(if $(SEED),--seed $(SEED))
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster varve build volume install uninstall package test test-long soak crash-test test-sanitize lint format fuzz bench bench-backup bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
+.PHONY: help run cluster varve release volume install uninstall package test test-all test-long soak crash-test test-sanitize lint format fuzz bench bench-backup bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
@@ -16,140 +19,126 @@ run: varve ## build varve and start a node on DATA (default data), with every se
 	@scripts/run bin/varve $(DATA)
 
 cluster: varve ## start a cluster of three nodes on 127.0.0.1 to 127.0.0.3, with nginx, a mount, and data in DATA-cluster
-	@scripts/setup
+	@scripts/setup run-cluster
 	@scripts/run-cluster bin/varve $(DATA)-cluster
 
-varve: ## build bin/varve
-	@scripts/setup --run-only
-	@[ -d .build ] || echo "The first build takes 10 to 22 minutes on 2 cores, depending on their speed."
-	scripts/build -c $(CONFIGURATION) --product varve
-	@mkdir -p bin && ln -sf "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" bin/varve
+varve: ## build bin/varve quickly; RELEASE=1 optimizes it, here and for run, cluster and test
+	@scripts/setup build
+	@VARVE_TARGETS=varve scripts/build
+	@mkdir -p bin && ln -sf ../$(PROGRAMS)/varve bin/varve
 
-build: ## build all programs and tests
-	@scripts/setup
-	scripts/build -c $(CONFIGURATION) --build-tests --disable-xctest
+release:
+	@$(MAKE) --no-print-directory varve RELEASE=1
 
-volume: varve ## build bin/varve-volume, a volume server that can be started by its path alone
-	ln -sf "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" bin/varve-volume
+volume: release ## build bin/varve-volume, a volume server that can be started by its path alone
+	ln -sf ../.build/release/varve bin/varve-volume
 
-install: varve ## install varve, its manual pages, completions and .proto files in PREFIX (default /usr/local), with sudo if needed
-	@ops/install "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve"
+install: release ## install the optimized varve, its manual pages, completions and .proto files in PREFIX (default /usr/local)
+	@ops/install "$(CURDIR)/.build/release/varve"
 
 uninstall: ## remove what `make install` installed
 	@ops/install --remove
 
-package: $(if $(BUILT_PROGRAMS),,varve) ## make a Debian package and a tarball in dist; BUILT_PROGRAMS=FOLDER takes varve from there
+package: $(if $(BUILT_PROGRAMS),,release) ## make a Debian package and a tarball in dist; BUILT_PROGRAMS=FOLDER takes varve from there
+	@scripts/setup dist
 	@rm -rf dist
-	@scripts/package $(or $(BUILT_PROGRAMS),bin)/varve dist
+	@scripts/package $(or $(BUILT_PROGRAMS),.build/release)/varve dist
 
-test: ## run the tests that every change must pass; PART=LogTests or PART=kafka selects a folder, ONLY=word tests in it
-	@scripts/setup
+test: ## run the basic tests; PART=LogTests or PART=kafka runs all tests of a folder, and ONLY=word some of them
 	@$(TEST) $(PART)
 
-test-long: ## the same at full length, with kill loops, whole foreign suites and every MySQL release
-	@scripts/setup
+test-all test-long soak: export override RELEASE := 1
+
+test-all: ## run the tests of all parts once, on the optimized build
+	@$(TEST) --all $(PART)
+
+test-long: ## the same with more rounds, a new seed, whole foreign suites and every MySQL release
 	@$(TEST) --long $(PART)
 
-soak: varve ## run all gateways of a cluster under load and faults for SOAK_SECONDS (default 7200), and check that nothing grows
-	@scripts/setup
+soak: release ## run all gateways of a cluster under load and faults for SOAK_SECONDS (default 7200), and check that nothing grows
+	@$(TEST) --install soak
 	@.venv/bin/pytest Tests/System/soak/test_soak.py --long --capture=no --seconds $(or $(SOAK_SECONDS),7200)
 
 crash-test: ## test the log and the projection engine with thousands of simulated and real crashes
-	@scripts/setup
+	@$(TEST) --install --long Probes
 	@scripts/crash-test
 
 test-sanitize: ## run the Swift tests in debug builds under AddressSanitizer, then ThreadSanitizer
-	@scripts/setup
 	@$(TEST) --sanitize address $(or $(PART),Swift)
 	@$(TEST) --sanitize thread $(or $(PART),Swift)
 
 lint: ## check formatting, source rules, scripts and generated code
-	@scripts/setup
+	@scripts/setup build lint
 	@scripts/lint
 
 format: ## format the Swift and Python files
-	@scripts/setup
+	@scripts/setup format
 	swift format --in-place --recursive --parallel Package.swift Sources Tests Benchmarks/Sources
 	.venv/bin/ruff format
 
 fuzz: ## fuzz every target for FUZZ_SECONDS (default 600), or TARGET=name only
-	@scripts/setup
+	@scripts/setup build
 	@scripts/fuzz --seconds $(or $(FUZZ_SECONDS),600) $(TARGET)
 
 bench: ## run all benchmarks, shortened
-	@scripts/setup
 	@scripts/bench
 
 bench-erasure: ## measure erasure coding; ARGUMENTS='--dir DISK volume' selects a disk and a part
-	@scripts/setup
 	@scripts/bench bench-erasure $(ARGUMENTS)
 
 bench-backup: ## measure a backup and a restore beside cp; ARGUMENTS='--gigabytes 1' shortens it
-	@scripts/setup
 	@scripts/bench bench-backup $(ARGUMENTS)
 
 bench-canal: ## measure change data capture beside mysqlbinlog and Debezium
-	@scripts/setup
 	@scripts/bench bench-canal $(ARGUMENTS)
 
 bench-catalogue: ## measure Bangumi's API beside nginx, MySQL and a Python server; ARGUMENTS='--short write' selects a row
-	@scripts/setup
 	@scripts/bench bench-catalogue $(ARGUMENTS)
 
 bench-cluster: ## measure failover and durable writes of three nodes beside one; ARGUMENTS='--faults 3' shortens it
-	@scripts/setup
 	@scripts/bench bench-cluster $(ARGUMENTS)
 
 bench-console: ## measure the console in a browser; ARGUMENTS='--topics 1000 --seconds 5' shortens it
-	@scripts/setup
 	@scripts/bench bench-console $(ARGUMENTS)
 
 bench-files: ## measure a mounted file system beside ext4, libfuse and SeaweedFS; ARGUMENTS='--short write' selects a row
-	@scripts/setup
 	@scripts/bench bench-files $(ARGUMENTS)
 
 bench-kafka: ## measure the Kafka port beside the log itself and another broker
-	@scripts/setup
 	@scripts/bench bench-kafka $(ARGUMENTS)
 
 bench-log: ## measure the event log; ARGUMENTS='--dir DISK durable' selects a disk and a part
-	@scripts/setup
 	@scripts/bench bench-log $(ARGUMENTS)
 
 bench-net: ## measure the servers beside nginx; ARGUMENTS='http1-1k-file' selects a row
-	@scripts/setup
 	@scripts/bench bench-net $(ARGUMENTS)
 
 bench-projections: ## measure the projection engine; ARGUMENTS='--dir DISK rebuild' selects a disk and a part
-	@scripts/setup
 	@scripts/bench bench-projections $(ARGUMENTS)
 
 bench-sync: ## measure the sync server
-	@scripts/setup
 	@scripts/bench bench-sync $(ARGUMENTS)
 
 bench-tables: ## measure a declared projection beside C, Python and Datasette; ARGUMENTS='--events 100000' shortens it
-	@scripts/setup
 	@scripts/bench bench-tables $(ARGUMENTS)
 
 bench-volume: ## measure the volume server beside SeaweedFS's; ARGUMENTS='read-1k --connections 64' selects a row
-	@scripts/setup
 	@scripts/bench bench-volume $(ARGUMENTS)
 
-build-times: ## measure the compiler's CPU time for each module, in a cold build
-	@scripts/setup --run-only
+build-times: ## measure the compiler's CPU time for each module, in a cold build; RELEASE=1 for the optimized one
+	@scripts/setup build
 	@scripts/build-times
 
 console-pictures: varve ## take the pictures of the console for the documentation; ALL=FOLDER takes every page in every look
-	@scripts/setup
+	@$(TEST) --install console
 	@cd Tests && ../.venv/bin/python -m System.console.pictures $(abspath $(ALL))
 
 coverage: ## print the line coverage of each target
-	@scripts/setup
+	@$(TEST) --install Swift
 	@scripts/coverage
 
 schemas: ## generate Swift from Schemas/
-	@scripts/setup
+	@scripts/setup build schemas
 	@scripts/schemas
 
 clean: ## remove build products

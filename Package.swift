@@ -14,8 +14,18 @@ let rules: [SwiftSetting] = [
   .treatAllWarnings(as: .error),
 ]
 
-/// The level of a module in a release build. Optimizing takes three quarters of the compiler's time, so it is kept for code that
-/// runs often: docs/internals/building.md.
+/// The quick profile optimizes only these modules, through which every byte passes. scripts/build chooses the profile.
+let alwaysOptimized: Set = ["Core", "ErasureCoding", "HTTP", "JSON", "Protobuf", "Runtime"]
+let isQuick = Context.environment["VARVE_PROFILE"] == "quick"
+
+/// The test targets of `make test` and of a plain `swift test`: the rules of the log, replication, the engine and each domain.
+let basicTests = [
+  "AccessTests", "BangumiTests", "CaptureTests", "ClusterTests", "DeclarationsTests", "LogTests",
+  "NamespaceTests", "ProjectionsTests", "ReplicationRulesTests", "SyncTests", "VolumesTests",
+]
+
+/// The level of a module in the optimized profile. Optimizing takes three quarters of the compiler's time, so it is kept for code
+/// that runs often: docs/internals/building.md.
 enum Optimization: String {
   /// For code that runs for each byte or record, or for each of very many requests.
   case speed = "-O"
@@ -25,7 +35,7 @@ enum Optimization: String {
   case off = "-Onone"
 }
 
-/// The targets that tests import with `@testable`. Tests link the modules of the release build, so that everything is compiled
+/// The targets that tests import with `@testable`. Tests link the same modules as the program, so that everything is compiled
 /// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
 let testable: Set = [
   "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Cluster", "Commands", "Crypto", "Database",
@@ -38,8 +48,14 @@ let testable: Set = [
 ]
 
 /// The compiler settings of a target.
-func settings(_ name: String, _ optimization: Optimization) -> [SwiftSetting] {
-  var flags = [optimization.rawValue]
+func settings(_ name: String, _ optimization: Optimization, isForTests: Bool = false) -> [SwiftSetting] {
+  let optimization = isQuick && !alwaysOptimized.contains(name) ? .off : optimization
+  // The compiler's checks of its own intermediate code take 7 % of its time, and do not change its output.
+  var flags = [optimization.rawValue, "-Xfrontend", "-disable-llvm-verify", "-Xfrontend", "-sil-verify-none"]
+  if isQuick { flags.append("-DQUICK") }
+  // Debug information takes another eighth, and an unoptimized check that fails names its line without it. SwiftPM puts `-g` after
+  // our flags, so only an option of the frontend overrides it.
+  if isQuick || isForTests { flags += ["-Xfrontend", "-gnone"] }
   // Otherwise a second compiler process checks the module's types again, to emit its interface a little sooner.
   if optimization == .off { flags.append("-no-emit-module-separately-wmo") }
   if testable.contains(name) { flags.append("-enable-testing") }
@@ -62,6 +78,7 @@ func library(
 /// declaration.
 func specializable(_ name: String, in layer: String, _ dependencies: [Target.Dependency]) -> Target {
   let target = library(name, in: layer, .speed, dependencies)
+  if isQuick { return target }
   target.swiftSettings?.append(.unsafeFlags(["-cross-module-optimization"], .when(configuration: .release)))
   return target
 }
@@ -73,14 +90,11 @@ func system(_ name: String, pkgConfig: String, debian: String) -> Target {
     providers: [.apt([debian])])
 }
 
-/// A test target in `Tests/<layer>/<name>`. Its failures name their lines without debug information, which is slow to produce.
+/// A test target in `Tests/<layer>/<name>`.
 func tests(_ name: String, in layer: String, _ dependencies: [Target.Dependency]) -> Target {
   .testTarget(
     name: name, dependencies: dependencies, path: "Tests/\(layer)/\(name)",
-    // SwiftPM puts `-g` after our flags, so only an option of the frontend overrides it.
-    swiftSettings: settings(name, .off) + [
-      .unsafeFlags(["-Xfrontend", "-gnone"], .when(configuration: .release))
-    ],
+    swiftSettings: settings(name, .off, isForTests: true),
     linkerSettings: [.unsafeFlags(["-use-ld=lld"])])
 }
 
@@ -91,7 +105,7 @@ func support(_ name: String, _ optimization: Optimization, _ dependencies: [Targ
 {
   .target(
     name: name, dependencies: dependencies, path: "Tests/Support/\(name)",
-    swiftSettings: settings(name, optimization))
+    swiftSettings: settings(name, optimization, isForTests: true))
 }
 
 /// An executable that tests start, in `Tests/Probes/<folder>`.
@@ -100,7 +114,8 @@ func probe(
 ) -> Target {
   .executableTarget(
     name: name, dependencies: dependencies, path: "Tests/Probes/\(folder)",
-    swiftSettings: settings(name, optimization))
+    swiftSettings: settings(name, optimization, isForTests: true),
+    linkerSettings: [.unsafeFlags(["-use-ld=lld"])])
 }
 
 /// The fuzz targets: one libFuzzer program. Only its own code reports coverage, unless the whole build has `--sanitize=fuzzer`.
@@ -409,7 +424,9 @@ let programs: [Target] = [
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
     name: "varve", dependencies: ["Commands", "WebConsole"], swiftSettings: settings("varve", .off),
-    linkerSettings: [.unsafeFlags(["-static-stdlib"], .when(configuration: .release))]),
+    linkerSettings: [
+      .unsafeFlags(["-static-stdlib"] + (isQuick ? ["-use-ld=lld"] : []), .when(configuration: .release))
+    ]),
   .executableTarget(
     name: "protoc-gen-varve", dependencies: ["Core", "Protobuf"],
     swiftSettings: settings("protoc-gen-varve", .off)),
@@ -558,7 +575,8 @@ let suites: [Target] = [
   tests(
     "ProjectionsTests", in: "Projections",
     [
-      "AccountsDomain", "Core", "Database", "Disk", "Log", "Observability", "projection-crash-probe",
+      "AccountsDomain", "Core", "Database", "Disk", "DomainTestKit", "Log", "Observability",
+      "projection-crash-probe",
       "Projections", "Protobuf", "Runtime", "SimulatedDisk", "TestKit",
     ]),
   tests("ProtobufTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
@@ -645,7 +663,7 @@ let suites: [Target] = [
     ]),
   tests(
     "BackupTests", in: "Services", ["Backup", "CommandLine", "Core", "Disk", "Runtime", "SimulatedDisk"]),
-  support("TestKit", .off, ["Core", "Disk", "Log", "Observability", "Runtime"]),
+  support("TestKit", .size, ["Core", "Disk", "Log", "Observability", "Runtime"]),
   support("EchoService", .speed, ["Core", "GRPC", "Protobuf", "Runtime"]),
   support(
     "AccountsDomain", .off, ["Core", "Database", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
@@ -694,20 +712,42 @@ let suites: [Target] = [
   ]),
 ]
 
+let layers = platform + log + dataPlane + projections + services + gateways + node
+let allTargets = systemLibraries + layers + programs + suites
+
 /// The libraries that the package in Benchmarks/ builds on.
-let libraries: [Product] =
-  (platform + log + dataPlane + projections + services + gateways + node).map(\.name).map {
-    .library(name: $0, targets: [$0])
+let libraries = layers.map(\.name) + ["EchoService", "IdleClients", "TestKit", "TokenTestKit"]
+
+/// The names of some targets and of all that they depend on.
+func withDependencies(_ names: [String], among targets: [Target]) -> Set<String> {
+  var (found, pending) = (Set<String>(), names)
+  while let name = pending.popLast() {
+    guard found.insert(name).inserted else { continue }
+    guard let target = targets.first(where: { $0.name == name }) else {
+      fatalError("no target is named \(name)")
+    }
+    for case .byNameItem(let dependency, _) in target.dependencies { pending.append(dependency) }
   }
-  + ["EchoService", "IdleClients", "TestKit", "TokenTestKit"].map {
-    .library(name: $0, targets: [$0])
+  return found
+}
+
+/// SwiftPM compiles all test targets of a package to run any of them. The package therefore has only the targets that VARVE_TARGETS
+/// names, separated by spaces, and those that they need: `VARVE_TARGETS=HTTPTests swift test`.
+let requested: [String] =
+  switch Context.environment["VARVE_TARGETS"] {
+  case nil: programs.map(\.name) + libraries + basicTests
+  case "all": allTargets.map(\.name)
+  case let names?: names.split(separator: " ").map(String.init)
   }
+let included = withDependencies(requested, among: allTargets)
+
+let products: [Product] =
+  libraries.map { .library(name: $0, targets: [$0]) } + [.executable(name: "varve", targets: ["varve"])]
 
 let package = Package(
   name: "varve",
-  products: libraries + [.executable(name: "varve", targets: ["varve"])],
-  targets: systemLibraries + platform + log + dataPlane + projections + services + gateways + node + programs
-    + suites,
+  products: products.filter { included.contains($0.name) },
+  targets: allTargets.filter { included.contains($0.name) },
   swiftLanguageModes: [.v6],
   cLanguageStandard: .c17
 )

@@ -102,7 +102,7 @@ def main():
             cursor.execute("FLUSH BINARY LOGS")
             cursor.execute("SHOW BINARY LOG STATUS")
             file = cursor.fetchone()[0]
-            debezium = Debezium(folder / "debezium", server, "bench").start(java_options=())
+            debezium = Debezium(folder / "debezium", server, "bench").start()
             cursor.execute(
                 "INSERT INTO big (a, b, c, d) SELECT x.n * y.n, concat('row number ', x.n, ' of ', y.n), "
                 "'2026-12-24 12:00:00', 7 "

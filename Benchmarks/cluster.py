@@ -166,7 +166,7 @@ def main():
 
 
 def measure_log(options):
-    with tempfile.TemporaryDirectory(dir=options.dir) as folder, Cluster(folder, 3, settings) as cluster:
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder, Cluster(folder, 3, settings, fails_over=True) as cluster:
         subprocess.run(["cc", "-O2", "-o", f"{folder}/load", HERE / "kafka.c"], check=True)
         cluster.start()
         before = [usage(node)[0] for node in cluster.nodes]

@@ -86,7 +86,7 @@ def read_latency_during(work, paths):
 def measure_memory(folder, chunks):
     """Prints the memory of the nodes while tiny stripes add up to so many chunks, and after a check of them all."""
     stripe, steps = 4096, 4
-    with FilesCluster(folder, settings={"files.stripe": stripe, "files.scrub.quick_interval": "1h"}) as cluster:
+    with FilesCluster(folder, settings={"files.stripe": stripe, "files.scrub.quick_interval": "1h"}, fails_over=True) as cluster:
         cluster.start().wait_for_disks()
         leader, source = cluster.leader(), cluster.folder / "source"
 
@@ -105,7 +105,9 @@ def measure_memory(folder, chunks):
 def measure(folder, turns):
     folder = pathlib.Path(folder)
     try:
-        cluster = FilesCluster(folder, settings={"files.stripe": "1MiB", "files.scrub.quick_interval": "1h"}).start()
+        cluster = FilesCluster(
+            folder, settings={"files.stripe": "1MiB", "files.scrub.quick_interval": "1h"}, fails_over=True
+        ).start()
         cluster.wait_for_disks()
         mounts = [cluster.mount("mount", [cluster.leader()]).path, mount_seaweedfs(folder / "seaweedfs")]
 

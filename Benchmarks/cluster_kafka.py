@@ -42,7 +42,11 @@ async def push(ports, issuer):
 def measure(folder, options, seconds_without_writes, faults):
     def start(name, count, further=None):
         cluster = Cluster(
-            f"{folder}/{name}", count, lambda node: settings(node) | (further or {}), brokers=list(addresses.values())
+            f"{folder}/{name}",
+            count,
+            lambda node: settings(node) | (further or {}),
+            brokers=list(addresses.values()),
+            fails_over=True,
         )
         cluster.prefix = f"{name}."
         return stack.enter_context(cluster).start()
@@ -75,7 +79,9 @@ def measure(folder, options, seconds_without_writes, faults):
     provider, addresses = IdentityProvider(), {f"n{number}": f"127.0.0.{number}:{free_port()}" for number in (1, 2, 3)}
     provider.open()
     with contextlib.ExitStack() as stack:
-        brokers = stack.enter_context(Cluster(f"{folder}/kafka", 3, lambda node: {"kafka.listen": addresses[node.name]})).start()
+        brokers = stack.enter_context(
+            Cluster(f"{folder}/kafka", 3, lambda node: {"kafka.listen": addresses[node.name]}, fails_over=True)
+        ).start()
         one, three = start("one", 1), start("three", 3)
         before = list(map(cpu_seconds, three.nodes))
         time.sleep(10)
@@ -91,7 +97,7 @@ def measure(folder, options, seconds_without_writes, faults):
             node.kill()
         # PostgreSQL runs as another user.
         os.chmod(folder, 0o711)
-        postgres = stack.enter_context(Postgres(f"{folder}/postgres"))
+        postgres = stack.enter_context(Postgres(f"{folder}/postgres", initdb=[]))
 
         def shared(name, count, partitions):
             tables = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}

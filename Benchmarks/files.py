@@ -137,9 +137,9 @@ def start_passthrough(options, folder):
 
 def start_weed(options, folder):
     """`weed server` with a filer on its embedded database, and `weed mount`, with their defaults."""
-    weed = HERE.parent / ".peers/bin/weed"
+    weed = HERE.parent / ".peers/seaweedfs/bin/weed"
     if not weed.exists():
-        fail(f"no {weed}: run scripts/setup")
+        fail(f"no {weed}: run scripts/setup bench")
     for name in ("data", "mount", "cache"):
         (folder / name).mkdir()
     # It creates some hundreds of files a second.

@@ -1,16 +1,18 @@
-"""Builds Varve and runs its tests: the program behind `make test` and `make test-long`.
+"""Builds Varve and runs its tests: the program behind `make test`, `make test-all` and `make test-long`.
 
-The work is a list of jobs, each a process with a log in .build/test-logs. The system tests mostly wait, so they run while the
-Swift tests are compiled. Each Swift test target has a process of its own, so that a crash in one does not hide the others.
+The work is a list of jobs, each a process with a log in .build/test-logs: one for each Swift test target, and one for each file
+of system tests. Together, the running jobs ask for no more cores than there are.
 """
 
 import argparse
 import json
 import os
+import random
 import re
 import resource
 import shutil
 import signal
+import subprocess
 import sys
 import time
 from dataclasses import dataclass, field
@@ -18,15 +20,30 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from xml.etree import ElementTree
 
-from System.harness.process import ROOT, Process
+from System.harness.disks import memory_folder
+from System.harness.process import PROFILE_FOLDER, ROOT, Process
 
 LOGS = Path(".build/test-logs")
+SYSTEM = Path("Tests/System")
 EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
-# Tests wait for disks and peers much of the time, so more jobs run than there are cores.
-JOBS_MAXIMUM = os.cpu_count() + 1
-PYTEST_WORKERS = min(os.cpu_count() + 2, 12)
+# Further jobs would run out of ports.
+CORES = min(len(os.sched_getaffinity(0)), 12)
+# What a job asks for. Tests wait for elections, timers and peers more than half of the time, as the table of a run shows.
+CORES_OF_A_JOB = 0.5
 REPORT_LINES_MAXIMUM = 200
 MINUTE = 60
+
+# These folders have the longest jobs, which start first so that none of them is left to run alone at the end.
+LONGEST = {"cluster", "package", "ops", "node", "Program", "Services"}
+# The Swift targets that start the program. SwiftPM cannot know, since a test target would have to link what it depends on.
+WITH_PROGRAM = {"KafkaBridgeTests", "KafkaGatewayTests", "VarveTests", "VolumeScenarioTests"}
+# Chromium fails its pending requests when the machine gains or loses an address, so the console is never tested beside these.
+WITH_NETWORKS = {"cluster", "ops", "package", "soak"}
+
+WHAT_ALL_ADDS = """
+These were the basic tests. `make test-all` tests every part on the optimized build: all protocols with their real clients,
+PostgreSQL, MySQL and SeaweedFS, the console in a browser, failing disks and networks, and the packages. It installs about 4 GB,
+and needs root for some tests. `make test PART=files` runs all tests of one folder in Tests."""
 
 
 @dataclass
@@ -38,9 +55,12 @@ class Job:
     limit: int
     after: "Job | None" = None
     env: dict = field(default_factory=dict)
+    cores: float = CORES_OF_A_JOB
+
+    good_codes = (0,)
 
     def __post_init__(self):
-        self.log = LOGS / f"{self.name.replace(' ', '-')}.log"
+        self.log = LOGS / f"{re.sub('[ /]', '-', self.name)}.log"
         self.process, self.outcome = None, None
         self.seconds, self.cpu_seconds = 0, 0
         # The names of tests; `skipped` has "NAME: REASON".
@@ -54,8 +74,8 @@ class Job:
         """Ends the job if it is over its limit. Once it has ended, `outcome` says how."""
         before = cpu_seconds_of_children()
         self.seconds = time.monotonic() - self.began
-        if self.process.poll() is not None:
-            self.outcome = "passed" if self.process.returncode == 0 else f"FAILED with exit code {self.process.returncode}"
+        if (code := self.process.poll()) is not None:
+            self.outcome = "passed" if code in self.good_codes else f"FAILED with exit code {code}"
         elif self.seconds > self.limit:
             self.process.kill()
             self.outcome = f"FAILED: stopped after {self.limit // MINUTE} minutes"
@@ -64,6 +84,13 @@ class Job:
         self.cpu_seconds = cpu_seconds_of_children() - before
         self.read_results()
         return True
+
+    def disturbs(self, other):
+        folders = {job.name.partition("/")[0] for job in (self, other)}
+        return "console" in folders and not folders.isdisjoint(WITH_NETWORKS)
+
+    def progress(self):
+        return duration(self.seconds)
 
     def read_results(self):
         """Fills `passed`, `failed` and `skipped`, if the command is made of tests."""
@@ -74,11 +101,18 @@ class Job:
 
 
 class Build(Job):
+    def progress(self):
+        counts = re.findall(r"(?m)^\[(\d+)/(\d+)\] ", self.process.output())
+        return super().progress() + (", module {} of {}".format(*counts[-1]) if counts else "")
+
     def report(self):
         return [line for line in super().report() if not re.match(r"\[\d+/\d+\] ", line)]
 
 
 class SwiftTests(Job):
+    # The second means that no test was chosen, which `summarize` judges.
+    good_codes = (0, 69)
+
     def start(self):
         self.events = self.log.with_suffix(".events")
         self.command += ["--event-stream-output-path", self.events, "--event-stream-version", "0"]
@@ -101,8 +135,8 @@ class SwiftTests(Job):
                 with_issues.add(name)
             elif event["kind"] == "testSkipped":
                 reason = re.search(r'skipped: "(.*)"', event["messages"][0]["text"])
-                # Like pytest's long tests, those of Swift are not part of a short run.
-                if not reason or reason[1] != "long":
+                # A test of a longer run is no part of this one.
+                if not reason or reason[1] not in ("all", "long"):
                     self.skipped.append(f"{name}: {reason[1] if reason else 'no reason given'}")
         self.passed = sorted(ended - with_issues)
         self.failed = sorted(with_issues) + [f"{name} (did not end)" for name in sorted(started - ended - with_issues)]
@@ -112,6 +146,8 @@ class SwiftTests(Job):
 
 
 class SystemTests(Job):
+    good_codes = (0, 5)
+
     def start(self):
         self.results = self.log.with_suffix(".xml")
         self.command += [f"--junitxml={self.results}"]
@@ -133,21 +169,57 @@ def cpu_seconds_of_children():
     return usage.ru_utime + usage.ru_stime
 
 
-def plan(options):
-    """The jobs for the chosen parts, in the order in which they are to start."""
-    # The targets of these layers take longest, so they come first.
-    targets = sorted(Path("Tests").glob("*/*Tests"), key=lambda path: (path.parent.name not in ("Program", "Services"), path))
-    folders = sorted({path.parent for path in Path("Tests/System").rglob("test_*.py")})
-    known = {part for path in targets + folders for part in path.parts[1:]} | {"Swift", "Fuzz", "Probes"}
-    if unknown := set(options.parts) - known:
-        sys.exit(f"test: error: unknown part {', '.join(sorted(unknown))}. The parts are: {', '.join(sorted(known))}")
+class Selection:
+    """The tests that the options choose."""
 
-    def is_chosen(*names):
-        return not options.parts or not set(names).isdisjoint(options.parts)
+    def __init__(self, options):
+        self.parts = set(options.parts)
+        self.length = "long" if options.long else "all" if options.all or self.parts else "basic"
+        targets, files = (
+            sorted(paths, key=lambda path: (path.parent.name not in LONGEST, path))
+            for paths in (Path("Tests").glob("*/*Tests"), SYSTEM.glob("*/test_*.py"))
+        )
+        known = {part for path in targets + [file.parent for file in files] for part in path.parts[1:]}
+        known |= {"Swift", "Fuzz", "Probes"}
+        if unknown := self.parts - known - set(map(name_of, files)):
+            sys.exit(f"test: error: unknown part {', '.join(sorted(unknown))}. The parts are: {', '.join(sorted(known))}")
+        if self.length == "basic":
+            basic = re.search(r"(?s)let basicTests = \[.*?\]", Path("Package.swift").read_text())[0]
+            self.targets = [path for path in targets if f'"{path.name}"' in basic]
+            self.files = [path for path in files if "mark.basic" in path.read_text()]
+        else:
+            self.targets = [path for path in targets if self.has("Swift", *path.parts)]
+            self.files = [path for path in files if self.has(name_of(path), *path.parts)]
+        if self.length != "long":
+            self.files = [path for path in self.files if not re.search(r"(?m)^pytestmark = .*mark\.long", path.read_text())]
 
-    limit = (120 if options.long or options.sanitize else 30) * MINUTE
+    def has(self, *names):
+        return self.length != "basic" and (not self.parts or not self.parts.isdisjoint(names))
+
+    def dependencies(self):
+        """The names for scripts/setup."""
+        if self.length == "basic":
+            return ["build", "test"]
+        parts = {part for path in self.targets for part in ("Swift", *path.parts[1:])}
+        parts |= {part for path in self.files for part in path.parts[1:-1]} | ({"Probes"} if self.has("Probes") else set())
+        return ["build", "test", *parts, *(f"{part}+{self.length}" for part in parts)]
+
+
+def name_of(file):
+    return f"{file.parent.name}/{file.stem}"
+
+
+def plan(selection, options):
+    """The jobs, in the order in which they are to start."""
+    limit = (240 if options.long or options.sanitize else 40) * MINUTE
     # Options that pytest took from the caller's environment could leave tests out in silence.
-    env = {"LONG_TESTS": int(options.long), "PYTEST_ADDOPTS": ""}
+    env = {"TEST_LENGTH": selection.length, "TEST_SEED": options.seed, "PYTEST_ADDOPTS": ""}
+    # Python is started thousands of times, and would otherwise compile its libraries each time.
+    env |= {"PYTHONDONTWRITEBYTECODE": "", "PATH": f"{ROOT}/.venv/bin:{os.environ['PATH']}"}
+    # Java compiles less with these options, which pays in a run of a few seconds.
+    env["JAVA_TOOL_OPTIONS"] = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+    if not options.long and (memory := memory_folder()):
+        env["TEST_MEMORY"] = memory
     if options.sanitize:
         scratch = f".build-{options.sanitize}"
         programs = Path(scratch, "debug").absolute()
@@ -156,43 +228,58 @@ def plan(options):
         # LeakSanitizer does not recognize references that Swift stores with tag bits.
         env["ASAN_OPTIONS"] = f"detect_leaks=0:{os.environ.get('ASAN_OPTIONS', '')}"
     else:
-        programs, build = Path(".build/release").absolute(), ["scripts/build"]
+        programs, build = ROOT / PROFILE_FOLDER, ["scripts/build"]
     env["BUILT_PROGRAMS"] = programs
 
-    folders = [path for path in folders if is_chosen(*path.parts)]
-    varve = Build("build varve", [*build, "--product", "varve"], 120 * MINUTE) if folders else None
-    # The compiler takes what the system tests leave.
-    everything = Build("build tests", ["nice", *build, "--build-tests", "--disable-xctest"], 120 * MINUTE, varve)
-    jobs = []
-    if folders:
-        command = [sys.executable, "-m", "pytest", *folders, "--durations=10"]
-        command += ["-k", options.only] if options.only else ["-n", PYTEST_WORKERS]
-        # Autobahn, which is long, tests one of the probes.
-        after = everything if options.long else varve
-        # They share the cores with the compiler, and each of them has a limit of its own.
-        jobs.append(SystemTests("System", command + ["--long"] * options.long, 3 * limit, after, env))
-        if options.long and not options.only and Path("Tests/System/cluster") in folders:
-            jobs.append(SystemTests("System on Kafka", [*command, "--long", "--engine=kafka"], 2 * limit, jobs[-1], env))
-        if options.long and not options.only and Path("Tests/System/files") in folders:
-            of_files = [word for word in command if word not in folders] + [
-                "Tests/System/files",
-                "Tests/System/cluster/test_files.py",
-            ]
-            jobs.append(SystemTests("Files without packs", [*of_files, "--no-packs"], limit, jobs[-1], env))
-    for path in targets:
-        if is_chosen("Swift", *path.parts):
-            pattern = f"^{path.name}\\..*{options.only or ''}"
-            command = [programs / "varvePackageTests.xctest", "--testing-library", "swift-testing", "--filter", pattern]
-            jobs.append(SwiftTests(path.name, command, limit, everything, env))
-    if is_chosen("Probes"):
+    def builder(name, targets, *arguments, after=None):
+        # Beside many system tests, the compiler takes the time that they leave. Otherwise it has the machine to itself.
+        priority, cores = (["nice"], 0) if after and selection.files and selection.length != "basic" else ([], CORES)
+        return Build(name, [*priority, *build, *arguments], 120 * MINUTE, after, {"VARVE_TARGETS": " ".join(targets)}, cores)
+
+    names = [path.name for path in selection.targets]
+    for_system = ["varve"] * bool(selection.files or WITH_PROGRAM.intersection(names))
+    for_system += ["websocket-probe"] * any(path.parent.name == "websocket" for path in selection.files)
+    others = names + ["fuzz"] * selection.has("Fuzz")
+    others += ["crypto-release-check", "log-crash-probe", "projection-crash-probe"] * selection.has("Probes")
+    program = builder("build varve", for_system) if for_system else None
+    tests = builder("build tests", others, "--build-tests", "--disable-xctest", after=program) if others else None
+
+    jobs = [job for job in (program, tests) if job]
+    for name in names:
+        # Without a width, all tests of a target would start at once.
+        command = [programs / "varvePackageTests.xctest", "--testing-library", "swift-testing"]
+        command += ["--filter", f"^{name}\\..*{options.only}", "--experimental-maximum-parallelization-width", 2]
+        jobs.append(SwiftTests(name, command, limit, tests, env))
+    for path in selection.files:
+        for suffix, arguments in variants(path, selection.length).items():
+            command = [".venv/bin/pytest", path, "--durations=5", f"--seed={options.seed}", "-k", options.only, *arguments]
+            jobs.append(SystemTests(name_of(path) + suffix, command, limit, program, env))
+    if selection.has("Probes"):
         # The optimizer has moved and lost bytes that unoptimized code kept, so this caller of Crypto is optimized too.
-        jobs.append(Job("crypto vectors", [programs / "crypto-release-check"], limit, everything))
+        jobs.append(Job("crypto vectors", [programs / "crypto-release-check"], limit, tests))
         if options.long:
-            jobs.append(Job("crashes", ["scripts/crash-test"], limit, everything, env))
-    if is_chosen("Fuzz"):
-        jobs.append(Job("Fuzz", ["scripts/fuzz", "--quick", "--seconds", 5 if options.long else 1], limit, everything, env))
-    is_needed = any(job.after is everything for job in jobs)
-    return [varve] * bool(varve) + [everything] * is_needed + jobs
+            jobs.append(Job("crashes", ["scripts/crash-test"], limit, tests, env))
+    if selection.has("Fuzz"):
+        arguments = ["--seconds", 5] if options.long else ["--replay"]
+        jobs.append(Job("Fuzz", ["scripts/fuzz", *arguments], limit, tests, env, cores=CORES))
+    return jobs
+
+
+def variants(file, length):
+    """The runs of a file of system tests: the ends of their names, and their options."""
+    if length != "long":
+        return {"": ["-m", "basic"] if length == "basic" else []}
+    runs = {"": ["--long"]}
+    if "mark.any_engine" in file.read_text():
+        runs[" on Kafka"] = ["--long", "--engine=kafka"]
+    if file.parent.name == "files" or name_of(file) == "cluster/test_files":
+        runs[" without packs"] = ["--no-packs"]
+    return runs
+
+
+def may_start(job, running):
+    is_ready = not job.after or job.after.outcome
+    return is_ready and sum(other.cores for other in [job, *running]) <= CORES and not any(map(job.disturbs, running))
 
 
 def run(jobs):
@@ -202,7 +289,7 @@ def run(jobs):
         for job in list(waiting):
             if job.after and job.after.outcome not in (None, "passed"):
                 job.outcome = f"NOT RUN, because `{job.after.name}` failed"
-            elif len(running) < JOBS_MAXIMUM and (not job.after or job.after.outcome):
+            elif may_start(job, running):
                 job.start()
                 running.append(job)
             else:
@@ -214,17 +301,17 @@ def run(jobs):
             if job.outcome != "passed":
                 print(*job.report()[-REPORT_LINES_MAXIMUM:], f"The whole log: {job.log}\n", sep="\n", flush=True)
             last_line = time.monotonic()
-        if running and time.monotonic() - last_line > MINUTE:
-            print("running:", ", ".join(f"{job.name} ({duration(job.seconds)})" for job in running), flush=True)
+        if running and time.monotonic() - last_line > MINUTE / 2:
+            print("running:", ", ".join(f"{job.name} ({job.progress()})" for job in running), flush=True)
             last_line = time.monotonic()
-        time.sleep(0.1)  # lint:allow-sleep: polls other processes
+        time.sleep(0.05)  # lint:allow-sleep: polls other processes
 
 
-def summarize(jobs, seconds):
+def summarize(jobs, seconds, is_filtered):
     """Prints what ran, what failed and what was skipped. Returns true if the run has passed."""
-    row = "{:24} {:>7} {:>7} {:>7} {:>7} {:>7}  {}".format
+    row = "{:40} {:>7} {:>7} {:>7} {:>7} {:>7}  {}".format
     print("\n" + row("PART", "PASSED", "FAILED", "SKIPPED", "TIME", "CPU", ""))
-    for job in jobs:
+    for job in sorted(jobs, key=lambda job: job.cpu_seconds):
         counts = [len(tests) or "" for tests in (job.passed, job.failed, job.skipped)]
         print(row(job.name, *counts, duration(job.seconds), duration(job.cpu_seconds), job.outcome))
     passed, failed, skipped = ([test for job in jobs for test in getattr(job, kind)] for kind in ("passed", "failed", "skipped"))
@@ -234,15 +321,16 @@ def summarize(jobs, seconds):
     unexpected = [skip for skip in skipped if not any(fnmatchcase(skip, pattern) for pattern in patterns)]
     print("\nNothing was skipped." if not skipped else "\nSkipped:")
     for skip in skipped:
-        print(f"  {skip}" + (f" (not in {EXPECTED_SKIPS})" if skip in unexpected else ""))
+        print(f"  {skip}")
     problems = [f"{job.name}: {job.outcome}" for job in jobs if job.outcome != "passed"] + failed
     if unexpected and os.environ.get("CI") == "true":
         problems.append(f"with CI=true, only the tests in {EXPECTED_SKIPS} may be skipped")
-    problems += [
-        f"{job.name}: no test has run"
-        for job in jobs
-        if isinstance(job, SwiftTests | SystemTests) and job.outcome == "passed" and not job.passed + job.skipped
-    ]
+    suites = [job for job in jobs if isinstance(job, SwiftTests | SystemTests)]
+    empty = [job for job in suites if job.outcome == "passed" and not job.passed + job.skipped]
+    if not is_filtered or len(empty) == len(suites):
+        problems += [f"{job.name}: no test has run" for job in empty]
+    if not jobs:
+        problems.append("these parts have only long tests: use `make test-long`")
     print("\n  ".join(["\nFailed:", *problems]) if problems else "All passed.")
     return not problems
 
@@ -253,9 +341,14 @@ def duration(seconds):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("parts", nargs="*", help="folders in Tests or one level below (LogTests, System, kafka), or Swift")
-    parser.add_argument("--long", action="store_true", help="run the long tests too, and all tests at their full size")
-    parser.add_argument("--only", help="run only the tests of a part whose names contain this word")
+    parser.add_argument(
+        "parts", nargs="*", help="folders in Tests or below (System, LogTests, kafka), kafka/test_clients, or Swift"
+    )
+    parser.add_argument("--all", action="store_true", help="run all tests, and not only the basic ones")
+    parser.add_argument("--long", action="store_true", help="run all tests with more rounds and releases, and a new seed")
+    parser.add_argument("--seed", type=int, help="the seed of the random choices")
+    parser.add_argument("--install", action="store_true", help="only install what these tests need")
+    parser.add_argument("--only", default="", help="run only the tests of a part whose names contain this word")
     parser.add_argument("--sanitize", choices=["address", "thread"], help="use a debug build with this sanitizer")
     options = parser.parse_args()
     # Ending by an exception stops the running jobs.
@@ -263,14 +356,23 @@ def main():
         signal.signal(number, lambda number, _: sys.exit(128 + number))
 
     os.chdir(ROOT)
-    jobs = plan(options)
+    selection = Selection(options)
+    # This is no job, because sudo may have to ask for a password.
+    if (code := subprocess.call(["scripts/setup", *selection.dependencies()])) or options.install:
+        sys.exit(code)
+    if options.seed is None:
+        options.seed = random.randrange(1, 2**31) if options.long else 1
+    jobs = plan(selection, options)
     if LOGS.exists():
         shutil.rmtree(LOGS)
     LOGS.mkdir(parents=True)
-    print(f"The logs are in {LOGS}.", flush=True)
+    print(f"The logs are in {LOGS}. SEED={options.seed} repeats the random choices.", flush=True)
     began = time.monotonic()
     run(jobs)
-    sys.exit(0 if summarize(jobs, time.monotonic() - began) else 1)
+    has_passed = summarize(jobs, time.monotonic() - began, is_filtered=bool(options.only))
+    if selection.length == "basic":
+        print(WHAT_ALL_ADDS)
+    sys.exit(0 if has_passed else 1)
 
 
 if __name__ == "__main__":

@@ -22,7 +22,7 @@ struct Banner {
     }
     let width = (rows.map { $0.0.count }.max() ?? 0) + 2
     return """
-      \(console.styled("Varve \(VarveVersion.text)", .bold))
+      \(console.styled("Varve \(VarveVersion.withProfile)", .bold))
       \(rows.map { "  \(TerminalText.padded($0, to: width))\($1)" }.joined(separator: "\n"))
 
       Try in another terminal:

@@ -58,7 +58,7 @@ struct NodeRun {
     features.context.logger("node").info(
       "starting",
       [
-        "version": .string(VarveVersion.text), "data": .string(data.path.string),
+        "version": .string(VarveVersion.withProfile), "data": .string(data.path.string),
         "loops": .int(features.context.loops.loops.count),
       ])
     let node = try features.context.node(features.services, shutdown: configuration.shutdown)

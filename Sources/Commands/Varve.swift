@@ -35,7 +35,7 @@ package enum Varve {
   }
 
   static let program = Program(
-    name: "varve", version: VarveVersion.text,
+    name: "varve", version: VarveVersion.withProfile,
     summary: "An event-sourced storage and sync platform.",
     purpose: """
       Changes of metadata are events in a log, and every table can be rebuilt from it. The contents of files, \

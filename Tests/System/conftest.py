@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from .harness import Cluster, Node, run
-from .harness.disks import release_disks
+from .harness import VARVE, Cluster, Node, run
+from .harness.disks import memory_folder, release_disks
 from .harness.process import kill_processes
 
 # Otherwise pytest shows the values of a failed `assert` only in files that are named test_*.
@@ -24,11 +24,11 @@ pytest.register_assert_rewrite(
 )
 
 LONG_TIMEOUT_SECONDS = 3600
-MEMORY, MEMORY_BYTES_MINIMUM = "/dev/shm", 2 << 30
 ABILITIES = {
     "root": lambda: os.geteuid() == 0,
     "fuse": lambda: os.access("/dev/fuse", os.R_OK | os.W_OK),
     "loop": lambda: os.geteuid() == 0 and os.access("/dev/loop-control", os.R_OK | os.W_OK),
+    "the optimized build": lambda: "quick build" not in run([VARVE, "--version"]).stdout,
     # For temporary files. stat(1) has one name for ext2, ext3 and ext4.
     "ext4": lambda: run(["stat", "-f", "-c", "%T", tempfile.gettempdir()]).stdout == "ext2/ext3\n",
 }
@@ -38,7 +38,7 @@ def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the long tests too, and all tests at their full size")
     parser.addoption("--no-packs", action="store_true", help="keep file systems in the format without packs and patches")
     parser.addoption("--engine", choices=["kafka"], help="keep the log of every cluster in a Kafka cluster")
-    parser.addoption("--seed", type=int, help="repeat the random choices of an earlier run")
+    parser.addoption("--seed", type=int, default=1, help="the seed of the random choices")
     parser.addoption("--seconds", type=int, help="how long the tests go on that run for a time")
     parser.addoption("--upgrade-from", type=Path, help="the program of an earlier release, with which the rolling upgrade begins")
     parser.addoption("--mysql-option", action="append", default=[], help="a further option of the server in capture's workload")
@@ -66,6 +66,9 @@ def pytest_collection_modifyitems(config, items):
     def is_chosen(item):
         if config.option.engine and not item.get_closest_marker("any_engine"):
             return False
+        # Of the cases of a basic test, those with PostgreSQL belong to `make test-all`.
+        if config.option.markexpr == "basic" and "postgres" in item.name:
+            return False
         return config.option.long or not item.get_closest_marker("long")
 
     config.hook.pytest_deselected(items=[item for item in items if not is_chosen(item)])
@@ -74,6 +77,7 @@ def pytest_collection_modifyitems(config, items):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
+    random.seed(item.config.option.seed)
     for marker in item.iter_markers("needs"):
         for ability in marker.args:
             if not ABILITIES[ability]():
@@ -95,7 +99,7 @@ def duration(pytestconfig, long):
 @pytest.fixture(scope="session")
 def seed(pytestconfig):
     """The seed for random choices. The report of a failed test names it."""
-    return random.SystemRandom().randrange(2**31) if pytestconfig.option.seed is None else pytestconfig.option.seed
+    return pytestconfig.option.seed
 
 
 # Folders
@@ -103,9 +107,11 @@ def seed(pytestconfig):
 in_use, released, kept = set(), set(), set()
 
 
-def temporary_folder(name, parent=None):
+def temporary_folder(request, on_disk=False):
+    """A folder in memory, where syncs cost nothing, unless the disk is the subject. A long run always uses the disk."""
+    parent = None if on_disk or request.config.option.long else memory_folder()
     # The name is short because the path of a Unix socket has at most 107 bytes.
-    name = re.sub(r"\W+", "-", name.removeprefix("test_").removesuffix(".py"))[:20]
+    name = re.sub(r"\W+", "-", request.node.name.removeprefix("test_").removesuffix(".py"))[:20]
     path = Path(tempfile.mkdtemp(prefix=f"varve-{name}-", dir=parent)).resolve()
     # Some peers refuse to run as root, and their users have to get through.
     path.chmod(0o755)
@@ -120,12 +126,6 @@ def temporary_folder(name, parent=None):
         unmount_below(path)
 
 
-def fast_folder(name, long):
-    """A folder in memory if there is space, where syncs cost nothing. A long run uses the real disk."""
-    is_in_memory = not long and shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MINIMUM
-    yield from temporary_folder(name, MEMORY if is_in_memory else None)
-
-
 def unmount_below(path):
     for line in reversed(Path("/proc/mounts").read_text().splitlines()):
         _, target, kind, *_ = line.split()
@@ -138,13 +138,19 @@ def unmount_below(path):
 @pytest.fixture
 def folder(request):
     """An empty folder. Processes whose logs are in it are killed after the test, and it is kept if the test fails."""
-    yield from temporary_folder(request.node.name)
+    yield from temporary_folder(request)
+
+
+@pytest.fixture
+def folder_on_disk(request):
+    """The same for a test of what a real disk or its file system does."""
+    yield from temporary_folder(request, on_disk=True)
 
 
 @pytest.fixture(scope="module")
 def module_folder(request):
-    """The same for servers that the tests of a file share. Give those tests one `xdist_group`, so that they do share them."""
-    yield from temporary_folder(request.node.name)
+    """The same for servers that the tests of a file share."""
+    yield from temporary_folder(request)
 
 
 @pytest.hookimpl(wrapper=True)

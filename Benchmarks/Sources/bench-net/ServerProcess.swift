@@ -37,7 +37,7 @@ final class ServerProcess {
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
     guard FileManager.default.isExecutableFile(atPath: python) else {
       throw BenchmarkFailure(
-        "\(python) is missing: run scripts/setup, which installs the peers, and scripts/bench")
+        "\(python) is missing: run scripts/setup bench, which installs the peers, and scripts/bench")
     }
     return try ServerProcess(python, ["-c", script] + arguments + ["\(port)"], port: port)
   }

@@ -277,7 +277,7 @@ struct DamageTests {
     #expect(fixture.store.disks[0].state == .online)
   }
 
-  @Test(arguments: 0..<10 as Range<UInt64>)
+  @Test(arguments: 1...UInt64(TestLength.isLong ? 10 : 3))
   func `random faults never give wrong content`(seed: UInt64) async throws {
     let files = SimulatedFileSystem(seed: seed)
     let fixture = try await StoreFixture(disks: 8, files: files)

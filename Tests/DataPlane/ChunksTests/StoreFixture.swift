@@ -76,11 +76,4 @@ struct StoreFixture {
 }
 
 /// Repeatable content.
-func content(_ count: Int, seed: UInt64 = 7) -> ByteBuffer {
-  var bytes = ByteBuffer(capacity: count)
-  bytes.withWritableBytes(minimum: count) { memory in
-    SeededRandom(seed: seed).fill(UnsafeMutableRawBufferPointer(rebasing: memory[..<count]))
-    return count
-  }
-  return bytes
-}
+func content(_ count: Int, seed: UInt64 = 7) -> ByteBuffer { .random(count, seed: seed) }

@@ -168,7 +168,7 @@ import Testing
 /// The writing process is killed at random moments: all acknowledged needles must be stored.
 @Suite("Volumes after SIGKILL") struct KilledVolumeTests {
   @Test func acknowledgedNeedlesSurviveAndVolumeIsWritable() async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let paths = VolumePaths(id: 1, directory: FilePath(folder.path))
     let parts = VolumeDependencies(files: LocalFileSystem(), pool: VolumeFixture.pool)
     let kills = TestLength.isLong ? 100 : 10
@@ -181,7 +181,8 @@ import Testing
         try await NeedleVolume.create(paths, parts, Superblock()).close()
       }
       let first = UInt64(kill) << 32
-      let acknowledged = try fill(folder.path, from: first, until: Int.random(in: 1...3000))
+      let acknowledged = try fill(
+        folder.path, from: first, until: TestSeed.number(in: 1...3000, round: Int(first)))
       let volume = try NeedleVolume.open(paths, parts)
       for id in acknowledged {
         let text = "needle \(id) " + String(repeating: "x", count: Int(id % 3000))

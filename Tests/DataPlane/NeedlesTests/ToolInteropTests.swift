@@ -31,7 +31,7 @@ import Testing
   }
 
   @Test func weedExportFindsLiveNeedles() async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let fixture = try VolumeFixture(LocalFileSystem(), directory: FilePath(folder.path))
     let volume = try fixture.create()
     try await fill(volume)
@@ -56,7 +56,7 @@ import Testing
   }
 
   @Test func opensIndexOfWeedFix() async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let fixture = try VolumeFixture(LocalFileSystem(), directory: FilePath(folder.path))
     var volume = try fixture.create()
     try await fill(volume)

@@ -5,10 +5,12 @@ import FilesClient
 import FilesTestKit
 import Namespace
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Remote file system") struct RemoteFileSystemTests {
-  @Test(arguments: 1...3) func behavesLikeTheModel(_ seed: UInt64) async throws {
+  @Test(arguments: 1...UInt64(TestLength.isLong ? 3 : 1))
+  func behavesLikeTheModel(_ seed: UInt64) async throws {
     try await NodeFixture.with { node in
       try await node.withClient { client in
         let comparison = FileSystemComparison(seed: seed, ModelFileSystem(), client, bytesMaximum: 3 << 20)
@@ -19,7 +21,8 @@ import Testing
     }
   }
 
-  @Test(arguments: 1...6) func behavesLikeTheModelAcrossCrashes(_ seed: UInt64) async throws {
+  @Test(arguments: 1...UInt64(TestLength.isLong ? 6 : 2))
+  func behavesLikeTheModelAcrossCrashes(_ seed: UInt64) async throws {
     try await NodeFixture.with { node in
       try await node.withClient { client in
         let comparison = FileSystemComparison(

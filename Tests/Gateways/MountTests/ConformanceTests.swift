@@ -38,7 +38,7 @@ import Testing
   @Test(
     .enabled(if: isExt4, "needs temporary files on ext4"), arguments: ["", "cache=off"])
   func behavesLikeExt4(_ option: String) async throws {
-    let local = try TemporaryFolder()
+    let local = try TemporaryFolder(onDisk: true)
     var options = MountOptions()
     if !option.isEmpty { #expect(try options.apply(option[...])) }
     let expected = try await Self.results(in: local.path)

@@ -12,16 +12,6 @@ import Testing
 @Suite("Blob stores") struct BlobStoreTests {
   private static let blob = BlobName(space: UUID(high: 1, low: 2), file: UUID(high: 3, low: 4))
 
-  /// Pseudorandom bytes.
-  static func bytes(_ count: Int, seed: UInt64 = 1) -> ByteBuffer {
-    var random = seed
-    return ByteBuffer(
-      (0..<count).map { _ in
-        random = random &* 6_364_136_223_846_793_005 &+ 1_442_695_040_888_963_407
-        return UInt8(truncatingIfNeeded: random >> 56)
-      })
-  }
-
   /// Stores a blob in parts. Returns nil when it exists already.
   @discardableResult
   static func upload(
@@ -76,10 +66,10 @@ import Testing
     try await store.remove(blob)
 
     for count in [0, 1, 300_000, 2 * ObjectUpload.partBytes, 2 * ObjectUpload.partBytes + 1] {
-      let content = bytes(count)
+      let content = ByteBuffer.random(count)
       #expect(try await upload(content, as: blob, in: store) == true, "\(count) bytes")
       #expect(try await read(blob, from: store) == content, "\(count) bytes")
-      #expect(try await upload(bytes(10, seed: 9), as: blob, in: store) == nil, "the first stays")
+      #expect(try await upload(ByteBuffer.random(10, seed: 9), as: blob, in: store) == nil, "the first stays")
       if count > 100 {
         #expect(
           try await read(blob, 50..<99, from: store) == content.slice(from: 50, count: 49), "\(count) bytes")
@@ -89,8 +79,8 @@ import Testing
     }
 
     #expect(try await list(store).isEmpty)
-    try await upload(bytes(3), as: blob, in: store)
-    try await upload(bytes(3), as: other, in: store)
+    try await upload(ByteBuffer.random(3), as: blob, in: store)
+    try await upload(ByteBuffer.random(3), as: other, in: store)
     #expect(try await list(store) == [blob, other])
     #expect(try await list(store, storedBefore: Timestamp(nanoseconds: 0)).isEmpty, "they are younger")
     for kept in [blob, other] { try await store.remove(kept) }
@@ -112,7 +102,7 @@ import Testing
 
     for count in [10, 2 * ObjectUpload.partBytes + 1] {
       var abandoned = try #require(try await store.begin(other, bytes: count))
-      try await abandoned.write(bytes(count))
+      try await abandoned.write(ByteBuffer.random(count))
       await abandoned.abandon()
       #expect(try await store.content(of: other) == nil, "\(count) bytes")
     }
@@ -154,7 +144,7 @@ import Testing
 
   @Test(arguments: [CrashModel.hostile, .journaled])
   func storedBlobsSurvivePowerCutsCompletely(_ model: CrashModel) async throws {
-    let content = BlobStoreTests.bytes(300_000)
+    let content = ByteBuffer.random(300_000)
     let names = (0..<3).map {
       BlobName(space: UUID(high: 1, low: UInt64($0 / 2)), file: UUID(high: 0, low: UInt64($0)))
     }

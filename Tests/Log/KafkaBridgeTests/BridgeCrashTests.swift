@@ -41,7 +41,8 @@ import Testing
       try await produce(texts, client)
       // The last run ends by itself.
       let isLast = round == Self.kills
-      let ending = try run(configuration, killAfter: isLast ? nil : Double.random(in: 0.05...1.5))
+      let seconds = Double(TestSeed.number(in: 50...1500, round: round)) / 1000
+      let ending = try run(configuration, killAfter: isLast ? nil : seconds)
       #expect(!isLast || ending == .exited(0))
     }
     let expected = (0..<(Self.kills + 1) * Self.recordsPerRound).map { String($0) }

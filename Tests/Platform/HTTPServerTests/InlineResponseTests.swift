@@ -46,7 +46,8 @@ final class TestCount: Sendable {
   }
 
   private static func bytes(_ count: Int) -> ByteBuffer {
-    ByteBuffer((0..<count).map { UInt8(0x21 + $0 * 7 % 90) })
+    let period = String(decoding: (0..<90).map { UInt8(0x21 + $0 * 7 % 90) }, as: UTF8.self)
+    return ByteBuffer(String(repeating: period, count: count / 90 + 1)).slice(from: 0, count: count)
   }
 
   /// Runs `client` with a server without access log. The clock stands still, so that no client times out on a

@@ -10,7 +10,7 @@ import Testing
   /// The methods of each server with the version that has them.
   static let methods: [(MySQLServer.Version, String)] = [
     (.mysql80, "mysql_native_password"), (.mysql80, "caching_sha2_password"), (.mysql80, "sha256_password"),
-    (.mysql84, "caching_sha2_password"), (.mariaDB, "mysql_native_password"),
+    (.mysql9, "caching_sha2_password"), (.mariaDB, "mysql_native_password"),
   ]
 
   @Test(arguments: methods.indices) func acceptsPassword(_ index: Int) async throws {

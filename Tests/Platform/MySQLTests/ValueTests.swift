@@ -67,7 +67,7 @@ import Testing
     "json_array(repeat('x', 70000), 1, 65536, json_object('k', repeat('y', 200)))",
   ]
 
-  @Test(.timeLimit(.minutes(10)), arguments: MySQLServer.Version.allCases)
+  @Test(.timeLimit(.minutes(10)), arguments: MySQLServer.Version.tested)
   func valuesAreEqual(_ version: MySQLServer.Version) async throws {
     let server = try SharedServer.of(version)
     let columns = Self.columns(version)

@@ -10,15 +10,6 @@ import Testing
 
 /// Interop with S3 services, each of which checks signatures.
 @Suite(.serialized) struct ServiceTests {
-  private static func bytes(_ count: Int, seed: UInt64 = 1) -> ByteBuffer {
-    var random = seed
-    return ByteBuffer(
-      (0..<count).map { _ in
-        random = random &* 6_364_136_223_846_793_005 &+ 1_442_695_040_888_963_407
-        return UInt8(truncatingIfNeeded: random >> 56)
-      })
-  }
-
   @Test(arguments: ObjectService.Maker.allCases) func storesReadsListsAndRemovesObjects(
     _ maker: ObjectService.Maker
   ) async throws {
@@ -76,7 +67,7 @@ import Testing
     try await ObjectService.with(maker) { bucket, service in
       // Three parts, the last of which is short, and one piece.
       for count in [MultipartPlan.partBytesDefault * 2 + 12_345, 1000, 0] {
-        let data = Self.bytes(count)
+        let data = ByteBuffer.random(count)
         let progress = LockedValue<[Int]>([])
         let stored = try await bucket.upload(
           "large", bytes: count, concurrency: 2,

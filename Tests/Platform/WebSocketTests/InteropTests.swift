@@ -112,7 +112,9 @@ import Testing
     defer { process.kill() }
     var port: UInt16?
     try await waitUntil {
-      guard process.isRunning else { throw TestFailure("the server ended early: run scripts/setup") }
+      guard process.isRunning else {
+        throw TestFailure("the server ended early: see scripts/dependencies.txt")
+      }
       let text = (try? String(contentsOf: file, encoding: .utf8)) ?? ""
       if text.hasSuffix("\n") { port = UInt16(text.dropLast()) }
       return port != nil

@@ -20,11 +20,13 @@ import Testing
 
   @Test func sourcesImportOnlyDeclaredDependencies() throws {
     let package = try PackageGraph.read()
+    // Compiling the pattern takes longer than reading a file.
+    let importLine = Self.importLine
     var filesRead = 0
     for target in package.targets where target.layer != .system {
       for file in try target.swiftFiles(in: package.root) {
         filesRead += 1
-        for name in try imports(of: file) {
+        for name in try imports(of: file, importLine) {
           if ImportRules.languageModules.contains(name) { continue }
           if target.layer == .tests && ImportRules.testModules.contains(name) { continue }
           let declared = target.modules.contains(name)
@@ -91,12 +93,12 @@ import Testing
 
   /// The modules that a Swift file imports. The search ends at the first declaration, because later lines
   /// that look like imports may belong to a Python program in a string.
-  private func imports(of file: URL) throws -> [String] {
+  private func imports(of file: URL, _ importLine: Regex<(Substring, Substring)>) throws -> [String] {
     var names: [String] = []
     for line in try String(contentsOf: file, encoding: .utf8).split(separator: "\n") {
       let text = line.drop { $0 == " " }
       if text.hasPrefix("//") || text.hasPrefix("#") { continue }
-      guard let match = text.wholeMatch(of: Self.importLine) else { break }
+      guard let match = text.wholeMatch(of: importLine) else { break }
       names.append(String(match.1))
     }
     return names

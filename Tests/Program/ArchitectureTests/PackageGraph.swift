@@ -56,8 +56,11 @@ struct PackageGraph {
     // A separate scratch folder: the package's own is locked by the running `swift test`.
     let scratch = try TemporaryFolder()
     let json = try InteropProgram.run(
-      "swift",
-      ["package", "--package-path", Repository.root.path, "--scratch-path", scratch.path, "dump-package"])
+      "env",
+      [
+        "VARVE_TARGETS=all", "swift", "package", "--package-path", Repository.root.path, "--scratch-path",
+        scratch.path, "dump-package",
+      ])
     let manifest = try JSONDecoder().decode(Manifest.self, from: json)
     return PackageGraph(
       root: Repository.root,

@@ -5,7 +5,7 @@ import Testing
 @Suite("Kafka clients as applications use them") struct KafkaClientTests {
   /// Runs a source file with the libraries that `scripts/setup` installs.
   private func java(_ file: String, _ arguments: [String] = []) throws -> [Substring] {
-    let libraries = Repository.root.appendingPathComponent(".jars").path
+    let libraries = Repository.root.appendingPathComponent(".peers/java").path
     let output = try InteropProgram.run("java", ["-cp", "\(libraries)/*", file] + arguments)
     return String(decoding: output, as: UTF8.self).split(separator: "\n")
   }

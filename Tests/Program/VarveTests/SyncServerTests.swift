@@ -27,7 +27,9 @@ import Testing
       if round == 2 { break }
       // Somewhere among the pushes: where does not matter, and no two runs have it at the same place.
       let pushing = try SyncClient.talk(.client, ["push", "\(node.port)", "\(client.issuerPort)"])
-      for _ in 0..<Int.random(in: 50..<500) { confirmed += try pushing.next() + "\n" }
+      for _ in 0..<TestSeed.number(in: 50...500, round: confirmed.utf8.count) {
+        confirmed += try pushing.next() + "\n"
+      }
       node.kill()
       confirmed += try pushing.rest()
     }

@@ -36,7 +36,7 @@ extension Principal {
     try await service.read { tables throws(DatabaseError) in try await StoredPrincipal.all(in: tables) }
   }
 
-  @Test(arguments: StoreKind.allCases) func principalsAreStoredAndReplayed(kind: StoreKind) async throws {
+  @Test(arguments: StoreKind.tested) func principalsAreStoredAndReplayed(kind: StoreKind) async throws {
     let fixture = try DomainFixture(try AccessDomain(), kind)
     let full = Principal(.append, "anna") {
       ($0.topics, $0.groups, $0.transactionalIDs) = (["shop.*", "a\"b"], ["gruppe-ä"], ["t"])

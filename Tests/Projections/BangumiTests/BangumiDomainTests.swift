@@ -97,7 +97,7 @@ import Testing
     -> BangumiCommand
   { .collectSubject(subject: subject, change: change, by: user) }
 
-  @Test("Counters and ratings follow the collections", arguments: StoreKind.allCases)
+  @Test("Counters and ratings follow the collections", arguments: StoreKind.tested)
   func counters(_ store: StoreKind) async throws {
     let query = """
       SELECT subject_wish, subject_collect, subject_doing, field_rate_1, field_rate_2 \

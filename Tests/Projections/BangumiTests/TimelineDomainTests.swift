@@ -21,7 +21,7 @@ import Testing
     .subject(id: id, type: 2, collection: 2, collectionID: 4, rate: 8, comment: comment)
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func rowsFollowTheRulesHoweverMessagesAreBatched(store: StoreKind) async throws {
     var random = SeededGenerator(seed: 1)
     func number(_ range: ClosedRange<Int64>) -> Int64 { Int64.random(in: range, using: &random) }

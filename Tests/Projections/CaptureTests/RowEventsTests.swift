@@ -112,7 +112,7 @@ private struct ShopDomain: Domain {
     try await domain.read { tables throws(DatabaseError) in try await tables.rows(dynamic: sql, []).rows }
   }
 
-  @Test("Rows are inserted, updated and deleted, and a replay gives the same", arguments: StoreKind.allCases)
+  @Test("Rows are inserted, updated and deleted, and a replay gives the same", arguments: StoreKind.tested)
   func changes(_ store: StoreKind) async throws {
     let fixture = try DomainFixture(try Self.domain(), store)
     try await Self.describe(fixture)

@@ -144,7 +144,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func totalSizeOfSparseFilesSaturates(_ kind: StoreKind) async throws {
     try await NamespaceFixture.with(kind) { tree in
       let size = (1 << 62) - 1

@@ -49,7 +49,7 @@ import Testing
 
   @Test(
     "The last deletion goes back to a pause, and has the newest file of each name",
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func lastDeletion(_ kind: StoreKind) async throws {
     try await NamespaceFixture.with(kind) { tree in
       try await tree.run(
@@ -135,7 +135,7 @@ import Testing
   }
 
   @Test(
-    "Directories from which a part of the deletion has expired are reported", arguments: StoreKind.allCases)
+    "Directories from which a part of the deletion has expired are reported", arguments: StoreKind.tested)
   func expiry(_ kind: StoreKind) async throws {
     try await NamespaceFixture.with(kind) { tree in
       try await tree.run(

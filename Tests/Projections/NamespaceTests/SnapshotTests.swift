@@ -32,7 +32,7 @@ struct SnapshotTests {
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func `a snapshot keeps names and attributes, and its deletion only those of the others`(_ kind: StoreKind)
     async throws
   {
@@ -73,7 +73,7 @@ struct SnapshotTests {
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func `a snapshot holds what was replaced since, but not what was deleted before it`(_ kind: StoreKind)
     async throws
   {

@@ -2,6 +2,7 @@ import AccountsDomain
 import Core
 import Database
 import Disk
+import DomainTestKit
 import Log
 import Observability
 import Runtime
@@ -10,11 +11,6 @@ import TestKit
 import Testing
 
 @testable import Projections
-
-/// The database of a test's tables.
-enum StoreKind: CaseIterable {
-  case sqlite, postgres
-}
 
 /// A log and a projection engine in a temporary folder, which tests close and reopen.
 final class EngineFixture {

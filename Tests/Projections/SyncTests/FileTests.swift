@@ -12,7 +12,7 @@ import Testing
     try await sync.view { view throws(DatabaseError) in try await view.file(.test(number), in: space) }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func storesFileOnceInItsSpace(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one, .two)
@@ -42,7 +42,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func deletingRecordDeletesItsFiles(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -74,7 +74,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func deletedFilesBlockTheirIDsUntilPurged(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one, .two)

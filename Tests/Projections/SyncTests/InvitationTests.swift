@@ -18,7 +18,7 @@ import Testing
     return try #require(id)
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func invitationIsVisibleInItsMailboxOnly(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       let id = try await invite(sync, "hello", to: mine)
@@ -36,7 +36,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func invitationsExpireAndAreListedInPages(_ kind: StoreKind) async throws {
     let time = ShiftedTime()
     try await SyncFixture(kind, time: time).withSync { sync in
@@ -44,6 +44,8 @@ import Testing
       time.advance(by: .seconds(7 * 86_400 + 1))
       let first = try await invite(sync, "1", to: mine)
       let foreign = try await invite(sync, "x", to: other)
+      // Invitations of the same millisecond have no order.
+      time.advance(by: .seconds(1))
       _ = try await invite(sync, "2", to: mine)
       let (mine, now) = (mine, time.wall.milliseconds)
       func list(after last: UUID? = nil, limit: Int = 50) async throws -> [String] {
@@ -68,7 +70,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func countsActionsPerUserUntilTheyExpire(_ kind: StoreKind) async throws {
     let time = ShiftedTime()
     try await SyncFixture(kind, time: time).withSync { sync in
@@ -107,7 +109,7 @@ import Testing
 
   // MARK: Federation
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func oneFederationKeySigns(_ kind: StoreKind) async throws {
     func key(_ id: String, _ byte: UInt8) -> SyncCommand {
       let publicKey = FixedBytes<32>([UInt8](repeating: byte, count: 32)) ?? FixedBytes<32>()
@@ -141,7 +143,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func limitsPeerUsagePerHour(_ kind: StoreKind) async throws {
     let time = ShiftedTime()
     var quota = PeerQuota()

@@ -24,7 +24,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func epochsIncreaseAndWaitForRewrap(_ kind: StoreKind) async throws {
     func begin(_ epoch: Int, raisesMinimum: Bool = false) -> SpaceChange {
       .beginEpoch(epoch, raisesMinimum: raisesMinimum)
@@ -52,7 +52,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func rewrapsRecordKeys(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -77,7 +77,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func recordsWrittenDuringARewrapKeepTheirKeys(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -109,7 +109,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases
+    arguments: StoreKind.tested
   )
   func rewrapsFileKeys(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
@@ -131,7 +131,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func strictPolicyRequiresCompleteRewrap(_ kind: StoreKind) async throws {
     var rules = SyncPolicy()
     rules.requiresRewrappedKeys = true

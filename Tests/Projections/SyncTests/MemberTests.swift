@@ -14,7 +14,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func membershipLogIsHashChain(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -52,7 +52,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func revocationIsPermanentPerSpace(_ kind: StoreKind) async throws {
     let tokens = (0..<32).map { UCANIdentifier(of: "token \($0)") }
     try await SyncFixture(kind).withSync { sync in
@@ -73,7 +73,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func limitsMembershipChangesPerHour(_ kind: StoreKind) async throws {
     let (time, actor) = (ShiftedTime(), RateLimitKey("user", actionsPerHour: 10))
     try await SyncFixture(kind, time: time).withSync { sync in

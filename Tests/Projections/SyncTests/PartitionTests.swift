@@ -8,7 +8,7 @@ import Testing
 
 @Suite("sync: partitions") struct PartitionTests {
   /// A replay applies one partition after the other, so it gives other rows if an event touches those of a later one.
-  @Test(arguments: StoreKind.allCases) func actionsAndInvitationsDoNotDependOnTheOrderOfPartitions(
+  @Test(arguments: StoreKind.tested) func actionsAndInvitationsDoNotDependOnTheOrderOfPartitions(
     kind: StoreKind
   ) async throws {
     let (time, actor) = (ShiftedTime(), RateLimitKey("user", actionsPerHour: 16))

@@ -6,7 +6,7 @@ import Sync
 import Testing
 
 @Suite("Pulls") struct PullTests {
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func emptySpaceHasNoEntries(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -17,7 +17,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func returnsLatestStateAndDeletionsAfterCursor(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -34,7 +34,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func sortsRecordsOfOneChangeByID(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -43,7 +43,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func ordersEntriesByChange(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -60,7 +60,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func pagesOfAnySizeHaveSameEntries(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -87,7 +87,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func pullIsSnapshotDuringPushes(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -132,7 +132,7 @@ extension SpaceEntry {
 }
 
 @Suite("Change feeds of the sync domain") struct FanOutTests {
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func feedDeliversPushWithAllFields(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)

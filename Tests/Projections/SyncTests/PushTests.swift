@@ -50,7 +50,7 @@ import Testing
     Case("the same record twice", after: [], [.put(1), .put(1)], refused: .duplicateRecord(.test(1))),
   ]
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func detectsConflictsByCursor(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       for (number, test) in Self.cases.enumerated() {
@@ -79,7 +79,7 @@ import Testing
     #expect(UUID("invalid-id") == nil && UUID("019400e8-7b5d-7000-8000-000000000001") != nil)
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func limitsContentAndPushSize(_ kind: StoreKind) async throws {
     let maximum = SyncLimits.blobBytesMaximum
     func record(_ number: UInt64, _ bytes: Int) -> RecordChange {
@@ -105,7 +105,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func pushesThousandsOfRecords(_ kind: StoreKind) async throws {
     let all = (1...8000).map { RecordChange.put($0, "", key: .test(1)) }
     let tooMany = Array(repeating: RecordChange.put(1), count: SyncLimits.pushedRecordsMaximum + 1)
@@ -123,7 +123,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func recordExistsAfterFirstPushEvenIfDeleted(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one, .two)
@@ -139,7 +139,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func renewedCursorsMakeClientsPullAnew(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
@@ -158,7 +158,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func spacesHaveSeparateRecords(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one, .two)
@@ -198,7 +198,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func repeatedPushReturnsSameReply(_ kind: StoreKind) async throws {
     let push = SyncCommand.change(.one, .push([.put(1)]), by: Caller())
     let fixture = try SyncFixture(kind)
@@ -226,7 +226,7 @@ import Testing
     var cursor: Int64?
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func onePushWinsEachRecord(_ kind: StoreKind) async throws {
     let (pushers, records) = (24, 12)
     try await SyncFixture(kind).withSync { sync in

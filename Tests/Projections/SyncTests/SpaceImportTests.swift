@@ -32,7 +32,7 @@ import Testing
     ]
   }()
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func interruptedImportContinuesWithoutLoss(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       // The import is interrupted before each part, and restarted.

@@ -6,7 +6,7 @@ import Sync
 import Testing
 
 @Suite("Spaces") struct SpaceTests {
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func createsSpaceOnce(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       let reply = try await sync.submit(.createSpace(.one, client: "app", rootKey: .test)).reply
@@ -21,7 +21,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func omitsMissingSpaces(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one, .two)
@@ -35,7 +35,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func createsPersonalSpaceOnFirstUse(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       let open = SyncCommand.openPersonalSpace(.one, client: "app")
@@ -85,7 +85,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func setsHomeServer(_ kind: StoreKind) async throws {
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)

@@ -20,7 +20,7 @@ import Volumes
       origin: .received(from: "b:1"))
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func listsCopiesOfVolume(_ kind: StoreKind) async throws {
     let fixture = try DomainFixture<VolumesDomain>(kind)
     let volume = Self.volume(7)
@@ -44,7 +44,7 @@ import Volumes
     #expect(verification.holds, "\(verification.tables.compactMap(\.difference))")
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func listsShardsOfVolume(_ kind: StoreKind) async throws {
     let fixture = try DomainFixture<VolumesDomain>(kind)
     let all = ShardDescription(

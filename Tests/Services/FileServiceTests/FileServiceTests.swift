@@ -16,7 +16,7 @@ import Testing
 @Suite("File service") struct FileServiceTests {
   private static let client = UUID(high: 0, low: 1)
 
-  @Test("Random operations have the results of the model", arguments: 1...4)
+  @Test("Random operations have the results of the model", arguments: 1...UInt64(TestLength.isLong ? 4 : 2))
   func randomOperations(seed: UInt64) async throws {
     let fixture = try FileServiceFixture()
     let model = ModelFileSystem()

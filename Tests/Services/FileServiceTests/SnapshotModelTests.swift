@@ -165,8 +165,7 @@ private struct SnapshotRun {
   private mutating func write(_ count: Int, at offset: Int, to name: String, _ files: LocalFileOperations)
     async throws
   {
-    let first = number(below: 256)
-    let bytes = (0..<count).map { UInt8(truncatingIfNeeded: first + $0 + $0 / 251) }
+    let bytes = ByteBuffer.random(count, seed: UInt64(number(below: 256))).withReadableBytes { Array($0) }
     try await files.write(ByteBuffer(bytes), to: open(name, files), at: UInt64(offset))
     var file = live[name] ?? File()
     file.resize(to: max(file.content.count, offset + count))
@@ -257,7 +256,7 @@ extension SnapshotRun.File {
 }
 
 struct SnapshotModelTests {
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func `snapshots and copies keep their content through all changes, and leave no chunk behind`(
     _ kind: StoreKind
   ) async throws {
@@ -273,7 +272,7 @@ struct SnapshotModelTests {
       var run = SnapshotRun(seed: seed)
       for _ in 0..<2 {
         try await fixture.withService(configure) { service in
-          try await run.run(200, on: service, fixture)
+          try await run.run(TestLength.isLong ? 200 : 70, on: service, fixture)
           await service.removeUnused()
         }
       }

@@ -8,8 +8,10 @@ public import Runtime
 public import TestKit
 
 /// The database of a test's tables.
-public enum StoreKind: CaseIterable, Sendable {
+public enum StoreKind: Sendable {
   case sqlite, postgres
+
+  public static let tested: [StoreKind] = TestLength.hasPeers ? [.sqlite, .postgres] : [.sqlite]
 }
 
 /// A log and the tables of one domain in a temporary folder, which tests close and reopen.

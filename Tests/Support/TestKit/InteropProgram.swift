@@ -32,9 +32,10 @@ public enum InteropProgram {
 
   /// Runs a Python program with the packages that scripts/setup installs, and returns its standard output.
   public static func python(_ script: String, _ arguments: [String] = [], input: String) throws -> String {
+    try TestLength.requirePeers()
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
     guard FileManager.default.isExecutableFile(atPath: python) else {
-      throw TestFailure("\(python) is missing: run scripts/setup, which installs the test peers")
+      throw TestFailure("\(python) is missing: see scripts/dependencies.txt")
     }
     return String(
       decoding: try run(python, ["-X", "utf8", "-c", script] + arguments, input: Data(input.utf8)),

@@ -1,3 +1,4 @@
+public import Core
 public import Runtime
 
 /// A deterministic generator (xoshiro256**) for tests and simulations. Never use it for keys.
@@ -46,5 +47,17 @@ public final class SeededRandom: RandomSource {
     s.2 ^= t
     s.3 = rotate(s.3, 45)
     return result
+  }
+}
+
+extension ByteBuffer {
+  /// Repeatable random bytes. Unlike the tests, this module is optimized, so megabytes cost nothing here.
+  public static func random(_ count: Int, seed: UInt64 = 1) -> ByteBuffer {
+    var bytes = ByteBuffer(capacity: count)
+    bytes.withWritableBytes(minimum: count) { memory in
+      SeededRandom(seed: seed).fill(UnsafeMutableRawBufferPointer(rebasing: memory[..<count]))
+      return count
+    }
+    return bytes
   }
 }

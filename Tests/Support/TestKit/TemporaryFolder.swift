@@ -5,9 +5,17 @@ import Glibc
 public final class TemporaryFolder {
   private let folder: URL
 
+  /// The place of temporary folders: TEST_MEMORY, where syncs cost nothing, if the runner has found such a place.
+  static let parent = ProcessInfo.processInfo.environment["TEST_MEMORY"] ?? parentOnDisk
+  private static let parentOnDisk = FileManager.default.temporaryDirectory.path
+
   /// Creates an empty folder.
-  public init() throws {
-    folder = FileManager.default.temporaryDirectory.appendingPathComponent("varve-test-\(UUID().uuidString)")
+  ///
+  /// - Parameter onDisk: true if the test is about what a real disk or its file system does. That includes reads from the
+  ///   page cache that must not wait, which tmpfs refuses.
+  public init(onDisk: Bool = false) throws {
+    folder = URL(fileURLWithPath: onDisk ? Self.parentOnDisk : Self.parent).appendingPathComponent(
+      "varve-test-\(UUID().uuidString)")
     try FileManager.default.createDirectory(at: folder, withIntermediateDirectories: true)
   }
 

@@ -10,7 +10,6 @@ from ..harness.disks import LoopDisk
 from .api import PREFIX, operations, principals, send, token
 
 TOKENS = principals(ops={"right": "manage"}, reader={"right": "read"}, shop={"right": "manage", "topics": ["other.*"]})
-on_one_node = pytest.mark.xdist_group("admin")
 
 
 @pytest.fixture(scope="module")
@@ -88,7 +87,7 @@ def test_a_node_without_its_socket_still_serves(folder):
         assert "locked by process" in node.run("cluster", "init", "lake", code=75).stderr
 
 
-@on_one_node
+@pytest.mark.basic
 def test_every_operation_refuses_those_without_its_right(node):
     declared = operations(node.admin_port)
     assert len(declared) > 20
@@ -118,7 +117,6 @@ def test_every_operation_refuses_those_without_its_right(node):
     assert {"reader", "shop"} == {entry["actor"] for entry in refused if entry["outcome"] == "refused"} - {"ops"}
 
 
-@on_one_node
 def test_pages_need_no_token_and_other_sites_are_refused(node):
     port, target = node.admin_port, f"{PREFIX}/overview"
     assert "<td>sync</td><td>off</td>" in get(port, "/").decode()
@@ -129,7 +127,6 @@ def test_pages_need_no_token_and_other_sites_are_refused(node):
     assert send(port, "GET", target, "ops").status == 200
 
 
-@on_one_node
 def test_status_and_configuration_are_those_of_the_running_node(node):
     services = {service["name"]: service for service in objects(node.run("status", "--json"))[0]["services"]}
     assert services["admin"]["addresses"] == [f"http://127.0.0.1:{node.admin_port}/"]
@@ -142,7 +139,6 @@ def test_status_and_configuration_are_those_of_the_running_node(node):
     assert objects(node.run("jobs", "periodic", "--json"))
 
 
-@on_one_node
 def test_lists_are_paged_and_reads_wait_for_a_position(node):
     port = node.admin_port
     for number in range(3):
@@ -153,6 +149,7 @@ def test_lists_are_paged_and_reads_wait_for_a_position(node):
     assert send(port, "GET", f"{PREFIX}/policies", "ops", headers={"X-Varve-Position": "cluster-0@9999"}).status == 503
 
 
+@pytest.mark.basic
 def test_an_idempotency_key_holds_across_a_restart(folder):
     def join(node):
         body = {"name": "alpha", "addresses": ["/ip4/10.0.0.1/tcp/4001"]}

@@ -1,5 +1,6 @@
 """Every command works beside a running node and from afar, or belongs to a class that says why not."""
 
+import functools
 import json
 import re
 import shlex
@@ -44,6 +45,7 @@ OWNERS_ONLY = {
 LOCAL_OPTIONS = {"--log", "--partition-dir", "--acks"}
 
 
+@functools.cache
 def help_pages(*words):
     page = run([VARVE, *words, "--help"])
     text = page.stdout + page.stderr

@@ -3,8 +3,6 @@
 import json
 import os
 
-import pytest
-
 from ..faults.test_tables import change_with_checksums, flip
 from ..files.files_node import BAD_DATA, DATA_LOST, FilesNode
 from ..harness import Node
@@ -88,7 +86,6 @@ def test_a_check_whose_result_was_not_kept_does_not_pass(folder):
         assert "too long to keep" in node.start().run("jobs", "wait", path.stem, code=69).stderr
 
 
-@pytest.mark.long
 def test_a_principal_pushes_out_only_its_own_jobs(folder):
     with Node(folder, {"access.tokens": principals(ops={"right": "node"}, busy={"right": "node"})}).start() as node:
         jobs = [finished_job(node, name, "/log/statistics") for name in ["ops"] + ["busy"] * 500]

@@ -67,6 +67,7 @@ def test_every_way_gives_the_same_output_and_exit_code(folder):
     assert tell("afar") == alone
 
 
+@pytest.mark.basic
 def test_records_are_followed_from_afar(folder):
     with Node(folder, {"access.tokens": TOKENS}).start() as node:
         node.run("log", "topic", "create", "jobs", "--partitions=2")
@@ -166,6 +167,7 @@ def test_a_running_node_keeps_its_own_topics(folder):
 
 
 @pytest.mark.parametrize("deleted", ["cluster", "cluster/1-v1.sqlite"])
+@pytest.mark.basic
 def test_tables_that_are_deleted_beside_the_node_are_replayed(folder, deleted):
     def names():
         return [row["name"] for row in objects(node.run("projections", "show", "cluster", "nodes", "--json"))]

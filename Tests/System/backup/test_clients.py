@@ -23,6 +23,7 @@ def lose_and_restore(node, *words):
     backup(node, "restore", *words)
 
 
+@pytest.mark.basic
 def test_kafka_consumers_see_transactions_as_they_were_and_notice_lost_records(folder):
     client = {"bootstrap.servers": f"127.0.0.1:{free_port()}", "log_level": 0}
     node = Node(folder / "node", {"kafka.listen": client["bootstrap.servers"], "topics": {"jobs": {}}}).start()
@@ -101,7 +102,7 @@ def blobs():
         yield client
 
 
-@pytest.mark.parametrize("store", ["disk", pytest.param("s3", marks=pytest.mark.long)])
+@pytest.mark.parametrize("store", ["disk", "s3"])
 def test_blobs_return_and_cursors_are_renewed(folder, blobs, store):
     node = Node(folder / "node", {"sync.files.store": store})
     node.settings |= blobs.settings(node)
@@ -135,11 +136,10 @@ def back_up(cluster, place):
     return wait("a backup", lambda: create(cluster.leader(), place), ignoring=AssertionError)
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_a_lost_cluster_is_restored_and_grown_to_three_nodes(folder, blobs):
     place, content = folder / "backups", os.urandom(2_000_000)
-    with FilesCluster(folder / "lost", 3, blobs.settings) as lost:
+    with FilesCluster(folder / "lost", 3, blobs.settings, fails_over=True) as lost:
         lost.start().wait_for_disks()
         lost.store("/video", content)
         lost.command("log", "topic", "create", "jobs")
@@ -149,7 +149,7 @@ def test_a_lost_cluster_is_restored_and_grown_to_three_nodes(folder, blobs):
         lost.store("/note", b"note" * 10_000)
         lost.leader().kill()
         assert back_up(lost, place)["copied_bytes"] < 200_000
-    with FilesCluster(folder / "new", 3, blobs.settings) as new:
+    with FilesCluster(folder / "new", 3, blobs.settings, fails_over=True) as new:
         assert "varve cluster init" in backup(new.nodes[0], "restore", place).stdout
         new.start().wait_for_disks()
         assert new.settle()["epoch"] > 1000
@@ -174,7 +174,6 @@ def test_a_cluster_without_disks_of_its_own_keeps_its_blobs(folder, blobs):
         blobs.check(new.start().nodes[0])
 
 
-@pytest.mark.long
 def test_volumes_are_copied_beside_their_server_and_stay_writable(folder):
     master, tool, files = Master(folder / "master"), Node(folder), {}
     server = VolumeServer(folder / "old", [VARVE, "volume"], master, "-minFreeSpace=0")

@@ -122,7 +122,6 @@ def test_only_new_data_is_copied_and_pruning_frees_the_old(folder):
     assert restored.retrieve("/small") == small
 
 
-@pytest.mark.long
 def test_the_backup_after_a_kill_takes_over_what_was_written(folder):
     node, place, content = files_node(folder / "node").start(), folder / "backups", os.urandom(60 << 20)
     node.store("/video", content)
@@ -137,6 +136,7 @@ def test_the_backup_after_a_kill_takes_over_what_was_written(folder):
     assert restored.retrieve("/video") == content
 
 
+@pytest.mark.basic
 def test_a_changed_byte_is_named_and_costs_only_its_file(folder, seed):
     node, place, chance = files_node(folder / "node"), folder / "backups", random.Random(seed)
     node.store("/damaged", damaged := os.urandom(50_000))
@@ -186,6 +186,7 @@ def test_nothing_is_overwritten_or_left_out_silently(folder):
     assert "backups of other data" in backup(other, "create", place, "--keep=1", code=BAD_DATA).stderr
 
 
+@pytest.mark.basic
 def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
     node, place = files_node(folder / "node", settings=DELETE_AT_ONCE).start(), folder / "backups"
     for topic in ("jobs", "dropped"):
@@ -405,7 +406,6 @@ def test_a_node_backs_up_to_a_bucket_on_its_schedule(folder):
     assert restored.retrieve("/file") == content
 
 
-@pytest.mark.long
 def test_tables_in_postgresql_are_computed_again_in_an_empty_schema(folder):
     with Postgres(folder / "postgres") as postgres:
         settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}

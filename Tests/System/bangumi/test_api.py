@@ -13,8 +13,6 @@ from .checks import check_reads, check_writes
 from .servers import APIServer, wait_for_search
 from .writers import ADD_USERS, wait_for_changes, writing
 
-pytestmark = pytest.mark.xdist_group("bangumi-api")
-
 WRONG_COUNTERS = """
 SELECT subject_id FROM chii_subjects WHERE subject_collect <> (
   SELECT COUNT(*) FROM chii_subject_interests WHERE interest_subject_id = subject_id AND interest_type = 2)

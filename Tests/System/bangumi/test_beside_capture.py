@@ -86,7 +86,7 @@ def test_a_node_serves_from_mysql_without_tables_and_shows_codes_as_numbers(fold
     del node.settings["bangumi.codes"]
     node.start()
     assert node.client.status(200, "GET", "/v0/subjects/7")["platform"] == "1"
-    assert len(node.lines("platforms, relations and staff positions are shown as numbers")) == 1
+    assert len(node.settle().lines("platforms, relations and staff positions are shown as numbers")) == 1
     node.client.status(202, "POST", "/v0/users/-/collections/7", {"type": 2}, token="token")
     assert database.sql("SELECT interest_subject_id FROM chii_subject_interests") == [("7",)]
     node.stop()

@@ -132,7 +132,7 @@ def load_with_free_space(node, dump, megabytes):
 
 
 @pytest.mark.needs("root")
-@pytest.mark.parametrize("is_running", [pytest.param(False, marks=pytest.mark.long), True], ids=["stopped", "running"])
+@pytest.mark.parametrize("is_running", [False, True], ids=["stopped", "running"])
 @pytest.mark.parametrize(
     ("dump", "megabytes", "code", "message"),
     [

@@ -7,8 +7,6 @@ from ..harness import free_port, wait
 from .servers import APIServer, BangumiNode, Client
 from .steps import error, get, patch, post
 
-pytestmark = pytest.mark.xdist_group("bangumi-limits")
-
 # The types of Bangumi's own database. MyISAM cannot undo the first changes of a request.
 COLUMNS = [
     "ALTER TABLE chii_tag_neue_index MODIFY tag_name varchar(30) COLLATE utf8mb3_unicode_ci NOT NULL, ENGINE=MyISAM",
@@ -126,7 +124,6 @@ def test_lengths_and_counts_are_checked_before_the_work(world):
     world.check({"Limits": scenarios})
 
 
-@pytest.mark.long
 def test_a_long_list_is_scanned_once_for_its_pages(folder, database):
     count = 50_050
     numbers = f"WITH RECURSIVE ids (id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM ids WHERE id < {count})"

@@ -15,8 +15,6 @@ from ..harness.postgres import Postgres
 from .checks import check_reads, check_writes
 from .servers import APIServer, BangumiNode, Client
 
-pytestmark = pytest.mark.xdist_group("bangumi-modes")
-
 # The log gives these numbers again after the last row was removed. Nobody sees them.
 INTERNAL_IDS = {"varve_row", "prsn_clt_id", "idx_clt_id"}
 # Parameters that are wrong in different ways.
@@ -245,7 +243,6 @@ def test_the_log_and_mysql_have_the_same_responses_and_rows(folder, database, co
     node.verify_replay()
 
 
-@pytest.mark.long
 def test_the_log_with_tables_in_postgres_and_mysql_have_the_same_responses(folder, compare_responses):
     with Postgres(folder / "postgres", settings={"max_connections": 200}) as postgres:
         node = BangumiNode(

@@ -5,6 +5,8 @@ They cover the cases that the original server tests. The rows are made up (rows.
 
 import json
 
+import pytest
+
 from .openapi import Description, check_page, compare, fetch
 from .rows import DURATIONS, INFOBOXES, SUMMARY
 from .steps import (
@@ -599,6 +601,7 @@ ACCEPTANCE = {
 }
 
 
+@pytest.mark.basic
 def test_requests_have_the_expected_responses_and_effects(world):
     world.check(REQUESTS, TEXTS, ACCEPTANCE)
 

@@ -27,8 +27,6 @@ from ..harness.meilisearch import Meilisearch
 from ..harness.redis import Redis
 from ..harness.s3 import S3
 
-pytestmark = pytest.mark.xdist_group("bangumi-workers")
-
 TABLES = """
 CREATE TABLE chii_subjects (subject_id int unsigned PRIMARY KEY AUTO_INCREMENT,
   subject_type_id smallint unsigned NOT NULL DEFAULT 2, subject_name varchar(80) NOT NULL,
@@ -198,6 +196,32 @@ def check_effects(site, round, outage):
     site.s3.client.delete_object(Bucket="img-resize", Key=f"/hd{old}")
 
 
+def test_a_row_is_indexed_only_after_its_commit_has_ended(folder, database, mysql):
+    site = Site(folder, database)
+    for service in (site.redis, site.search):
+        service.start()
+    site.node.settings["bangumi.canal"] = True
+    site.sql("INSERT INTO chii_subjects (subject_id, subject_name) VALUES (1, 'Indexed')")
+    site.node.start_streaming()
+    site.node.wait_for_lines("search index built", 3)
+    site.node.stop()
+    site.sql("UPDATE chii_subjects SET subject_name = 'Before'")
+
+    def name():
+        return site.search.document("subjects", 1)["name"]
+
+    # This is the state within a commit: the binlog has a change of the row, whose new value other sessions do not see yet.
+    with mysql.connect("bangumi") as connection, connection.cursor() as cursor:
+        for statement in "SET sql_log_bin = 0", "BEGIN", "UPDATE chii_subjects SET subject_name = 'After'":
+            cursor.execute(statement)
+        site.node.start()
+        reads = "SELECT 1 FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT * FROM chii_subjects%'"
+        wait("the worker's read", lambda: mysql.sql(reads) or name() != "Indexed")
+        connection.commit()
+    wait("the document", lambda: name() != "Indexed")
+    assert name() == "After"
+
+
 def test_effects_of_changed_rows_arrive_after_an_outage(folder, database, duration):
     site = Site(folder, database)
     for service in (site.redis, site.search, site.s3):
@@ -218,7 +242,6 @@ def test_effects_of_changed_rows_arrive_after_an_outage(folder, database, durati
     site.node.stop()
 
 
-@pytest.mark.long
 def test_a_row_that_the_search_engine_has_refused_is_indexed_by_a_retry(folder, database):
     site = Site(folder, database)
     site.redis.start()
@@ -396,7 +419,7 @@ def test_the_timeline_has_the_committed_messages_of_all_partitions(folder, datab
     produce(site, post("third"), partition=1)
     node.wait_until("the post after a restart", lambda: node.metrics()["varve_timeline_worker_actions_total"] > 0)
     assert posts(site) == ["first", "open", "second", "third"]
-    assert node.metrics()["varve_timeline_worker_actions_total"] == 1, "the positions of both partitions are kept"
+    assert node.settle().metrics()["varve_timeline_worker_actions_total"] == 1, "the positions of both partitions are kept"
     node.stop()
 
 

@@ -68,9 +68,7 @@ class Forwarder:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-@pytest.mark.parametrize(
-    "has_schemas", [True, pytest.param(False, marks=pytest.mark.long)], ids=["with-schemas", "without-schemas"]
-)
+@pytest.mark.parametrize("has_schemas", [True, False], ids=["with-schemas", "without-schemas"])
 def test_rows_from_debeziums_topics_equal_those_of_the_server(folder, release, has_schemas):
     server, port = MySQL(folder / "server", release).start(), free_port()
     members = "INSERT INTO members VALUES (1, 'first'), (2, 'second')"

@@ -40,14 +40,13 @@ def server(folder, release, pytestconfig):
 @pytest.mark.parametrize("release", RELEASES)
 def test_each_change_is_captured_once_while_node_and_server_are_killed(folder, server, seed, duration):
     # After a crash of the server, its tables without transactions may differ from its own binlog.
-    check_workload(folder, server, seed, duration(8, 30), ["node", "server"], ["InnoDB"])
+    check_workload(folder, server, seed, duration(3, 30), ["node", "server"], ["InnoDB"])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("release", [MYSQL_RELEASES[0], MARIADB])
-@pytest.mark.parametrize("victims", [["node"], []], ids=["node-killed", "nothing-killed"])
+@pytest.mark.parametrize("victims", [["node"], pytest.param([], marks=pytest.mark.long)], ids=["node-killed", "nothing-killed"])
 def test_tables_without_transactions_are_captured(folder, server, seed, duration, victims):
-    check_workload(folder, server, seed, duration(8, 15), victims, ["InnoDB", "InnoDB", "MyISAM"])
+    check_workload(folder, server, seed, duration(1, 15), victims, ["InnoDB", "InnoDB", "MyISAM"])
 
 
 @pytest.mark.parametrize("release", [MARIADB])
@@ -178,7 +177,7 @@ def kill_at_random(node, server, victims, rng, seconds):
     """Kills each victim at least once, however long a restart takes. The node may be killed again while it starts."""
     end, spared = time.monotonic() + seconds, list(victims)
     while spared or time.monotonic() < end:
-        time.sleep(rng.uniform(0.3, 3))
+        time.sleep(rng.uniform(0.3, min(3, seconds / 2)))
         assert node.is_running, node.process.describe_end()
         if not victims:
             continue

@@ -132,7 +132,11 @@ class Connection:
         if authority:
             trust = {"ssl": ssl.create_default_context(cafile=authority)}
         url = f"{'wss://localhost' if authority else 'ws://127.0.0.1'}:{port}/api/v1/ws"
-        socket = await connect(url, subprotocols=["betterbase-rpc-v1"], max_size=4 << 20, **trust, **options)
+        try:
+            socket = await connect(url, subprotocols=["betterbase-rpc-v1"], max_size=4 << 20, **trust, **options)
+        except EOFError as error:
+            # A server that ends during the handshake closes or resets the connection, and callers treat both alike.
+            raise ConnectionResetError(error) from error
         connection = cls(socket)
         await connection.send({"type": 2, "method": "auth", "params": {"token": token}})
         return connection

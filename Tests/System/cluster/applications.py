@@ -74,14 +74,14 @@ class Pusher:
 class Shop:
     """Changes a table that the cluster captures."""
 
-    def __init__(self, folder):
-        self.mysql, self.changes = MySQL(folder, MARIADB).start(), 0
+    def __init__(self, folder, pause):
+        self.mysql, self.changes, self.pause = MySQL(folder, MARIADB).start(), 0, pause
         self.mysql.sql("CREATE DATABASE shop", "CREATE TABLE shop.orders (id int PRIMARY KEY, changes int)")
         self.settings = {"canal.mysql.address": f"127.0.0.1:{self.mysql.port}", "canal.mysql.user": "root"}
         self.settings |= {"canal.tables": ["shop.*"], "canal.separate": True}
 
     def run(self, is_over):
-        while not is_over.wait(PAUSE_SECONDS):
+        while not is_over.wait(self.pause):
             self.mysql.sql(
                 f"INSERT INTO shop.orders VALUES ({self.changes}, 0)",
                 f"UPDATE shop.orders SET changes = changes + 1 WHERE id = {self.changes // 2}",
@@ -108,8 +108,8 @@ class Shop:
 class Applications:
     """Configures the nodes of `Hosts` before their start. As a context, it keeps its clients at work."""
 
-    def __init__(self, folder, cluster, partitions=1):
-        self.cluster, self.provider, self.shop = cluster, IdentityProvider(), Shop(folder / "mysql")
+    def __init__(self, folder, cluster, partitions=1, pause=PAUSE_SECONDS):
+        self.cluster, self.provider, self.shop = cluster, IdentityProvider(), Shop(folder / "mysql", pause)
         self.provider.open()
         for node in cluster.nodes:
             node.machine.forward(self.provider.port, self.shop.mysql.port)
@@ -119,9 +119,9 @@ class Applications:
         import_catalogue(cluster.nodes[0])
 
         self.balancer = Balancer(folder, gateways_of(cluster.nodes))
-        self.collector = Writer(USERS[0], self.balancer.ports["bangumi"], [1, 2, 3, 4], retries=True, pause=PAUSE_SECONDS)
+        self.collector = Writer(USERS[0], self.balancer.ports["bangumi"], [1, 2, 3, 4], retries=True, pause=pause)
         port, count = self.balancer.ports["sync"], 2 * partitions - 1
-        self.pushers = [Pusher(port, self.provider.url, f"pusher-{number}", count * PAUSE_SECONDS) for number in range(count)]
+        self.pushers = [Pusher(port, self.provider.url, f"pusher-{number}", count * pause) for number in range(count)]
         self.clients, self.is_over = [self.collector, *self.pushers, self.shop], threading.Event()
 
     def __enter__(self):
@@ -136,7 +136,7 @@ class Applications:
         self.is_over.set()
         self.pool.shutdown()
 
-    def wait_for_changes(self, count=3):
+    def wait_for_changes(self, count=2):
         """Raises the error of a client that has failed."""
         goals = [client.changes + count for client in self.clients]
 

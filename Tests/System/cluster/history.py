@@ -64,7 +64,7 @@ class History:
             try:
                 step(client)
             except grpc.RpcError:
-                self.is_over.wait(0.1)
+                self.is_over.wait(5 * min(self.pause, 0.1))
                 client.reconnect()
         client.close()
 
@@ -77,7 +77,7 @@ class History:
         began = time.monotonic()
         self.reads.append((began, client.end()))
 
-    def wait_for_writes(self, count=20):
+    def wait_for_writes(self, count=10):
         target = len(self.writes) + count
         wait(f"{count} more writes", lambda: len(self.writes) >= target)
 

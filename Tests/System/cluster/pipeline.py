@@ -14,7 +14,7 @@ FEEDING_PAUSE_SECONDS = 0.1
 
 def java_copier(protocol):
     """The command for a `Pipeline` with Java's clients, in a group of the protocol `classic` or `consumer`."""
-    return ["java", "-cp", f"{ROOT}/.jars/*", ROOT / "Tests/System/clients/KafkaCopier.java", SOURCE, TARGET, protocol]
+    return ["java", "-cp", f"{ROOT}/.peers/java/*", ROOT / "Tests/System/clients/KafkaCopier.java", SOURCE, TARGET, protocol]
 
 
 class Pipeline:

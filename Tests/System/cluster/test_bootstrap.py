@@ -12,7 +12,7 @@ SECRET = "the-secret-that-all-the-nodes-share"
 
 @pytest.fixture
 def cluster(folder):
-    with Cluster(folder) as cluster:
+    with Cluster(folder, fails_over=True) as cluster:
         addresses = {node.name: f"{node.host}:{free_ports(5)}" for node in cluster.nodes}
         for node in cluster.nodes:
             (node.folder / "secret").write_text(SECRET)
@@ -55,7 +55,6 @@ def test_only_the_first_node_may_have_data(cluster):
     assert "has data already" in cluster["n2"].launch().process.finish(65)
 
 
-@pytest.mark.long
 def test_first_node_without_its_data_rejoins_and_creates_no_second_cluster(cluster):
     first, second, third = (node.launch() for node in cluster.nodes)
     identity = formed(cluster)["id"]

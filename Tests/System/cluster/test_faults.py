@@ -21,9 +21,7 @@ from .applications import Applications
 from .history import TOPIC, History
 from .pipeline import TOPICS, Pipeline, java_copier
 
-# Chromium fails its pending requests with ERR_NETWORK_CHANGED when the machine gains or loses an address, as it does for `Hosts`.
-not_beside_the_console = pytest.mark.xdist_group("console")
-pytestmark = [pytest.mark.needs("root", "loop"), not_beside_the_console]
+pytestmark = pytest.mark.needs("root", "loop")
 
 GRPC_PORT, KAFKA_PORT = 7411, 9092
 
@@ -33,7 +31,7 @@ class Hosts(Cluster):
 
     def __init__(self, folder, count, delay=0):
         self.network = Network(folder, delay)
-        super().__init__(folder, count)
+        super().__init__(folder, count, fails_over=True)
 
     def __exit__(self, *error):
         super().__exit__(*error)
@@ -215,16 +213,16 @@ def check_logs(cluster, history):
 @pytest.mark.parametrize(
     ("count", "copier"), [pytest.param(3, None, id="3"), pytest.param(5, java_copier("classic"), id="5", marks=pytest.mark.long)]
 )
-def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, count, copier, seed, duration):
+def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, count, copier, seed, duration, long):
     choices = random.Random(seed)
     with Hosts(folder, count) as cluster:
-        applications = Applications(folder, cluster)
+        applications = Applications(folder, cluster, pause=0.1 if long else 0.5)
         cluster.start()
         pipeline = Pipeline(folder, [f"{node.host}:{KAFKA_PORT}" for node in cluster.nodes], copier)
-        with History([f"{node.host}:{GRPC_PORT}" for node in cluster.nodes]) as history, applications:
+        with History([f"{node.host}:{GRPC_PORT}" for node in cluster.nodes], 0.02 if long else 0.15) as history, applications:
             end = time.monotonic() + duration(0, 1800)
-            # The shortest run has the first faults of the list.
-            for number in itertools.takewhile(lambda number: number < 4 or time.monotonic() < end, itertools.count()):
+            # The shortest run has each fault once.
+            for number in itertools.takewhile(lambda number: number < len(FAULTS) or time.monotonic() < end, itertools.count()):
                 history.wait_for_writes()
                 pipeline.wait_for_records()
                 applications.wait_for_changes()
@@ -239,7 +237,6 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
         check_logs(cluster, history)
 
 
-@pytest.mark.long
 def test_a_blocked_relay_a_frozen_leader_and_lost_logs_do_not_pass_unnoticed(folder):
     with Hosts(folder, 3) as cluster:
         leader, followers = cluster.start().leader(), cluster.followers()

@@ -29,14 +29,14 @@ from ..mount.programs import PROGRAMS
 from ..node.test_log_places import SyncClient
 from ..sync.accounts import IdentityProvider
 from .files import STRIPE, FilesCluster, credentials
-from .test_faults import Hosts, not_beside_the_console
+from .test_faults import Hosts
 
 with_mounts = pytest.mark.needs("root", "fuse")
 
 
 @pytest.fixture
 def cluster(folder):
-    with FilesCluster(folder) as cluster:
+    with FilesCluster(folder, fails_over=True) as cluster:
         cluster.start().wait_for_disks()
         yield cluster
 
@@ -52,7 +52,7 @@ def download(node, path):
 def test_files_of_a_single_node_spread_out_and_survive_the_loss_of_each_node(folder, losses):
     files = {f"/{size}": os.urandom(size) for size in (1, 5000, 5 * STRIPE + 1)}
     settings = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.checkpoint_interval": "1h"}
-    with FilesCluster(folder, settings=settings) as cluster:
+    with FilesCluster(folder, settings=settings, fails_over=True) as cluster:
         first = cluster.nodes[0].start()
         for path, content in files.items():
             first.run("files", "store", write(folder / "source", content), path)
@@ -243,17 +243,16 @@ def test_git_and_databases_work_on_a_mount_while_leaders_are_killed(cluster, fol
 
 @pytest.mark.long
 @pytest.mark.needs("root", "fuse", "ext4")
-def test_calls_have_the_results_of_ext4_while_leaders_are_killed(cluster, folder):
+def test_calls_have_the_results_of_ext4_while_leaders_are_killed(cluster, folder, folder_on_disk):
     mount, command = cluster.mount("mount", cluster.nodes), [sys.executable, ROOT / "Tests/System/mount/posix.py"]
-    for directory in (folder / "ext4", mount.path / "calls"):
+    for directory in (folder_on_disk / "ext4", mount.path / "calls"):
         directory.mkdir()
-    expected = run([*command, folder / "ext4"]).stdout.splitlines()
+    expected = run([*command, folder_on_disk / "ext4"]).stdout.splitlines()
     found = fail_over_until_end(cluster, Process([*command, mount.path / "calls"], folder / "calls.log")).splitlines()
     assert [pair for pair in zip(expected, found, strict=True) if pair[0] != pair[1]] == []
     mount.stop()
 
 
-@pytest.mark.long
 def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
     content = os.urandom(4 * STRIPE)
     cluster.store("/file", content)
@@ -281,7 +280,6 @@ def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
     cluster.verify()
 
 
-@pytest.mark.long
 def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
     content, (first, *others) = os.urandom(4 * STRIPE), cluster.nodes
     cluster.store("/file", content)
@@ -314,10 +312,9 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
 
 
 @with_mounts
-@pytest.mark.long
 def test_a_recovered_cluster_finds_a_merge_that_its_log_lacks(folder):
     content, settings = bytearray(os.urandom(STRIPE)), {"files.packs": True, "files.merge_delay": "1h"}
-    with FilesCluster(folder, settings=settings) as cluster:
+    with FilesCluster(folder, settings=settings, fails_over=True) as cluster:
         cluster.start().wait_for_disks()
         (first, *others), mount = cluster.nodes, cluster.mount("one", cluster.nodes)
         with open(write(mount.path / "file", content), "r+b", 0) as file:
@@ -352,7 +349,7 @@ def test_a_recovered_cluster_finds_a_merge_that_its_log_lacks(folder):
 @with_mounts
 def test_node_with_unchecked_writes_or_its_own_mount_cannot_found_a_cluster(folder):
     settings = {"files.parity_chunks": 1, "files.checkpoint_interval": "1h", "files.mounts": ["own"]}
-    with FilesCluster(folder, 1, settings) as cluster:
+    with FilesCluster(folder, 1, settings, fails_over=True) as cluster:
         [node] = cluster.nodes
         (node.folder / "own").mkdir()
         write(node.start().folder / "own/file", "unsynced")
@@ -390,7 +387,7 @@ def test_blobs_outlast_the_node_that_has_taken_them(folder):
         return {"sync.http.listen": node.sync, "sync.issuers": [provider.url]}
 
     provider.open()
-    with contextlib.closing(provider), Cluster(folder, 3, settings) as cluster:
+    with contextlib.closing(provider), Cluster(folder, 3, settings, fails_over=True) as cluster:
         first, second, third = cluster.nodes
         user = User(provider.url, "alice")
         blobs = Blobs(user.token(), user.space)
@@ -468,7 +465,6 @@ def destroy(cluster, node):
     cluster.wait_for_redundancy()
 
 
-@not_beside_the_console
 @pytest.mark.needs("root", "fuse", "loop")
 @pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
 def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, seed, duration, long):
@@ -477,9 +473,9 @@ def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, s
         cluster.start().wait_for_disks()
         mounts = [cluster.mount("one", cluster.nodes), cluster.mount("other", cluster.nodes[::-1])]
         command = [sys.executable, "-m", "Tests.System.mount.chaos", *(mount.path for mount in mounts), "--processes=4"]
-        command += ["--rounds=1", "--seconds=8", f"--stripe={STRIPE}", f"--state={folder}/journal"]
+        command += ["--rounds=1", f"--seconds={8 if long else 2}", f"--stripe={STRIPE}", f"--state={folder}/journal"]
         end = time.monotonic() + duration(0, 900)
-        for number in itertools.takewhile(lambda number: number < 2 or time.monotonic() < end, itertools.count()):
+        for number in itertools.takewhile(lambda number: number < len(faults) or time.monotonic() < end, itertools.count()):
             fault = faults[number % len(faults)]
             node = cluster.leader() if number < len(faults) else choices.choice(cluster.nodes)
             print(f"{time.strftime('%T')} {fault.__name__} {node.name}, led by {cluster.leader().name}")
@@ -495,7 +491,6 @@ def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, s
         cluster.verify()
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_the_path_of_a_moved_disk_is_recorded(cluster):
     node = cluster.running[-1]

@@ -23,7 +23,6 @@ from ..sync.accounts import IdentityProvider
 from .history import TOPIC, LogClient
 
 # The tests share a cluster, which the last ones take apart.
-pytestmark = pytest.mark.xdist_group("cluster-gateways")
 
 CALLS, COMMANDS, PUSHES = "log-call", "propose/catalogue", "propose/sync"
 COLLECTION = "/v0/users/-/collections/1"
@@ -47,7 +46,7 @@ def cluster(module_folder):
         }
 
     provider.open()
-    with contextlib.closing(provider), Cluster(module_folder, 3, settings) as cluster:
+    with contextlib.closing(provider), Cluster(module_folder, 3, settings, fails_over=True) as cluster:
         first, users = cluster.nodes[0], module_folder / "users.sql"
         users.write_text("".join(f"{statement};\n" for statement in ADD_USERS))
         first.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql", users, *first.arguments())

@@ -75,7 +75,7 @@ def wait_for_brokers(cluster, user):
 
 
 def test_clients_keep_their_records_rights_and_guarantees_when_the_leader_is_killed(folder):
-    with Cluster(folder, 3, settings) as cluster:
+    with Cluster(folder, 3, settings, fails_over=True) as cluster:
         cluster.start()
         pipeline = Pipeline(folder, [node.kafka for node in cluster.nodes])
         follower = cluster.followers()[0]
@@ -109,28 +109,26 @@ def test_clients_keep_their_records_rights_and_guarantees_when_the_leader_is_kil
         wait("the refusal of the password", lambda: client.poll(0) and KafkaError._AUTHENTICATION in user.errors)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_java_copies_each_record_once_while_leaders_are_killed_and_stopped(folder, protocol):
-    with Cluster(folder, 3, settings) as cluster:
+def test_java_copies_each_record_once_while_leaders_are_killed_and_stopped(folder, protocol, long):
+    ends = ["kill", "stop"] * (2 if long else 1)
+    with Cluster(folder, 3, settings, fails_over=True) as cluster:
         cluster.start()
         pipeline = Pipeline(folder, [node.kafka for node in cluster.nodes], java_copier(protocol))
         pipeline.wait_for_records()
-        for end in ["kill", "stop", "kill"]:
+        for end in ends:
             leader = cluster.leader()
             getattr(leader, end)()
             cluster.leader()
             pipeline.wait_for_records()
             leader.launch()
             cluster.settle()
-        assert len(pipeline.check()) > 3
+        assert len(pipeline.check()) > len(ends)
 
 
 def test_a_batch_of_more_than_64_mib_is_replicated(folder):
     limits = {"record_bytes_maximum": "128MiB", "batch_bytes_maximum": "128MiB", "queue_bytes_maximum": "1GiB"}
-    with Cluster(
-        folder, 2, lambda node: settings(node) | {"topics": {SOURCE: limits, "private": {}}}, is_patient=True
-    ) as cluster:
+    with Cluster(folder, 2, lambda node: settings(node) | {"topics": {SOURCE: limits, "private": {}}}) as cluster:
         leader = cluster.start().leader()
         producer = Producer({"bootstrap.servers": leader.kafka, "message.max.bytes": 200 << 20, "enable.idempotence": True})
         producer.produce(SOURCE, bytes(65 << 20))

@@ -44,8 +44,9 @@ def with_data(cluster):
     return cluster
 
 
+@pytest.mark.basic
 def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
-    cluster = with_data(Cluster(folder, settings=lambda node: {"grpc.listen": f"{node.host}:{free_port()}"}))
+    cluster = with_data(Cluster(folder, settings=lambda node: {"grpc.listen": f"{node.host}:{free_port()}"}, fails_over=True))
     first, second, third = cluster.nodes
     # The only client of that port is in the log, which the others do not have when they start.
     first.run("access", "add", "reader")
@@ -86,14 +87,14 @@ def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
 
 
 def test_a_follower_does_not_report_the_cluster_complete_just_after_a_join(folder):
-    cluster = Cluster(folder, 2, is_patient=True).start()
+    cluster = Cluster(folder, 2).start()
     follower = cluster.followers()[0]
     cluster.join(cluster.new_node())
     assert cluster.status(follower)["unsettled"]
 
 
 def test_any_majority_of_a_new_cluster_resumes_after_all_nodes_were_killed(folder):
-    cluster = with_data(Cluster(folder)).start()
+    cluster = with_data(Cluster(folder, fails_over=True)).start()
     # The job that has promoted the last member has ended when it has run twice more.
     leader, runs = cluster.leader(), 'varve_periodic_job_runs_total{name="etcd-members"}'
     before = leader.metrics()[runs]
@@ -226,11 +227,11 @@ def test_a_node_out_of_contact_applies_no_outdated_retention(folder):
     wait("its maintenance", lambda: second.metrics()['varve_periodic_job_runs_total{name="log-maintenance"}'] >= 3)
     first.launch()
     second.wait_for_lines("expired segments deleted", partition="expiring")
-    assert not second.lines("expired segments deleted", partition="kept")
+    assert not second.settle().lines("expired segments deleted", partition="kept")
 
 
 def test_a_cluster_moves_to_another_node(folder):
-    cluster = with_data(Cluster(folder, 2)).start()
+    cluster = with_data(Cluster(folder, 2, fails_over=True)).start()
     old, new = cluster.nodes
     transfer(new, new)
     wait("the removal", lambda: new.run("cluster", "node", "remove", old.name, code=None).returncode == 0)
@@ -242,7 +243,7 @@ def test_a_cluster_moves_to_another_node(folder):
 
 
 def test_the_only_complete_log_is_not_moved_aside_and_can_be_repaired_and_recovered(folder):
-    cluster = with_data(Cluster(folder, 1)).start()
+    cluster = with_data(Cluster(folder, 1, fails_over=True)).start()
     (node,) = cluster.nodes
     append(cluster, "one")
     cluster.join(cluster.new_node())
@@ -261,7 +262,7 @@ def test_the_only_complete_log_is_not_moved_aside_and_can_be_repaired_and_recove
 
 
 def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folder):
-    cluster = with_data(Cluster(folder)).start(witnesses=1)
+    cluster = with_data(Cluster(folder, fails_over=True)).start(witnesses=1)
     witness, stopped = cluster["n3"], cluster.leader()
     wait("the witness to know the leader", lambda: cluster.status(witness).get("leader") == stopped.name)
     assert not any((witness.data / name).exists() for name in ["log", "projections", "federation.seal", "cluster/secret"])
@@ -298,7 +299,7 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
 
 
 def test_cluster_of_one_goes_on_beside_a_damaged_topic_and_repairs_it(folder):
-    cluster = with_data(Cluster(folder, 1))
+    cluster = with_data(Cluster(folder, 1, fails_over=True))
     (node,) = cluster.nodes
     node.run("log", "topic", "create", "damaged")
     cluster.start()
@@ -318,23 +319,21 @@ def test_cluster_of_one_goes_on_beside_a_damaged_topic_and_repairs_it(folder):
     assert node.run("log", "cat", "damaged", "--value-only").stdout.split() == ["kept"]
 
 
-@pytest.mark.long
 def test_new_node_copies_at_a_limited_rate_and_reports_its_progress(folder):
-    cluster = with_data(Cluster(folder, 2, {"cluster.catch_up_rate": "1MiB"}, is_patient=True))
+    cluster = with_data(Cluster(folder, 2, {"cluster.catch_up_rate": "1MiB"}))
     first, second = cluster.nodes
     first.run("log", "topic", "create", "large")
     first.run("log", "append", "large", "--batch=10", input=("x" * 10_000 + "\n") * 1500)
     cluster.start()
-    assert second.lines("copying the log")
+    assert second.settle().lines("copying the log")
     expect_records([second], ["old"])
 
 
-@pytest.mark.long
 def test_cluster_uses_an_existing_etcd(folder):
     client, peer = (f"127.0.0.1:{free_port()}" for _ in range(2))
     urls = [f"--{kind}-client-urls=http://{client}" for kind in ["listen", "advertise"]]
     Process([ETCD, f"--data-dir={folder}/etcd", f"--listen-peer-urls=http://{peer}", *urls], folder / "etcd.log")
-    cluster = with_data(Cluster(folder, 2, {"cluster.etcd.endpoints": [client]})).start()
+    cluster = with_data(Cluster(folder, 2, {"cluster.etcd.endpoints": [client]}, fails_over=True)).start()
     killed = cluster.leader()
     killed.kill()
     assert "is running at" in killed.run("cluster", "recover", *killed.arguments(), code=65).stderr

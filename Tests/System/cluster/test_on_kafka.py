@@ -16,10 +16,10 @@ from ..harness.postgres import Postgres
 from .applications import Applications
 from .files import STRIPE
 from .history import History
-from .test_faults import GRPC_PORT, check_logs, not_beside_the_console
+from .test_faults import GRPC_PORT, check_logs
 from .test_files import FileHosts
 
-pytestmark = [pytest.mark.needs("root", "fuse", "loop"), not_beside_the_console]
+pytestmark = [pytest.mark.long, pytest.mark.needs("root", "fuse", "loop")]
 
 
 class Brokers(Cluster):
@@ -80,14 +80,18 @@ def inflict(fault, group, history):
     group.settle()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("store", "partitions"), [("sqlite", 1), ("postgres", 1), ("postgres", 3)])
 def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, store, partitions, seed, duration):
     choices = random.Random(seed)
     with contextlib.ExitStack() as stack:
         nodes = stack.enter_context(FileHosts(folder, 3))
         addresses = {f"n{number}": f"{nodes.network.address}:{free_port()}" for number in (1, 2, 3)}
-        brokers = Brokers(folder / "kafka", 3, lambda node: {"kafka.listen": addresses[node.name], "access.anonymous": "manage"})
+        brokers = Brokers(
+            folder / "kafka",
+            3,
+            lambda node: {"kafka.listen": addresses[node.name], "access.anonymous": "manage"},
+            fails_over=True,
+        )
         stack.enter_context(brokers).start()
         postgres = stack.enter_context(Postgres(folder / "postgres")) if store == "postgres" else None
         for node in nodes.nodes if postgres else []:

@@ -23,8 +23,6 @@ from ..sync.accounts import IdentityProvider
 from .applications import Pusher
 from .test_gateways import Ports, forwarded, new_users, presence
 
-pytestmark = pytest.mark.xdist_group("cluster-partitions")
-
 PARTITIONS, SWITCH = 6, "switched to rebuilt read model"
 # Transactions that have locked the position of a partition.
 WRITERS = """SELECT count(*) FROM pg_locks l JOIN pg_class c ON c.oid = l.relation JOIN pg_stat_activity a USING (pid)
@@ -79,7 +77,7 @@ def provider():
 
 
 @contextlib.contextmanager
-def started(folder, provider, is_patient=False):
+def started(folder, provider, fails_over=False):
     def settings(node):
         node.link = Link(postgres.port)
         address = postgres.address.replace(str(postgres.port), str(node.link.port))
@@ -91,7 +89,7 @@ def started(folder, provider, is_patient=False):
             "projections.changes": ["sync.sync_spaces"],
         }
 
-    with Postgres(folder / "postgres") as postgres, Cluster(folder, 3, settings, is_patient) as cluster:
+    with Postgres(folder / "postgres") as postgres, Cluster(folder, 3, settings, fails_over) as cluster:
         cluster.issuer, cluster.postgres = provider.url, postgres
         cluster.start()
         for node in cluster.nodes:
@@ -102,13 +100,13 @@ def started(folder, provider, is_patient=False):
 
 @pytest.fixture(scope="module")
 def cluster(module_folder, provider):
-    with started(module_folder, provider) as cluster:
+    with started(module_folder, provider, fails_over=True) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def patient_cluster(folder, provider):
-    with started(folder, provider, is_patient=True) as cluster:
+    with started(folder, provider) as cluster:
         yield cluster
 
 
@@ -265,7 +263,6 @@ def test_tables_that_are_set_back_decide_nothing_and_grant_no_revoked_right(clus
         intruder.result()
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_a_node_that_takes_over_without_postgresql_waits_for_it(cluster):
     with pushing(cluster) as go_on:

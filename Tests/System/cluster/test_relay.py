@@ -23,7 +23,7 @@ def settings(node):
 
 @pytest.mark.any_engine
 def test_every_node_serves_a_relayed_port_through_a_failover(folder):
-    with Cluster(folder, 3, settings) as cluster:
+    with Cluster(folder, 3, settings, fails_over=True) as cluster:
         cluster.start()
         leader, follower = cluster.leader(), cluster.followers()[0]
         # The requests and the responses are each larger than the window of a stream.

@@ -63,7 +63,7 @@ def test_worker_and_bridge_go_on_after_the_leader_is_killed(folder):
 
         return node.wait_until(f"{count} posts on {node.name}", has_them, ignoring=sqlite3.Error)
 
-    with Cluster(folder, 3, settings | {"bangumi.timeline": True}) as cluster, ThreadPoolExecutor(1) as pool:
+    with Cluster(folder, 3, settings | {"bangumi.timeline": True}, fails_over=True) as cluster, ThreadPoolExecutor(1) as pool:
         cluster.start()
         sending = pool.submit(send_posts)
         try:
@@ -108,14 +108,13 @@ def test_a_leader_whose_tables_lack_space_hands_over_once_another_node_has_some(
         runs = 'varve_periodic_job_runs_total{name="table-space"}'
         before = first.metrics()[runs]
         wait("the job", lambda: first.metrics()[runs] >= before + 2)
-        assert not first.lines("transferring leadership")
+        assert not first.settle().lines("transferring leadership")
 
         run(["mount", "-o", "remount,size=128m", second.data / "projections"])
         succeed(second, "cluster", "policy", "set", "/after")
         first.wait_for_lines("etcd adopted")
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
     def status_with(token, node):
@@ -128,7 +127,7 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
 
     with Postgres(folder / "postgres") as postgres:
         settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
-        with Cluster(folder, 3, settings) as cluster:
+        with Cluster(folder, 3, settings, fails_over=True) as cluster:
             cluster.start()
             on_leader(cluster, "cluster", "policy", "set", "/before")
             token = on_leader(cluster, "access", "add", "operator", "--right=manage").strip()
@@ -174,10 +173,9 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
             cluster.settle()
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_a_new_node_fetches_the_tables_that_a_log_with_a_gap_cannot_give(folder):
-    with Cluster(folder, 2) as cluster:
+    with Cluster(folder, 2, fails_over=True) as cluster:
         first, second = cluster.nodes
         for name in ("early", "kept", "late"):
             first.run("access", "add", name, "--right=read")
@@ -204,7 +202,6 @@ def test_a_new_node_fetches_the_tables_that_a_log_with_a_gap_cannot_give(folder)
             assert "kept" in succeed(node, "access", "list").stdout
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_a_declared_projection_goes_on_under_the_next_leader(folder):
     declaration = folder / "shop.sql"
@@ -212,7 +209,7 @@ def test_a_declared_projection_goes_on_under_the_next_leader(folder):
         "-- @from orders\ncreate table orders (id text not null, primary key (id));\n"
         "-- @on * (id text)\ninsert into orders (id) values (:id);\n"
     )
-    with Cluster(folder).start() as cluster:
+    with Cluster(folder, fails_over=True).start() as cluster:
         on_leader(cluster, "projections", "apply", str(declaration))
         for item in ("teapot", "cup"):
             leader = cluster.leader()

@@ -3,8 +3,6 @@
 import contextlib
 import shutil
 
-from playwright.sync_api import expect, sync_playwright
-
 from ..harness import PATIENCE
 
 WIDE, NARROW = {"width": 1440, "height": 900}, {"width": 390, "height": 844}
@@ -13,6 +11,9 @@ WIDE, NARROW = {"width": 1440, "height": 900}, {"width": 390, "height": 844}
 @contextlib.contextmanager
 def chromium():
     """While it runs, its event loop occupies the thread, so `asyncio.run` needs another."""
+    # `make test` does not install it.
+    from playwright.sync_api import expect, sync_playwright
+
     expect.set_options(timeout=PATIENCE * 1000)
     with sync_playwright() as playwright:
         options = ["--no-proxy-server", "--disable-gpu", "--font-render-hinting=none", "--disable-lcd-text"]

@@ -4,18 +4,9 @@ import contextlib
 
 import pytest
 
-from ..conftest import temporary_folder
 from ..harness import Node
 from .browser import chromium, open_page
 from .data import start_full_node
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items):
-    # Each worker would otherwise start its own browser and fill its own node.
-    for item in items:
-        if "/console/" in item.nodeid and not item.get_closest_marker("xdist_group"):
-            item.add_marker(pytest.mark.xdist_group("console"))
 
 
 @pytest.fixture
@@ -24,19 +15,14 @@ def node(folder):
         yield node
 
 
-@pytest.fixture(scope="package")
-def package_folder():
-    yield from temporary_folder("console")
-
-
-@pytest.fixture(scope="package")
-def full_node(package_folder):
-    """A node with data, which all tests share. A test changes only what it has created."""
-    with start_full_node(package_folder) as node:
+@pytest.fixture(scope="module")
+def full_node(module_folder):
+    """A node with data, which the tests of a file share. A test changes only what it has created."""
+    with start_full_node(module_folder / "full") as node:
         yield node
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def browser():
     with chromium() as browser:
         yield browser

@@ -91,7 +91,6 @@ def test_another_user_is_refused_even_with_the_cookie_of_the_owner(node):
     assert curl(url(node, f"{PREFIX}/configuration/sources"), *options)[0] == 403
 
 
-@pytest.mark.long
 @pytest.mark.needs("root")
 def test_another_user_gains_nothing_from_a_port_that_the_owner_has_just_used(node):
     with socket.create_connection(("127.0.0.1", node.admin_port), source_address=("127.0.0.9", 0)) as owner:
@@ -153,7 +152,6 @@ def test_a_revocation_ends_the_sessions_and_links_of_a_principal(full_node):
     assert [(row[3], row[5]) for row in rows] == [(f"access {word}", "succeeded") for word in ("add", "revoke", "add")]
 
 
-@pytest.mark.long
 def test_a_request_that_has_begun_does_not_outlast_its_session(full_node):
     client, body = sign_in(full_node, link(full_node)), b'{"name": "latecomer"}'
     fields = {
@@ -174,7 +172,6 @@ def test_a_request_that_has_begun_does_not_outlast_its_session(full_node):
         assert connection.recv(4096).startswith(b"HTTP/1.1 401")
 
 
-@pytest.mark.long
 @pytest.mark.needs("root")
 def test_a_process_that_the_node_cannot_inspect_is_not_signed_in(folder):
     with Node(folder).start(prefix=["unshare", "--pid", "--kill-child", "--mount-proc"]) as node:
@@ -227,7 +224,6 @@ def test_sessions_and_their_ends_outlast_a_restart(folder):
         assert [row[3] for row in kept.get("/audit?outcome=refused").rows] == ["console sign-in"]
 
 
-@pytest.mark.long
 def test_the_eleventh_wrong_token_is_refused_for_its_address_only(folder):
     with Node(folder, TOKENS).start() as node:
         assert len({sign_in(node, token("reader")[:length], 401).response.text for length in range(0, 20, 2)}) == 1
@@ -236,7 +232,6 @@ def test_the_eleventh_wrong_token_is_refused_for_its_address_only(folder):
         assert curl(url(node, "/sign-in"), "--interface", "127.0.0.2", "-d", f"token={token('reader')}")[0] == 303
 
 
-@pytest.mark.long
 def test_links_and_idle_sessions_expire(folder):
     clock = Clock(folder)
     clock.control()
@@ -251,7 +246,6 @@ def test_links_and_idle_sessions_expire(folder):
         assert "expired" in sign_in(node, address, 401).response.text
 
 
-@pytest.mark.long
 def test_two_nodes_on_one_host_have_separate_sessions(node, full_node):
     first, second = sign_in(node, link(node)), sign_in(full_node, token("reader"))
     assert api_status(copy_of(first, full_node)) == 401
@@ -260,7 +254,6 @@ def test_two_nodes_on_one_host_have_separate_sessions(node, full_node):
     assert [api_status(first), api_status(second)] == [200, 200]
 
 
-@pytest.mark.long
 def test_only_a_trusted_proxy_names_the_user_and_the_scheme(folder):
     settings = {
         "admin.proxies.trusted": ["127.0.0.1"],
@@ -282,7 +275,6 @@ def test_only_a_trusted_proxy_names_the_user_and_the_scheme(folder):
             assert ("not encrypted" in client.request("GET", "/access", headers=headers).expect(200).text) == (scheme == "http")
 
 
-@pytest.mark.long
 def test_with_tls_the_cookie_is_secure_and_the_names_of_the_certificate_are_known(folder):
     request = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=lake"]
     run(["openssl", *request, "-addext", "subjectAltName=DNS:*.lake.example", "-keyout", "key", "-out", "pem"], cwd=folder)
@@ -292,7 +284,6 @@ def test_with_tls_the_cookie_is_secure_and_the_names_of_the_certificate_are_know
         assert [curl(page, *AS_BROWSER, "-H", f"Host: a.{name}.example")[0] for name in ("lake", "evil")] == [303, 421]
 
 
-@pytest.mark.long
 @pytest.mark.needs("root")
 def test_a_silent_proxy_of_the_same_user_does_not_open_the_node_to_the_network(folder):
     with Node(folder).start(prefix=["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]) as node:
@@ -308,7 +299,6 @@ def test_a_silent_proxy_of_the_same_user_does_not_open_the_node_to_the_network(f
         assert curl(url(node, "/access"), *AS_BROWSER, prefix=inside)[0] == 200
 
 
-@pytest.mark.long
 def test_the_local_sign_in_and_the_console_can_be_turned_off(node):
     client = Client(node)
     client.get("/access")
@@ -323,7 +313,6 @@ def test_the_local_sign_in_and_the_console_can_be_turned_off(node):
     assert "console.enabled" in node.run("console", "link", code=78).stderr
 
 
-@pytest.mark.long
 def test_a_page_of_another_origin_can_only_link_to_the_console(full_node, folder, page):
     port, address = free_port(), url(full_node, "/access")
     (folder / "index.html").write_text(f"""<a href="{address}">link</a><iframe src="{address}"></iframe>
@@ -343,7 +332,6 @@ def test_a_page_of_another_origin_can_only_link_to_the_console(full_node, folder
     page.errors.clear()
 
 
-@pytest.mark.long
 def test_without_appends_pages_work_and_actions_are_refused(folder):
     with Node(folder, TOKENS).start() as node:
         address = link(node)
@@ -354,10 +342,9 @@ def test_without_appends_pages_work_and_actions_are_refused(folder):
         assert "takes no appends" in sign_in(node, address, 503).response.text
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_a_session_works_on_every_node_and_through_a_failover(folder):
-    with FilesCluster(folder) as cluster:
+    with FilesCluster(folder, fails_over=True) as cluster:
         cluster.start().wait_for_disks()
         leader, (first, second) = cluster.leader(), cluster.followers()
         address = link(first)
@@ -386,9 +373,8 @@ def test_a_session_works_on_every_node_and_through_a_failover(folder):
         assert client.get(f"{PREFIX}/audit", status=None).status in (401, 403)
 
 
-@pytest.mark.long
 def test_a_sign_out_without_a_leader_reaches_the_other_nodes_later(folder):
-    with Cluster(folder, 3) as cluster:
+    with Cluster(folder, 3, fails_over=True) as cluster:
         cluster.start()
         others, alone = cluster.nodes[:2], cluster.nodes[2]
         client = sign_in(alone, link(alone))

@@ -14,12 +14,10 @@ from .client import Client, url
 from .test_access import change, link, sign_in
 from .test_storage import outcome, showing
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture
 def cluster(folder):
-    with FilesCluster(folder).start() as cluster:
+    with FilesCluster(folder, fails_over=True).start() as cluster:
         cluster.wait_for_disks()
         cluster.store("/film", os.urandom(8 * STRIPE))
         cluster.wait_for_redundancy()

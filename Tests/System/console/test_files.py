@@ -72,13 +72,12 @@ def files(full_node):
     return Files(full_node)
 
 
-@pytest.mark.long
 def test_an_old_form_does_not_delete_a_file_that_has_replaced_its_own(files):
-    files.create("/drafts")
-    files.upload("/drafts", {"a": b"old"})
-    form = files.get(at("/drafts/a", "/actions/delete-file"))
-    files.upload("/drafts", {"a": b"new"}, replaces="true")
-    assert "it was replaced" in files.submit(form, status=409).text and files.content("/drafts/a") == b"new"
+    files.create("/forms")
+    files.upload("/forms", {"a": b"old"})
+    form = files.get(at("/forms/a", "/actions/delete-file"))
+    files.upload("/forms", {"a": b"new"}, replaces="true")
+    assert "it was replaced" in files.submit(form, status=409).text and files.content("/forms/a") == b"new"
 
 
 def test_a_deleted_folder_is_restored_with_its_contents(files):
@@ -219,7 +218,6 @@ def test_a_chosen_file_continues_after_a_lost_response(files, page, folder):
     assert offsets[:2] == [0, 300_001] and files.content("/chosen/core.bin") == content
 
 
-@pytest.mark.long
 def test_a_dropped_folder_asks_before_it_replaces_a_file(files, page, folder):
     for name, content in {"old": b"new", "inner/empty": b""}.items():
         write(folder / "dropped" / name, content)
@@ -237,11 +235,10 @@ def test_a_dropped_folder_asks_before_it_replaces_a_file(files, page, folder):
     assert [files.content("/dropped/old"), files.content("/dropped/inner/empty")] == [b"new", b""]
 
 
-@pytest.mark.long
-def test_a_gibibyte_continues_after_the_node_was_killed(page, folder):
+def test_a_large_upload_continues_after_the_node_was_killed(page, folder, long):
     digest, offsets = hashlib.sha256(), []
     with open(folder / "large", "wb") as file:
-        for _ in range(1024):
+        for _ in range(1024 if long else 64):
             file.write(block := os.urandom(1 << 20))
             digest.update(block)
     with FilesNode.with_disks(folder, 3, POLICY).start() as node:
@@ -258,10 +255,9 @@ def test_a_gibibyte_continues_after_the_node_was_killed(page, folder):
         assert digest.hexdigest() in files.finish(files.act("digest-file", {"path": "/large"}))
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_an_upload_through_a_follower_outlasts_the_leader(folder):
-    with FilesCluster(folder).start() as cluster:
+    with FilesCluster(folder, fails_over=True).start() as cluster:
         cluster.wait_for_disks()
         leader, files, content = cluster.leader(), Files(cluster.followers()[0]), random.randbytes(3 << 20)
         files.create("/shared")
@@ -279,7 +275,6 @@ def test_an_upload_through_a_follower_outlasts_the_leader(folder):
         assert files.content("/shared/a") == content
 
 
-@pytest.mark.long
 def test_a_file_shows_its_events_and_the_disk_that_it_lacks(folder):
     with FilesNode.with_disks(folder, 3, POLICY).start() as node:
         assert Files(node).upload("/", {"a": random.randbytes(100_000)}).rows[0][-1] == "whole"
@@ -292,7 +287,6 @@ def test_a_file_shows_its_events_and_the_disk_that_it_lacks(folder):
         assert "d1 unavailable" in text and "InodeCreated" in text and "ContentWritten" in text
 
 
-@pytest.mark.long
 def test_a_folder_in_postgres_is_sorted_and_searched_alike(folder):
     with Postgres(folder / "postgres") as postgres:
         store = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
@@ -300,9 +294,8 @@ def test_a_folder_in_postgres_is_sorted_and_searched_alike(folder):
             check_orders_and_search(Files(node))
 
 
-@pytest.mark.long
-def test_a_folder_of_100000_entries_is_paged_and_searched(folder):
-    port = free_port()
+def test_a_large_folder_is_paged_and_searched(folder, long):
+    port, count = free_port(), 100_000 if long else 2000
     with FilesNode.with_disks(folder, 3, POLICY | {"files.http.listen": f"127.0.0.1:{port}"}).start() as node:
         credentials = base64.b64encode(f"local:{node.key('local')}".encode())
         request = b"MKCOL /n%05d HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nConnection: %s\r\n\r\n"
@@ -314,13 +307,13 @@ def test_a_folder_of_100000_entries_is_paged_and_searched(folder):
                 return responses.read().count(b" 201 ")
 
         with ThreadPoolExecutor(64) as pool:
-            assert sum(pool.map(create_hundred, range(0, 100_000, 100))) == 100_000
+            assert sum(pool.map(create_hundred, range(0, count, 100))) == count
         files = Files(node)
         first = files.get("/files")
-        assert "100 of 100,000" in first.text
+        assert f"100 of {count:,}" in first.text
         assert files.get(next(link for link in first.links if "cursor=" in link)).rows[0][0] == "n00100/"
-        assert files.names("/", order="-size")[0] == "n99999/"
-        assert files.names("/", q="N7654") == [f"n7654{digit}/" for digit in range(10)]
+        assert files.names("/", order="-size")[0] == f"n{count - 1:05}/"
+        assert files.names("/", q="N0154") == [f"n0154{digit}/" for digit in range(10)]
 
 
 def test_an_upload_whose_content_was_deleted_is_not_complete(files):
@@ -336,7 +329,6 @@ def test_an_upload_whose_content_was_deleted_is_not_complete(files):
     assert files.send("PATCH", f"/files/uploads/{whole}")["offset"] == 4
 
 
-@pytest.mark.long
 def test_no_operation_follows_a_symbolic_link(folder):
     node = FilesNode.with_disks(folder, 3, POLICY).start()
     files = Files(node)

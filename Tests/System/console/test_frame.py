@@ -64,7 +64,6 @@ def test_a_dialog_keeps_what_was_typed_and_returns_the_focus(full_node, page):
     expect(page.locator("#done")).to_contain_text("in-a-dialog has been created")
 
 
-@pytest.mark.long
 def test_a_page_keeps_its_state_while_the_node_is_away(node, page):
     node.run("log", "topic", "create", "before")
     page.goto(url(node, "/topics"))
@@ -80,7 +79,6 @@ def test_a_page_keeps_its_state_while_the_node_is_away(node, page):
     expect(search).to_have_value("typed")
 
 
-@pytest.mark.long
 def test_preferences_apply_to_all_pages(full_node, new_page):
     page = new_page(timezone_id="Asia/Kolkata")
     page.goto(url(full_node, "/topics/votes"))
@@ -105,7 +103,6 @@ def test_preferences_apply_to_all_pages(full_node, new_page):
     expect(page.get_by_role("button", name="Preferences")).to_be_focused()
 
 
-@pytest.mark.long
 def test_going_back_restores_the_filter_and_the_place(full_node, page):
     page.set_viewport_size({"width": 1440, "height": 200})
     page.goto(url(full_node, "/topics"))
@@ -122,7 +119,6 @@ def test_going_back_restores_the_filter_and_the_place(full_node, page):
     expect(link).to_be_in_viewport()
 
 
-@pytest.mark.long
 def test_a_phone_without_script_creates_a_topic(full_node, new_page):
     page = new_page(java_script_enabled=False, viewport=NARROW, forced_colors="active")
     page.goto(url(full_node))
@@ -138,7 +134,6 @@ def test_a_phone_without_script_creates_a_topic(full_node, new_page):
     expect(page.get_by_role("table")).to_contain_text("plain forms")
 
 
-@pytest.mark.long
 def test_streams_beyond_the_limits_are_parked(node):
     def follow(client):
         connection = http.client.HTTPConnection(node.admin_host, node.admin_port, timeout=PATIENCE)
@@ -170,7 +165,6 @@ def test_streams_beyond_the_limits_are_parked(node):
         assert not follow(clients[16]).is_parked
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["nginx", "haproxy"])
 def test_the_console_works_under_the_prefix_of_a_proxy(full_node, folder, page, kind):
     port, requested = Balancer(folder, gateways_of([full_node]), kind).ports["console"], []

@@ -7,7 +7,6 @@ import select
 import socket
 import urllib.parse
 
-import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 
 from ..admin.api import PREFIX, operations, principals, send, token
@@ -33,7 +32,6 @@ def test_an_observer_of_the_log_sees_numbers_but_no_records(folder):
             assert consumer.poll(PATIENCE).error().code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
 
 
-@pytest.mark.long
 def test_no_page_and_no_operation_gives_contents_to_an_observer(folder):
     with start_full_node(folder) as node:
         for page in sign_in(node, link(node, "--right=observe")).crawl():

@@ -89,7 +89,6 @@ def test_a_kafka_client_is_listed_and_closed(folder):
         wait("an empty list", lambda: not console.get("/connections").rows)
 
 
-@pytest.mark.long
 def test_all_connections_of_a_user_are_closed_together(folder):
     port, tokens = free_port(), principals(anna={"right": "read"}, ben={"right": "read"})
     with Node(folder, {"projections.http.listen": f"127.0.0.1:{port}", "access.tokens": tokens}).start() as node:
@@ -154,10 +153,9 @@ def test_a_filling_disk_is_forecast_and_its_alert_outlasts_failures_and_restarts
         assert {notice["authorization"] for notice in webhook.notices} == {"Bearer hush-token"}
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_a_cluster_alerts_once_and_each_overview_shows_all_nodes(folder, webhook):
-    with Cluster(folder, settings=webhook.settings | {"alerts.delay": "8s"}) as cluster:
+    with Cluster(folder, settings=webhook.settings | {"alerts.delay": "8s"}, fails_over=True) as cluster:
         cluster.start()
         cluster.settle()
         lost, follower = cluster.followers()
@@ -174,7 +172,6 @@ def test_a_cluster_alerts_once_and_each_overview_shows_all_nodes(folder, webhook
         assert webhook.statuses(subject) == ["firing", "resolved"]
 
 
-@pytest.mark.long
 def test_charts_keep_their_samples_across_a_restart(node):
     console = Client(node)
     node.run("log", "topic", "create", "counted")
@@ -187,7 +184,6 @@ def test_charts_keep_their_samples_across_a_restart(node):
         assert console.get(f"/charts?span={span}").html.count("class='start'") == 2 * 12
 
 
-@pytest.mark.long
 def test_certificates_are_shown_and_reloaded(folder):
     def issue(days):
         options = ["-newkey", "ed25519", "-nodes", "-subj", "/CN=lake", "-keyout", "key.pem", "-out", "cert.pem"]
@@ -205,7 +201,6 @@ def test_certificates_are_shown_and_reloaded(folder):
         assert console.get("/configuration?tab=certificates").rows[0][3] == "valid"
 
 
-@pytest.mark.long
 def test_the_overview_shows_the_recovery_and_then_continues(folder, page):
     with Node(folder) as node:
         node.run("log", "topic", "create", "slow", "--partitions=3")

@@ -1,6 +1,7 @@
 """What holds for every page that can be reached from the menu."""
 
 import gzip
+import random
 import re
 import urllib.parse
 
@@ -28,7 +29,7 @@ def check_headers(response):
         assert response.headers[name] == "same-origin"
 
 
-@pytest.mark.parametrize("which", ["unchanged_node", pytest.param("node", marks=pytest.mark.long)])
+@pytest.mark.parametrize("which", ["unchanged_node", "node"])
 def test_pages_are_small_protected_and_relative(request, which):
     pages = list(Client(request.getfixturevalue(which)).crawl())
     assert len(pages) > 25
@@ -56,7 +57,6 @@ def test_assets_are_small_and_cached_under_their_digest(unchanged_node):
     client.get(folder + "missing.js", status=404)
 
 
-@pytest.mark.long
 def test_a_reader_is_shown_each_page_or_the_right_that_it_needs(unchanged_node):
     client = Client(unchanged_node)
     client.submit(client.get("/sign-in"), {"token": token("reader")})
@@ -68,27 +68,28 @@ def test_a_reader_is_shown_each_page_or_the_right_that_it_needs(unchanged_node):
 @pytest.mark.long
 def test_odd_parameters_are_refused_or_ignored(unchanged_node):
     client = Client(unchanged_node)
-    values = ["-1", str(2**63 - 1), str(-(2**63)), "nan", "'\"><x-injected>\0\u202e"]
+    numbers, markup = ["-1", str(2**63 - 1), str(-(2**63)), "nan"], "'\"><x-injected>\0\u202e"
     for page in client.crawl():
         parts = urllib.parse.urlsplit(page.url)
         query = dict(urllib.parse.parse_qsl(parts.query))
         own = [urllib.parse.urlsplit(link).query for link in page.links if urllib.parse.urlsplit(link).path == parts.path]
         names = {*query, *urllib.parse.parse_qs("&".join(own)), *re.findall(r"id='\w+-(\w+)' name=", page.html), "cursor"}
-        for name in names - {"theme", "zone", "keys"}:
-            for value in values:
+        for name in sorted(names - {"theme", "zone", "keys"}):
+            for value in [markup, *numbers]:
                 response = client.get(f"{parts.path}?{urllib.parse.urlencode(query | {name: value})}", status=None)
                 assert response.status < 500 and "<x-injected" not in response.html, (response.url, response.text)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("which", ["unchanged_node", "node"])
-def test_pages_are_accessible_in_both_themes_and_at_320_pixels(request, which, page):
+@pytest.mark.parametrize("which", ["unchanged_node", pytest.param("node", marks=pytest.mark.long)])
+def test_pages_are_accessible_in_both_themes_and_at_320_pixels(request, which, page, long, seed):
+    """Pages are made of the same parts, so a short run checks a sample of them."""
     node, axe, findings = request.getfixturevalue(which), Axe(), []
     # axe would otherwise fetch the style sheet, and leave out the rule that WCAG 2.2 has added.
     options = {"resultTypes": ["violations"], "preload": False, "rules": {"target-size": {"enabled": True}}}
     # Further rows are like the first ones, and would take most of the time.
     check = "async options => (await axe.run({exclude: ['tbody tr:nth-child(n+9)']}, options)).violations"
-    for address in [found.url for found in Client(node).crawl()] + [url(node, "/sign-in"), url(node, "/topics/missing")]:
+    addresses = [found.url for found in Client(node).crawl()] + [url(node, "/sign-in"), url(node, "/topics/missing")]
+    for address in addresses if long else random.Random(seed).sample(addresses, 12):
         page.goto(address)
         page.evaluate(axe.axe_script)
         for theme, size in ("light", WIDE), ("dark", {"width": 320, "height": 640}):

@@ -61,7 +61,7 @@ class Shelf:
         return ended(self.client, self.client.act(action, {"projection": self.name}))
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def shelf(full_node):
     events = [put(f"i{number:03}", amount=number) for number in range(120)]
     return Shelf(full_node, "shelf", *events, put("i005", amount=LARGEST, note=HOSTILE + "x" * 300), removed("i006"))
@@ -169,7 +169,6 @@ def test_the_tour_is_done_with_the_keyboard_alone(node, page):
     assert "sample" not in node.run("log", "topic", "list").stdout
 
 
-@pytest.mark.long
 def test_a_live_record_of_the_sample_data_is_two_clicks_away(node, page):
     page.goto(url(node))
     page.get_by_role("button", name="Start the tour").click()
@@ -184,7 +183,6 @@ def test_a_live_record_of_the_sample_data_is_two_clicks_away(node, page):
     expect(page.locator(".tour [data-done]")).to_have_count(2)
 
 
-@pytest.mark.long
 def test_the_sample_can_be_made_again_but_leaves_a_users_projection_alone(node):
     client = Client(node)
     for _ in range(2):
@@ -196,7 +194,6 @@ def test_the_sample_can_be_made_again_but_leaves_a_users_projection_alone(node):
     assert not client.get("/actions/remove-sample").forms and own.get().rows[0][1] == "mine"
 
 
-@pytest.mark.long
 def test_rows_and_positions_follow_the_events(node, page):
     live = Shelf(node, "live", put("first"))
     page.goto(url(node, live.path))
@@ -209,7 +206,6 @@ def test_rows_and_positions_follow_the_events(node, page):
     expect(cells).to_have_text(["live-0", "3", "3", "0"])
 
 
-@pytest.mark.long
 def test_the_moment_of_an_event_has_the_older_events_of_other_partitions(node):
     spread = Shelf(node, "spread", partitions=2)
     for id, partition in zip("abc", (0, 1, 0), strict=True):
@@ -218,7 +214,6 @@ def test_the_moment_of_an_event_has_the_older_events_of_other_partitions(node):
     assert [row[2] for row in spread.get(as_of="spread-1@1", tab="changes", table="items").rows] == ["b"]
 
 
-@pytest.mark.long
 def test_the_cluster_of_an_earlier_time_lacks_a_later_node(node):
     client, path = Client(node), "/projections/cluster?table=cluster_nodes"
     node.run("cluster", "init", "lake")
@@ -231,7 +226,6 @@ def test_the_cluster_of_an_earlier_time_lacks_a_later_node(node):
     assert "alpha" in past.text and "beta" not in past.text and f"as of {between[:10]}" in past.text
 
 
-@pytest.mark.long
 def test_the_tables_of_a_moment_are_removed_after_an_hour(folder):
     clock = Clock(folder)
     clock.control()
@@ -246,7 +240,6 @@ def test_the_tables_of_a_moment_are_removed_after_an_hour(folder):
         wait("the moment to be removed", lambda: node.is_ready() and not list(moments.iterdir()))
 
 
-@pytest.mark.long
 def test_verify_names_a_changed_row_and_a_rebuild_corrects_it(node):
     checked = Shelf(node, "checked", put("a", amount=1), put("b", amount=2))
     _, result, rows, _, digest, replayed = checked.run("verify-projection").rows[0]
@@ -284,7 +277,6 @@ def test_a_rebuild_shows_its_progress_while_queries_go_on_and_its_job_can_be_sto
     until(client, f"{large.path}?tab=status", lambda page: ["2", "in use"] in [row[:2] for row in page.rows])
 
 
-@pytest.mark.long
 def test_the_generation_of_a_running_rebuild_is_not_dropped(node):
     def drop_during_a_rebuild():
         # The rebuild resumes this generation, and waits some seconds for its lock.
@@ -302,7 +294,6 @@ def test_the_generation_of_a_running_rebuild_is_not_dropped(node):
     node.run("projections", "drop", "cluster", 2)
 
 
-@pytest.mark.long
 def test_a_declaration_is_edited_after_a_preview_and_dropped_by_its_name(node):
     edited = Shelf(node, "edited", put("a", amount=1))
     client = edited.client
@@ -316,10 +307,9 @@ def test_a_declaration_is_edited_after_a_preview_and_dropped_by_its_name(node):
     client.get(edited.path, status=404)
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_the_tour_works_on_a_follower(folder):
-    with Cluster(folder, is_patient=True).start() as cluster:
+    with Cluster(folder).start() as cluster:
         client = Client(cluster.followers()[0])
         client.act("create-sample")
         until(client, "/", lambda page: "Place an order" in page.text)

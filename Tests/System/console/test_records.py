@@ -121,12 +121,10 @@ def test_the_second_of_two_editors_sees_both_values(console, full_node):
     assert console.submit(form, {"compression": "zstd"}, status=409).rows == [["compression", "lz4", "zstd"]]
 
 
-@pytest.mark.long
 def test_a_node_without_topics_offers_to_create_one(node):
     assert "Create your first topic" in Client(node).get("/topics").text
 
 
-@pytest.mark.long
 def test_a_damaged_partition_names_its_file_and_the_repair(node, folder):
     create(node, "broken")
     append(node, "broken", ["intact"])
@@ -139,7 +137,6 @@ def test_a_damaged_partition_names_its_file_and_the_repair(node, folder):
     assert "broken-0/00000000000000000000.log" in text and "varve log repair broken --partition 0" in text
 
 
-@pytest.mark.long
 def test_long_lists_are_filtered_ordered_and_paged(folder):
     names = [f"many-{number:03}" for number in range(450)]
     with Node(folder, {"topics": {name: {"partitions": 1} for name in names}}).start() as node:
@@ -152,7 +149,6 @@ def test_long_lists_are_filtered_ordered_and_paged(folder):
         assert listed == ["many-333", *names[:333], *names[334:]]
 
 
-@pytest.mark.long
 def test_the_kept_index_of_many_topics_hides_no_change(folder):
     kafka = f"127.0.0.1:{free_port()}"
     with Node(folder, {"kafka.listen": kafka}).start() as node:
@@ -254,7 +250,6 @@ def test_the_slices_of_a_search_have_each_match_once(console, full_node, cursor)
     assert times == sorted(times, reverse=cursor == "before")
 
 
-@pytest.mark.long
 def test_no_parameter_of_a_page_causes_a_server_error(console):
     pages = ["/topics/orders?", "/topics/orders/export?", "/topics/orders/matches?", "/actions/append-record?topic=orders&"]
     for value in [-1, LARGEST, -LARGEST - 1, f"{LARGEST}.0_0_{LARGEST}", "9999-12-31T23:59:59Z", "99999d", "%22%E4%B8%AD%5C"]:
@@ -264,7 +259,6 @@ def test_no_parameter_of_a_page_causes_a_server_error(console):
             assert console.get(path, status=None).status < 500, path
 
 
-@pytest.mark.long
 def test_large_records_are_previewed_and_downloaded_whole(node):
     console, value = Client(node), random.Random(1).randbytes(20_000_000)
     create(node, "large", *(f"--{limit}-bytes-maximum=32MiB" for limit in ("record", "batch", "queue")))
@@ -280,7 +274,7 @@ def test_large_records_are_previewed_and_downloaded_whole(node):
 def test_a_long_search_is_stopped_continued_and_abandoned(node, folder, page):
     create(node, "haystack")
     append(node, "haystack", ['{"n": 1}'])
-    (folder / "hay").write_text('{"n": 0}\n' * 10_000_000)
+    (folder / "hay").write_text('{"n": 0}\n' * 3_000_000)
     node.stop()
     with open(folder / "hay") as hay:
         node.run("log", "append", "haystack", "--batch=10000", stdin=hay, seconds=5 * PATIENCE)
@@ -332,7 +326,6 @@ def test_a_followed_topic_is_paused_and_resumed_in_order(full_node, page):
     expect(page.get_by_role("heading", level=1)).to_have_text("Record 0:100")
 
 
-@pytest.mark.long
 def test_following_outlasts_a_restart_and_a_hidden_page(folder, page):
     def hide(is_hidden):
         page.evaluate("value => { Object.defineProperty(document, 'hidden', {value, configurable: true}) }", is_hidden)
@@ -353,10 +346,9 @@ def test_following_outlasts_a_restart_and_a_hidden_page(folder, page):
         expect(shown(page)).to_have_text(list("edcba"))
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_a_follower_appends_and_follows_through_a_failover(folder, page):
-    with Cluster(folder).start() as cluster:
+    with Cluster(folder, fails_over=True).start() as cluster:
         leader, follower = cluster.leader(), cluster.followers()[0]
         console = Client(follower)
         console.act("create-topic", topic="shared")
@@ -370,7 +362,6 @@ def test_a_follower_appends_and_follows_through_a_failover(folder, page):
         expect(shown(page)).to_have_text(["after", "before"])
 
 
-@pytest.mark.long
 def test_nine_pages_of_one_browser_follow(node, page):
     create(node, "popular")
     pages = [page.context.new_page() for _ in range(9)]
@@ -381,7 +372,6 @@ def test_nine_pages_of_one_browser_follow(node, page):
         expect(shown(each)).to_have_text(["news"])
 
 
-@pytest.mark.long
 def test_a_flood_is_thinned_out_and_old_rows_are_dropped(node, page):
     create(node, "flood")
     page.goto(url(node, "/topics/flood"))
@@ -393,7 +383,6 @@ def test_a_flood_is_thinned_out_and_old_rows_are_dropped(node, page):
     expect(shown(page)).to_have_count(100)
 
 
-@pytest.mark.long
 def test_a_following_page_grows_by_less_than_20_mib_an_hour(node, page):
     """An event of the node with 25 rows is repeated as often as 100 records a second cause one in three minutes."""
     create(node, "steady")
@@ -445,7 +434,6 @@ def test_positions_are_previewed_before_they_are_set(console, full_node):
     assert "No consumers" in console.get("/topics/consumed?tab=consumers").text
 
 
-@pytest.mark.long
 def test_a_group_is_changed_only_without_members(folder):
     address, group = f"127.0.0.1:{free_port()}", {"consumer": "<b>/..", "kind": "group"}
 
@@ -475,16 +463,16 @@ def test_a_group_is_changed_only_without_members(folder):
         assert not link(console.act("delete-group", group, _confirmation=group["consumer"]), "kind=group")
 
 
-@pytest.mark.long
-def test_ten_thousand_groups_are_ordered_by_their_lag(folder):
+def test_many_groups_are_ordered_by_their_lag(folder, long):
+    count = 10_000 if long else 250
     address = f"127.0.0.1:{free_port()}"
     with Node(folder, {"kafka.listen": address}).start() as node:
         create(node, "sales")
-        append(node, "sales", range(10_000))
+        append(node, "sales", range(count))
         admin = AdminClient({"bootstrap.servers": address})
-        for n in range(10_000):
+        for n in range(count):
             offsets = ConsumerGroupTopicPartitions(f"g{n}", [TopicPartition("sales", 0, n)])
             admin.alter_consumer_group_offsets([offsets])[f"g{n}"].result(PATIENCE)
         page = Client(node).get("/topics/sales?tab=consumers&order=-lag")
         assert [row[0] for row in page.rows] == [f"g{n}" for n in range(100)]
-        assert "100 of 10,000" in page.text
+        assert f"100 of {count:,}" in page.text

@@ -39,7 +39,6 @@ def test_a_paused_worker_stays_paused_through_a_restart_and_then_catches_up(fold
         showing(client, "/catalogue", "Backlog 0 Processed 4 since the start Failed 1")
 
 
-@pytest.mark.long
 def test_a_busy_worker_has_a_rate(folder):
     def has_rate():
         node.run("log", "append", "timeline", input="malformed\n" * 10)
@@ -50,7 +49,6 @@ def test_a_busy_worker_has_a_rate(folder):
         node.wait_until("a rate", has_rate)
 
 
-@pytest.mark.long
 def test_the_binlog_position_moves_unless_the_capture_is_paused(folder):
     mysql = MySQL(folder / "mysql").start()
     mysql.sql("CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)")
@@ -75,7 +73,6 @@ def test_the_binlog_position_moves_unless_the_capture_is_paused(folder):
         node.wait_until("each change, once", lambda: changes() == 4)
 
 
-@pytest.mark.long
 def test_a_space_shows_its_numbers_but_not_its_contents(folder):
     world = World(folder, {})
 
@@ -96,7 +93,7 @@ def test_a_space_shows_its_numbers_but_not_its_contents(folder):
         pool.submit(asyncio.run, world.run(scenario())).result()
 
 
-@pytest.mark.parametrize("store", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
 def test_a_space_gets_a_trusted_server_as_its_home(folder, store):
     space, key = "6b1f0c2e-2f0f-4b6c-9d58-0a7c52d6b7a1", "036b17d1f2e12c4247f8bce6e563a440f277037d812deb33a0f4a13945d898c296"
     settings = {

@@ -91,7 +91,7 @@ def test_only_the_right_node_sees_the_paths_of_stripes(full_node):
     assert sum(send(full_node.admin_port, "GET", f"{PREFIX}/files/redundancy", "reader").json["stripes"].values()) > 0
 
 
-@pytest.mark.long
+@pytest.mark.basic
 def test_a_check_finds_a_flipped_bit_and_is_clean_after_the_repair(folder):
     with files_node(folder, 3).start() as node:
         client = Client(node)
@@ -102,7 +102,7 @@ def test_a_check_finds_a_flipped_bit_and_is_clean_after_the_repair(folder):
 
         assert outcome(client, "check-files").startswith("1 found, 0 repaired")
         assert client.get("/integrity").rows[-1][:2] == ["/<i>.bin, stripe 0", "major"]
-        assert re.match(r"chunk \d: corrupt", client.get("/integrity").rows[-1][2])
+        assert re.match(r"chunk \d on disk d1: corrupt", client.get("/integrity").rows[-1][2])
         assert [row[2] for row in client.get(f"/stripes/{file}/0").rows if row[3] == "damaged"] == ["d1"]
         assert outcome(client, "repair-files", {"file": file}).startswith("1 found, 1 repaired")
         assert outcome(client, "check-files").startswith("clean")
@@ -112,7 +112,6 @@ def test_a_check_finds_a_flipped_bit_and_is_clean_after_the_repair(folder):
             client.get(f"/stripes/{file}/{index}", status=404)
 
 
-@pytest.mark.long
 def test_a_failed_disk_leads_from_the_overview_to_its_stripes_and_their_repair(folder):
     with files_node(folder, 4, {"files.disk_check_interval": "1s"}).start() as node:
         client, content = Client(node), os.urandom(120 * STRIPE)
@@ -145,7 +144,6 @@ def test_a_failed_disk_leads_from_the_overview_to_its_stripes_and_their_repair(f
         assert node.retrieve("/film") == content
 
 
-@pytest.mark.long
 def test_stripes_are_found_and_counted_in_postgres(folder):
     with Postgres(folder / "postgres") as postgres:
         settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
@@ -159,7 +157,6 @@ def test_stripes_are_found_and_counted_in_postgres(folder):
             showing(client, "/integrity", "16 of 16 stripes")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["log", "files"])
 def test_a_new_pace_reaches_a_scrubber_that_is_waiting(folder, kind):
     def status():
@@ -182,7 +179,6 @@ def test_a_new_pace_reaches_a_scrubber_that_is_waiting(folder, kind):
         wait("the next pass", lambda: status()["began_at"] > began)
 
 
-@pytest.mark.long
 def test_a_volume_shows_its_missing_shards_until_they_are_rebuilt(folder):
     def start_server():
         return VolumeServer(folder / "server", [VARVE, "volume"], master, "-max=20", "-id=one", f"-eventLog={folder}/events")
@@ -226,7 +222,6 @@ def test_a_volume_shows_its_missing_shards_until_they_are_rebuilt(folder):
         assert "No volumes" in client.act("forget-volume-server", {"server": "one"}).text
 
 
-@pytest.mark.long
 def test_the_volumes_of_running_servers_are_shown_and_maintained(folder):
     (folder / "token").write_text(token("ops"))
     master, port = Master(folder / "master", "-volumeSizeLimitMB=64"), free_port()
@@ -272,7 +267,6 @@ def test_the_volumes_of_running_servers_are_shown_and_maintained(folder):
         assert f"{port} is left out" in client.get("/volumes").text
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "code", "text"), [("ops", BAD_DATA, "is damaged"), ("wrong", 69, "rejects volume_servers.token")]
 )

@@ -21,7 +21,7 @@ PRELUDE = f"""
 ip link set lo up
 ip address add 10.0.0.1/32 dev lo
 ip address add 10.0.0.7/32 dev lo
-PATH={PROGRAMS}:{ROOT}/.venv/bin:{ROOT}/.peers/bin:{CLIENT_PROGRAMS}:$PATH
+PATH={PROGRAMS}:{ROOT}/.venv/bin:{ROOT}/.peers/grpcurl/bin:{ROOT}/.peers/meilisearch/bin:{CLIENT_PROGRAMS}:$PATH
 # The program has been built, and the tests are running already.
 swift() {{ echo {PROGRAMS}; }}
 make() {{ command make --dry-run --directory {ROOT} "$@"; }}
@@ -81,8 +81,6 @@ STEPS = {
             await curl -f -T <(echo '{"name": "a", "score": 11}') 10.0.0.7:8080/3,01637037d6""",
     },
 }
-LONG = ["docs/guides/capture.md", "docs/guides/bangumi/api.md", "docs/guides/files/overview.md", "docs/guides/files/mount.md"]
-LONG += ["docs/operating/replication.md"]
 # These need whole machines or containers, which the tests in `package` provide.
 ON_MACHINES = ["docs/operating/install.md", "docs/operating/upgrade.md", "docs/operating/containers.md"]
 
@@ -112,8 +110,10 @@ def relocated(text, folder):
 
 
 @pytest.fixture
-def desk(folder):
+def desk(request, page):
     """A folder with the project's files, and with the certificates and secrets that the examples name."""
+    # This page compares a mount with the file system of the folder.
+    folder = request.getfixturevalue("folder_on_disk" if page == "docs/guides/files/mount.md" else "folder")
     for name in ("README.md", "Tests", "pyproject.toml", "scripts", ".venv", ".peers"):
         (folder / name).symlink_to(ROOT / name)
     shutil.copytree(ROOT / "docs", folder / "docs")
@@ -167,7 +167,7 @@ def start_peers(page, folder):
 @pytest.mark.parametrize(
     "page",
     [
-        pytest.param(page, marks=[pytest.mark.long] * (page in LONG))
+        pytest.param(page, marks=[pytest.mark.basic] * (page == "README.md"))
         for page in filter(shell_blocks, PAGES)
         if page not in ON_MACHINES
     ],
@@ -184,9 +184,7 @@ def test_commands_succeed(page, desk):
     write_configurations(page, desk)
     start_peers(page, desk)
     namespaces = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
-    # The long pages wait for thousands of syncs, which take many times longer on a disk that is shared.
-    seconds = (20 if page in LONG else 4) * PATIENCE
-    output = Process([*namespaces, "bash", "page.sh"], desk / "page.log", cwd=desk).finish(seconds=seconds)
+    output = Process([*namespaces, "bash", "page.sh"], desk / "page.log", cwd=desk).finish(seconds=4 * PATIENCE)
     # The exit code of a pipeline is that of its last command.
     assert not re.findall(r"(?m)^varve: error.*", output)
 

@@ -19,8 +19,6 @@ from ..sync.accounts import IdentityProvider
 from .sweep_grpc import Log
 from .sweep_kafka import CALLS, Coder, Kafka
 
-pytestmark = pytest.mark.xdist_group("access")
-
 USERS = {
     "owner": {"right": "manage"},
     "narrow": {"right": "manage", "topics": ["public.*"]},
@@ -103,6 +101,7 @@ def node(module_folder):
     return Node(module_folder, access_settings("none")).start()
 
 
+@pytest.mark.basic
 def test_each_kafka_call_is_refused_without_the_right(node):
     owner, wrong = KafkaUser(node, "owner"), []
     offered = {call["api_key"]: call["max_version"] for call in owner.call("ApiVersions", 0, {})["calls"]}
@@ -128,6 +127,7 @@ def test_each_kafka_call_is_refused_without_the_right(node):
     node.wait_for_lines("Kafka request denied", cause="belongs to another user")
 
 
+@pytest.mark.basic
 def test_each_grpc_call_is_refused_without_the_right(node):
     owner, clients, wrong = LogUser(node, "owner"), {user: LogUser(node, user) for user in ALLOWED}, []
     for name, choice in owner.calls():

@@ -11,7 +11,6 @@ from ..harness import ROOT, Node, free_port, get, wait
 from ..harness.mysql import MARIADB, MYSQL_RELEASES, MySQL
 from ..harness.postgres import Postgres
 
-pytestmark = pytest.mark.xdist_group("capture-faults")
 STORES = pytest.mark.parametrize("store", ["sqlite", "postgres"])
 LONG_NAME = "用" * 21
 
@@ -104,7 +103,7 @@ class Shop:
         self.node.wait_until("the failure", lambda: self.node.lines("table failed", table=table, stage=stage, cause=cause))
         self.catch_up()
         self.node.wait_until("the health", lambda: table in get(self.node.admin_port, "/readyz").decode(), ignoring=OSError)
-        assert self.node.metrics()[f'varve_canal_failed_tables{{stage="{stage}"}}'] == 1
+        assert self.node.settle().metrics()[f'varve_canal_failed_tables{{stage="{stage}"}}'] == 1
         assert self.failures() == {table: stage}
 
     def expect_recovery(self):
@@ -299,7 +298,7 @@ def test_statements_that_change_rows_without_events_make_the_node_read_tables_ag
     shop.node.start_streaming()
     shop.sql("ANALYZE TABLE t", "OPTIMIZE TABLE t", "FLUSH TABLES", "ALTER TABLE t FORCE", "CREATE VIEW seen AS SELECT 1")
     shop.catch_up()
-    assert len(shop.node.lines("reading tables")) == 1
+    assert len(shop.node.settle().lines("reading tables")) == 1
     for statements, values in CHANGES_WITHOUT_ROWS:
         shop.sql(*(text.format(file=folder / "rows") if "LOAD" in str(text) else text for text in statements))
         shop.expect("SELECT v FROM t ORDER BY v", values.replace(" ", "\n"))
@@ -342,7 +341,7 @@ def test_prepared_transactions_outlast_snapshots_and_restarts(shop, server):
     snapshots = len(shop.node.lines("reading tables"))
     prepare("usual", "INSERT INTO t VALUES (4)")
     finish("XA COMMIT 'usual'", "1 2 4")
-    assert len(shop.node.lines("reading tables")) == snapshots
+    assert len(shop.node.settle().lines("reading tables")) == snapshots
     shop.verify()
 
 
@@ -468,7 +467,6 @@ def test_a_reset_is_noticed_if_nothing_was_read_after_the_snapshot(shop):
     shop.node.wait_for_lines("capturing changes failed", cause="the file has another event")
 
 
-@pytest.mark.long
 def test_a_row_that_is_too_large_fails_alone(shop):
     shop.sql("CREATE TABLE large (id int PRIMARY KEY, content longblob)")
     shop.node.start_streaming()

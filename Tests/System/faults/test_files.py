@@ -8,8 +8,6 @@ import shutil
 from pathlib import Path
 from random import randbytes
 
-import pytest
-
 from ..files.client import Client
 from ..files.files_node import BAD_CONFIGURATION, TRY_LATER, FilesNode
 from ..harness import PATIENCE, free_port
@@ -22,7 +20,6 @@ def peak_bytes(node):
     return int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]) << 10
 
 
-@pytest.mark.long
 def test_unread_downloads_do_not_keep_their_stripes(folder):
     port, content, downloads = free_port(), randbytes(16 * MIB), 32
     settings = {"files.stripe": len(content), "files.read_cache": 0, "files.http.listen": f"127.0.0.1:{port}"}

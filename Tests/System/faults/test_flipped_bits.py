@@ -14,8 +14,6 @@ from ..files.files_node import BAD_DATA, FilesNode
 from ..harness import PATIENCE, Node, free_port, get, run, wait
 from .sweep_kafka import CALLS, TRANSACTIONAL, Coder, Kafka
 
-pytestmark = pytest.mark.xdist_group("flipped-bits")
-
 RECORDS, FILES = 20, 3
 COORDINATOR_NOT_AVAILABLE = 15
 
@@ -222,16 +220,16 @@ BASE_OFFSET, LENGTH, RECORD = 6, 10, 70
     [
         ("orders", 0, 1, RECORD),
         ("orders", -1, -1, RECORD),
-        pytest.param("orders", 1, 2, LENGTH, marks=pytest.mark.long),
-        pytest.param("orders", 1, 2, BASE_OFFSET, marks=pytest.mark.long),
+        ("orders", 1, 2, LENGTH),
+        ("orders", 1, 2, BASE_OFFSET),
         ("files", 0, 1, RECORD),
-        pytest.param("files", -1, -1, RECORD, marks=pytest.mark.long),
-        pytest.param("cluster", 0, 0, RECORD, marks=pytest.mark.long),
+        ("files", -1, -1, RECORD),
+        ("cluster", 0, 0, RECORD),
         ("__varve", 0, 1, RECORD),
-        *(pytest.param("__varve", 0, index, RECORD, marks=pytest.mark.long) for index in (0, 2, 3, 4, -1)),
+        *(("__varve", 0, index, RECORD) for index in (0, 2, 3, 4, -1)),
         ("__consumer_offsets", 0, 10, BASE_OFFSET),
-        pytest.param("__consumer_offsets", 0, 10, RECORD, marks=pytest.mark.long),
-        pytest.param("__transaction_state", 0, 1, RECORD, marks=pytest.mark.long),
+        ("__consumer_offsets", 0, 10, RECORD),
+        ("__transaction_state", 0, 1, RECORD),
     ],
 )
 def test_a_bit_in_a_segment_costs_at_most_its_batch(node, topic, segment_index, batch_index, position):
@@ -326,7 +324,7 @@ def test_damage_stops_only_what_needs_it(node):
     (node.data / "log/orders-0/clean-shutdown").unlink()
     node.start().wait_until("the report", lambda: "3 partitions" in health(node)["log"].get("reason", "") and node.is_ready())
     assert health(node)["log"]["state"] == "degraded"
-    assert node.metrics()['varve_log_partition_damaged{topic="orders",partition="0"}'] == 1
+    assert node.settle().metrics()['varve_log_partition_damaged{topic="orders",partition="0"}'] == 1
     with node.client() as client:
         for call, version in [("OffsetFetch", 1), ("OffsetFetch", 5), ("OffsetCommit", 2), ("InitProducerId", 0)]:
             assert client.errors(call, version) == [COORDINATOR_NOT_AVAILABLE], call

@@ -178,7 +178,7 @@ def test_a_write_that_hangs_is_reported(folder):
             node.wait_for_lines("write to the log does not return")
         assert not produced.result(PATIENCE)
         node.wait_until("the recovery", node.is_ready)
-        assert node.metrics()["varve_log_write_stalled_seconds"] == 0
+        assert node.settle().metrics()["varve_log_write_stalled_seconds"] == 0
 
 
 def test_a_lost_revocation_does_not_undo_a_rotation_and_is_not_for_managers_to_accept(folder):

@@ -7,8 +7,6 @@ import pytest
 from ..harness import Node
 from .test_access import KafkaUser, access_settings
 
-pytestmark = pytest.mark.xdist_group("memory")
-
 LOAD_IN_PROGRESS, COMMIT_TOO_LARGE, POLICY_VIOLATION, MEMBER_ID_REQUIRED, GROUP_TOO_LARGE = 14, 28, 44, 79, 81
 MIB = 1 << 20
 SMALL = {"kafka.coordinator_memory_maximum": "1 MiB"}
@@ -109,4 +107,4 @@ def test_announced_requests_do_not_delay_other_users(folder):
     batch["plain"][0]["value"] = bytes(200_000)
     assert writer.attempt("Produce", 3, transactional_id=None, acks=1, timeout_ms=60_000, name="t", records=batch)[1] == []
     # Without a share for each user, the request passes only once the node has closed stalled connections.
-    assert node.lines("idle Kafka connection closed") == []
+    assert node.settle().lines("idle Kafka connection closed") == []

@@ -23,8 +23,6 @@ from ..kafka.broker import Broker
 from .sweep_grpc import Log
 from .sweep_kafka import CALLS, Coder, Kafka
 
-pytestmark = pytest.mark.xdist_group("principals")
-
 TOKEN = "operator-0123456789abcdef"
 USAGE, BAD_DATA, BAD_CONFIGURATION = 64, 65, 78
 
@@ -118,6 +116,7 @@ def test_scram_works_with_the_librdkafka_of_debian(node, mechanism):
     assert 'topic "jobs"' in listing.stdout
 
 
+@pytest.mark.basic
 def test_one_secret_opens_every_port_until_it_is_revoked(node):
     secret = node.add("anna", "--right=manage", "--files=append", "--uid=1000")
     for mechanism in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"):

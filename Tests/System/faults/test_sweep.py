@@ -9,7 +9,6 @@ import itertools
 import pytest
 
 from ..admin.api import PREFIX, principals, send
-from ..conftest import fast_folder
 from ..files.files_node import FilesNode
 from ..harness import PATIENCE, ROOT, VARVE, Node, Process, free_port, get, wait
 from ..harness.clock import Clock
@@ -24,22 +23,9 @@ from .sweep_kafka import Kafka
 from .sweep_sync import Sync
 from .sweep_tables import Tables
 
-on_one_node = pytest.mark.xdist_group("sweep")
-
 UID = 1000
 DAY = 86_400
 PAIRS = 100
-
-
-@pytest.fixture
-def folder(request, long):
-    """A sweep creates thousands of topics, files or volumes, and each takes several syncs."""
-    yield from fast_folder(request.node.name, long)
-
-
-@pytest.fixture(scope="module")
-def module_folder(request, long):
-    yield from fast_folder(request.node.name, long)
 
 
 def has_ended(process, port):
@@ -99,20 +85,17 @@ GATEWAYS = {
 }
 
 
-@on_one_node
 @pytest.mark.parametrize("gateway", GATEWAYS)
 def test_requests_at_the_ends_of_their_ranges(node, gateway, long, seed):
     node.swept.append(gateway)
     sweep(node, lambda: GATEWAYS[gateway](node, long), PAIRS * long, seed)
 
 
-@on_one_node
 def test_requests_to_bangumi(node, long, seed):
     node.swept.append("bangumi")
     sweep_api(f"http://127.0.0.1:{node.ports['bangumi.http']}", long, seed)
 
 
-@on_one_node
 def test_long_runs_of_combining_marks_are_refused_in_names(node):
     sync, log = GATEWAYS["sync"](node, False), Log(node.ports["grpc"])
     sync.request("pull")
@@ -139,7 +122,6 @@ def run_timers(node):
     node.wait_until("retention", lambda: node.lines("expired segments deleted", partition=topic))
 
 
-@on_one_node
 def test_accepted_requests_do_not_end_the_node_later(node):
     assert node.swept, "this test follows the sweep of a gateway"
     run_timers(node)
@@ -159,12 +141,8 @@ class AdministeredNode(Node):
 
 
 def test_admin_api(folder, long, seed):
-    def is_selected(operation):
-        # Every change waits for the audit's syncs, so the short sweep has only those of the cluster's disks.
-        return long or operation.method == "GET" or operation.name.startswith("cluster_disk")
-
     with AdministeredNode(folder, {"access.tokens": principals(sweeper={"right": "node"})}).start() as node:
-        sweep(node, lambda: Admin(node.admin_port, "sweeper", is_selected), PAIRS * long // 10, seed)
+        sweep(node, lambda: Admin(node.admin_port, "sweeper", lambda _: True), PAIRS * long // 10, seed)
         node.kill()
         node.start().stop()
         node.run("replay", "--verify")
@@ -182,7 +160,6 @@ def test_admin_api_accepts_long_runs_of_combining_marks_only_in_content(folder):
         assert post("/topics/jobs/events", {"key": MARKS, "value": MARKS}).status == 200
 
 
-@pytest.mark.long
 def test_admin_api_of_files(folder, seed):
     def is_selected(operation):
         words = ("archive", "deletions", "digest", "directory", "layout", "rename", "retrieve", "show", "upload")

@@ -16,8 +16,6 @@ from ..bangumi.test_workers import Site
 from ..harness.mysql import MySQL
 from .sweep_bangumi import sweep_timeline
 
-pytestmark = pytest.mark.xdist_group("sweep-bangumi")
-
 
 @pytest.fixture(scope="module")
 def mysql(module_folder):
@@ -64,7 +62,7 @@ def test_timeline_messages(site, long, seed):
     node.start_streaming()
     count = sweep_timeline(f"127.0.0.1:{site.kafka_port}", long, seed)
     node.wait_until("all messages", lambda: node.metrics()["varve_timeline_worker_actions_total"] == count)
-    assert 0 < node.metrics()["varve_timeline_worker_dead_letters_total"] < count
+    assert 0 < node.settle().metrics()["varve_timeline_worker_dead_letters_total"] < count
     assert {row[0] for row in site.sql("SELECT tml_cat FROM chii_timeline")} == set("123458")
     node.kill()
     node.start_streaming()
@@ -109,7 +107,7 @@ def test_replies_of_redis(site, long):
         site.sql("UPDATE chii_members SET new_notify = 1", "UPDATE chii_members SET new_notify = 2")
         node.wait_until("both notifications", lambda: commands and b":2}" in commands[-1])
         assert len(commands) == attempts + 1, "no hostile reply counts as a success"
-        assert node.metrics()["varve_canal_worker_dead_letters_total"] == 0
+        assert node.settle().metrics()["varve_canal_worker_dead_letters_total"] == 0
         node.stop()
         server.shutdown()
 
@@ -159,7 +157,7 @@ def test_replies_of_meilisearch(site, long):
         node.start_streaming()
         node.wait_until("the indexes", lambda: node.lines("search index built", index="persons"))
         assert documents[:1] == [2**32 - 1] and not any(replies.values())
-        assert node.metrics()["varve_canal_worker_dead_letters_total"] == 0
+        assert node.settle().metrics()["varve_canal_worker_dead_letters_total"] == 0
         node.wait_until("the node to be ready", node.is_ready)
         node.stop()
         server.shutdown()

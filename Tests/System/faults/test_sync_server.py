@@ -220,7 +220,7 @@ def test_unread_pulls_do_not_occupy_the_readers_of_the_database(server):
         deaf_connection(server, eve, "pull", spaces=[{"id": eve.space, "since": 0}])
     assert alice.push(b"x")["ok"] and alice.pull() == [b"x"]
     # Nobody had to wait until one of these pulls was given up.
-    assert not server.metrics().get('varve_sync_calls_total{method="pull",outcome="internal"}')
+    assert not server.settle().metrics().get('varve_sync_calls_total{method="pull",outcome="internal"}')
 
 
 def test_frames_below_the_size_of_a_record_count_in_the_share_of_their_user(server):
@@ -357,7 +357,7 @@ def test_only_an_operator_unlocks_a_shared_space_whose_creation_is_lost(server):
     assert sum("blob" in chunk for chunk in alice.chunks) == 2
 
 
-@pytest.mark.parametrize("later", ["completion", pytest.param("push", marks=pytest.mark.long)])
+@pytest.mark.parametrize("later", ["completion", "push"])
 def test_a_later_event_restores_an_epoch_whose_beginning_is_lost(server, later):
     alice = Client(server, "alice")
     space = SharedSpace(alice)
@@ -371,7 +371,6 @@ def test_a_later_event_restores_an_epoch_whose_beginning_is_lost(server, later):
     assert space.push(alice, epoch=1)["error"] == "key_generation_stale"
 
 
-@pytest.mark.long
 def test_a_lost_purge_does_not_remove_a_later_file_with_the_same_id(server):
     def store(alice, name):
         record = change(0, b"x")

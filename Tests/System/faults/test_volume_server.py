@@ -25,6 +25,12 @@ MINE, THEIRS, THIRD = "1,0111111111", "1,0222222222", "1,0333333333"
 MIB = 1 << 20
 
 
+@pytest.fixture
+def folder(folder_on_disk):
+    """The server's fastest reads are those from the page cache that must not wait, which tmpfs refuses."""
+    return folder_on_disk
+
+
 def message(*fields):
     """A protobuf message from pairs of number and value. Numbers and lengths are below 128."""
     encoded = b""
@@ -75,6 +81,14 @@ class Server:
         self.launch(*flags)
         self.process.wait_until("the volume server to answer", lambda: self.ask("GET", "/status")[0] == 200, ignoring=OSError)
 
+    def start_later(self, seconds):
+        clock = Clock(self.folder)
+        clock.control()
+        clock.advance(seconds)
+        # Otherwise the times of the files would move with the clock.
+        self.environment |= clock.environment | {"NO_FAKE_STAT": 1}
+        self.start()
+
     def ask(self, method, target, body=None, headers=None):
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
         try:
@@ -113,6 +127,20 @@ class Server:
 
     def peak_memory(self):
         return int(Path(f"/proc/{self.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) << 10
+
+
+@pytest.mark.basic
+def test_writes_and_deletions_outlast_a_kill(folder):
+    server = Server(folder)
+    for fid, content in (MINE, b"first"), (MINE, b"second"), (THEIRS, b"deleted"):
+        server.put(fid, content)
+    assert server.ask("DELETE", THEIRS)[0] == 202
+    server.process.kill()
+    server.start()
+    assert server.ask("GET", MINE) == (200, b"second")
+    assert server.ask("GET", MINE, headers={"Range": "bytes=1-3"}) == (206, b"eco")
+    with_wrong_cookie = MINE[:-1] + "2"
+    assert [server.ask("GET", fid)[0] for fid in (THEIRS, THIRD, with_wrong_cookie)] == [404] * 3
 
 
 def test_token_is_valid_only_for_its_own_file(folder):
@@ -289,7 +317,6 @@ def test_deletion_with_fsync_survives_a_power_failure_on_all_replicas(folder, is
         assert (server.disk / f"{fid.split(',')[0]}.idx").read_bytes().endswith(b"\xff" * 4)
 
 
-@pytest.mark.long
 def test_a_bit_in_the_ttl_of_a_volume_does_not_delete_it(folder):
     server = Server(folder)
     for volume, ttl in [(2, "1M"), (3, "1m")]:
@@ -300,11 +327,7 @@ def test_a_bit_in_the_ttl_of_a_volume_does_not_delete_it(folder):
         file.seek(3)
         # The unit was 5, for months.
         file.write(b"\1")
-    clock = Clock(folder)
-    clock.control()
-    clock.advance(600)
-    server.environment |= clock.environment
-    server.start()
+    server.start_later(600)
     for line in ("needle 1 has a TTL of 1M", "deleted expired volume"):
         server.process.wait_until(line, lambda line=line: line in server.process.output())
     assert server.ask("GET", "2,0111111111") == (200, b"safe")
@@ -485,7 +508,7 @@ def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folde
     [
         *((change, True) for change in ("write", "replace", "delete", "delete all")),
         ("write", False),
-        *(pytest.param(change, False, marks=pytest.mark.long) for change in ("replace", "delete", "delete all")),
+        *((change, False) for change in ("replace", "delete", "delete all")),
     ],
 )
 def test_shards_neither_hide_nor_replace_a_newer_volume(folder, change, vacuums):
@@ -574,18 +597,13 @@ def test_the_same_data_is_stored_again_if_anything_else_differs(folder):
     assert [(query, fields, server.ask("PUT", MINE + query, b"same", fields)[0]) for query, fields, _ in uploads] == uploads
 
 
-@pytest.mark.long
 def test_one_needle_with_a_longer_ttl_keeps_its_volume(folder):
     server = Server(folder)
     server.call("AllocateVolume", message((1, 2), (4, "000"), (5, "1m"), (8, 3)))
     for key in range(1, 200):
         server.put(f"2,{key:02x}11111111" + ("?ttl=1d" if key == 0x45 else ""), b"safe")
     server.process.stop()
-    clock = Clock(folder)
-    clock.control()
-    clock.advance(600)
-    server.environment |= clock.environment
-    server.start()
+    server.start_later(600)
     server.process.wait_until("the expiry", lambda: re.search("has a TTL of 1d|deleted expired", server.process.output()))
     assert server.ask("GET", "2,4511111111") == (200, b"safe")
 

@@ -1,10 +1,9 @@
-"""Folders in memory, and fixtures that let a test end even if a mount or a node hangs."""
+"""Fixtures that let a test end even if a mount or a node hangs."""
 
 import sys
 
 import pytest
 
-from ..conftest import fast_folder, temporary_folder
 from ..harness import Process
 from . import watchdog
 
@@ -15,17 +14,6 @@ def needs(request, ability):
     return any(ability in marker.args for marker in request.node.iter_markers("needs"))
 
 
-@pytest.fixture
-def folder(request, long):
-    """Each disk of a node has 1000 directories. On a real disk, creating and removing them can take longer than a short test."""
-    yield from fast_folder(request.node.name, long)
-
-
-@pytest.fixture
-def folder_on_disk(request):
-    yield from temporary_folder(request.node.name)
-
-
 def pytest_timeout_set_timer(item, settings):
     item.stash[TIME_LIMIT] = settings.timeout
 
@@ -34,7 +22,7 @@ def pytest_timeout_set_timer(item, settings):
 def abort_mounts(request, folder):
     """Aborts the mounts of a test at its time limit, and at its end, so that the processes that use them can be killed."""
     if needs(request, "fuse") and TIME_LIMIT in request.node.stash:
-        Process([sys.executable, watchdog.__file__, folder, request.node.stash[TIME_LIMIT]], folder / "watchdog.log")
+        Process([sys.executable, "-S", watchdog.__file__, folder, request.node.stash[TIME_LIMIT]], folder / "watchdog.log")
     yield
     watchdog.abort_mounts(folder)
 

@@ -179,6 +179,7 @@ def test_one_of_several_stores_to_a_path_wins(node):
     assert node.retrieve("/race") == versions[codes.index(0)], "the content of the winner"
 
 
+@pytest.mark.basic
 def test_files_survive_a_crash_and_are_listed_without_a_node(node):
     files, _ = store_many(node)
     before = node.objects("list"), totals(node)
@@ -188,6 +189,7 @@ def test_files_survive_a_crash_and_are_listed_without_a_node(node):
     assert at_once(node.retrieve, files) == list(files.values())
 
 
+@pytest.mark.basic
 def test_damage_is_reported_and_tolerated_up_to_the_parity(node):
     data = randbytes(150_000)
     node.store("/intact", randbytes(5000))
@@ -242,6 +244,7 @@ def test_listing_shows_an_earlier_time_or_offset(node):
     assert glob.glob(f"{node.folder}/varve-files-*") == []
 
 
+@pytest.mark.basic
 def test_tables_are_rebuilt_from_the_log(node):
     files, _ = store_many(node)
     node.files("delete", "/new")

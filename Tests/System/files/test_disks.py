@@ -65,6 +65,7 @@ def states(node):
     return {disk["name"]: disk["state"] for disk in node.objects("disk", "list")}
 
 
+@pytest.mark.basic
 def test_reads_and_writes_go_on_while_a_disk_is_deleted(folder):
     with start(folder, 3) as node:
         files, is_done = fill(node), threading.Event()
@@ -179,7 +180,7 @@ def swap(folder, first, second):
         os.rename(folder / old, folder / new)
 
 
-@pytest.mark.parametrize("has_labels", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize("has_labels", [True, False])
 def test_a_retired_disk_is_not_taken_for_its_successor(folder, has_labels):
     node = stopped_node(folder, 4)
     node.files("disk", "retire", "d0")
@@ -208,7 +209,6 @@ def test_the_paths_of_moved_disks_are_recorded(folder):
     node.command("replay", "--verify", "--projection=cluster")
 
 
-@pytest.mark.long
 def test_a_backup_does_not_start_on_disks_that_were_retired_since(folder):
     node = stopped_node(folder)
     shutil.copytree(folder / "data", folder / "backup")
@@ -222,7 +222,6 @@ def test_a_backup_does_not_start_on_disks_that_were_retired_since(folder):
     assert node.retrieve("/file") == b"x" * STRIPE
 
 
-@pytest.mark.long
 def test_recover_refuses_while_an_unlisted_disk_has_a_newer_copy(folder):
     node = stopped_node(folder)
     node.files("disk", "add", "d3", "d3", "--min-free=0")
@@ -242,7 +241,6 @@ def test_recover_refuses_while_an_unlisted_disk_has_a_newer_copy(folder):
     assert node.retrieve("/new") == b"new"
 
 
-@pytest.mark.long
 def test_a_sync_fails_if_the_directories_of_its_disks_were_swapped(folder):
     with start(folder, 3, {"files.disk_check_interval": "1h"}):
         write(folder / "mnt/before", b"content")
@@ -425,7 +423,6 @@ def test_recovery_without_enough_disks_can_be_completed_later(folder):
         finish(node.start(), files)
 
 
-@pytest.mark.long
 def test_replaced_disks_that_return_are_merged_with_their_replacements(folder):
     with start(folder, 3) as node:
         files = fill(node)
@@ -453,7 +450,6 @@ def test_disks_take_writes_without_their_empty_directories(folder):
         finish(node, fill(node.start()))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("step", ["write", "extend", "truncate"])
 def test_a_file_keeps_its_content_if_disks_vanish_unnoticed(folder, step):
     with start(folder, 3, {"files.checkpoint_interval": "2s", "files.disk_check_interval": "1h"}) as node:
@@ -508,6 +504,7 @@ def test_recovery_adds_what_is_newer_than_a_backup(folder):
         finish(node.start(), files)
 
 
+@pytest.mark.basic
 def test_recovery_rebuilds_a_lost_data_directory(folder):
     """`recover` rebuilds paths, owners, modes, times and content from chunks, without one of the disks."""
     with start(folder, 3) as node:

@@ -164,6 +164,7 @@ def test_rclone_copies_syncs_moves_and_purges(client, folder):
     client.request(404, "GET", "/moved/")
 
 
+@pytest.mark.basic
 def test_downloads_honour_ranges_and_conditions(client):
     tag = client.request(201, "PUT", "/file.html", CONTENT).headers["ETag"]
     fields = client.request(200, "HEAD", "/file.html").headers
@@ -386,6 +387,7 @@ def test_requests_need_valid_credentials(client):
     client.request(401, "PROPFIND", "/", user=None)
 
 
+@pytest.mark.basic
 def test_users_cannot_change_the_files_of_others(client):
     client.request(201, "MKCOL", "/root")
     client.request(201, "PUT", "/root/file", "root's")
@@ -544,6 +546,7 @@ def test_recovery_finds_uploads_at_their_final_path(node, client, folder):
     assert (client.get("/whole", "ann"), client.get("/parts", "ann"), staged(node)) == (b"whole", b"pp", [])
 
 
+@pytest.mark.basic
 def test_curl_uploads_and_resumes_a_download_over_tls(node, client, folder):
     node.stop()
     key, certificate, copy = (folder / name for name in ("key.pem", "certificate.pem", "copy"))

@@ -547,7 +547,7 @@ def test_copies_follow_the_disks_and_the_policies(folder, mount):
         os.rename(folder / "d4", folder / "away")
         shortage = "3 of 4 copies of the log are current"
         node.wait_until("the health", lambda: shortage in get(node.admin_port, "/readyz").decode())
-        assert (node.metrics()["varve_files_log_copies"], node.metrics()["varve_files_log_copies_wanted"]) == (3, 4)
+        assert (node.settle().metrics()["varve_files_log_copies"], node.metrics()["varve_files_log_copies_wanted"]) == (3, 4)
         assert shortage in node.command("files", "verify", code=ISSUES_FOUND).stdout
         os.rename(folder / "away", folder / "d4")
         wait_for_copies(node, "d0", "d2", "d3", "d4")
@@ -590,7 +590,7 @@ def test_neither_a_full_nor_a_frozen_disk_stops_the_copies(folder, mount):
         for number in range(30):
             os.symlink("x/" * 500, mount / f"link {number}")
         fsync(mount)
-        assert node.lines("log copy left out") == [] and len(segments(folder / "d0")) == 2
+        assert node.settle().lines("log copy left out") == [] and len(segments(folder / "d0")) == 2
         for disk in disks:
             os.unlink(disk.path / "filler")
 

@@ -89,7 +89,7 @@ def test_first_entry_of_a_new_file_system_is_listed_once(mounts):
 
 
 @pytest.mark.needs("ext4")
-@pytest.mark.parametrize("is_remote", [pytest.param(False, id="own"), pytest.param(True, id="remote", marks=pytest.mark.long)])
+@pytest.mark.parametrize("is_remote", [pytest.param(False, id="own"), pytest.param(True, id="remote")])
 def test_calls_have_the_results_that_they_have_on_ext4(mounts, folder_on_disk, is_remote):
     def results(directory):
         os.mkdir(directory)
@@ -101,6 +101,7 @@ def test_calls_have_the_results_that_they_have_on_ext4(mounts, folder_on_disk, i
     assert [pair for pair in pairs if pair[0] != pair[1]] == []
 
 
+@pytest.mark.basic
 def test_mount_sees_what_another_has_closed(mounts):
     paths = [f"{directory}/closed" for directory in (mounts.own, *mounts.remote)]
     for number in range(60):
@@ -226,14 +227,13 @@ def test_mounts_end_although_another_namespace_has_copies_of_them(mounts):
 # Programs
 
 
-SHORT_PROGRAMS = ["git", "rsync", "random", "sqlite-wal"]
+# These make the same calls as the other programs, but many more of them.
+LONG_PROGRAMS = ["postgres", "dbench", "stress-ng", "sqlite", "tar"]
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[] if name in SHORT_PROGRAMS else pytest.mark.long) for name in PROGRAMS]
-)
+@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.long] * (name in LONG_PROGRAMS)) for name in PROGRAMS])
 def test_program_works_in_a_mount(mounts, name, long, duration, seed):
-    options = ["--keep", f"--seed={seed}", f"--seconds={duration(3, 20)}", *([] if long else ["--short"])]
+    options = ["--keep", f"--seed={seed}", f"--seconds={duration(1, 20)}", *([] if long else ["--short"])]
     # The limit is that of the test.
     mounts.start_program("programs", mounts.own, name, *options).finish(seconds=None)
 
@@ -304,12 +304,10 @@ def crash_repeatedly(mounts, seconds, seed, *options):
         print(f"{kills} kills, {harm.__name__}", flush=True)
 
 
-@pytest.mark.long
 def test_flushed_changes_survive_crashes_and_damaged_disks(mounts, duration, seed):
     crash_repeatedly(mounts, duration(4, 3 * ROUND_SECONDS), seed)
 
 
-@pytest.mark.long
 def test_locks_stay_exclusive_across_crashes(mounts, duration, seed):
     """The processes do nothing but take locks and append. A lock outside the mount shows when two of them hold one within."""
     crash_repeatedly(mounts, duration(4, 3 * ROUND_SECONDS), seed, "--appends")

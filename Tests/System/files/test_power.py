@@ -853,17 +853,16 @@ def test_chunks_that_are_newer_than_a_backup_are_not_taken_for_leaks(folder):
 # Random operations
 
 
-@pytest.mark.long
 @pytest.mark.needs("loop")
-@pytest.mark.parametrize("series", range(4))
-def test_power_cuts_at_random_moments(folder, seed, series, pytestconfig):
-    """500 cuts in four series, which run side by side. With --seconds, each has one cut for each of the seconds."""
+@pytest.mark.parametrize("series", [0, *(pytest.param(series, marks=pytest.mark.long) for series in (1, 2, 3))])
+def test_power_cuts_at_random_moments(folder, seed, series, duration):
+    """A long run has 500 cuts in four series. With --seconds, a series has one cut for each of the seconds."""
     seed += series
     rng, machine = random.Random(seed), Machine(folder, {"files.keep_deleted": "1s", "files.stripe": 16 << 10})
     node = machine.node.start()
     trees = [UnsyncedTree(machine.mount / f"worker-{number}", f"{seed} {number}") for number in range(3)]
     run(["sync", machine.mount])
-    rollbacks = 0
+    cuts, rollbacks = duration(8, 125), 0
 
     def work(tree, done):
         try:
@@ -880,7 +879,7 @@ def test_power_cuts_at_random_moments(folder, seed, series, pytestconfig):
         disks = [disk for disk in machine.disks if rng.random() < 0.3]
         machine.cut(disks + [machine.data] * (rng.random() < 0.8))
 
-    for _ in range(pytestconfig.option.seconds or 125):
+    for _ in range(cuts):
         done = threading.Semaphore(0)
         with concurrent.futures.ThreadPoolExecutor() as pool:
             workers = [pool.submit(work, tree, done) for tree in trees]
@@ -902,7 +901,8 @@ def test_power_cuts_at_random_moments(folder, seed, series, pytestconfig):
         rollbacks += len(node.lines("torn write rolled back"))
         for tree in trees:
             tree.compare_after_cut()
-    assert rollbacks > 0
+    # A few cuts may well tear nothing.
+    assert rollbacks > 0 or cuts < 100
     # The repair of parity that the last cuts have torn may still be queued.
     node.files("repair")
     node.verify_and_stop()

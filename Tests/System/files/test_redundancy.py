@@ -261,7 +261,7 @@ def test_a_lost_disk_is_reported_at_once_and_new_files_are_narrow_until_it_retur
                 assert "At risk if a disk fails: 4 stripes, 1.00 MiB" in node.files("stats")
                 assert "4 may not survive the loss of another disk" in node.files("health-check", code=ISSUES_FOUND)
                 node.wait_until("/readyz", lambda: b"4 stripes lack chunks" in get(node.admin_port, "/readyz"), ignoring=OSError)
-                assert node.metrics()['varve_files_stripe_bytes{spare_disks="0"}'] == 4 * STRIPE
+                assert node.settle().metrics()['varve_files_stripe_bytes{spare_disks="0"}'] == 4 * STRIPE
                 assert (node.metrics()["varve_files_degraded_stripes"], node.metrics()["varve_files_narrow_stripes"]) == (4, 6)
                 node.wait_for_lines("redundancy reduced")
             with away(node, "d1"):

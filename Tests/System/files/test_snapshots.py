@@ -185,7 +185,7 @@ def test_a_schedule_keeps_its_last_snapshots_and_no_others_are_deleted(folder):
         node.wait_until(
             "the deletions", lambda: [entry["schedule"] for entry in snapshots(node).values()] == [None, "often", "often"]
         )
-        assert node.metrics()["varve_files_last_snapshot_timestamp_seconds"] > 0
+        assert node.settle().metrics()["varve_files_last_snapshot_timestamp_seconds"] > 0
         node.verify_and_stop()
 
 

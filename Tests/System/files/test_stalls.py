@@ -40,7 +40,7 @@ def wait_until_online(node, disk):
 
 
 @pytest.mark.needs("loop")
-@pytest.mark.parametrize("count", [4, pytest.param(3, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [4, 3])
 def test_a_frozen_disk_is_gone_around_and_returns(folder, count):
     disks = [LoopDisk(folder / name, 64 << 20) for name in "abcd"[:count]]
     (folder / "mnt").mkdir()

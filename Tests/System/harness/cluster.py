@@ -9,6 +9,7 @@ from .node import Node
 from .ports import free_port, free_ports
 from .process import ROOT
 from .waiting import wait
+from .web import get_from_socket
 
 ETCD = ROOT / ".peers/etcd/etcd"
 PORTS_OF_A_NODE = 4
@@ -37,7 +38,8 @@ class Cluster:
     `settings` are those of all nodes, or a function that returns them for a node. Each `Node` also has `name`, `host` and
     `address`. Until `start`, the first node is an ordinary one, so a test can give it data.
 
-    Set `is_patient` in a test that never waits for the cluster to notice a failure. A stall then causes no election.
+    A cluster is patient, so that a stall of the machine causes no election. Set `fails_over` in a test that waits for the cluster
+    to notice a failure: it then has the real timeout.
 
     With `brokers`, the nodes keep their log in that Kafka cluster and have no etcd. `pytest --engine=kafka` gives every cluster a
     broker of its own.
@@ -45,13 +47,14 @@ class Cluster:
 
     has_broker, prefix = False, "lake."
 
-    def __init__(self, folder, count=3, settings=None, is_patient=False, brokers=None):
+    def __init__(self, folder, count=3, settings=None, fails_over=False, brokers=None):
         self.folder, self.settings, self.nodes = Path(folder), settings or {}, []
         self.brokers, self.broker = brokers, None
         if self.has_broker and not brokers:
             self.brokers = [f"127.0.0.1:{free_port()}"]
             self.broker = Node(self.folder / "broker", {"kafka.listen": self.brokers[0]}).start()
-        self.timing = {"cluster.election_timeout": "30s"} if is_patient else {}
+        # A leader waits twice as long for a follower that is gone, which has to fit into the 30 s that a node has to stop.
+        self.timing = {} if fails_over else {"cluster.election_timeout": "12s"}
         for _ in range(count):
             self.new_node()
 
@@ -122,8 +125,11 @@ class Cluster:
         return [node for node in self.nodes if node.is_running]
 
     def status(self, node):
-        """The output of `varve cluster status --json`; empty while the node starts or restarts."""
-        return json.loads(node.run("cluster", "status", "--json", code=None).stdout or "{}")
+        """What `varve cluster status --json` prints, without the cost of a process; empty while the node starts or restarts."""
+        try:
+            return json.loads(get_from_socket(node.data / "admin.sock", "/api/v1/cluster/replication"))["replication"] or {}
+        except OSError:
+            return {}
 
     def leader(self, among=None):
         """Waits until a running node leads, and returns it. Leave a node that is stopped by SIGSTOP out of `among`."""

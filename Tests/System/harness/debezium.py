@@ -5,8 +5,6 @@ from pathlib import Path
 from .process import ROOT, Process
 
 PREFIX = "debezium.chii"
-# Java compiles less with these, which pays in a run of a few seconds.
-SHORT_RUN = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 
 
 class Debezium:
@@ -35,10 +33,10 @@ class Debezium:
             "converter.schemas.enable": str(has_schemas).lower(),
         }
 
-    def start(self, java_options=SHORT_RUN):
+    def start(self):
         """Returns when the connector has taken its snapshot and reads the binlog."""
         [(newest,)] = self.mysql.sql("SELECT CONNECTION_ID()")
-        java = ["java", *java_options, "-Dfile.encoding=UTF-8", "-Dstdout.encoding=UTF-8", "-cp", ROOT / ".jars/*"]
+        java = ["java", "-Dfile.encoding=UTF-8", "-Dstdout.encoding=UTF-8", "-cp", ROOT / ".peers/java/*"]
         settings = [f"{key}={value}" for key, value in self.settings.items()]
         with open(self.output, "wb") as output:
             command = [*java, ROOT / "Tests/System/clients/DebeziumPrinter.java", *settings]

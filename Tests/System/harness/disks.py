@@ -15,7 +15,16 @@ EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 # This runs when its input ends, and so also after a test run that was killed. Not even SIGKILL ends a write to a frozen disk.
 CLEANUP = 'read -r _; if mountpoint -q "$0"; then fsfreeze --unfreeze "$0" 2>/dev/null; umount --lazy "$0"; fi'
 
+MEMORY, MEMORY_BYTES_MINIMUM = "/dev/shm", 4 << 30
+
 created = []
+
+
+def memory_folder():
+    """A folder in memory with enough space for the data of the tests, in which programs can run, or None."""
+    status = os.statvfs(MEMORY)
+    is_usable = status.f_bavail * status.f_frsize >= MEMORY_BYTES_MINIMUM and not status.f_flag & os.ST_NOEXEC
+    return MEMORY if is_usable else None
 
 
 class LoopDisk:

@@ -1,10 +1,7 @@
-"""Peers that only long tests need. They are installed by the first test that asks, so that scripts/setup stays quick."""
+"""Peers that a test has to build or to prepare itself. The first test that asks does so; scripts/setup installs all others."""
 
-import asyncio
 import fcntl
-import os
 import shutil
-import tempfile
 
 from .process import ROOT
 
@@ -16,7 +13,7 @@ def installed(name, install):
     """Returns the folder .peers/NAME, which `install(folder)` has filled. An attempt that failed is repeated by the next run."""
     folder = ROOT / ".peers" / name
     with open(f"{folder}.lock", "w") as lock:
-        # Several workers of pytest may ask at once.
+        # Several tests may ask at once.
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (folder / "complete").exists():
             if folder.exists():
@@ -25,17 +22,3 @@ def installed(name, install):
             install(folder)
             (folder / "complete").touch()
     return folder
-
-
-def install_from_conda(folder, *specifications):
-    # Importing it takes time that most runs need not spend.
-    from rattler import Gateway, VirtualPackage, install, solve
-
-    async def download(cache):
-        channel = os.environ.get("CONDA_CHANNEL_ALIAS", "https://conda.anaconda.org").rstrip("/") + "/conda-forge"
-        gateway = Gateway(cache_dir=cache)
-        packages = await solve([channel], specifications, gateway=gateway, virtual_packages=VirtualPackage.detect())
-        await install(packages, target_prefix=folder, cache_dir=cache, show_progress=False)
-
-    with tempfile.TemporaryDirectory(dir=folder.parent) as cache:
-        asyncio.run(download(cache))

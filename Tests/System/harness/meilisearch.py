@@ -18,7 +18,7 @@ class Meilisearch:
         self.folder.mkdir(parents=True)
 
     def start(self):
-        command = [ROOT / ".peers/bin/meilisearch", "--http-addr", f"127.0.0.1:{self.port}", "--no-analytics"]
+        command = [ROOT / ".peers/meilisearch/bin/meilisearch", "--http-addr", f"127.0.0.1:{self.port}", "--no-analytics"]
         self.process = Process(command, self.folder / "meilisearch.log", cwd=self.folder)
         self.process.wait_until("Meilisearch to start", lambda: get(self.port, "/health"), ignoring=OSError)
         return self

@@ -1,11 +1,11 @@
 """A MySQL or MariaDB server with a binlog as change data capture needs it."""
 
-import fcntl
 import shutil
 from pathlib import Path
 
 import pymysql
 
+from .installed import installed
 from .ports import free_port
 from .process import ROOT, Process, run
 from .waiting import PATIENCE
@@ -14,7 +14,6 @@ from .waiting import PATIENCE
 MYSQL_RELEASES = ["mysql-8.0", "mysql-8.4", "mysql-9"]
 MARIADB = "mariadb"
 CLIENT_PROGRAMS = ROOT / ".peers/mysql-9/bin"
-TEMPLATES = ROOT / ".build/mysql-templates"
 
 
 class MySQL:
@@ -30,32 +29,26 @@ class MySQL:
         else:
             self.program = ROOT / f".peers/{release}/bin/mysqld"
             self.options += ["--mysqlx=OFF", "--gtid-mode=ON", "--enforce-gtid-consistency", "--performance-schema=OFF"]
-        self.options += options
-        assert self.program.exists(), f"{self.program} is missing: run scripts/setup"
+        # The default of 100 MB would be written for each server.
+        self.redo_log = "--innodb-log-file-size=16M" if release == MARIADB else "--innodb-redo-log-capacity=16M"
+        self.options += [self.redo_log, *options]
+        assert self.program.exists(), f"{self.program} is missing: see scripts/dependencies.txt"
         if not (self.folder / "data").exists():
             shutil.copytree(self.template(), self.folder / "data")
 
     def template(self):
         """An initialized data directory. Making one takes much longer than copying it, so it is kept between runs."""
-        template = TEMPLATES / f"{self.release}-{self.program.stat().st_mtime_ns}"
-        TEMPLATES.mkdir(parents=True, exist_ok=True)
-        with open(TEMPLATES / f"{self.release}.lock", "w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            if not template.exists():
-                for outdated in TEMPLATES.glob(f"{self.release}-*"):
-                    shutil.rmtree(outdated)
-                self.initialize(TEMPLATES / f"{self.release}-new").rename(template)
-        return template
+        return installed(f"data-of-{self.release}-{self.program.stat().st_mtime_ns}", self.initialize) / "data"
 
-    def initialize(self, data):
+    def initialize(self, folder):
+        data = folder / "data"
         if self.release == MARIADB:
             command = ["mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db"]
         else:
             command = [self.program, "--no-defaults", "--initialize-insecure"]
-        run([*command, "--user=root", f"--datadir={data}"], seconds=3 * PATIENCE)
+        run([*command, "--user=root", f"--datadir={data}", self.redo_log], seconds=3 * PATIENCE)
         # Without this file, each copy chooses a server UUID of its own.
         (data / "auto.cnf").unlink(missing_ok=True)
-        return data
 
     def start(self):
         # A server that starts removes the temporary files of all others in its `tmpdir`.

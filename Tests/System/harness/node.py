@@ -1,13 +1,18 @@
 """The node under test."""
 
 import json
+import re
 import sqlite3
+import time
 from pathlib import Path
 
 from .ports import free_port
 from .process import VARVE, Process, run
 from .waiting import PATIENCE
 from .web import get
+
+IDLE_SECONDS = 0.005
+THREAD_STATE = re.compile(r"(?:State|ctxt_switches):\s+(\w+)")
 
 
 class Node:
@@ -70,6 +75,27 @@ class Node:
 
     def wait_until(self, what, condition, seconds=PATIENCE, ignoring=()):
         return self.process.wait_until(what, condition, seconds, ignoring)
+
+    def settle(self):
+        """Waits until the node is idle, and has thus published what it has done: its log, metrics and health trail a response.
+
+        The node is idle when all of its threads have slept for longer than the writer of the log waits for further lines. A
+        thread that only lacks a core is not asleep, so this holds on a busy machine too. Work that a later timer starts is not
+        covered; wait for its effect.
+        """
+        __tracebackhide__ = True
+
+        def threads():
+            return [THREAD_STATE.findall(path.read_text()) for path in Path(f"/proc/{self.process.pid}/task").glob("*/status")]
+
+        def is_idle():
+            before = threads()
+            time.sleep(IDLE_SECONDS)
+            return threads() == before and all(state == "S" for state, *_ in before)
+
+        # A thread may end while it is read.
+        self.wait_until("the node to be idle", is_idle, ignoring=OSError)
+        return self
 
     def lines(self, message, **fields):
         """The lines of the log since the last start that contain `message`, and whose fields contain the given texts."""

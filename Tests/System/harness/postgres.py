@@ -6,6 +6,7 @@ import shutil
 import signal
 from pathlib import Path
 
+from .installed import installed
 from .ports import free_port
 from .process import Process, run
 from .waiting import PATIENCE, wait
@@ -14,14 +15,14 @@ from .waiting import PATIENCE, wait
 class Postgres:
     """A new server whose log is in `folder`. So is its data directory, unless `data` names another one.
 
-    `settings` are those of postgresql.conf, and `initdb` has further arguments for that program. As a context, the server starts
-    and stops.
+    `settings` are those of postgresql.conf, and `initdb` has further arguments for that program. Without them, the data
+    directory is a copy of a prepared one. As a context, the server starts and stops.
     """
 
-    def __init__(self, folder, data=None, settings=None, initdb=("--no-sync",)):
-        installed = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
-        assert installed, "PostgreSQL is missing: run scripts/setup"
-        self.programs, self.folder, self.port, self.process = installed[-1], Path(folder), free_port(), None
+    def __init__(self, folder, data=None, settings=None, initdb=None):
+        releases = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
+        assert releases, "PostgreSQL is missing: see scripts/dependencies.txt"
+        self.programs, self.folder, self.port, self.process = releases[-1], Path(folder), free_port(), None
         self.data = Path(data or self.folder / "data")
         self.address = f"postgres://varve@127.0.0.1:{self.port}/postgres"
         self.settings = {"listen_addresses": "127.0.0.1", "port": self.port, "unix_socket_directories": ""} | (settings or {})
@@ -32,7 +33,19 @@ class Postgres:
         if os.geteuid() == 0:
             self.account = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--pdeathsig=keep"]
             shutil.chown(self.data, "postgres", "postgres")
-        options = [f"--pgdata={self.data}", "--username=varve", "--auth=trust", "--encoding=UTF8", "--locale=C", *initdb]
+        if initdb is None:
+            template = installed(f"data-of-postgres-{self.programs.parent.name}-{os.geteuid()}", self.make_template)
+            run(["cp", "--archive", f"{template}/data/.", self.data])
+        else:
+            self.initialize(initdb)
+
+    def make_template(self, folder):
+        # PostgreSQL's account may be unable to reach that folder.
+        self.initialize(["--no-sync", "--wal-segsize=1"])
+        run(["cp", "--archive", self.data, folder / "data"])
+
+    def initialize(self, arguments):
+        options = [f"--pgdata={self.data}", "--username=varve", "--auth=trust", "--encoding=UTF8", "--locale=C", *arguments]
         # Its thousand files take minutes on a mount whose leaders are being killed.
         self.run("initdb", *options, seconds=4 * PATIENCE)
 

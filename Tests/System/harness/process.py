@@ -11,7 +11,8 @@ from pathlib import Path
 from .waiting import PATIENCE, wait
 
 ROOT = Path(__file__).resolve().parents[3]
-PROGRAMS = Path(os.environ.get("BUILT_PROGRAMS") or ROOT / ".build/release").absolute()
+PROFILE_FOLDER = ".build/release" if os.environ.get("RELEASE") == "1" else ".build/quick"
+PROGRAMS = Path(os.environ.get("BUILT_PROGRAMS") or ROOT / PROFILE_FOLDER).absolute()
 VARVE = PROGRAMS / "varve"
 
 started = []

@@ -17,7 +17,7 @@ class Redis:
         self.folder.mkdir(parents=True)
         # Debian's redis-tools has the server, which tells by the name that it is started with what it is to do.
         program = shutil.which("redis-check-rdb")
-        assert program, "Redis is missing: run scripts/setup"
+        assert program, "Redis is missing: see scripts/dependencies.txt"
         (self.folder / "redis-server").symlink_to(program)
 
     def start(self, listens=True):

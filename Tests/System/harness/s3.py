@@ -3,8 +3,6 @@
 import sys
 from pathlib import Path
 
-import boto3
-
 from .ports import free_port
 from .process import Process
 from .web import get
@@ -16,6 +14,9 @@ class S3:
     access_key, secret_key = "key", "secret"
 
     def __init__(self, folder):
+        # Most tests that import this module start no service, and neither wait for boto3 nor need it.
+        import boto3
+
         self.folder, self.port, self.process = Path(folder), free_port(), None
         self.url = f"http://127.0.0.1:{self.port}"
         self.folder.mkdir(parents=True)

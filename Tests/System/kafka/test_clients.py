@@ -1,4 +1,4 @@
-"""Clients of other projects against the optimized program. KafkaGatewayTests runs more scenarios of theirs, in a debug build."""
+"""Clients of other projects against the program. KafkaGatewayTests runs more scenarios of theirs."""
 
 import re
 import sys

@@ -128,9 +128,8 @@ def test_the_whole_log_moves_to_kafka_and_back_with_its_offsets(folder, kafka):
     node.run("replay", "--verify")
 
 
-@pytest.mark.long
 def test_a_cluster_moves_to_kafka_and_back(folder, kafka):
-    with Cluster(folder) as cluster:
+    with Cluster(folder, fails_over=True) as cluster:
         cluster.brokers = None
         on_leader(cluster.start(), "cluster", "policy", "set", "/on-etcd")
         leader, followers = cluster.leader(), cluster.followers()
@@ -206,7 +205,7 @@ def test_events_of_an_earlier_release_are_adopted(folder, kafka):
 
 
 def test_nodes_that_start_together_form_one_cluster_and_can_lose_their_directories(folder, kafka):
-    with Cluster(folder, brokers=[kafka.address]) as cluster:
+    with Cluster(folder, brokers=[kafka.address], fails_over=True) as cluster:
         for node in cluster.nodes:
             cluster.put_on_kafka(node).launch()
         wait("three nodes", lambda: len(cluster.status(cluster.leader()).get("in_sync", [])) == 3)
@@ -236,7 +235,7 @@ def test_a_node_joins_while_the_leader_never_rests(folder, kafka):
 
 
 def test_kafka_follows_the_deletion_of_records_and_topics(folder, kafka):
-    with Cluster(folder, 2, {"event_log.maintenance_interval": "1s"}, is_patient=True, brokers=[kafka.address]) as cluster:
+    with Cluster(folder, 2, {"event_log.maintenance_interval": "1s"}, brokers=[kafka.address]) as cluster:
         leader, [away] = cluster.start().leader(), cluster.followers()
         leader.run("log", "topic", "create", "orders", "--segment-bytes=16KiB", "--retention-bytes=16KiB")
         leader.run("log", "topic", "create", "jobs")
@@ -298,7 +297,7 @@ def test_imported_records_that_kafka_would_refuse_or_change_reach_the_other_node
     node.run("log", "import", export)
     other = start(node_of(kafka.address, folder, "other"))
     own, copy = (each.run("log", "export", "odd").stdout.splitlines()[1:-1] for each in (node, other))
-    assert len(own) == len(odd) and own == copy and not node.lines("stepping down")
+    assert len(own) == len(odd) and own == copy and not node.settle().lines("stepping down")
 
 
 def test_a_node_that_another_program_holds_up_names_the_topic_and_can_stop(folder, kafka):
@@ -335,7 +334,6 @@ def test_records_that_kafka_has_lost_are_reported_and_come_back_from_a_node(fold
     assert records(start(other), "orders") == [(0, None, "kept")]
 
 
-@pytest.mark.long
 def test_no_node_takes_over_without_the_records_that_a_restored_kafka_has_lost(folder, kafka):
     ahead, behind = (start(node_of(kafka.address, folder, name)) for name in ("ahead", "behind"))
     ahead.run("log", "topic", "create", "orders")
@@ -420,7 +418,7 @@ def test_a_client_may_change_nodes_although_markers_are_late(folder, proxied, st
         def own(node):
             return settings | {"sync.http.listen": f"127.0.0.1:{ports[node.name]}"}
 
-        cluster = stack.enter_context(Cluster(folder, 2, own, is_patient=True, brokers=[address])).start()
+        cluster = stack.enter_context(Cluster(folder, 2, own, brokers=[address])).start()
         proxy.stdin.write(b"Markers late 0.2\n")
         turns = 60 if long else 6
         asyncio.run(write_and_read_in_turns(ports.values(), sync.User(provider.url, "alice"), turns))
@@ -438,7 +436,7 @@ FATAL += [["AddPartitionsToTxn 29"], ["AddPartitionsToTxn 47"], ["AddPartitionsT
 FATAL += [["EndTxn 90", f"InitProducerId {fault}"] for fault in (14, 90, "lost")]
 
 
-def test_errors_of_the_cluster_lose_nothing(folder, proxied, long):
+def test_errors_of_the_cluster_lose_nothing(folder, proxied):
     _, proxy, address = proxied
 
     def settings(node):
@@ -451,20 +449,19 @@ def test_errors_of_the_cluster_lose_nothing(folder, proxied, long):
         wait(f"{faults}", lambda: all(fault in proxy.output()[before:] for fault in faults))
         history.wait_for_writes(5)
 
-    with Cluster(folder, 2, settings, brokers=[address]) as cluster:
+    with Cluster(folder, 2, settings, fails_over=True, brokers=[address]) as cluster:
         cluster.start()
-        with History([node.grpc for node in cluster.nodes]) as history:
+        with History([node.grpc for node in cluster.nodes], 0.1) as history:
             for fault in RETRIED:
                 inflict([fault])
             assert not any(node.lines("stepping down", cause="transaction in Kafka failed") for node in cluster.nodes)
-            for faults in FATAL if long else FATAL[:2]:
+            for faults in FATAL:
                 inflict(faults)
         cluster.settle()
         wait("equal records", lambda: len({str(records(node, TOPIC)) for node in cluster.nodes}) == 1)
         history.check([value for _, _, value in records(cluster.leader(), TOPIC)])
 
 
-@pytest.mark.long
 def test_without_kafka_nothing_is_acknowledged_and_the_node_says_why(folder, kafka):
     address = f"127.0.0.1:{free_port()}"
     node = node_of(kafka.address, folder)

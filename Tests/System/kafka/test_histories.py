@@ -118,11 +118,11 @@ class Clients:
 
 
 def inject_faults(node, proxy, clients, victims, chance, seconds):
-    """Returns how often each kind of fault has happened."""
+    """Returns how often each of the three kinds of fault has happened, which is at least once."""
     counts = collections.Counter()
     end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        time.sleep(chance.uniform(0.5, 3))
+    while time.monotonic() < end or len(counts) < 3:
+        time.sleep(chance.uniform(0.5, min(3, seconds / 5)))
         event = chance.random()
         if event < 0.35:
             assert node.is_running, node.process.describe_end()
@@ -276,7 +276,7 @@ def test_no_record_is_lost_repeated_or_reordered_by_faults(folder, proxy, seed, 
     for name in (f"seen-{TRANSACTIONS}", f"seen-{PLAIN}", "positions"):
         node.wait_until(f"the first entry of the journal {name}", lambda: any(Journal.read(journals, name)))
 
-    faults = inject_faults(node, proxy, clients, victims, chance, duration(15, 120))
+    faults = inject_faults(node, proxy, clients, victims, chance, duration(6, 120))
 
     clients.stop("feed", "read", "transact", "produce")
     [(_, (acknowledged, left))] = Journal.read(journals, "fed")

@@ -7,7 +7,7 @@ import random
 import sqlite3
 import time
 
-from ..harness import PATIENCE
+from ..harness import PATIENCE, wait
 from ..harness.postgres import Postgres
 
 ACCOUNTS = 200
@@ -66,6 +66,7 @@ def sqlite(turn, mode):
         ]
         for writer in writers:
             writer.start()
+        wait("a commit", lambda: any(log.stat().st_size for log in logs))
         time.sleep(turn.rng.uniform(0.1, 1.5))  # lint:allow-sleep: the moment of the kill is random
         for writer in writers:
             assert writer.is_alive(), f"a writer ended with {writer.exitcode}"

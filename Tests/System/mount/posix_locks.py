@@ -143,9 +143,10 @@ def deadlock():
         set_lock(file.fileno(), WRITE, 0, 1)
 
         child = waiting_child(lambda other: set_lock(other, WRITE, 0, 1, waits=True), lambda other: set_lock(other, WRITE, 1, 1))
-        yield "waiting for each other", attempt(set_lock, file.fileno(), WRITE, 1, 1, waits=True)
+        ours = attempt(set_lock, file.fileno(), WRITE, 1, 1, waits=True)
         set_lock(file.fileno(), UNLOCK)
-        yield "the other", status(child)
+        # The request that reaches the file system last is refused, and the child's may still be on its way when we send ours.
+        yield "waiting for each other", sorted([0 if ours == "ok" else getattr(errno, str(ours)), status(child)])
 
 
 @case("flock")

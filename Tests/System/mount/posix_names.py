@@ -328,17 +328,21 @@ def names_of_a_directory():
     yield "times", times(lambda: os.listdir("."), ".")
 
 
+# With names of this length, a few hundred entries fill several of the buffers in which a directory is read.
+LONG = "long" * 55
+
+
 @case("readdir")
 def changes_while_reading():
-    names = {f"{'long' * 20}-{number}" for number in range(3000)}
+    names = {f"{LONG}-{number}" for number in range(600)}
     for name in names:
         opened(name, os.O_CREAT | os.O_WRONLY)
     stream = LIBC.opendir(b".")
-    seen = entries(stream, 1000)
+    seen = entries(stream, 200)
     removed = set(sorted(names - set(seen))[::2]) | set(sorted(names & set(seen))[::2])
     for name in removed:
         os.unlink(name)
-    for number in range(500):
+    for number in range(100):
         opened(f"new-{number}", os.O_CREAT | os.O_WRONLY)
     seen += entries(stream)
     stable = [name for name in seen if name in names - removed]
@@ -349,10 +353,10 @@ def changes_while_reading():
 
 @case("readdir")
 def positions():
-    for number in range(2000):
-        opened(f"file-{number}", os.O_CREAT | os.O_WRONLY)
+    for number in range(400):
+        opened(f"{LONG}-{number}", os.O_CREAT | os.O_WRONLY)
     stream = LIBC.opendir(b".")
-    entries(stream, 1500)
+    entries(stream, 300)
     position = LIBC.telldir(stream)
     rest = entries(stream)
     LIBC.seekdir(stream, position)
@@ -362,8 +366,8 @@ def positions():
 
 @case("readdir")
 def removing_everything_while_reading():
-    for number in range(3000):
-        opened(f"file-{number}", os.O_CREAT | os.O_WRONLY)
+    for number in range(400):
+        opened(f"{LONG}-{number}", os.O_CREAT | os.O_WRONLY)
     with os.scandir(".") as listing:
         for entry in listing:
             os.unlink(entry.name)
@@ -372,15 +376,15 @@ def removing_everything_while_reading():
 
 @case("readdir")
 def renaming_everything_while_reading():
-    for number in range(1000):
-        opened(f"file-{number}", os.O_CREAT | os.O_WRONLY)
+    for number in range(300):
+        opened(f"{LONG}-{number}", os.O_CREAT | os.O_WRONLY)
     count = 0
     with os.scandir(".") as listing:
         for entry in listing:
             count += 1
             if count > 10_000:
                 break
-            os.rename(entry.name, f"{entry.name}.renamed")
+            os.rename(entry.name, f"{LONG}-renamed-{count}")
     yield "it ends", count <= 10_000
     yield "names", len(os.listdir("."))
 

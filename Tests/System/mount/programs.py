@@ -45,7 +45,7 @@ def dbench(turn):
 
 def fio(turn):
     """Random writes whose blocks carry checksums, which are read back."""
-    size = "16m" if turn.is_short else "256m"
+    size = "2m" if turn.is_short else "256m"
     jobs = {
         "writes": ["--rw=randwrite", "--bs=4k", "--ioengine=psync", "--fsync=64"],
         "sizes": ["--rw=randwrite", "--bsrange=512-128k", "--ioengine=psync"],

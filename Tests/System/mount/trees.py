@@ -93,7 +93,7 @@ def git(turn):
     origin.mkdir()
     call(origin, "init", "--quiet", "--initial-branch=main")
     for commit in range(6):
-        for _ in range(60 if turn.is_short else 200):
+        for _ in range(15 if turn.is_short else 200):
             path = origin / f"d{rng.randrange(20)}" / f"e{rng.randrange(3)}" / f"f{rng.randrange(40)}"
             if path.exists() and rng.random() < 0.3:
                 path.unlink()
@@ -131,7 +131,7 @@ def git(turn):
 def tar(turn):
     """Extracts an archive, compares it, and archives what was extracted."""
     source, copy, archive = turn.outside / "tree", turn.folder / "tree", turn.outside / "tree.tar"
-    count = make_tree(source, turn.rng, 300 if turn.is_short else 3000)
+    count = make_tree(source, turn.rng, 80 if turn.is_short else 3000)
     turn.run("tar", "--create", "--sparse", "--format=pax", "--file", archive, "--directory", turn.outside, "tree")
     turn.run("tar", "--extract", "--preserve-permissions", "--file", archive, "--directory", turn.folder)
     turn.run("tar", "--compare", "--file", archive, "--directory", turn.folder)
@@ -146,7 +146,7 @@ def tar(turn):
 def rsync(turn):
     """Copies a tree, changes it, copies it again, and finds no difference."""
     source, copy = turn.outside / "tree", turn.folder / "tree"
-    count = make_tree(source, turn.rng, 300 if turn.is_short else 3000)
+    count = make_tree(source, turn.rng, 80 if turn.is_short else 3000)
     command = ["rsync", "--archive", "--hard-links", "--checksum", "--delete", f"{source}/", f"{copy}/"]
     turn.run(*command)
     compare(describe(source), describe(copy))
@@ -165,7 +165,7 @@ def rsync(turn):
 
 def create(turn):
     """Creates many small files in several directories at once, half of them with fsync, and reads, renames and deletes them."""
-    count, threads, seed = 400 if turn.is_short else 5000, 4, turn.rng.getrandbits(30)
+    count, threads, seed = 100 if turn.is_short else 5000, 4, turn.rng.getrandbits(30)
 
     def content(thread, number):
         return hashlib.sha256(f"{seed} {thread} {number}".encode()).digest() * (number % 300)
@@ -308,7 +308,7 @@ class RandomFile:
 
 def random_operations(turn):
     """Random reads, writes, truncations and mappings of one file, compared with a buffer."""
-    count = 1500 if turn.is_short else 10_000
+    count = 500 if turn.is_short else 10_000
     file = RandomFile(turn.folder / "file", turn.rng)
     for number in range(count):
         file.step()

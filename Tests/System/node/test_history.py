@@ -112,7 +112,7 @@ def test_months_with_an_hour_of_history_leave_the_directory_flat(folder, long):
         notes.write(100 + week, SECRET.encode() * 1000)
         notes.write(100 + week, None)
         assert wait("a look at all files", lambda: files_with(SECRET, node.data), ignoring=OSError)
-        assert len(node.lines("history trimmed")) == week, "events were deleted before their time"
+        assert len(node.settle().lines("history trimmed")) == week, "events were deleted before their time"
         clock.advance(7 * DAY)
         # A request to the node could time out by the jump.
         node.wait_for_lines("tables renewed", week + 1)
@@ -136,14 +136,13 @@ def test_months_with_an_hour_of_history_leave_the_directory_flat(folder, long):
     stop_and_verify(node)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("store", ["sqlite", "postgres"])
 def test_kills_during_steps_lose_nothing(folder, store, seed, duration):
     with contextlib.ExitStack() as stack:
         node, chance = Node(folder / "node", QUICK | {"history.sync": "1s"}), random.Random(seed)
         if store == "postgres":
             node.settings |= in_postgres(stack.enter_context(Postgres(folder / "postgres")))
-        notes, end = Notes(node), time.monotonic() + duration(20, 60)
+        notes, end = Notes(node), time.monotonic() + duration(6, 60)
         node.start()
         notes.sign_in()
         notes.write(0, SECRET.encode())
@@ -223,7 +222,7 @@ def test_trimmed_copies_do_not_replace_a_later_log_of_other_disks(folder):
     assert not (node.data / "log/damaged").exists()
 
 
-@pytest.mark.parametrize("left", ["nothing", pytest.param("an old backup", marks=pytest.mark.long)])
+@pytest.mark.parametrize("left", ["nothing", "an old backup"])
 def test_files_are_recovered_from_trimmed_copies(folder, left):
     node = FilesNode.with_disks(folder, 3, CODING | FILES).start()
     node.store("/old", "old content")
@@ -289,13 +288,12 @@ def test_disks_without_a_copy_get_no_segment_from_a_step(folder):
     assert [bool(list(folder.glob(f"d{number}/log-copy/*/*.log"))) for number in range(3)] == [True, True, False]
 
 
-@pytest.mark.long
 def test_trimmed_copies_do_not_replace_a_log_that_has_gone_on_without_them(folder):
     def move(source, target, *disks):
         for disk in disks:
             (folder / source.format(disk)).rename(folder / target.format(disk))
 
-    node = FilesNode.with_disks(folder, 4, CODING | {"files.data_chunks": 1} | QUICK)
+    node = FilesNode.with_disks(folder, 4, CODING | {"files.data_chunks": 1, "files.disk_check_interval": "1s"} | QUICK)
     node.store("/file", "content")
     shutil.copytree(node.data, folder / "backup", symlinks=True)
     node.settings |= FILES
@@ -341,7 +339,6 @@ def test_history_and_deleted_files_wait_for_a_disk_that_was_away_at_the_start(fo
     stop_and_verify(node)
 
 
-@pytest.mark.long
 def test_an_outdated_copy_is_passed_over_and_the_others_repair_the_baseline(folder):
     node = FilesNode.with_disks(folder, 3, CODING | FILES).start()
     node.store(f"/{SECRET}", "content")
@@ -415,7 +412,6 @@ def test_a_follower_learns_of_a_revocation_whose_event_is_deleted(folder):
         )
 
 
-@pytest.mark.long
 def test_the_timeline_keeps_its_entries(folder):
     node = Broker(folder, QUICK | {"bangumi.timeline": True, "history.timeline": "1s"}).start()
     assert node.produce("timeline", "key", post("a teapot")) is None
@@ -424,7 +420,6 @@ def test_the_timeline_keeps_its_entries(folder):
     stop_and_verify(node)
 
 
-@pytest.mark.long
 def test_the_catalogue_forgets_a_comment_and_takes_another_import(folder):
     node = BangumiNode(
         folder, QUICK | {"history.canal": "2s", "topics": {"timeline": {"retention_age": "1s", "segment_age": "1s"}}}
@@ -442,7 +437,6 @@ def test_the_catalogue_forgets_a_comment_and_takes_another_import(folder):
     node.verify_replay()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("store", ["sqlite", "postgres"])
 def test_captured_tables_and_their_readers_outlive_their_descriptions(folder, store):
     with contextlib.ExitStack() as stack:
@@ -482,7 +476,7 @@ def test_captured_tables_and_their_readers_outlive_their_descriptions(folder, st
 @pytest.mark.long
 @pytest.mark.any_engine
 def test_absent_and_new_nodes_of_a_cluster_begin_at_the_baseline(folder):
-    with FilesCluster(folder, 3, FILES).start() as cluster:
+    with FilesCluster(folder, 3, FILES, fails_over=True).start() as cluster:
         contents = {}
 
         def store_and_trim(name):

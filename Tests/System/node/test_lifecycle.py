@@ -188,9 +188,8 @@ def test_inherited_sockets_are_found_by_name(folder):
         assert "FileDescriptorName=" in node.process.finish(78)
 
 
-@pytest.mark.long
 def test_a_leader_keeps_its_sockets_through_a_transfer_and_hands_over_after_draining(folder, manager):
-    with Cluster(folder, settings={"shutdown.drain_delay": "1s", "access.anonymous": "read"}, is_patient=True) as cluster:
+    with Cluster(folder, settings={"shutdown.drain_delay": "1s", "access.anonymous": "read"}) as cluster:
         first, second, _ = cluster.nodes
         tables = free_port()
         for node in cluster.nodes:
@@ -205,7 +204,7 @@ def test_a_leader_keeps_its_sockets_through_a_transfer_and_hands_over_after_drai
         first.run("cluster", "transfer", second.name)
         assert status(tables, "/healthz") == 200
         manager.wait_for("READY=1", 2)
-        assert "STOPPING" not in manager.states and not first.lines("waiting for load balancers")
+        assert "STOPPING" not in manager.states and not first.settle().lines("waiting for load balancers")
         cluster.settle()
         second.stop()
         assert second.lines("waiting for load balancers")
@@ -246,7 +245,6 @@ def test_alerts_have_metrics_for_space_and_scrubbing(folder):
         assert any(name.startswith("varve_build_info{version=") for name in metrics)
 
 
-@pytest.mark.long
 @pytest.mark.needs("loop")
 def test_a_full_disk_is_reported_and_appends_resume_when_space_is_back(folder):
     LoopDisk(folder / "data", 64 << 20)

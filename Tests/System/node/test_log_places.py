@@ -324,9 +324,9 @@ ROWS = {
 def working_cells():
     for (key, place), reason in table().items():
         for store in () if reason or place == "cluster" or not ROWS[key][0] else ("sqlite", "postgres"):
-            is_cheap = place != "kafka" and store == "sqlite" and key not in ("canal", "bangumi.mysql.address")
-            is_sample = key == "sync.http.listen" and (place, store) in [("kafka", "sqlite"), ("follower", "postgres")]
-            yield pytest.param(key, place, store, marks=[] if is_cheap or is_sample else [pytest.mark.long])
+            # Each feature meets each place and each store. A long run has all three together as well.
+            is_pairing = store == "sqlite" or place == "own" or key == "sync.http.listen"
+            yield pytest.param(key, place, store, marks=[] if is_pairing else [pytest.mark.long])
 
 
 def test_the_table_has_every_row():

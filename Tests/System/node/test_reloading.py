@@ -36,12 +36,14 @@ def test_tokens_are_added_changed_and_removed(folder):
         configure("ops", "guest")
         assert "guest" in reload(node)["cause"]
         assert admitted(node, "old", "new") == ["old"]
-        assert node.metrics()["varve_secrets_reload_failed"] == 1 and "the last reload failed" in node.run("status").stdout
+        assert (
+            node.settle().metrics()["varve_secrets_reload_failed"] == 1 and "the last reload failed" in node.run("status").stdout
+        )
 
         (folder / "guest").write_text(token("guest"))
         assert reload(node)["msg"] == "reloaded" and not node.lines("need a restart")
         assert admitted(node, "old", "new", "guest") == ["new", "guest"]
-        assert node.metrics()["varve_secrets_reload_failed"] == 0
+        assert node.settle().metrics()["varve_secrets_reload_failed"] == 0
 
         configure("guest", runtime={"loops": 3})
         assert send(node.admin_port, "POST", f"{PREFIX}/certificates/reload", "guest", {}).json == {
@@ -60,7 +62,7 @@ def test_a_leader_that_steps_down_keeps_its_configuration_and_its_secrets(folder
     configuration = {"access": {"tokens": {"ops": {"token_file": str(secret), "right": "manage"}}}}
     secret.write_text(token("old"))
     file.write_text(json.dumps(configuration))
-    with Cluster(folder, 2, is_patient=True) as cluster:
+    with Cluster(folder, 2) as cluster:
         for node in cluster.nodes:
             node.options.append(f"--config={file}")
         leader, [follower] = cluster.start().leader(), cluster.followers()
@@ -73,7 +75,7 @@ def test_a_leader_that_steps_down_keeps_its_configuration_and_its_secrets(folder
         leader.wait_for_lines("node ready", 2)
         assert cluster.settle()["in_sync"] and cluster.status(leader)["role"] == "follower"
         assert admitted(leader, "old", "new") == ["new"] and not (leader.folder / "another").exists()
-        assert leader.metrics()["varve_secrets_reload_failed"] == 1
+        assert leader.settle().metrics()["varve_secrets_reload_failed"] == 1
 
         # A SIGHUP during a transfer has no effect, so the restart itself reloads.
         secret.write_text(token("newest"))
@@ -128,7 +130,6 @@ def test_a_shared_token_has_the_lowest_right(folder):
         assert node.wait_for_lines("principals have the same token")[0]["used"] == "d"
 
 
-@pytest.mark.long
 def test_a_reload_that_hangs_fails_and_lets_the_next_one_run(folder):
     os.mkfifo(folder / "pipe")
     write_tokens(folder, principals(old={}))
@@ -163,7 +164,6 @@ def test_a_follower_changes_its_token_and_its_authority(folder):
         wait("the follower to read the log", lambda: "anna" in follower.run("access", "list", code=None).stdout)
 
 
-@pytest.mark.long
 def test_new_connections_to_postgres_use_the_new_password(folder):
     postgres = Postgres(folder / "postgres")
     (postgres.data / "pg_hba.conf").write_text("host all node 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n")
@@ -174,7 +174,7 @@ def test_new_connections_to_postgres_use_the_new_password(folder):
 
         (folder / "connection").write_text(postgres.address.replace("varve@", "other:theirs@"))
         reload(node)
-        assert node.lines("need a restart", keys="projections.postgres.connection") and not node.lines("secret changed")
+        assert node.settle().lines("need a restart", keys="projections.postgres.connection") and not node.lines("secret changed")
 
         postgres.query("alter role node password 'new'")
         (folder / "connection").write_text(postgres.address.replace("varve@", "node:new@"))
@@ -183,7 +183,6 @@ def test_new_connections_to_postgres_use_the_new_password(folder):
         wait("a change", lambda: node.run("cluster", "init", "lake", code=None).returncode == 0)
 
 
-@pytest.mark.long
 def test_a_bridge_reconnects_with_the_new_password(folder):
     (folder / "token").write_text(token("old"))
     address, tokens = f"127.0.0.1:{free_port()}", {"bridge": {"token_file": "../token", "right": "manage"}}

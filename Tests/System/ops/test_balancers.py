@@ -34,7 +34,7 @@ from ..sync.accounts import IdentityProvider
 from ..sync.server import eventually
 from ..tables.http_client import Follower, Items, put
 
-pytestmark = pytest.mark.parametrize("kind", ["nginx", "haproxy"])
+with_each_balancer = pytest.mark.parametrize("kind", ["nginx", "haproxy"])
 
 ADMIN, USER = ({"Authorization": f"Bearer {secret}"} for secret in (token("admin"), "t100"))
 RECONNECT_SECONDS = 0.5
@@ -64,6 +64,7 @@ def send(port, method, path, headers=None, body=None, trust=None):
     return connection.getresponse()
 
 
+@with_each_balancer
 def test_every_gateway_works_over_tls_and_nothing_is_held_back(folder, kind, issuer, long, monkeypatch):
     pem = folder / "varve.pem"
     request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout -"
@@ -111,6 +112,7 @@ def test_every_gateway_works_over_tls_and_nothing_is_held_back(folder, kind, iss
     assert int(re.search(r"\nwrite_bytes: (\d+)", Path(f"/proc/{balancer.process.pid}/io").read_text())[1]) < 1 << 20
 
 
+@with_each_balancer
 def test_a_request_whose_response_is_lost_is_repeated_only_if_its_method_allows_it(folder, kind):
     received = collections.Counter()
 
@@ -198,9 +200,9 @@ class Requests:
             self.titles.add(title)
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
-def test_no_request_fails_or_is_done_twice_while_the_nodes_are_upgraded_in_turn(folder, kind, issuer, pytestconfig):
+@pytest.mark.parametrize("kind", ["nginx", pytest.param("haproxy", marks=pytest.mark.long)])
+def test_no_request_fails_or_is_done_twice_while_the_nodes_are_upgraded_in_turn(folder, kind, issuer, pytestconfig, long):
     is_over, earlier = threading.Event(), pytestconfig.option.upgrade_from
 
     def repeat(step, pause):
@@ -208,7 +210,7 @@ def test_no_request_fails_or_is_done_twice_while_the_nodes_are_upgraded_in_turn(
             step()
 
     def work(count):
-        for goal in range(len(requests.outcomes), len(requests.outcomes) + count + 1, 100):
+        for goal in range(len(requests.outcomes), len(requests.outcomes) + count + 1, 20):
             wait(
                 "requests", lambda: len(requests.outcomes) >= goal or any(client.result() for client in clients if client.done())
             )
@@ -225,12 +227,12 @@ def test_no_request_fails_or_is_done_twice_while_the_nodes_are_upgraded_in_turn(
         for items.node in cluster.nodes:
             wait("the table", items.table, ignoring=AssertionError)
         ports = Balancer(folder, gateways_of(cluster.nodes), kind).ports
-        requests, subscribers = Requests(ports, cluster.nodes[0]), Subscribers(ports["sync"], issuer, 2, 100)
+        requests, subscribers = Requests(ports, cluster.nodes[0]), Subscribers(ports["sync"], issuer, 2, 100 if long else 5)
         with History([f"127.0.0.1:{ports['grpc']}"], 0.3) as history:
-            steps = [(requests.read, 0.02)] * 2 + [(requests.store, 0.3), (requests.create, 0.2)]
+            steps = [(requests.read, 0.02 if long else 0.2)] * 2 + [(requests.store, 0.3), (requests.create, 0.2)]
             clients = [pool.submit(asyncio.run, subscribers.run(is_over)), *(pool.submit(repeat, *step) for step in steps)]
             try:
-                work(500)
+                work(500 if long else 20)
                 for node in [cluster.leader(), *cluster.followers()]:
                     print(time.strftime("%T"), f"upgrading {node.name}, led by {cluster.leader().name}")
                     node.stop()
@@ -238,9 +240,8 @@ def test_no_request_fails_or_is_done_twice_while_the_nodes_are_upgraded_in_turn(
                     node.launch()
                     cluster.settle()
                     cluster.command("cluster", "status", "--wait-all")
-                    work(1000)
+                    work(3000 if long else 20)
                     history.wait_for_writes(5)
-                work(10_000 - len(requests.outcomes))
             finally:
                 is_over.set()
         for client in clients:

@@ -8,9 +8,7 @@ import urllib.parse
 import pytest
 import yaml
 
-from ..cluster.test_faults import not_beside_the_console
 from ..cluster.test_files import FileHosts
-from ..conftest import MEMORY
 from ..harness import ROOT, Process, free_port, get, run, wait
 from ..soak.load import Load
 
@@ -113,7 +111,7 @@ def test_each_alert_fires_for_its_series_but_not_just_below_nor_for_a_restart(fo
         write(f"{name}-{number}", [rule], tests)
     run([PEER / "promtool", "check", "config", FOLDER / "prometheus.yml"])
     # It creates and syncs a database for each test, which is slow on a busy disk.
-    run([PEER / "promtool", "test", "rules", *folder.glob("*.test")], env={"TMPDIR": MEMORY})
+    run([PEER / "promtool", "test", "rules", *folder.glob("*.test")], env={"TMPDIR": folder})
 
 
 def test_metrics_are_in_the_reference_and_alerts_have_runbooks():
@@ -143,7 +141,7 @@ class Prometheus:
         text = (copy / "prometheus.yml").read_text()
         for number, node in enumerate(nodes, 1):
             text = text.replace(f"10.0.0.{number}:7070", f"{node.admin_host}:{node.admin_port}")
-        (copy / "prometheus.yml").write_text(text)
+        (copy / "prometheus.yml").write_text(re.sub(r"_interval: \w+", "_interval: 2s", text))
         options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address=127.0.0.1:{self.port}"]
         process = Process([PEER / "prometheus", *options], copy / "log", cwd=copy)
         process.wait_until("Prometheus to start", lambda: self.has("up"), ignoring=OSError)
@@ -156,7 +154,6 @@ class Prometheus:
 
 
 @pytest.mark.long
-@not_beside_the_console
 @pytest.mark.needs("root", "fuse", "loop")
 def test_a_busy_cluster_fills_every_panel_and_a_lost_disk_raises_an_alert_until_it_is_replaced(folder):
     with FileHosts(folder, 3) as cluster, Load(folder, cluster) as load:

@@ -5,9 +5,9 @@ from .tools import debian_root, make_packages
 
 
 @pytest.fixture(scope="session")
-def dist():
-    for folder in temporary_folder("dist"):
-        yield make_packages(folder)
+def dist(request, long):
+    for folder in temporary_folder(request):
+        yield make_packages(folder, long)
 
 
 @pytest.fixture(scope="session")

@@ -8,7 +8,6 @@ from pathlib import Path
 
 from ..harness import PATIENCE, ROOT, Process, run
 from ..harness.installed import INSTALLATION_PATIENCE
-from .tools import from_debian
 
 USER = 10001
 
@@ -17,7 +16,7 @@ class Image:
     def __init__(self, folder, debian, dist):
         def buildah(*arguments):
             storage = ["--root", folder / "storage", "--runroot", folder / "run", "--storage-driver", "overlay"]
-            return run([from_debian("buildah"), *storage, *arguments], seconds=INSTALLATION_PATIENCE).stdout.strip()
+            return run(["buildah", *storage, *arguments], seconds=INSTALLATION_PATIENCE).stdout.strip()
 
         base = buildah("from", "scratch")
         run(["cp", "--archive", f"{debian}/.", buildah("mount", base)], seconds=INSTALLATION_PATIENCE)

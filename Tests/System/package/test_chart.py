@@ -7,8 +7,6 @@ from ..harness import PATIENCE, ROOT, VARVE, run
 from .chart import CHART, EVERY_GATEWAY, helm, render, values_of_guide
 from .tools import validate_for_kubernetes
 
-pytestmark = pytest.mark.long
-
 OFF, ON = {"enabled": False}, {"enabled": True, "labels": {"release": "prometheus"}}
 VARIANTS = {
     "default": {},

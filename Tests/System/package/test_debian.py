@@ -12,9 +12,9 @@ from ..harness import PATIENCE, ROOT, Process, run
 from ..harness.network import Network
 from ..harness.s3 import S3
 from .machine import Machine, guide
-from .tools import from_debian, make_packages
+from .tools import make_packages
 
-pytestmark = [pytest.mark.long, pytest.mark.needs("root"), pytest.mark.xdist_group("package")]
+pytestmark = pytest.mark.needs("root", "the optimized build")
 
 NEXT_VERSION = "999"
 SERVICES = "varve.service varve@second.service varve-volume.service"
@@ -51,11 +51,12 @@ def machine(boot, package):
     return machine
 
 
+@pytest.mark.long
 def test_packages_are_small_reproducible_and_pass_lintian(dist, package, folder):
     assert package.stat().st_size < 30_000_000
-    again = make_packages(folder / "again", TZ="Asia/Tokyo", TMPDIR=folder)
+    again = make_packages(folder / "again", is_full=True, TZ="Asia/Tokyo", TMPDIR=folder)
     assert (again / "SHA256SUMS").read_text() == (dist / "SHA256SUMS").read_text()
-    run([from_debian("lintian"), "--fail-on", "error,warning", *dist.glob("*.deb")], seconds=20 * PATIENCE)
+    run(["lintian", "--fail-on", "error,warning", *dist.glob("*.deb")], seconds=20 * PATIENCE)
 
     for path in dist.glob("*.deb"):
         run(["dpkg-deb", "--extract", path, folder / "root"])
@@ -125,7 +126,7 @@ def test_units_work_in_their_sandbox(machine, folder):
     assert "Read-only" in machine.run(f"nsenter --mount --target {process} touch /srv/other/file", code=1).stderr
     assert not re.findall("a-secret-of|Operation not permitted", machine.run("ps axeww; journalctl -t varve").stdout)
 
-    master = [ROOT / ".peers/bin/weed", "master", "-ip=127.0.0.1", f"-mdir={folder}", "-peers=none", "-telemetry=false"]
+    master = [ROOT / ".venv/bin/weed", "master", "-ip=127.0.0.1", f"-mdir={folder}", "-peers=none", "-telemetry=false"]
     Process(["nsenter", "--net", "--target", machine.pid, *master], folder / "master.log")
     machine.run(f"echo 'admin: {{listen: \"127.0.0.1:7071\"}}' > /etc/varve/second.yaml; systemctl start {SERVICES}")
     machine.run(f"systemctl reload {SERVICES}; varve status --data /var/lib/varve-second; curl -f 127.0.0.1:8080/status")
@@ -163,6 +164,7 @@ def test_tarball(boot, dist):
     assert machine.property("User") == "varve"
 
 
+@pytest.mark.long
 def test_three_nodes_are_installed_upgraded_repaired_and_restored_by_the_guides(boot, package, next_package, folder):
     network = Network(folder)
     # The machines only talk to each other, and to the bucket.

@@ -2,37 +2,31 @@
 
 import os
 import shutil
-import sys
+import zlib
 
 from ..harness import ROOT, VARVE, run
-from ..harness.installed import INSTALLATION_PATIENCE, install_from_conda, installed
+from ..harness.installed import INSTALLATION_PATIENCE, installed
 
 APT = {"env": {"DEBIAN_FRONTEND": "noninteractive"}, "seconds": INSTALLATION_PATIENCE}
 
 
-def make_packages(folder, **environment):
-    run([ROOT / "scripts/package", VARVE, folder], env=environment, seconds=INSTALLATION_PATIENCE)
+def make_packages(folder, is_full, **environment):
+    """Unless `is_full`, the packages are not compressed, and the symbols lack the debug information. Both take minutes."""
+    folder.mkdir(exist_ok=True)
+    program = VARVE if is_full else folder / "varve"
+    if not is_full:
+        run(["objcopy", "--strip-debug", VARVE, program])
+        environment["DPKG_DEB_COMPRESSOR_TYPE"] = "none"
+    run([ROOT / "scripts/package", program, folder], env=environment, seconds=INSTALLATION_PATIENCE)
     return folder
 
 
-def from_debian(program):
-    if not shutil.which(program):
-        run(["apt-get", "update"], **APT)
-        run(["apt-get", "-o", "DPkg::Lock::Timeout=600", "install", "-y", "--no-install-recommends", program], **APT)
-    return program
-
-
 def from_conda(program):
-    folder = installed("containers", lambda folder: install_from_conda(folder, "kubernetes-helm=4.2", "docker-compose=5"))
-    return folder / "bin" / program
+    return ROOT / ".peers/containers/bin" / program
 
 
 def validate_for_kubernetes(*arguments, **options):
-    def install(folder):
-        run([sys.executable, "-m", "pip", "install", "--target", folder, "kubernetes-validate==1.37.0"], **APT)
-
-    path = installed("kubernetes-validate", install)
-    return run([sys.executable, "-m", "kubernetes_validate", *arguments], env={"PYTHONPATH": path}, **options).stdout
+    return run([ROOT / ".peers/kubernetes-validate/bin/python", "-m", "kubernetes_validate", *arguments], **options).stdout
 
 
 def debian_root(package):
@@ -45,13 +39,12 @@ def debian_root(package):
             "--include=systemd,dbus,ca-certificates,curl,iproute2,sudo,procps",
         ]
         mirror = os.environ.get("DEBIAN_MIRROR", "http://deb.debian.org/debian")
-        run([from_debian("mmdebstrap"), *options, "bookworm", folder / "root", mirror], **APT)
+        run(["mmdebstrap", *options, "bookworm", folder / "root", mirror], **APT)
+        for name in ("resolv.conf", "hosts"):
+            shutil.copy(f"/etc/{name}", folder / "root/etc")
+        run(["chroot", folder / "root", "apt-get", "update"], **APT)
+        run(["chroot", folder / "root", "apt-get", "satisfy", "-y", "--download-only", needed], **APT)
 
-    root = installed("debian", install) / "root"
-    needed = run(["dpkg-deb", "--field", package, "Depends"]).stdout.strip()
-    for name in ("resolv.conf", "hosts"):
-        shutil.copy(f"/etc/{name}", root / "etc")
-    run(["chroot", root, "apt-get", "update"], **APT)
     by_guides = "etcd-server, haproxy, jq, logrotate, prometheus"
-    run(["chroot", root, "apt-get", "satisfy", "-y", "--download-only", needed, by_guides], **APT)
-    return root
+    needed = run(["dpkg-deb", "--field", package, "Depends"]).stdout.strip() + f", {by_guides}"
+    return installed(f"debian-{zlib.crc32(needed.encode()):08x}", install) / "root"

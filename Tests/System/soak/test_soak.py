@@ -16,7 +16,7 @@ from . import trends
 from .load import PAUSE_SECONDS, Load, TimedHistory
 from .sampler import Sampler
 
-pytestmark = [pytest.mark.long, pytest.mark.needs("root", "fuse", "loop"), faults.not_beside_the_console]
+pytestmark = [pytest.mark.long, pytest.mark.needs("root", "fuse", "loop")]
 
 SAMPLES = ROOT / ".build/soak/samples.jsonl"
 FAULT_COUNT = 80
@@ -45,7 +45,7 @@ ALL_FAULTS = [destroy_follower if fault is faults.replace_follower else fault fo
 
 def test_nothing_grows_and_nothing_acknowledged_is_lost(folder, seed, duration, monkeypatch):
     # Most conditions run a command, which at the usual rate would cost more than the load.
-    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.3)
+    monkeypatch.setattr(waiting, "PAUSE_SECONDS_MINIMUM", waiting.PAUSE_SECONDS_MAXIMUM)
     seconds, quiet_faults = duration(120, 120), itertools.cycle(FOLLOWER_FAULTS)
     all_faults = itertools.cycle(random.Random(seed).sample(ALL_FAULTS, len(ALL_FAULTS)))
     print(f"\nseed {seed}, nodes in {folder}, samples in {SAMPLES}")

@@ -7,8 +7,9 @@ import time
 
 from ..harness import PATIENCE, Node, free_port
 from ..harness.clock import Clock
-from ..harness.waiting import POLL_SECONDS
 from ..harness.web import WITHOUT_PROXIES
+
+POLL_SECONDS = 0.02
 
 
 async def eventually(what, condition):

@@ -7,12 +7,10 @@ import uuid
 import pytest
 
 from ..harness import ROOT, Process, free_port, run
-from ..harness.installed import install_from_conda, installed
 from ..harness.nginx import start_nginx
 from .server import eventually
 
 HOST, ORIGIN = "sync.example.com", "http://127.0.0.1:5173"
-RELEASES = {"caddy": "2.11", "traefik": "3.7"}
 
 
 class Front:
@@ -55,9 +53,7 @@ class Front:
         return start_nginx(self.folder, self.port, f"include {self.example('/etc/nginx/conf.d/sync.conf', changes)};")
 
     def program(self):
-        release = RELEASES[self.kind]
-        folder = installed(f"{self.kind}-{release}", lambda folder: install_from_conda(folder, f"{self.kind}={release}"))
-        return folder / "bin" / self.kind
+        return ROOT / ".peers" / self.kind / "bin" / self.kind
 
     def caddy(self):
         changes = self.files | self.upstream | {f"{HOST} {{": f"{HOST}:{self.port} {{\n  bind 127.0.0.1"}
@@ -111,7 +107,7 @@ class Front:
         return status, content, {name: answer[name] for name in listed(answer, "expose-headers") & answer.keys()}
 
 
-@pytest.fixture(params=["tls", "nginx", *(pytest.param(kind, marks=pytest.mark.long) for kind in RELEASES)])
+@pytest.fixture(params=["tls", "nginx", "caddy", "traefik"])
 def front(request, world, monkeypatch):
     front = Front(world, request.param)
     monkeypatch.setenv("SYNC_AUTHORITY", str(front.certificate))
@@ -158,10 +154,13 @@ async def test_a_page_is_let_in_while_the_browser_keeps_those_of_earlier_visits(
         assert page.subscriptions and page.link.close_codes == []
 
 
-@pytest.mark.long
-async def test_a_page_that_sends_nothing_for_two_minutes_stays_connected(front):
+@pytest.mark.parametrize(
+    "front", ["nginx", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("tls", "caddy", "traefik"))], indirect=True
+)
+async def test_a_page_that_sends_nothing_stays_connected(front, long):
+    """The server sends a keepalive every 30 s."""
     page = await front.page()
-    for count in range(1, 5):
+    for count in range(1, 5 if long else 2):
         await eventually("a keepalive", lambda count=count: page.link.keepalives >= count)
     (await front.page()).write("at once")
     await page.has("at once")

@@ -18,6 +18,7 @@ from .link import Link
 from .server import eventually
 
 
+@pytest.mark.basic
 async def test_notes_reach_the_other_device(world):
     world.start()
     phone, laptop = await world.household("anna", "anna")
@@ -27,6 +28,7 @@ async def test_notes_reach_the_other_device(world):
     await phone.has("milk", "bread")
 
 
+@pytest.mark.basic
 async def test_people_log_in_with_trial_accounts_and_share_a_note(world):
     server = world.server
     server.settings["sync.trial_accounts"] = True
@@ -217,7 +219,6 @@ async def test_all_clients_sync_again_after_the_server_was_killed(world, long):
     assert {tuple(link.close_codes) for link in world.links} == {(1006,)}
 
 
-@pytest.mark.long
 async def test_a_device_is_listed_and_returns_after_an_operator_closes_its_connection(world):
     server = world.start()
     phone, laptop = await world.household("anna", "anna")

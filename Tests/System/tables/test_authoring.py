@@ -9,8 +9,6 @@ import pytest
 from ..harness import ROOT, VARVE, Node, run
 from ..harness.postgres import Postgres
 
-pytestmark = pytest.mark.xdist_group("authoring")
-
 EXAMPLES = ROOT / "docs/examples/projections"
 TOKEN = "the-token-of-a-reader"
 SHOP = """-- @from {topic}

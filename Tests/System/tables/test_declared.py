@@ -17,8 +17,6 @@ from ..admin.api import principals, token
 from ..harness import PATIENCE, Cluster, Node, free_port, get, wait
 from ..harness.postgres import Postgres
 
-pytestmark = pytest.mark.xdist_group("declared")
-
 # `digest` depends on the order of an account's events, and `n` counts them.
 ACCOUNTS = """
 create table accounts (id text not null, n integer not null, digest integer not null, primary key (id));
@@ -168,6 +166,7 @@ def test_a_verification_finds_a_free_order_that_matters(node):
     assert "live:     id='a' n=2 digest=33" in ledger.verify(code=65)
 
 
+@pytest.mark.basic
 def test_only_committed_transactions_are_applied(node):
     ledger = Ledger(node, "committed")
     producer = Producer(ledger.kafka | {"transactional.id": "payments"})
@@ -185,6 +184,7 @@ def test_only_committed_transactions_are_applied(node):
     ledger.verify()
 
 
+@pytest.mark.basic
 def test_a_rejected_event_stops_until_it_is_skipped_or_the_file_is_corrected(node):
     ledger = Ledger(node, "stopping")
     ledger.pay(1, -987654321, 2, "confidential", 3)
@@ -399,7 +399,7 @@ def traffic(ledger, partitions, seed):
     ledger.verify()
 
 
-@pytest.mark.parametrize("store", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
 def test_kills_lose_and_repeat_nothing(request, store, folder, seed, long):
     with new_node(folder, store_settings(request, store, "killed")).start() as node:
         with traffic(Ledger(node, "killed", partitions=8), 8, seed) as more:
@@ -453,7 +453,9 @@ def test_a_build_continues_after_a_kill(folder):
 @pytest.mark.parametrize("store", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
 def test_a_failover_loses_and_repeats_nothing(request, store, folder, seed, long):
     common = OPEN | store_settings(request, store, "failover")
-    with Cluster(folder, settings=lambda node: common | {"kafka.listen": f"{node.host}:{free_port()}"}) as cluster:
+    with Cluster(
+        folder, settings=lambda node: common | {"kafka.listen": f"{node.host}:{free_port()}"}, fails_over=True
+    ) as cluster:
         cluster.start()
         brokers = ",".join(node.settings["kafka.listen"] for node in cluster.nodes)
         single, several = Ledger(cluster.leader(), "single", 1, brokers), Ledger(cluster.leader(), "several", 3, brokers)

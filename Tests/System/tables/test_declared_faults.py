@@ -17,8 +17,6 @@ from ..harness.postgres import Postgres
 from .http_client import fetch, ports, send
 from .test_declared import ACCOUNTS, OPEN, Ledger, new_node
 
-pytestmark = pytest.mark.xdist_group("declared-faults")
-
 
 def damage(path):
     with open(path, "r+b") as file:
@@ -217,7 +215,6 @@ def test_a_replaced_revision_does_not_return_with_lost_or_older_tables(folder):
         assert [first_answer(ledger) for ledger in ledgers] == [[], []]
 
 
-@pytest.mark.long
 def test_a_restore_of_postgresql_under_a_running_node_brings_back_no_revision(folder):
     with Postgres(folder / "database", settings={"fsync": "off"}) as server:
         settings = ports() | {"projections.store": "postgres", "projections.postgres.connection": server.address}

@@ -9,8 +9,6 @@ from confluent_kafka.admin import AdminClient
 from ..harness import PATIENCE
 from .test_declared import ACCOUNTS, Ledger, new_node
 
-pytestmark = pytest.mark.xdist_group("declared-losses")
-
 
 @pytest.fixture(scope="module")
 def node(module_folder):

@@ -14,8 +14,6 @@ from ..cluster.test_services import on_leader
 from ..harness import Cluster, Node, Process, free_port, get, wait
 from ..harness.postgres import Postgres
 
-pytestmark = pytest.mark.xdist_group("direct-sql")
-
 POLICIES = "select path from storage_policies where path <> '/' order by path"
 DECLARATION = """
 -- @from cluster protobuf
@@ -104,7 +102,7 @@ def test_the_link_always_leads_to_whole_tables(folder):
 
 @pytest.mark.any_engine
 def test_sqlite_readers_of_a_follower_through_a_failover_and_a_rebuild(folder):
-    with Cluster(folder) as cluster:
+    with Cluster(folder, fails_over=True) as cluster:
         node = cluster.start().followers()[0]
         on_leader(cluster, "cluster", "policy", "set", "/a")
         with open_link(node) as kept, datasette(node) as shown:
@@ -177,7 +175,7 @@ def test_views_are_replaced_as_a_whole_and_spare_those_of_readers(folder, postgr
 
 @pytest.mark.any_engine
 def test_a_postgresql_session_through_a_rebuild_and_a_failover(folder, postgres, reader):
-    with Cluster(folder, 3, settings(postgres, "lake")) as cluster:
+    with Cluster(folder, 3, settings(postgres, "lake"), fails_over=True) as cluster:
         leader = cluster.start().leader()
         set_policies(leader, "/a")
         reader.execute("create view storage_policies as select path from lake_cluster.storage_policies")

@@ -13,8 +13,6 @@ from ..harness import PATIENCE, Node
 from ..harness.postgres import Postgres
 from .http_client import Items, fetch, ports, put, send
 
-pytestmark = pytest.mark.xdist_group("tables-hostile")
-
 SETTINGS = {
     "access.tokens": principals(
         admin={"right": "manage"},

@@ -9,14 +9,11 @@ import random
 import urllib.parse
 
 import pytest
-from openapi_spec_validator import validate
 
 from ..admin.api import principals, token
 from ..harness import Node, Process, wait
 from ..harness.postgres import Postgres
 from .http_client import Follower, Items, fetch, ports, put, removed, send
-
-pytestmark = pytest.mark.xdist_group("tables-http")
 
 ORIGIN = "https://shop.example"
 NOTES = [None, "", 'a "b", c', "line\nbreak", "用户", "'; drop table items; --"]
@@ -75,6 +72,7 @@ def sign_in(user):
     return [f"-X{option}" for option in options]
 
 
+@pytest.mark.basic
 def test_filters(stock):
     comparisons = {
         "": operator.eq,
@@ -205,7 +203,6 @@ def test_since_returns_the_rows_that_differ_between_two_moments(node):
     items.get("tables/items", since, user="items", status=403)
 
 
-@pytest.mark.long
 def test_since_compares_a_long_table_in_parts(node):
     items = Items(node, "lengthy", *(put(f"{number:05}") for number in range(25_000)))
     since = {"_since": items.position, "_limit": 10_000}
@@ -215,6 +212,7 @@ def test_since_compares_a_long_table_in_parts(node):
     assert changes == [("deleted", id) for id in deleted] + [("inserted", "last")]
 
 
+@pytest.mark.basic
 def test_rights(node, stock):
     requests = [
         ("/stock/queries/on_shelf", {"shelf": "a"}, None, "admin reader b"),
@@ -268,6 +266,9 @@ def test_granting_and_revoking(node, stock):
 
 
 def test_openapi_and_other_sites(node, stock):
+    # `make test` does not install it.
+    from openapi_spec_validator import validate
+
     document = fetch(node, "/stock/openapi.json")
     validate(document)
     assert {"/projections/stock/tables/items/{key}", "/projections/stock/queries/mine"} < set(document["paths"])
@@ -284,6 +285,7 @@ def test_the_command(node, stock):
     assert "did you mean stock?" in node.run("query", "stok", code=65).stderr
 
 
+@pytest.mark.basic
 def test_streams_filter_resume_and_reset(node):
     items = Items(node, "followed", put("a"), put("b", "other"))
     everything, shelf, late = Follower(items), Follower(items, {"shelf": "a"}), Follower(items, {"_from": "now", "id": "c"})

@@ -42,7 +42,7 @@ def open_browser(folder, port, urls):
     return Process(command, folder / "browser.log")
 
 
-@pytest.mark.parametrize("store", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
 def test_copies_equal_the_table(folder, store):
     site = free_port()
     settings = {"access.tokens": principals(admin={"right": "manage"}), "projections.http.origins": [f"http://127.0.0.1:{site}"]}
@@ -50,7 +50,7 @@ def test_copies_equal_the_table(folder, store):
         if store == "postgres":
             server = stack.enter_context(Postgres(folder / "server"))
             settings |= {"projections.store": "postgres", "projections.postgres.connection": server.address}
-        cluster = stack.enter_context(Cluster(folder, settings=lambda node: settings | ports(node.host))).start()
+        cluster = stack.enter_context(Cluster(folder, settings=lambda node: settings | ports(node.host), fails_over=True)).start()
         first, (other, _) = cluster.leader(), cluster.followers()
         items = Items(first, "stock", put("a", amount=1), put("b"), put("c"))
         secret = first.run("access", "add", "page", "--projection=stock=tables").stdout.strip()

@@ -23,8 +23,6 @@ from ..harness.mysql import MARIADB, MySQL
 from ..harness.postgres import Postgres
 from ..node.test_log_places import SyncClient
 
-pytestmark = pytest.mark.xdist_group("views")
-
 RENAME_EXCHANGE = 2
 SHOWN = {
     b"plain": "plain",
@@ -186,7 +184,7 @@ def test_files_are_followed_through_renames_kills_and_a_rebuild(folder, store, s
     assert int(node.wait_for_lines("change topic is current", 2)[-1]["differences"]) == 0
     node.store("/after", "the swap")
     assert "/after" in [row["path"] for row in copy.follow(node)]
-    assert not node.lines("publishing changes failed")
+    assert not node.settle().lines("publishing changes failed")
     node.verify_and_stop()
 
 
@@ -285,7 +283,7 @@ def test_mirrored_tables_are_followed_through_changes_of_their_columns(folder, s
 
 
 def test_the_next_leader_continues_a_change_topic(folder):
-    with Cluster(folder, settings=lambda node: publishing("cluster.storage_policies")).start() as cluster:
+    with Cluster(folder, settings=lambda node: publishing("cluster.storage_policies"), fails_over=True).start() as cluster:
         first, copy = cluster.leader(), Copy("cluster.storage_policies")
         first.run("cluster", "policy", "set", "/before")
         follower = cluster.followers()[0]

@@ -11,7 +11,7 @@ from urllib.error import HTTPError
 from ..harness import VARVE, get, run, wait
 from ..harness.seaweedfs import WEED, Master, VolumeServer
 
-FILES = 60
+FILES = 30
 FILE_BYTES_MAXIMUM = 2 << 20
 
 

@@ -21,7 +21,7 @@ def test_one_table_has_the_volumes_of_all_servers(folder):
 
     (folder / "token").write_text(TOKEN)
     master, servers = Master(folder / "master"), []
-    with Cluster(folder, 2, settings, is_patient=True).start() as cluster:
+    with Cluster(folder, 2, settings).start() as cluster:
         for name, node in zip(("one", "two"), cluster.nodes):
             flags = [f"-id={name}", "-eventLog=map", f"-eventNode={node.settings['grpc.listen']}", "-preStopSeconds=0"]
             servers.append(VolumeServer(folder / name, [VARVE, "volume"], master, *flags, f"-eventNode.tokenFile={folder}/token"))

@@ -5,12 +5,13 @@ import json
 
 import pytest
 
-from ..harness import PROGRAMS, Process, free_port, is_listening, run
-from ..harness.installed import INSTALLATION_PATIENCE, install_from_conda, installed
+from ..harness import PROGRAMS, ROOT, Process, free_port, is_listening, run
+from ..harness.installed import INSTALLATION_PATIENCE, installed
 
 pytestmark = pytest.mark.long
 
 RELEASE = "25.10.1"
+PYTHON = ROOT / ".peers/python-2.7"
 PROBE = PROGRAMS / "websocket-probe"
 ACCEPTED = {"OK", "INFORMATIONAL", "NON-STRICT"}
 SUITE_SECONDS = 3000
@@ -21,14 +22,13 @@ def pytest_generate_tests(metafunc):
 
 
 def install_suite(folder):
-    """The suite runs only on Python 2.7, which Debian no longer has."""
-    install_from_conda(folder, "python=2.7", "pip")
-    run([folder / "bin/python", "-m", "pip", "install", f"autobahntestsuite=={RELEASE}"], seconds=INSTALLATION_PATIENCE)
+    run([PYTHON / "bin/python", "-m", "pip", "install", f"autobahntestsuite=={RELEASE}"], seconds=INSTALLATION_PATIENCE)
 
 
 @pytest.fixture(scope="session")
 def wstest():
-    return installed(f"autobahn-{RELEASE}", install_suite) / "bin/wstest"
+    installed(f"{PYTHON.name}/autobahn-{RELEASE}", install_suite)
+    return PYTHON / "bin/wstest"
 
 
 def start_suite(wstest, folder, mode, cases, **specification):

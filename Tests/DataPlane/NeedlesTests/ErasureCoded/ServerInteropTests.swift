@@ -79,7 +79,7 @@ import VolumeProtocol
     arguments: [(10, 4), (4, 2), (3, 5)])
   func createsSameShards(data: Int, parity: Int) async throws {
     let counts = try #require(ShardCounts(data: data, parity: parity))
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let ours = try ErasureFixture(LocalFileSystem(), directory: FilePath(folder.path("ours")))
     let theirs = try ErasureFixture(LocalFileSystem(), directory: FilePath(folder.path("theirs")))
     let volume = try await ours.create([])
@@ -125,7 +125,7 @@ import VolumeProtocol
   @Test(
     arguments: [VolumeEncoder.Layout.oneRow, .striped])
   func seaweedReadsRebuildsAndDecodesOurShards(layout: VolumeEncoder.Layout) async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let fixture = try ErasureFixture(LocalFileSystem(), directory: FilePath(folder.path))
     let volume = try await fixture.create([])
     try await fill(volume)
@@ -154,7 +154,7 @@ import VolumeProtocol
   }
 
   @Test func seaweedOpensDecodedVolume() async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let fixture = try ErasureFixture(LocalFileSystem(), directory: FilePath(folder.path))
     let volume = try await fixture.create([])
     try await fill(volume)

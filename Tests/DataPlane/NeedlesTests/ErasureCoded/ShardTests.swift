@@ -240,7 +240,7 @@ import Testing
   private static let count = 6
 
   private func withShards(_ body: (ErasureFixture) async throws -> Void) async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let fixture = try ErasureFixture(LocalFileSystem(), directory: FilePath(folder.path))
     try await fixture.createShards([Int](repeating: Self.length, count: Self.count), .usual, .striped)
     try await body(fixture)

@@ -50,7 +50,7 @@ import Testing
   private func ids(_ coordinator: GroupCoordinator) -> [String] { coordinator.descriptions().map(\.groupID) }
 
   @Test func offsetsExpireAfterAWeekWithoutMembersAndCommits() async throws {
-    let (folder, time) = (try TemporaryFolder(), ManualTime())
+    let (folder, time) = (try TemporaryFolder(onDisk: true), ManualTime())
     try await withCoordinator(in: folder, time) { coordinator in
       await commit(1, to: ["old", "active"], coordinator, time)
       time.advance(by: .seconds(4 * 86_400))
@@ -79,7 +79,7 @@ import Testing
 
   /// A record of a generation has the subscriptions and assignments of all members.
   @Test func largeGenerationsAreStored() async throws {
-    let (folder, time) = (try TemporaryFolder(), ManualTime())
+    let (folder, time) = (try TemporaryFolder(onDisk: true), ManualTime())
     let assignment = ByteBuffer(repeatElement(7, count: 10 << 20))
     try await withCoordinator(in: folder, time) { coordinator in
       coordinator.start()
@@ -107,7 +107,7 @@ import Testing
   }
 
   @Test func expiredGroupsReturnTheirMemoryAndStoredOnesAreLoadedAboveTheLimit() async throws {
-    let (folder, time) = (try TemporaryFolder(), ManualTime())
+    let (folder, time) = (try TemporaryFolder(onDisk: true), ManualTime())
     try await withCoordinator(in: folder, time) { await commit(1, to: ["a", "b", "c"], $0, time) }
     try await withCoordinator(in: folder, time, memory: 5000) { coordinator in
       await commit(2, to: ["a", "b", "c"], coordinator, time)
@@ -133,7 +133,7 @@ import Testing
   }
 
   @Test func groupsThatNobodyHasJoinedAreForgotten() async throws {
-    try await withCoordinator(in: try TemporaryFolder(), ManualTime()) { coordinator in
+    try await withCoordinator(in: try TemporaryFolder(onDisk: true), ManualTime()) { coordinator in
       for id in ["a", "b"] {
         #expect(coordinator.leave(id, [.init { $0.memberID = "m" }]) == [.unknownMemberID])
         _ = coordinator.sync(SyncGroupRequest { $0.groupID = id }, user: nil) {

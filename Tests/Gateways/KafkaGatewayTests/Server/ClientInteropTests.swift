@@ -30,7 +30,7 @@ import Testing
   }
 
   @Test func membersContinueAfterARestart() async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let address = SocketAddress.ip(.loopbackV4, port: try freePort())
     let peer = try await KafkaNode.with(in: folder, { $0.server.addresses = [address] }) { node in
       let peer = try KafkaPeer(node.port, "continues_after_a_restart")

@@ -10,7 +10,7 @@ import Testing
 @Suite struct ClusterTests {
   /// Leaves a log with the topic `t`, which has two records of epoch 1.
   private func formerLeader() async throws -> TemporaryFolder {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     try await KafkaNode.inCluster(in: folder, leading: 1) { (node, _) async throws in
       try await node.createTopic("t")
       #expect(try await node.produce(["a", "b"], sequence: 0).errorCode == .none)

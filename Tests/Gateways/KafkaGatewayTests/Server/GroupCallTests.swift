@@ -44,7 +44,7 @@ import Testing
 
   @Test func offsetsEndWithTheirTopic() async throws {
     let fetch = OffsetFetchRequest { $0.groupID = "g" }
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     try await KafkaNode.with(in: folder) { node in
       for name in ["kept", "t"] {
         try await node.createTopic(name)

@@ -84,7 +84,7 @@ struct KafkaNode: Sendable {
     in folder: TemporaryFolder? = nil, _ change: (inout Settings) -> Void = { _ in },
     _ body: (KafkaNode) async throws -> Result
   ) async throws -> Result {
-    let folder = try folder ?? TemporaryFolder()
+    let folder = try folder ?? TemporaryFolder(onDisk: true)
     var settings = Settings()
     change(&settings)
     let node = try await KafkaNode(folder.path("log"), settings)

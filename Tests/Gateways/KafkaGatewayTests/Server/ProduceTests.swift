@@ -153,7 +153,7 @@ import Testing
   }
 
   @Test func repeatedBatchesAreStoredOnceAlsoAfterARestart() async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let first = [
       Step(sequence: 0, count: 2, offset: 0), Step(sequence: 0, count: 2, offset: 0),
       Step(sequence: 2, offset: 2), Step(sequence: 0, count: 2, offset: 0),

@@ -8,7 +8,7 @@ import Testing
 /// Groups, offsets and waiting requests when a node ends and starts again.
 @Suite struct RestartTests {
   @Test func membersAndOffsetsSurvive() async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let metadata = String(repeating: "é", count: 2048)
     @Sendable func commit(_ member: String, _ generation: Int32, _ offset: Int64) -> OffsetCommitRequest {
       OffsetCommitRequest {
@@ -60,7 +60,7 @@ import Testing
   }
 
   @Test func aStoredGroupKeepsASpellingThatIsNotNormalized() async throws {
-    let (folder, stored, other) = (try TemporaryFolder(), "o\u{308}l", "u\u{308}l")
+    let (folder, stored, other) = (try TemporaryFolder(onDisk: true), "o\u{308}l", "u\u{308}l")
     try await KafkaNode.with(in: folder) { node in
       let key = OffsetCommitKey { ($0.group, $0.topic) = (stored, "t") }
       let record = Record(key: key.encoded(version: 1), value: OffsetCommitValue().encoded(version: 3))
@@ -74,7 +74,7 @@ import Testing
   }
 
   @Test func deletedGroupsStayDeleted() async throws {
-    let folder = try TemporaryFolder()
+    let folder = try TemporaryFolder(onDisk: true)
     let commit = OffsetCommitRequest {
       $0.groupID = "g"
       $0.topics = [

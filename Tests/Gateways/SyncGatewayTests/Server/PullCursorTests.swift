@@ -87,7 +87,7 @@ import Testing
       key: hasKey ? WrappedKey(key) : nil)
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func pagesEqualSeparatelyEncodedFrames(_ kind: StoreKind) async throws {
     let fixture = try DomainFixture<SyncDomain>(try SyncDomain(), kind)
     let loop = try EventLoop.start(name: "pull", pool: fixture.pool)
@@ -122,7 +122,7 @@ import Testing
     await loop.shutdown()
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func recordsThatChangeDuringAPullComeWithTheNext(_ kind: StoreKind) async throws {
     let fixture = try DomainFixture<SyncDomain>(try SyncDomain(), kind)
     let loop = try EventLoop.start(name: "pull", pool: fixture.pool)

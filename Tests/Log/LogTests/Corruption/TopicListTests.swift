@@ -391,7 +391,7 @@ struct TopicListTests {
     try await fill(orders)
     let (before, after) = (2, creates ? 5 : 4)
     let step = TestLength.isLong ? 1 : 5
-    for call in stride(from: Int.random(in: 1...step), to: .max, by: step) {
+    for call in stride(from: TestSeed.number(in: 1...step), to: .max, by: step) {
       let disk = files.copy()
       let log = try await LogFixture(disk, pool: fixture.pool).open()
       disk.faults.add(FaultRule(.fail(number), at: .call(call)))

@@ -27,7 +27,7 @@ struct FaultSweepTests {
     #expect(calls > 100, "the scenario does what it is to try")
     // A short run tests a sample of the calls.
     let step = TestLength.isLong ? 1 : 24
-    for call in stride(from: Int.random(in: 1...step), through: calls, by: step) {
+    for call in stride(from: TestSeed.number(in: 1...step), through: calls, by: step) {
       let scenario = FaultScenario(
         files: SimulatedFileSystem(seed: UInt64(call)), preallocation: preallocation, pool: pool)
       scenario.files.faults.add(FaultRule(.fail(number), at: .call(call)))
@@ -249,7 +249,7 @@ func becomesOpen(_ partition: Partition) async {
 
   private func crash(_ mode: String, count: Int) throws {
     // Each run has another seed; a failure's message has it.
-    let seed = UInt64.random(in: 1..<1 << 32)
+    let seed = TestSeed.value
     let folder = try TemporaryFolder()
     do {
       let output = try InteropProgram.run(

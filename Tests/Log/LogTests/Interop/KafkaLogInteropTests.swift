@@ -7,7 +7,8 @@ import Testing
 @testable import Log
 
 /// Interop with kafka-python: it parses our segments and indexes, and we open its segments.
-@Suite("Interop with kafka-python") struct KafkaLogInteropTests {
+@Suite("Interop with kafka-python", .enabled(if: TestLength.hasPeers, "all"))
+struct KafkaLogInteropTests {
   /// A Python script that prints each batch, record and index entry of a partition's directory.
   private static let listingScript = """
     import os, struct, sys

@@ -3,7 +3,8 @@ import Log
 import TestKit
 import Testing
 
-@Suite("Interop of record batches with kafka-python") struct ReaderInteropTests {
+@Suite("Interop of record batches with kafka-python", .enabled(if: TestLength.hasPeers, "all"))
+struct ReaderInteropTests {
   /// A Python script whose `describe` formats a batch as one line.
   private static let describeScript = """
     import sys

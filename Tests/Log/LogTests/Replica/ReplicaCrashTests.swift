@@ -22,7 +22,7 @@ struct ReplicaCrashTests {
       let (leader, follower) = work == .truncation ? (second, first) : (first, second)
       try await prepare(work, leader, follower)
       // A short run tests a sample of the steps.
-      let every = TestLength.isLong ? 1 : Int.random(in: 17...29)
+      let every = TestLength.isLong ? 1 : TestSeed.number(in: 17...29)
       for run in CrashExplorer(of: follower.files.afterCrash(.everything), every: every) {
         var node: ReplicaNode?
         try await run.attempt {

@@ -42,7 +42,7 @@ import Testing
       .reportLiveness(LivenessReport(.test(1), is: .suspect, since: 7, detector: .test(2))))
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func listsNodesDisksAndSummary(_ kind: StoreKind) async throws {
     let time = ManualTime()
     let now = time.wall.milliseconds
@@ -92,7 +92,7 @@ import Testing
     #expect(verification.holds, "\(verification.tables.compactMap(\.difference))")
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func closestPolicyApplies(_ kind: StoreKind) async throws {
     try await ClusterFixture(kind).withCluster { cluster, _ in
       #expect(

@@ -1,6 +1,7 @@
 import AccountsDomain
 import Database
 import Disk
+import DomainTestKit
 import Foundation
 import Log
 import Runtime
@@ -14,8 +15,7 @@ import Testing
 /// batch that the log lost, which no reader may have seen.
 @Suite("Power cuts under the projection engine") struct DiskCrashTests {
   @Test func acknowledgedCommandsSurviveRandomPowerCuts() async throws {
-    for _ in 0..<6 {
-      let seed = UInt64.random(in: 1..<1 << 32)
+    for seed in TestSeed.value..<TestSeed.value + 6 {
       do {
         try await CrashedDisk(seed: seed).runSessions()
       } catch {
@@ -25,12 +25,13 @@ import Testing
   }
 
   @Test func acknowledgedCommandsSurvivePowerCutAtAnyCall() async throws {
-    let seed = UInt64.random(in: 1..<1 << 32)
+    let seed = TestSeed.value
     let changeCount = try await CrashedDisk(seed: seed).countChanges()
     #expect(changeCount > 40)
     // A short run tests a sample of the calls.
     let calls =
-      TestLength.isLong ? Array(0..<changeCount) : (0..<6).map { _ in Int.random(in: 0..<changeCount) }
+      TestLength.isLong
+      ? Array(0..<changeCount) : (0..<6).map { TestSeed.number(in: 0...changeCount - 1, round: $0) }
     for call in calls {
       do {
         try await CrashedDisk(seed: seed).run(cutAfter: call)
@@ -203,11 +204,10 @@ private struct CrashedDisk {
 
 /// Short runs of the crash tests in Tests/Probes/ProjectionCrashProbe. scripts/crash-test runs them at length.
 @Suite("Crashes of the projection engine") struct CrashTests {
-  @Test(
-    arguments: [(StoreKind.sqlite, 3), (.postgres, 1)])
+  @Test(arguments: zip(StoreKind.tested, [3, 1]))
   func acknowledgedCommandsSurviveCrashes(_ kind: StoreKind, count: Int) throws {
     // Each run has another seed; a failure's message has it.
-    let seed = UInt64.random(in: 1..<1 << 32)
+    let seed = TestSeed.value
     let folder = try TemporaryFolder()
     var arguments = [
       "projections", "--store", "\(kind)", "--seed", String(seed), "--count", String(count), "--directory",

@@ -2,6 +2,7 @@ import AccountsDomain
 import Core
 import Database
 import Disk
+import DomainTestKit
 import Foundation
 import Runtime
 import TestKit
@@ -52,7 +53,8 @@ extension EngineFixture {
       import sqlite3, sys
       print(sqlite3.connect(sys.argv[1]).execute("SELECT rootpage FROM sqlite_schema WHERE name = ?", sys.argv[2:]).fetchone()[0], end="")
       """
-    let page = try #require(Int(try InteropProgram.python(script, [folder.path(file), table], input: "")))
+    let output = try InteropProgram.run("python3", ["-c", script, folder.path(file), table])
+    let page = try #require(Int(String(decoding: output, as: UTF8.self)))
     try change(file) { $0[(page - 1) * 4096] ^= 0x40 }
   }
 
@@ -74,7 +76,7 @@ extension EngineFixture {
 private let firstTables = "projections/accounts/1-v1.sqlite"
 
 @Suite("Logs that have lost events") struct EventLossTests {
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func shortenedLogReplacesNoTablesUntilTheLossIsAccepted(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.openAccounts("a")

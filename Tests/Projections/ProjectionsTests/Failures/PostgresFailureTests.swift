@@ -1,6 +1,7 @@
 import AccountsDomain
 import Core
 import Database
+import DomainTestKit
 import Foundation
 import Log
 import Runtime
@@ -9,7 +10,8 @@ import Testing
 
 @testable import Projections
 
-@Suite("Failures of PostgreSQL", .serialized) struct PostgresFailureTests {
+@Suite("Failures of PostgreSQL", .serialized, .enabled(if: TestLength.hasPeers, "all"))
+struct PostgresFailureTests {
   /// The point of a command at which a trigger fails.
   enum FaultPoint: CaseIterable {
     /// While the command's changes are written, before its events are appended.
@@ -44,7 +46,7 @@ import Testing
   @Test func commandsAreDoneOnceAfterServerWasKilled() async throws {
     let server = try PostgresServer()
     let fixture = try EngineFixture(.postgres, server: server)
-    let plan = AccountPlan(seed: UInt64.random(in: 1..<1 << 32))
+    let plan = AccountPlan(seed: TestSeed.value)
     let ledger = LockedValue(AccountLedger())
     try await fixture.withAccounts { accounts, log in
       try await withThrowingTaskGroup(of: Void.self) { group in

@@ -1,6 +1,7 @@
 import AccountsDomain
 import Core
 import Database
+import DomainTestKit
 import Log
 import Runtime
 import TestKit
@@ -8,7 +9,8 @@ import Testing
 
 @testable import Projections
 
-@Suite("Read models shared by nodes") struct SharedTablesTests {
+@Suite("Read models shared by nodes", .enabled(if: TestLength.hasPeers, "all"))
+struct SharedTablesTests {
   @Test func nodesCreateTablesOnceAndApplyEventsOnce() async throws {
     let fixture = try EngineFixture(.postgres, server: FaultTestServer.shared.get())
     let other = MoveTotals(topic: fixture.topic)

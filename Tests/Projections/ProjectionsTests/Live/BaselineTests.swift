@@ -1,6 +1,7 @@
 import AccountsDomain
 import Core
 import Database
+import DomainTestKit
 import Log
 import Runtime
 import TestKit
@@ -46,7 +47,7 @@ extension EngineFixture {
 }
 
 @Suite struct BaselineTests {
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func rebuildsFromWhateverAnInterruptedStepLeaves(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withEngine { engine, log in

@@ -1,6 +1,7 @@
 import AccountsDomain
 import Core
 import Database
+import DomainTestKit
 import Log
 import Protobuf
 import Testing
@@ -9,7 +10,7 @@ import Testing
 
 @Suite("Deciding commands") struct DeciderTests {
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func acceptedCommandChangesTablesAndLog(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withAccounts { accounts, log in
@@ -28,7 +29,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func refusedCommandChangesNothing(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withAccounts { accounts, log in
@@ -49,7 +50,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func concurrentCommandsAreSerialized(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withAccounts { accounts, log in
@@ -75,7 +76,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func repeatedCommandReturnsFirstReply(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     let id = ByteBuffer("move-1")
@@ -97,7 +98,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func commandWithoutEventsIsRememberedByID(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withAccounts { accounts, log in
@@ -124,7 +125,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func commandWithInvalidEventFailsAlone(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withAccounts { accounts, log in
@@ -149,7 +150,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func appliesEventsOfOtherWritersFirst(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withAccounts { accounts, log in

@@ -1,6 +1,7 @@
 import AccountsDomain
 import Core
 import Database
+import DomainTestKit
 import Log
 import Observability
 import Runtime
@@ -22,7 +23,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func swapIsInvisibleToCallers(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withEngine { engine, log in
@@ -72,7 +73,7 @@ import Testing
     #expect(try await fixture.verify().holds)
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func followerAndWaitingReadsContinueAfterSwap(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withEngine { engine, log in
@@ -95,7 +96,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func ignoresTablesOfOtherVersion(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withEngine { engine, log in
@@ -153,7 +154,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func reportsPositionLagAndStopPerPartition(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     let log = try await fixture.openLog()

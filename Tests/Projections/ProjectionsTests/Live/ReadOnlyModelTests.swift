@@ -1,5 +1,6 @@
 import AccountsDomain
 import Database
+import DomainTestKit
 import Log
 import Testing
 
@@ -30,7 +31,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func readsCommittedStateBesideWriter(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await withReadOnlyModel(at: fixture.domain, fixture) { none in #expect(none == nil) }
@@ -50,7 +51,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func rejectsWrites(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withAccounts { accounts, _ in try await accounts.submit(.open("a", balance: 5)) }
@@ -65,7 +66,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func rejectsTablesThatNeedMigration(_ kind: StoreKind) async throws {
     /// The accounts of a later program version.
     struct Later: Projection {

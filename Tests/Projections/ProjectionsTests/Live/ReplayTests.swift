@@ -2,6 +2,7 @@ import AccountsDomain
 import Core
 import Database
 import Disk
+import DomainTestKit
 import Log
 import Runtime
 import TestKit
@@ -24,7 +25,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StoreKind.allCases)
+  @Test(arguments: StoreKind.tested)
   func replayedTablesEqualLiveTables(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await createHistory(fixture)
@@ -38,7 +39,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func createsMissingIndexes(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await createHistory(fixture)

@@ -1,6 +1,7 @@
 import AccountsDomain
 import Core
 import Database
+import DomainTestKit
 import Log
 import Runtime
 import TestKit
@@ -10,7 +11,7 @@ import Testing
 
 @Suite("Following projections") struct ReplicaTests {
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func followerAppliesPastAndNewEvents(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withEngine { engine, _ in
@@ -41,7 +42,7 @@ import Testing
   }
 
   @Test(
-    arguments: StoreKind.allCases)
+    arguments: StoreKind.tested)
   func invalidEventStopsOnlyItsProjectionUntilSkipped(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     let partition = PartitionID(fixture.topic, 0)

@@ -2,6 +2,7 @@ import AccountsDomain
 import Core
 import Database
 import Disk
+import DomainTestKit
 import Log
 import Runtime
 import TestKit
@@ -53,7 +54,8 @@ import Testing
     }
   }
 
-  @Test func postgresTablesHaveNoSnapshots() async throws {
+  @Test(.enabled(if: TestLength.hasPeers, "all"))
+  func postgresTablesHaveNoSnapshots() async throws {
     let fixture = try EngineFixture(.postgres)
     try await fixture.withEngine { engine, log in
       _ = try await engine.open(fixture.domain)

@@ -59,7 +59,8 @@ import Testing
     }
   }
 
-  private static let runs: [(StoreKind, UInt64)] = [(.sqlite, 1), (.sqlite, 2), (.sqlite, 3), (.postgres, 4)]
+  private static let runs: [(StoreKind, UInt64)] =
+    [(.sqlite, 1), (.sqlite, 2)] + zip(StoreKind.tested, [3, 4])
 
   @Test(arguments: runs)
   func tablesMatchModelAndRebuild(_ kind: StoreKind, seed: UInt64) async throws {

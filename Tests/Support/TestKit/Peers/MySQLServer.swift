@@ -11,6 +11,9 @@ public final class MySQLServer: @unchecked Sendable {
     case mysql9 = "mysql-9"
     case mariaDB = "mariadb"
 
+    /// MySQL 9 has a type that the others lack; 8.4 has nothing of its own.
+    public static let tested = allCases.filter { TestLength.isLong || $0 != .mysql84 }
+
     public var isMariaDB: Bool { self == .mariaDB }
   }
 
@@ -29,8 +32,8 @@ public final class MySQLServer: @unchecked Sendable {
   public init(_ version: Version, options: [String] = []) throws {
     self.version = version
     self.options = options
-    // TMPDIR may be too long for the path of a socket.
-    var template = Array("/tmp/varve-mysql-XXXXXX".utf8CString)
+    // The name is short because the path of a socket has at most 107 bytes.
+    var template = Array("\(TemporaryFolder.parent)/varve-mysql-XXXXXX".utf8CString)
     guard mkdtemp(&template) != nil else { throw TestFailure("mkdtemp failed with \(errno)") }
     let folder = String(decoding: template.dropLast().map(UInt8.init(bitPattern:)), as: UTF8.self)
     self.folder = folder
@@ -62,7 +65,7 @@ public final class MySQLServer: @unchecked Sendable {
     if version.isMariaDB { return "/usr/sbin/mariadbd" }
     let path = Repository.root.appendingPathComponent(".peers/\(version.rawValue)/bin/mysqld").path
     guard FileManager.default.isExecutableFile(atPath: path) else {
-      throw TestFailure("\(path) is missing: run scripts/setup, which installs it")
+      throw TestFailure("\(path) is missing: see scripts/dependencies.txt")
     }
     return path
   }

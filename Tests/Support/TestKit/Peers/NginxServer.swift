@@ -16,7 +16,7 @@ public final class NginxServer {
   /// Starts an nginx that serves `text` as a file with a modification time, and waits until it listens.
   public init(file: String, text: String, modifiedSeconds: Int64) throws {
     guard let program = Self.program else {
-      throw TestFailure("nginx is missing: run scripts/setup, which installs it")
+      throw TestFailure("nginx is missing: see scripts/dependencies.txt")
     }
     folder = try TemporaryFolder()
     try Data(text.utf8).write(to: folder.url(file))

@@ -42,13 +42,14 @@ public final class PostgresServer: @unchecked Sendable {
 
   /// Creates a server, and starts it.
   public init(_ access: Access = .open) throws {
+    try TestLength.requirePeers()
     programs = try Self.findPrograms()
     // PostgreSQL refuses to run as root, so the account of the Debian package is used.
     account =
       geteuid() == 0
       ? ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"] : []
-    // TMPDIR may be too long for the path of a socket.
-    var template = Array("/tmp/varve-pg-XXXXXX".utf8CString)
+    // The name is short because the path of a socket has at most 107 bytes.
+    var template = Array("\(TemporaryFolder.parent)/varve-pg-XXXXXX".utf8CString)
     guard mkdtemp(&template) != nil else { throw TestFailure("mkdtemp failed with \(errno)") }
     let folder = String(decoding: template.dropLast().map(UInt8.init(bitPattern:)), as: UTF8.self)
     self.folder = folder
@@ -225,7 +226,7 @@ public final class PostgresServer: @unchecked Sendable {
       FileManager.default.isExecutableFile(atPath: "\(all)/\(version)/bin/initdb")
     }
     guard let newest else {
-      throw TestFailure("no PostgreSQL server in \(all): run scripts/setup, which installs it")
+      throw TestFailure("no PostgreSQL server in \(all): see scripts/dependencies.txt")
     }
     return "\(all)/\(newest)/bin"
   }

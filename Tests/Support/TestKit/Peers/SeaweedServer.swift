@@ -111,8 +111,8 @@ public final class SeaweedServer: @unchecked Sendable {
     self.program = program
     self.environment = environment
     self.readiness = readiness
-    folder = try TemporaryFolder()
-    logFolder = try TemporaryFolder()
+    folder = try TemporaryFolder(onDisk: true)
+    logFolder = try TemporaryFolder(onDisk: true)
     port = try freePort()
     self.arguments = try arguments(self)
   }

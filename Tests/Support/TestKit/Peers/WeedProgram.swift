@@ -6,7 +6,7 @@ public enum WeedProgram {
   public static let path = Repository.root.appendingPathComponent(".venv/bin/weed").path
 
   /// An older release with offsets of four bytes, which is the default when SeaweedFS is built.
-  public static let fourBytePath = Repository.root.appendingPathComponent(".peers/bin/weed").path
+  public static let fourBytePath = Repository.root.appendingPathComponent(".peers/seaweedfs/bin/weed").path
 
   /// Runs commands in `weed shell` and returns its output.
   ///
