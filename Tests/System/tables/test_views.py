@@ -70,7 +70,9 @@ def rows(node, view):
     if address := node.settings.get("projections.postgres.connection"):
         connection, name = psycopg.connect(address), f"{node.settings['projections.postgres.schema']}_{view}"
     else:
-        connection = sqlite3.connect(f"file:{node.data}/projections/{projection}/{projection}.sqlite?mode=ro", uri=True)
+        link = node.data / f"projections/{projection}/{projection}.sqlite"
+        node.wait_until("the stable address", link.exists)
+        connection = sqlite3.connect(f"file:{link}?mode=ro", uri=True)
     with contextlib.closing(connection):
         cursor = connection.execute(f"SELECT * FROM {name}")
         found = [dict(zip((column[0] for column in cursor.description), row, strict=True)) for row in cursor]
