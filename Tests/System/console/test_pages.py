@@ -68,14 +68,14 @@ def test_a_reader_is_shown_each_page_or_the_right_that_it_needs(unchanged_node):
 @pytest.mark.long
 def test_odd_parameters_are_refused_or_ignored(unchanged_node):
     client = Client(unchanged_node)
-    numbers, markup = ["-1", str(2**63 - 1), str(-(2**63)), "nan"], "'\"><x-injected>\0\u202e"
+    values = ["-1", str(2**63 - 1), str(-(2**63)), "nan", "'\"><x-injected>\0\u202e"]
     for page in client.crawl():
         parts = urllib.parse.urlsplit(page.url)
         query = dict(urllib.parse.parse_qsl(parts.query))
         own = [urllib.parse.urlsplit(link).query for link in page.links if urllib.parse.urlsplit(link).path == parts.path]
         names = {*query, *urllib.parse.parse_qs("&".join(own)), *re.findall(r"id='\w+-(\w+)' name=", page.html), "cursor"}
         for name in sorted(names - {"theme", "zone", "keys"}):
-            for value in [markup, *numbers]:
+            for value in values:
                 response = client.get(f"{parts.path}?{urllib.parse.urlencode(query | {name: value})}", status=None)
                 assert response.status < 500 and "<x-injected" not in response.html, (response.url, response.text)
 

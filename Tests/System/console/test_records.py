@@ -274,7 +274,7 @@ def test_large_records_are_previewed_and_downloaded_whole(node):
 def test_a_long_search_is_stopped_continued_and_abandoned(node, folder, page):
     create(node, "haystack")
     append(node, "haystack", ['{"n": 1}'])
-    (folder / "hay").write_text('{"n": 0}\n' * 3_000_000)
+    (folder / "hay").write_text('{"n": 0}\n' * 10_000_000)
     node.stop()
     with open(folder / "hay") as hay:
         node.run("log", "append", "haystack", "--batch=10000", stdin=hay, seconds=5 * PATIENCE)
