@@ -608,9 +608,9 @@ let suites: [Target] = [
   tests(
     "VarveTests", in: "Program",
     [
-      "CommandLine", "Commands", "Configuration", "Core", "Disk", "DomainTestKit", "HTTP", "Identity", "Log",
-      "Node", "Observability", "Projections", "RecordStreams", "Runtime", "Sync", "SyncGateway", "TestKit",
-      "WebConsole",
+      "CommandLine", "Commands", "Configuration", "Core", "Disk", "HTTP", "Identity", "Log",
+      "Needles", "Node", "Observability", "Projections", "RecordStreams", "Runtime", "Sync", "SyncGateway",
+      "TestKit", "VolumeGateway", "WebConsole",
     ]),
   tests(
     "VolumeGatewayTests", in: "Gateways",
@@ -618,12 +618,6 @@ let suites: [Target] = [
       "Core", "Crypto", "Database", "Disk", "DomainTestKit", "HTTP", "Identity", "Images", "JSON", "Log",
       "Needles", "Observability", "Projections", "Runtime", "S3", "SimulatedDisk", "TestKit", "VolumeGateway",
       "VolumeProtocol", "Volumes",
-    ]),
-  tests(
-    "VolumeScenarioTests", in: "Program",
-    [
-      "CommandLine", "Commands", "Configuration", "Core", "Crypto", "Disk", "GRPC", "Identity", "JSON",
-      "Needles", "Node", "Observability", "Runtime", "TestKit", "TLS", "VolumeGateway", "VolumeProtocol",
     ]),
   tests(
     "VolumesTests", in: "Projections",

@@ -2,7 +2,6 @@ import CommandLine
 import Disk
 import Node
 import Runtime
-import TestKit
 import Testing
 
 @testable import Commands
@@ -41,15 +40,6 @@ import Testing
   @Test func omitsTheDefaultDirectory() {
     let banner = Banner(data: FilePath("data"), isNew: false, listeners: [], program: "varve")
     #expect(banner.commands == ["varve status", "varve log topic list", "varve projections list"])
-  }
-
-  @Test func commandsWorkBesideTheNode() throws {
-    let node = try NodeTests.Running()
-    let output = try #require(node.process.waitForOutput(containing: "Stop with Ctrl-C"))
-    let lines = output.split(separator: "\n")
-    let commands = lines.drop { !$0.hasPrefix("Try in") }.dropFirst().prefix { $0.hasPrefix("  ") }
-    #expect(commands.count == 3)
-    for command in commands { _ = try InteropProgram.run("sh", ["-c", String(command)]) }
   }
 
   @Test(

@@ -1,8 +1,7 @@
-// The topic of the sync server's domain as a node makes it, and its tables as commands know them.
+// The topic of the sync server's domain as a node makes it.
 
 import CommandLine
 import Disk
-import DomainTestKit
 import Log
 import Node
 import Projections
@@ -50,14 +49,5 @@ import Testing
       }
       #expect(failure?.description == "the topic sync has a retention limit but must keep all events")
     }
-  }
-
-  @Test func itsTablesCanBeVerified() async throws {
-    let fixture = try DomainFixture(try SyncDomain())
-    try await fixture.withDomain { sync, _ in
-      try await sync.submit(.openPersonalSpace(SpaceID(.zero), client: "app"))
-    }
-    let outcome = try LogCommandFixture().run(["replay", "--verify", "--data", fixture.folder.path])
-    #expect(outcome.code == 0 && outcome.output.contains("spaces"), "\(outcome.output)\(outcome.errors)")
   }
 }

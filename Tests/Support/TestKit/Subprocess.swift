@@ -218,8 +218,6 @@ public final class Subprocess: @unchecked Sendable {
     return text
   }
 
-  public func closeOutput() throws { try output.take()?.close() }
-
   /// Appends output to `pending`, and returns false at its end.
   private func receive() throws -> Bool {
     guard let output else { preconditionFailure("the output of \(name) is not an open pipe") }

@@ -85,6 +85,19 @@ def test_every_command_is_an_operation_or_says_why_not(folder):
             assert "locked by process" in node.run(*words, code=75).stderr
 
 
+def test_the_commands_for_the_log_and_the_cluster_have_examples():
+    groups = {
+        "log": "append cat tail stat verify repair dump export import retention compact",
+        "cluster": "init status",
+        "cluster node": "join list show update drain reactivate remove",
+        "cluster disk": "add list update",
+        "cluster policy": "set get list remove",
+    }
+    commands = [f"{group} {name}" for group, names in groups.items() for name in names.split()]
+    assert [command for command in commands if "Examples:" not in help_pages()[command]] == []
+    assert {"log topic list", "log consumers list"} <= help_pages().keys()
+
+
 def test_the_examples_of_every_command_turn_to_the_node_that_they_name(folder):
     node, url = Node(folder), f"http://127.0.0.1:{free_port()}"
     node.run("log", "topic", "create", "jobs")

@@ -1,10 +1,6 @@
 """A client of the sync server, an identity provider and holders of UCANs, made of websockets, cbor2 and cryptography alone.
 
-issuer              publishes keys until it is killed, on a port that it prints
-client PORT ISSUER  does what clients do, and says for each scenario whether it followed the protocol
-push PORT ISSUER    pushes until the server is gone, and prints what was confirmed
-check PORT ISSUER   reads that, and checks that all of it is there
-token ISSUER NAME   prints an access token for a user
+Each of the SCENARIOS takes the port of a server and two new users, and checks that the server follows the protocol.
 """
 
 import asyncio
@@ -15,7 +11,6 @@ import http.server
 import json
 import os
 import ssl
-import sys
 import time
 import uuid
 
@@ -23,7 +18,7 @@ import cbor2
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, utils
 from websockets.asyncio.client import connect
-from websockets.exceptions import ConnectionClosed, InvalidStatus
+from websockets.exceptions import ConnectionClosed
 
 SECRET = 0xD562690156C02AD6374B563A90843F55E62968F5D324CC6A25061DCCA9251046
 BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
@@ -431,181 +426,4 @@ async def refusals(port, alice, bob):
     await b.socket.close()
 
 
-async def repair(port, alice, bob):
-    "N-7, X2: a file whose content was stored by a server that died then is completed by sending it again"
-    folder = sys.stdin.readline().strip()
-    a, record, file = await Connection.open(port, alice.token()), change(0, b"x"), str(uuid.uuid4())
-    await a.call("push", space=alice.space, changes=[record])
-    path = f"{folder}/spaces/{alice.space}/files/{file}"
-    os.makedirs(os.path.dirname(path))
-    with open(path, "wb") as content:
-        content.write(b"content")
-    url = f"/api/v1/spaces/{alice.space}/files/{file}"
-    fields = {
-        "Authorization": f"Bearer {alice.token()}",
-        "X_Wrapped_DEK": base64.b64encode(dek(1)).decode(),
-        "X_Record_ID": record["id"],
-    }
-    assert ask(port, "GET", url, **fields)[0] == 404
-    assert ask(port, "PUT", url, b"content", **fields)[0] == 201
-    assert ask(port, "GET", url, **fields)[:2] == (200, b"content")
-    await a.socket.close()
-
-
-async def away(port, alice, bob):
-    "R11, R18, R26, R59: while the database is away every call is answered, and nothing is taken"
-    a, entry = await Connection.open(port, alice.token()), {"space": alice.space, "ucan": "x"}
-    assert await a.call("push", space=alice.space, changes=[change(0, b"x")]) == {"ok": False, "error": "internal"}
-    assert (await a.call("subscribe", spaces=[{"id": alice.space, "since": 0}]))["errors"][0]["error"] == "internal"
-    for method, params in [
-        ("pull", {"spaces": [{"id": alice.space, "since": 0}]}),
-        ("space.create", {"id": str(uuid.uuid4()), "root_public_key": compressed(alice.key)}),
-        ("membership.revoke", entry | {"ucan_cid": "0" * 64}),
-        ("membership.list", entry),
-        ("epoch.begin", entry | {"epoch": 2}),
-        ("invitation.create", {"mailbox_id": bob.mailbox, "payload": "come"}),
-        ("invitation.list", {}),
-    ]:
-        assert (await a.call(method, **params))[0] == "internal", method
-    await a.socket.close()
-
-
-async def plain(port, alice, bob):
-    "A1, A10, A13, A15, G2, X1: a server without files and other servers has neither"
-    bearer = {"Authorization": f"Bearer {alice.token()}"}
-    for method, path, fields, expected in [
-        ("GET", "/health", {}, 200),
-        ("GET", f"/api/v1/spaces/{alice.space}/files/{uuid.uuid4()}", bearer, 404),
-        ("GET", "/api/v1/federation/trusted", bearer, 404),
-        ("GET", "/api/v1/federation/status/example.com", bearer, 404),
-        ("GET", "/nothing", {}, 401),
-    ]:
-        status, body, answer = ask(port, method, path, **fields)
-        assert status == expected and answer["x-protocol-version"] == "1", (path, status, answer)
-    try:
-        await connect(f"ws://127.0.0.1:{port}/api/v1/federation/ws", subprotocols=["betterbase-rpc-v1"])
-        raise AssertionError("a server was let in")
-    except InvalidStatus as error:
-        assert error.response.status_code == 404, error.response.status_code
-
-
 SCENARIOS = (own_space, repeated_push, shared_space, members_and_keys, invitations, files, strangers, many_pushers, refusals)
-
-
-async def run(port, issuer, scenarios=SCENARIOS):
-    failures = 0
-    for scenario in scenarios:
-        alice, bob = (User(f"http://127.0.0.1:{issuer}", f"{name} of {scenario.__name__}") for name in ("alice", "bob"))
-        try:
-            await scenario(port, alice, bob)
-            print("ok:", scenario.__doc__, flush=True)
-        except Exception as error:
-            failures += 1
-            line = error.__traceback__
-            while line.tb_next:
-                line = line.tb_next
-            print(f"failed: {scenario.__doc__}: line {line.tb_lineno}: {type(error).__name__} {error}", file=sys.stderr)
-    return failures
-
-
-async def push(port, issuer):
-    """Pushes from several connections until the server is gone."""
-
-    async def pusher(number):
-        connection = await Connection.open(port, User(f"http://127.0.0.1:{issuer}", f"pusher {number}").token())
-        space = User(f"http://127.0.0.1:{issuer}", f"pusher {number}").space
-        while True:
-            record = change(0, os.urandom(1000))
-            result = await connection.call("push", space=space, changes=[record])
-            print(number, record["id"], result["cursor"], flush=True)
-
-    await asyncio.gather(*map(pusher, range(8)), return_exceptions=True)
-
-
-async def check(port, issuer):
-    """Whether everything that was confirmed is there, each with its cursor, and no change twice."""
-    confirmed = {}
-    for line in sys.stdin:
-        number, record, cursor = line.split()
-        confirmed.setdefault(number, {})[record] = int(cursor)
-    for number, records in confirmed.items():
-        user = User(f"http://127.0.0.1:{issuer}", f"pusher {number}")
-        connection = await Connection.open(port, user.token())
-        await connection.call("pull", spaces=[{"id": user.space, "since": 0}])
-        found = {data["id"]: data["cursor"] for name, data in connection.chunks if name == "pull.record"}
-        lost = {record: cursor for record, cursor in records.items() if found.get(record) != cursor}
-        assert not lost, lost
-        assert sorted(found.values()) == list(range(1, len(found) + 1)), sorted(found.values())
-        await connection.socket.close()
-    print(sum(map(len, confirmed.values())), "records are there")
-
-
-async def everywhere(ports, issuer):
-    """Pushes at several servers of the same spaces at once, and listens at each. Then a line says where the first one is now."""
-    user, ports = User(f"http://127.0.0.1:{issuer}", "everywhere"), ports.split(",")
-    listening = [await Connection.open(port, user.token()) for port in ports]
-    for connection in listening:
-        subscribed = await connection.call("subscribe", spaces=[{"id": user.space, "since": 0}])
-        assert subscribed["spaces"], subscribed
-    # One more connection each would be more than a mailbox may have at one server; these have another name there.
-    pushing = [await Connection.open(port, user.token(mailbox_id="f" * 64)) for port in ports]
-    confirmed = {}
-
-    async def push(connection, count):
-        for _ in range(count):
-            record, name = change(0, os.urandom(100)), os.urandom(16)
-            # Until it is confirmed: the log may be away. By its name it is done once all the same.
-            while not (result := await connection.call("push", space=user.space, changes=[record], op_id=name))["ok"]:
-                assert result["error"] in ("internal", "rate_limited"), result
-                await asyncio.sleep(0.05)
-            confirmed[record["id"]] = result["cursor"]
-
-    async def check(connection):
-        await connection.call("pull", spaces=[{"id": user.space, "since": 0}])
-        found = {data["id"]: data["cursor"] for name, data in connection.chunks if name == "pull.record"}
-        assert found == confirmed, (len(found), len(confirmed))
-        assert sorted(found.values()) == list(range(1, len(found) + 1))
-
-    await asyncio.gather(*(push(connection, 30) for connection in pushing))
-    for connection in listening:
-        cursors = [(await connection.hear("sync"))["cursor"] for _ in range(len(confirmed))]
-        assert cursors == list(range(1, len(confirmed) + 1)), cursors
-        await check(connection)
-    print("told everywhere", flush=True)
-    first = (await asyncio.to_thread(sys.stdin.readline)).strip()
-    again = await Connection.open(first, user.token(mailbox_id="f" * 64))
-    for connection in [again] + pushing[1:]:
-        await push(connection, 5)
-    for connection in [again] + listening[1:]:
-        while (await connection.call("subscribe", spaces=[{"id": user.space, "since": 0}]))["spaces"][0]["cursor"] < max(
-            confirmed.values()
-        ):
-            await asyncio.sleep(0.05)
-        await connection.call("pull", spaces=[{"id": user.space, "since": 0}])
-        found = {data["id"]: data["cursor"] for name, data in connection.chunks if name == "pull.record"}
-        assert found == confirmed, (len(found), len(confirmed))
-    print("everything is there", flush=True)
-
-
-def run_command(commands):
-    """Runs the command that the arguments name. Its time limit also ends the loops that wait for a server."""
-    sys.exit(asyncio.run(asyncio.wait_for(commands[sys.argv[1]](*sys.argv[2:]), 600)))
-
-
-if __name__ == "__main__":
-    if sys.argv[1] == "token":
-        sys.exit(print(User(f"http://127.0.0.1:{sys.argv[2]}", sys.argv[3]).token()))
-    if sys.argv[1] == "issuer":
-        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Issuer)
-        print(server.server_port, flush=True)
-        server.serve_forever()
-    commands = {
-        "client": run,
-        "push": push,
-        "check": check,
-        "everywhere": everywhere,
-        "plain": lambda *to: run(*to, [plain]),
-        "away": lambda *to: run(*to, [away]),
-        "repair": lambda *to: run(*to, [repair]),
-    }
-    run_command(commands)

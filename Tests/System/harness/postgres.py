@@ -63,8 +63,16 @@ class Postgres:
         env = {"PGHOST": "127.0.0.1", "PGPORT": self.port, "PGUSER": "varve", "PGDATABASE": "postgres"}
         return run([*self.account, self.programs / program, *arguments], env=env, cwd="/", **options)
 
-    def query(self, text):
-        return self.run("psql", "--no-psqlrc", "--tuples-only", "--no-align", f"--command={text}").stdout.strip()
+    def query(self, text, database="postgres"):
+        return self.run("psql", "--no-psqlrc", "--tuples-only", "--no-align", f"--command={text}", database).stdout.strip()
+
+    def node_settings(self):
+        """The settings of a node that keeps its read models here, in schemas of its own."""
+        return {
+            "projections.store": "postgres",
+            "projections.postgres.connection": self.address,
+            "projections.postgres.schema": f"t{os.urandom(5).hex()}",
+        }
 
     def start(self):
         settings = [f"--{name}={value}" for name, value in self.settings.items()]

@@ -1,4 +1,4 @@
-"""Clients of other projects against the program. KafkaGatewayTests runs more scenarios of theirs."""
+"""Clients of other projects against the program. test_consumers.py has their consumers and groups."""
 
 import re
 import sys
@@ -16,21 +16,6 @@ def port(folder):
     node = Node(folder, {"kafka.listen": f"127.0.0.1:{port}"}).start()
     yield port
     node.stop()
-
-
-@pytest.mark.parametrize(
-    "scenario",
-    [
-        "reads_from_any_offset",
-        "finds_offsets_by_time",
-        "assignors",
-        "consumer_protocol",
-        "kafka_python_and_aiokafka_share_a_group",
-        "administration_of_groups",
-    ],
-)
-def test_scenario(port, scenario):
-    assert run([sys.executable, ROOT / "Tests/System/clients/kafka_client_peer.py", port, scenario]).stdout == "ok\n"
 
 
 def test_kafka_python_reads_what_it_has_written_with_each_compression(port):
@@ -66,3 +51,25 @@ def test_documented_versions_are_the_announced_ones(port):
     documented = {name: (int(first), int(last)) for name, first, last in re.findall(r"(\w+) (\d+)–(\d+)", section)}
     # Produce is announced from version 0 on, for the sake of librdkafka.
     assert documented == announced | {"Produce": (3, announced["Produce"][1])}
+
+
+def java(source, *arguments):
+    # The optimizing compiler costs such a short run more than it saves.
+    options = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", ROOT / ".peers/java/*"]
+    return run(["java", *options, source, *arguments], seconds=4 * PATIENCE).stdout.splitlines()
+
+
+def test_the_java_clients_use_the_node_as_a_broker(port):
+    lines = java(ROOT / "Tests/System/clients/KafkaClients.java", f"127.0.0.1:{port}")
+    assert [line.partition(": ")[0] for line in lines] == ["passed"] * 15, lines
+
+
+def test_the_documented_examples_run(folder, port):
+    page = (ROOT / "docs/guides/kafka/clients.md").read_text().replace("127.0.0.1:9092", f"127.0.0.1:{port}")
+    for language, name in [("python", "orders.py"), ("java", "Orders.java")]:
+        (folder / name).write_text(re.search(f"(?s)```{language}\n(.*?)```", page)[1])
+    lines = run([sys.executable, folder / "orders.py"]).stdout.splitlines()
+    assert len(lines) == 10 and lines[0] == "0 customer-0 order 0"
+    # Its group is another one, so it first reads what the other example has appended.
+    lines = java(folder / "Orders.java")
+    assert len(lines) >= 10 and lines[0] == "0 customer-0 order 0"

@@ -1,4 +1,4 @@
-"""A node under systemd, in a container and behind a load balancer."""
+"""How a node starts and stops: alone, under systemd, in a container and behind a load balancer."""
 
 import contextlib
 import ctypes
@@ -8,6 +8,7 @@ import signal
 import socket
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from ..admin.api import PREFIX, principals, send
 from ..harness import PATIENCE, VARVE, Cluster, Node, free_port, is_listening, run, wait
 from ..harness.disks import LoopDisk
 from ..harness.postgres import children_of
+from .raw_client import RawClient, request
 
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT, WAIT_FOR_THREADS = 17, 0x4206, 0x4207, 0x40000000
 WATCHDOG, EXTENSION = "WATCHDOG=1", "EXTEND_TIMEOUT_USEC=30000000"
@@ -267,3 +269,66 @@ def test_a_full_disk_is_reported_and_appends_resume_when_space_is_back(folder):
         (node.data / "filler").unlink()
         wait("an append", append)
         wait("the node to be ready", node.is_ready)
+
+
+def test_a_data_directory_is_locked_until_its_node_is_killed(folder):
+    with Node(folder).start() as node:
+        assert f"locked by process {node.process.pid} " in node.run("serve", "--set=admin.listen=127.0.0.1:0", code=75).stderr
+        assert status(node.admin_port, "/healthz") == 200
+        for _ in range(3):
+            node.kill()
+            node.start()
+        assert node.is_ready()
+
+
+def stop_during_a_request(folder, deadline):
+    """Returns a node that is stopping, and a client whose request lacks its last line."""
+    settings = {"shutdown.deadline": deadline, "admin.timeouts.head": "10m", "admin.timeouts.idle": "10m", "runtime.loops": 1}
+    node = Node(folder, settings).start()
+    client, idle = RawClient(node).send(request().removesuffix("\r\n")), RawClient(node)
+    # With one loop, a response on a later connection proves that the beginning of the request has been read.
+    assert idle.get().status == 200
+    node.process.terminate()
+    node.wait_for_lines("stopping")
+    assert idle.is_closed()
+    return node, client
+
+
+def test_a_request_in_flight_is_answered_after_sigterm(folder):
+    node, client = stop_during_a_request(folder, "10m")
+    # Connections learn of the stop one after the other.
+    node.settle()
+    response = client.send("\r\n").receive()
+    assert (response.status, response.fields["Connection"]) == (200, "close")
+    node.process.finish()
+
+
+def test_a_second_signal_does_not_wait_for_requests(folder):
+    node, client = stop_during_a_request(folder, "1h")
+    node.process.stop(code=143)
+    assert client.is_closed()
+
+
+def test_requests_are_cut_at_the_deadline(folder):
+    # After the cut a tenth of the time is left, which has to outlast a pause of the process.
+    node, client = stop_during_a_request(folder, "40s")
+    assert "connections cut at the deadline" in node.process.finish() and client.is_closed()
+
+
+def test_sigterm_cuts_no_response_under_load(folder):
+    def is_served(client):
+        with contextlib.suppress(ConnectionError):
+            return not client.send(request("/metrics")).is_closed()
+
+    def load(client):
+        while is_served(client):
+            statuses.append(client.receive().status)
+
+    statuses = []
+    with ThreadPoolExecutor(8) as pool, Node(folder).start() as node:
+        loads = [pool.submit(load, RawClient(node)) for _ in range(8)]
+        node.wait_until("some responses", lambda: len(statuses) >= 100)
+        node.stop()
+    for future in loads:
+        future.result()
+    assert set(statuses) == {200}

@@ -25,6 +25,13 @@ class IdentityProvider:
         self.port, self.token_seconds, self.listener = free_port(), 3600, None
         self.url = f"http://127.0.0.1:{self.port}"
 
+    def __enter__(self):
+        self.open()
+        return self
+
+    def __exit__(self, *error):
+        self.close()
+
     def open(self):
         self.listener = http.server.ThreadingHTTPServer(("127.0.0.1", self.port), Issuer)
         threading.Thread(target=self.listener.serve_forever, args=[0.05], daemon=True).start()

@@ -1,30 +1,28 @@
-"""Another server of the sync protocol, with none of our code: it calls ours, and is called by it.
-
-keys               prints the lines by which our server is to trust those that call
-root ISSUER        prints the key of a space
-visit PORT ISSUER  calls as one server after the other, and says for each scenario whether it followed the protocol
-home KEY           is the home of spaces, on a port that it prints; it then reads a line with the port of our server, that of the
-                   identity provider and the id of a space, and does what users do with a remote space
-make, meet, stay   are two users with one server each
-"""
+"""Sync servers among each other: one with none of our code calls ours and is called by it, and two of ours share a space."""
 
 import asyncio
 import base64
 import hashlib
 import http
 import os
-import sys
+import signal
 import time
 import uuid
 
 import cbor2
+import pytest
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
-from sync_client_peer import Connection, User, ask, change, compressed, dek, run, run_command, url64
 from websockets.asyncio.client import connect
 from websockets.asyncio.server import serve
 from websockets.exceptions import ConnectionClosed, InvalidStatus
+
+from ..clients.sync_client_peer import Connection, User, ask, change, compressed, dek, url64
+from ..harness import free_port
+from ..harness.certificates import Authority
+from .server import eventually
+from .sync_node import STORES, SyncNode, generate_key
 
 PATH = "/api/v1/federation/ws"
 COMPONENTS = '("@method" "@target-uri" "host")'
@@ -69,8 +67,25 @@ async def refusal(attempt):
     return None
 
 
-async def entry(port, alice, bob):
-    "G1, G3, V1 to V4: who does not show a key that is trusted stays outside"
+@pytest.fixture(scope="module", params=STORES)
+def port(request, module_folder, provider, postgres):
+    """That of a node which trusts one server for each test."""
+    settings = postgres.node_settings() | {
+        "projections.store": request.param,
+        "sync.federation.keys": ",".join(Server(name).entry() for name in ("entry", "records", "quotas")),
+        "sync.federation.token_secret": "secret",
+        "sync.federation.connections_maximum": 1,
+        "sync.federation.spaces_maximum": 2,
+        "sync.federation.records_per_hour_maximum": 5,
+        "sync.federation.invitations_per_hour_maximum": 1,
+    }
+    node = SyncNode(module_folder / f"on-{request.param}", provider, settings).start()
+    yield node.port
+    node.stop_and_verify()
+
+
+async def test_entry(port):
+    """G1, G3, V1 to V4: who does not show a key that is trusted stays outside."""
     server = Server("entry")
     assert await refusal(connect(f"ws://127.0.0.1:{port}{PATH}")) == 400
     assert await refusal(connect(f"ws://127.0.0.1:{port}{PATH}", subprotocols=["betterbase-rpc-v1"])) == 401
@@ -88,8 +103,8 @@ async def entry(port, alice, bob):
     await peer.socket.close()
 
 
-async def records(port, alice, bob):
-    "G4 to G6, G10, G11: what a person may, the server may for them"
+async def test_records(port, alice, bob):
+    """G4 to G6, G10, G11: what a person may, the server may for them."""
     a, peer = await Connection.open(port, alice.token()), await Server("records").open(port)
     space = str(uuid.uuid4())
     await a.call("space.create", id=space, root_public_key=compressed(alice.key))
@@ -125,8 +140,8 @@ async def records(port, alice, bob):
     await peer.socket.close()
 
 
-async def quotas(port, alice, bob):
-    "G7, G8, G12 to G14, A3, A8 to A12: servers may ask for so much, and users see how much they did"
+async def test_quotas(port, alice, bob):
+    """G7, G8, G12 to G14, A3, A8 to A12: servers may ask for so much, and users see how much they did."""
     server = Server("quotas")
     a, peer = await Connection.open(port, alice.token()), await server.open(port)
     assert await peer.call("fed.invitation", mailbox_id=bob.mailbox, payload="come") == {"ok": True}
@@ -221,113 +236,96 @@ class Home:
         return {"push": {"ok": True, "cursor": 901}, "pull": {"_chunks": 3}, "fed.invitation": {"ok": True}}[frame["method"]]
 
 
-async def home(entry):
-    there = Home(entry)
-    async with serve(there.serve, "127.0.0.1", 0, subprotocols=["betterbase-rpc-v1"], process_request=there.check) as server:
-        print(server.sockets[0].getsockname()[1], flush=True)
-        port, issuer, space = (await asyncio.to_thread(sys.stdin.readline)).split()
-
-        async def elsewhere(port, alice, bob):
-            "R23 to R25, R51, R52, R65, R66, R69, R70, M1 to M8: a space of another server is used by way of this one"
-            a, here = await Connection.open(port, alice.token()), f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-            ucan = User(alice.issuer, "root").gives(alice, "/space/write", space)
-            told = await a.call("subscribe", spaces=[{"id": space, "since": 11, "ucan": ucan}, {"id": alice.space, "since": 0}])
-            assert {entry["id"]: entry["cursor"] for entry in told["spaces"]} == {space: 42, alice.space: 0}, told
-            assert "token" not in told["spaces"][0] and there.calls[0][2] == {
-                "spaces": [{"id": space, "since": 11, "ucan": ucan}]
-            }, there.calls
-            notice = {"space": space, "prev": 42, "cursor": 43, "key_generation": 3, "records": []}
-            await there.sockets[0].send(cbor2.dumps({"type": 2, "method": "sync", "params": notice}))
-            assert await a.hear("sync") == notice
-            pushed = await a.call("push", space=space, ucan=ucan, changes=[change(0, b"x", dek=dek(3))])
-            assert pushed == {"ok": True, "cursor": 901}, pushed
-            pushes = [call for call in there.calls if call[0] == "push"]
-            assert len(pushes) == 2 and pushes[0] == pushes[1], "the same push, by the same name"
-            # The subscription is made again with the UCAN, which may have been revoked meanwhile.
-            while [call[0] for call in there.calls].count("subscribe") < 3:
-                await asyncio.sleep(0.02)
-            restored = [call[2] for call in there.calls if call[0] == "subscribe"][2]
-            assert restored == {"spaces": [{"id": space, "since": 0, "ucan": ucan}]}, restored
-            assert await a.call("pull", spaces=[{"id": space, "since": 0, "ucan": ucan}]) == {"_chunks": 3}
-            assert a.chunks[1][1]["blob"] == b"there", a.chunks
-            made = await a.call("invitation.create", mailbox_id=bob.mailbox, payload="come", server=here)
-            assert made == {"id": "forwarded", "payload": "come", "created_at": "", "expires_at": ""}, made
-            assert there.calls[-1][2] == {"mailbox_id": bob.mailbox, "payload": "come"}, there.calls[-1]
-            calls = len(there.calls)
-            refused = await a.call("invitation.create", mailbox_id=bob.mailbox, payload="come", server="other.example.com")
-            assert refused[0] == "bad_request" and len(there.calls) == calls, refused
-            refused = await a.call("membership.list", space=space, ucan=ucan)
-            assert refused[0] == "bad_request", refused
-            assert there.refused == 0
-            server.close()
-            await server.wait_closed()
-            assert (await a.call("push", space=space, ucan=ucan, changes=[change(0, b"x", dek=dek(3))])) == {
-                "ok": False,
-                "error": "internal",
-            }
-            assert await a.call("pull", spaces=[{"id": space, "since": 0, "ucan": ucan}]) == {"_chunks": 0}
-            told = await a.call("subscribe", spaces=[{"id": space, "since": 0, "ucan": ucan}, {"id": alice.space, "since": 0}])
-            assert told["errors"] == [{"space": space, "error": "internal"}] and len(told["spaces"]) == 1, told
-            await a.socket.close()
-
-        return await run(port, issuer, [elsewhere])
-
-
-def two(issuer):
-    return (User(f"http://127.0.0.1:{issuer}", name) for name in ("alice", "bob"))
+async def test_a_space_with_another_home(folder, provider, alice, bob):
+    """R23 to R25, R51, R52, R65, R66, R69, R70, M1 to M8: a space of another server is used by way of this one."""
+    node, root, space = SyncNode(folder, provider), User(provider.url, "root"), str(uuid.uuid4())
+    there = Home(generate_key(node, "--domain here.example.com --kid one")["trusted_keys_entry"])
+    async with serve(
+        there.serve, "127.0.0.1", free_port(), subprotocols=["betterbase-rpc-v1"], process_request=there.check
+    ) as server:
+        here = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        node.enter(f"sync home {space} {here} --root-key {compressed(root.key).hex()}")
+        node.settings["sync.federation.servers"] = here
+        a, ucan = await Connection.open(node.start().port, alice.token()), root.gives(alice, "/space/write", space)
+        told = await a.call("subscribe", spaces=[{"id": space, "since": 11, "ucan": ucan}, {"id": alice.space, "since": 0}])
+        assert {entry["id"]: entry["cursor"] for entry in told["spaces"]} == {space: 42, alice.space: 0}, told
+        assert "token" not in told["spaces"][0] and there.calls[0][2] == {"spaces": [{"id": space, "since": 11, "ucan": ucan}]}, (
+            there.calls
+        )
+        notice = {"space": space, "prev": 42, "cursor": 43, "key_generation": 3, "records": []}
+        await there.sockets[0].send(cbor2.dumps({"type": 2, "method": "sync", "params": notice}))
+        assert await a.hear("sync") == notice
+        pushed = await a.call("push", space=space, ucan=ucan, changes=[change(0, b"x", dek=dek(3))])
+        assert pushed == {"ok": True, "cursor": 901}, pushed
+        pushes = [call for call in there.calls if call[0] == "push"]
+        assert len(pushes) == 2 and pushes[0] == pushes[1], "the same push, by the same name"
+        # The subscription is made again with the UCAN, which may have been revoked meanwhile.
+        await eventually("the subscription", lambda: [call[0] for call in there.calls].count("subscribe") >= 3)
+        restored = [call[2] for call in there.calls if call[0] == "subscribe"][2]
+        assert restored == {"spaces": [{"id": space, "since": 0, "ucan": ucan}]}, restored
+        assert await a.call("pull", spaces=[{"id": space, "since": 0, "ucan": ucan}]) == {"_chunks": 3}
+        assert a.chunks[1][1]["blob"] == b"there", a.chunks
+        made = await a.call("invitation.create", mailbox_id=bob.mailbox, payload="come", server=here)
+        assert made == {"id": "forwarded", "payload": "come", "created_at": "", "expires_at": ""}, made
+        assert there.calls[-1][2] == {"mailbox_id": bob.mailbox, "payload": "come"}, there.calls[-1]
+        calls = len(there.calls)
+        refused = await a.call("invitation.create", mailbox_id=bob.mailbox, payload="come", server="other.example.com")
+        assert refused[0] == "bad_request" and len(there.calls) == calls, refused
+        refused = await a.call("membership.list", space=space, ucan=ucan)
+        assert refused[0] == "bad_request", refused
+        assert there.refused == 0
+        server.close()
+        await server.wait_closed()
+        assert (await a.call("push", space=space, ucan=ucan, changes=[change(0, b"x", dek=dek(3))])) == {
+            "ok": False,
+            "error": "internal",
+        }
+        assert await a.call("pull", spaces=[{"id": space, "since": 0, "ucan": ucan}]) == {"_chunks": 0}
+        told = await a.call("subscribe", spaces=[{"id": space, "since": 0, "ucan": ucan}, {"id": alice.space, "since": 0}])
+        assert told["errors"] == [{"space": space, "error": "internal"}] and len(told["spaces"]) == 1, told
+        await a.socket.close()
+    node.stop_and_verify()
 
 
-async def make(port, issuer):
-    """Alice makes a space on her server."""
-    alice, _ = two(issuer)
-    a, space = await Connection.open(port, alice.token()), str(uuid.uuid4())
-    assert (await a.call("space.create", id=space, root_public_key=compressed(alice.key)))["id"] == space
-    print(space, compressed(alice.key).hex())
-
-
-async def stay(hers, his, issuer, space):
-    """Bob hears of what Alice does on her server, whatever happens to it."""
-    alice, bob = two(issuer)
+async def test_users_of_two_servers_share_a_space_through_tls_a_restart_and_a_pause(folder, provider, alice, bob, monkeypatch):
+    authority, space, pushed = Authority(folder / "authority"), str(uuid.uuid4()), []
+    monkeypatch.setenv("SYNC_AUTHORITY", str(authority.certificate))
+    tls = authority.settings("sync.http") | {"sync.federation.ca_file": authority.certificate}
+    his = SyncNode(folder / "his", provider, tls)
+    key = generate_key(his, "--domain localhost")["trusted_keys_entry"]
+    hers = SyncNode(folder / "hers", provider, tls | {"sync.federation.keys": key, "sync.federation.token_secret": "secret"})
     own = alice.gives(alice, "/space/admin", space)
-    write, pushed = alice.gives(bob, "/space/write", space, [own]), []
-    b = await Connection.open(his, bob.token())
+    write = alice.gives(bob, "/space/write", space, [own])
 
-    async def alice_pushes():
-        while True:
-            try:
-                a = await Connection.open(hers, alice.token())
-                blob = os.urandom(8)
-                assert (await a.call("push", space=space, ucan=own, changes=[change(0, blob, dek=dek(1))]))["ok"]
-                pushed.append(blob)
-                return await a.socket.close()
-            except (ConnectionClosed, OSError):
-                await asyncio.sleep(0.05)
+    async def push(connection, ucan):
+        pushed.append(os.urandom(8))
+        assert (await connection.call("push", space=space, ucan=ucan, changes=[change(0, pushed[-1], dek=dek(1))]))["ok"]
 
-    subscribed = await b.call("subscribe", spaces=[{"id": space, "since": 0, "ucan": write}])
-    assert "errors" not in subscribed, subscribed
-    await alice_pushes()
-    assert (await b.hear("sync"))["records"][0]["blob"] == pushed[-1]
-    blob = os.urandom(8)
-    assert (await b.call("push", space=space, ucan=write, changes=[change(0, blob, dek=dek(1))]))["ok"]
-    pushed.append(blob)
-    for _ in range(2):
-        print("ready", flush=True)
-        await asyncio.to_thread(sys.stdin.readline)
-        await alice_pushes()
+    async def bob_gets_a_push_of_alice():
+        a = await Connection.open(hers.port, alice.token())
+        await push(a, own)
+        await a.socket.close()
         # Either the change itself or, when it came before the servers had found each other again, that there was one.
         await b.hear("sync")
         await b.call("pull", spaces=[{"id": space, "since": 0, "ucan": write}])
-        found = [data["blob"] for name, data in b.chunks if name == "pull.record"]
-        assert found == pushed, (found, pushed)
-    print("everything came")
+        assert [data["blob"] for name, data in b.chunks if name == "pull.record"] == pushed
 
+    a = await Connection.open(hers.start().port, alice.token())
+    assert (await a.call("space.create", id=space, root_public_key=compressed(alice.key)))["id"] == space
+    his.enter(f"sync home {space} https://localhost:{hers.port} --root-key {compressed(alice.key).hex()}")
+    b = await Connection.open(his.start().port, bob.token())
+    assert "errors" not in await b.call("subscribe", spaces=[{"id": space, "since": 0, "ucan": write}])
+    await push(a, own)
+    assert (await b.hear("sync"))["records"][0]["blob"] == pushed[-1]
+    await push(b, write)
 
-async def visit(port, issuer):
-    return await run(port, issuer, [entry, records, quotas])
-
-
-if sys.argv[1] == "keys":
-    sys.exit(print("\n".join(Server(name).entry() for name in ("entry", "records", "quotas"))))
-if sys.argv[1] == "root":
-    sys.exit(print(compressed(User(f"http://127.0.0.1:{sys.argv[2]}", "root").key).hex()))
-run_command({"visit": visit, "home": home, "make": make, "stay": stay})
+    hers.kill()
+    hers.start()
+    await bob_gets_a_push_of_alice()
+    # Her server goes on as soon as Alice waits for it.
+    hers.process.send_signal(signal.SIGSTOP)
+    asyncio.get_running_loop().call_soon(hers.process.send_signal, signal.SIGCONT)
+    await bob_gets_a_push_of_alice()
+    await b.socket.close()
+    his.stop_and_verify()
+    hers.stop_and_verify()

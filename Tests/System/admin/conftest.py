@@ -1,0 +1,8 @@
+import pytest
+
+from .terminal import Terminal
+
+
+@pytest.fixture
+def varve(folder):
+    return Terminal(folder)
