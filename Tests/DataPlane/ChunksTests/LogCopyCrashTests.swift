@@ -2,6 +2,7 @@ import Chunks
 import Core
 import Disk
 import SimulatedDisk
+import TestKit
 import Testing
 
 @Suite("The files of a log's copy") struct LogCopyCrashTests {
@@ -17,7 +18,7 @@ import Testing
 
   /// Each segment has 2000 bytes of its base plus 1, in two writes.
   private static func content(_ base: Int64, count: Int = 2000) -> ByteBuffer {
-    ByteBuffer(repeatElement(UInt8(base + 1), count: count))
+    ByteBuffer(repeating: UInt8(base + 1), count: count)
   }
 
   private static func writeSegment(_ base: Int64, to copy: LogCopyDirectory) throws {

@@ -120,7 +120,7 @@ import Testing
     let fixture = try VolumeFixture()
     let volume = try fixture.create()
     for id in 1...3 {
-      let data = String(repeating: "\(id)", count: 5 << 20)
+      let data = repeated("\(id)", bytes: 5 << 20)
       _ = try await volume.write(needle(NeedleID(rawValue: UInt64(id)), data))
     }
     await #expect(throws: NeedleError.malformed("gone")) {

@@ -185,7 +185,7 @@ import Testing
         folder.path, from: first, until: TestSeed.number(in: 1...3000, round: Int(first)))
       let volume = try NeedleVolume.open(paths, parts)
       for id in acknowledged {
-        let text = "needle \(id) " + String(repeating: "x", count: Int(id % 3000))
+        let text = "needle \(id) " + repeated("x", bytes: Int(id % 3000))
         #expect(try volume.read(volume.locate(NeedleID(rawValue: id))).text == text)
       }
       // After a kill between record and index entry the volume is read-only, until its index is repaired.

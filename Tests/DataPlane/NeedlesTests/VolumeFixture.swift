@@ -57,6 +57,11 @@ func needle(
     ttl: ttl)
 }
 
+/// `count` bytes of a repeated text.
+func repeated(_ text: String, bytes count: Int) -> String {
+  ByteBuffer(cycling: text, count: count).withReadableBytes { String(decoding: $0, as: UTF8.self) }
+}
+
 extension Needle {
   /// The data as text.
   var text: String { data.withReadableBytes { String(decoding: $0, as: UTF8.self) } }

@@ -80,12 +80,3 @@ struct TestHost {
     }
   }
 }
-
-func randomBytes(_ count: Int) -> ByteBuffer {
-  var data = ByteBuffer()
-  data.withWritableBytes(minimum: count) { tail in
-    SystemRandom().fill(UnsafeMutableRawBufferPointer(rebasing: tail[..<count]))
-    return count
-  }
-  return data
-}

@@ -1,5 +1,6 @@
 import Core
 import Crypto
+import TestKit
 import Testing
 
 @testable import LibP2P
@@ -173,7 +174,7 @@ import Testing
     let (sending, receiving) = try (
       #require(outcomes.initiator).sending, #require(outcomes.responder).receiving
     )
-    let data = randomBytes(NoiseCipher.plaintextBytesMaximum + 1)
+    let data = ByteBuffer.random(NoiseCipher.plaintextBytesMaximum + 1)
     var (plaintext, wire) = (data, ByteBuffer())
     try sending.encryptAll(&plaintext, to: &wire)
     #expect(wire.count == data.count + 2 * 18)

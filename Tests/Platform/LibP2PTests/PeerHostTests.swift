@@ -27,11 +27,11 @@ import Testing
       let server = try TestHost(2, on: group, handlers: ["/deaf": { try await $0.loop.sleep(until: .never) }])
       try await client.connect(to: server)
       try await client.host.withStream(to: server.id, protocol: "/deaf") { deaf in
-        try await deaf.send(randomBytes(YamuxSession.windowBytes - 100))
+        try await deaf.send(ByteBuffer.random(YamuxSession.windowBytes - 100))
         try await withThrowingDiscardingTaskGroup { echoes in
-          for _ in 0..<8 {
+          for seed: UInt64 in 2..<10 {
             echoes.addTask {
-              let data = randomBytes(3 * YamuxSession.windowBytes)
+              let data = ByteBuffer.random(3 * YamuxSession.windowBytes, seed: seed)
               let echoed = try await client.echo(data, with: server.id)
               #expect(echoed == data)
             }
@@ -39,7 +39,7 @@ import Testing
         }
         await #expect(throws: PeerError.network(.timedOut)) {
           try await deaf.send(
-            randomBytes(YamuxSession.windowBytes), until: deaf.loop.deadline(in: .milliseconds(10)))
+            ByteBuffer.random(YamuxSession.windowBytes), until: deaf.loop.deadline(in: .milliseconds(10)))
         }
       }
     }
@@ -52,7 +52,7 @@ import Testing
         try TestHost(1, on: group), try TestHost(2, on: group, handlers: ["/sink": sink])
       )
       try await client.connect(to: server)
-      let (bulk, writers) = (randomBytes(YamuxSession.outputBytesHighWater), 50)
+      let (bulk, writers) = (ByteBuffer.random(YamuxSession.outputBytesHighWater), 50)
       let (turns, started, isOver) = (LockedValue(0), LockedValue(0), LockedValue(false))
       try await withThrowingDiscardingTaskGroup { tasks in
         defer { isOver.withLock { $0 = true } }

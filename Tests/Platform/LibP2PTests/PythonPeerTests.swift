@@ -65,7 +65,7 @@ import Testing
 
       host.host.setPeers([KnownPeer(peer, addresses: addresses)])
       try await waitUntil { host.host.connectedPeers == [peer] }
-      let data = randomBytes(bulkBytes)
+      let data = ByteBuffer.random(bulkBytes)
       #expect(try await host.echo(data, with: peer) == data)
       let description = try await host.host.withStream(to: peer, protocol: Identify.name) { stream in
         try await stream.receive(Libp2p_Identify.self)
@@ -75,7 +75,7 @@ import Testing
       // The ping of Yamux goes first, so the response shows that the peer has accepted both kinds.
       try await host.host.withStream(to: peer, protocol: Ping.name) { stream in
         stream.connection.session.ping()
-        try await stream.send(randomBytes(Ping.payloadBytes))
+        try await stream.send(ByteBuffer.random(Ping.payloadBytes))
         while stream.input.count < Ping.payloadBytes, try await stream.receive() > 0 {}
         #expect(stream.input.count == Ping.payloadBytes)
       }

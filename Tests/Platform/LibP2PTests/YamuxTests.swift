@@ -1,4 +1,5 @@
 import Core
+import TestKit
 import Testing
 
 @testable import LibP2P
@@ -53,7 +54,7 @@ import Testing
 
   @Test func aSenderStopsAtTheWindow() throws {
     var peer = try Listener.withStream()
-    var data = randomBytes(YamuxSession.initialWindowBytes + 10)
+    var data = ByteBuffer.random(YamuxSession.initialWindowBytes + 10)
     for _ in 0..<4 {
       try peer.session.write(&data, to: 1)
       #expect(

@@ -20,7 +20,7 @@ import Testing
   }
 
   /// Larger than the socket buffers, so that a client has received a part when the connection ends.
-  private static let object = ByteBuffer((0..<24 << 20).lazy.map { UInt8(truncatingIfNeeded: $0 / 1000) })
+  private static let object = ByteBuffer.random(24 << 20)
 
   /// A server that responds by a script and records its requests.
   private struct Script: HTTPHandler {
@@ -136,7 +136,7 @@ import Testing
   }
 
   @Test func detectsErrorsInSuccessfulResponses() async throws {
-    let data = ByteBuffer(String(repeating: "x", count: MultipartPlan.partBytesDefault + 1))
+    let data = ByteBuffer(repeating: 7, count: MultipartPlan.partBytesDefault + 1)
     let requests = try await requests(
       .whole(200, "<R><UploadId>u</UploadId></R>"), .whole(200), .whole(200),
       .whole(200, " <Error><Code>InternalError</Code></Error>"),

@@ -64,7 +64,7 @@ import Testing
   @Test(arguments: ObjectService.Maker.allCases) func transfersLargeObjectsInParts(
     _ maker: ObjectService.Maker
   ) async throws {
-    try await ObjectService.with(maker) { bucket, service in
+    try await ObjectService.with(maker) { bucket, contents in
       // Three parts, the last of which is short, and one piece.
       for count in [MultipartPlan.partBytesDefault * 2 + 12_345, 1000, 0] {
         let data = ByteBuffer.random(count)
@@ -91,7 +91,7 @@ import Testing
           #expect(middle == data.slice(from: 1, count: count - 1))
         }
       }
-      #expect(try service.contents().uploads.isEmpty)
+      #expect(try contents().uploads.isEmpty)
     }
   }
 
@@ -100,7 +100,7 @@ import Testing
   @Test(arguments: ObjectService.Maker.allCases) func failedUploadLeavesNothing(
     _ maker: ObjectService.Maker
   ) async throws {
-    try await ObjectService.with(maker) { bucket, service in
+    try await ObjectService.with(maker) { bucket, contents in
       let length = MultipartPlan.partBytesDefault
       await expectFailure("Broken") {
         try await bucket.upload("broken", bytes: length * 4, concurrency: 2) { part in
@@ -108,15 +108,15 @@ import Testing
           return ByteBuffer(repeating: 7, count: part.count)
         }
       }
-      let left = try service.contents()
+      let left = try contents()
       #expect(left.objects.isEmpty && left.uploads.isEmpty)
 
       // Uploads that a killed process has left are removed later.
       _ = try await bucket.document(BucketRequest(.post, "left", query: [("uploads", "")]))
       _ = try await bucket.document(BucketRequest(.post, "left/other", query: [("uploads", "")]))
-      #expect(try service.contents().uploads.sorted() == ["left", "left/other"])
+      #expect(try contents().uploads.sorted() == ["left", "left/other"])
       try await bucket.removeUploads(of: "left")
-      #expect(try service.contents().uploads == ["left/other"])
+      #expect(try contents().uploads == ["left/other"])
     }
   }
 
@@ -139,13 +139,6 @@ import Testing
     }
     await client.shutDown(within: .zero)
     await group.shutdown()
-  }
-}
-
-extension ByteBuffer {
-  fileprivate init(repeating byte: UInt8, count: Int) {
-    self.init(capacity: count)
-    append(repeating: byte, count: count)
   }
 }
 

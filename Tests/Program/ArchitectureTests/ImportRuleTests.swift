@@ -5,7 +5,7 @@ import Testing
 /// manifest.
 @Suite("Import rules") struct ImportRuleTests {
   @Test func manifestHasOnlyAllowedDependencies() throws {
-    let package = try PackageGraph.read()
+    let package = try PackageGraph.shared.get()
     #expect(package.targets.count > 30, "the manifest was read only in part")
     for target in package.targets where target.layer != .tests {
       for name in target.dependencies {
@@ -19,17 +19,18 @@ import Testing
   }
 
   @Test func sourcesImportOnlyDeclaredDependencies() throws {
-    let package = try PackageGraph.read()
+    let package = try PackageGraph.shared.get()
     // Compiling the pattern takes longer than reading a file.
     let importLine = Self.importLine
     var filesRead = 0
     for target in package.targets where target.layer != .system {
+      let modules = target.modules
       for file in try target.swiftFiles(in: package.root) {
         filesRead += 1
         for name in try imports(of: file, importLine) {
           if ImportRules.languageModules.contains(name) { continue }
           if target.layer == .tests && ImportRules.testModules.contains(name) { continue }
-          let declared = target.modules.contains(name)
+          let declared = modules.contains(name)
           #expect(
             declared, "\(file.lastPathComponent) in \(target.name) imports \(name), which it does not declare"
           )
@@ -95,8 +96,11 @@ import Testing
   /// that look like imports may belong to a Python program in a string.
   private func imports(of file: URL, _ importLine: Regex<(Substring, Substring)>) throws -> [String] {
     var names: [String] = []
-    for line in try String(contentsOf: file, encoding: .utf8).split(separator: "\n") {
-      let text = line.drop { $0 == " " }
+    var rest = try String(contentsOf: file, encoding: .utf8)[...]
+    // Line by line, because splitting all files to their ends takes seconds.
+    while let start = rest.firstIndex(where: { !$0.isWhitespace }) {
+      let text = rest[start...].prefix { $0 != "\n" }
+      rest = rest[text.endIndex...]
       if text.hasPrefix("//") || text.hasPrefix("#") { continue }
       guard let match = text.wholeMatch(of: importLine) else { break }
       names.append(String(match.1))

@@ -51,8 +51,10 @@ struct PackageGraph {
 
   func target(named name: String) -> PackageTarget? { targets.first { $0.name == name } }
 
-  /// Reads the manifest with SwiftPM.
-  static func read() throws -> PackageGraph {
+  /// Read once, because SwiftPM compiles the manifest for it.
+  static let shared = Result { try read() }
+
+  private static func read() throws -> PackageGraph {
     // A separate scratch folder: the package's own is locked by the running `swift test`.
     let scratch = try TemporaryFolder()
     let json = try InteropProgram.run(

@@ -15,7 +15,7 @@ import Testing
 /// Random changes of some files, beside a model in which a snapshot is a copy of all of them.
 private struct SnapshotRun {
   struct File: Equatable {
-    var content: [UInt8] = []
+    var content = ByteBuffer()
     var mode: UInt32 = 0o644
     var label: ByteBuffer?
   }
@@ -85,7 +85,7 @@ private struct SnapshotRun {
       let start = number(below: size)
       let end = start + 1 + number(below: 2 * Self.stripeBytes)
       try await files.allocate(UInt64(start)..<UInt64(end), mode: 3, of: open(name, files))
-      for offset in start..<max(start, min(end, size)) { live[name]?.content[offset] = 0 }
+      live[name]?.write(ByteBuffer(repeating: 0, count: min(end, size) - start), at: start)
     case .flush: if let handle = handles[name] { try await files.flush(handle) }
     case .close: try await close(name, files)
     case .copy: try await copy(to: name, files)
@@ -105,7 +105,7 @@ private struct SnapshotRun {
       )
       try await files.setExtendedAttribute(Self.labelName, to: label, .createOrReplace, of: inode, as: .root)
       _ = try await files.setAttributes(AttributeChange(mode: mode), of: inode, through: nil, as: .root)
-      live[name] = File(content: live[name]?.content ?? [], mode: mode, label: label)
+      live[name] = File(content: live[name]?.content ?? ByteBuffer(), mode: mode, label: label)
     case .snapshot:
       snapshots[try await service.createSnapshot("s\(trace.count)").name] = live
     case .deleteSnapshot:
@@ -165,12 +165,9 @@ private struct SnapshotRun {
   private mutating func write(_ count: Int, at offset: Int, to name: String, _ files: LocalFileOperations)
     async throws
   {
-    let bytes = ByteBuffer.random(count, seed: UInt64(number(below: 256))).withReadableBytes { Array($0) }
-    try await files.write(ByteBuffer(bytes), to: open(name, files), at: UInt64(offset))
-    var file = live[name] ?? File()
-    file.resize(to: max(file.content.count, offset + count))
-    file.content.replaceSubrange(offset..<offset + count, with: bytes)
-    live[name] = file
+    let bytes = ByteBuffer.random(count, seed: UInt64(number(below: 256)))
+    try await files.write(bytes, to: open(name, files), at: UInt64(offset))
+    live[name, default: File()].write(bytes, at: offset)
   }
 
   /// Copies a live file or one of a snapshot, as cp(1) does.
@@ -223,11 +220,12 @@ private struct SnapshotRun {
         let handle = try await files.open(inode, .read, as: .root).handle
         // A small read comes first, while the stripe may not be in the cache.
         let start = number(below: Int(entry.attributes.size))
-        let part = [UInt8](try await files.read(handle, at: UInt64(start), count: 5000))
+        let part = try await files.read(handle, at: UInt64(start), count: 5000)
         var file = File(
-          content: [UInt8](try await files.read(handle, at: 0, count: 1 << 30)), mode: entry.attributes.mode)
+          content: try await files.read(handle, at: 0, count: 1 << 30), mode: entry.attributes.mode)
         try await files.close(handle)
-        #expect(file.content.dropFirst(start).prefix(5000).elementsEqual(part))
+        try #require(start <= file.content.count)
+        #expect(part == file.content.slice(from: start, count: min(5000, file.content.count - start)))
         if try await !files.extendedAttributes(of: inode).isEmpty {
           file.label = try await files.extendedAttribute(Self.labelName, of: inode)
         }
@@ -251,7 +249,16 @@ private struct SnapshotRun {
 
 extension SnapshotRun.File {
   fileprivate mutating func resize(to size: Int) {
-    content = content.prefix(size) + [UInt8](repeating: 0, count: max(0, size - content.count))
+    content.append(repeating: 0, count: max(0, size - content.count))
+    content.truncate(to: size)
+  }
+
+  fileprivate mutating func write(_ bytes: ByteBuffer, at offset: Int) {
+    let end = min(offset + bytes.count, content.count)
+    let rest = content.slice(from: end, count: content.count - end)
+    resize(to: offset)
+    content.append(bytes)
+    content.append(rest)
   }
 }
 

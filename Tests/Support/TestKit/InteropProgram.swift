@@ -43,6 +43,13 @@ public enum InteropProgram {
   }
 }
 
+extension String {
+  /// The lines that are not empty. For the megabytes that a peer prints, this is much faster than splitting by characters.
+  public var nonEmptyLines: [String] {
+    utf8.split(separator: UInt8(ascii: "\n")).map { String(Substring($0)) }
+  }
+}
+
 /// Runs a cleanup script when this process ends, even after a crash or SIGKILL.
 enum Watchdog {
   /// Closes inherited descriptors. Foundation detects the end of a process when a descriptor that it inherits

@@ -25,13 +25,14 @@ public final class SeededRandom: RandomSource {
   public func fill(_ bytes: UnsafeMutableRawBufferPointer) {
     state.withLock { state in
       var offset = 0
-      while offset < bytes.count {
-        withUnsafeBytes(of: Self.step(&state).littleEndian) { word in
-          let part = min(8, bytes.count - offset)
-          UnsafeMutableRawBufferPointer(rebasing: bytes[offset..<offset + part])
-            .copyMemory(from: UnsafeRawBufferPointer(rebasing: word[0..<part]))
-          offset += part
-        }
+      while offset + 8 <= bytes.count {
+        bytes.storeBytes(of: Self.step(&state).littleEndian, toByteOffset: offset, as: UInt64.self)
+        offset += 8
+      }
+      guard offset < bytes.count else { return }
+      withUnsafeBytes(of: Self.step(&state).littleEndian) { word in
+        UnsafeMutableRawBufferPointer(rebasing: bytes[offset...])
+          .copyMemory(from: UnsafeRawBufferPointer(rebasing: word[..<(bytes.count - offset)]))
       }
     }
   }
@@ -51,7 +52,7 @@ public final class SeededRandom: RandomSource {
 }
 
 extension ByteBuffer {
-  /// Repeatable random bytes. Unlike the tests, this module is optimized, so megabytes cost nothing here.
+  /// Repeatable random bytes, at a fraction of the cost of a loop over single bytes in a test.
   public static func random(_ count: Int, seed: UInt64 = 1) -> ByteBuffer {
     var bytes = ByteBuffer(capacity: count)
     bytes.withWritableBytes(minimum: count) { memory in
@@ -59,5 +60,18 @@ extension ByteBuffer {
       return count
     }
     return bytes
+  }
+
+  public init(repeating byte: UInt8, count: Int) {
+    self.init(capacity: count)
+    append(repeating: byte, count: count)
+  }
+
+  /// `count` bytes of a repeated text. For megabytes, `String(repeating:count:)` is far slower.
+  public init(cycling text: String, count: Int) {
+    precondition(!text.isEmpty, "an empty text fills nothing")
+    self.init(text)
+    while self.count < count { append(slice(from: 0, count: Swift.min(self.count, count - self.count))) }
+    truncate(to: count)
   }
 }

@@ -6,7 +6,7 @@ public final class TemporaryFolder {
   private let folder: URL
 
   /// The place of temporary folders: TEST_MEMORY, where syncs cost nothing, if the runner has found such a place.
-  static let parent = ProcessInfo.processInfo.environment["TEST_MEMORY"] ?? parentOnDisk
+  private static let parent = ProcessInfo.processInfo.environment["TEST_MEMORY"] ?? parentOnDisk
   private static let parentOnDisk = FileManager.default.temporaryDirectory.path
 
   /// Creates an empty folder.
@@ -25,6 +25,15 @@ public final class TemporaryFolder {
     } catch {
       print("could not remove \(folder.path): \(error)")
     }
+  }
+
+  /// Creates a folder for a server with a Unix socket, whose path has at most 107 bytes. The caller removes it.
+  static func createForSocket(of server: String) throws -> String {
+    let name = "varve-\(server)-XXXXXX"
+    let longestSocket = "\(parent)/\(name)/.s.PGSQL.65535"
+    var template = Array("\(longestSocket.utf8.count <= 107 ? parent : "/tmp")/\(name)".utf8CString)
+    guard mkdtemp(&template) != nil else { throw TestFailure("mkdtemp failed with \(errno)") }
+    return String(decoding: template.dropLast().map(UInt8.init(bitPattern:)), as: UTF8.self)
   }
 
   /// The folder's path.

@@ -13,6 +13,8 @@ public struct Patience {
   private let line: Int
   private var spent = Duration.zero
   private var lastCheck = ContinuousClock.now
+  /// The pauses on an event loop that only yield. They are counted, so that the load of the machine does not change what they see.
+  private var turnsLeft = 1000
 
   public init(file: String = #filePath, line: Int = #line) {
     self.file = file
@@ -30,11 +32,12 @@ public struct Patience {
     }
   }
 
-  /// Checks the time, and lets other tasks run.
+  /// Checks the time, and lets other tasks run. A task of an event loop continues on that loop, whose clock plays no part.
   public mutating func pause() async throws {
     try check()
     try Task.checkCancellation()
-    if let loop = EventLoop.current {
+    if let loop = EventLoop.current, turnsLeft > 0 {
+      turnsLeft -= 1
       await loop.yield()
     } else if spent < .milliseconds(1) {
       await Task.yield()

@@ -45,7 +45,7 @@ import VolumeProtocol
   }
 
   private static func text(_ id: Int, _ length: Int) -> String {
-    String(String(repeating: "needle \(id) ", count: length / 9 + 1).prefix(length))
+    repeated("needle \(id) ", bytes: length)
   }
 
   /// The lengths of the needles, which cover several blocks.

@@ -69,11 +69,7 @@ struct KafkaLogInteropTests {
       }
       try await partition.append([Record(key: ByteBuffer("gone"), value: nil, timestamp: 1_700_000_000_500)])
       for stored in try partition.contents() {
-        func text(_ bytes: ByteBuffer?) -> String {
-          bytes.map { bytes in
-            "x" + bytes.withReadableBytes { $0.map { String(format: "%02x", $0) }.joined() }
-          } ?? "-"
-        }
+        func text(_ bytes: ByteBuffer?) -> String { bytes.map { "x" + $0.hex } ?? "-" }
         expected.append(
           "record \(stored.offset) \(stored.timestamp) \(text(stored.record.key)) \(text(stored.record.value))"
         )
@@ -81,7 +77,7 @@ struct KafkaLogInteropTests {
       if compression == .none { #expect(partition.table.segments.count > 1) }
     }
     let lines = try InteropProgram.python(Self.listingScript, input: "\(folder.path)/log/events-0")
-      .split(separator: "\n").map(String.init)
+      .nonEmptyLines
     #expect(lines.filter { $0.hasPrefix("record") } == expected)
 
     let batches: [Batch] = try lines.filter { $0.hasPrefix("batch") }.map { line in

@@ -16,7 +16,7 @@ import Testing
   func contextIsReusable(compression: Compression) throws {
     let context = CompressionContext()
     for size in [100, 200_000, 20, 3_000_000, 70] {
-      let record = Record("k", String(repeating: "abcdefgh", count: size))
+      let record = Record(key: ByteBuffer("k"), value: ByteBuffer(cycling: "abcdefgh", count: size * 8))
       let batch = try makeBatch([record], compression: compression, context: context)
       #expect(batch.bytes.count < size * 8)
       #expect(try batch.records().map(\.record.value) == [record.value])
@@ -33,7 +33,7 @@ import Testing
 
   @Test(arguments: compressors)
   func limitsDecompressedSize(compression: Compression) throws {
-    let zeros = ByteBuffer(Array(repeating: 0, count: 8 << 20))
+    let zeros = ByteBuffer(repeating: 0, count: 8 << 20)
     let batch = try stored(try #require(try compressed(zeros, compression)), compression)
     #expect(batch.bytes.count < 512 << 10)
     #expect(try batch.payload(bytesMaximum: 8 << 20).count == 8 << 20)

@@ -107,7 +107,7 @@ struct ReaderInteropTests {
               assert builder.append(timestamp, key, value, headers) is not None
           builder.close()
           data = bytes(builder.records()._buffer)
-          print(data.hex(), describe(next(iter(MemoryRecords(data)))), sep='#')
+          print(data.hex(), describe(next(iter(MemoryRecords(data)))), sep='\\n')
 
       shrinking = (1700000000000, None, b'varve ' * 300, [])
       for index in range(40):
@@ -122,13 +122,13 @@ struct ReaderInteropTests {
       build([(1700000000000 + i, b'%d' % (i % 97), b'value %d' % i, []) for i in range(5000)])
       build([(1700000000000, b'large', b'0123456789' * 20000, [])])
       """, arguments: ["\(compression.rawValue)"], input: [])
-    try #require(lines.count == 42)
-    for line in lines {
-      let halves = line.split(separator: "#")
-      let theirs = try RecordBatch(validating: ByteBuffer(hex: String(halves[0])))
+    try #require(lines.count == 2 * 42)
+    for index in stride(from: 0, to: lines.count, by: 2) {
+      let (bytes, description) = (try Hex.decode(lines[index]), lines[index + 1])
+      let theirs = try RecordBatch(validating: bytes)
       #expect(theirs.header.attributes.compression == compression)
-      let isSame = try describe(theirs) == halves[1]
-      #expect(isSame, "\(theirs.header): \(halves[1].prefix(300))")
+      let isSame = try describe(theirs) == description
+      #expect(isSame, "\(theirs.header): \(description.prefix(300))")
       if compression == .none {
         let header = theirs.header
         let ours = try makeBatch(theirs.contents(), baseTimestamp: header.baseTimestamp) { ours in
@@ -179,6 +179,6 @@ struct ReaderInteropTests {
   private func peer(_ script: String, arguments: [String] = [], input: [String]) throws -> [String] {
     let output = try InteropProgram.python(
       Self.describeScript + script, arguments, input: input.map { $0 + "\n" }.joined())
-    return output.split(separator: "\n").map(String.init)
+    return output.nonEmptyLines
   }
 }

@@ -117,9 +117,12 @@ extension Record {
   private static func randomBytes(longest: Int, using random: inout SeededGenerator) -> ByteBuffer? {
     let count = [-1, 0, 1, 63, 64, longest].randomElement(using: &random)!
     if count < 0 { return nil }
-    // Few different bytes, so that they compress.
-    return ByteBuffer((0..<count).map { _ in UInt8.random(in: 0...3, using: &random) })
+    return compressible.slice(
+      from: Int.random(in: 0...compressible.count - count, using: &random), count: count)
   }
+
+  /// Random bytes of only four values.
+  private static let compressible = ByteBuffer([UInt8](ByteBuffer.random(64 << 10)).map { $0 & 3 })
 }
 
 extension RecordBatch {

@@ -32,10 +32,7 @@ public final class MySQLServer: @unchecked Sendable {
   public init(_ version: Version, options: [String] = []) throws {
     self.version = version
     self.options = options
-    // The name is short because the path of a socket has at most 107 bytes.
-    var template = Array("\(TemporaryFolder.parent)/varve-mysql-XXXXXX".utf8CString)
-    guard mkdtemp(&template) != nil else { throw TestFailure("mkdtemp failed with \(errno)") }
-    let folder = String(decoding: template.dropLast().map(UInt8.init(bitPattern:)), as: UTF8.self)
+    let folder = try TemporaryFolder.createForSocket(of: "mysql")
     self.folder = folder
     port = try freePort()
     lifeline = try Watchdog.start(

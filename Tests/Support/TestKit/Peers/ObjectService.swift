@@ -1,7 +1,6 @@
-public import Foundation
-import Glibc
+import Foundation
 
-/// A running S3 service with one user, either SeaweedFS's gateway or moto. It stops with the last reference.
+/// A running S3 service with one user, either SeaweedFS's gateway or moto. The tests of a process share it.
 public final class ObjectService: Sendable {
   /// The program of the service.
   public enum Maker: CaseIterable, Sendable {
@@ -17,29 +16,36 @@ public final class ObjectService: Sendable {
   }
 
   /// The URL, such as `http://127.0.0.1:5000`.
-  public var endpoint: String { "http://127.0.0.1:\(port)" }
-  public let port: UInt16
+  public var endpoint: String { "http://127.0.0.1:\(servers[servers.count - 1].port)" }
   /// The key of the user, who has all permissions.
   public let key: Key
   /// The processes; the last one serves S3.
   private let servers: [SeaweedServer]
 
-  /// Starts a service, and creates a bucket.
-  ///
-  /// - Parameter port: the port, or nil for any.
-  public init(_ maker: Maker, bucket: String = "volumes") throws {
-    switch maker {
-    case .seaweed: (servers, key) = try Self.seaweed()
-    case .moto: (servers, key) = try Self.moto()
-    }
-    port = servers[servers.count - 1].port
-    _ = try InteropProgram.python(Self.bucketScript, [endpoint, key.id, key.secret, bucket], input: "")
+  private static let sharedMoto = Result { ObjectService(try moto()) }
+  private static let sharedSeaweed = Result { ObjectService(try seaweed()) }
+
+  /// The service of a maker. The first call blocks while it starts.
+  public static func shared(_ maker: Maker) throws -> ObjectService {
+    try (maker == .moto ? sharedMoto : sharedSeaweed).get()
   }
 
-  deinit { for server in servers.reversed() { server.kill() } }
+  private init(_ started: ([SeaweedServer], Key)) { (servers, key) = started }
 
-  /// The process that serves S3.
-  public var server: SeaweedServer { servers[servers.count - 1] }
+  /// Creates a bucket, and returns its name.
+  public func createBucket() throws -> String {
+    let name = UUID().uuidString.lowercased()
+    _ = try request("PUT", name)
+    return name
+  }
+
+  /// The keys of a bucket's objects and incomplete uploads, up to a thousand of each.
+  public func contents(of bucket: String) throws -> (objects: [String], uploads: [String]) {
+    (
+      Self.texts(of: "Key", in: try request("GET", "\(bucket)?list-type=2")),
+      Self.texts(of: "Key", in: try request("GET", "\(bucket)?uploads="))
+    )
+  }
 
   // MARK: Makers
 
@@ -66,60 +72,41 @@ public final class ObjectService: Sendable {
           "-H", "127.0.0.1", "-p", "\(server.port)",
         ]
       }, until: { $0.get("/moto-api/").contains("200 OK") })
-    let words = try InteropProgram.python(userScript, ["http://127.0.0.1:\(server.port)"], input: "")
-      .split(whereSeparator: \.isWhitespace)
-    guard words.count == 2 else { throw TestFailure("moto has made no user: \(server.logText)") }
-    return ([server], Key(id: String(words[0]), secret: String(words[1])))
-  }
-
-  /// Creates a moto user with all permissions, and prints the access key.
-  private static let userScript = """
-    import boto3, json, sys
-    iam = boto3.client("iam", endpoint_url=sys.argv[1], region_name="us-east-1", aws_access_key_id="a", aws_secret_access_key="b")
-    iam.create_user(UserName="varve")
-    allowed = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "*", "Resource": "*"}]}
-    iam.put_user_policy(UserName="varve", PolicyName="all", PolicyDocument=json.dumps(allowed))
-    key = iam.create_access_key(UserName="varve")["AccessKey"]
-    print(key["AccessKeyId"], key["SecretAccessKey"])
-    """
-
-  private static let bucketScript = """
-    import boto3, botocore.config, sys
-    endpoint, key, secret, bucket = sys.argv[1:]
-    boto3.client("s3", endpoint_url=endpoint, region_name="us-east-1", aws_access_key_id=key, aws_secret_access_key=secret,
-      config=botocore.config.Config(s3={"addressing_style": "path"})).create_bucket(Bucket=bucket)
-    """
-
-  /// Stores an object with boto3.
-  public func put(_ data: Data, as key: String, in bucket: String = "volumes") throws {
-    let script = """
-      import boto3, botocore.config, sys
-      endpoint, key, secret, bucket, name = sys.argv[1:]
-      boto3.client("s3", endpoint_url=endpoint, region_name="us-east-1", aws_access_key_id=key, aws_secret_access_key=secret,
-        config=botocore.config.Config(s3={"addressing_style": "path"})).put_object(
-          Bucket=bucket, Key=name, Body=sys.stdin.buffer.read())
-      """
-    _ = try InteropProgram.python(
-      script, [endpoint, self.key.id, self.key.secret, bucket, key],
-      input: String(decoding: data, as: UTF8.self))
-  }
-
-  /// Lists a bucket's objects and incomplete uploads with boto3.
-  public func contents(of bucket: String = "volumes") throws -> (objects: [String], uploads: [String]) {
-    let script = """
-      import boto3, botocore.config, sys
-      endpoint, key, secret, bucket = sys.argv[1:]
-      s3 = boto3.client("s3", endpoint_url=endpoint, region_name="us-east-1", aws_access_key_id=key, aws_secret_access_key=secret,
-        config=botocore.config.Config(s3={"addressing_style": "path"}))
-      for page in s3.get_paginator("list_objects_v2").paginate(Bucket=bucket):
-        for item in page.get("Contents", []): print("object", item["Key"])
-      for item in s3.list_multipart_uploads(Bucket=bucket).get("Uploads") or []: print("upload", item["Key"])
-      """
-    let lines = try InteropProgram.python(script, [endpoint, key.id, key.secret, bucket], input: "").split(
-      separator: "\n")
-    func names(_ kind: String) -> [String] {
-      lines.filter { $0.hasPrefix(kind) }.map { String($0.dropFirst(kind.count + 1)) }
+    func administer(_ fields: String...) throws -> String {
+      let form = (fields + ["UserName=varve", "Version=2010-05-08"]).flatMap { ["--data-urlencode", $0] }
+      return try curl(form + ["http://\(server.address)/"], service: "iam", Key(id: "any", secret: "any"))
     }
-    return (names("object"), names("upload"))
+    let policy =
+      #"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "*", "Resource": "*"}]}"#
+    _ = try administer("Action=CreateUser")
+    _ = try administer("Action=PutUserPolicy", "PolicyName=all", "PolicyDocument=\(policy)")
+    let response = try administer("Action=CreateAccessKey")
+    guard let id = texts(of: "AccessKeyId", in: response).first,
+      let secret = texts(of: "SecretAccessKey", in: response).first
+    else { throw TestFailure("moto has made no key: \(response)") }
+    return ([server], Key(id: id, secret: secret))
+  }
+
+  // MARK: Requests
+
+  private func request(_ method: String, _ target: String) throws -> String {
+    let digestOfNothing = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
+    return try Self.curl(
+      ["--request", method, "--header", "x-amz-content-sha256: \(digestOfNothing)", "\(endpoint)/\(target)"],
+      service: "s3", key)
+  }
+
+  /// Sends a signed request with curl, which is independent of our client and starts much faster than boto3.
+  private static func curl(_ arguments: [String], service: String, _ key: Key) throws -> String {
+    let options = [
+      "--silent", "--show-error", "--fail", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:\(service)",
+      "--user",
+      "\(key.id):\(key.secret)",
+    ]
+    return String(decoding: try InteropProgram.run("curl", options + arguments), as: UTF8.self)
+  }
+
+  private static func texts(of element: String, in xml: String) -> [String] {
+    xml.components(separatedBy: "<\(element)>").dropFirst().map { String($0.prefix { $0 != "<" }) }
   }
 }

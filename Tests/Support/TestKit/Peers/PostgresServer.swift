@@ -48,10 +48,7 @@ public final class PostgresServer: @unchecked Sendable {
     account =
       geteuid() == 0
       ? ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"] : []
-    // The name is short because the path of a socket has at most 107 bytes.
-    var template = Array("\(TemporaryFolder.parent)/varve-pg-XXXXXX".utf8CString)
-    guard mkdtemp(&template) != nil else { throw TestFailure("mkdtemp failed with \(errno)") }
-    let folder = String(decoding: template.dropLast().map(UInt8.init(bitPattern:)), as: UTF8.self)
+    let folder = try TemporaryFolder.createForSocket(of: "pg")
     self.folder = folder
     if !account.isEmpty, let postgres = getpwnam("postgres") {
       guard chown(folder, postgres.pointee.pw_uid, postgres.pointee.pw_gid) == 0 else {

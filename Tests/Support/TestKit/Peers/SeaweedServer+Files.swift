@@ -8,7 +8,7 @@ extension SeaweedServer {
       { server in
         [
           "filer", "-ip=127.0.0.1", "-port=\(server.port)", "-master=\(master.address)",
-          "-defaultStoreDir=\(server.folder.path)", "-localSocket=\(server.folder.path("socket"))",
+          "-defaultStoreDir=\(server.folder.path)", "-localSocket=socket",
         ]
       },
       until: { $0.get("/").contains("200 OK") && accepts($0.grpcPort) })
@@ -27,7 +27,7 @@ extension SeaweedServer {
         if let identities { try Data(identities.utf8).write(to: users) }
         return [
           "s3", "-ip.bind=127.0.0.1", "-port=\(server.port)", "-filer=\(filer.address)",
-          "-port.iceberg=0", "-port.lance=0", "-localSocket=\(server.folder.path("socket"))",
+          "-port.iceberg=0", "-port.lance=0", "-localSocket=socket",
         ] + (identities == nil ? [] : ["-config=\(users.path)"])
       },
       until: { $0.get("/status").contains("200 OK") })

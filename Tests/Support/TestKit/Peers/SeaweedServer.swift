@@ -17,7 +17,6 @@ public final class SeaweedServer: @unchecked Sendable {
 
   private static let grpcDistance: UInt16 = 10_000
   private let program: String
-  private let environment: [String: String]
   private var arguments: [String] = []
   private let readiness: (SeaweedServer) -> Bool
   private let lock = NSLock()
@@ -29,18 +28,14 @@ public final class SeaweedServer: @unchecked Sendable {
   // MARK: Which
 
   /// A master that leads alone, with volumes of 32 MB at most.
-  ///
-  /// - Parameters:
-  ///   - more: other flags.
-  ///   - configuration: the directory of its `security.toml`.
-  public static func master(_ more: [String] = [], configuration: String? = nil) throws -> SeaweedServer {
+  public static func master() throws -> SeaweedServer {
     try start(
       WeedProgram.path,
       { server in
-        (configuration.map { ["-config_dir=\($0)"] } ?? []) + [
+        [
           "master", "-ip=127.0.0.1", "-port=\(server.port)", "-mdir=\(server.folder.path)", "-peers=none",
           "-volumeSizeLimitMB=32", "-defaultReplication=000", "-telemetry=false",
-        ] + more
+        ]
       },
       until: { $0.get("/cluster/status").contains("\"IsLeader\":true") && accepts($0.grpcPort) })
   }
@@ -49,52 +44,42 @@ public final class SeaweedServer: @unchecked Sendable {
   ///
   /// - Parameters:
   ///   - master: where it registers; it is there when this returns.
-  ///   - program: what is run; it is given the arguments that follow the word `volume`, and that word itself.
   ///   - directories: where its volumes are; nil for the folder `data` of its own.
-  ///   - configuration: the directory of its `security.toml`.
-  ///   - environment: variables added to those of this process.
   ///   - more: other flags; a flag given twice has its last value.
   public static func volumeServer(
-    of master: SeaweedServer, program: String = WeedProgram.path, directories: [String]? = nil,
-    configuration: String? = nil, environment: [String: String] = [:], _ more: [String] = []
+    of master: SeaweedServer, directories: [String]? = nil, _ more: [String] = []
   ) throws -> SeaweedServer {
     try start(
-      program,
+      WeedProgram.path,
       { server in
         let data = server.folder.path("data")
         if directories == nil {
           try FileManager.default.createDirectory(atPath: data, withIntermediateDirectories: true)
         }
-        return (configuration.map { ["-config_dir=\($0)"] } ?? []) + [
+        return [
           "volume", "-ip=127.0.0.1", "-port=\(server.port)", "-port.grpc=\(server.grpcPort)",
           "-dir=\((directories ?? [data]).joined(separator: ","))", "-max=16", "-master=\(master.address)",
           "-preStopSeconds=0",
         ] + more
       },
       until: { server in
-        // Ours goes to its master last of all, the original first: it must answer as well.
+        // It goes to its master before it answers.
         accepts(server.grpcPort) && master.get("/dir/status").contains("\"\(server.address)\"")
-          && (!program.hasSuffix("/weed") || server.get("/status").contains("200 OK"))
-      }, environment: environment)
-  }
-
-  /// A program that is not waited for: one that is to fail, for example. `-port` and `-port.grpc` are added to its arguments.
-  public static func unready(_ program: String, _ arguments: [String]) throws -> SeaweedServer {
-    try start(
-      program, { arguments + ["-port=\($0.port)", "-port.grpc=\($0.grpcPort)"] }, until: { _ in true })
+          && server.get("/status").contains("200 OK")
+      })
   }
 
   // MARK: Life
 
   static func start(
     _ program: String, _ arguments: (SeaweedServer) throws -> [String],
-    until readiness: @escaping (SeaweedServer) -> Bool, environment: [String: String] = [:]
+    until readiness: @escaping (SeaweedServer) -> Bool
   ) throws -> SeaweedServer {
     var last: any Error = TestFailure("never tried")
     // A port that was free may be taken a moment later.
     for _ in 0..<3 {
       do {
-        let server = try SeaweedServer(program, arguments, readiness, environment)
+        let server = try SeaweedServer(program, arguments, readiness)
         try server.start()
         return server
       } catch {
@@ -106,10 +91,9 @@ public final class SeaweedServer: @unchecked Sendable {
 
   private init(
     _ program: String, _ arguments: (SeaweedServer) throws -> [String],
-    _ readiness: @escaping (SeaweedServer) -> Bool, _ environment: [String: String]
+    _ readiness: @escaping (SeaweedServer) -> Bool
   ) throws {
     self.program = program
-    self.environment = environment
     self.readiness = readiness
     folder = try TemporaryFolder(onDisk: true)
     logFolder = try TemporaryFolder(onDisk: true)
@@ -123,9 +107,11 @@ public final class SeaweedServer: @unchecked Sendable {
   public func start() throws {
     let log = Subprocess.Stream.file(logFolder.path("log"))
     let process = try Subprocess(
-      program, arguments, environment: environment, in: folder.path, input: .null, output: log, errors: log)
+      program, arguments, in: folder.path, input: .null, output: log, errors: log)
     // The kernel reuses process ids, so the watchdog is told when the server has ended.
-    let lifeline = try Watchdog.start("[ -n \"$(cat)\" ] || kill -9 \"$1\"", ["\(process.pid)"])
+    let lifeline = try Watchdog.start(
+      #"[ -n "$(cat)" ] || { kill -9 "$1"; rm -rf "$2" "$3"; }"#,
+      ["\(process.pid)", folder.path, logFolder.path])
     lock.withLock { (self.process, self.lifeline) = (process, lifeline) }
     do {
       try blockUntil {
@@ -139,9 +125,6 @@ public final class SeaweedServer: @unchecked Sendable {
     }
   }
 
-  /// Its process.
-  public var processIdentifier: pid_t? { lock.withLock { process?.pid } }
-
   /// The output of all its runs.
   public var logText: String {
     String(decoding: FileManager.default.contents(atPath: logFolder.path("log")) ?? Data(), as: UTF8.self)
@@ -149,11 +132,6 @@ public final class SeaweedServer: @unchecked Sendable {
 
   /// Sends it a signal.
   public func signal(_ number: Int32) { lock.withLock { process }?.signal(number) }
-
-  /// Returns when it has ended by itself.
-  ///
-  /// - Returns: its exit status, or the signal that ended it; nil when it was not running.
-  public func wait() throws -> Int32? { try stop(0) }
 
   /// Sends it a signal, and returns when it has ended.
   ///
