@@ -44,6 +44,9 @@ public final class KafkaConsumer: Sendable {
       settings.with(
         Self.settings + [
           ("group.id", group), ("auto.offset.reset", "error"), ("enable.partition.eof", "true"),
+          // This consumer has no session, so the timeout only limits how long a commit waits to find the group's coordinator.
+          // If the consumer is closed meanwhile, librdkafka 2.0 keeps a core busy for the rest of that time.
+          ("session.timeout.ms", "1000"),
         ]))
   }
 

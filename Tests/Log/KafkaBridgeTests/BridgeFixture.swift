@@ -41,8 +41,6 @@ struct BridgeFixture: Sendable {
   func bridge(
     _ direction: KafkaBridge.Direction, _ topics: [String], prefix: String = "", name: String? = nil
   ) -> KafkaBridge {
-    // librdkafka 2.0 spins for this time if a consumer is closed while a commit still waits for the group's coordinator.
-    let client = client.with([("session.timeout.ms", "100")])
     var configuration = KafkaBridge.Configuration(
       name: name ?? direction.rawValue, direction: direction, client: client,
       topics: TopicSelection(topics, prefix: prefix))

@@ -30,8 +30,7 @@ def noida(folder):
 
 
 def bridge_settings(direction, address, topic="orders"):
-    # librdkafka 2.0 spins for this time if a consumer is closed while a commit still waits for the group's coordinator.
-    return {"direction": direction, "brokers": [address], "topics": [topic], "client": {"session.timeout.ms": "100"}}
+    return {"direction": direction, "brokers": [address], "topics": [topic]}
 
 
 def transactional_producer(address):
