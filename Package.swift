@@ -168,7 +168,7 @@ let platform: [Target] = [
   library("Crypto", in: "Platform", .speed, ["COpenSSL", "Core", "JSON"]),
   library("Runtime", in: "Platform", .speed, ["CLinux", "Core"]),
   library("Disk", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
-  library("Configuration", in: "Platform", .off, ["Core", "CYaml"]),
+  library("Configuration", in: "Platform", .size, ["Core", "CYaml"]),
   library("CommandLine", in: "Platform", .off, ["Core", "Runtime"]),
   library("Observability", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
   library("TLS", in: "Platform", .speed, ["COpenSSL", "Core", "Crypto", "Runtime"]),

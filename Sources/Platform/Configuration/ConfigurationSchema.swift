@@ -67,7 +67,15 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
   }
 
   private static func variable(for name: String, _ prefix: String) -> String {
-    prefix + String(name.map { $0 == "." ? "_" : $0 }).uppercased()
+    // Every command does this for each key. A name is ASCII, so it needs none of the slow rules of Unicode.
+    let bytes = name.utf8.map { byte in
+      switch byte {
+      case UInt8(ascii: "."): UInt8(ascii: "_")
+      case UInt8(ascii: "a")...UInt8(ascii: "z"): byte - UInt8(ascii: "a") + UInt8(ascii: "A")
+      default: byte
+      }
+    }
+    return prefix + String(decoding: bytes, as: UTF8.self)
   }
 
   /// The names for suggestions, without former ones.

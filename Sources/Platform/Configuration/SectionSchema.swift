@@ -1,5 +1,11 @@
 internal import Core
 
+/// The names of a section's keys, by their parts. It is not nested in the generic schema, whose code cannot be specialized.
+private enum Tree: Sendable {
+  case key(Int, isSecretFile: Bool, isFormer: Bool)
+  case section([String: Tree])
+}
+
 /// The complete declaration of a section: finds keys by name, reads the layers of settings into a value, and
 /// checks required keys and constraints. Used for the whole configuration and for each element of a list of
 /// sections.
@@ -10,11 +16,6 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
     let node: ConfigurationNode
     /// True when the node is the path of a file with the value.
     let isSecretFile: Bool
-  }
-
-  private indirect enum Tree: Sendable {
-    case key(Int, isSecretFile: Bool, isFormer: Bool)
-    case section([String: Tree])
   }
 
   /// The suffix of the key that names a secret's file.
@@ -35,7 +36,8 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
     formerNames = declaration.formerNames
     for (name, index, isSecretFile, isFormer) in settable {
       let leaf = Tree.key(index, isSecretFile: isSecretFile, isFormer: isFormer)
-      Self.insert(leaf, at: name.split(separator: ".").map(String.init)[...], into: &root)
+      let parts = name.utf8.split(separator: UInt8(ascii: ".")).map { String(Substring($0)) }
+      Self.insert(leaf, at: parts[...], into: &root)
     }
   }
 
@@ -47,7 +49,7 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
       return
     }
     var inner: [String: Tree] = [:]
-    switch tree[name] {
+    switch tree.removeValue(forKey: name) {
     case .section(let known): inner = known
     case .key: preconditionFailure("a name is both a key and a section: \(name)")
     case nil: break

@@ -68,8 +68,12 @@ extension MetricFamily: ExposedFamily {
   }
 
   func expose(to writer: inout ExpositionWriter) {
-    let all = allSeries.sorted { $0.labels.lexicographicallyPrecedes($1.labels) }
-    for (labels, series) in all { write(series, labels, &writer) }
+    // Sorting the series themselves would run unspecialized, and take half of a scrape.
+    let all = allSeries
+    let labels = all.map { $0.labels }
+    for index in labels.indices.sorted(by: { labels[$0].lexicographicallyPrecedes(labels[$1]) }) {
+      write(all[index].series, labels[index], &writer)
+    }
   }
 
   private var allSeries: [(labels: [String], series: Series)] {
