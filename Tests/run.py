@@ -1,7 +1,8 @@
 """Builds Varve and runs its tests: the program behind `make test`, `make test-all` and `make test-long`.
 
 The work is a list of jobs, each a process with a log in .build/test-logs: one for each Swift test target, and one for each file
-of system tests. Together, the running jobs ask for no more cores than there are.
+of system tests. Tests wait for elections, timers and peers most of the time, so a further job starts whenever the cores have time
+for it.
 """
 
 import argparse
@@ -26,17 +27,18 @@ from System.harness.process import PROFILE_FOLDER, ROOT, Process
 LOGS = Path(".build/test-logs")
 SYSTEM = Path("Tests/System")
 EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
+CORES = os.sched_getaffinity(0)
 # Further jobs would run out of ports.
-CORES = min(len(os.sched_getaffinity(0)), 12)
-# What a job asks for. Tests wait for elections, timers and peers more than half of the time, as the table of a run shows.
-CORES_OF_A_JOB = 0.5
+JOBS_MAXIMUM = min(4 * len(CORES), 24)
+# What a job uses on average, as the table of a run shows.
+CORES_OF_A_JOB = 0.35
 REPORT_LINES_MAXIMUM = 200
 MINUTE = 60
 
 # These folders have the longest jobs, which start first so that none of them is left to run alone at the end.
-LONGEST = {"cluster", "package", "ops", "node", "Program", "Services"}
-# The Swift targets that start the program. SwiftPM cannot know, since a test target would have to link what it depends on.
-WITH_PROGRAM = {"KafkaBridgeTests", "KafkaGatewayTests", "VarveTests", "VolumeScenarioTests"}
+LONGEST = {"cluster", "package", "ops", "node", "files", "Services"}
+# The Swift targets that use the program as their broker. SwiftPM cannot know, since a test target links what it depends on.
+WITH_PROGRAM = {"KafkaBridgeTests"}
 # Chromium fails its pending requests when the machine gains or loses an address, so the console is never tested beside these.
 WITH_NETWORKS = {"cluster", "ops", "package", "soak"}
 
@@ -55,7 +57,6 @@ class Job:
     limit: int
     after: "Job | None" = None
     env: dict = field(default_factory=dict)
-    cores: float = CORES_OF_A_JOB
 
     good_codes = (0,)
 
@@ -218,6 +219,8 @@ def plan(selection, options):
     env |= {"PYTHONDONTWRITEBYTECODE": "", "PATH": f"{ROOT}/.venv/bin:{os.environ['PATH']}"}
     # Java compiles less with these options, which pays in a run of a few seconds.
     env["JAVA_TOOL_OPTIONS"] = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+    # Swift Testing would record a backtrace for each error that is thrown, even if the code under test catches the error.
+    env["SWT_SWIFT_ERROR_BACKTRACING_ENABLED"] = 0
     if not options.long and (memory := memory_folder()):
         env["TEST_MEMORY"] = memory
     if options.sanitize:
@@ -232,9 +235,9 @@ def plan(selection, options):
     env["BUILT_PROGRAMS"] = programs
 
     def builder(name, targets, *arguments, after=None):
-        # Beside many system tests, the compiler takes the time that they leave. Otherwise it has the machine to itself.
-        priority, cores = (["nice"], 0) if after and selection.files and selection.length != "basic" else ([], CORES)
-        return Build(name, [*priority, *build, *arguments], 120 * MINUTE, after, {"VARVE_TARGETS": " ".join(targets)}, cores)
+        # The tests are compiled in the time that the system tests leave.
+        priority = ["nice"] if after and selection.files else []
+        return Build(name, [*priority, *build, *arguments], 120 * MINUTE, after, {"VARVE_TARGETS": " ".join(targets)})
 
     names = [path.name for path in selection.targets]
     for_system = ["varve"] * bool(selection.files or WITH_PROGRAM.intersection(names))
@@ -261,7 +264,7 @@ def plan(selection, options):
             jobs.append(Job("crashes", ["scripts/crash-test"], limit, tests, env))
     if selection.has("Fuzz"):
         arguments = ["--seconds", 5] if options.long else ["--replay"]
-        jobs.append(Job("Fuzz", ["scripts/fuzz", *arguments], limit, tests, env, cores=CORES))
+        jobs.append(Job("Fuzz", ["scripts/fuzz", *arguments], limit, tests, env))
     return jobs
 
 
@@ -277,19 +280,46 @@ def variants(file, length):
     return runs
 
 
-def may_start(job, running):
+class IdleCores:
+    """How many cores were idle in the last seconds. Work of low priority, such as our compiler, counts as idle."""
+
+    SECONDS = 3
+
+    def __init__(self):
+        self.count, self.last = 0, self.read()
+
+    @staticmethod
+    def read():
+        rows = re.findall(r"(?m)^cpu(\d+) \d+ (\d+) \d+ (\d+)", Path("/proc/stat").read_text())
+        ticks = sum(int(nice) + int(idle) for core, nice, idle in rows if int(core) in CORES)
+        return time.monotonic(), ticks / os.sysconf("SC_CLK_TCK")
+
+    def update(self):
+        before, self.last = self.last, self.read()
+        elapsed, idle = (now - then for now, then in zip(self.last, before))
+        self.count = (self.count * self.SECONDS + idle) / (self.SECONDS + elapsed)
+
+    def claim(self):
+        """Counts a new job as one busy core, until the measurements show what it really uses."""
+        self.count = max(0, self.count - 1)
+
+
+def may_start(job, running, idle):
     is_ready = not job.after or job.after.outcome
-    return is_ready and sum(other.cores for other in [job, *running]) <= CORES and not any(map(job.disturbs, running))
+    has_room = len(running) < len(CORES) or idle.count >= CORES_OF_A_JOB
+    return is_ready and has_room and len(running) < JOBS_MAXIMUM and not any(map(job.disturbs, running))
 
 
 def run(jobs):
-    waiting, running = list(jobs), []
+    waiting, running, idle = list(jobs), [], IdleCores()
     last_line = time.monotonic()
     while waiting or running:
+        idle.update()
         for job in list(waiting):
             if job.after and job.after.outcome not in (None, "passed"):
                 job.outcome = f"NOT RUN, because `{job.after.name}` failed"
-            elif may_start(job, running):
+            elif may_start(job, running, idle):
+                idle.claim()
                 job.start()
                 running.append(job)
             else:
@@ -304,7 +334,7 @@ def run(jobs):
         if running and time.monotonic() - last_line > MINUTE / 2:
             print("running:", ", ".join(f"{job.name} ({job.progress()})" for job in running), flush=True)
             last_line = time.monotonic()
-        time.sleep(0.05)  # lint:allow-sleep: polls other processes
+        time.sleep(0.1)  # lint:allow-sleep: polls other processes
 
 
 def summarize(jobs, seconds, is_filtered):

@@ -4,7 +4,7 @@ import time
 
 # In seconds. Only a test that fails waits so long, so it can be generous enough for a machine that is busy.
 PATIENCE = 120
-PAUSE_SECONDS_MINIMUM, PAUSE_SECONDS_MAXIMUM = 0.004, 0.25
+PAUSE_SECONDS_MINIMUM, PAUSE_SECONDS_MAXIMUM = 0.004, 1
 
 
 def wait(what, condition, seconds=PATIENCE, ignoring=()):
@@ -23,4 +23,4 @@ def wait(what, condition, seconds=PATIENCE, ignoring=()):
             raise AssertionError(f"waited {seconds} s in vain for {what}") from error
         # The pause grows with the wait and with the cost of a look, so that a short wait stays short and a long one is cheap.
         cost = time.monotonic() - began - waited
-        time.sleep(min(max(PAUSE_SECONDS_MINIMUM, waited / 10, 3 * cost), PAUSE_SECONDS_MAXIMUM))
+        time.sleep(min(max(PAUSE_SECONDS_MINIMUM, waited / 10, 4 * cost), PAUSE_SECONDS_MAXIMUM))
