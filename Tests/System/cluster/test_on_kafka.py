@@ -19,7 +19,7 @@ from .history import History
 from .test_faults import GRPC_PORT, check_logs
 from .test_files import FileHosts
 
-pytestmark = [pytest.mark.long, pytest.mark.needs("root", "fuse", "loop")]
+pytestmark = pytest.mark.needs("root", "fuse", "loop")
 
 
 class Brokers(Cluster):
@@ -52,6 +52,13 @@ def pause_leader(group, history):
     signal_with_etcd(leader, signal.SIGCONT)
 
 
+def pause_leader_until_replaced(group, history):
+    leader, followers = group.leader(), group.followers()
+    signal_with_etcd(leader, signal.SIGSTOP)
+    group.leader(among=followers)
+    signal_with_etcd(leader, signal.SIGCONT)
+
+
 def kill_all(group, history):
     for node in group.nodes:
         node.kill()
@@ -80,8 +87,10 @@ def inflict(fault, group, history):
     group.settle()
 
 
-@pytest.mark.parametrize(("store", "partitions"), [("sqlite", 1), ("postgres", 1), ("postgres", 3)])
-def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, store, partitions, seed, duration):
+@pytest.mark.parametrize(
+    ("store", "partitions"), [("sqlite", 1), *(pytest.param("postgres", count, marks=pytest.mark.long) for count in (1, 3))]
+)
+def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, store, partitions, seed, duration, long):
     choices = random.Random(seed)
     with contextlib.ExitStack() as stack:
         nodes = stack.enter_context(FileHosts(folder, 3))
@@ -97,23 +106,28 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
         for node in nodes.nodes if postgres else []:
             node.machine.forward(postgres.port)
             node.settings |= {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
-        applications, nodes.brokers = Applications(folder, nodes, partitions), list(addresses.values())
+        applications = Applications(folder, nodes, partitions, pause=0.1 if long else 0.5)
+        nodes.brokers = list(addresses.values())
         nodes.start().wait_for_disks()
         mount = nodes.mount("mount", nodes.nodes)
-        chaos = [sys.executable, "-m", "Tests.System.mount.chaos", mount.path, "--processes=2", "--rounds=1", "--seconds=8"]
-        chaos += [f"--stripe={STRIPE}", f"--state={folder}/journal"]
+        chaos = [sys.executable, "-m", "Tests.System.mount.chaos", mount.path, "--processes=2", "--rounds=1"]
+        chaos += [f"--seconds={8 if long else 1}", f"--stripe={STRIPE}", f"--state={folder}/journal"]
 
-        faults = list(itertools.product([restart_in_turn, kill_leader, pause_leader, kill_all], [brokers, nodes]))
+        faults = list(itertools.product([restart_in_turn, kill_leader, kill_all], [brokers, nodes]))
+        # librdkafka waits a minute for a frozen broker before it turns to another one.
+        faults += [(pause_leader if long else pause_leader_until_replaced, brokers), (pause_leader, nodes)]
         faults += [(cut_leader_off_kafka, nodes), (lose_leaders_log, nodes)]
-        with History([f"{node.host}:{GRPC_PORT}" for node in nodes.nodes]) as history, applications:
+        with History([f"{node.host}:{GRPC_PORT}" for node in nodes.nodes], 0.02 if long else 0.15) as history, applications:
             end = time.monotonic() + duration(0, 600)
             for number in itertools.takewhile(lambda number: number < len(faults) or time.monotonic() < end, itertools.count()):
                 history.wait_for_writes()
                 applications.wait_for_changes()
                 fault, group = faults[number] if number < len(faults) else choices.choice(faults)
                 print(f"{time.strftime('%T')} {fault.__name__} in {type(group).__name__}, after {len(history.writes)} writes")
+                journal = folder / "journal/worker-0.log"
+                before = journal.stat().st_size if number else 0
                 workers = Process([*chaos, f"--seed={seed + number}"], folder / "chaos.log", cwd=ROOT)
-                wait("operations", (folder / "journal/worker-0.log").exists)
+                wait("operations", lambda: journal.exists() and journal.stat().st_size > before or workers.poll() is not None)
                 inflict(fault, group, history)
                 workers.finish()
                 nodes.settle()

@@ -65,16 +65,21 @@ def test_a_reader_is_shown_each_page_or_the_right_that_it_needs(unchanged_node):
         assert page.status == 200 or page.status == 403 and "reader" in page.text, (page.url, page.text)
 
 
-@pytest.mark.long
-def test_odd_parameters_are_refused_or_ignored(unchanged_node):
+def test_odd_parameters_are_refused_or_ignored(unchanged_node, long):
     client = Client(unchanged_node)
     values = ["-1", str(2**63 - 1), str(-(2**63)), "nan", "'\"><x-injected>\0\u202e"]
+    tried = set()
     for page in client.crawl():
         parts = urllib.parse.urlsplit(page.url)
         query = dict(urllib.parse.parse_qsl(parts.query))
         own = [urllib.parse.urlsplit(link).query for link in page.links if urllib.parse.urlsplit(link).path == parts.path]
         names = {*query, *urllib.parse.parse_qs("&".join(own)), *re.findall(r"id='\w+-(\w+)' name=", page.html), "cursor"}
         for name in sorted(names - {"theme", "zone", "keys"}):
+            # A short run tries each parameter on one page of each kind.
+            kind = page.url if long else (parts.path.split("/")[1], parts.path.count("/"), query.get("tab"))
+            if (kind, name) in tried:
+                continue
+            tried.add((kind, name))
             for value in values:
                 response = client.get(f"{parts.path}?{urllib.parse.urlencode(query | {name: value})}", status=None)
                 assert response.status < 500 and "<x-injected" not in response.html, (response.url, response.text)

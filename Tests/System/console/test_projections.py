@@ -262,7 +262,6 @@ def test_verify_names_a_changed_row_and_a_rebuild_corrects_it(node):
     assert not list(node.data.glob("projections/checked/1-v*"))
 
 
-@pytest.mark.long
 def test_a_rebuild_shows_its_progress_while_queries_go_on_and_its_job_can_be_stopped(node):
     # Each event reads all earlier rows, so that a build takes seconds.
     slow = "(select count(*) from pairs where id || 'x' <> :id)"

@@ -270,7 +270,6 @@ def test_large_records_are_previewed_and_downloaded_whole(node):
     assert console.get("/topics/large/0/0/value").body == value
 
 
-@pytest.mark.long
 def test_a_long_search_is_stopped_continued_and_abandoned(node, folder, page):
     create(node, "haystack")
     append(node, "haystack", ['{"n": 1}'])

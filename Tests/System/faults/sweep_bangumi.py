@@ -102,7 +102,7 @@ def sweep_api(url, long=False, seed=0):
         if status >= 400 and not (status == 404 and name.endswith(NOT_FOUND)):
             problems.append(f"{name}: the valid request {valid} got {status} {body}")
         for replacements in variations(valid, PAIRS * long, choices):
-            for token in [TOKEN, None] if long else [TOKEN]:
+            for token in (TOKEN, None):
                 try:
                     status, body = api.send(method, path, changed(valid, replacements), token)
                 except OSError as error:

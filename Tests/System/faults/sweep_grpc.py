@@ -228,12 +228,9 @@ class Volumes(Service):
     # There is no remote storage and no other server.
     REFUSED = ("FetchAndWriteNeedle", "VolumeTierMoveDatToRemote", "VolumeTierMoveDatFromRemote", "VolumeCopy", "Ping")
 
-    def __init__(self, server, with_shards=True):
+    def __init__(self, server):
         super().__init__(connect(server.port + 10_000), "volume_server_pb.VolumeServer")
-        self.server, self.volume, self.with_shards = server, None, with_shards
-
-    def calls(self):
-        return [call for call in super().calls() if self.with_shards or "Ec" not in call[0]]
+        self.server, self.volume = server, None
 
     def values(self, name):
         if self.volume:

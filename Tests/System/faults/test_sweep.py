@@ -195,7 +195,7 @@ def test_volume_server(folder, long, seed):
     server = SweptVolumeServer(folder)
     Volumes(server).call("AllocateVolume", volume_id=1, replication="000", version=3)
     sweep(server, lambda: Needles(server.port, 1), PAIRS * long, seed)
-    sweep(server, lambda: Volumes(server, with_shards=long), PAIRS * long, seed)
+    sweep(server, lambda: Volumes(server), PAIRS * long, seed)
     server.process.kill()
     server.start()
     server.process.stop()

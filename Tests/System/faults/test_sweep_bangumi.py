@@ -80,15 +80,9 @@ def serve(handler):
     return server
 
 
-def test_replies_of_redis(site, long):
+def test_replies_of_redis(site):
     replies = [b"+OK\r\n", b"*9223372036854775807\r\n" + b":1\r\n" * 200_000, b":1\r\n:1\r\n", b"$9223372036854775807\r\n"]
-    if long:
-        replies += [
-            b"$-9223372036854775808\r\n",
-            b":9223372036854775808\r\n",
-            b"*1\r\n" * 1000,
-            b"-" + b"\xff" * 60_000 + b"\r\n",
-        ]
+    replies += [b"$-9223372036854775808\r\n", b":9223372036854775808\r\n", b"*1\r\n" * 1000, b"-" + b"\xff" * 60_000 + b"\r\n"]
     commands, attempts = [], len(replies) + 1
 
     class Handler(socketserver.StreamRequestHandler):
@@ -112,18 +106,19 @@ def test_replies_of_redis(site, long):
         server.shutdown()
 
 
-def test_replies_of_meilisearch(site, long):
+def test_replies_of_meilisearch(site):
     failed = {"status": "failed", "error": {"type": "internal", "message": "x" * 1_000_000}}
     # By a part of the path.
     replies = {
-        "subjects/stats": [(200, {"numberOfDocuments": -(2**63)})],
-        "subjects/documents": [(403, {})],
-        "tasks": [(200, failed)],
+        "subjects/stats": [
+            (200, {"numberOfDocuments": -(2**63)}),
+            (200, "[" * 1000),
+            (200, {"numberOfDocuments": 1e99}),
+            (302, ""),
+        ],
+        "subjects/documents": [(403, {}), (200, {"taskUid": 2**64}), (200, " " * 5_000_000)],
+        "tasks": [(200, failed), (404, {}), (200, {"status": 1})],
     }
-    if long:
-        replies["subjects/stats"] += [(200, "[" * 1000), (200, {"numberOfDocuments": 1e99}), (302, "")]
-        replies["subjects/documents"] += [(200, {"taskUid": 2**64}), (200, " " * 5_000_000)]
-        replies["tasks"] += [(404, {}), (200, {"status": 1})]
     documents, prepared = [], set()
 
     class Handler(http.server.BaseHTTPRequestHandler):

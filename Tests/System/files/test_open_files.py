@@ -245,7 +245,6 @@ def test_attributes_include_buffered_content(folder):
     node.verify_and_stop()
 
 
-@pytest.mark.long
 def test_many_large_stripes_take_bounded_memory(folder):
     """Each step needs a stripe of 64 MiB for a few bytes, in 24 files at once: 1.5 GiB without limits, plus copies."""
     stripe, files = 64 << 20, 24

@@ -128,7 +128,6 @@ def test_a_disk_whose_reads_hang_is_read_around_also_at_the_start(folder):
     finish(node, files)
 
 
-@pytest.mark.long
 @pytest.mark.needs("loop")
 def test_a_new_disk_that_hangs_is_not_added(folder):
     disk = LoopDisk(folder / "new", 32 << 20)

@@ -40,7 +40,14 @@ def files_with(text, *folders):
 
 
 def wait_until_gone(text, *folders):
-    wait(f"`{text}` to be in no file", lambda: not files_with(text, *folders), ignoring=OSError)
+    def is_gone():
+        # A search of all folders is expensive, so it is repeated only once the files of the last search have lost the text.
+        if not any(path.exists() and text.encode() in path.read_bytes() for path in found):
+            found[:] = files_with(text, *folders)
+        return not found
+
+    found = []
+    wait(f"`{text}` to be in no file", is_gone, ignoring=OSError)
 
 
 def first_segment(node, topic):
@@ -473,7 +480,6 @@ def test_captured_tables_and_their_readers_outlive_their_descriptions(folder, st
         stop_and_verify(node)
 
 
-@pytest.mark.long
 @pytest.mark.any_engine
 def test_absent_and_new_nodes_of_a_cluster_begin_at_the_baseline(folder):
     with FilesCluster(folder, 3, FILES, fails_over=True).start() as cluster:

@@ -153,7 +153,6 @@ class Prometheus:
         return any(found["value"][1] != "NaN" for found in self.ask(f"query?query={urllib.parse.quote(query)}")["result"])
 
 
-@pytest.mark.long
 @pytest.mark.needs("root", "fuse", "loop")
 def test_a_busy_cluster_fills_every_panel_and_a_lost_disk_raises_an_alert_until_it_is_replaced(folder):
     with FileHosts(folder, 3) as cluster, Load(folder, cluster) as load:

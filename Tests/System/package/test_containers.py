@@ -14,7 +14,7 @@ from .container import USER, Container, Image, volume
 from .machine import guide
 from .tools import from_conda
 
-pytestmark = [pytest.mark.long, pytest.mark.needs("root", "the optimized build")]
+pytestmark = pytest.mark.needs("root", "the optimized build")
 
 SECRETS = {"operator": "the-secret-of-the-operator", "cluster": "the-secret-that-all-the-nodes-share"}
 

@@ -52,11 +52,14 @@ def machine(boot, package):
 
 
 @pytest.mark.long
-def test_packages_are_small_reproducible_and_pass_lintian(dist, package, folder):
+def test_compressed_packages_are_small_and_pass_lintian(dist, package):
     assert package.stat().st_size < 30_000_000
-    again = make_packages(folder / "again", is_full=True, TZ="Asia/Tokyo", TMPDIR=folder)
-    assert (again / "SHA256SUMS").read_text() == (dist / "SHA256SUMS").read_text()
     run(["lintian", "--fail-on", "error,warning", *dist.glob("*.deb")], seconds=20 * PATIENCE)
+
+
+def test_packages_are_reproducible_and_keep_their_symbols_apart(dist, folder, long):
+    again = make_packages(folder / "again", long, TZ="Asia/Tokyo", TMPDIR=folder)
+    assert (again / "SHA256SUMS").read_text() == (dist / "SHA256SUMS").read_text()
 
     for path in dist.glob("*.deb"):
         run(["dpkg-deb", "--extract", path, folder / "root"])
@@ -164,7 +167,6 @@ def test_tarball(boot, dist):
     assert machine.property("User") == "varve"
 
 
-@pytest.mark.long
 def test_three_nodes_are_installed_upgraded_repaired_and_restored_by_the_guides(boot, package, next_package, folder):
     network = Network(folder)
     # The machines only talk to each other, and to the bucket.
@@ -234,6 +236,7 @@ def upgrade_under_load(nodes, balancer, package, folder):
         n=$((n + 1)); echo $n > file
         {CURL} -H Expect: -T file {FILES}/$n
         {CURL} {FILES}/$n | cmp - file
+        sleep 0.1
     done; echo $n"""
     load = Process(balancer.command(requests), folder / "load.log")
     for node in reversed(nodes):

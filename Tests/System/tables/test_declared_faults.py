@@ -328,7 +328,6 @@ insert into t (k) select -count(*) from t a, t b, t c, t d, t e;
         node.kill()
 
 
-@pytest.mark.long
 def test_a_hundred_broken_projections_leave_the_node_ready_and_can_be_repaired(folder):
     with new_node(folder).start() as node:
         ledger = Ledger(node, "broken")
