@@ -5,23 +5,16 @@ hostile ones. Differences that are meant to be are in ALLOWED, each with its rea
 docs/reference/protocols/volume-http.md has the same table for people.
 """
 
-import argparse
 import base64
-import contextlib
 import gzip
 import hashlib
 import json
 import random
-import shutil
 import socket
 import struct
-import sys
-import tempfile
 import zlib
-from pathlib import Path
 
 from ..harness import PATIENCE, wait
-from ..harness.process import kill_processes
 from ..harness.seaweedfs import WEED, Master, VolumeServer
 
 # MARK: Requests
@@ -733,23 +726,3 @@ def report(number, request, go, ours, left):
 def compare(folder, program, seed, count):
     ports = [start(folder / "seaweed", [WEED, "volume"]), start(folder / "varve", [program, "volume"])]
     assert run(ports, seed, count) == 0, "the servers respond differently"
-
-
-def main():
-    """VolumeScenarioTests runs this, so that the requests also reach a program that is built with a sanitizer."""
-    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("program", type=Path)
-    parser.add_argument("--requests", type=int, required=True)
-    parser.add_argument("--seed", type=int, required=True)
-    options = parser.parse_args()
-    folder = Path(tempfile.mkdtemp(prefix="varve-differences-"))
-    # The caller reports only what is written to standard error.
-    with contextlib.redirect_stdout(sys.stderr):
-        print(f"logs and data, kept after a failure: {folder}")
-        compare(folder, options.program.absolute(), options.seed, options.requests)
-    kill_processes(folder)
-    shutil.rmtree(folder)
-
-
-if __name__ == "__main__":
-    main()

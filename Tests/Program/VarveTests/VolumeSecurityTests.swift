@@ -12,7 +12,7 @@ import VolumeGateway
 @testable import Commands
 
 /// Settings in `security.toml`, and the locations of the file.
-@Suite struct SecurityTests {
+@Suite struct VolumeSecurityTests {
   private func settings(_ text: String, _ environment: [String: String] = [:]) throws -> SeaweedSettings {
     SeaweedSettings(try TOMLDocument(text), environment: environment)
   }
