@@ -280,7 +280,7 @@ def test_a_node_opens_its_log_with_the_topics_of_its_configuration(varve, folder
     assert column(topics, "topic") == ["clicks", "cluster", "jobs", "plain"]
     assert column(column(topics, "settings"), "partitions") == [1, 1, 2, 1]
     assert column(column(topics, "settings"), "retention_age") == ["30d", "forever", "1d", "forever"]
-    metrics = node.metrics()
+    metrics = node.settle().metrics()
     assert metrics['varve_log_partition_stopped{topic="jobs",partition="1"}'] == 0
     assert metrics['varve_component_ready{component="log"}'] == 1
     node.stop()
@@ -301,7 +301,7 @@ def test_a_damaged_partition_is_reported_and_repaired(varve):
     segment.with_name("clean-shutdown").unlink()
     finding = varve.objects("log verify jobs", code=65)[0]
     assert finding["severity"] == "damage" and finding["file"].endswith(segment.name)
-    readiness = get(varve.start().admin_port, "/readyz")
+    readiness = get(varve.start().settle().admin_port, "/readyz")
     assert b"degraded" in readiness and b"varve log repair jobs --partition 0" in readiness
     varve.stop()
     assert "would " in varve.output("log repair jobs --dry-run")

@@ -166,7 +166,8 @@ def test_the_certificate_of_the_server_is_checked_as_configured(varve, folder):
 
 
 def test_a_node_is_not_ready_while_postgres_is_away(lake, postgres):
-    assert lake.start().is_ready() and len(lake.objects("cluster node list")) == 2
+    lake.start().wait_until("the node to be ready", lake.is_ready)
+    assert len(lake.objects("cluster node list")) == 2
     postgres.stop()
     try:
         wait_until_alive_but_not_ready(lake, "the read models are unavailable")
@@ -182,8 +183,9 @@ def test_a_running_node_takes_rebuilt_tables_over(varve, postgres, store):
     create_cluster(varve).start().enter("replay")
     varve.wait_for_lines("switched to rebuilt read model", tables="cluster generation 2")
     varve.enter("projections drop cluster 1")
-    assert len(varve.objects("cluster node list")) == 2 and varve.settle().is_ready()
-    metrics = varve.metrics()
+    assert len(varve.objects("cluster node list")) == 2
+    varve.wait_until("the node to be ready", varve.is_ready)
+    metrics = varve.settle().metrics()
     assert (metrics[f"varve_projection_position{LABELS}"], metrics[f"varve_projection_stopped{LABELS}"]) == (3, 0)
     varve.enter("replay --verify")
     varve.stop()

@@ -14,6 +14,7 @@ from playwright.sync_api import expect
 from ..admin.api import PREFIX, principals, send, token
 from ..cluster.files import FilesCluster
 from ..harness import VARVE, Node, Process, free_port, get, run, wait
+from ..harness.certificates import self_sign
 from ..harness.clock import Clock
 from ..harness.cluster import Cluster
 from ..harness.nginx import start_nginx
@@ -276,8 +277,7 @@ def test_only_a_trusted_proxy_names_the_user_and_the_scheme(folder):
 
 
 def test_with_tls_the_cookie_is_secure_and_the_names_of_the_certificate_are_known(folder):
-    request = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=lake"]
-    run(["openssl", *request, "-addext", "subjectAltName=DNS:*.lake.example", "-keyout", "key", "-out", "pem"], cwd=folder)
+    self_sign(folder / "pem", folder / "key", "lake", "DNS:*.lake.example")
     with Node(folder, {"admin.tls.certificate_file": "pem", "admin.tls.key_file": "key"}).start() as node:
         page = f"https://127.0.0.1:{node.admin_port}/access"
         assert "; Secure" in curl(page, *AS_BROWSER)[1]

@@ -16,7 +16,8 @@ import pytest
 from playwright.sync_api import expect
 
 from ..admin.api import PREFIX, principals, send, token
-from ..harness import PATIENCE, Node, free_port, run, wait
+from ..harness import PATIENCE, Node, free_port, wait
+from ..harness.certificates import self_sign
 from ..harness.cluster import Cluster
 from .client import Client, url
 from .data import append
@@ -186,8 +187,7 @@ def test_charts_keep_their_samples_across_a_restart(node):
 
 def test_certificates_are_shown_and_reloaded(folder):
     def issue(days):
-        options = ["-newkey", "ed25519", "-nodes", "-subj", "/CN=lake", "-keyout", "key.pem", "-out", "cert.pem"]
-        run(["openssl", "req", "-x509", "-days", days, *options], cwd=folder)
+        self_sign(folder / "cert.pem", folder / "key.pem", "lake", days=days)
 
     issue(days=3)
     tls = {"grpc.tls.certificate_file": "cert.pem", "grpc.tls.key_file": "key.pem"}

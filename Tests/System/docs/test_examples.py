@@ -13,6 +13,7 @@ import pytest
 
 from ..files import wormfs_directory
 from ..harness import PATIENCE, PROGRAMS, ROOT, VARVE, Process, run
+from ..harness.certificates import self_sign
 from ..harness.mysql import CLIENT_PROGRAMS, MySQL
 
 PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))]
@@ -119,8 +120,7 @@ def desk(request, page):
     shutil.copytree(ROOT / "docs", folder / "docs")
     (folder / "srv").mkdir()
     (folder / "etc/varve").mkdir(parents=True)
-    request = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=db1"]
-    run(["openssl", *request, "-keyout", "node.key", "-out", "node.pem"], cwd=folder)
+    self_sign(folder / "node.pem", folder / "node.key", "db1")
     shutil.copy(folder / "node.pem", folder / "ca.pem")
     return folder
 

@@ -1,8 +1,6 @@
 """A volume server with damaged files, and with clients that reach for the files of others or for its memory."""
 
-import base64
 import gzip
-import hmac
 import http.client
 import json
 import re
@@ -18,6 +16,7 @@ from ..harness import PATIENCE, VARVE, Process, free_port, get, run, wait
 from ..harness.clock import Clock
 from ..harness.disks import LoopDisk, cut_power
 from ..harness.seaweedfs import Master, VolumeServer
+from ..volume.servers import file_token
 from .test_tables import request
 
 KEY = "secret"
@@ -41,11 +40,7 @@ def message(*fields):
 
 
 def token(fid):
-    def encode(data):
-        return base64.urlsafe_b64encode(data).rstrip(b"=")
-
-    signed = encode(b'{"alg":"HS256"}') + b"." + encode(json.dumps({"fid": fid}).encode())
-    return {"Authorization": b"Bearer " + signed + b"." + encode(hmac.digest(KEY.encode(), signed, "sha256"))}
+    return {"Authorization": f"Bearer {file_token(KEY, fid)}"}
 
 
 def manifest(*fids, size=4):

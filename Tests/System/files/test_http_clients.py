@@ -15,6 +15,7 @@ import pytest
 from tusclient.client import TusClient
 
 from ..harness import PATIENCE, free_port, run, wait
+from ..harness.certificates import self_sign
 from .files_node import FilesNode, read, write
 
 FILE_BYTES_MAXIMUM = 8 << 20
@@ -550,8 +551,7 @@ def test_recovery_finds_uploads_at_their_final_path(node, client, folder):
 def test_curl_uploads_and_resumes_a_download_over_tls(node, client, folder):
     node.stop()
     key, certificate, copy = (folder / name for name in ("key.pem", "certificate.pem", "copy"))
-    subject = ["-subj", "/CN=test", "-addext", "subjectAltName=IP:127.0.0.1"]
-    run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", key, "-out", certificate, *subject])
+    self_sign(certificate, key, "test", "IP:127.0.0.1")
     node.settings |= {"files.http.tls.key_file": key, "files.http.tls.certificate_file": certificate}
     node.start()
     url = f"https://127.0.0.1:{client.port}/curl"

@@ -7,6 +7,12 @@ from .process import run
 NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 
 
+def self_sign(certificate, key, name, names=None, days=30):
+    """Writes the files of a certificate that is its own authority. `names` are like those of `Authority.sign`."""
+    subject = ["-subj", f"/CN={name}", *(["-addext", f"subjectAltName={names}"] if names else [])]
+    run(["openssl", "req", "-x509", *NEW_KEY, *subject, "-days", days, "-keyout", key, "-out", certificate])
+
+
 class Authority:
     """A certificate authority in a folder of its own. Clients trust the file `certificate`."""
 

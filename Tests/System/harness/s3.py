@@ -23,8 +23,8 @@ class S3:
         credentials = {"aws_access_key_id": self.access_key, "aws_secret_access_key": self.secret_key}
         self.client = boto3.client("s3", endpoint_url=self.url, region_name="us-east-1", **credentials)
 
-    def start(self):
-        self.process = Process([sys.executable, "-m", "moto.server", "-p", self.port], self.folder / "s3.log")
+    def start(self, env=None):
+        self.process = Process([sys.executable, "-m", "moto.server", "-p", self.port], self.folder / "s3.log", env)
         self.process.wait_until("the S3 service to start", lambda: get(self.port, "/moto-api/"), ignoring=OSError)
         return self
 

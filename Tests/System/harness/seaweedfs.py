@@ -11,6 +11,7 @@ from .web import get
 WEED = ROOT / ".venv/bin/weed"
 # Release 4.18, whose offsets have four bytes, which is the default when SeaweedFS is built.
 FOUR_BYTE_WEED = ROOT / ".peers/seaweedfs/bin/weed"
+SMALL_VOLUMES = "-volumeSizeLimitMB=32"
 
 
 class Master:
@@ -34,6 +35,13 @@ class Master:
         shell = [WEED, "shell", f"-master={self.address}", *flags]
         result = run(shell, input=f"lock\n{command}\nunlock\n", code=code, cwd=self.folder)
         return result.stdout + result.stderr
+
+
+def passive_master(folder, settings=""):
+    """A master that tests can share. Others add volumes by themselves after 5 minutes, and vacuum them after 14."""
+    folder.mkdir()
+    (folder / "master.toml").write_text(f"[master.volume_growth]\ndisable = true\n{settings}")
+    return Master(folder, SMALL_VOLUMES, "-vacuumIntervalSeconds=86400")
 
 
 class VolumeServer:

@@ -4,7 +4,7 @@ import contextlib
 import time
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from ..admin.api import principals, token
@@ -146,7 +146,11 @@ def test_certificates_name_a_user(folder):
     broker = Broker(folder, ACCESS | authority.settings("kafka") | clients).start()
     assert send(Producer(identity("writer", serial=2)), "orders") == [None]
     stranger = identity("stranger", serial=3, names="URI:CN=writer,DNS:CN=writer")
-    with pytest.raises(KafkaException, match="_TRANSPORT"):
-        AdminClient(stranger).list_topics(timeout=3)
+    refusals = 'varve_kafka_connections_closed_total{reason="unauthenticated"}'
+    assert not broker.settle().metrics().get(refusals)
+    refused = Producer(stranger)
+    refused.produce("orders", b"value")
+    broker.wait_until("the stranger to be refused", lambda: broker.metrics().get(refusals))
+    assert refused.flush(0) == 1
     # A password works over TLS too.
     assert send(Producer(stranger | login(broker, "manager", "PLAIN") | {"security.protocol": "SASL_SSL"}), "orders") == [None]

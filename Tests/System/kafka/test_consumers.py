@@ -58,8 +58,8 @@ class Member:
         # The messages of the running commit. They count if it succeeds, even if their partition has been revoked meanwhile.
         self.committing = []
         self.errors = []
-        # With the newer protocol the node sets these.
-        timeouts = {} if "group.protocol" in options else {"session.timeout.ms": 6000, "heartbeat.interval.ms": 200}
+        # With the newer protocol the node sets this.
+        timeouts = {} if "group.protocol" in options else {"heartbeat.interval.ms": 200}
         self.consumer = Consumer(
             {
                 **COMMON,
@@ -282,17 +282,16 @@ def test_kafka_python_and_aiokafka_share_a_group():
 
     async def run():
         options = {"bootstrap_servers": SERVER, "group_id": "g-shared", "auto_offset_reset": "earliest"}
+        options |= {"heartbeat_interval_ms": 200, "session_timeout_ms": 45_000, "request_timeout_ms": PATIENCE * 1000}
         strategy = aiokafka.coordinator.assignors.roundrobin.RoundRobinPartitionAssignor
-        first = aiokafka.AIOKafkaConsumer(topic, partition_assignment_strategy=[strategy], heartbeat_interval_ms=200, **options)
+        first = aiokafka.AIOKafkaConsumer(topic, partition_assignment_strategy=[strategy], **options)
         await first.start()
         found, stop = [], threading.Event()
 
         def second():
             from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 
-            consumer = kafka.KafkaConsumer(
-                topic, partition_assignment_strategy=[RoundRobinPartitionAssignor], heartbeat_interval_ms=200, **options
-            )
+            consumer = kafka.KafkaConsumer(topic, partition_assignment_strategy=[RoundRobinPartitionAssignor], **options)
             while not stop.is_set():
                 for records in consumer.poll(50).values():
                     found.extend(record.value for record in records)
@@ -357,7 +356,7 @@ def test_static_members(strategy):
 def test_members_that_vanish_are_replaced():
     topic = create(2)
     # A static member does not say that it leaves.
-    gone = Member("g-vanish", topic, **{"group.instance.id": "i"})
+    gone = Member("g-vanish", topic, **{"group.instance.id": "i", "session.timeout.ms": 6000})
     members = [Member("g-vanish", topic)]
     poll_until([gone, *members], lambda: shared([gone, *members], 2))
     gone.close()
@@ -410,7 +409,7 @@ def test_administration_of_groups():
 def test_members_continue_after_a_restart(node):
     """Reads while the broker restarts: members stay, and nothing is read twice after a commit."""
     topic = create(2)
-    members = [Member("g-restart", topic, **{"session.timeout.ms": 30000, "reconnect.backoff.max.ms": 200}) for _ in range(2)]
+    members = [Member("g-restart", topic, **{"reconnect.backoff.max.ms": 200}) for _ in range(2)]
     poll_until(members, lambda: shared(members, 2))
     generation = [(member.assignments, member.revocations) for member in members]
 

@@ -278,7 +278,7 @@ def test_a_data_directory_is_locked_until_its_node_is_killed(folder):
         for _ in range(3):
             node.kill()
             node.start()
-        assert node.is_ready()
+        node.wait_until("the node to be ready", node.is_ready)
 
 
 def stop_during_a_request(folder, deadline):

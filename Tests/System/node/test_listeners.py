@@ -20,6 +20,7 @@ POST_OF_3_BYTES = request("/api/v1/cluster", "Content-Length: 3", method="POST")
 @pytest.fixture(scope="module")
 def node(module_folder):
     node = Node(module_folder).start()
+    node.wait_until("the node to be ready", node.is_ready)
     yield node
     node.stop()
 
@@ -71,7 +72,8 @@ def test_the_port_has_its_pages(node):
         assert response.status == status and re.search(pattern, response.body), path
     assert client.get("/healthz").fields["Cache-Control"] == "no-store"
     assert "text/plain; version=0.0.4" in client.get("/metrics").fields["Content-Type"]
-    assert node.metrics().keys() >= {"process_resident_memory_bytes", 'varve_http_requests_total{server="admin",status="2xx"}'}
+    metrics = node.settle().metrics()
+    assert metrics.keys() >= {"process_resident_memory_bytes", 'varve_http_requests_total{server="admin",status="2xx"}'}
 
 
 def test_methods_and_request_ids_are_honoured(node):
@@ -92,7 +94,7 @@ def test_both_versions_of_http_are_spoken_over_tls(folder, authority):
     process = node.background(f"serve --set admin.listen=127.0.0.1:{node.admin_port}")
     process.wait_until("the banner", lambda: "Stop with Ctrl-C" in process.output())
     assert [curl(node, trusting=authority), curl(node, "--http1.1", trusting=authority)] == ["2 200", "1.1 200"]
-    assert connect(node, authority).get("/readyz").body.startswith('{"status":"ok"')
+    process.wait_until("the node to be ready", lambda: connect(node, authority).get("/readyz").body.startswith('{"status":"ok"'))
     assert "TLS of admin</td><td>CN=server, valid until " in connect(node, authority).get("/").body
     assert curl(node, trusting=Authority(folder / "stranger")).startswith("curl: (60)")
     assert '"version":' in openssl(node, "-tls1_2")
@@ -184,7 +186,7 @@ def test_a_renewal_keeps_the_connections_and_a_wrong_one_keeps_the_certificate(f
         assert [client.get("/readyz").status for client in clients] == [200, 200]
         return [client.socket.getpeercert()["serialNumber"] for client in clients]
 
-    node = Node(folder, authority.settings("admin", serial=0x11) | {"admin.timeouts.idle": "10m"}).start()
+    node = Node(folder, authority.settings("admin", serial=0x11) | {"admin.timeouts.idle": "10m"}).start().settle()
     first, file = connect(node, authority), node.settings["admin.tls.certificate_file"]
     assert serials() == ["11", "11"]
 
@@ -262,8 +264,11 @@ def test_connections_of_an_address_and_their_requests_are_counted(folder):
     assert client.get().fields["Connection"] == "close" and client.is_closed()
 
 
-def test_an_idle_connection_is_closed(folder):
+def test_an_idle_connection_is_closed(node, folder):
+    older = RawClient(node)
+    assert older.get().status == 200
     assert RawClient(Node(folder, {"admin.timeouts.idle": "100ms"}).start()).is_closed()
+    assert older.get().status == 200, "it was the default timeout that closed the connection"
 
 
 def test_clients_of_http2_are_told_their_limits(folder):

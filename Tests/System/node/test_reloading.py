@@ -8,7 +8,8 @@ import pytest
 
 from ..admin.api import PREFIX, principals, send, token
 from ..console.test_access import api_status, sign_in
-from ..harness import Node, free_port, run, wait
+from ..harness import Node, free_port, wait
+from ..harness.certificates import self_sign
 from ..harness.cluster import Cluster
 from ..harness.postgres import Postgres
 
@@ -145,8 +146,7 @@ def test_a_reload_that_hangs_fails_and_lets_the_next_one_run(folder):
 
 def test_a_follower_changes_its_token_and_its_authority(folder):
     def renew(name):
-        subject = ["-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1"]
-        run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", "key", "-out", "pem", *subject], cwd=folder)
+        self_sign(folder / "pem", folder / "key", name, "IP:127.0.0.1")
         (folder / "token").write_text(token(name))
 
     renew("old")

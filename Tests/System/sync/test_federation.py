@@ -324,6 +324,7 @@ async def test_users_of_two_servers_share_a_space_through_tls_a_restart_and_a_pa
     await bob_gets_a_push_of_alice()
     # Her server goes on as soon as Alice waits for it.
     hers.process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, hers.process.pid, os.WSTOPPED)
     asyncio.get_running_loop().call_soon(hers.process.send_signal, signal.SIGCONT)
     await bob_gets_a_push_of_alice()
     await b.socket.close()

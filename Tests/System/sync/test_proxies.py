@@ -7,6 +7,7 @@ import uuid
 import pytest
 
 from ..harness import ROOT, Process, free_port, run
+from ..harness.certificates import self_sign
 from ..harness.nginx import start_nginx
 from .server import eventually
 
@@ -19,8 +20,7 @@ class Front:
     def __init__(self, world, kind):
         self.world, self.server, self.kind, self.folder = world, world.server, kind, world.server.folder
         self.certificate, self.key = self.folder / "certificate.pem", self.folder / "key.pem"
-        request = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 30 -subj /CN={HOST}".split()
-        run(["openssl", *request, "-addext", "subjectAltName=DNS:localhost", "-keyout", self.key, "-out", self.certificate])
+        self_sign(self.certificate, self.key, HOST, "DNS:localhost")
         self.files = {f"/etc/ssl/{HOST}.pem": self.certificate, f"/etc/ssl/{HOST}.key": self.key}
         self.upstream = {"127.0.0.1:5379": f"127.0.0.1:{self.server.port}"}
         if kind == "tls":

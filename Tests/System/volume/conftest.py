@@ -4,10 +4,8 @@ import functools
 
 import pytest
 
-from ..harness.seaweedfs import Master
+from ..harness.seaweedfs import SMALL_VOLUMES, Master, passive_master
 from .servers import Server
-
-SMALL_VOLUMES = "-volumeSizeLimitMB=32"
 
 
 @pytest.fixture(params=["varve", pytest.param("seaweed", marks=pytest.mark.long)])
@@ -19,7 +17,7 @@ def kind(request):
 @pytest.fixture(scope="module")
 def shared(module_folder):
     """`shared(kind, name)` is a server that the tests of a file share. It starts at its first use."""
-    master = Master(module_folder / "master-of-shared", SMALL_VOLUMES)
+    master = passive_master(module_folder / "master-of-shared")
     return functools.cache(lambda kind, name: Server(module_folder / f"{name}-{kind}", kind, master, "-max=200"))
 
 
@@ -36,7 +34,7 @@ def volume(server):
 @pytest.fixture(scope="module")
 def master(module_folder):
     """A master that has only the servers of the current test."""
-    return Master(module_folder / "master", SMALL_VOLUMES)
+    return passive_master(module_folder / "master")
 
 
 @pytest.fixture

@@ -1,7 +1,9 @@
 """Volume servers of either implementation, and their volumes, as clients of gRPC and HTTP see them."""
 
+import base64
 import contextlib
 import functools
+import hmac
 import http.client
 import itertools
 import json
@@ -31,7 +33,7 @@ ALL_SHARDS = list(range(14))
 ANY_REVISION = 2**32 - 1
 HAS_MODIFICATION_TIME, IS_MANIFEST = 0x08, 0x80
 # No id is used twice, so that tests can share masters and servers. There is never a volume 9.
-# The gaps are for volumes that a master adds by itself.
+# The gaps are for volumes whose ids a master chooses.
 VOLUME_IDS = itertools.count(100, 100)
 # This is the default, under which a server does not connect to others on the same machine.
 CHECKING_ENDPOINTS = "-volume.allowUntrustedRemoteEndpoints=false"
@@ -80,7 +82,7 @@ def fails(*parts, code=None):
         yield caught
     for part in parts:
         assert part.lower() in caught.value.details().lower()
-    assert code in (None, caught.value.code().name)
+    assert code in (None, caught.value.code().name) and caught.value.code() != grpc.StatusCode.DEADLINE_EXCEEDED
 
 
 # MARK: HTTP
@@ -92,7 +94,9 @@ class Response:
     def __init__(self, connection, method="GET"):
         with http.client.HTTPResponse(connection, method=method) as response:
             response.begin()
-            self.status, self.headers, self.body = response.status, response.headers, response.read()
+            self.status, self.headers = response.status, response.headers
+            # The library would overlook a body where none is allowed, as after HEAD.
+            self.body = response.fp.read() if response.will_close and response.length == 0 else response.read()
         self.text = self.body.decode(errors="replace")
 
     def __getitem__(self, name):
@@ -127,6 +131,16 @@ def ask(port, method, path, headers=None, body=b""):
         return Response(connection, method)
 
 
+def file_token(key, fid, **claims):
+    """A JWT like those of a master."""
+
+    def encode(data):
+        return base64.urlsafe_b64encode(data).rstrip(b"=")
+
+    signed = encode(b'{"alg":"HS256","typ":"JWT"}') + b"." + encode(json.dumps({"fid": fid, **claims}).encode())
+    return (signed + b"." + encode(hmac.digest(key.encode(), signed, "sha256"))).decode()
+
+
 def metrics(port):
     return get(port, "/metrics").decode()
 
@@ -142,13 +156,13 @@ def shell(master, command, *flags):
 
 
 class Server(VolumeServer):
-    """`kind` is a key of PROGRAMS. A flag that is given twice has its last value."""
+    """`kind` is a key of PROGRAMS. A flag that is given twice has its last value. `leading` flags precede `volume`."""
 
-    def __init__(self, folder, kind, master, *flags, **options):
+    def __init__(self, folder, kind, master, *flags, leading=(), **options):
         defaults = ["-max=16", "-preStopSeconds=0", "-minFreeSpace=0"]
         if kind != "seaweed-4.18":
             defaults.append("-volume.allowUntrustedRemoteEndpoints")
-        super().__init__(folder, [PROGRAMS[kind], "volume"], master, *defaults, *flags, **options)
+        super().__init__(folder, [PROGRAMS[kind], *leading, "volume"], master, *defaults, *flags, **options)
         self.grpc_address = f"{self.address}.{self.port + 10_000}"
 
     def start(self):

@@ -39,7 +39,7 @@ MISSING_VOLUME_ERRORS = {
     "VolumeTierMoveDatToRemote": "volume 9 not found",
     "VolumeTierMoveDatFromRemote": "volume 9 not found",
     "VolumeEcShardsGenerate": "not found",
-    "VolumeEcShardRead": "",
+    "VolumeEcShardRead": "not found",
     "VolumeEcShardsToVolume": "not found",
     "VolumeEcShardsInfo": "not found",
 }

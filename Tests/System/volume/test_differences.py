@@ -78,20 +78,23 @@ def test_both_have_the_same_metrics(start, new_master):
     weed(master, "benchmark", "-n=200", "-c=4", "-replication=001", "-deletePercent=50", "-list=list")
     # Each server must have forwarded a write. The benchmark may have sent all to the same one.
     for server in servers:
-        assert (
-            ask(
-                server.port, "POST", f"/{master.ask('/dir/assign?replication=001')['fid']}", {"Content-Type": "text/x"}, "x"
-            ).status
-            == 201
-        )
+        fid = master.ask("/dir/assign?replication=001")["fid"]
+        assert ask(server.port, "POST", f"/{fid}", {"Content-Type": "text/x"}, "x").status == 201
         assert server.get("/1,ff00000000").status == 404
     get(master.port, "/vol/vacuum?garbageThreshold=0.0001")
     assert all(map(is_vacuumed, servers))
     output = master.shell(f"ec.encode -volumeId={servers[0].volumes()[0]['Id']} -force\nvolume.scrub\nec.scrub", code=0)
     assert "Successfully completed EC encoding" in output
     wait("the next heartbeat", lambda: "SeaweedFS_volumeServer_total_disk_size{" in metrics(ports["seaweed"]))
-    ours, theirs = map(metric_families, ports.values())
-    assert len(theirs) > 25 and {name: ours.get(name) for name in theirs} == theirs
+    theirs = metric_families(ports["seaweed"])
+    assert len(theirs) > 25
+
+    def has_the_same():
+        ours = metric_families(ports["varve"])
+        assert {name: ours.get(name) for name in theirs} == theirs
+        return True
+
+    wait("our metrics", has_the_same, ignoring=AssertionError)
 
 
 def test_shell_moves_and_merges_replicated_volumes(start, new_master, folder):

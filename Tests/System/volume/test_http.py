@@ -2,7 +2,6 @@
 
 import base64
 import gzip
-import hmac
 import json
 import re
 import socket
@@ -12,7 +11,7 @@ import pytest
 
 from ..conftest import temporary_folder
 from ..harness import PATIENCE, free_port, wait
-from .servers import MIB, WRONG_COOKIE, Response, Volume, all_pairs, ask, begin_request, metrics, only_varve, shell
+from .servers import MIB, WRONG_COOKIE, Response, Volume, all_pairs, ask, begin_request, file_token, metrics, only_varve, shell
 
 DATED, DATE = "?ts=1700000000", "Tue, 14 Nov 2023 22:13:20 GMT"
 
@@ -306,7 +305,7 @@ def test_public_port_is_read_only(start, kind):
     private, path = volume.server.port, f"/{volume.fid(1)}"
     assert ask(public, "GET", path).text == "original"
     head = ask(public, "HEAD", path)
-    assert (head.status, head["content-length"]) == (200, "8")
+    assert (head.status, head["content-length"], head.body) == (200, "8", b"")
     for method in "POST", "DELETE", "PATCH", "TRACE", "PROPFIND":
         assert ask(public, method, path).status == 200
     for method in "PATCH", "TRACE", "PROPFIND":
@@ -326,15 +325,6 @@ def test_public_port_is_read_only(start, kind):
             assert ask(port, "GET", picture).status == 200
 
 
-def token(key, fid, lifetime=3600):
-    def encode(data):
-        return base64.urlsafe_b64encode(data).rstrip(b"=")
-
-    claims = json.dumps({"fid": fid, "exp": int(time.time()) + lifetime})
-    signed = encode(b'{"alg":"HS256","typ":"JWT"}') + b"." + encode(claims.encode())
-    return (signed + b"." + encode(hmac.digest(key.encode(), signed, "sha256"))).decode()
-
-
 def test_tokens_authorize_reads_and_writes(start, kind):
     server = start(kind)
     volume = server.allocate()
@@ -342,15 +332,15 @@ def test_tokens_authorize_reads_and_writes(start, kind):
     server.restart()
     assert server.get("/ui/index.html").status == 401
     for method, key, success in ("POST", "write-key", 201), ("GET", "read-key", 200):
-        good = token(key, volume.fid(1))
+        good = file_token(key, volume.fid(1), exp=int(time.time()) + 3600)
         # The query comes before the header, and the header before the cookie.
         for query, bearer, cookie, status in [
             ("", "", "", 401),
             ("", "invalid", "", 401),
             ("", good, "", success),
-            ("", token(key, volume.fid(2)), "", 401),
-            ("", token(key, volume.fid(1, WRONG_COOKIE)), "", 401),
-            (token(key, volume.fid(1), lifetime=-60), "", "", 401),
+            ("", file_token(key, volume.fid(2)), "", 401),
+            ("", file_token(key, volume.fid(1, WRONG_COOKIE)), "", 401),
+            (file_token(key, volume.fid(1), exp=int(time.time()) - 60), "", "", 401),
             (good, "", "", success),
             ("", "", good, success),
             ("bad", good, "", 401),
@@ -372,9 +362,9 @@ LARGE = b"L" * (12 * MIB)
 
 
 def limits(timeout):
-    return [
-        flag for way in ("Upload", "Download") for flag in (f"-concurrent{way}LimitMB=1", f"-inflight{way}DataTimeout={timeout}")
-    ]
+    sizes = ["-concurrentUploadLimitMB=1", "-concurrentDownloadLimitMB=1"]
+    # A stalled transfer must keep its room until the test ends it.
+    return [*sizes, f"-inflightUploadDataTimeout={timeout}", f"-inflightDownloadDataTimeout={timeout}", "-idleTimeout=600"]
 
 
 def begin_upload(volume, needle):

@@ -8,8 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from ..harness import ROOT, VARVE, Process, free_port, get, run, wait
-from ..harness.seaweedfs import Master, S3Gateway
+from ..harness import ROOT, VARVE, Process, free_port, run, wait
+from ..harness.s3 import S3
+from ..harness.seaweedfs import Master, S3Gateway, passive_master
 from .buckets import connect
 from .servers import CHECKING_ENDPOINTS, COOKIE, MIB, OTHER, Server, Volume, fails, shell
 from .volume_map import EVENT_LOG, varve, wait_for_map
@@ -25,10 +26,8 @@ def start_seaweed(folder):
 
 
 def start_moto(folder):
-    port = free_port()
     # It requires signatures after the three requests that create the user.
-    process = Process([sys.executable, "-m", "moto.server", "-p", port], folder / "s3.log", {"INITIAL_NO_AUTH_ACTION_COUNT": 3})
-    process.wait_until("the S3 service to start", lambda: get(port, "/moto-api/"), ignoring=OSError)
+    port = S3(folder / "moto").start({"INITIAL_NO_AUTH_ACTION_COUNT": 3}).port
     users = connect(port, service="iam")
     users.create_user(UserName="varve")
     policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "*", "Resource": "*"}]}
@@ -65,8 +64,7 @@ def store(service):
 
 
 def master_with_storage(folder, port, key):
-    folder.mkdir()
-    (folder / "master.toml").write_text(f"""
+    settings = f"""
         [storage.backend.s3.default]
         enabled = true
         aws_access_key_id = "{key[0]}"
@@ -74,8 +72,8 @@ def master_with_storage(folder, port, key):
         region = "us-east-1"
         bucket = "{BUCKET}"
         endpoint = "http://127.0.0.1:{port}"
-    """)
-    return Master(folder, "-volumeSizeLimitMB=32")
+    """
+    return passive_master(folder, settings)
 
 
 @pytest.fixture(scope="module")

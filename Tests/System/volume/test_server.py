@@ -8,6 +8,7 @@ import sqlite3
 import grpc
 
 from ..harness import VARVE, free_port, run, wait
+from ..harness.certificates import Authority
 from ..harness.seaweedfs import Master
 from .servers import ALL_SHARDS, Server, Volume, ask, fails, metrics, open_channel, responses, shell
 from .volume_map import EVENT_LOG, read_map, varve, wait_for_map
@@ -134,23 +135,18 @@ def test_server_with_a_duplicate_directory_exits(start, folder, master):
 
 
 def test_callers_are_authenticated_by_their_certificates(folder, kind):
-    def certify(name, options):
-        request = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} {options}"
-        run([*request.split(), "-keyout", f"{name}.key", "-out", f"{name}.pem"], cwd=folder)
-
     def call_as(name):
-        credentials = grpc.ssl_channel_credentials(
-            *((folder / file).read_bytes() for file in ("ca.pem", f"{name}.key", f"{name}.pem"))
-        )
+        certificate, key = identities[name]
+        credentials = grpc.ssl_channel_credentials(*(file.read_bytes() for file in (authority.certificate, key, certificate)))
         with open_channel(server.port, credentials) as channel:
             return responses(channel, "GetState", [{}])
 
-    certify("ca", "-addext keyUsage=critical,keyCertSign")
-    for name in "node", "other":
-        certify(name, f"-CA ca.pem -CAkey ca.key -addext subjectAltName=DNS:{name} -addext basicConstraints=CA:FALSE")
-    identity = f'cert = "{folder}/node.pem"\nkey = "{folder}/node.key"\nallowed_commonNames = "node"\n'
-    (folder / "security.toml").write_text(f'[grpc]\nca = "{folder}/ca.pem"\n[grpc.master]\n{identity}[grpc.volume]\n{identity}')
-    server = Server(folder, kind, Master(folder))
+    authority = Authority(folder / "authority")
+    identities = {name: authority.sign(name, names=f"DNS:{name}") for name in ("node", "other")}
+    certificate, key = identities["node"]
+    own = f'cert = "{certificate}"\nkey = "{key}"\nallowed_commonNames = "node"\n'
+    (folder / "security.toml").write_text(f'[grpc]\nca = "{authority.certificate}"\n[grpc.master]\n{own}[grpc.volume]\n{own}')
+    server = Server(folder / "server", kind, Master(folder), leading=[f"-config_dir={folder}"])
     assert call_as("node")
     with fails():
         call_as("other")
