@@ -63,9 +63,9 @@ crash-test: ## test the log and the projection engine with thousands of simulate
 	@$(TEST) --install --long Probes
 	@scripts/crash-test
 
-test-sanitize: ## run the Swift tests in debug builds under AddressSanitizer, then ThreadSanitizer
-	@$(TEST) --sanitize address $(or $(PART),Swift)
-	@$(TEST) --sanitize thread $(or $(PART),Swift)
+test-sanitize: ## run the Swift tests and some system tests in debug builds under AddressSanitizer, then ThreadSanitizer
+	@$(TEST) --sanitize address $(or $(PART),Swift admin sync volume)
+	@$(TEST) --sanitize thread $(or $(PART),Swift admin sync volume)
 
 lint: ## check formatting, source rules, scripts and generated code
 	@scripts/setup build lint
@@ -134,7 +134,7 @@ console-pictures: varve ## take the pictures of the console for the documentatio
 	@cd Tests && ../.venv/bin/python -m System.console.pictures $(abspath $(ALL))
 
 coverage: ## print the line coverage of each target
-	@$(TEST) --install Swift
+	@$(TEST) --install Swift sync volume
 	@scripts/coverage
 
 schemas: ## generate Swift from Schemas/
