@@ -176,10 +176,18 @@ struct DamageTests {
   @Test func `T-DM disks deleted during writes are avoided, go offline, and nothing stops`() async throws {
     let fixture = try await StoreFixture(disks: 7)
     let (store, files) = (fixture.store, fixture.files)
+    func delete(_ disk: FilePath) throws(FileError) {
+      while try files.exists(disk) {
+        do { try files.removeTree(disk) } catch {
+          // The writes create and rename files meanwhile.
+          guard error.number == .notEmpty || error.number == .notFound else { throw error }
+        }
+      }
+    }
     let stripes = try await withThrowingTaskGroup(of: StoredStripe.self) { group in
       for index in 0..<60 as Range<UInt64> {
-        if index == 20 { try files.removeTree("/disks/2") }
-        if index == 40 { try files.removeTree("/disks/5") }
+        if index == 20 { try delete("/disks/2") }
+        if index == 40 { try delete("/disks/5") }
         group.addTask { try await fixture.write(content(1000, seed: index), .fourPlusTwo, index: index) }
       }
       return try await group.reduce(into: []) { $0.append($1) }

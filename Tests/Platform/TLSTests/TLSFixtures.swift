@@ -163,7 +163,7 @@ struct SessionPair: ~Copyable {
 
 /// The results of a server's handshakes and connections.
 actor Outcomes {
-  private var failures: [NetworkError] = []
+  private(set) var failures: [NetworkError] = []
   private var infos: [TLSInfo?] = []
   private var waiting: [CheckedContinuation<Void, Never>] = []
 

@@ -169,7 +169,8 @@ import Testing
       }
       _ = await server.outcomes.first(2)
       #expect(await server.server.drain(within: .seconds(Patience.seconds)) == 0)
-      #expect(await server.outcomes.firstFailure() == .draining)
+      // The server may have seen the first client leave before that.
+      #expect(await server.outcomes.failures.contains(.draining))
       if kind == .plain {
         #expect(try await other.value == [])
       } else {

@@ -65,15 +65,18 @@ import VolumeProtocol
       async let end = client.heartbeat(for: source)
       try await waitUntil { client.isBeating }
       #expect(source.rules.withLock { $0 } == MasterConfiguration(volumeBytesMaximum: 32 << 20))
+      func isKnown(_ volume: UInt32) async throws -> Bool {
+        do { _ = try await client.locations(of: volume) } catch MasterError.unknownVolume { return false }
+        return true
+      }
+      // The master responds to a heartbeat before it registers the volumes.
+      try await waitUntil { try await isKnown(3) }
       #expect(try await client.locations(of: 3).map(\.url) == ["127.0.0.1:8081"])
       await #expect(throws: MasterError.self) { try await client.locations(of: 4) }
 
       source.report.withLock { $0.volumes.append(Self.volume(4)) }
       client.announce(.volumeMounted(Self.volume(4).short))
-      try await waitUntil {
-        do { _ = try await client.locations(of: 4) } catch MasterError.unknownVolume { return false }
-        return true
-      }
+      try await waitUntil { try await isKnown(4) }
       try await client.notify(readOnly: true, Self.volume(4).short)
       #expect(try await client.ping(client.current) > 0)
       #expect(client.mayPing(client.current))
