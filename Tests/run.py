@@ -32,11 +32,13 @@ CORES = os.sched_getaffinity(0)
 JOBS_MAXIMUM = min(4 * len(CORES), 24)
 # What a job uses on average, as the table of a run shows.
 CORES_OF_A_JOB = 0.35
+# SwiftPM's threads raise their priority again if they may, as those of root do.
+LOW_PRIORITY = ["nice", *(["setpriv", "--bounding-set=-sys_nice", "--inh-caps=-sys_nice"] if os.geteuid() == 0 else [])]
 REPORT_LINES_MAXIMUM = 200
 MINUTE = 60
 
 # These folders have the longest jobs, which start first so that none of them is left to run alone at the end.
-LONGEST = {"cluster", "package", "ops", "node", "files", "Services"}
+LONGEST = {"cluster", "package", "ops", "node", "files", "faults", "kafka", "Services"}
 # The Swift targets that use the program as their broker. SwiftPM cannot know, since a test target links what it depends on.
 WITH_PROGRAM = {"KafkaBridgeTests"}
 # Chromium fails its pending requests when the machine gains or loses an address, so the console is never tested beside these.
@@ -143,7 +145,8 @@ class SwiftTests(Job):
         self.failed = sorted(with_issues) + [f"{name} (did not end)" for name in sorted(started - ended - with_issues)]
 
     def report(self):
-        return [line for line in super().report() if not re.search(r" (started\.|passed after [\d.]+ seconds\.)$", line)]
+        # The arguments of a test case may have several lines.
+        return re.sub(r"(?m)^◇ (?s:.*?) started\.\n|^.* passed after [\d.]+ seconds\.\n", "", self.process.output()).splitlines()
 
 
 class SystemTests(Job):
@@ -236,7 +239,7 @@ def plan(selection, options):
 
     def builder(name, targets, *arguments, after=None):
         # The tests are compiled in the time that the system tests leave.
-        priority = ["nice"] if after and selection.files else []
+        priority = LOW_PRIORITY if after and selection.files else []
         return Build(name, [*priority, *build, *arguments], 120 * MINUTE, after, {"VARVE_TARGETS": " ".join(targets)})
 
     names = [path.name for path in selection.targets]
@@ -248,15 +251,15 @@ def plan(selection, options):
     tests = builder("build tests", others, "--build-tests", "--disable-xctest", after=program) if others else None
 
     jobs = [job for job in (program, tests) if job]
+    for path in selection.files:
+        for suffix, arguments in variants(path, selection.length).items():
+            command = [".venv/bin/pytest", path, "--durations=5", f"--seed={options.seed}", "-k", options.only, *arguments]
+            jobs.append(SystemTests(name_of(path) + suffix, command, limit, program, env))
     for name in names:
         # Without a width, all tests of a target would start at once.
         command = [programs / "varvePackageTests.xctest", "--testing-library", "swift-testing"]
         command += ["--filter", f"^{name}\\..*{options.only}", "--experimental-maximum-parallelization-width", 2]
         jobs.append(SwiftTests(name, command, limit, tests, env))
-    for path in selection.files:
-        for suffix, arguments in variants(path, selection.length).items():
-            command = [".venv/bin/pytest", path, "--durations=5", f"--seed={options.seed}", "-k", options.only, *arguments]
-            jobs.append(SystemTests(name_of(path) + suffix, command, limit, program, env))
     if selection.has("Probes"):
         # The optimizer has moved and lost bytes that unoptimized code kept, so this caller of Crypto is optimized too.
         jobs.append(Job("crypto vectors", [programs / "crypto-release-check"], limit, tests))

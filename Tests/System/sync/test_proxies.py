@@ -154,7 +154,6 @@ async def test_a_page_is_let_in_while_the_browser_keeps_those_of_earlier_visits(
         assert page.subscriptions and page.link.close_codes == []
 
 
-@pytest.mark.parametrize("front", ["nginx", "tls", "caddy", "traefik"], indirect=True)
 async def test_a_page_that_sends_nothing_stays_connected(front, long):
     """The server sends a keepalive every 30 s."""
     page = await front.page()
