@@ -260,12 +260,9 @@ extension RemoteLog.Topic {
 }
 
 extension LogOffset {
-  /// No partition grows this far, and sums of such an offset and a count cannot overflow.
-  private static let receivedMaximum: Int64 = 1 << 62
-
   /// An offset in a response.
   init(received value: Int64) throws(LogError) {
-    guard (0...Self.receivedMaximum).contains(value) else {
+    guard (0...Self.maximum.value).contains(value) else {
       throw .remote("the response has the invalid offset \(value)")
     }
     self.init(value)

@@ -72,6 +72,12 @@ struct PartitionRecovery {
     // Read after the listing, because retention may still be running when a partition is reopened.
     let manifest = try PartitionManifest.read(directory)
     var recovered = try open(segments, manifest)
+    if recovered.end > LogOffset.maximum.value {
+      recovered.failure = .malformedFile(
+        path: directory.path,
+        reason: "ends at \(recovered.end), beyond the largest offset; check the names of its segments")
+      return recovered
+    }
     try holdBackUncommitted(in: &recovered)
     try confirmAbortedTransactions(of: &recovered, manifest)
     if recovered.failure != nil { return recovered }

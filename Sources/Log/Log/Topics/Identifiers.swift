@@ -93,6 +93,8 @@ public struct LogOffset: Hashable, Comparable, Sendable {
   }
 
   public static let zero = LogOffset(0)
+  /// No partition grows this far, and the sum of such an offset and a count cannot overflow.
+  public static let maximum = LogOffset(1 << 62)
 
   @inlinable
   public func advanced(by count: Int) -> LogOffset { LogOffset(value + Int64(count)) }

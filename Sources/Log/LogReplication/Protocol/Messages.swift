@@ -57,7 +57,7 @@ extension UUID {
 
 /// Leaves space to add the length of any batch.
 private func offset(_ value: Int64) throws -> Int64 {
-  guard (0...1 << 62).contains(value) else { throw ReplicationError.malformed("offset") }
+  guard (0...LogOffset.maximum.value).contains(value) else { throw ReplicationError.malformed("offset") }
   return value
 }
 

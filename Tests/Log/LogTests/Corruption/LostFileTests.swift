@@ -90,6 +90,18 @@ struct LostFileTests {
     #expect(try await damage(fixture) != nil)
   }
 
+  @Test func segmentAtTheEndOfAllOffsetsStopsItsPartition() async throws {
+    let fixture = try await ToolsFixture().filled(3, valueBytes: 700)
+    try fixture.truncate(segmentName(0), to: 0)
+    try fixture.remove(SegmentDirectory.manifestName)
+    let directory = fixture.path / "events-0"
+    try fixture.files.rename(directory / segmentName(0), to: directory / segmentName(.max))
+    let error = await #expect(throws: LogError.self) {
+      try await fixture.withLog { _ = try $0.partition(fixture.id) }
+    }
+    #expect(error?.description.contains("beyond the largest offset") == true)
+  }
+
   @Test func swappedPartitionsAreRefused() async throws {
     var settings = ToolsFixture.settings
     settings.partitions = 3
