@@ -69,13 +69,16 @@ import Testing
         }
         try await waitUntil { started.withLock { $0 } == writers }
         try await client.host.withStream(to: server.id, protocol: "/sink") { stream in
-          for _ in 0..<5 {
+          var waits: [Int] = []
+          for _ in 0..<9 {
             // This fills the output.
             try await stream.send(bulk)
             let before = turns.withLock { $0 }
             try await stream.send(ByteBuffer("heartbeat"))
-            #expect(turns.withLock { $0 } - before < writers / 10)
+            waits.append(turns.withLock { $0 } - before)
           }
+          // The median counts, because a single message may also have to wait for the window of its stream.
+          #expect(waits.sorted()[waits.count / 2] < writers / 10, "\(waits)")
         }
       }
     }

@@ -243,10 +243,18 @@ def test_a_large_upload_continues_after_the_node_was_killed(page, folder, long):
             digest.update(block)
     with FilesNode.with_disks(folder, 3, POLICY).start() as node:
         page.on("request", lambda request: offsets.extend(map(int, re.findall(r"offset=(\d+)", request.url))))
+        # A request in the middle is held back, since a fast upload could end between two looks at the page.
+        held, half = [], (folder / "large").stat().st_size // 2
+        page.route(
+            lambda address: any(int(offset) >= half for offset in re.findall(r"offset=(\d+)", address)),
+            lambda route: held.append(route),
+            times=1,
+        )
         page.goto(url(node, "/files"))
         page.get_by_label("Files to upload").set_input_files(folder / "large")
-        expect(page.locator("#upload")).to_contain_text(re.compile(r"[3-9]\d %"), timeout=10_000 * PATIENCE)
+        wait("half of the upload", lambda: re.search(r"[3-9]\d %", page.text_content("#upload")) and held, 5 * PATIENCE)
         node.kill()
+        held[0].continue_()
         expect(page.locator("#upload")).to_contain_text("trying again")
         node.start()
         expect(page.get_by_role("link", name="large")).to_be_visible(timeout=10_000 * PATIENCE)
