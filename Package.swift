@@ -534,6 +534,7 @@ let suites: [Target] = [
     "LogReplicationTests", in: "Log",
     [
       "Core", "Crypto", "Disk", "LibP2P", "Log", "LogReplication", "Observability", "Protobuf", "Runtime",
+      "SimulatedDisk",
       "TestKit",
     ]),
   tests(

@@ -58,6 +58,7 @@ package final class KafkaFollower: @unchecked Sendable {
   private let logger: Logger
   private let time = SystemTime()
   private var log: EventLog?
+  private let doubts: Int?
   private var position = KafkaPosition.beginning
   /// The end of `varve.leader` in the first response.
   private var firstEnd: Int64?
@@ -75,7 +76,7 @@ package final class KafkaFollower: @unchecked Sendable {
   /// - Parameter target: nil to read only `varve.leader`.
   package init(_ kafka: KafkaLog, into target: Target? = nil, logger: Logger = .disabled) throws {
     (self.kafka, self.logger, log, currentAt) = (kafka, logger, target?.log, target?.currentAt)
-    consumer = try kafka.consumer()
+    (consumer, doubts) = (try kafka.consumer(), target?.log.doubts)
   }
 
   package func close() async { await consumer.close() }
@@ -156,12 +157,10 @@ package final class KafkaFollower: @unchecked Sendable {
     assigned = [:]
     for (id, reader) in readers where reader.isAssigned {
       let name = kafka.name(of: id.topic)
-      // Compaction may have moved the first offset of a broker.
-      let isAtStart = bounds[id].map { $0.isCompacted && reader.machine.position <= $0.kafkaFirst } == true
       positions.append(
         KafkaPosition(
           topic: name, partition: id.index,
-          offset: isAtStart ? KafkaPosition.beginning : reader.machine.position))
+          offset: bounds[id].map(reader.machine.seekOffset) ?? reader.machine.position))
       assigned[name] = id.topic
       readers[id]?.machine.needsSeek = false
     }
@@ -215,7 +214,7 @@ package final class KafkaFollower: @unchecked Sendable {
   }
 
   /// The reason why the log must not be changed by what Kafka has.
-  private func objection(to log: EventLog) -> String? {
+  func objection(to log: EventLog) -> String? {
     guard let replica = log.replica else { preconditionFailure("the log is replicated") }
     guard let installation else {
       return
@@ -281,6 +280,7 @@ package final class KafkaFollower: @unchecked Sendable {
   private func store(_ ids: Set<PartitionID>, _ wanted: [PartitionID: PartitionBounds], in log: EventLog)
     async throws
   {
+    if log.doubts != doubts { throw ReplicationError.recovered }
     var work: [(partition: Partition, batches: [PartitionImport.Batch])] = []
     for id in ids {
       guard let bounds = bounds[id] else { continue }

@@ -133,7 +133,7 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
         loop.spawn { await self.follow() }, loop.spawn { await self.campaignAndLead() },
         loop.spawn { await self.pollLeader() }, loop.spawn { await self.requestBarriers() },
         loop.spawn { await self.confirmSettings(of: self.log, logger: self.logger) },
-        loop.spawn { await self.checkKafka() },
+        loop.spawn { await self.checkKafka() }, loop.spawn { await self.keepHealing(self.log) },
       ]
       return address
     }
@@ -536,6 +536,12 @@ extension KafkaReplicator: ReplicationDelegate {
   }
 
   public func noteTopicChange() {}
+
+  public func sources(of partition: Partition) -> [CopySource] {
+    [{ [self] range in try await loop.run { [self] in try await kafka.copy(range, of: partition, in: log) } }]
+  }
+
+  public func restart(because reason: String) { loop.post { _ in self.stepDown(reason) } }
 
   public func passBarrier() async throws(LogError) {
     let hasPassed = await suspend { (waiter: Waiter<Bool>) in

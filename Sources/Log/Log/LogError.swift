@@ -70,6 +70,15 @@ public enum LogError: FileErrorWrapper, Equatable, Sendable {
   /// The blocking pool did not run the operation.
   case notRun(PoolError)
   case thread(ThreadError)
+
+  /// True if a reader has met stored records that are corrupt, missing or unreadable.
+  public var isDamage: Bool {
+    switch self {
+    case .damaged: true
+    case .file(let cause): cause.number == .inputOutput || cause.isNotFound
+    default: false
+    }
+  }
 }
 
 /// A corrupt batch in a segment.
@@ -80,6 +89,10 @@ public struct Corruption: Hashable, Sendable {
   public let position: Int
   public let expected: String
   public let found: String
+  /// True if the partition heals from its other copies.
+  var isReplicated = false
+  /// The offsets of which healing has found no intact copy.
+  public internal(set) var missing: Range<Int64>?
 
   public init(partition: PartitionID, segment: FilePath, position: Int, expected: String, found: String) {
     self.partition = partition
@@ -94,8 +107,14 @@ public struct Corruption: Hashable, Sendable {
 
 extension Corruption: CustomStringConvertible {
   public var description: String {
-    "\(partition) is damaged: \(segment) at \(position): expected \(expected), found \(found); "
-      + "with the node stopped, `\(repairCommand)` shows what is lost and keeps all other records"
+    let finding = "\(partition) is damaged: \(segment) at \(position): expected \(expected), found \(found)"
+    if let missing {
+      return "\(finding); no node that responds has an intact copy of the offsets \(missing.lowerBound) to \(missing.upperBound - 1). "
+        + "Start the other nodes, or see \"Records without a good copy\" in the guide to replication"
+    }
+    return isReplicated
+      ? "\(finding); the node fetches these records from another copy"
+      : "\(finding); with the node stopped, `\(repairCommand)` shows what is lost and keeps all other records"
   }
 }
 

@@ -33,9 +33,9 @@ extension PeerReplicator {
     let name = known.roster.name(of: known.leader.node)
     do {
       try await withStream(to: known.leader.node, protocol: ReplicationProtocol.replicate) { connection in
-        try await self.enter(known.epoch, on: connection, log)
+        let doubts = try await self.enter(known.epoch, on: connection, log)
         self.logger.info("following leader", ["node": .string(name), "epoch": .int(Int(known.epoch))])
-        let stream = FollowerStream(connection, log: log, of: self)
+        let stream = FollowerStream(connection, log: log, doubts: doubts, of: self)
         (self.stream, self.followingFailure) = (stream, nil)
         defer { self.stream = nil }
         try await stream.run()
@@ -49,10 +49,10 @@ extension PeerReplicator {
     publish()
   }
 
-  /// Enters the leader's epoch, and removes the records that it lacks.
-  private func enter(_ epoch: Int32, on connection: PeerStream, _ log: EventLog) async throws {
+  /// Enters the leader's epoch, and removes the records that it lacks. Returns the log's `doubts` as of what the leader was told.
+  private func enter(_ epoch: Int32, on connection: PeerStream, _ log: EventLog) async throws -> Int {
     try await log.applyCommitted()
-    if let defect = log.defect() { throw defect }
+    let doubts = log.doubts
     guard let record = log.replica else { preconditionFailure("the log is replicated") }
     let partitions = log.partitionsByKey
     try await connection.send(FollowMessage(record, partitions))
@@ -69,7 +69,7 @@ extension PeerReplicator {
       try await log.updateReplica { $0.replica = replica }
     }
     guard start.refusal.isEmpty, !start.needsNewID else {
-      throw ReplicationError(String(start.refusal.prefix(1000)))
+      throw ReplicationError(String(start.refusal.prefix(1000)) + (log.defect().map { "; \($0)" } ?? ""))
     }
     // A stored epoch that no election has given out would keep this node from following any later leader.
     guard start.epoch == epoch else {
@@ -82,16 +82,11 @@ extension PeerReplicator {
     if start.epoch > record.epoch { try await log.updateReplica { $0.epoch = start.epoch } }
     for (key, offset) in try [PartitionKey: Int64](start.truncations) {
       guard let partition = partitions[key] else { throw ReplicationError.malformed("partition") }
-      guard offset >= partition.progress.highWatermark else {
-        throw ReplicationError(
-          "its \(partition.id) differs from this node's from offset \(offset) on, although these records were committed. "
-            + "Nothing was changed. If the leader's log is right, move \(log.path) aside and restart this node"
-        )
-      }
       logger.info(
         "removing uncommitted records", ["partition": .describing(partition.id), "offset": .int(Int(offset))])
       try await partition.truncate(beforeBatchAt: offset)
     }
+    return doubts
   }
 }
 
@@ -120,6 +115,7 @@ final class FollowerStream: @unchecked Sendable {
 
   private let connection: PeerStream
   private let log: EventLog
+  private let doubts: Int
   private let replicator: PeerReplicator
   /// The first acknowledges the truncations.
   private var outbox = [AcknowledgeMessage()]
@@ -129,8 +125,8 @@ final class FollowerStream: @unchecked Sendable {
   private var reads: [(number: UInt64, waiters: [Waiter<Bool>])] = []
   private var lastRead: UInt64 = 0
 
-  init(_ connection: PeerStream, log: EventLog, of replicator: PeerReplicator) {
-    (self.connection, self.log, self.replicator) = (connection, log, replicator)
+  init(_ connection: PeerStream, log: EventLog, doubts: Int, of replicator: PeerReplicator) {
+    (self.connection, self.log, self.doubts, self.replicator) = (connection, log, doubts, replicator)
     (outboxChanged, lastAppend) = (AsyncCondition(connection.loop), replicator.now)
   }
 
@@ -158,6 +154,7 @@ final class FollowerStream: @unchecked Sendable {
         throw ReplicationError("it does not read the acknowledgements")
       }
       noteLeader()
+      if append.isPartial { log.setStanding(.claim, asOf: doubts) }
       isBusy = true
       var acknowledgement = AcknowledgeMessage()
       acknowledgement.ends = try await store(try append.updates.map(AppendPart.init)).positions
@@ -167,6 +164,7 @@ final class FollowerStream: @unchecked Sendable {
       outboxChanged.wake()
       finishReads(upTo: append.read, hasPassed: true)
       if append.isCurrent { isCurrent = true }
+      if append.isCurrent && !append.isPartial { log.setStanding(.confirmed, asOf: doubts) }
       if replicator.status.activeLeader != activeLeader { replicator.publish() }
       if append.campaign {
         replicator.isSuccessor = true
@@ -187,11 +185,18 @@ final class FollowerStream: @unchecked Sendable {
       throw ReplicationError.malformed("list of partitions")
     }
     var ends: [PartitionKey: Int64] = [:]
+    if log.doubts != doubts { throw ReplicationError.recovered }
     // It may create the partitions of the other parts.
     if let list = parts.first(where: { $0.partition == .topicList }) {
       ends[.topicList] = try await store(list, in: log.topicList)
       try await log.applyCommitted()
+      if log.doubts != doubts { throw ReplicationError.recovered }
     }
+    try await log.record(
+      parts.compactMap { part in
+        guard let epochs = part.update.epochs, part.reset == nil, let partition = log.partition(part.partition) else { return nil }
+        return (partition, epochs)
+      })
     return try await withThrowingTaskGroup(of: (PartitionKey, Int64).self) { group in
       for part in parts where part.partition != .topicList {
         // The leader may not have applied a deletion yet.

@@ -5,76 +5,6 @@ import Observability
 import Protobuf
 import Runtime
 
-extension PeerReplicator {
-  /// Answers a node that wants to follow, and sends it the log until the stream fails.
-  func serveFollower(_ connection: PeerStream) async throws {
-    try requireNode(connection.peer)
-    let deadline = now.advanced(by: timing.blockage)
-    guard
-      let follow = try await connection.receive(
-        FollowMessage.self, bytesMaximum: ReplicationProtocol.listBytesMaximum, until: deadline)
-    else { return }
-    let member = Leadership.Member(replica: try UUID(field: follow.replica), node: connection.peer)
-    // A follower has one stream at a time, so an older one is dead. Its end must be recorded before the new one begins.
-    while let old = term?.streams.values.first(where: { $0.node == member.node }), now < deadline {
-      old.close()
-      try await loop.sleep(for: .milliseconds(5))
-    }
-    var start = StartMessage()
-    if let term, let stream = try admit(member, follow, to: term, on: connection, response: &start) {
-      return await stream.run(after: start)
-    }
-    if start.refusal.isEmpty { start.refusal = "it is not the leader" }
-    try await connection.send(start, until: deadline)
-  }
-
-  private func admit(
-    _ member: Leadership.Member, _ follow: FollowMessage, to term: LeaderTerm, on connection: PeerStream,
-    response: inout StartMessage
-  ) throws -> LeaderStream? {
-    let leadership = term.state.leadership
-    if try UUID(field: follow.cluster) != configuration.cluster {
-      response.refusal = "this node's log belongs to another cluster"
-    } else if try UUID(field: follow.generation) != leadership.generation {
-      response.refusal = "the cluster was recovered without this node; run `varve cluster join` again"
-    } else if leadership.roster[member.node]?.isWitness == true {
-      response.refusal = "this node has joined as a witness, which keeps no log"
-    } else if member.replica == leadership.leader.replica
-      || term.streams[member.replica].map({ $0.node != member.node }) == true
-      || leadership.inSync.contains(where: { $0.replica == member.replica && $0 != member })
-    {
-      (response.refusal, response.needsNewID) = ("this node's log is a copy of another node's", true)
-    } else if term.streams[member.replica] != nil {
-      response.refusal = "its former stream to this node has not ended yet"
-    }
-    guard response.refusal.isEmpty, term.isLeading, follow.epoch <= leadership.epoch else { return nil }
-    drainInbox()
-    let states = try follow.states()
-    var (ends, truncations) = ([PartitionKey: Int64](), [PartitionKey: Int64]())
-    var starts: [PartitionKey: (start: StreamStart, purgedEnd: Int64)] = [:]
-    for (key, state) in states {
-      let start = StreamStart(follower: state, leader: term.partitions[key]?.progress)
-      (starts[key], ends[key]) = ((start, state.purgedEnd), 0)
-      guard case .at(let offset) = start else { continue }
-      if term.partitions[key] != nil { ends[key] = offset }
-      if offset < state.end { truncations[key] = offset }
-    }
-    // A follower may know of a deletion that a new leader has yet to apply. Otherwise a missing partition is an empty one.
-    if term.log.acceptsAppends { ends.merge(term.partitions.mapValues { _ in 0 }) { listed, _ in listed } }
-    switch term.state.admit(member, start: ends, now: now) {
-    case .accepted:
-      (response.epoch, response.truncations) = (leadership.epoch, truncations.positions)
-      return LeaderStream(connection, to: member, starts: starts, in: term)
-    case .needsNewID:
-      response.refusal =
-        "this node lacks records that it had acknowledged, so it leaves the in-sync set and catches up"
-      response.needsNewID = true
-    case .later: response.refusal = "it waits for etcd"
-    }
-    return nil
-  }
-}
-
 /// The leader's end of the stream to one follower.
 ///
 /// `@unchecked Sendable`: it is used on the replicator's loop only.
@@ -94,6 +24,9 @@ final class LeaderStream: @unchecked Sendable {
   /// The partitions that may have something to send, in turn.
   private var pending: [PartitionKey] = []
   private var isPending: Set<PartitionKey> = []
+  /// The partitions whose next records are damaged. They are tried again at a heartbeat.
+  private var unreadable: Set<PartitionKey> = []
+  private var nextRetry = MonotonicInstant(nanoseconds: 0)
   private let changed: AsyncCondition
   /// For each message that has no response yet, the ends that the follower has after it. The first is `Start`.
   private var unacknowledged: [[PartitionKey: Int64]] = [[:]]
@@ -163,6 +96,7 @@ final class LeaderStream: @unchecked Sendable {
   func forget(_ key: PartitionKey) {
     cursors[key] = nil
     resets.remove(key)
+    unreadable.remove(key)
   }
 
   func noteActivation() {
@@ -234,6 +168,10 @@ final class LeaderStream: @unchecked Sendable {
     (append.barrier, sentBarrier) = (term.state.barrier, term.state.barrier)
     (append.campaign, asksToCampaign, isUrgent) = (asksToCampaign, false, false)
     let (isActive, passedBarrier) = (term.log.acceptsAppends, term.passedBarrier)
+    if term.now >= nextRetry {
+      nextRetry = term.now.advanced(by: term.replicator.timing.heartbeat)
+      for key in exchange(&unreadable, with: []) { noteProgress(of: key) }
+    }
     let keys = exchange(&pending, with: []).filter { $0 != .topicList }
     isPending = []
     let listEnd = term.log.topicList.progress.highWatermark
@@ -244,19 +182,21 @@ final class LeaderStream: @unchecked Sendable {
       let (end, hasTurn) = (partition.progress.end, bytes < ReplicationProtocol.appendBytes)
       // The follower must know a topic before it gets its records.
       let isListed = key == .topicList || cursors[.topicList]?.position ?? 0 >= listEnd
-      if isListed, let part = try await nextPart(key, of: partition, withBatches: hasTurn) {
+      if !isListed && unreadable.contains(.topicList) { unreadable.insert(key) }
+      if isListed, !unreadable.contains(key), let part = try await nextPart(key, of: partition, withBatches: hasTurn) {
         bytes += part.update.batches.count
         ends[key] = try part.end()
         append.updates.append(part.message)
       }
-      if !isListed || cursors[key]?.position ?? -1 < end {
+      if !unreadable.contains(key), !isListed || cursors[key]?.position ?? -1 < end {
         isComplete = false
         // Partitions that had no turn come first next time.
         if hasTurn { served.append(key) } else { noteProgress(of: key) }
       }
     }
     for key in served { noteProgress(of: key) }
-    append.isCurrent = isComplete && isActive
+    isComplete = isComplete && unreadable.isEmpty
+    (append.isCurrent, append.isPartial) = (isComplete && isActive, !term.leftOut.isEmpty)
     while isComplete, let read = reads.first, read.barrier <= passedBarrier {
       append.read = reads.removeFirst().number
     }
@@ -267,7 +207,7 @@ final class LeaderStream: @unchecked Sendable {
     -> AppendPart?
   {
     var part = AppendPart(key)
-    do {
+    do throws(LogError) {
       if cursors[key] == nil && !resets.contains(key) {
         begin(
           key, of: partition, StreamStart(follower: FollowerPartition(), leader: partition.progress),
@@ -288,8 +228,11 @@ final class LeaderStream: @unchecked Sendable {
       return part
     } catch {
       // The topic was deleted meanwhile.
-      if term.log.partition(key) == nil { return nil }
-      throw error
+      if term.partitions[key] == nil || term.log.partition(key) == nil { return nil }
+      guard error.isDamage else { throw error }
+      // The partition heals in the background.
+      unreadable.insert(key)
+      return part.reset == nil ? nil : part
     }
   }
 

@@ -13,12 +13,15 @@ final class LeaderTerm: @unchecked Sendable {
   let log: EventLog
   let replicator: PeerReplicator
   private(set) var partitions: [PartitionKey: Partition] = [:]
+  /// The partitions that take no records. They are neither sent nor committed, and the followers keep their copies as they are.
+  private(set) var leftOut: [PartitionKey: Partition] = [:]
   private(set) var passedBarrier: UInt64 = 0
   /// By their replicas.
   var streams: [UUID: LeaderStream] = [:]
   /// False from the moment at which the node steps down.
   private(set) var isLeading = true
 
+  private let doubts: Int
   private var keys: [PartitionID: PartitionKey] = [:]
   /// The callers of `passBarrier`.
   private var rounds: [(barrier: UInt64, waiters: [Waiter<Bool>])] = []
@@ -29,7 +32,7 @@ final class LeaderTerm: @unchecked Sendable {
   private let committed: AsyncCondition
 
   init(_ state: LeaderState, log: EventLog, of replicator: PeerReplicator) {
-    (self.state, self.log, self.replicator) = (state, log, replicator)
+    (self.state, self.log, self.replicator, doubts) = (state, log, replicator, log.doubts)
     (requested, committed) = (AsyncCondition(replicator.loop), AsyncCondition(replicator.loop))
     listPartitions()
   }
@@ -62,7 +65,7 @@ final class LeaderTerm: @unchecked Sendable {
     end()
   }
 
-  private func stepDown(_ reason: String) {
+  func stepDown(_ reason: String) {
     end()
     replicator.stepDown(reason)
   }
@@ -102,8 +105,12 @@ final class LeaderTerm: @unchecked Sendable {
   }
 
   private func listPartitions() {
-    let before = exchange(&partitions, with: log.partitionsByKey)
-    keys = Dictionary(partitions.map { ($1.id, $0) }) { _, last in last }
+    let all = log.partitionsByKey
+    leftOut = all.filter { leftOut[$0] != nil || $1.isStoppedByDamage }
+    if !leftOut.isEmpty { log.setStanding(.claim, asOf: log.doubts) }
+    if let error = leftOut[.topicList]?.status.error { stepDown("\(error)") }
+    let before = exchange(&partitions, with: all.filter { leftOut[$0.key] == nil })
+    keys = Dictionary(all.map { ($1.id, $0) }) { _, last in last }
     for key in before.keys where partitions[key] == nil {
       state.deleted(key)
       for stream in streams.values { stream.forget(key) }
@@ -112,10 +119,15 @@ final class LeaderTerm: @unchecked Sendable {
   }
 
   private func noteProgress(of key: PartitionKey) {
+    if let healed = leftOut[key] ?? partitions[key], healed.status == .open,
+      leftOut[key] != nil || log.acceptsAppends && healed.leaderEpoch == nil
+    {
+      return stepDown("\(healed.id) has healed, and has to be compared with the other nodes")
+    }
     guard let partition = partitions[key] else { return }
     switch partition.status {
     case .stopped(let error) where !canLead(with: .stopped(error)): return stepDown("\(error)")
-    case .readOnly(.damaged(let damage)) where !canLead(with: partition.status): return stepDown("\(damage)")
+    case .readOnly(.damaged): return listPartitions()
     case .open, .stopped, .readOnly: break
     }
     let progress = partition.progress
@@ -196,6 +208,7 @@ final class LeaderTerm: @unchecked Sendable {
         guard isLeading, state.isActive, !log.acceptsAppends,
           partitions.values.allSatisfy({ $0.progress.highWatermark == $0.progress.end })
         else { continue }
+        if leftOut.isEmpty { log.setStanding(.confirmed, asOf: doubts) }
         try await log.lead(epoch: state.leadership.epoch)
         replicator.logger.info("leading", ["epoch": .int(Int(state.leadership.epoch))])
         replicator.publish()
@@ -209,7 +222,11 @@ final class LeaderTerm: @unchecked Sendable {
 
   private func watchClock() async {
     var steps = log.writerSteps.map { (step: $0, since: now) }
+    // The syncs so far were those of a follower.
+    _ = log.takeSyncs()
     repeat {
+      let syncs = log.takeSyncs()
+      state.pace.note(syncs.count, writesOf: replicator.id, taking: syncs.time)
       update()
       steps = zip(log.writerSteps, steps).map { $0 != nil && $0 == $1.step ? $1 : ($0, now) }
       if state.leadership.inSync.count > 1,
@@ -219,4 +236,8 @@ final class LeaderTerm: @unchecked Sendable {
       }
     } while await replicator.pause(replicator.timing.heartbeat)
   }
+}
+
+extension Partition {
+  fileprivate var isStoppedByDamage: Bool { if case .readOnly(.damaged) = status { true } else { false } }
 }

@@ -12,7 +12,7 @@ extension PeerReplicator {
       if isSuccessor && !election.known.inSync.contains(election.own) {
         // A node that has just entered the set learns of that only at its next poll, and the leader asks only once.
         let epoch = election.known.epoch
-        _ = await probe(asCandidate: false)
+        await refresh()
         if election.known.epoch != epoch { isSuccessor = false }
       }
       var action =
@@ -23,7 +23,7 @@ extension PeerReplicator {
           async let opinions = probe(asCandidate: true)
           let defect = await defect(of: log)
           action = election.probed(
-            await opinions, ends: log.partitionsByKey.mapValues(\.progress.end), defect: defect, now: now)
+            await opinions, ends: log.partitionsByKey.mapValues(\.progress.end), defect: defect, isDamaged: log.defect() != nil, now: now)
         case .swap(let request):
           let outcome = await swap(request, failures: election.failures)
           let before = election.known
@@ -75,23 +75,24 @@ extension PeerReplicator {
         throw ReplicationError("a later leader was elected meanwhile")
       }
       try await log.updateReplica { $0.epoch = leadership.epoch }
-      try await log.applyCommitted()
+      comparison = LogComparison(leadership, standing: log.standing, absent: absent, timing: timing, now: now)
+      // The others connect as soon as they know the winner.
+      async let announcement = probe(asCandidate: false)
+      try await completeLog(log, epoch: leadership.epoch)
+      let silent = absent.filter { comparison?.hasHeard($0) != true }
+      let term = LeaderTerm(LeaderState(leadership, absent: silent, timing: timing, now: now), log: log, of: self)
+      self.term = term
+      term.state.observe(election.known)
+      await term.run()
+      _ = await announcement
     } catch {
-      return stepDown("\(error)")
+      stepDown("\(error)")
     }
-    let term = LeaderTerm(
-      LeaderState(leadership, absent: absent, timing: timing, now: now), log: log, of: self)
-    self.term = term
-    term.state.observe(election.known)
-    // The others connect as soon as they know the winner.
-    async let announcement = probe(asCandidate: false)
-    await term.run()
-    _ = await announcement
   }
 
   // MARK: Probes
 
-  /// Exchanges the newest `Leadership` with all connected nodes, and returns the opinions of those that respond in time.
+  /// Tells all connected nodes of the newest `Leadership`, and returns the opinions of those that respond in time.
   func probe(asCandidate: Bool) async -> [Election.Opinion] {
     var request = probeMessage(withHighWatermarks: false)
     request.isCandidate = asCandidate
@@ -142,7 +143,7 @@ extension PeerReplicator {
     guard value.generation == election.known.generation else {
       throw ReplicationError("\(stream.peer) has another generation")
     }
-    if value.version > election.known.version { observe(value) }
+    noteHint(version: value.version)
     return message
   }
 

@@ -41,6 +41,9 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
   private var host: PeerHost?
 
   var election: Election
+  /// Set from a won election on. The term begins when the comparison has ended.
+  var comparison: LogComparison?
+  var comparisonObstacle: String?
   var term: LeaderTerm?
   var stream: FollowerStream?
   /// The attempt to follow the leader that `election` knows.
@@ -54,6 +57,9 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
   var followingFailure: String?
   let electionDue: AsyncCondition
   let leaderChanged: AsyncCondition
+  /// True if another node claims to know a newer value than this one.
+  private var hasHint = false
+  private let hinted: AsyncCondition
   /// For each connected node of another release, the protocol of this one that it lacks.
   private var missingProtocols: [PeerID: String] = [:]
   /// True while etcd has a value that this release cannot read.
@@ -81,7 +87,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
     (loops.name, loops.poolThreads) = ("replication", 2)
     group = try EventLoopGroup(loops)
     loop = group.next()
-    (electionDue, leaderChanged) = (AsyncCondition(loop), AsyncCondition(loop))
+    (electionDue, leaderChanged, hinted) = (AsyncCondition(loop), AsyncCondition(loop), AsyncCondition(loop))
     election = Election(
       own: Leadership.Member(replica: log?.replica?.replica ?? .zero, node: id),
       known: configuration.leadership,
@@ -91,6 +97,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
     var handlers = configuration.handlers
     handlers[ReplicationProtocol.probe] = { [weak self] in try await self?.answerProbe($0) }
     handlers[ReplicationProtocol.replicate] = { [weak self] in try await self?.serveFollower($0) }
+    handlers[ReplicationProtocol.fetch] = { [weak self] in try await self?.answerFetch($0) }
     var options = PeerHost.Options()
     options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
     host = try PeerHost(key: configuration.key, on: group, options: options, handlers: handlers) {
@@ -111,9 +118,10 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
       let address = try peers.start(listeningAt: configuration.address)
       log?.setDelegate(self)
       updatePeers()
-      tasks = [loop.spawn { await self.readStore() }, loop.spawn { await self.sendHeartbeats() }]
+      tasks = [loop.spawn { await self.readStore() }, loop.spawn { await self.sendHeartbeats() }, loop.spawn { await self.followHints() }]
       if let log {
         tasks += [
+          loop.spawn { await self.keepHealing(log) },
           loop.spawn { await self.followLeaders(log) }, loop.spawn { await self.campaignAndLead(log) },
           loop.spawn { await self.confirmSettings(of: log, logger: self.logger) },
         ]
@@ -147,7 +155,19 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
   func stepDown(_ reason: String) {
     if exchange(&hasRestarted, with: true) || isStopping { return }
     logger.warning(hasWon ? "stepping down as leader" : "restarting", ["cause": .string(reason)])
-    restart(reason)
+    // A disk that hangs must not delay the restart. The next start then takes the log for a claim.
+    let (isKept, log) = (LockedValue(false), log)
+    let deadline = now.advanced(by: min(timing.request, timing.poll))
+    tasks += [
+      loop.spawn {
+        await log?.keepStanding()
+        isKept.withLock { $0 = true }
+      },
+      loop.spawn { [self] in
+        while !isKept.withLock({ $0 }), now < deadline, await pause(.milliseconds(1)) {}
+        restart(reason)
+      },
+    ]
   }
 
   // MARK: Status
@@ -173,7 +193,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
     let known = election.known
     if known.roster[id] == nil { return "this node was removed from the cluster" }
     if log == nil { return nil }
-    if let term { return term.obstacle }
+    if let reason = term?.obstacle ?? comparisonObstacle { return reason }
     if stream != nil { return "copying the log from \(known.roster.name(of: known.leader.node))" }
     if let reason = election.obstacle ?? followingFailure { return reason }
     if known.inSync.contains(election.own) { return "waiting for an election" }
@@ -238,7 +258,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
     }
   }
 
-  /// Takes a value of etcd's, from etcd or from another node.
+  /// Takes a value that etcd has sent.
   func observe(_ value: Leadership) {
     let before = election.known
     election.observe(value, now: now)
@@ -293,6 +313,27 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
     } while await pause(timing.poll)
   }
 
+  /// The word of another node only makes this one ask etcd at once.
+  func noteHint(version: UInt64) {
+    guard version > election.known.version else { return }
+    hasHint = true
+    hinted.wake()
+  }
+
+  /// The regular read may be waiting for a member of etcd that has failed together with the leader.
+  private func followHints() async {
+    while !Task.isCancelled {
+      if exchange(&hasHint, with: false) { await refresh() } else { _ = await hinted.wait(until: .never) }
+    }
+  }
+
+  /// Reads the value out of turn. The regular read reports failures.
+  func refresh() async {
+    for _ in 0..<3 {
+      if let value = try? await store.read(timeout: timing.request) { return observe(value) }
+    }
+  }
+
   func noteStore(failure: (any Error)?) {
     if Task.isCancelled { return }
     let isNew = (failure == nil) != (status.storeFailure == nil)
@@ -307,7 +348,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
     repeat {
       _ = await probe(asCandidate: false)
       updatePeers()
-      publish { $0.followers = term?.followers ?? [] }
+      publish { ($0.followers, $0.slow) = (term?.followers ?? [], term?.state.pace.slow ?? []) }
     } while await pause(timing.poll)
   }
 
@@ -334,6 +375,8 @@ extension PeerReplicator: ReplicationDelegate {
 
   public func noteTopicChange() { post { $0.hasTopicChange = true } }
 
+  public func restart(because reason: String) { loop.post { _ in self.stepDown(reason) } }
+
   public func passBarrier() async throws(LogError) {
     let hasPassed = await suspend { (waiter: Waiter<Bool>) in
       var isClosed = false
@@ -359,6 +402,12 @@ extension EventLog {
     return partitions
   }
 
+  func key(of partition: Partition) -> PartitionKey? {
+    if partition === topicList { return .topicList }
+    let key = (try? topic(partition.id.topic)).map { PartitionKey(topic: $0.id, index: partition.id.index) }
+    return key.flatMap(self.partition) === partition ? key : nil
+  }
+
   func partition(_ key: PartitionKey) -> Partition? {
     if key == .topicList { return topicList }
     return topic(id: key.topic).flatMap { key.index < $0.partitions.count ? $0.partitions[key.index] : nil }
@@ -367,14 +416,5 @@ extension EventLog {
   /// The error of a partition that takes no records, unless its state is acceptable.
   package func defect(accepting isAcceptable: (Partition.Status) -> Bool = { _ in false }) -> LogError? {
     partitions.lazy.map(\.status).first { $0.error != nil && !isAcceptable($0) }?.error
-  }
-}
-
-extension Partition.Status {
-  package var error: LogError? {
-    switch self {
-    case .open: nil
-    case .stopped(let error), .readOnly(let error): error
-    }
   }
 }

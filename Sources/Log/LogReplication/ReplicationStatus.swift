@@ -38,6 +38,8 @@ public struct ReplicationStatus: Hashable, Sendable {
   public var connected: Set<PeerID> = []
   /// The followers that are connected to a leader. Their lags are up to a second old.
   public var followers: [Follower] = []
+  /// The nodes that store records much more slowly than the others. Only the leader knows them, and may be one of them.
+  public var slow: Set<PeerID> = []
   /// The reason why the node neither leads nor follows.
   public var obstacle: String?
   /// The error of the last request to etcd, or to the Kafka cluster.

@@ -30,6 +30,11 @@ public protocol Replicator: AnyObject, Sendable {
 }
 
 extension Replicator {
+  /// Heals the damaged and stopped partitions of the log until the task is cancelled.
+  package func keepHealing(_ log: EventLog) async {
+    while await pause(.milliseconds(500)) { await log.heal() }
+  }
+
   /// Returns false if the task is cancelled.
   package func pause(_ duration: Duration) async -> Bool {
     do { try await loop.sleep(for: duration) } catch { return false }

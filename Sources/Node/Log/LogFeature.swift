@@ -51,21 +51,7 @@ package struct LogFeature: NodeFeature {
         health.state = .notReady(reason: "opening partition \($0) of \($1)")
       }
     }
-    let log: EventLog
-    do {
-      log = try await EventLog.open(
-        configuration, files: LocalFileSystem(), pool: scope.loops.pool, time: scope.time, logger: logger,
-        registry: scope.metrics)
-    } catch {
-      // The advice for a single node, such as to restore a directory, would leave a replica that promises records which it lacks.
-      if cluster != nil, case .malformedFile(let path, _) = error {
-        try await scope.loops.pool.perform { [log = configuration.path] in
-          try CommandFailure.requireOnlyCopy(
-            ofLog: log, otherwise: "\(path) is missing, damaged or out of place")
-        }
-      }
-      throw error
-    }
+    let log = try await open(configuration, scope)
     scope.onStop { deadline in
       do {
         try await log.close(by: deadline)
@@ -103,6 +89,21 @@ package struct LogFeature: NodeFeature {
     logger.info(
       "event log opened", ["path": .string(configuration.path.string), "topics": .int(log.topics.count)])
     return log
+  }
+
+  /// A leader restarts at once when its disk fails, so a node of a cluster waits until a passing error is over.
+  private func open(_ configuration: EventLog.Configuration, _ scope: FeatureScope) async throws -> EventLog {
+    while true {
+      do {
+        return try await EventLog.open(
+          configuration, files: LocalFileSystem(), pool: scope.loops.pool, time: scope.time, logger: scope.logger,
+          registry: scope.metrics)
+      } catch LogError.file(let cause) where cluster != nil && cause.number == .inputOutput {
+        scope.logger.error("opening the event log failed, trying again", ["cause": .error(cause)])
+        scope.health.state = .notReady(reason: cause.description)
+        try await scope.time.sleep(for: .seconds(1))
+      }
+    }
   }
 
   // MARK: Topics of the configuration
@@ -168,19 +169,19 @@ package struct LogFeature: NodeFeature {
   // MARK: Health
 
   private static func health(of log: EventLog) -> HealthState {
-    let states = log.partitions.map { health(of: $0) }.filter { $0 != .ready }
+    let states = log.partitions.map { health(of: $0, heals: log.replica != nil) }.filter { $0 != .ready }
     guard case .degraded(let reason) = states.max(), states.count > 1 else { return states.max() ?? .ready }
     return .degraded(reason: "\(reason); \(states.count) partitions are damaged in all")
   }
 
-  /// A lack of space or descriptors resolves itself, while any other failed write requires a restart. A restart does
+  /// A lack of space or descriptors resolves itself, while any other failed write requires a restart, except on a follower. A restart does
   /// not repair damage, and the node goes on serving unless the damaged partition is one that it writes itself.
-  private static func health(of partition: Partition) -> HealthState {
+  private static func health(of partition: Partition, heals: Bool) -> HealthState {
     let topic = partition.id.topic
     switch partition.status {
     case .open: return partition.damage.map { .degraded(reason: $0.description) } ?? .ready
     case .stopped(let error) where partition.openingFailure == nil:
-      if case .stopped(_, let cause) = error, cause.isOutOfResources {
+      if case .stopped(_, let cause) = error, cause.isOutOfResources || heals && partition.leaderEpoch == nil {
         return .notReady(reason: error.description)
       }
       return .failed(reason: error.description)

@@ -179,22 +179,18 @@ struct ClusterDirectory: Sendable {
     try files.exists(log) && files.list(log).contains { $0.kind == .directory }
   }
 
-  /// Gives a log without the file `replica` a fresh start: it may have lost records, so it takes a new id and is copied again.
+  /// Writes the file `replica` if it is missing or damaged. An empty log takes a new id, and any other one goes on as a claim.
   func prepareLog(logger: Logger) throws {
-    if try files.exists(log / ReplicaRecord.fileName) { return }
+    do {
+      if try ReplicaRecord.read(in: log, files: files) != nil { return }
+    } catch LogError.malformedFile {
+      logger.warning("rewriting damaged file", ["path": .string((log / ReplicaRecord.fileName).string)])
+    }
     if try hasPartitions() {
-      guard try hasOtherCopy() else {
-        throw CommandFailure(
-          .data,
-          "\(log) lacks the file replica, but no other node was in sync, so it may be the only complete copy",
-          hint:
-            "run `varve log repair` if it is damaged, and `varve cluster recover`; only if another node leads, move it away instead"
-        )
-      }
-      let aside = try moveAside([log.name])
-      logger.warning(
-        "log moved aside, because it lacks the file replica",
-        ["path": .string(aside.string), "hint": "delete it when the node has caught up"])
+      let (known, own) = (try leadership(), try node().id)
+      return try ReplicaRecord.replaceLost(
+        in: log, cluster: clusterID(), generation: known.generation,
+        replica: known.inSync.last { $0.node == own }?.replica ?? ClusterFounding.randomID(), epoch: known.epoch, files: files)
     }
     try files.createDirectories(log)
     try ReplicaRecord(adopting: log, cluster: clusterID(), generation: leadership().generation, files: files)
@@ -223,9 +219,7 @@ struct ClusterDirectory: Sendable {
 
 extension CommandFailure {
   /// Throws if other nodes have copies of a log. A repair would leave a gap that no leader fills, in a node that counts as in sync.
-  package static func requireOnlyCopy(
-    ofLog path: FilePath, otherwise problem: String = "the repair has not been made"
-  ) throws {
+  package static func requireOnlyCopy(ofLog path: FilePath, otherwise problem: String = "the repair has not been made") throws {
     let directory = ClusterDirectory(in: path.parent)
     guard path.name == directory.log.name, try directory.exists,
       try directory.hasOtherCopy()
@@ -235,9 +229,8 @@ extension CommandFailure {
     throw CommandFailure(
       .data, "\(problem); other nodes of the cluster have copies of this log",
       hint:
-        "if another node leads, delete \(path / ReplicaRecord.fileName) and start this node, which copies the log again; "
-        + "if no intact copy is left, run `varve cluster recover` here before and after `varve log repair`. "
-        + "Restore nothing from a backup: this node would count as in sync without the later records")
+        "start this node, which fetches what is damaged from the others; "
+        + "if no intact copy is left, run `varve cluster recover` here before and after `varve log repair`")
   }
 }
 

@@ -3,6 +3,7 @@ import Disk
 import Log
 import LogReplication
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 
@@ -122,7 +123,7 @@ import Testing
       try await cluster.waitUntilEqual()
 
       try await cluster.kill(1)
-      try LocalFileSystem().removeTree(cluster.path(1))
+      cluster.disks[1] = SimulatedFileSystem()
       try await cluster.start(1)
       try await cluster.waitUntilInSync(3)
       try await cluster.waitUntilEqual()
@@ -132,18 +133,16 @@ import Testing
 
   @Test func aMemberThatWasRolledBackTakesANewID() async throws {
     try await TestCluster.with(3) { cluster in
-      let (files, backup) = (LocalFileSystem(), cluster.path(9))
       let partition = try await cluster[0].log.createTopic(name).partitions[0]
       try await cluster.kill(1)
       try await cluster.waitUntilInSync(2)
       try await cluster.kill(2)
-      try copyTree(cluster.path(2), to: backup)
+      let backup = cluster.disks[2].afterCrash(.everything)
       try await cluster.start(2)
       try await partition.append(record("not in the backup"))
       let id = cluster[2].log.replica?.replica
       try await cluster.kill(2)
-      try files.removeTree(cluster.path(2))
-      try files.rename(backup, to: cluster.path(2))
+      cluster.disks[2] = backup
       try await cluster.start(2)
       try await partition.append(record("later"))
       #expect(cluster[2].log.replica?.replica != id)
@@ -158,20 +157,6 @@ import Testing
       }
       try await waitUntil { cluster[0].restart.withLock { $0 != nil } }
       await #expect(throws: LogError.notLeader) { try await cluster[0].log.passBarrier() }
-    }
-  }
-
-  private func copyTree(_ source: FilePath, to target: FilePath) throws {
-    let files = LocalFileSystem()
-    try files.createDirectories(target)
-    for entry in try files.list(source) {
-      if entry.kind == .directory {
-        try copyTree(source / entry.name, to: target / entry.name)
-      } else {
-        try files.replace(
-          atomically: target / entry.name,
-          with: files.contents(of: source / entry.name, bytesMaximum: 1 << 26))
-      }
     }
   }
 }

@@ -5,6 +5,7 @@ import LibP2P
 import Log
 import LogReplication
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 
@@ -30,7 +31,7 @@ final class MemoryStore: LeadershipStore {
   }
 }
 
-/// Nodes in one process, with real logs and real connections. The first one founds the cluster.
+/// Nodes in one process, with real logs on simulated disks, and real connections. The first one founds the cluster.
 final class TestCluster {
   struct Running {
     let log: EventLog
@@ -43,8 +44,10 @@ final class TestCluster {
   let roster: Roster
   private let id = UUID(high: 1, low: 2)
   private let keys: [Ed25519.PrivateKey]
-  private let folder: TemporaryFolder
+  static let path: FilePath = "/log"
+  var disks: [SimulatedFileSystem]
   private let pool: BlockingPool
+  private var favourite: Int?
   private var running: [Int: Running] = [:]
 
   /// A busy machine must not look like a failure, so only closed connections count as one.
@@ -57,7 +60,7 @@ final class TestCluster {
   }()
 
   private init(_ count: Int, pool: BlockingPool) throws {
-    (self.pool, folder) = (pool, try TemporaryFolder())
+    (self.pool, disks) = (pool, (0..<count).map { _ in SimulatedFileSystem() })
     keys = try (0..<count).map { _ in try Ed25519.PrivateKey() }
     roster = Roster(
       name: "test",
@@ -66,7 +69,7 @@ final class TestCluster {
           id: PeerID($1.publicKey), name: "n\($0)", address: HostPort(host: "127.0.0.1", port: try freePort())
         )
       })
-    let founder = try Self.adopt(FilePath(folder.path("0")), cluster: id)
+    let founder = try Self.adopt(disks[0], cluster: id)
     store = MemoryStore(
       Leadership(
         founder: Leadership.Member(replica: founder.replica, node: roster.nodes[0].id),
@@ -74,8 +77,7 @@ final class TestCluster {
         roster: roster))
   }
 
-  private static func adopt(_ path: FilePath, cluster: UUID) throws -> ReplicaRecord {
-    let files = LocalFileSystem()
+  private static func adopt(_ files: SimulatedFileSystem, cluster: UUID) throws -> ReplicaRecord {
     try files.createDirectories(path)
     let record = try ReplicaRecord(adopting: path, cluster: cluster, generation: cluster, files: files)
     try record.store(in: path, files: files)
@@ -96,22 +98,29 @@ final class TestCluster {
     }
   }
 
-  func path(_ index: Int) -> FilePath { FilePath(folder.path("\(index)")) }
-
   subscript(index: Int) -> Running {
     guard let node = running[index] else { preconditionFailure("the node runs") }
     return node
   }
 
   func start(_ index: Int) async throws {
-    if try !LocalFileSystem().exists(path(index)) { _ = try Self.adopt(path(index), cluster: id) }
-    var settings = EventLog.Configuration(path: path(index))
+    let (files, known) = (disks[index], store.value.withLock { $0 })
+    if try !files.exists(Self.path) { _ = try Self.adopt(files, cluster: id) }
+    if (try? ReplicaRecord.read(in: Self.path, files: files)) == nil {
+      let member = try #require(known.inSync.last { $0.node == roster.nodes[index].id })
+      try ReplicaRecord.replaceLost(in: Self.path, cluster: id, generation: id, replica: member.replica, epoch: known.epoch, files: files)
+    }
+    var settings = EventLog.Configuration(path: Self.path)
     settings.isReplicated = true
-    let log = try await EventLog.open(settings, files: LocalFileSystem(), pool: pool)
+    let log = try await EventLog.open(settings, files: files, pool: pool)
     var configuration = ReplicatorConfiguration(
       key: keys[index], cluster: id, leadership: store.value.withLock { $0 },
       address: try SocketAddress("\(roster.nodes[index].address)"))
     configuration.timing = Self.timing
+    if let favourite {
+      configuration.timing.electionTimeout = index == favourite ? .milliseconds(50) : .seconds(600)
+      configuration.timing.stagger = .milliseconds(10)
+    }
     let restart = LockedValue<String?>(nil)
     let replicator = try PeerReplicator(configuration, log: log, store: store) { reason in
       restart.withLock { $0 = reason }
@@ -132,6 +141,35 @@ final class TestCluster {
   func kill(_ index: Int) async throws {
     await self[index].replicator.peers.stop()
     try await stop(index)
+  }
+
+  /// From their next start on, only one of the nodes campaigns.
+  func favour(_ index: Int) { favourite = index }
+
+  var obstacles: [Int: String] { running.compactMapValues(\.replicator.status.obstacle) }
+
+  /// Stops all nodes at once, so that they stay in the in-sync set.
+  func stopAll(isClean: Bool) async throws {
+    store.hasQuorum.withLock { $0 = false }
+    let survivors = disks.map { $0.afterCrash(.nothing) }
+    for index in running.keys { try await kill(index) }
+    if !isClean { disks = survivors }
+    store.hasQuorum.withLock { $0 = true }
+  }
+
+  /// Starts all nodes, and restarts those that ask for it, until they are in sync with a leader.
+  func settle() async throws {
+    for index in disks.indices where running[index] == nil { try await start(index) }
+    try await waitUntil {
+      for (index, node) in running where node.restart.withLock({ $0 != nil }) {
+        try await kill(index)
+        try await start(index)
+      }
+      let value = store.value.withLock { $0 }
+      return running.values.allSatisfy { node in
+        node.replicator.status.activeLeader == value.leader.node && value.inSync.contains { $0.replica == node.log.replica?.replica }
+      }
+    }
   }
 
   func leader() async throws -> Int {

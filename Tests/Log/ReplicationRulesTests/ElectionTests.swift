@@ -75,7 +75,7 @@ import Testing
       ([opinion(0), opinion(2, hasLeader: true)], nil, "C still has a leader"),
       (
         [opinion(2, [key(0): 6])], nil,
-        "C has committed records that this node lacks; was its data directory restored?"
+        "this node has lost records, and lets the others campaign first"
       ),
       ([], nil, "only 1 of the 2 nodes that a commit needs responded"),
       ([opinion(3)], nil, "only 1 of the 2 nodes that a commit needs responded"),

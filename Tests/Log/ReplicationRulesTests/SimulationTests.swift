@@ -66,6 +66,35 @@ import Testing
     expectRecovery(simulation)
   }
 
+  @Test(arguments: DiskLie.allCases, [true, false])
+  func aNodeWhoseDiskLiesHarmsNobodyEvenIfOnlyItCanCampaign(lie: DiskLie, isClean: Bool) {
+    for partition in 0..<SimulatedPartition.count {
+      let simulation = Self.cluster()
+      for key in 0..<9 { simulation.leader?.write(to: partition, key: key) }
+      simulation.run(for: 500)
+      for node in simulation.nodes {
+        if isClean { simulation.restart(node, because: "it was stopped") } else { simulation.powerOff(node) }
+        if node.index == 1 { simulation.lie(lie, on: node, partition: partition) } else { node.etcdLink = .losesSwaps }
+      }
+      simulation.nodes.forEach(simulation.start)
+      simulation.requireWrite(within: 6000)
+      #expect(simulation.leader?.node.index == 1)
+      expectRecovery(simulation)
+    }
+  }
+
+  @Test func aSlowFollowerLeavesTheSetOnceAndReturnsWhenItIsNeeded() {
+    let simulation = Self.cluster()
+    let changes = simulation.values.count
+    simulation.nodes[2].syncDelay = 200
+    for round in 0..<400 { simulation.requireWrite(within: round < 20 ? 1000 : 100) }
+    #expect(simulation.values.dropFirst(changes).map(\.inSync) == [[member(0), member(1)]])
+    simulation.powerOff(simulation.nodes[1])
+    simulation.run(for: 3000)
+    #expect(simulation.stored.inSync == [member(0), member(2)])
+    expectRecovery(simulation)
+  }
+
   @Test func writesContinueWithoutEtcd() {
     let simulation = Self.cluster()
     for node in simulation.nodes { node.etcdLink = .cut }

@@ -56,7 +56,7 @@ struct AppendQueue: ~Copyable {
   let partition: PartitionID
   var settings: TopicSettings
   var status = Status.open
-  private var isClosing = false
+  private(set) var isClosing = false
   private(set) var nextOffset: Int64
   private(set) var producers: ProducerTable
   /// Nil while another node leads, or none.
@@ -87,6 +87,7 @@ struct AppendQueue: ~Copyable {
     /// Fails the callers that wait for the other nodes.
     var resign = false
     var replica: (operation: ReplicaOperation, waiter: Waiter<LogError?>)?
+    var healing: (step: HealingStep, waiter: Waiter<Bool>)?
   }
   private var writerRequests = WriterRequests()
 

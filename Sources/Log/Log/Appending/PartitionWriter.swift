@@ -15,7 +15,7 @@ final class PartitionWriter {
   let directory: SegmentDirectory
   let queue: LockedValue<AppendQueue>
   let table: SegmentTable
-  private let shared: EventLogDependencies
+  let shared: EventLogDependencies
   private let metrics: PartitionMetrics
   private let preallocator: SegmentPreallocator
   /// A moving average.
@@ -92,6 +92,10 @@ final class PartitionWriter {
     requests.afterReopening?.resume()
     if let settings = requests.settings { self.settings = settings }
     if let (operation, waiter) = requests.replica { waiter.resume(returning: perform(operation)) }
+    if let (step, waiter) = requests.healing {
+      if !hasClosed { perform(step) }
+      waiter.resume(returning: !hasClosed)
+    }
     guard segment != nil else { return nil }
     do throws(FileError) {
       if requests.commit > commitLimit {
@@ -191,7 +195,6 @@ final class PartitionWriter {
     precondition(
       zip(sealed.batches, sealed.batches.dropFirst()).allSatisfy { $0.nextOffset == $1.baseOffset },
       "queued batches have consecutive offsets")
-    if isReplicated { try noteEpoch(of: sealed.batches[0]) }
     var from = 0
     while from < sealed.batches.count {
       let range = isReplicated ? sealed.batches.indices : try nextRun(sealed.batches, from: from)
@@ -316,6 +319,7 @@ final class PartitionWriter {
       try segment.sync()
       lastSync = shared.time.monotonic.since(before)
       metrics.syncSeconds.observe(lastSync)
+      shared.replica?.syncs.withLock { [lastSync] in $0 = ($0.count + 1, $0.time + lastSync) }
     }
     try recordSynced()
   }
@@ -421,7 +425,7 @@ final class PartitionWriter {
     }
   }
 
-  private func rollOnceCommitted() throws(FileError) {
+  func rollOnceCommitted() throws(FileError) {
     guard let segment, segment.bytes > 0 else { return }
     // A follower cannot hold back its leader. It rolls when the leader does.
     if try !rollIfCommitted() { isRollDue = queue.withLock { $0.leaderEpoch != nil } }
@@ -431,30 +435,36 @@ final class PartitionWriter {
 
   /// Stops the partition: nothing is acknowledged after a failed write or sync.
   func fail(_ error: FileError) {
+    if !error.isOutOfResources { shared.replica?.doubt() }
+    stop(with: .stopped(partition, cause: error))
+    shared.logger.error(
+      "partition stopped after a write error",
+      ["partition": .string(partition.description), "cause": .error(error)])
+  }
+
+  func stop(with failure: LogError) {
     // Released files are closed. Errors of that are irrelevant, because recovery checks the files.
     segment = nil
     durableEndFile = nil
     spare.clear()
-    let failure = LogError.stopped(partition, cause: error)
     let pending = queue.withLock { $0.refuse(with: failure) }
     for waiter in failedWaiters { waiter.completion.resume(returning: .failed(failure)) }
     failedWaiters = []
     pending.fail(with: failure)
     failUncommitted(with: failure)
     shared.replica?.noteProgress(of: partition)
-    shared.logger.error(
-      "partition stopped after a write error",
-      ["partition": .string(partition.description), "cause": .error(error)])
   }
 
   /// Truncates records that are not durable and accepts appends again.
-  private func reopen() {
+  func reopen() {
     guard segment == nil, !hasClosed else { return }
     // Followers may have the records that would be truncated, and must not get others for their offsets in this epoch.
     if isReplicated && queue.withLock({ $0.leaderEpoch != nil }) { return }
+    shared.replica?.doubt()
+    defer { shared.replica?.noteProgress(of: partition) }
     do throws(LogError) {
-      // The end of a partition that was never open is unknown.
-      try recover(cutAt: table.failure == nil ? syncedEnd : nil, committed: highWatermark)
+      // Outside a cluster, callers were told that the unsynced records have failed. In a cluster the leader decides about them.
+      try recover(cutAt: table.failure == nil && !isReplicated ? syncedEnd : nil, committed: highWatermark)
       shared.logger.info("partition reopened", ["partition": .string(partition.description)])
     } catch {
       shared.logger.warning(
@@ -468,9 +478,11 @@ final class PartitionWriter {
     table.recordTruncation()
     let recovered = try PartitionRecovery(
       directory: directory, settings: settings, logger: shared.logger, cutAt: cutAt,
-      committed: isReplicated ? committed : nil, restoredEpoch: shared.restoredEpoch
+      committed: isReplicated ? committed : nil, restoredEpoch: shared.restoredEpoch, epochFile: shared.epochs
     ).run()
     if let damage = recovered.damage {
+      table.recordReopened(recovered)
+      highWatermark = recovered.highWatermark
       queue.withLock { $0.status = .refusing(.damaged(damage)) }
       throw .damaged(damage)
     }
@@ -483,7 +495,7 @@ final class PartitionWriter {
     uncommittedEnds = recovered.uncommittedEnds
     unsyncedBytes = 0
     unsyncedSince = nil
-    segmentSince = nil
+    (segmentSince, isRollDue) = (nil, false)
     table.recordReopened(recovered)
     queue.withLock { $0.reopen(nextOffset: recovered.end, producers: recovered.producers) }
   }
@@ -497,7 +509,9 @@ final class PartitionWriter {
       defer {
         durableEndFile = nil
         failUncommitted(with: .closed)
-        queue.withLock { $0.takeWriterRequests() }.replica?.waiter.resume(returning: .closed)
+        let requests = queue.withLock { $0.takeWriterRequests() }
+        requests.replica?.waiter.resume(returning: .closed)
+        requests.healing?.waiter.resume(returning: false)
       }
       guard segment != nil else { return }
       try writeAndAcknowledge(shared.time.monotonic)

@@ -9,10 +9,12 @@ public struct RestoredLog: Sendable {
   private static let epochMagic: UInt32 = 0x564c_4531
 
   private let directories: TopicDirectories
+  private let epochFile: EpochFile
 
   /// - Parameter epoch: the leader epoch of new records, which is above all that clients may have seen.
   public init(creating path: FilePath, epoch: Int32, files: any FileSystem) throws(FileError) {
     directories = TopicDirectories(path: path, files: files)
+    epochFile = EpochFile(in: path, files: files)
     try files.createDirectories(path)
     try files.replace(
       atomically: path / Self.epochName, with: ChecksummedOffset.encode(Int64(epoch), magic: Self.epochMagic))
@@ -44,7 +46,7 @@ public struct RestoredLog: Sendable {
     if try directory.files.exists(directory.path) { try directory.files.removeTree(directory.path) }
     try directory.files.createDirectory(directory.path)
     try directories.storeID(topicID, of: id)
-    return try RestoredPartition(directory, start: start, moment: moment)
+    return try RestoredPartition(directory, epochFile, start: start, moment: moment)
   }
 }
 
@@ -70,13 +72,15 @@ public struct RestoredPartition: Sendable {
   /// counts too, because compaction removes a value in favour of a later one.
   public private(set) var sparseEnd: Int64 = 0
   private let directory: SegmentDirectory
+  private let epochFile: EpochFile
   private let moment: Int64
   private var segment: (file: File, base: Int64, bytes: Int, index: IndexBuilder)
   private var splitter = BatchSplitter()
   private var epochs = LeaderEpochCheckpoint()
   private var hasProducers = false
 
-  fileprivate init(_ directory: SegmentDirectory, start: Int64, moment: Int64) throws(FileError) {
+  fileprivate init(_ directory: SegmentDirectory, _ epochFile: EpochFile, start: Int64, moment: Int64) throws(FileError) {
+    self.epochFile = epochFile
     (self.directory, self.start, end, self.moment) = (directory, start, start, moment)
     segment = (
       try directory.files.open(directory.log(start), [.write, .create]), start, 0, IndexBuilder(base: start)
@@ -136,7 +140,7 @@ public struct RestoredPartition: Sendable {
     try endSegment()
     try segment.file.close()
     try HighWatermark.replace(with: end, in: directory)
-    try epochs.store(in: directory)
+    try epochFile.store([directory.partition: epochs])
     if min(first, end) > start { try LogStart.replace(with: min(first, end), in: directory) }
     if gaps != .none { try gaps.before(LogOffset(end)).store(in: directory) }
     // Without this file, the start reads all segments for their producers and transactions.

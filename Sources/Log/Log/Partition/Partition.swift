@@ -15,8 +15,12 @@ public final class Partition: Sendable {
   let maintenance = PartitionMaintenance()
   /// True if an append of another process conflicted.
   let hasLateAppend = Atomic<Bool>(false)
-  /// The damage that the scrubber has found, by the base offset of the segment.
+  /// The damage that the scrubber has found, or in a cluster any reader, by the base offset of the segment.
   let scrubFindings = LockedValue<[Int64: LogError]>([:])
+  /// Held while a truncation, a reset or healing replaces files.
+  let replacing = AsyncMutex()
+  /// The earliest time for the next attempt to heal.
+  let nextHealing = LockedValue(MonotonicInstant(nanoseconds: 0))
   /// The positions of the followers that are connected, by their cursors.
   let followerPositions = LockedValue<[ObjectIdentifier: Int64]>([:])
   private let thread: WriterThread
@@ -31,6 +35,13 @@ public final class Partition: Sendable {
     case stopped(LogError)
     /// The partition is corrupt or closed.
     case readOnly(LogError)
+
+    public var error: LogError? {
+      switch self {
+      case .open: nil
+      case .stopped(let error), .readOnly(let error): error
+      }
+    }
   }
 
   /// The directory must exist.
@@ -48,7 +59,7 @@ public final class Partition: Sendable {
     let committed = shared.replica?.record.withLock { directory.partition.topic.isInternal ? $0.applied : 0 }
     let recovery = PartitionRecovery(
       directory: directory, settings: settings, logger: shared.logger, committed: committed,
-      restoredEpoch: shared.restoredEpoch)
+      restoredEpoch: shared.restoredEpoch, epochFile: shared.epochs)
     let recovered = isRequired ? try recovery.run() : recovery.runOrStop()
     var queue = AppendQueue(
       directory.partition, settings: settings, nextOffset: recovered.end, producers: recovered.producers,
@@ -56,17 +67,15 @@ public final class Partition: Sendable {
     if let damage = recovered.damage { queue.status = .refusing(.damaged(damage)) }
     if let failure = recovered.failure { queue.status = .refusing(failure) }
     self.queue = LockedValue(queue)
-    let damaged = CorruptionReporter(queue: self.queue, logger: shared.logger)
+    let damaged = CorruptionReporter(queue: self.queue, findings: shared.replica == nil ? nil : scrubFindings, logger: shared.logger)
+    if recovered.writer == nil { shared.replica?.doubt() }
     table = SegmentTable(
       directory, settings: settings, segments: recovered.segments, active: recovered.writer?.index,
       first: recovered.first, end: recovered.end,
       firstOpenTransaction: recovered.firstOpenTransaction, aborted: recovered.aborted,
       damage: recovered.damage, failure: recovered.failure, readerFiles: shared.readerFiles,
       highWatermark: recovered.highWatermark, history: recovered.history,
-      onDamage: { [replica = shared.replica] in
-        damaged.note($0)
-        replica?.noteProgress(of: $0.partition)
-      })
+      isReplicated: shared.replica != nil, onDamage: damaged.note)
     metrics = shared.metrics.partitionMetrics(for: directory.partition.topic)
     preallocator = SegmentPreallocator(scheduler: shared.scheduler, time: shared.time, logger: shared.logger)
     writer = ThreadConfined(
@@ -129,6 +138,8 @@ public final class Partition: Sendable {
   /// Ends the partition of a deleted topic. Pending appends fail, and nothing is written after the return, so
   /// that a new topic may use the directory's name.
   func retire() async {
+    await replacing.lock()
+    defer { replacing.unlock() }
     let error = LogError.unknownTopic(id.topic)
     queue.withLock { $0.refuse(with: error) }.fail(with: error)
     table.retire()
@@ -158,12 +169,18 @@ public final class Partition: Sendable {
   }
 }
 
-/// Makes a partition read-only when a reader finds corruption.
+/// Makes a partition read-only when a reader finds corruption. A replicated partition stays open, and heals.
 private struct CorruptionReporter: Sendable {
   let queue: LockedValue<AppendQueue>
+  /// Nil outside a cluster.
+  let findings: LockedValue<[Int64: LogError]>?
   let logger: Logger
 
   func note(_ damage: Corruption) {
+    if let findings, let base = SegmentFileName.parse(damage.segment.name)?.base {
+      guard findings.withLock({ $0[base] == nil && $0.updateValue(.damaged(damage), forKey: base) == nil }) else { return }
+      return logger.error("reader found damage", ["partition": .describing(damage.partition), "damage": .describing(damage)])
+    }
     let isNew = queue.withLock { queue in
       guard case .open = queue.status else { return false }
       queue.status = .refusing(.damaged(damage))

@@ -14,6 +14,8 @@ public struct BatchReader: Sendable {
     public var controlBatches = false
     /// False if corruption is only thrown, and does not make the partition read-only.
     var stopsDamagedPartition = true
+    /// True if a subscription that meets damage in a replicated partition has it healed, and then reads on.
+    var waitsForHealing = true
 
     public init() {}
   }
@@ -35,6 +37,8 @@ public struct BatchReader: Sendable {
   private var expected: Int64 = 0
   /// End of the partition when it was last checked.
   private var knownEnd: LogOffset
+  /// The leader epoch of the last batch.
+  private var epoch: Int32?
 
   private struct OpenSegment {
     let info: ReadableSegment
@@ -108,7 +112,7 @@ public struct BatchReader: Sendable {
     guard let segment else { return batches }
     while nextOffset < min(limit, knownEnd), let header = nextHeader,
       batches.count + header.totalBytes <= bytesMaximum, header.totalBytes <= block.count,
-      position + header.totalBytes <= segment.info.bytes ?? .max, hasPlausibleOffset(header),
+      position + header.totalBytes <= segment.info.bytes ?? .max, hasPlausibleOffset(header), header.leaderEpoch == epoch,
       !options.checksums || block.withReadableBytes({ RecordBatch.checksumIsRight(header, $0) })
     {
       // Anything else than a valid batch in memory is left to `next`.
@@ -143,7 +147,7 @@ public struct BatchReader: Sendable {
   private var wasTruncated: Bool { truncations != source.truncations }
 
   /// Discards the buffer. Records that were returned already cannot be revoked.
-  private mutating func restart() throws(LogError) {
+  mutating func restart() throws(LogError) {
     truncations = source.truncations
     segment = nil
     block = ByteBuffer()
@@ -210,7 +214,7 @@ public struct BatchReader: Sendable {
             source.directory.partition, requested: nextOffset, first: extent.first, end: extent.end)
         }
         attempts += 1
-        guard error.isNotFound && attempts < Self.openAttemptsMaximum else { throw .file(error) }
+        guard error.isNotFound && attempts < Self.openAttemptsMaximum else { throw failure(error, inSegment: found.base) }
         candidate = try source.segment(of: nextOffset.value)
       }
     }
@@ -279,7 +283,8 @@ public struct BatchReader: Sendable {
     let isCurrent = try owner.map { owner throws(LogError) in try isOpen(owner) } ?? false
     segment = nil
     if isCurrent {
-      // Compaction removed the remaining records before the next segment.
+      try requireEnd(of: current, before: following.base)
+      // Compaction or a repair removed the remaining records before the next segment.
       nextOffset = max(nextOffset, LogOffset(following.base))
       try open(following)
     } else {
@@ -287,6 +292,14 @@ public struct BatchReader: Sendable {
       try open(owner)
     }
     return true
+  }
+
+  /// Throws if a sealed segment has lost its last batches.
+  private func requireEnd(of segment: OpenSegment, before base: Int64) throws(LogError) {
+    guard source.hasAdjacentSegments, expected < base else { return }
+    let gaps = try LogError.wrapFileErrors { () throws(FileError) in try KnownGaps.load(source.directory).gaps }
+    if gaps.allow(LogOffset(base), after: LogOffset(expected)) { return }
+    throw damaged(segment, .truncated(needed: RecordBatchHeader.byteCount, got: 0))
   }
 
   /// True if `other` is the open segment in the same file.
@@ -341,7 +354,14 @@ public struct BatchReader: Sendable {
     }
     position += header.totalBytes
     expected = header.nextOffset
-    return RecordBatch(trusted: header, bytes: block.split(header.totalBytes))
+    if header.leaderEpoch != epoch { epoch = source.leaderEpoch(at: header.baseOffset) ?? header.leaderEpoch }
+    var batch = (header: header, bytes: block.split(header.totalBytes))
+    // The checksum of a batch does not cover its epoch, and a wrong one stalls Kafka's consumers. So the history decides.
+    if let epoch, epoch != header.leaderEpoch {
+      batch.header.leaderEpoch = epoch
+      batch.bytes.withMutableReadableBytes { $0.storeBytes(of: epoch.bigEndian, toByteOffset: 12, as: Int32.self) }
+    }
+    return RecordBatch(trusted: batch.header, bytes: batch.bytes)
   }
 
   /// The checksum does not cover the base offset. Compaction and repair leave gaps, but a batch whose offset has
@@ -376,9 +396,20 @@ public struct BatchReader: Sendable {
   }
 
   private func damaged(_ segment: OpenSegment, _ error: RecordError) -> LogError {
-    let damage = Corruption(
+    report(Corruption(
       partition: source.directory.partition, segment: segment.file.path, position: position,
-      expected: "a batch with offset \(nextOffset) or after", found: error.description)
+      expected: "a batch with offset \(nextOffset) or after", found: error.description))
+  }
+
+  /// In a cluster, a segment that is missing or unreadable heals like any other damage.
+  private func failure(_ cause: FileError, inSegment base: Int64) -> LogError {
+    let error = LogError.file(cause)
+    return source.isReplicated && error.isDamage ? report(Corruption(error, inSegment: base, of: source.directory)) : error
+  }
+
+  private func report(_ found: Corruption) -> LogError {
+    var damage = found
+    damage.isReplicated = source.isReplicated
     if !wasTruncated && options.stopsDamagedPartition { source.note(damage) }
     return .damaged(damage)
   }
@@ -398,7 +429,7 @@ public struct BatchReader: Sendable {
     do throws(FileError) {
       try file.extend(&block, to: readable, at: position)
     } catch {
-      throw .file(error)
+      throw failure(error, inSegment: segment.info.base)
     }
     return block.count >= count
   }

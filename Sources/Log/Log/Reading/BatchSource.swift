@@ -36,12 +36,22 @@ protocol BatchSource: Sendable {
   func activeBytes(of base: Int64) -> Int?
   /// True once the topic is deleted. The directory may then belong to a new topic of the same name.
   var isRetired: Bool { get }
+  /// True if damage can be healed from other copies.
+  var isReplicated: Bool { get }
+  /// True if each segment is known to end where the next one begins, apart from accepted gaps.
+  var hasAdjacentSegments: Bool { get }
+  /// The epoch in which a record was appended; nil if only its batch can tell.
+  func leaderEpoch(at offset: Int64) -> Int32?
 }
 
 extension BatchSource {
   var truncations: Int { 0 }
   var readerFiles: ReaderFiles? { nil }
   var isRetired: Bool { false }
+  var isReplicated: Bool { false }
+  var hasAdjacentSegments: Bool { false }
+
+  func leaderEpoch(at offset: Int64) -> Int32? { nil }
 
   func activeBytes(of base: Int64) -> Int? { nil }
 

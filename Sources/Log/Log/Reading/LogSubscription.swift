@@ -50,8 +50,23 @@ public struct LogSubscription: Sendable {
     return batches
   }
 
-  /// Reads at once if the data is cached, otherwise on the blocking pool.
+  /// Reads, and once more if a replicated partition has to heal first.
   mutating func read<Output: Sendable>(
+    _ body: @escaping @Sendable (inout BatchReader) throws(LogError) -> Output
+  ) async throws(LogError) -> Output {
+    do throws(LogError) {
+      return try await readOnce(body)
+    } catch {
+      guard error.isDamage, partition.table.isReplicated, reader.options.waitsForHealing else { throw error }
+    }
+    let defect = await partition.heal()
+    try reader.restart()
+    // The error of the partition names the offsets that no node has.
+    do throws(LogError) { return try await readOnce(body) } catch { throw error.isDamage ? defect ?? error : error }
+  }
+
+  /// Reads at once if the data is cached, otherwise on the blocking pool.
+  private mutating func readOnce<Output: Sendable>(
     _ body: @escaping @Sendable (inout BatchReader) throws(LogError) -> Output
   ) async throws(LogError) -> Output {
     if reader.canReadInline(partition.table) { return try body(&reader) }

@@ -120,7 +120,7 @@ public struct LogScrubber: Sendable {
     return (nil, bytes)
   }
 
-  /// Throws if a sealed segment has lost its last batches, which a reader takes for compaction.
+  /// Throws if a sealed segment has lost its last batches.
   private static func checkEnd(of section: Section) throws(LogError) {
     let (directory, segments) = (section.partition.directory, section.partition.table.segments)
     let index = segments.partitionPoint { $0.base < section.base }
@@ -138,13 +138,7 @@ public struct LogScrubber: Sendable {
 
   private static func report(_ error: LogError, in section: Section) {
     let (partition, name) = (section.partition, LoggingValue.string(section.partition.id.description))
-    let isDamage =
-      switch error {
-      case .damaged: true
-      case .file(let cause): cause.number == .inputOutput || cause.isNotFound
-      default: false
-      }
-    guard isDamage else {
+    guard error.isDamage else {
       return partition.shared.logger.warning(
         "scrubbing a segment failed", ["partition": name, "cause": .error(error)])
     }

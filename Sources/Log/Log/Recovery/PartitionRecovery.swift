@@ -52,13 +52,21 @@ struct PartitionRecovery {
   var committed: Int64?
   /// The leader epoch of a log outside a cluster.
   var restoredEpoch: Int32 = 0
+  var epochFile: EpochFile?
 
   private var files: any FileSystem { directory.files }
 
   func run() throws(LogError) -> RecoveredPartition {
-    try LogError.wrapFileErrors { () throws(FileError) in try PartitionManifest.read(directory) }?
-      .requirePlace(directory)
-    let recovered = try LogError.wrapFileErrors { () throws(FileError) in try recover() }
+    let manifest = try LogError.wrapFileErrors { () throws(FileError) in
+      try PartitionReset.finish(in: directory, epochs: epochFile)
+      return try PartitionManifest.read(directory)
+    }
+    try manifest?.requirePlace(directory)
+    var recovered = try LogError.wrapFileErrors { () throws(FileError) in try recover() }
+    recovered.damage?.isReplicated = committed != nil
+    if let damage = recovered.damage {
+      logger.error("partition corrupt, now read-only", ["partition": name, "damage": .describing(damage)])
+    }
     if let failure = recovered.failure { throw failure }
     return recovered
   }
@@ -66,7 +74,6 @@ struct PartitionRecovery {
   private func recover() throws(FileError) -> RecoveredPartition {
     let removed = try files.removeTemporaryFiles(in: directory.path)
     if removed > 0 { logger.info("temporary files removed", ["partition": name, "files": .int(removed)]) }
-    try PartitionReset.finish(in: directory)
     try InterruptedCompactions(directory: directory).finish()
     let segments = try listSegments()
     // Read after the listing, because retention may still be running when a partition is reopened.
@@ -79,6 +86,7 @@ struct PartitionRecovery {
       return recovered
     }
     try holdBackUncommitted(in: &recovered)
+    try findEpochs(of: &recovered)
     try confirmAbortedTransactions(of: &recovered, manifest)
     if recovered.failure != nil { return recovered }
     try hideDeletedRecords(in: &recovered)
@@ -90,7 +98,6 @@ struct PartitionRecovery {
     precondition(recovered.damage == nil, "a damaged partition has no writer")
     precondition(
       recovered.first <= recovered.end && writer.base <= recovered.end, "the end is in the last segment")
-    try beginRestoredEpoch(in: &recovered)
     // From the first append on, other processes read up to the published high watermark.
     try HighWatermark.publish(recovered.highWatermark, directory)
     try writer.closeFile()
@@ -123,23 +130,15 @@ struct PartitionRecovery {
     recovered.committedEnd = end
     recovered.uncommittedEnds = ends.filter { $0.marker >= end }
     recovered.history.purgedEnd = try PurgedEnd.read(directory, sealedEnd: active.base)
-    if let epochs = try LeaderEpochCheckpoint.read(directory) {
-      recovered.history.epochs = epochs
-    } else {
-      logger.warning("rebuilding leader epochs", ["partition": name])
-      recovered.history.epochs = try LeaderEpochCheckpoint(scanning: recovered.segments, in: directory)
-      try recovered.history.epochs.store(in: directory)
-    }
   }
 
-  /// Records where the restored records end, by which a Kafka consumer notices that it has read further.
-  private func beginRestoredEpoch(in recovered: inout RecoveredPartition) throws(FileError) {
-    guard restoredEpoch > 0 else { return }
-    let stored = try LeaderEpochCheckpoint.read(directory)
-    let known =
-      if let stored { stored } else { try LeaderEpochCheckpoint(scanning: recovered.segments, in: directory) }
-    recovered.history.epochs = known.adding(restoredEpoch, at: recovered.end)
-    if recovered.history.epochs != stored { try recovered.history.epochs.store(in: directory) }
+  private func findEpochs(of recovered: inout RecoveredPartition) throws(FileError) {
+    guard let epochFile, committed != nil || restoredEpoch > 0 else { return }
+    var epochs =
+      if let stored = epochFile[directory.partition] { stored } else { try LeaderEpochCheckpoint(scanning: recovered.segments, in: directory) }
+    // By the end of the restored records, a Kafka consumer notices that it has read further.
+    if restoredEpoch > 0 && recovered.writer != nil { epochs = epochs.adding(restoredEpoch, at: recovered.end) }
+    (recovered.history.epochs, epochFile[directory.partition]) = (epochs, epochs)
   }
 
   private func storeDerivedFiles(of recovered: RecoveredPartition, _ old: PartitionManifest?)
@@ -296,7 +295,7 @@ struct PartitionRecovery {
     let gaps = try acceptedGaps()
     // After a repair the last segment may be a compacted one.
     let isContiguous = !settings.cleanup.compacts && active.base >= manifest?.compactedEnd ?? 0
-    let scanner = SegmentScanner(isContiguous: isContiguous, acceptedGaps: gaps, durableEnd: durableEnd)
+    let scanner = SegmentScanner(isContiguous: isContiguous, acceptedGaps: gaps, durableEnd: durableEnd, epochs: committed == nil ? nil : epochFile?[directory.partition])
     var earlier = lostStart
     if earlier == nil { earlier = try damageBefore(active, in: segments, gaps) }
     if let damage = earlier {
@@ -326,14 +325,15 @@ struct PartitionRecovery {
       end = early
     }
     var reason = "records before \(durableEnd) were durable"
-    if cut == nil, end.remainder != .nothing, highWatermark == .missing || highWatermark == .damaged {
-      // A power cut does not do this to the file, so nothing suggests that the rest was not durable.
-      if let following = try endOfBatches(after: end.position, in: file, active, isContiguous, gaps) {
-        (durableEnd, reason) = (following, "valid records up to \(following) follow")
-      } else if highWatermark == .damaged, end.remainder != .zeros {
-        durableEnd = end.nextOffset + 1
-        reason = "\(SegmentDirectory.durableEndName) is damaged too and it may have been durable"
-      }
+    let scope = SegmentIterator.Scope(base: active.base, isContiguous: isContiguous, acceptedGaps: gaps, records: false)
+    let tail = cut == nil ? try SegmentTail(after: end.position, in: file, scope) : nil
+    // A power cut neither removes nor damages the file with the high watermark.
+    let mayBeTorn = end.nextOffset >= durableEnd && highWatermark != .missing && highWatermark != .damaged
+    if let tail, tail.end > durableEnd, !(tail.isTorn && mayBeTorn) {
+      (durableEnd, reason) = (tail.end, "valid records up to \(tail.end) follow")
+    } else if cut == nil, highWatermark == .damaged, case .broken = end.remainder {
+      durableEnd = end.nextOffset + 1
+      reason = "\(SegmentDirectory.durableEndName) is damaged too and it may have been durable"
     }
     if end.nextOffset < durableEnd {
       let damage = Corruption(
@@ -344,7 +344,12 @@ struct PartitionRecovery {
       segments[segments.count - 1].bytes = end.position
       return try openDamaged(segments, damage, validEnd: end.nextOffset, durableEnd: durableEnd)
     }
-    if case .broken(let error) = end.remainder {
+    if let tail {
+      let path = try directory.setAside(end.position..<tail.endPosition, of: file)
+      logger.warning(
+        "batches behind an interrupted write set aside",
+        ["partition": name, "from": .int(Int(end.nextOffset)), "to": .int(Int(tail.end)), "path": .string(path.string)])
+    } else if case .broken(let error) = end.remainder {
       logger.warning(
         "incomplete batch truncated",
         [
@@ -392,20 +397,6 @@ struct PartitionRecovery {
     return nil
   }
 
-  /// The offset after the last valid batch that begins after a position; nil if there is none.
-  private func endOfBatches(
-    after position: Int, in file: File, _ segment: SegmentInfo, _ isContiguous: Bool, _ gaps: KnownGaps
-  ) throws(FileError) -> Int64? {
-    let scope = SegmentIterator.Scope(
-      base: segment.base, isContiguous: isContiguous, acceptedGaps: gaps, records: false)
-    var iterator = SegmentIterator(file, fileBytes: segment.bytes, scope)
-    var end: Int64?
-    while let step = try iterator.next() {
-      if case .batch(let batch, let start) = step, start > position { end = batch.header.nextOffset }
-    }
-    return end
-  }
-
   private func acceptedGaps() throws(FileError) -> KnownGaps {
     let result = try KnownGaps.load(directory)
     if result == .malformed {
@@ -436,11 +427,6 @@ struct PartitionRecovery {
   private func openDamaged(
     _ segments: ContiguousArray<SegmentInfo>, _ damage: Corruption, validEnd: Int64, durableEnd: Int64
   ) throws(FileError) -> RecoveredPartition {
-    logger.error(
-      "partition corrupt, now read-only",
-      [
-        "partition": name, "damage": .string(damage.description),
-      ])
     // Consumers of committed records still have to skip aborted ones.
     let (producers, ends) = try producers(segments, end: validEnd)
     // The end stays where it was, so that readers meet the damage and do not take the partition for a shorter one.

@@ -13,6 +13,10 @@ public protocol ReplicationDelegate: AnyObject, Sendable {
   func passBarrier() async throws(LogError)
   /// The leader is about to create or change a topic. After an error it does not.
   func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws(LogError)
+  /// The other copies of a partition that can be asked now, the best one first.
+  func sources(of partition: Partition) -> [CopySource]
+  /// The log has to be opened again. Called on any thread; it must not block.
+  func restart(because reason: String)
 }
 
 extension ReplicationDelegate {
@@ -32,7 +36,10 @@ final class ReplicaState: Sendable {
 
   let record: LockedValue<ReplicaRecord>
   /// Held while the file is replaced, so that `record` can be read meanwhile.
-  let storing = LockedValue(())
+  private let storing = LockedValue(())
+  let standing: LockedValue<(value: LogStanding, doubts: Int)>
+  /// The syncs of segments since the leader last asked for them.
+  let syncs = LockedValue((count: 0, time: Duration.zero))
   let catalogue: LockedValue<Catalogue>
   /// Held while committed records of the internal topic are applied.
   let applying = AsyncMutex()
@@ -40,9 +47,23 @@ final class ReplicaState: Sendable {
   let confirmedAt = LockedValue<Int64?>(nil)
   let delegate = LockedValue<(any ReplicationDelegate)?>(nil)
 
-  init(_ record: ReplicaRecord) {
+  init(_ record: ReplicaRecord, standing: LogStanding) {
+    self.standing = LockedValue((standing, 0))
     self.record = LockedValue(record)
     catalogue = LockedValue(Catalogue(appliedEnd: record.applied))
+  }
+
+  /// Call this before the records of a partition change in a way that the leader has not asked for.
+  func doubt() { standing.withLock { $0 = (.claim, $0.doubts + 1) } }
+
+  /// Changes the file `replica` durably. It blocks.
+  func update(in log: FilePath, files: any FileSystem, _ change: (inout ReplicaRecord) -> Void) throws(FileError) {
+    try storing.withLock { _ throws(FileError) in
+      var changed = record.withLock { $0 }
+      change(&changed)
+      try files.replace(atomically: log / ReplicaRecord.fileName, with: ByteBuffer(changed.text))
+      record.withLock { $0 = changed }
+    }
   }
 
   func noteProgress(of partition: PartitionID) { delegate.withLock { $0 }?.noteProgress(of: partition) }
@@ -74,15 +95,34 @@ extension EventLog {
   public func updateReplica(_ change: @escaping @Sendable (inout ReplicaRecord) -> Void)
     async throws(LogError)
   {
-    let replica = replicaState
-    try await shared.pool.perform { [self] () throws(LogError) in
-      try replica.storing.withLock { _ throws(LogError) in
-        var record = replica.record.withLock { $0 }
-        change(&record)
-        try record.store(in: path, files: shared.files)
-        replica.record.withLock { $0 = record }
-      }
+    try await changeDirectories { [self] _ throws(FileError) in
+      try replicaState.update(in: path, files: shared.files, change)
     }
+  }
+
+  public var standing: LogStanding { replicaState.standing.withLock { $0.value } }
+
+  /// A number that changes whenever the log may no longer be what it has told its leader.
+  public var doubts: Int { replicaState.standing.withLock { $0.doubts } }
+
+  /// Sets the standing, unless `doubts` has changed.
+  public func setStanding(_ standing: LogStanding, asOf doubts: Int) {
+    replicaState.standing.withLock { if $0.doubts == doubts { $0.value = standing } }
+  }
+
+  /// Keeps the standing for the next start. Call it only when the process is about to end.
+  public func keepStanding() async {
+    guard shared.replica != nil else { return }
+    do throws(LogError) {
+      try await changeDirectories { [self] _ throws(FileError) in try standing.leave(in: path, files: shared.files) }
+    } catch {
+      shared.logger.warning("marking the log as closed cleanly failed", ["cause": .error(error)])
+    }
+  }
+
+  /// The syncs of segments since the last call.
+  public func takeSyncs() -> (count: Int, time: Duration) {
+    replicaState.syncs.withLock { exchange(&$0, with: (0, .zero)) }
   }
 
   /// Returns when this node's partitions have all records that were committed anywhere before the call.
@@ -125,7 +165,7 @@ extension EventLog {
     defer { replica.applying.unlock() }
     replica.catalogue.withLock { $0.leaderEpoch = epoch }
     // The internal topic is last, because `acceptsAppends` asks it.
-    for partition in partitions.reversed() { partition.queue.withLock { $0.leaderEpoch = epoch } }
+    try await begin(epoch, in: partitions.reversed())
     // After a disaster, the topic list may be ahead of the other partitions.
     await rewindConsumers()
   }
@@ -192,10 +232,9 @@ extension EventLog {
       record.applied = offset + 1
       record.snapshots.removeAll { $0.partition.topic == deleted?.name }
     }
-    let epoch = replicaState.catalogue.withLock { $0.leaderEpoch }
-    for partition in topic?.partitions ?? [] {
-      partition.queue.withLock { $0.leaderEpoch = epoch }
-      if let topic { partition.alter(topic.settings) }
+    if let topic {
+      if let epoch = replicaState.catalogue.withLock({ $0.leaderEpoch }) { try await begin(epoch, in: topic.partitions) }
+      for partition in topic.partitions { partition.alter(topic.settings) }
     }
     state.withLock { state in
       state.catalogue.apply(change, at: offset)
@@ -253,7 +292,8 @@ extension EventLogOpener {
   func finishResetOfLog(_ replica: ReplicaState) throws(LogError) {
     let list = directories.directory(of: PartitionID(.metadata, 0))
     let isPending = try LogError.wrapFileErrors { () throws(FileError) in
-      guard try shared.files.exists(list.reset) else { return false }
+      // A list that starts over because of its own damage will explain them again.
+      guard let reset = try PartitionReset.read(list), reset != .empty else { return false }
       for entry in try shared.files.list(path)
       where PartitionID(directoryName: entry.name)?.topic.isInternal == false {
         try shared.files.removeTree(path / entry.name)

@@ -36,20 +36,11 @@ extension LeaderEpochCheckpoint {
       }
   }
 
-  /// Above the size of any valid file.
-  private static let bytesMaximum = 32 * RecordLimits.leaderEpochsMaximum
-
-  /// Nil if the file is missing or malformed.
-  static func read(_ directory: SegmentDirectory) throws(FileError) -> LeaderEpochCheckpoint? {
-    let bytes = try FileError.nilIfNotFound { () throws(FileError) in
-      try directory.files.contents(of: directory.path / fileName, bytesMaximum: bytesMaximum)
-    }
-    guard let bytes else { return nil }
-    return try? parse(bytes.readable)
-  }
-
-  func store(in directory: SegmentDirectory) throws(FileError) {
-    try directory.files.replace(atomically: directory.path / Self.fileName, with: ByteBuffer(text))
+  /// True for the first of the batches that a later leader has replaced. Only an outdated version of a segment has it.
+  func hasTakenBack(_ header: RecordBatchHeader) -> Bool {
+    let index = entries.partitionPoint { $0.startOffset < header.baseOffset }
+    guard index < entries.count, entries[index].startOffset == header.baseOffset else { return false }
+    return header.leaderEpoch < entries[index].epoch && header.leaderEpoch >= max(1, epoch(before: header.baseOffset))
   }
 
   /// Reads the history from the headers of the batches. Where compaction has removed the first batches of an epoch, it seems to
@@ -58,11 +49,11 @@ extension LeaderEpochCheckpoint {
     var found = LeaderEpochCheckpoint()
     for segment in segments {
       let file = try directory.files.open(directory.log(segment.base), .read)
-      _ = try SegmentScanner(checksums: false, isContiguous: false).run(file, offset: segment.base) {
-        header, _ in
-        if header.leaderEpoch > found.entries.last?.epoch ?? -1 {
-          found = found.adding(header.leaderEpoch, at: header.baseOffset)
-        }
+      let scope = SegmentIterator.Scope(base: segment.base, isContiguous: false, records: false)
+      var iterator = SegmentIterator(file, fileBytes: try file.status().bytes, scope)
+      while let step = try iterator.next() {
+        guard case .batch(let batch, _) = step, batch.header.leaderEpoch > found.entries.last?.epoch ?? -1 else { continue }
+        found = found.adding(batch.header.leaderEpoch, at: batch.header.baseOffset)
       }
     }
     self = found

@@ -25,6 +25,15 @@ public struct ReplicaProgress: Hashable, Sendable {
 
   /// The epoch of the last record.
   public var lastEpoch: Int32 { epochs.epoch(before: end) }
+
+  /// The offset up to which the batches of another copy can replace those of this one, from `start` on.
+  public func mixableEnd(with other: ReplicaProgress, from start: Int64) -> Int64 {
+    // With other purges, a record of one copy could outlast the tombstone that only that copy has.
+    if start < max(purgedEnd, other.purgedEnd) && purgedEnd != other.purgedEnd { return start }
+    let epoch = min(lastEpoch, other.lastEpoch)
+    let shared = min(epochs.end(of: epoch, before: end), other.epochs.end(of: epoch, before: other.end))
+    return max(shared, min(highWatermark, other.highWatermark))
+  }
 }
 
 /// The next part of a leader's partition, for a follower.
@@ -33,7 +42,7 @@ public struct PartitionUpdate: Sendable {
   public var batches = ByteBuffer()
   /// Set if a segment of the leader begins here. Everything before it is committed.
   public var segmentBase: Int64?
-  /// The leader's epochs up to the end of the batches; nil if they are those of the last update.
+  /// The leader's epochs; nil if they are those of the last update.
   public var epochs: LeaderEpochCheckpoint?
   /// The offsets that a repair has given up; nil if they are those of the last update.
   public var gaps: KnownGaps?
@@ -101,10 +110,20 @@ extension Partition {
 
   /// Recovery opens the partition again, and would take a running compaction for an interrupted one.
   func performWithoutMaintenance(_ operation: ReplicaOperation) async throws(LogError) {
-    defer { maintenance.resume() }
-    try await shared.pool.perform { [maintenance] () throws(LogError) in maintenance.suspend() }
-    try await perform(operation)
+    try await withoutMaintenance { () throws(LogError) in try await perform(operation) }
     shared.readers.removeAll(of: table)
+  }
+
+  /// Runs `body` while nothing else replaces or removes the partition's files.
+  func withoutMaintenance(_ body: () async throws(LogError) -> Void) async throws(LogError) {
+    await replacing.lock()
+    defer {
+      maintenance.resume()
+      replacing.unlock()
+    }
+    if table.isRetired { throw .unknownTopic(id.topic) }
+    try await shared.pool.perform { [maintenance] () throws(LogError) in maintenance.suspend() }
+    try await body()
   }
 
   private func perform(_ operation: ReplicaOperation) async throws(LogError) {
@@ -144,6 +163,8 @@ public final class FollowerCursor {
   static let options: BatchReader.Options = {
     var options = BatchReader.Options()
     (options.isolation, options.controlBatches, options.blockBytes) = (.written, true, 1 << 20)
+    // The other partitions of the stream must not wait.
+    options.waitsForHealing = false
     return options
   }()
 
@@ -154,6 +175,7 @@ public final class FollowerCursor {
   private let purgedEnd: Int64
   private var subscription: LogSubscription?
   private var sentEpochs: LeaderEpochCheckpoint?
+  private var hasSentGaps = false
   private var sent: (highWatermark: Int64, deletedBefore: Int64) = (0, 0)
 
   /// - Parameter purgedEnd: the follower's `purged-end`.
@@ -187,14 +209,13 @@ public final class FollowerCursor {
         end: LogOffset(progress.end))
     }
     (update.highWatermark, update.deletedBefore) = (progress.highWatermark, progress.deletedBefore)
-    if position == from && sent == (update.highWatermark, update.deletedBefore) { return nil }
+    // The epochs come before their records, so that a follower stores those of all partitions at once.
+    if exchange(&sentEpochs, with: progress.epochs) != progress.epochs { update.epochs = progress.epochs }
+    if position == from && sent == (update.highWatermark, update.deletedBefore) && update.epochs == nil { return nil }
     sent = (update.highWatermark, update.deletedBefore)
     if position == from { return update }
     partition.followerPositions.withLock { $0[ObjectIdentifier(self)] = position }
-    if sentEpochs == nil { update.gaps = try await gaps() }
-    if case let epochs = progress.epochs.prefix(before: position), epochs != sentEpochs {
-      (update.epochs, sentEpochs) = (epochs, epochs)
-    }
+    if !exchange(&hasSentGaps, with: true) { update.gaps = try await gaps() }
     return update
   }
 

@@ -34,6 +34,8 @@ public struct PartitionReset: Hashable, Sendable {
   /// The leader's epochs before `start`.
   public let epochs: LeaderEpochCheckpoint
 
+  /// An empty partition is a valid copy of any other.
+  static let empty = PartitionReset(start: 0, purgedEnd: 0, epochs: LeaderEpochCheckpoint())
   private static let bytesMaximum = 64 << 20
 
   public init(start: Int64, purgedEnd: Int64, epochs: LeaderEpochCheckpoint) {
@@ -42,31 +44,37 @@ public struct PartitionReset: Hashable, Sendable {
     self.epochs = epochs
   }
 
-  /// The two offsets, followed by the content of `leader-epoch-checkpoint`.
-  public var text: String { "\(start)\n\(purgedEnd)\n\(epochs.text)" }
+  /// Lines with a checksum of the rest and with the two offsets, followed by the epochs.
+  public var text: String {
+    let body = "\(start)\n\(purgedEnd)\n\(epochs.text)"
+    return "crc32c \(ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) })\n" + body
+  }
 
   /// Parses the format of `text`; nil for anything else.
   public init?(parsing bytes: ByteBuffer) {
-    guard let parts = String(validating: bytes)?.split(separator: "\n", maxSplits: 2), parts.count == 3,
-      let start: Int64 = TextLines.number(parts[0]), let purgedEnd: Int64 = TextLines.number(parts[1])
+    guard let parts = String(validating: bytes)?.split(separator: "\n", maxSplits: 3), parts.count == 4,
+      let start: Int64 = TextLines.number(parts[1]), let purgedEnd: Int64 = TextLines.number(parts[2])
     else { return nil }
-    let rest = ByteBuffer(String(parts[2]))
+    let rest = ByteBuffer(String(parts[3]))
     guard let epochs = try? LeaderEpochCheckpoint.parse(rest.readable) else { return nil }
     self.init(start: start, purgedEnd: purgedEnd, epochs: epochs)
+    if ByteBuffer(text) != bytes { return nil }
   }
 
   func store(in directory: SegmentDirectory) throws(FileError) {
     try directory.files.replace(atomically: directory.reset, with: ByteBuffer(text))
   }
 
+  /// Nil if there is no such file.
+  static func read(_ directory: SegmentDirectory) throws(FileError) -> PartitionReset? {
+    guard try directory.files.exists(directory.reset) else { return nil }
+    return PartitionReset(parsing: try directory.files.contents(of: directory.reset, bytesMaximum: bytesMaximum)) ?? .empty
+  }
+
   /// Carries out a stored reset, if there is one. Every step can be repeated.
-  static func finish(in directory: SegmentDirectory) throws(FileError) {
+  static func finish(in directory: SegmentDirectory, epochs: EpochFile?) throws(FileError) {
+    guard let reset = try read(directory) else { return }
     let files = directory.files
-    guard try files.exists(directory.reset) else { return }
-    // An empty partition is a valid copy of any other, so it also serves for a damaged file.
-    let reset =
-      PartitionReset(parsing: try files.contents(of: directory.reset, bytesMaximum: bytesMaximum))
-      ?? PartitionReset(start: 0, purgedEnd: 0, epochs: LeaderEpochCheckpoint())
     let kept = [SegmentDirectory.metadataName, SegmentDirectory.topicName, SegmentDirectory.resetName]
     for entry in try files.list(directory.path) where entry.kind == .file && !kept.contains(entry.name) {
       try files.remove(directory.path / entry.name)
@@ -75,7 +83,7 @@ public struct PartitionReset: Hashable, Sendable {
     try segment.sync()
     try segment.close()
     try HighWatermark.replace(with: reset.start, in: directory)
-    try reset.epochs.store(in: directory)
+    try epochs?.store([directory.partition: reset.epochs])
     if reset.purgedEnd > 0 { try PurgedEnd.replace(with: reset.purgedEnd, in: directory) }
     try PartitionManifest(
       partition: directory.partition.index, firstSegment: reset.start, compactedEnd: reset.start,

@@ -47,19 +47,9 @@ extension PartitionWriter {
     return true
   }
 
-  /// Stores the leader's epoch before its first batch.
-  func noteEpoch(of header: RecordBatchHeader) throws(FileError) {
-    let epochs = table.progress.epochs
-    if let last = epochs.entries.last, last.epoch == header.leaderEpoch, last.startOffset <= header.baseOffset
-    {
-      return
-    }
-    try store(epochs.adding(header.leaderEpoch, at: header.baseOffset))
-  }
-
   private func store(_ epochs: LeaderEpochCheckpoint) throws(FileError) {
     if epochs == table.progress.epochs { return }
-    try epochs.store(in: directory)
+    try shared.epochs.store([partition: epochs])
     table.record(epochs)
   }
 
@@ -76,6 +66,27 @@ extension PartitionWriter {
   func failUncommitted(with error: LogError) {
     for waiter in exchange(&uncommittedWaiters, with: []) {
       waiter.completion.resume(returning: .failed(error))
+    }
+  }
+
+  // MARK: Healing
+
+  func perform(_ step: HealingStep) {
+    do throws(FileError) {
+      switch step {
+      case .seal: try rollOnceCommitted()
+      case .stop(let damage):
+        try sync()
+        stop(with: .damaged(damage))
+      case .reopen(let committed):
+        // A leader compares the partition with the other nodes before it appends again, which takes a new epoch.
+        queue.withLock { $0.leaderEpoch = nil }
+        try CleanShutdown.remove(directory)
+        if table.failure == nil { try HighWatermark.publish(max(committed, highWatermark), directory) }
+        reopen()
+      }
+    } catch {
+      fail(error)
     }
   }
 

@@ -14,6 +14,8 @@ public struct ReplicaRecord: Hashable, Sendable {
   public var epoch: Int32
   /// The directories of the log are those of the topic list before this offset.
   public internal(set) var applied: Int64
+  /// The lowest revision that the file `leader-epochs` may have.
+  var epochsRevision: Int64 = 0
   /// The positions of this node's snapshots. Every node has tables of its own, so they are not replicated.
   var snapshots: [ConsumerPosition] = []
 
@@ -46,6 +48,18 @@ public struct ReplicaRecord: Hashable, Sendable {
     }
   }
 
+  /// The record that replaces a lost or damaged one. The topic list is applied again, and the log is a claim at its next start.
+  public static func replaceLost(
+    in log: FilePath, cluster: UUID, generation: UUID, replica: UUID, epoch: Int32, files: any FileSystem
+  ) throws(LogError) {
+    _ = try LogError.wrapFileErrors { () throws(FileError) in try LogStanding.take(from: log, files: files) }
+    try ReplicaRecord(cluster: cluster, generation: generation, replica: replica, epoch: epoch).store(in: log, files: files)
+  }
+
+  private init(cluster: UUID, generation: UUID, replica: UUID, epoch: Int32) {
+    (self.cluster, self.generation, self.replica, self.epoch, applied) = (cluster, generation, replica, epoch, 0)
+  }
+
   /// Nil if the log is not part of a cluster.
   public static func read(in log: FilePath, files: any FileSystem) throws(LogError) -> ReplicaRecord? {
     let path = log / fileName
@@ -59,7 +73,7 @@ public struct ReplicaRecord: Hashable, Sendable {
     throw .malformedFile(
       path: path,
       reason:
-        "is damaged. If the cluster has a leader, move \(log) aside and start the node, which copies the log again"
+        "is damaged; the next start of the node writes it again"
     )
   }
 
@@ -84,6 +98,7 @@ public struct ReplicaRecord: Hashable, Sendable {
       replica \(replica)
       epoch \(epoch)
       applied \(applied)
+      epochs_revision \(epochsRevision)
 
       """
     for entry in snapshots {
@@ -98,14 +113,14 @@ public struct ReplicaRecord: Hashable, Sendable {
     let lines = text.split(separator: "\n").dropFirst().dropLast().map {
       $0.split(separator: " ").map(String.init)
     }
-    let values = lines.prefix(5).compactMap(\.last)
-    guard values.count == 5, let cluster = UUID(values[0]), let generation = UUID(values[1]),
+    let values = lines.prefix(6).compactMap(\.last)
+    guard values.count == 6, let cluster = UUID(values[0]), let generation = UUID(values[1]),
       let replica = UUID(values[2]), let epoch: Int32 = TextLines.number(values[3][...]),
-      let applied: Int64 = TextLines.number(values[4][...])
+      let applied: Int64 = TextLines.number(values[4][...]), let revision: Int64 = TextLines.number(values[5][...])
     else { return nil }
     (self.cluster, self.generation, self.replica) = (cluster, generation, replica)
-    (self.epoch, self.applied) = (epoch, applied)
-    for words in lines.dropFirst(5) {
+    (self.epoch, self.applied, epochsRevision) = (epoch, applied, revision)
+    for words in lines.dropFirst(6) {
       guard words.count == 5, let name = try? ConsumerName(words[1]),
         let partition = PartitionID(directoryName: words[2]),
         let position: Int64 = TextLines.number(words[3][...]), let time = Int64(words[4])
@@ -117,5 +132,32 @@ public struct ReplicaRecord: Hashable, Sendable {
     }
     // The format is unique, so this also verifies the checksum.
     if self.text != text { return nil }
+  }
+}
+
+/// What a node knows about the completeness of its log. A disk can lose synced records without leaving a trace.
+public enum LogStanding: Hashable, Sendable {
+  /// The node has not stopped cleanly, or has found a loss. Only another node can tell whether the log is complete.
+  case claim
+  /// The log was complete when the node stopped, and nothing shows a loss since.
+  case closedCleanly
+  /// This process has seen the log have all that an active leader had.
+  case confirmed
+
+  /// An empty file, which exists only while the log is closed.
+  private static let markerName = SegmentDirectory.cleanShutdownName
+
+  /// The standing at a start.
+  static func take(from log: FilePath, files: any FileSystem) throws(FileError) -> LogStanding {
+    guard try files.exists(log / markerName) else { return .claim }
+    try files.removeDurably(log / markerName)
+    return .closedCleanly
+  }
+
+  /// Keeps the standing for the next start.
+  func leave(in log: FilePath, files: any FileSystem) throws(FileError) {
+    if self == .claim { return }
+    try files.open(log / Self.markerName, [.write, .create]).close()
+    try files.syncDirectory(log)
   }
 }

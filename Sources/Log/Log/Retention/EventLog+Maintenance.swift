@@ -11,6 +11,8 @@ extension EventLog {
     for partition in partitions {
       switch partition.status {
       case .open: partition.updateWriterRequests { $0.roll = true }
+      // Healing reopens a replicated partition.
+      case _ where shared.replica != nil: break
       case .stopped(.stopped(_, let cause)) where cause.isOutOfResources:
         partition.updateWriterRequests { $0.reopen = true }
       case .stopped where partition.openingFailure != nil: partition.updateWriterRequests { $0.reopen = true }

@@ -6,7 +6,7 @@ public struct SegmentDirectory: Sendable {
   public let path: FilePath
   public let partition: PartitionID
 
-  /// Kafka's file with the start offsets of leader epochs.
+  /// Kafka's file with the start offsets of leader epochs. Only the directory of a Kafka broker has it.
   public static let leaderEpochName = LeaderEpochCheckpoint.fileName
   /// Kafka's file with the topic's id.
   public static let metadataName = PartitionMetadata.fileName

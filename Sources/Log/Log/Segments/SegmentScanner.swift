@@ -39,6 +39,8 @@ struct SegmentScanner {
   /// The high watermark, if this is the last segment. No gap leads beyond it.
   var durableEnd: Int64 = 0
   var blockBytes = 1 << 20
+  /// The history by which batches are recognized that a later leader has replaced.
+  var epochs: LeaderEpochCheckpoint?
 
   /// Scans `file` from a position on.
   ///
@@ -78,6 +80,10 @@ struct SegmentScanner {
         {
           end.remainder = .broken(
             .malformedHeader("last offset \(header.lastOffset), too far from \(offset) to be in the segment"))
+          return end
+        }
+        if epochs?.hasTakenBack(header) == true {
+          end.remainder = .broken(.malformedHeader("epoch \(header.leaderEpoch), whose leader was replaced before this offset"))
           return end
         }
         beforeGap = header.baseOffset > end.nextOffset && end.nextOffset < durableEnd ? end : nil

@@ -9,8 +9,7 @@ final class SegmentTable: BatchSource {
   /// Orders the changes of the manifest by the writer and by maintenance.
   let manifestLock = LockedValue(())
   private let state: LockedValue<State>
-  /// Found when the partition was opened.
-  private let damage: Corruption?
+  let isReplicated: Bool
   private let onDamage: @Sendable (Corruption) -> Void
 
   struct State {
@@ -25,6 +24,8 @@ final class SegmentTable: BatchSource {
     /// The first offset of the oldest open transaction.
     var firstOpenTransaction: Int64?
     var aborted: AbortedTransactions
+    /// Found when the partition was opened.
+    var damage: Corruption?
     /// Set until the partition has been opened.
     var failure: LogError?
     var history = ReplicaHistory()
@@ -72,18 +73,18 @@ final class SegmentTable: BatchSource {
     active: ActiveIndex?, first: Int64, end: Int64, firstOpenTransaction: Int64? = nil,
     aborted: AbortedTransactions = AbortedTransactions(), damage: Corruption? = nil,
     failure: LogError? = nil, readerFiles: ReaderFiles? = nil, highWatermark: Int64? = nil,
-    history: ReplicaHistory = ReplicaHistory(),
+    history: ReplicaHistory = ReplicaHistory(), isReplicated: Bool = false,
     onDamage: @escaping @Sendable (Corruption) -> Void
   ) {
     self.directory = directory
     self.readerFiles = readerFiles
-    self.damage = damage
+    self.isReplicated = isReplicated
     self.onDamage = onDamage
     state = LockedValue(
       State(
         settings: settings, segments: segments, active: active, first: first, writtenEnd: end,
         highWatermark: highWatermark ?? end, firstOpenTransaction: firstOpenTransaction, aborted: aborted,
-        failure: failure, history: history))
+        damage: damage, failure: failure, history: history))
     state.withLock { $0.checkOrder() }
   }
 
@@ -115,6 +116,10 @@ final class SegmentTable: BatchSource {
         purgedEnd: $0.history.purgedEnd, epochs: $0.history.epochs)
     }
   }
+
+  func leaderEpoch(at offset: Int64) -> Int32? { state.withLock { $0.history.epochs.epoch(before: offset + 1) } }
+
+  var hasAdjacentSegments: Bool { true }
 
   var abortedTransactions: AbortedTransactions { state.withLock { $0.aborted } }
 
@@ -166,7 +171,7 @@ final class SegmentTable: BatchSource {
   func note(_ damage: Corruption) { onDamage(damage) }
 
   func damage(inSegment base: Int64) -> Corruption? {
-    guard let damage else { return nil }
+    guard let damage = state.withLock({ $0.damage }) else { return nil }
     // Records before the first segment are only asked for if their segment is lost.
     let isLost = state.withLock { base < $0.segments.first?.base ?? .max }
     return isLost || damage.segment == directory.log(base) ? damage : nil
@@ -267,7 +272,7 @@ final class SegmentTable: BatchSource {
       state.firstOpenTransaction = recovered.firstOpenTransaction
       state.history = recovered.history
       state.aborted = recovered.aborted
-      state.failure = nil
+      (state.damage, state.failure) = (recovered.damage, nil)
       state.truncations += 1
       state.checkOrder()
       // The last sync may have succeeded although its result was lost.
@@ -311,6 +316,15 @@ final class SegmentTable: BatchSource {
         SegmentInfo(base: range.lowerBound, bytes: bytes, version: state.lastVersion, isSwap: true), at: index
       )
       state.checkOrder()
+    }
+  }
+
+  /// Healing has replaced the file of a segment.
+  func recordRebuilt(_ base: Int64, bytes: Int) {
+    state.withLock { state in
+      guard let index = state.segments.firstIndex(where: { $0.base == base }) else { return }
+      (state.recentWrites, state.lastVersion) = (RecentWrites(), state.lastVersion + 1)
+      state.segments[index] = SegmentInfo(base: base, bytes: bytes, version: state.lastVersion)
     }
   }
 

@@ -69,7 +69,7 @@ struct PartitionAnalysis {
     try scanSegments()
     // Retention may have deleted segments meanwhile.
     if isLive { try readManifest() }
-    findTail()
+    do throws(FileError) { try findTail() } catch { throw .file(error) }
   }
 
   var directory: SegmentDirectory { partition.directory }
@@ -260,22 +260,28 @@ struct PartitionAnalysis {
 
   // MARK: The tail
 
-  /// Data in the last segment after the durable end is not corruption, whatever it is. If the durable end is
-  /// unknown, this applies to data that no valid batch follows, unless its file is damaged.
-  private mutating func findTail() {
+  /// Data in the last segment after the durable end is not corruption if no valid batch follows it, or if an interrupted write
+  /// explains it: see `SegmentTail`.
+  private mutating func findTail() throws(FileError) {
     guard !isLive, closed == nil, var last = segments.last, last.isActive else { return }
     if highWatermark == .damaged { return }
     let durableEnd = durableEnd
     let lastRun = last.regions.lastIndex { if case .run = $0 { true } else { false } } ?? -1
     var expected = last.base
     for (index, region) in last.regions.enumerated() {
-      if isInvalid(region, expected, in: last) && durableEnd.map({ expected >= $0 }) ?? (index > lastRun) {
+      if isInvalid(region, expected, in: last) && durableEnd.map({ expected >= $0 }) ?? (index > lastRun),
+        try index >= lastRun ? true : isTorn(region, in: last) {
         last.cutTail(from: index)
         segments[segments.count - 1] = last
         return
       }
       if case .run(let run) = region { expected = run.offsets.upperBound }
     }
+  }
+
+  private func isTorn(_ region: SegmentAnalysis.Region, in segment: SegmentAnalysis) throws(FileError) -> Bool {
+    guard case .bad(let range, let offset, _) = region else { return false }
+    return try SegmentTail.isTorn(range, offset: offset, in: try directory.files.open(segment.path, .read))
   }
 
   private func isInvalid(_ region: SegmentAnalysis.Region, _ expected: Int64, in segment: SegmentAnalysis)
@@ -363,7 +369,7 @@ extension PartitionAnalysis {
         VerificationIssue(
           .unfinishedTail, segment.path, at: tail.lowerBound,
           expected: "the end or preallocated space after the last durable batch",
-          found: "\(tail.count) bytes of unacknowledged data"))
+          found: "\(tail.count) bytes of an interrupted write"))
     }
     return issues
   }

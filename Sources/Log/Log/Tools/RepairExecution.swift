@@ -7,7 +7,7 @@ import Runtime
 /// 1. Remove the marker of a clean shutdown, so that the partition is checked when it is opened.
 /// 2. Set `durable-end` to the original end, so that the partition is recognized as corrupt.
 /// 3. Link data to be removed into `aside`, and sync it.
-/// 4. Update gaps, leader epochs and snapshots.
+/// 4. Update gaps and snapshots.
 /// 5. Remove segments, the newest first, and replace rewritten ones.
 /// 6. Rebuild indexes, update the manifest, set `durable-end` to the new end, and remove leftovers.
 ///
@@ -57,7 +57,6 @@ struct RepairExecution {
     if plan.isCutting { try HighWatermark.replace(with: min(plan.endBefore, limit), in: directory) }
     let aside = try quarantineFiles()
     if plan.isCutting || isUpdated(directory.acceptedGaps) { try plan.gaps.store(in: directory) }
-    try updateEpochs(end)
     try removeOriginals()
     try rewriteSegments(adding: insertions)
     try rebuildIndexes()
@@ -235,31 +234,6 @@ struct RepairExecution {
   }
 
   // MARK: Side files
-
-  /// Removes epochs that begin after the end. An unreadable file is reset.
-  private func updateEpochs(_ end: Int64) throws(FileError) {
-    let path = directory.path / LeaderEpochCheckpoint.fileName
-    let whole = try FileError.nilIfNotFound { () throws(FileError) in
-      try files.contents(of: path, bytesMaximum: Self.epochBytesMaximum)
-    }
-    guard let whole else { return }
-    var entries: [LeaderEpochCheckpoint.Entry]
-    do throws(RecordError) {
-      let before = try LeaderEpochCheckpoint.parse(whole.readable).entries
-      entries = plan.isCutting ? before.filter { $0.startOffset <= end } : before
-      if entries == before { return }
-    } catch {
-      // Without the file, the recovery of a replicated partition reads the epochs from the batches.
-      if try files.exists(directory.path.parent / ReplicaRecord.fileName) {
-        return try files.removeDurably(path)
-      }
-      entries = []
-    }
-    if entries.isEmpty { entries = [LeaderEpochCheckpoint.Entry(epoch: 0, startOffset: 0)] }
-    try files.replace(atomically: path, with: ByteBuffer(LeaderEpochCheckpoint(entries: entries).text))
-  }
-
-  private static let epochBytesMaximum = 64 << 20
 
   private func removeLeftovers() throws(FileError) {
     for step in plan.steps where step.action == .remove && step.file != directory.cleanShutdown {

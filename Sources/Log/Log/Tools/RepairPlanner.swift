@@ -296,7 +296,7 @@ struct RepairPlanBuilder {
         return RepairStep(.update, file, "\(gaps.ranges.count) gaps are accepted")
       case SegmentDirectory.manifestName:
         return RepairStep(.remove, file, "it is malformed, and the next start writes it again")
-      case LeaderEpochCheckpoint.fileName: return RepairStep(.update, file, "it is malformed")
+      case LeaderEpochCheckpoint.fileName: return RepairStep(.remove, file, "it is malformed")
       // Opening the log writes it again, or explains why it does not.
       case SegmentDirectory.metadataName, SegmentDirectory.purgedEndName: return nil
       default: break

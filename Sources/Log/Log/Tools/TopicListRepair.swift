@@ -58,7 +58,7 @@ public struct TopicListRepair: Sendable {
       throw .malformedFile(
         path: log.path / PartitionID(.metadata, 0).directoryName,
         reason:
-          "belongs to a cluster, so one node cannot rebuild it. If another node has the log, move \(log.path) aside and start "
+          "belongs to a cluster, so one node cannot rebuild it. If another node has the log, start "
           + "this node, which copies it again. Otherwise remove \(log.path / ReplicaRecord.fileName), which takes the log out "
           + "of its cluster, and repeat the repair")
     }

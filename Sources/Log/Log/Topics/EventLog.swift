@@ -121,7 +121,7 @@ public final class EventLog: Sendable {
           : "shows that the log belongs to a cluster, so only a running node can change it; start the node")
     }
     shared = try Self.startThreads(
-      configuration, replica.map(ReplicaState.init), files: files, pool: pool, time: time, logger: logger,
+      configuration, replica, files: files, pool: pool, time: time, logger: logger,
       registry: registry)
     do throws(LogError) {
       let opener = EventLogOpener(
@@ -139,6 +139,7 @@ public final class EventLog: Sendable {
         initial.catalogue.apply(.topicSet(entry), at: metadata.nextOffset.value)
         interrupted.append(entry)
       }
+      opener.attempt("storing the leader epochs") { try opener.shared.epochs.store() }
       interruptedChanges = interrupted
       state = LockedValue(initial)
     } catch {
@@ -148,33 +149,6 @@ public final class EventLog: Sendable {
     }
     shared.scheduler.onTick { [weak self] in self?.runMaintenance() }
     registerGauges(in: registry)
-  }
-
-  private static func startThreads(
-    _ configuration: Configuration, _ replica: ReplicaState?, files: any FileSystem, pool: BlockingPool,
-    time: any TimeSource, logger: Logger, registry: MetricRegistry
-  ) throws(LogError) -> EventLogDependencies {
-    let epoch = replica == nil ? try RestoredLog.epoch(of: configuration.path, files: files) : 0
-    let metrics = EventLogMetrics(registry)
-    let (threads, half) = (max(1, configuration.writerThreads), configuration.openFilesMaximum / 2)
-    var writers: [WriterThread] = []
-    do throws(ThreadError) {
-      for index in 0..<threads {
-        writers.append(
-          try WriterThread(
-            name: "log-writer-\(index)", time: time, openFilesMaximum: half / threads,
-            openFiles: metrics.openFiles))
-      }
-      let scheduler = try MaintenanceScheduler(
-        name: "log-maintenance", interval: configuration.maintenanceInterval, time: time)
-      return EventLogDependencies(
-        files: files, time: time, pool: pool, logger: logger, writers: writers, scheduler: scheduler,
-        metrics: metrics, readerFiles: ReaderFiles(maximum: half, openFiles: metrics.openFiles),
-        replica: replica, restoredEpoch: epoch)
-    } catch {
-      for writer in writers { writer.stop() }
-      throw .thread(error)
-    }
   }
 
   // MARK: Lookup
@@ -262,6 +236,7 @@ public final class EventLog: Sendable {
       if !isFirst { return }
       let partitions = try await self.shared.pool.perform { [self] () throws(LogError) in stopWriting() }
       var failure = await self.close(partitions, by: deadline)
+      if failure == nil { await self.keepStanding() }
       do throws(LogError) { try self.releaseLock() } catch { failure = failure ?? error }
       if let failure { throw failure }
     }
@@ -401,8 +376,11 @@ extension EventLog {
       return state.topics.removeValue(forKey: entry.name)?.partitions ?? []
     }
     for partition in partitions { await partition.retire() }
-    try await shared.pool.perform { () throws(LogError) in
-      for partition in partitions { partition.maintenance.retire() }
+    try await shared.pool.perform { [shared] () throws(LogError) in
+      for partition in partitions {
+        partition.maintenance.retire()
+        shared.epochs[partition.id] = nil
+      }
     }
   }
 

@@ -134,9 +134,14 @@ struct EventLogCatalogue: Sendable {
 
 extension EventLogCatalogue {
   /// Replays the internal topic.
-  init(replaying reader: BatchReader, before end: Int64 = .max) throws(LogError) {
+  init(replaying reader: BatchReader) throws(LogError) {
     self.init()
     var reader = reader
+    try replay(&reader, before: .max)
+  }
+
+  /// After an error, the catalogue has the changes before the reader's next offset.
+  mutating func replay(_ reader: inout BatchReader, before end: Int64) throws(LogError) {
     while let batch = try reader.next(), batch.header.baseOffset < end {
       for (offset, change) in try Self.changes(in: batch) where offset < end { apply(change, at: offset) }
     }

@@ -81,6 +81,7 @@ struct EventLogDependencies: Sendable {
   let readerFiles: ReaderFiles
   /// Nil outside a cluster.
   let replica: ReplicaState?
+  let epochs: EpochFile
   /// The leader epoch outside a cluster.
   var restoredEpoch: Int32 = 0
   /// Held while a high watermark rises, so that a backup can read all of them at one instant.

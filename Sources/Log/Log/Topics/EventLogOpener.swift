@@ -31,18 +31,11 @@ struct EventLogOpener {
     return try open(id, settings: Self.metadataSettings, isRequired: true)
   }
 
-  /// Replays the internal topic, which must be intact: a part of the list would deny that topics exist.
+  /// Replays the internal topic. Outside a cluster it must be intact: a part of the list would deny that topics exist.
   func replay(_ metadata: Partition) throws(LogError) -> EventLogCatalogue {
+    if let replica = shared.replica { return try replay(metadata, of: replica) }
     if case .readOnly(let error) = metadata.status { throw error }
-    let applied = shared.replica?.record.withLock { $0.applied }
-    if let applied, applied > metadata.progress.end {
-      throw .malformedFile(
-        path: metadata.directory.path,
-        reason:
-          "has lost records. If the cluster has a leader, move \(path) aside and start the node, which copies the log again"
-      )
-    }
-    return try EventLogCatalogue(replaying: try metadata.reader(from: .beginning), before: applied ?? .max)
+    return try EventLogCatalogue(replaying: try metadata.reader(from: .beginning))
   }
 
   /// Compares the list with the directories, and throws if only an operator can reconcile them.
@@ -50,7 +43,11 @@ struct EventLogOpener {
     let survey = try LogError.wrapFileErrors { () throws(FileError) in
       try directories.survey(catalogue, completesChanges: shared.replica == nil)
     }
-    try directories.requireAgreement(survey, catalogue)
+    if shared.replica == nil {
+      try directories.requireAgreement(survey, catalogue)
+    } else if try restoreDirectories(survey, catalogue) {
+      shared.replica?.doubt()
+    }
     return survey
   }
 
@@ -139,7 +136,7 @@ struct EventLogOpener {
     do throws(LogError) {
       var partitions: [Partition] = []
       for id in added {
-        try directories.create(id, topicID: entry.id, catalogue)
+        try createOrReuse(id, topicID: entry.id, catalogue)
         partitions.append(try open(id, settings: entry.settings, isRequired: true))
       }
       mayHaveCopy = true
@@ -178,5 +175,41 @@ extension Topic {
     self.init(
       name: entry.name, id: entry.id, settings: entry.settings, partitions: partitions,
       restoreEpoch: entry.restoreEpoch)
+  }
+}
+
+extension EventLog {
+  static func startThreads(
+    _ configuration: Configuration, _ record: ReplicaRecord?, files: any FileSystem, pool: BlockingPool,
+    time: any TimeSource, logger: Logger, registry: MetricRegistry
+  ) throws(LogError) -> EventLogDependencies {
+    let epoch = record == nil ? try RestoredLog.epoch(of: configuration.path, files: files) : 0
+    let (replica, epochs) = try LogError.wrapFileErrors { () throws(FileError) in
+      let standing = try LogStanding.take(from: configuration.path, files: files)
+      let replica = record.map { ReplicaState($0, standing: standing) }
+      let epochs = EpochFile(in: configuration.path, files: files, replica: replica)
+      if record == nil && epoch == 0 { try epochs.remove() } else { try epochs.load(logger: logger) }
+      return (replica, epochs)
+    }
+    let metrics = EventLogMetrics(registry)
+    let (threads, half) = (max(1, configuration.writerThreads), configuration.openFilesMaximum / 2)
+    var writers: [WriterThread] = []
+    do throws(ThreadError) {
+      for index in 0..<threads {
+        writers.append(
+          try WriterThread(
+            name: "log-writer-\(index)", time: time, openFilesMaximum: half / threads,
+            openFiles: metrics.openFiles))
+      }
+      let scheduler = try MaintenanceScheduler(
+        name: "log-maintenance", interval: configuration.maintenanceInterval, time: time)
+      return EventLogDependencies(
+        files: files, time: time, pool: pool, logger: logger, writers: writers, scheduler: scheduler,
+        metrics: metrics, readerFiles: ReaderFiles(maximum: half, openFiles: metrics.openFiles),
+        replica: replica, epochs: epochs, restoredEpoch: epoch)
+    } catch {
+      for writer in writers { writer.stop() }
+      throw .thread(error)
+    }
   }
 }

@@ -214,7 +214,7 @@ struct TopicDirectories {
 
   private func content(of directory: FilePath) throws(FileError) -> Content {
     let ownNames = [
-      SegmentDirectory.metadataName, SegmentDirectory.leaderEpochName, SegmentDirectory.topicName,
+      SegmentDirectory.metadataName, SegmentDirectory.topicName,
       SegmentDirectory.cleanShutdownName, SegmentDirectory.durableEndName, SegmentDirectory.manifestName,
     ]
     var content = Content.unused
@@ -335,10 +335,10 @@ struct TopicDirectories {
 
   // MARK: Creating and removing
 
-  /// Creates the directory of a new partition durably, in place of an unused one.
-  func create(_ partition: PartitionID, topicID: UUID, _ catalogue: EventLogCatalogue) throws(LogError) {
+  /// Removes an unused directory with the name of a partition. Returns the directory if it has records.
+  func clearUnlessUsed(_ partition: PartitionID) throws(LogError) -> Found? {
     let directory = directory(of: partition)
-    let obstacle = try LogError.wrapFileErrors { () throws(FileError) -> Found? in
+    return try LogError.wrapFileErrors { () throws(FileError) -> Found? in
       guard try files.exists(directory.path) else { return nil }
       let found = try find(partition, at: directory.path)
       switch try content(of: directory.path) {
@@ -349,14 +349,16 @@ struct TopicDirectories {
       }
       return nil
     }
-    if let obstacle { throw error(forUnknown: obstacle, catalogue) }
+  }
+
+  /// Creates the directory of a new partition durably, in place of an unused one.
+  func create(_ partition: PartitionID, topicID: UUID, _ catalogue: EventLogCatalogue) throws(LogError) {
+    let directory = directory(of: partition)
+    if let obstacle = try clearUnlessUsed(partition) { throw error(forUnknown: obstacle, catalogue) }
     try LogError.wrapFileErrors { () throws(FileError) in
       try files.createDirectories(directory.path)
       // The next steps make its name durable, so that recovery can tell a removed file from a power cut.
       try HighWatermark.publish(0, directory)
-      let epochs = LeaderEpochCheckpoint(entries: [LeaderEpochCheckpoint.Entry(epoch: 0, startOffset: 0)])
-      try files.replace(
-        atomically: directory.path / SegmentDirectory.leaderEpochName, with: ByteBuffer(epochs.text))
       try storeID(topicID, of: partition)
     }
   }

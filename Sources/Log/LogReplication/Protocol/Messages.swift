@@ -1,6 +1,6 @@
 public import Core
 import LibP2P
-import Log
+public import Log
 import Protobuf
 import Runtime
 
@@ -9,11 +9,14 @@ public typealias FollowMessage = Varve_Replication_V1_Follow
 public typealias StartMessage = Varve_Replication_V1_Start
 public typealias AppendMessage = Varve_Replication_V1_Append
 public typealias AcknowledgeMessage = Varve_Replication_V1_Acknowledge
+public typealias FetchMessage = Varve_Replication_V1_Fetch
+public typealias CopyMessage = Varve_Replication_V1_Copy
 
 /// The names and limits of the protocols between nodes.
 enum ReplicationProtocol {
   static let probe = "/varve/probe/1"
   static let replicate = "/varve/replicate/1"
+  static let fetch = "/varve/fetch/1"
 
   /// For messages that list partitions.
   static let listBytesMaximum = 64 << 20
@@ -34,6 +37,8 @@ public struct ReplicationError: Error, Hashable, Sendable, CustomStringConvertib
 
   public static let newerRelease = ReplicationError(
     "a newer release of Varve has written the cluster's state; upgrade this node")
+
+  package static let recovered = ReplicationError("a partition was recovered, so the copying begins again")
 
   package static func malformed(_ what: String) -> ReplicationError {
     ReplicationError("another node sent an invalid \(what)")
@@ -97,6 +102,8 @@ extension FollowMessage {
       var (message, state) = (Varve_Replication_V1_FollowerPartition(), FollowerPartition(partition.progress))
       (message.partition, message.end, message.lastEpoch) = (key.message, state.end, state.lastEpoch)
       (message.highWatermark, message.purgedEnd) = (state.highWatermark, state.purgedEnd)
+      (message.deletedBefore, message.epochs) = (state.deletedBefore, state.epochs.message)
+      message.isStopped = partition.status != .open
       return message
     }
   }
@@ -104,10 +111,12 @@ extension FollowMessage {
   public func states() throws -> [PartitionKey: FollowerPartition] {
     var states: [PartitionKey: FollowerPartition] = [:]
     for message in partitions {
-      states[try PartitionKey(message.partition)] = FollowerPartition(
+      var state = FollowerPartition(
         end: try offset(message.end), lastEpoch: message.lastEpoch,
-        highWatermark: try offset(message.highWatermark),
-        purgedEnd: try offset(message.purgedEnd))
+        highWatermark: try offset(min(message.highWatermark, message.end)), purgedEnd: try offset(message.purgedEnd))
+      state.deletedBefore = try offset(min(message.deletedBefore, state.highWatermark))
+      (state.epochs, state.isStopped) = (try LeaderEpochCheckpoint(message.epochs), message.isStopped)
+      states[try PartitionKey(message.partition)] = state
     }
     return states
   }
@@ -183,6 +192,35 @@ public struct AppendPart: Sendable {
       (message.reset.start, message.reset.purgedEnd) = (reset.start, reset.purgedEnd)
       message.reset.epochs = reset.epochs.message
     }
+    return message
+  }
+}
+
+extension FetchMessage {
+  init(_ range: Range<Int64>, of key: PartitionKey, generation: UUID) {
+    self.init()
+    (self.generation, partition, start, end) = (generation.field, key.message, range.lowerBound, range.upperBound)
+  }
+
+  public func range() throws -> Range<Int64> { try offset(start)..<offset(max(start, end)) }
+}
+
+extension PartitionCopy {
+  public init(_ message: CopyMessage) throws {
+    let update = try AppendPart(message.update).update
+    self.init(
+      progress: ReplicaProgress(
+        first: try offset(min(message.first, message.end)), end: try offset(message.end), highWatermark: update.highWatermark,
+        purgedEnd: try offset(message.purgedEnd), epochs: update.epochs ?? LeaderEpochCheckpoint()))
+    (batches, segmentBase, gaps) = (update.batches, update.segmentBase, update.gaps ?? KnownGaps.none)
+  }
+
+  var message: CopyMessage {
+    // The receiver knows for which partition it has asked.
+    var (part, message) = (AppendPart(.topicList), CopyMessage())
+    (part.update.batches, part.update.segmentBase, part.update.gaps) = (batches, segmentBase, gaps)
+    (part.update.epochs, part.update.highWatermark) = (progress.epochs, progress.highWatermark)
+    (message.update, message.first, message.end, message.purgedEnd) = (part.message, progress.first, progress.end, progress.purgedEnd)
     return message
   }
 }

@@ -52,6 +52,8 @@ public struct Election: Sendable {
   /// The start of the node, the last message of a leader, or the result of an election.
   private var silentSince: MonotonicInstant
   private var notBefore: MonotonicInstant
+  /// The time at which the node would have campaigned if its log were complete.
+  private var yieldingSince: MonotonicInstant?
 
   public init(own: Leadership.Member, known: Leadership, timing: ReplicationTiming, now: MonotonicInstant) {
     (self.own, self.known, self.timing) = (own, known, timing)
@@ -88,26 +90,30 @@ public struct Election: Sendable {
   /// - Parameters:
   ///   - ends: the ends of this node's partitions.
   ///   - defect: the reason why this node could not lead, such as a stopped partition.
+  ///   - isDamaged: true if a partition has yet to heal.
   public mutating func probed(
-    _ opinions: [Opinion], ends: [PartitionKey: Int64], defect: String?, now: MonotonicInstant
+    _ opinions: [Opinion], ends: [PartitionKey: Int64], defect: String?, isDamaged: Bool = false, now: MonotonicInstant
   ) -> Action? {
     guard case .probing = phase else { return nil }
     (phase, notBefore) = (.waiting, now.advanced(by: timing.stagger))
     guard isDue(now) else { return nil }
-    obstacle = defect ?? objection(of: opinions, ends: ends)
+    obstacle = defect ?? objection(of: opinions)
+    // Such a node could lead too, but the cluster would wait while it fetches records. So it only comes last.
+    let lacksRecords = isDamaged || opinions.contains { $0.highWatermarks.contains { $1 > ends[$0] ?? .max } }
+    if obstacle == nil && lacksRecords && known.inSync.count > 1 {
+      let since = yieldingSince.flatMap { $0 >= silentSince ? $0 : nil } ?? now
+      yieldingSince = since
+      if now.since(since) < timing.electionTimeout { obstacle = "this node has lost records, and lets the others campaign first" }
+    }
     guard obstacle == nil else { return nil }
-    return campaign(absent: Set(known.inSync.map(\.node)).subtracting(opinions.map(\.node)))
+    return campaign(absent: Set(known.inSync.map(\.node) + known.roster.dataNodes.map(\.id)).subtracting(opinions.map(\.node)))
   }
 
-  private func objection(of opinions: [Opinion], ends: [PartitionKey: Int64]) -> String? {
+  private func objection(of opinions: [Opinion]) -> String? {
     let roster = known.roster
     // A sole member has no leader to disturb.
     if known.inSync.count > 1, let other = opinions.first(where: \.hasLeader) {
       return "\(roster.name(of: other.node)) still has a leader"
-    }
-    for other in opinions where other.highWatermarks.contains(where: { $1 > ends[$0] ?? .max }) {
-      return
-        "\(roster.name(of: other.node)) has committed records that this node lacks; was its data directory restored?"
     }
     let needed = min(roster.inSyncMinimum, known.inSync.count)
     let present = 1 + opinions.count { roster[$0.node]?.isWitness == false }

@@ -38,8 +38,8 @@ public struct LeaderState: Sendable {
     /// Its synced ends; nil until it has truncated its partitions in this epoch.
     var acknowledged: [PartitionKey: Int64]?
     var barrier: UInt64 = 0
-    /// For each message that it has yet to acknowledge, whether that had all records of the leader.
-    var unacknowledged: [Bool] = []
+    /// For each message that it has yet to acknowledge, whether that had all records of the leader, and when it was sent.
+    var unacknowledged: [(isComplete: Bool, time: MonotonicInstant)] = []
     /// The time by which it has to connect or to acknowledge, in order to stay in the set.
     var deadline = MonotonicInstant.never
     var lastHeard: MonotonicInstant
@@ -63,6 +63,8 @@ public struct LeaderState: Sendable {
   public private(set) var failures = 0
   /// The roster that the next request stores.
   public var roster: Roster
+  /// A slow follower stays outside the set for as long as the others are enough.
+  public var pace: Pace
 
   private let timing: ReplicationTiming
   private var followers: [UUID: Follower] = [:]
@@ -85,6 +87,7 @@ public struct LeaderState: Sendable {
   public init(_ leadership: Leadership, absent: Set<PeerID>, timing: ReplicationTiming, now: MonotonicInstant)
   {
     (self.leadership, self.timing, roster, lastStoreContact) = (leadership, timing, leadership.roster, now)
+    pace = Pace(leader: leadership.leader.node, timing: timing, now: now)
     counted = Set(leadership.inSync.map(\.replica))
     for member in leadership.inSync where member != leadership.leader {
       let deadline = absent.contains(member.node) ? now : now.advanced(by: timing.acknowledgement)
@@ -101,6 +104,7 @@ public struct LeaderState: Sendable {
     changed.insert(partition)
   }
 
+  /// Forgets a partition that was deleted, or that is left out because it is damaged.
   public mutating func deleted(_ partition: PartitionKey) {
     (ends[partition], committed[partition]) = (nil, nil)
     joiner?.ends[partition] = nil
@@ -134,7 +138,7 @@ public struct LeaderState: Sendable {
   /// - Parameter isComplete: true if the leader had nothing more to send.
   public mutating func sent(to replica: UUID, isComplete: Bool, now: MonotonicInstant) {
     guard let deadline = followers[replica]?.deadline else { return }
-    followers[replica]?.unacknowledged.append(isComplete)
+    followers[replica]?.unacknowledged.append((isComplete, now))
     followers[replica]?.deadline = min(deadline, now.advanced(by: timing.acknowledgement))
   }
 
@@ -156,7 +160,12 @@ public struct LeaderState: Sendable {
       changed.insert(partition)
     }
     follower.barrier = max(follower.barrier, min(barrier, self.barrier))
-    follower.isNearEnd = follower.unacknowledged.removeFirst() && now < follower.deadline
+    let message = follower.unacknowledged.removeFirst()
+    // A node that catches up gets larger messages than the others.
+    if !synced.isEmpty && (counted.contains(replica) || message.isComplete && follower.isNearEnd) {
+      pace.note(1, writesOf: follower.node, taking: now.since(message.time))
+    }
+    follower.isNearEnd = message.isComplete && now < follower.deadline
     follower.deadline = follower.unacknowledged.isEmpty ? .never : now.advanced(by: timing.acknowledgement)
     follower.lastHeard = now
   }
@@ -228,6 +237,7 @@ public struct LeaderState: Sendable {
   /// Returns what follows from the inputs so far. Call it after each input, and at least once in each heartbeat.
   public mutating func actions(now: MonotonicInstant) -> [Action] {
     if let reason = reasonToStepDown ?? blockage(now) { return [.stepDown(reason: reason)] }
+    pace.tick(now: now)
     var actions: [Action] = []
     if let swap = nextSwap(now) {
       request = swap
@@ -282,6 +292,11 @@ public struct LeaderState: Sendable {
     while members.count > roster.inSyncMinimum, let failed = members.firstIndex(where: hasFailed) {
       members.remove(at: failed)
     }
+    while members.count > max(2, roster.inSyncMinimum),
+      let slow = members.firstIndex(where: { $0 != leadership.leader && pace.slow.contains($0.node) })
+    {
+      members.remove(at: slow)
+    }
     // Only a successful request releases a replica that is counted although it is neither a member nor joining.
     let expected = Set(members.map(\.replica) + [joiner?.member.replica].compactMap(\.self))
     guard members == leadership.inSync && counted == expected && roster == leadership.roster else {
@@ -296,7 +311,7 @@ public struct LeaderState: Sendable {
 
   /// From here on nothing is committed without the joiner, and all that was committed before lies below the leader's ends.
   ///
-  /// - Parameter isReplacement: true if commits wait for a failed member, in which case no backoff applies.
+  /// - Parameter isReplacement: true if commits wait for a failed member, in which case even a slow node joins at once.
   private mutating func beginJoin(_ now: MonotonicInstant, isReplacement: Bool) -> Bool {
     // Without etcd the join could be neither completed nor abandoned.
     guard counted.count < Leadership.inSyncMaximum, now.since(lastStoreContact) < timing.poll * 3 else {
@@ -306,7 +321,7 @@ public struct LeaderState: Sendable {
       let delay = removals[follower.node].map {
         $0.last.advanced(by: Self.rejoinBackoff.delay(after: $0.count))
       }
-      return follower.isNearEnd && now < follower.deadline && (isReplacement || now >= delay ?? now)
+      return follower.isNearEnd && now < follower.deadline && (isReplacement || now >= delay ?? now && !pace.slow.contains(follower.node))
         && !counted.contains(replica)
         && roster[follower.node] != nil
     }

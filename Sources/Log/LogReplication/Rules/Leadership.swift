@@ -40,14 +40,13 @@ public struct Leadership: Hashable, Sendable {
   /// Further nodes follow too, but commits do not wait for them.
   public static let inSyncMaximum = 5
 
-  /// True if the leader may go on with a partition in this state, because no node would do better.
+  /// True if the leader may go on with a partition in this state, by leaving the partition out.
   ///
-  /// A stopped partition resumes at its last durable record, and gives the offsets after that to other records. Only a node without
-  /// followers may do so within its epoch.
+  /// A partition that is still damaged has no good copy within reach. After a failed write, any other node would do better.
   func canLead(with status: Partition.Status) -> Bool {
     switch status {
     case .open: true
-    case .readOnly(.damaged): inSync.count == 1
+    case .readOnly(.damaged(let damage)): damage.partition.topic != .metadata
     case .readOnly, .stopped: roster.dataNodes.count == 1
     }
   }
@@ -166,7 +165,7 @@ public protocol LeadershipStore: Sendable {
 }
 
 /// A partition, told from those of earlier and later topics of the same name.
-public struct PartitionKey: Hashable, Sendable {
+public struct PartitionKey: Hashable, Comparable, Sendable {
   public let topic: UUID
   public let index: Int
 
@@ -174,6 +173,8 @@ public struct PartitionKey: Hashable, Sendable {
     self.topic = topic
     self.index = index
   }
+
+  public static func < (left: Self, right: Self) -> Bool { (left.topic, left.index) < (right.topic, right.index) }
 
   /// The partition of the internal topic.
   public static let topicList = PartitionKey(topic: .zero, index: 0)

@@ -7,6 +7,9 @@ public struct FollowerPartition: Hashable, Sendable {
   public var lastEpoch: Int32
   public var highWatermark: Int64
   public var purgedEnd: Int64
+  public var deletedBefore: Int64 = 0
+  public var epochs = LeaderEpochCheckpoint()
+  public var isStopped = false
 
   /// The default is a partition that the follower has yet to create.
   public init(end: Int64 = 0, lastEpoch: Int32 = 0, highWatermark: Int64 = 0, purgedEnd: Int64 = 0) {
@@ -19,6 +22,26 @@ public struct FollowerPartition: Hashable, Sendable {
     self.init(
       end: progress.end, lastEpoch: progress.lastEpoch, highWatermark: progress.highWatermark,
       purgedEnd: progress.purgedEnd)
+    (deletedBefore, epochs) = (progress.deletedBefore, progress.epochs)
+  }
+
+  public enum Relation: Hashable, Sendable {
+    /// The leader has all its records, apart from uncommitted ones of an earlier epoch.
+    case behind
+    /// It has later records than the leader, from this offset on.
+    case ahead(from: Int64)
+    /// One of the two would have to give up committed records.
+    case contradicts
+  }
+
+  public func relation(to leader: ReplicaProgress) -> Relation {
+    // Before the first record of a copy that was reset or rebuilt, the epochs may be unknown.
+    if (lastEpoch, end) <= (leader.lastEpoch, leader.end) {
+      let shared = leader.epochs.end(of: lastEpoch, before: leader.end)
+      return shared < highWatermark && !epochs.entries.isEmpty && shared >= leader.first ? .contradicts : .behind
+    }
+    let shared = min(leader.end, max(leader.first, epochs.end(of: leader.lastEpoch, before: end)))
+    return shared < leader.highWatermark ? .contradicts : .ahead(from: shared)
   }
 }
 
@@ -37,7 +60,9 @@ public enum StreamStart: Hashable, Sendable {
     }
     // Two logs are equal as far as both have the epoch of the follower's last record, because an epoch has one leader, which
     // never takes back a record. The high watermark is no such point: the follower's lags, and it must keep what lies beyond.
-    let shared = min(follower.end, leader.epochs.end(of: follower.lastEpoch, before: leader.end))
+    var shared = min(follower.end, leader.epochs.end(of: follower.lastEpoch, before: leader.end))
+    // A history that was rebuilt from the batches of an empty partition has no entries.
+    if follower.lastEpoch == 0 { shared = max(shared, min(follower.highWatermark, leader.end)) }
     // A follower that was reset after these purges never had the records that the tombstones would have deleted. That stays true
     // only if it copies the rest from a log with the same purges: one with fewer still has such records.
     let missesPurges =

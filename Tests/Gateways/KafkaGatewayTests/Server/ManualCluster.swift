@@ -60,6 +60,10 @@ final class ManualCluster: KafkaCluster, ReplicationDelegate {
     }
   }
 
+  func sources(of partition: Partition) -> [CopySource] { [] }
+
+  func restart(because reason: String) { preconditionFailure(reason) }
+
   func noteTopicChange() {}
 
   func passBarrier() async throws(LogError) {

@@ -174,8 +174,8 @@ struct ReplicaCommitTests {
       try await leader.restart()
       try await leader.lead(epoch: 4)
       try await leader.fill(2)
-      let (epochs, path) = (try leader.events.progress.epochs, try leader.events.directory.path)
-      try await leader.restart { try leader.files.removeDurably(path / SegmentDirectory.leaderEpochName) }
+      let (epochs, path) = (try leader.events.progress.epochs, ReplicaNode.path)
+      try await leader.restart { try leader.files.removeDurably(path / LogEpochs.fileName) }
       #expect(try leader.events.progress.epochs == epochs && epochs.entries.count == 2)
     }
   }

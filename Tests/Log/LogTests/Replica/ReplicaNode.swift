@@ -82,6 +82,8 @@ final class ReplicaNode {
       }
     }
     func noteTopicChange() {}
+    func sources(of partition: Partition) -> [CopySource] { [] }
+    func restart(because reason: String) { Issue.record("\(reason)") }
     func passBarrier() async throws(LogError) {}
   }
 

@@ -96,9 +96,9 @@ struct ReplicaToolsTests {
       try await leader.restart {
         try leader.files.flipBit(
           in: directory.log(0), at: leader.files.batchPositions(in: directory.log(0))[2] + 100)
-        try leader.files.flipBit(6, in: directory.path / SegmentDirectory.leaderEpochName, at: 0)
+        try leader.files.flipBit(6, in: ReplicaNode.path / LogEpochs.fileName, at: 0)
         let plan = try PartitionRepair(leader.directory.partition(Self.events)).run()
-        #expect(plan.lost.count == 1 && plan.doubts.contains { $0.contains("move /log aside") })
+        #expect(plan.lost.count == 1 && plan.doubts.contains { $0.contains("fetches the damaged records") })
         await #expect(throws: LogError.self) {
           try await TopicListRepair(leader.directory, hasLostRecords: true).run(pool: leader.pool)
         }

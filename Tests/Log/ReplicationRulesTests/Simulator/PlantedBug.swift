@@ -1,3 +1,4 @@
+import Log
 import LogReplication
 
 /// A mistake of the simulated nodes or of their etcd, which shows that the simulator notices when a rule is broken.
@@ -13,6 +14,7 @@ enum PlantedBug: CaseIterable {
   case joinNotCounted, joinAtHighWatermark, joinChecksOnePartition
   case removeBeforeResponse, trustReadAfterTimeout, shrinkBelowMinimum
   case sameIDAfterEmptiedDisk, noResetAfterPurge
+  case claimTrusted, probeTrusted, epochsWithoutChecksum
   case readWithoutBarrier, barrierBeforeOwnCommit
   case tablesBeforeCommit, topicDeletedBeforeCommit, transactionEndedBeforeCommit, uncommittedCompacted
 
@@ -37,6 +39,7 @@ enum PlantedBug: CaseIterable {
     case .tablesBeforeCommit, .topicDeletedBeforeCommit, .transactionEndedBeforeCommit: .replay
     case .epochNotStored, .acceptOldEpoch, .truncationNotSynced, .activationSkipsIdlePartition: .finality
     case .readWithoutBarrier, .barrierBeforeOwnCommit: .freshness
+    case .probeTrusted, .epochsWithoutChecksum: .liveness
     default: .durability
     }
   }
@@ -52,6 +55,8 @@ extension Simulation {
     }
     func cyclePower(_ node: SimulatedNode) {
       powerOff(node)
+      // These schedules need a winner that takes no tails, like one whose log was confirmed.
+      node.standing = .confirmed
       start(node)
     }
     run(for: 3000) { leader != nil }
@@ -78,7 +83,7 @@ extension Simulation {
       write()
       powerOff(a)
       cyclePower(c)
-      c.etcdLink = .cut
+      c.etcdLink = .losesSwaps
       start(b)
       run(for: 4000)
 
@@ -90,7 +95,7 @@ extension Simulation {
       powerOff(c)
       cyclePower(a)
       reconnect(a)
-      b.etcdLink = .cut
+      b.etcdLink = .losesSwaps
       run(for: 5000) { leader != nil }
       write()
       start(c)
@@ -130,7 +135,7 @@ extension Simulation {
       // A loses a record that the others have, and wins again.
       a.diskHangs = true
       write()
-      (b.etcdLink, c.etcdLink) = (.cut, .cut)
+      (b.etcdLink, c.etcdLink) = (.losesSwaps, .losesSwaps)
       cyclePower(a)
       run(for: 4000) { leader != nil }
       write()
@@ -141,7 +146,7 @@ extension Simulation {
       isolate(a)
       write()
       run(for: 3000) { leader?.node === b }
-      (a.etcdLink, c.etcdLink) = (.working, .cut)
+      (a.etcdLink, c.etcdLink) = (.working, .losesSwaps)
       reconnect(a)
       run(for: 3000) { stored.inSync.count == 3 }
       powerOff(b)
@@ -216,7 +221,7 @@ extension Simulation {
       run(for: 1500)
 
     case .shrinkBelowMinimum:
-      (b.etcdLink, c.etcdLink) = (.cut, .cut)
+      (b.etcdLink, c.etcdLink) = (.losesSwaps, .losesSwaps)
       isolate(a)
       run(for: 1500)
       write()
@@ -225,6 +230,12 @@ extension Simulation {
     case .sameIDAfterEmptiedDisk:
       write()
       emptyDisk(of: b)
+
+    case .claimTrusted, .probeTrusted, .epochsWithoutChecksum:
+      // All nodes stop, and B campaigns first.
+      for _ in 0..<3 { write() }
+      for node in nodes { if bug == .claimTrusted { powerOff(node) } else { restart(node, because: "it was stopped") } }
+      lie(bug == .claimTrusted ? .lostTail : bug == .probeTrusted ? .changedLeadership : .changedEpoch, on: b, partition: 0)
 
     case .noResetAfterPurge:
       // C is away while a key is deleted and its tombstone is removed.

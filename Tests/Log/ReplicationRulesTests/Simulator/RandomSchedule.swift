@@ -4,7 +4,7 @@ import LogReplication
 final class RandomSchedule {
   private enum Fault: CaseIterable {
     case isolation, oneWayCut, closedStream, slowNetwork
-    case pause, restart, powerFailure, powerFailureOfAll, hungDisk, emptiedDisk
+    case pause, restart, powerFailure, powerFailureOfAll, hungDisk, slowDisk, emptiedDisk, lyingDisk
     case etcdCut, etcdOutage, heldSwaps, lostResponses, slowEtcd, staleReads
     case handOver, rosterChange
   }
@@ -69,6 +69,11 @@ final class RandomSchedule {
     }
   }
 
+  /// One disk fails at a time.
+  private func mayLose(_ node: SimulatedNode) -> Bool {
+    simulation.survivesLoss(of: node) && !simulation.nodes.contains(where: \.hasLied)
+  }
+
   private func injectFault(on node: SimulatedNode) {
     let (simulation, fault) = (simulation, faults[simulation.number(0...faults.count - 1)])
     let duration = simulation.number(simulation.chance(40) ? 1...600 : 600...6000)
@@ -109,8 +114,16 @@ final class RandomSchedule {
     case .hungDisk:
       node.diskHangs = true
       later { _ in node.diskHangs = false }
+    case .slowDisk:
+      node.syncDelay = simulation.number(20...400)
+      later { _ in node.syncDelay = 0 }
+    case .lyingDisk:
+      guard mayLose(node) else { return }
+      (simulation.chance(50) ? simulation.nodes : [node]).forEach(powerOff)
+      let lie = DiskLie.allCases[simulation.number(0...DiskLie.allCases.count - 1)]
+      simulation.lie(lie, on: node, partition: simulation.number(0...SimulatedPartition.count - 1))
     case .emptiedDisk:
-      guard simulation.survivesLoss(of: node) else { return }
+      guard mayLose(node) else { return }
       simulation.emptyDisk(of: node)
       later { $0.start(node) }
     case .etcdCut: setLink(of: [node], to: .cut)
@@ -128,7 +141,7 @@ final class RandomSchedule {
     case .handOver:
       if let term = simulation.leader { term.node.process?.perform(term.handOver) }
     case .rosterChange:
-      guard let term = simulation.leader, term.node !== node else { return }
+      guard let term = simulation.leader, term.node !== node, !simulation.nodes.contains(where: \.hasLied) else { return }
       term.changeRoster { $0.nodes.removeAll { $0.id == node.id } }
       later { $0.leader?.changeRoster { if $0[node.id] == nil { $0.nodes.append(rosterEntry(node.index)) } } }
     }

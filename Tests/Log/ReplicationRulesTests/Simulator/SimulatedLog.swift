@@ -32,6 +32,8 @@ final class SimulatedPartition {
   let index: Int
   /// By offset; nil where retention or compaction has removed the record.
   var records: [SimulatedRecord?] = []
+  /// The offsets of damaged batches, which stop the partition.
+  var holes: Set<Int> = []
   var first = 0
   var synced = 0
   var highWatermark = 0
@@ -73,6 +75,13 @@ final class SimulatedPartition {
     (synced, commitLimit) = (min(synced, offset), highWatermark)
   }
 
+  /// Loses synced records of the last segment.
+  func lose(from offset: Int) {
+    let offset = min(end, max(offset, sealed, purgedEnd))
+    (highWatermark, holes) = (min(highWatermark, offset), holes.filter { $0 < offset })
+    truncate(to: offset)
+  }
+
   func reset(_ reset: PartitionReset) {
     let start = Int(reset.start)
     records = Array(repeating: nil, count: start)
@@ -89,7 +98,7 @@ final class SimulatedPartition {
   /// Runs retention or compaction on the committed records before an offset.
   func maintain(before limit: Int, sparesUncommitted: Bool) {
     let limit = min(limit, sparesUncommitted ? highWatermark : end)
-    guard limit > first else { return }
+    guard limit > first, holes.isEmpty else { return }
     sealed = max(sealed, limit)
     var newerKeys = Set<Int>()
     for offset in (first..<limit).reversed() {

@@ -20,6 +20,7 @@ struct SimulatedAppend {
   /// The follower's reads that end when it has stored this message.
   var reads: [() -> Void] = []
   var asksToCampaign = false
+  var isCurrent = false
 }
 
 /// A node's process: the counterpart of `PeerReplicator` and `FollowerStream`.
@@ -31,6 +32,8 @@ final class SimulatedProcess {
   var isStopping = false
 
   private var election: Election
+  private var comparison: LogComparison?
+  private var reported: [PeerID: [FollowerPartition]] = [:]
   private var hasWon = false
   private var isSuccessor = false
   /// The events that wait for the end of a pause; nil if it is not paused.
@@ -68,7 +71,7 @@ final class SimulatedProcess {
 
   /// Calls `work` when the disk has done a write and a sync.
   func afterSync(_ work: @escaping () -> Void) {
-    after(node.diskHangs ? 100 : simulation.delay()) { [self] in node.diskHangs ? afterSync(work) : work() }
+    after(node.diskHangs ? 100 : simulation.delay() + node.syncDelay) { [self] in node.diskHangs ? afterSync(work) : work() }
   }
 
   /// Breaks the cycles of references of a process that has ended.
@@ -89,6 +92,7 @@ final class SimulatedProcess {
       noteLeader()
       stream.send(to: stream.leader) { stream.leader.term?.noteKeepalive(on: stream) }
     }
+    heal()
     follow()
     campaign()
   }
@@ -102,6 +106,20 @@ final class SimulatedProcess {
       }
     }
     probe(nil)
+  }
+
+  private var isDamaged: Bool { node.partitions.contains { !$0.holes.isEmpty } }
+
+  private func noteHint(_ value: Leadership) {
+    guard value.version > known.version else { return }
+    if bug == .probeTrusted { observe(value) } else { simulation.read(for: self, observe) }
+  }
+
+  func takeNewID() {
+    simulation.history.require(node.hasLied, .durability, "\(node.name) has to take a new id")
+    node.own = Leadership.Member(replica: UUID(version4: &simulation.random), node: node.id)
+    election.own = node.own
+    stream?.close(by: self)
   }
 
   func observe(_ value: Leadership) {
@@ -131,7 +149,7 @@ final class SimulatedProcess {
   // MARK: Elections
 
   private func campaign() {
-    if hasWon || node.diskHangs { return }
+    if hasWon || node.diskHangs || isDamaged { return }
     act(on: exchange(&isSuccessor, with: false) ? election.takeOver() : election.tick(now: now))
   }
 
@@ -166,11 +184,11 @@ final class SimulatedProcess {
     for other in others {
       simulation.send(from: node, to: other) { [self] peer in
         guard peer.accepts(node) else { return }
-        peer.observe(value)
+        peer.noteHint(value)
         let (value, opinion) = (peer.known, isCandidate ? peer.opinion : nil)
         simulation.send(from: other, to: node) { [self] receiver in
           guard receiver === self else { return }
-          observe(value)
+          noteHint(value)
           if let opinion { opinions.append(opinion) }
           if opinions.count == others.count { completion.take()?(opinions) }
         }
@@ -197,13 +215,46 @@ final class SimulatedProcess {
       }
       store(epoch: value.epoch)
       simulation.note("\(node.name) leads epoch \(value.epoch)")
-      let term = SimulatedTerm(value, absent: absent, of: self)
+      comparison = LogComparison(
+        value, standing: bug == .claimTrusted ? .confirmed : node.standing, absent: absent, timing: simulation.timing, now: now)
+      probe(nil)
+      completeLog(value, absent: absent)
+    }
+  }
+
+  private func completeLog(_ value: Leadership, absent: Set<PeerID>) {
+    guard known.epoch == value.epoch else { return simulation.restart(node, because: "a later leader was elected") }
+    let own = Dictionary(uniqueKeysWithValues: node.partitions.map { (key($0.index), $0.progress) })
+    switch comparison?.next(own, now: now) ?? .lead {
+    case .wait: break
+    case .stepDown(let reason): return simulation.restart(node, because: reason)
+    case .stop: simulation.history.require(false, .durability, "no node has the committed records")
+    case .take(let tails, let id):
+      if let other = reachable.first(where: { $0.node.id == id }), other.states == reported[id], !other.isDamaged {
+        take(tails[0], from: other.node)
+      } else {
+        comparison?.forget(id)
+      }
+    case .lead:
+      let term = SimulatedTerm(value, absent: absent.filter { comparison?.hasHeard($0) != true }, of: self)
       self.term = term
       term.state.observe(known)
-      probe(nil)
       term.update()
-      simulation.onTransition(node)
+      return simulation.onTransition(node)
     }
+    after(10) { self.completeLog(value, absent: absent) }
+  }
+
+  private var states: [FollowerPartition] { node.partitions.map { FollowerPartition($0.progress) } }
+
+  /// Takes a follower's `Follow`.
+  private func serve(_ member: Leadership.Member, epoch: Int32, _ states: [FollowerPartition], on stream: SimulatedStream) {
+    if let term { return term.admit(member, epoch: epoch, states, on: stream) }
+    if epoch <= known.epoch && accepts(stream.follower.node) {
+      reported[member.node] = states
+      comparison?.heard(member, Dictionary(uniqueKeysWithValues: states.enumerated().map { (key($0), $1) }))
+    }
+    stream.close(by: self)
   }
 
   private func store(epoch: Int32) {
@@ -213,7 +264,7 @@ final class SimulatedProcess {
   // MARK: Following
 
   private func follow() {
-    guard stream == nil, !hasWon, !isStoring, known.leader.node != node.id,
+    guard stream == nil, !hasWon, !isStoring, !isDamaged, known.leader.node != node.id,
       let leader = simulation.node(known.leader.node).process, accepts(leader.node)
     else { return }
     if bug == .truncateToHighWatermark {
@@ -223,11 +274,7 @@ final class SimulatedProcess {
     let stream = SimulatedStream(from: self, to: leader, in: simulation)
     self.stream = stream
     let (own, epoch) = (node.own, bug == .acceptOldEpoch ? 0 : node.storedEpoch)
-    let states = node.partitions.map { FollowerPartition($0.progress) }
-    stream.send(to: leader) {
-      guard let term = leader.term else { return stream.close(by: leader) }
-      term.admit(own, epoch: epoch, states, on: stream)
-    }
+    stream.send(to: leader) { [states] in leader.serve(own, epoch: epoch, states, on: stream) }
   }
 
   func noteEnd(of ended: SimulatedStream) {
@@ -301,6 +348,7 @@ final class SimulatedProcess {
       }
       guard self.stream === stream else { return }
       if bug != .acknowledgeBeforeSync { acknowledge(ends, barrier: append.barrier, on: stream) }
+      if append.isCurrent { node.standing = .confirmed }
       for read in append.reads { read() }
       if append.asksToCampaign {
         isSuccessor = true

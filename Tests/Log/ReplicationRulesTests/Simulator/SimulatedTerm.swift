@@ -175,7 +175,7 @@ final class SimulatedTerm {
     guard node.partitions.allSatisfy({ $0.highWatermark == $0.end }) else { return }
     simulation.note("\(node.name) is active")
     simulation.history.noteActivation(of: node, epoch: epoch)
-    isServing = true
+    (isServing, node.standing) = (true, .confirmed)
   }
 
   private func send(_ swap: LeadershipSwap) {
@@ -220,6 +220,10 @@ final class SimulatedTerm {
     guard process.isAlive, process.accepts(stream.follower.node), epoch <= self.epoch else {
       return stream.close(by: process)
     }
+    if zip(states, node.partitions).contains(where: { $0.relation(to: $1.progress) == .contradicts }) {
+      simulation.note("\(stream.follower.node.name) contradicts \(node.name)")
+      return stream.close(by: process)
+    }
     let starts = node.partitions.map { log in
       var progress = log.progress
       if bug == .noResetAfterPurge { progress.purgedEnd = 0 }
@@ -236,11 +240,7 @@ final class SimulatedTerm {
         stream.follower.begin(epoch: epoch, starts: starts, highWatermarks: highWatermarks)
       }
       update()
-    case .needsNewID:
-      // No simulated disk loses records and keeps its id, but a `Follow` may be older than the follower's last stream.
-      stream.send(to: stream.follower) { [simulation] in
-        simulation.history.require(false, .durability, "\(stream.follower.node.name) has to take a new id")
-      }
+    case .needsNewID: stream.send(to: stream.follower, stream.follower.takeNewID)
     case .later: stream.close(by: process)
     }
   }
@@ -275,6 +275,7 @@ final class SimulatedTerm {
       else { return }
       append.asksToCampaign = exchange(&follower.asksToCampaign, with: false)
       (follower.isDue, follower.sentBarrier) = (false, append.barrier)
+      append.isCurrent = isComplete && isServing
       follower.unacknowledged += 1
       state.sent(to: follower.member.replica, isComplete: isComplete || bug?.forgesJoin == true, now: now)
       stream.send(to: stream.follower) { [append] in stream.follower.receive(append) }

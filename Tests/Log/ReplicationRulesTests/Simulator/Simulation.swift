@@ -1,5 +1,6 @@
 import Core
 import LibP2P
+import Log
 import LogReplication
 import Runtime
 import TestKit
@@ -10,6 +11,8 @@ final class SimulatedNode {
     case working
     /// Requests are lost.
     case cut
+    /// Only swaps are lost.
+    case losesSwaps
     /// Reads work, but swaps time out and are applied at `releaseSwaps`.
     case holdsSwaps
     /// Swaps are applied, and time out.
@@ -23,7 +26,12 @@ final class SimulatedNode {
   /// The value with which its next process starts.
   var cached: Leadership
   var process: SimulatedProcess? { didSet { oldValue?.dispose() } }
+  var standing = LogStanding.closedCleanly { didSet { if standing == .confirmed { hasLied = false } } }
+  /// True from a lie of its disk until its log is confirmed again.
+  var hasLied = false
   var diskHangs = false
+  /// The milliseconds that a sync takes in addition.
+  var syncDelay = 0
   var etcdLink = EtcdLink.working
   /// The nodes that its messages do not reach.
   var unreachable: Set<Int> = []
@@ -36,7 +44,7 @@ final class SimulatedNode {
 
 /// A cluster on one thread, with a clock in milliseconds, a network and an etcd. A seed determines everything that happens in it.
 ///
-/// The nodes make their decisions with the real `Election`, `LeaderState` and `StreamStart`. `SimulatedProcess` and
+/// The nodes make their decisions with the real `Election`, `LogComparison`, `LeaderState` and `StreamStart`. `SimulatedProcess` and
 /// `SimulatedTerm` take the place of the classes that do the I/O, and must change when these do.
 final class Simulation {
   private final class Event {
@@ -151,7 +159,7 @@ final class Simulation {
   func checkMembers() {
     let members = nodes.filter { stored.inSync.contains($0.own) }
     history.require(!members.isEmpty, .durability, "no member of the in-sync set is left")
-    for node in members {
+    for node in members where !node.hasLied {
       history.require(
         history.isComplete(node), .durability, "the member \(node.name) lacks a committed record")
     }
@@ -175,7 +183,7 @@ final class Simulation {
     }
     process.after(timing.requestTimeout(afterFailures: failures).simulated) { finish(.unknown) }
     let (request, node, link) = (Request(swap), process.node, process.node.etcdLink)
-    if link == .cut { return }
+    if link == .cut || link == .losesSwaps { return }
     requests.append(request)
     onTransition(node)
     if link == .holdsSwaps { return request.isHeld = true }
@@ -258,6 +266,7 @@ final class Simulation {
   /// Ends a node's process, whose streams the kernel closes, and starts the next one.
   func restart(_ node: SimulatedNode, because reason: String) {
     guard let process = node.process.take() else { return }
+    if node.standing == .confirmed { node.standing = .closedCleanly }
     note("\(node.name) restarts: \(reason)")
     for stream in streams { stream.close(by: process) }
     after(number(20...300)) { [unowned self] in start(node) }
@@ -272,7 +281,7 @@ final class Simulation {
       }
     }
     for log in node.partitions { log.losePower { losesAll ? $0.lowerBound : number($0) } }
-    node.diskHangs = false
+    (node.diskHangs, node.standing) = (false, .claim)
     checkMembers()
   }
 
@@ -290,7 +299,7 @@ final class Simulation {
   /// True if a member remains without this node's disk, whichever of the swaps under way is executed.
   func survivesLoss(of node: SimulatedNode) -> Bool {
     ([stored] + requests.map(\.swap).filter { $0.old == stored }.map(\.new)).allSatisfy { value in
-      nodes.contains { $0 !== node && value.inSync.contains($0.own) && value.roster[$0.id] != nil }
+      nodes.contains { $0 !== node && !$0.hasLied && value.inSync.contains($0.own) && value.roster[$0.id] != nil }
     }
   }
 
@@ -302,13 +311,13 @@ final class Simulation {
     (onTransition, latency, etcdDelay, hasStaleReads) = ({ _ in }, 3, 0, false)
     releaseSwaps(shuffled: true)
     for node in nodes {
-      (node.unreachable, node.diskHangs, node.etcdLink) = ([], false, .working)
+      (node.unreachable, node.diskHangs, node.syncDelay, node.etcdLink) = ([], false, 0, .working)
       node.process?.resume()
       start(node)
     }
     requireWrite(within: 10_000)
-    // A node that was removed often waits 10 s before it joins again.
-    let deadline = time + 15_000
+    // A node that was removed as slow waits 30 s before it joins an idle cluster again.
+    let deadline = time + 35_000
     while time < deadline && history.violation == nil && !hasConverged {
       let missing = nodes.filter { leader?.state.roster[$0.id] == nil }
       leader?.changeRoster { $0.nodes += missing.map { rosterEntry($0.index) } }

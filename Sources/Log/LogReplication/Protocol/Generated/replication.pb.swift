@@ -178,7 +178,7 @@ public struct Varve_Replication_V1_Probe: Protobuf.Message {
     set { self._cluster = newValue.isEmpty ? nil : newValue }
   }
 
-  /// The newest value that the sender knows.
+  /// The newest value that the sender knows. A newer one than its own makes the receiver ask etcd.
   public var leadership: Varve_Replication_V1_Leadership {
     get { self._leadership?.value ?? Varve_Replication_V1_Leadership() }
     set { self._leadership = Protobuf.ProtobufBox(newValue) }
@@ -267,7 +267,21 @@ public struct Varve_Replication_V1_FollowerPartition: Protobuf.Message {
 
   public var purgedEnd: Int64 = 0
 
+  public var deletedBefore: Int64 = 0
+
+  /// The history of its leaders.
+  public var epochs: Varve_Replication_V1_Epochs {
+    get { self._epochs ?? Varve_Replication_V1_Epochs() }
+    set { self._epochs = newValue }
+  }
+  public var hasEpochs: Bool { self._epochs != nil }
+  public mutating func clearEpochs() { self._epochs = nil }
+
+  /// True if it takes no records, because it is damaged or a write has failed.
+  public var isStopped: Bool = false
+
   private var _partition: Varve_Replication_V1_PartitionKey?
+  private var _epochs: Varve_Replication_V1_Epochs?
 
   public init() {}
 
@@ -277,6 +291,9 @@ public struct Varve_Replication_V1_FollowerPartition: Protobuf.Message {
     .plain(3, .int32, MemoryLayout<Self>.offset(of: \.lastEpoch)),
     .plain(4, .int64, MemoryLayout<Self>.offset(of: \.highWatermark)),
     .plain(5, .int64, MemoryLayout<Self>.offset(of: \.purgedEnd)),
+    .plain(6, .int64, MemoryLayout<Self>.offset(of: \.deletedBefore)),
+    .optional(7, Varve_Replication_V1_Epochs.self, MemoryLayout<Self>.offset(of: \._epochs)),
+    .plain(8, .bool, MemoryLayout<Self>.offset(of: \.isStopped)),
   ])
 }
 
@@ -324,6 +341,9 @@ public struct Varve_Replication_V1_Append: Protobuf.Message {
   /// Asks the follower to take over.
   public var campaign: Bool = false
 
+  /// True if the leader leaves out a partition that is damaged. The follower's copy of that partition is then not confirmed.
+  public var isPartial: Bool = false
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.replication.v1.Append", [
@@ -332,6 +352,7 @@ public struct Varve_Replication_V1_Append: Protobuf.Message {
     .plain(3, .bool, MemoryLayout<Self>.offset(of: \.isCurrent)),
     .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.read)),
     .plain(5, .bool, MemoryLayout<Self>.offset(of: \.campaign)),
+    .plain(6, .bool, MemoryLayout<Self>.offset(of: \.isPartial)),
   ])
 }
 
@@ -467,6 +488,80 @@ public struct Varve_Replication_V1_Acknowledge: Protobuf.Message {
     .repeated(2, Varve_Replication_V1_Position.self, MemoryLayout<Self>.offset(of: \.ends)),
     .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.barrier)),
     .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.read)),
+  ])
+}
+
+/// Asks any node for the first batches of a range of a partition.
+public struct Varve_Replication_V1_Fetch: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var generation: ByteBuffer {
+    get { self._generation ?? ByteBuffer() }
+    set { self._generation = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var partition: Varve_Replication_V1_PartitionKey {
+    get { self._partition ?? Varve_Replication_V1_PartitionKey() }
+    set { self._partition = newValue }
+  }
+  public var hasPartition: Bool { self._partition != nil }
+  public mutating func clearPartition() { self._partition = nil }
+
+  public var start: Int64 = 0
+
+  public var end: Int64 = 0
+
+  private var _generation: ByteBuffer?
+  private var _partition: Varve_Replication_V1_PartitionKey?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.replication.v1.Fetch", [
+    .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._generation)),
+    .optional(2, Varve_Replication_V1_PartitionKey.self, MemoryLayout<Self>.offset(of: \._partition)),
+    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.start)),
+    .plain(4, .int64, MemoryLayout<Self>.offset(of: \.end)),
+  ])
+}
+
+/// The response to `Fetch`. A node that lacks the partition ends the stream instead.
+public struct Varve_Replication_V1_Copy: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// It has no batches if the node has no intact copy of the first offset.
+  public var update: Varve_Replication_V1_PartitionUpdate {
+    get { self._update?.value ?? Varve_Replication_V1_PartitionUpdate() }
+    set { self._update = Protobuf.ProtobufBox(newValue) }
+  }
+  public var hasUpdate: Bool { self._update != nil }
+  public mutating func clearUpdate() { self._update = nil }
+
+  /// The base offset of the segment with the node's first record.
+  public var first: Int64 = 0
+
+  public var end: Int64 = 0
+
+  public var purgedEnd: Int64 = 0
+
+  /// Set if the node is the active leader, and knows of no damage in the partition.
+  public var leaderEpoch: Int32 {
+    get { self._leaderEpoch ?? 0 }
+    set { self._leaderEpoch = newValue }
+  }
+  public var hasLeaderEpoch: Bool { self._leaderEpoch != nil }
+  public mutating func clearLeaderEpoch() { self._leaderEpoch = nil }
+
+  private var _update: Protobuf.ProtobufBox<Varve_Replication_V1_PartitionUpdate>?
+  private var _leaderEpoch: Int32?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.replication.v1.Copy", [
+    .boxed(1, Varve_Replication_V1_PartitionUpdate.self, MemoryLayout<Self>.offset(of: \._update)),
+    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.first)),
+    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.end)),
+    .plain(4, .int64, MemoryLayout<Self>.offset(of: \.purgedEnd)),
+    .optional(5, .int32, MemoryLayout<Self>.offset(of: \._leaderEpoch)),
   ])
 }
 

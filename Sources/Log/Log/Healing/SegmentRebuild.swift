@@ -1,0 +1,117 @@
+import Core
+import Disk
+import Observability
+import Runtime
+
+/// Writes a damaged segment again, from its own intact batches and from those of other copies.
+///
+/// The damaged file stays until the new one is complete, because other nodes may need its intact batches.
+///
+/// `@unchecked Sendable`: one task uses it, and waits for each of its steps on the blocking pool.
+final class SegmentRebuild: @unchecked Sendable {
+  let own: IntactBatches
+  /// The first offset that the new file lacks.
+  private(set) var next: Int64
+  private(set) var fetchedBytes = 0
+  /// The partition of the active leader, if the leader could not continue the new file.
+  private(set) var authority: ReplicaProgress?
+
+  private let partition: Partition
+  private var sources: [CopySource?]
+  private var output: CleanedSegment
+  private var gaps: KnownGaps
+  /// The offset after the last batch of the new file, which is before `next` in a gap.
+  private var written: Int64
+  private var isSparse = false
+
+  private var base: Int64 { own.offsets.lowerBound }
+  private var directory: SegmentDirectory { partition.directory }
+
+  /// It blocks.
+  init(segment base: Int64, of partition: Partition, from sources: [CopySource]) throws(FileError) {
+    let own = try IntactBatches(inSegment: base, of: partition)
+    let output = try CleanedSegment(partition.directory, base: base)
+    self.output = output
+    (self.own, self.partition, self.sources) = (own, partition, sources)
+    (next, written, gaps) = (base, base, own.gaps)
+  }
+
+  /// Returns the first offsets that no copy has; nil if the new file is complete.
+  func run() async throws(LogError) -> Range<Int64>? {
+    let end = own.offsets.upperBound
+    while next < end {
+      if Task.isCancelled { throw .cancelled }
+      let (from, rest) = (next, own.runs.filter { $0.offsets.upperBound > next })
+      let certain = rest.first(where: \.isCertain)?.offsets.lowerBound ?? end
+      if certain > from { try await fetch(from..<certain) }
+      if next > from { continue }
+      try await partition.onPool { [self] () throws(FileError) in
+        if let batches = try own.read(from..<end) { try append(batches, before: end) }
+      }
+      if gaps.allow(LogOffset(end), after: LogOffset(next)) { next = end }
+      if next == from { return from..<(rest.map(\.offsets.lowerBound).first { $0 > from } ?? end) }
+    }
+    return nil
+  }
+
+  /// Appends the first batches of a range from the first source that has them.
+  private func fetch(_ range: Range<Int64>) async throws(LogError) {
+    authority = nil
+    for index in sources.indices where next == range.lowerBound {
+      guard let source = sources[index] else { continue }
+      let copy: PartitionCopy
+      do { copy = try await source(range) } catch {
+        partition.shared.logger.debug("fetching records failed", ["cause": .error(error)])
+        sources[index] = nil
+        continue
+      }
+      let limit = min(range.upperBound, partition.progress.mixableEnd(with: copy.progress, from: next))
+      try await partition.onPool { [self] () throws(FileError) in try append(copy.batches, before: limit) }
+      fetchedBytes += copy.batches.count
+      if next == range.lowerBound {
+        if copy.isAuthoritative { authority = copy.progress }
+      } else if gaps.ranges.count + copy.gaps.ranges.count <= KnownGaps.rangesMaximum {
+        gaps = gaps.union(copy.gaps.ranges)
+      }
+    }
+  }
+
+  /// Appends batches for as long as they are valid and fit.
+  private func append(_ batches: ByteBuffer, before limit: Int64) throws(FileError) {
+    var rest = batches
+    while next < limit, let header = BatchDetector.header(rest), header.baseOffset >= next,
+      let batch = try? RecordBatch(validating: rest.split(min(header.totalBytes, rest.count)))
+    {
+      if header.baseOffset >= limit { return next = limit }
+      guard header.nextOffset <= limit, header.lastOffset - base <= IndexBuilder.relativeOffsetMaximum,
+        output.bytes + header.totalBytes <= Int32.max
+      else { return }
+      try append(batch)
+    }
+  }
+
+  private func append(_ batch: RecordBatch) throws(FileError) {
+    if batch.header.baseOffset > written { isSparse = true }
+    try output.append(batch)
+    (next, written) = (batch.header.nextOffset, batch.header.nextOffset)
+  }
+
+  /// Replaces the damaged file by the new one.
+  func install() async throws(LogError) {
+    // A segment ends with its last offset, even if the other node's compaction has removed that record.
+    let isShort = written < next && !gaps.allow(LogOffset(next), after: LogOffset(written))
+    let last = isShort ? try RecordBatch(read: [], before: next) : nil
+    try await partition.onPool { [self] () throws(FileError) in
+      if let last { try append(last) }
+      try output.finish()
+      if isSparse { try partition.table.announceCompaction(before: next) }
+      if gaps != own.gaps { try gaps.store(in: directory) }
+      for path in [directory.index(base), directory.timeIndex(base)] where try directory.files.exists(path) {
+        try directory.files.remove(path)
+      }
+      try directory.files.renameDurably(directory.cleaned(base), to: directory.log(base))
+      partition.table.recordRebuilt(base, bytes: output.bytes)
+      try IndexFiles.replace(directory, with: output.index)
+    }
+  }
+}

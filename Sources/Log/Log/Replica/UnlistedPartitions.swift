@@ -1,0 +1,70 @@
+import Core
+import Disk
+import Observability
+import Runtime
+
+/// In a cluster, a difference between the topic list and the directories needs no operator. A missing partition begins empty, and
+/// is copied again. A directory that the list does not explain stays, and is used again when the list has caught up.
+extension EventLogOpener {
+  /// Gives each listed partition its own directory. Returns true if one of them had none.
+  func restoreDirectories(_ survey: TopicDirectories.Survey, _ catalogue: EventLogCatalogue) throws(LogError) -> Bool {
+    let listed = Set(survey.topics.flatMap(\.partitions))
+    let strangers = survey.misplaced.map(\.found) + survey.unknown.filter { listed.contains($0.partition) }
+    for found in strangers { try moveAway(found) }
+    let missing = listed.intersection(survey.missing + strangers.map(\.partition))
+    for entry in survey.topics {
+      for id in entry.partitions where missing.contains(id) {
+        shared.logger.warning("partition missing, to be copied from another node", ["partition": .describing(id)])
+        try createOrReuse(id, topicID: entry.id, catalogue)
+      }
+    }
+    return !missing.isEmpty
+  }
+
+  /// Creates the directory of a partition, unless a replicated log still has one with its records.
+  func createOrReuse(_ id: PartitionID, topicID: UUID, _ catalogue: EventLogCatalogue) throws(LogError) {
+    guard let replica = shared.replica else { return try directories.create(id, topicID: topicID, catalogue) }
+    if let found = try directories.clearUnlessUsed(id) {
+      if found.topicID == topicID { return replica.doubt() }
+      try moveAway(found)
+    }
+    let isBack = try LogError.wrapFileErrors { () throws(FileError) in
+      guard try shared.files.exists(place(of: id, topicID)) else { return false }
+      // The stored history may be that of another topic of this name.
+      shared.epochs[id] = nil
+      try shared.epochs.store()
+      try shared.files.renameDurably(place(of: id, topicID), to: directories.directory(of: id).path)
+      return true
+    }
+    if isBack { replica.doubt() } else { try directories.create(id, topicID: topicID, catalogue) }
+  }
+
+  /// Frees the name of a directory for another partition.
+  private func moveAway(_ found: TopicDirectories.Found) throws(LogError) {
+    try LogError.wrapFileErrors { () throws(FileError) in
+      let target = try shared.files.unusedPath(place(of: found.partition, found.topicID ?? .zero))
+      try shared.files.renameDurably(found.path, to: target)
+      shared.logger.warning(
+        "directory of another partition moved", ["from": .string(found.path.string), "to": .string(target.string)])
+    }
+  }
+
+  private func place(of id: PartitionID, _ topicID: UUID) -> FilePath { path / "\(topicID)-\(id.index).unlisted" }
+
+  /// Replays the applied part of the topic list, as far as that part can be read. The rest is applied again once the list has healed.
+  func replay(_ list: Partition, of replica: ReplicaState) throws(LogError) -> EventLogCatalogue {
+    var (catalogue, applied) = (EventLogCatalogue(), replica.record.withLock { $0.applied })
+    var reader = try list.reader(from: .beginning)
+    do throws(LogError) { try catalogue.replay(&reader, before: applied) } catch {
+      guard error.isDamage else { throw error }
+    }
+    if reader.nextOffset.value < applied {
+      applied = reader.nextOffset.value
+      shared.logger.warning("topic list incomplete, to be copied from another node", ["offset": .int(Int(applied))])
+      replica.doubt()
+      replica.record.withLock { $0.applied = applied }
+      replica.catalogue.withLock { $0.appliedEnd = applied }
+    }
+    return catalogue
+  }
+}

@@ -1,0 +1,119 @@
+public import LibP2P
+public import Log
+public import Runtime
+
+/// Decides what the winner of an election has to fetch before it leads. It does no I/O.
+///
+/// A member of the in-sync set has synced every committed record, but its disk may have lost some since. So a winner whose log is
+/// not confirmed first hears the other nodes, and takes every tail that may have been committed: all records of a member, and the
+/// committed records of any other node. Until then it changes neither the set nor the log of a follower.
+public struct LogComparison: Sendable {
+  /// A part of another node's partition that the winner lacks.
+  public struct Tail: Hashable, Sendable {
+    public let partition: PartitionKey
+    /// The winner keeps its records before this offset.
+    public let shared: Int64
+    /// Equal to `shared` if only one of the other offsets has to rise.
+    public let end: Int64
+    public let highWatermark: Int64
+    public let deletedBefore: Int64
+  }
+
+  public enum Step: Hashable, Sendable {
+    /// Fetch the tails. Call `exhausted` for each one of which the node cannot give the rest, and `forget` if the node fails.
+    case take([Tail], from: PeerID)
+    /// No node can give the committed records before this offset. Stop the partition, so that the offsets are not used again.
+    case stop(PartitionKey, committed: Int64)
+    case wait(reason: String)
+    case stepDown(reason: String)
+    case lead
+  }
+
+  private struct Report {
+    let member: Leadership.Member
+    let partitions: [PartitionKey: FollowerPartition]
+    /// The winner's ends from which the node could not continue.
+    var exhausted: [PartitionKey: Int64] = [:]
+  }
+
+  private let leadership: Leadership
+  private let standing: LogStanding
+  private let members: [Leadership.Member]
+  /// The times until which the winner waits for the nodes that have responded to its probe.
+  private var deadlines: [PeerID: MonotonicInstant] = [:]
+  private var reports: [Report] = []
+
+  public init(
+    _ leadership: Leadership, standing: LogStanding, absent: Set<PeerID>, timing: ReplicationTiming,
+    now: MonotonicInstant
+  ) {
+    (self.leadership, self.standing) = (leadership, standing)
+    members = leadership.inSync.filter { $0.node != leadership.leader.node && leadership.roster[$0.node] != nil }
+    for node in leadership.roster.dataNodes.map(\.id) where node != leadership.leader.node && !absent.contains(node) {
+      deadlines[node] = now.advanced(by: isMember(node) ? timing.blockage : timing.acknowledgement)
+    }
+  }
+
+  private func isMember(_ node: PeerID) -> Bool { members.contains { $0.node == node } }
+
+  public func hasHeard(_ node: PeerID) -> Bool { reports.contains { $0.member.node == node } }
+
+  /// Takes the state of a node that wants to follow. Such a node takes no more records from an earlier leader.
+  public mutating func heard(_ member: Leadership.Member, _ partitions: [PartitionKey: FollowerPartition]) {
+    forget(member.node)
+    reports.append(Report(member: member, partitions: partitions))
+  }
+
+  public mutating func forget(_ node: PeerID) { reports.removeAll { $0.member.node == node } }
+
+  public mutating func exhausted(_ node: PeerID, _ partition: PartitionKey, at end: Int64) {
+    if let index = reports.firstIndex(where: { $0.member.node == node }) { reports[index].exhausted[partition] = end }
+  }
+
+  /// - Parameter own: the winner's partitions, apart from those that are stopped.
+  public func next(_ own: [PartitionKey: ReplicaProgress], now: MonotonicInstant) -> Step {
+    if standing == .confirmed { return .lead }
+    var (isConfirmed, opponent) = (false, PeerID?.none)
+    for report in reports {
+      let node = report.member.node
+      let pairs = report.partitions.compactMap { key, other in own[key].map { (key: key, own: $0, other: other) } }
+      if pairs.contains(where: { $0.other.relation(to: $0.own) == .contradicts }) {
+        if isMember(node) { opponent = node }
+        continue
+      }
+      let tails = pairs.compactMap { tail(of: $0.key, $0.other, beyond: $0.own, isMember: isMember(node)) }
+      let open = tails.filter { report.exhausted[$0.partition] != own[$0.partition]?.end }
+      if !open.isEmpty { return .take(open.sorted { $0.partition < $1.partition }, from: node) }
+      if tails.isEmpty && members.contains(report.member) { isConfirmed = true }
+    }
+    var awaited = deadlines.filter { now < $1 && !hasHeard($0) }.map(\.key)
+    if awaited.isEmpty, !isConfirmed, let opponent {
+      return .stepDown(reason: "its log contradicts committed records of \(leadership.roster.name(of: opponent))")
+    }
+    if awaited.isEmpty && !isConfirmed && standing == .claim { awaited = members.map(\.node).filter { !hasHeard($0) } }
+    guard awaited.isEmpty else {
+      let names = awaited.map(leadership.roster.name).sorted().joined(separator: " or ")
+      return .wait(
+        reason: "elected, and waiting for \(names), which may have records that this node has lost; "
+          + "if no such node can return, see \"After a disaster\" in the guide to replication")
+    }
+    // The word of one node stops no partition if another node can do without those records.
+    for (key, progress) in own.sorted(by: { $0.key < $1.key }) where !isConfirmed {
+      let committed = reports.filter { isMember($0.member.node) }.compactMap { $0.partitions[key]?.highWatermark }.max()
+      if let committed, committed > progress.end { return .stop(key, committed: committed) }
+    }
+    return .lead
+  }
+
+  private func tail(of key: PartitionKey, _ other: FollowerPartition, beyond own: ReplicaProgress, isMember: Bool) -> Tail? {
+    var (shared, end) = (own.end, own.end)
+    if case .ahead(let from) = other.relation(to: own), isMember || other.highWatermark > from {
+      (shared, end) = (from, isMember ? other.end : other.highWatermark)
+    }
+    // The committed part of the topic list may create partitions, which have to be compared too.
+    let hasTopics = key == .topicList && other.highWatermark > own.highWatermark
+    guard end > shared || hasTopics || other.deletedBefore > own.deletedBefore else { return nil }
+    return Tail(
+      partition: key, shared: shared, end: end, highWatermark: other.highWatermark, deletedBefore: other.deletedBefore)
+  }
+}

@@ -1,0 +1,63 @@
+public import LibP2P
+public import Runtime
+
+/// Finds the nodes that store records much more slowly than the others. It does no I/O.
+///
+/// A follower's time is that of its acknowledgements, and the leader's time is that of its own syncs. Each is compared with the
+/// fastest other follower, so a load that slows all nodes makes none of them slow.
+public struct Pace: Sendable {
+  private struct Node {
+    /// The writes of the present window.
+    var (count, time) = (0, Duration.zero)
+    /// The number of windows in a row that speak against its present state.
+    var streak = 0
+    /// The last window in which a slow node was still slow; nil for other nodes.
+    var lastSlow: MonotonicInstant?
+  }
+
+  private static let window = Duration.seconds(1)
+  private static let windowsUntilSlow = 2
+  /// Returning takes longer and a better time than staying, so that a node does not flap.
+  private static let windowsUntilFast = 10
+  private static let (factorOfSlow, factorOfFast) = (4, 2)
+  /// Without writes a slow node cannot prove itself, and harms nobody.
+  private static let forgottenAfter = Duration.seconds(30)
+
+  private let leader: PeerID
+  private let tolerance: Duration
+  private var nodes: [PeerID: Node] = [:]
+  private var windowStart: MonotonicInstant
+  public private(set) var slow: Set<PeerID> = []
+
+  public init(leader: PeerID, timing: ReplicationTiming, now: MonotonicInstant) {
+    (self.leader, tolerance, windowStart) = (leader, timing.acknowledgement / 100, now)
+  }
+
+  public mutating func note(_ count: Int, writesOf node: PeerID, taking time: Duration) {
+    nodes[node, default: Node()].count += count
+    nodes[node]?.time += time
+  }
+
+  public mutating func tick(now: MonotonicInstant) {
+    let elapsed = now.since(windowStart)
+    if elapsed < Self.window { return }
+    let means = nodes.filter { $1.count > 0 }.mapValues { $0.time / $0.count }
+    for (id, var node) in nodes {
+      let best = means.filter { $0.key != id && $0.key != leader }.values.min()
+      func exceeds(_ factor: Int) -> Bool? {
+        best.flatMap { best in means[id].map { $0 > best * factor + tolerance * factor / Self.factorOfSlow } }
+      }
+      if let since = node.lastSlow {
+        if let isSlow = exceeds(Self.factorOfFast) { (node.streak, node.lastSlow) = isSlow ? (0, now) : (node.streak + 1, since) }
+        if node.streak >= Self.windowsUntilFast || now.since(since) >= Self.forgottenAfter { node = Node() }
+      } else if node.count > 0 {
+        // A copy is given up only if writers spend much of their time waiting for it.
+        node.streak = exceeds(Self.factorOfSlow) == true && node.time * 2 >= elapsed ? node.streak + 1 : 0
+        if node.streak >= Self.windowsUntilSlow { (node.streak, node.lastSlow) = (0, now) }
+      }
+      (node.count, node.time) = (0, .zero)
+      nodes[id] = node
+    }
+    (slow, windowStart) = (Set(nodes.filter { $1.lastSlow != nil }.keys), now)
+  }
+}
