@@ -51,6 +51,7 @@ extension PeerReplicator {
 
   /// Enters the leader's epoch, and removes the records that it lacks. Returns the log's `doubts` as of what the leader was told.
   private func enter(_ epoch: Int32, on connection: PeerStream, _ log: EventLog) async throws -> Int {
+    if log.defect() != nil { await log.heal() }
     try await log.applyCommitted()
     let doubts = log.doubts
     guard let record = log.replica else { preconditionFailure("the log is replicated") }

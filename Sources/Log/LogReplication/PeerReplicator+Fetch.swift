@@ -48,13 +48,17 @@ extension PeerReplicator {
 
   /// Performs the steps of `comparison`, and returns when the node may lead. The log must not change before the term begins.
   func completeLog(_ log: EventLog, epoch: Int32) async throws {
+    var hasHealed = false
     while true {
       try Task.checkCancellation()
       guard election.known.epoch == epoch else { throw ReplicationError("a later leader was elected meanwhile") }
       try await log.applyCommitted()
       let partitions = log.partitionsByKey.filter { $1.status == .open }
       switch comparison?.next(partitions.mapValues(\.progress), now: now) ?? .lead {
-      case .lead: return
+      case .lead:
+        // The other nodes are connected now. A partition that is still damaged afterwards is left out.
+        if log.defect() == nil || exchange(&hasHealed, with: true) { return }
+        await log.heal(isUrgent: true)
       case .stepDown(let reason): throw ReplicationError(reason)
       case .stop(let key, let committed): try await partitions[key]?.noteLoss(before: committed)
       case .wait(let reason):

@@ -15,8 +15,13 @@ enum HealingStep: Sendable {
 
 extension EventLog {
   /// Heals all partitions that need it, as far as the other copies allow.
-  public func heal() async {
-    for partition in partitions where partition.defect != nil { await partition.heal() }
+  ///
+  /// - Parameter isUrgent: true to try again even where the last attempt has only just failed.
+  public func heal(isUrgent: Bool = false) async {
+    for partition in partitions where partition.defect != nil {
+      if isUrgent { partition.nextHealing.withLock { $0 = shared.time.monotonic } }
+      await partition.heal()
+    }
   }
 }
 
@@ -62,7 +67,7 @@ extension Partition {
       // A leader steps down instead, because its followers may have records that reopening removes.
       if leaderEpoch != nil { return }
       try await perform(.reopen(committed: 0))
-    } else if openingFailure != nil {
+    } else if case .malformedFile = openingFailure {
       return try await replaceIfLeaderHasIt(delegate)
     }
     var tried: Set<Int64> = []

@@ -63,11 +63,17 @@ struct PartitionRecovery {
     }
     try manifest?.requirePlace(directory)
     var recovered = try LogError.wrapFileErrors { () throws(FileError) in try recover() }
+    if committed != nil, case .damaged(var damage) = recovered.failure {
+      // Nothing can be read, but healing needs to know the segments.
+      damage.isReplicated = true
+      (recovered.damage, recovered.failure, recovered.writer) = (damage, .damaged(damage), nil)
+    } else if let failure = recovered.failure {
+      throw failure
+    }
     recovered.damage?.isReplicated = committed != nil
     if let damage = recovered.damage {
       logger.error("partition corrupt, now read-only", ["partition": name, "damage": .describing(damage)])
     }
-    if let failure = recovered.failure { throw failure }
     return recovered
   }
 

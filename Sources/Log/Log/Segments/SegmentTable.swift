@@ -272,7 +272,7 @@ final class SegmentTable: BatchSource {
       state.firstOpenTransaction = recovered.firstOpenTransaction
       state.history = recovered.history
       state.aborted = recovered.aborted
-      (state.damage, state.failure) = (recovered.damage, nil)
+      (state.damage, state.failure) = (recovered.damage, recovered.failure)
       state.truncations += 1
       state.checkOrder()
       // The last sync may have succeeded although its result was lost.
