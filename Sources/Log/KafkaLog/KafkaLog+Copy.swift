@@ -35,7 +35,9 @@ extension KafkaLog {
     copy.isAuthoritative = true
     let (start, end) = (range.lowerBound, min(range.upperBound, own.highWatermark))
     let local = ReplicaProgress(first: start, end: start, highWatermark: start, epochs: own.epochs)
-    guard start < end, case .read(var machine) = try PartitionImport.start(partition.id, from: local, to: bounds, isOutdated: false)
+    guard start < end,
+      case .read(var machine) = try PartitionImport.start(
+        partition.id, from: local, to: bounds, isOutdated: false)
     else { return copy }
     let consumer = try consumer()
     return try await withCleanup {
@@ -46,7 +48,8 @@ extension KafkaLog {
         for batch in exchange(&machine.batches, with: []).map(\.batch) where batch.header.baseOffset < end {
           // Kafka has neither the markers of the log's transactions nor their aborted records, which the rest of the partition needs.
           let header = batch.header
-          guard header.nextOffset - header.baseOffset == header.recordCount, !header.attributes.isControl else { return copy }
+          guard header.nextOffset - header.baseOffset == header.recordCount, !header.attributes.isControl
+          else { return copy }
           copy.batches.append(batch.bytes)
         }
       }
@@ -56,16 +59,21 @@ extension KafkaLog {
     }
   }
 
-  private func advance(_ machine: inout PartitionImport, _ bounds: PartitionBounds, with consumer: KafkaConsumer) async throws {
+  private func advance(
+    _ machine: inout PartitionImport, _ bounds: PartitionBounds, with consumer: KafkaConsumer
+  ) async throws {
     if exchange(&machine.needsSeek, with: false) {
       let id = machine.partition
-      try await consumer.assign([KafkaPosition(topic: name(of: id.topic), partition: id.index, offset: machine.seekOffset(bounds))])
+      try await consumer.assign([
+        KafkaPosition(topic: name(of: id.topic), partition: id.index, offset: machine.seekOffset(bounds))
+      ])
     }
     for event in try await consumer.poll(maximum: 4096, within: .milliseconds(100)) {
       switch event {
       case .record(let consumed): try machine.take(consumed.stored, bounds)
       case .end(let end): machine.noteEnd(end.offset)
-      case .failed(_, _, let error): if error.isOffsetOutOfRange && !machine.guessAgain(bounds) { throw error }
+      case .failed(_, _, let error):
+        if error.isOffsetOutOfRange && !machine.guessAgain(bounds) { throw error }
       }
     }
     try machine.complete(bounds)

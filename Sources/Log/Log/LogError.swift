@@ -109,7 +109,8 @@ extension Corruption: CustomStringConvertible {
   public var description: String {
     let finding = "\(partition) is damaged: \(segment) at \(position): expected \(expected), found \(found)"
     if let missing {
-      return "\(finding); no node that responds has an intact copy of the offsets \(missing.lowerBound) to \(missing.upperBound - 1). "
+      return
+        "\(finding); no node that responds has an intact copy of the offsets \(missing.lowerBound) to \(missing.upperBound - 1). "
         + "Start the other nodes, or see \"Records without a good copy\" in the guide to replication"
     }
     return isReplicated

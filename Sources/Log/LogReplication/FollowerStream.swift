@@ -195,7 +195,9 @@ final class FollowerStream: @unchecked Sendable {
     }
     try await log.record(
       parts.compactMap { part in
-        guard let epochs = part.update.epochs, part.reset == nil, let partition = log.partition(part.partition) else { return nil }
+        guard let epochs = part.update.epochs, part.reset == nil,
+          let partition = log.partition(part.partition)
+        else { return nil }
         return (partition, epochs)
       })
     return try await withThrowingTaskGroup(of: (PartitionKey, Int64).self) { group in

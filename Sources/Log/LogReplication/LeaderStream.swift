@@ -183,7 +183,9 @@ final class LeaderStream: @unchecked Sendable {
       // The follower must know a topic before it gets its records.
       let isListed = key == .topicList || cursors[.topicList]?.position ?? 0 >= listEnd
       if !isListed && unreadable.contains(.topicList) { unreadable.insert(key) }
-      if isListed, !unreadable.contains(key), let part = try await nextPart(key, of: partition, withBatches: hasTurn) {
+      if isListed, !unreadable.contains(key),
+        let part = try await nextPart(key, of: partition, withBatches: hasTurn)
+      {
         bytes += part.update.batches.count
         ends[key] = try part.end()
         append.updates.append(part.message)

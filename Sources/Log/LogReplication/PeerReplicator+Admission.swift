@@ -28,9 +28,13 @@ extension PeerReplicator {
       let end = now.advanced(by: timing.poll)
       while term == nil && now < end { try await loop.sleep(for: .milliseconds(5)) }
     }
-    for (key, state) in states where state.isStopped { try await term?.partitions[key]?.stopIfBeyondHealing() }
+    for (key, state) in states where state.isStopped {
+      try await term?.partitions[key]?.stopIfBeyondHealing()
+    }
     var start = try refusal(of: member, follow)
-    if start.refusal.isEmpty, let term, let stream = admit(member, states, to: term, on: connection, response: &start) {
+    if start.refusal.isEmpty, let term,
+      let stream = admit(member, states, to: term, on: connection, response: &start)
+    {
       return await stream.run(after: start)
     }
     if start.refusal.isEmpty { start.refusal = "it is \(comparisonObstacle ?? "not the leader")" }
@@ -41,7 +45,9 @@ extension PeerReplicator {
   private func refusal(of member: Leadership.Member, _ follow: FollowMessage) throws -> StartMessage {
     var response = StartMessage()
     let leadership = term?.state.leadership ?? election.known
-    if comparison == nil || leadership.leader.node != id || term?.isLeading == false || follow.epoch > leadership.epoch {
+    if comparison == nil || leadership.leader.node != id || term?.isLeading == false
+      || follow.epoch > leadership.epoch
+    {
       response.refusal = "it is not the leader"
     } else if try UUID(field: follow.cluster) != configuration.cluster {
       response.refusal = "this node's log belongs to another cluster"
@@ -69,10 +75,13 @@ extension PeerReplicator {
     case .ahead where comparison?.hasHeard(node) != true:
       // The next leader compares its log with that of the node.
       log?.setStanding(.claim, asOf: log?.doubts ?? 0)
-      term?.stepDown("\(election.known.roster.name(of: node)) has committed records of \(partition.id) that this node lacks")
+      term?.stepDown(
+        "\(election.known.roster.name(of: node)) has committed records of \(partition.id) that this node lacks"
+      )
       return "it lacks committed records, and steps down"
     case .ahead, .contradicts:
-      return "its \(partition.id) differs from this node's in records that were committed. Nothing was changed. "
+      return
+        "its \(partition.id) differs from this node's in records that were committed. Nothing was changed. "
         + "Save this node's records with `varve log export`, and replace the node with `varve cluster join --replace`"
     }
   }
@@ -84,7 +93,9 @@ extension PeerReplicator {
     drainInbox()
     let (leadership, states) = (term.state.leadership, reported.filter { term.leftOut[$0.key] == nil })
     for (key, state) in states {
-      guard let partition = term.partitions[key], let reason = objection(to: state, of: member.node, partition) else { continue }
+      guard let partition = term.partitions[key],
+        let reason = objection(to: state, of: member.node, partition)
+      else { continue }
       response.refusal = reason
       return nil
     }

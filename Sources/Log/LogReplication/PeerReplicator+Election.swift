@@ -23,7 +23,8 @@ extension PeerReplicator {
           async let opinions = probe(asCandidate: true)
           let defect = await defect(of: log)
           action = election.probed(
-            await opinions, ends: log.partitionsByKey.mapValues(\.progress.end), defect: defect, isDamaged: log.defect() != nil, now: now)
+            await opinions, ends: log.partitionsByKey.mapValues(\.progress.end), defect: defect,
+            isDamaged: log.defect() != nil, now: now)
         case .swap(let request):
           let outcome = await swap(request, failures: election.failures)
           let before = election.known
@@ -80,7 +81,8 @@ extension PeerReplicator {
       async let announcement = probe(asCandidate: false)
       try await completeLog(log, epoch: leadership.epoch)
       let silent = absent.filter { comparison?.hasHeard($0) != true }
-      let term = LeaderTerm(LeaderState(leadership, absent: silent, timing: timing, now: now), log: log, of: self)
+      let term = LeaderTerm(
+        LeaderState(leadership, absent: silent, timing: timing, now: now), log: log, of: self)
       self.term = term
       term.state.observe(election.known)
       await term.run()

@@ -16,17 +16,21 @@ extension PeerReplicator {
     }
   }
 
-  private func fetch(_ range: Range<Int64>, of key: PartitionKey, from node: PeerID) async throws -> PartitionCopy {
+  private func fetch(_ range: Range<Int64>, of key: PartitionKey, from node: PeerID) async throws
+    -> PartitionCopy
+  {
     try await withStream(to: node, protocol: ReplicationProtocol.fetch) { [self] stream in
       let deadline = now.advanced(by: timing.blockage * 2)
-      try await stream.send(FetchMessage(range, of: key, generation: election.known.generation), until: deadline)
+      try await stream.send(
+        FetchMessage(range, of: key, generation: election.known.generation), until: deadline)
       guard
         let response = try await stream.receive(
           CopyMessage.self, bytesMaximum: ReplicationProtocol.appendBytesMaximum, until: deadline)
       else { throw ReplicationError("\(election.known.roster.name(of: node)) does not have the partition") }
       var copy = try PartitionCopy(response)
       // A leader that was replaced does not know that at once.
-      copy.isAuthoritative = response.hasLeaderEpoch && response.leaderEpoch >= max(election.known.epoch, log?.replica?.epoch ?? 0)
+      copy.isAuthoritative =
+        response.hasLeaderEpoch && response.leaderEpoch >= max(election.known.epoch, log?.replica?.epoch ?? 0)
       return copy
     }
   }
@@ -34,7 +38,8 @@ extension PeerReplicator {
   func answerFetch(_ stream: PeerStream) async throws {
     try requireNode(stream.peer)
     guard
-      let request = try await stream.receive(FetchMessage.self, bytesMaximum: 1024, until: now.advanced(by: timing.blockage)),
+      let request = try await stream.receive(
+        FetchMessage.self, bytesMaximum: 1024, until: now.advanced(by: timing.blockage)),
       try UUID(field: request.generation) == log?.replica?.generation,
       let partition = log?.partition(try PartitionKey(request.partition))
     else { return }
@@ -51,7 +56,9 @@ extension PeerReplicator {
     var hasHealed = false
     while true {
       try Task.checkCancellation()
-      guard election.known.epoch == epoch else { throw ReplicationError("a later leader was elected meanwhile") }
+      guard election.known.epoch == epoch else {
+        throw ReplicationError("a later leader was elected meanwhile")
+      }
       try await log.applyCommitted()
       let partitions = log.partitionsByKey.filter { $1.status == .open }
       switch comparison?.next(partitions.mapValues(\.progress), now: now) ?? .lead {
@@ -66,18 +73,25 @@ extension PeerReplicator {
         _ = await electionDue.wait(until: now.advanced(by: timing.heartbeat))
       case .take(let tails, let node):
         for tail in tails where comparison?.hasHeard(node) == true {
-          if let partition = partitions[tail.partition] { try await take(tail, into: partition, of: log, from: node) }
+          if let partition = partitions[tail.partition] {
+            try await take(tail, into: partition, of: log, from: node)
+          }
         }
       }
     }
   }
 
-  private func take(_ tail: LogComparison.Tail, into partition: Partition, of log: EventLog, from node: PeerID) async throws {
+  private func take(
+    _ tail: LogComparison.Tail, into partition: Partition, of log: EventLog, from node: PeerID
+  ) async throws {
     let name = LoggingValue.string(election.known.roster.name(of: node))
     if tail.shared < tail.end {
       logger.info(
         "fetching records that may have been committed",
-        ["partition": .describing(partition.id), "node": name, "from": .int(Int(tail.shared)), "to": .int(Int(tail.end))])
+        [
+          "partition": .describing(partition.id), "node": name, "from": .int(Int(tail.shared)),
+          "to": .int(Int(tail.end)),
+        ])
     }
     try await partition.truncate(beforeBatchAt: tail.shared)
     while case let own = partition.progress, own.end < tail.end {
@@ -94,12 +108,16 @@ extension PeerReplicator {
           throw ReplicationError("\(partition.id) has lost records")
         }
         let reset = PartitionReset(start: other.first, purgedEnd: other.purgedEnd, epochs: other.epochs)
-        guard try await log.reset(partition, reset) else { throw ReplicationError("the topic list is copied again") }
+        guard try await log.reset(partition, reset) else {
+          throw ReplicationError("the topic list is copied again")
+        }
         continue
       }
       if copy.batches.isEmpty { break }
       var update = PartitionUpdate()
-      (update.batches, update.segmentBase, update.highWatermark) = (copy.batches, copy.segmentBase, tail.highWatermark)
+      (update.batches, update.segmentBase, update.highWatermark) = (
+        copy.batches, copy.segmentBase, tail.highWatermark
+      )
       (update.epochs, update.gaps) = (other.epochs, copy.gaps == .none ? nil : copy.gaps)
       _ = try await partition.append(update)
     }

@@ -118,7 +118,10 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
       let address = try peers.start(listeningAt: configuration.address)
       log?.setDelegate(self)
       updatePeers()
-      tasks = [loop.spawn { await self.readStore() }, loop.spawn { await self.sendHeartbeats() }, loop.spawn { await self.followHints() }]
+      tasks = [
+        loop.spawn { await self.readStore() }, loop.spawn { await self.sendHeartbeats() },
+        loop.spawn { await self.followHints() },
+      ]
       if let log {
         tasks += [
           loop.spawn { await self.keepHealing(log) },

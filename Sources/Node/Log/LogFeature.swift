@@ -44,6 +44,7 @@ package struct LogFeature: NodeFeature {
       }
       try await scope.loops.pool.perform { try cluster.prepareLog(logger: logger) }
       configuration.isReplicated = true
+      configuration.isOnlyCopy = try await scope.loops.pool.perform { try !cluster.hasOtherCopy() }
     }
     // Only a serving node replaces this state later.
     if scope.isServing {
@@ -96,9 +97,11 @@ package struct LogFeature: NodeFeature {
     while true {
       do {
         return try await EventLog.open(
-          configuration, files: LocalFileSystem(), pool: scope.loops.pool, time: scope.time, logger: scope.logger,
+          configuration, files: LocalFileSystem(), pool: scope.loops.pool, time: scope.time,
+          logger: scope.logger,
           registry: scope.metrics)
-      } catch LogError.file(let cause) where cluster != nil && cause.number == .inputOutput {
+      } catch {
+        guard cluster != nil, case .file(let cause) = error, cause.number == .inputOutput else { throw error }
         scope.logger.error("opening the event log failed, trying again", ["cause": .error(cause)])
         scope.health.state = .notReady(reason: cause.description)
         try await scope.time.sleep(for: .seconds(1))
@@ -181,7 +184,8 @@ package struct LogFeature: NodeFeature {
     switch partition.status {
     case .open: return partition.damage.map { .degraded(reason: $0.description) } ?? .ready
     case .stopped(let error) where partition.openingFailure == nil:
-      if case .stopped(_, let cause) = error, cause.isOutOfResources || heals && partition.leaderEpoch == nil {
+      if case .stopped(_, let cause) = error, cause.isOutOfResources || heals && partition.leaderEpoch == nil
+      {
         return .notReady(reason: error.description)
       }
       return .failed(reason: error.description)

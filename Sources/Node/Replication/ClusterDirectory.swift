@@ -181,16 +181,18 @@ struct ClusterDirectory: Sendable {
 
   /// Writes the file `replica` if it is missing or damaged. An empty log takes a new id, and any other one goes on as a claim.
   func prepareLog(logger: Logger) throws {
-    do {
+    do throws(LogError) {
       if try ReplicaRecord.read(in: log, files: files) != nil { return }
-    } catch LogError.malformedFile {
+    } catch {
+      guard case .malformedFile = error else { throw error }
       logger.warning("rewriting damaged file", ["path": .string((log / ReplicaRecord.fileName).string)])
     }
     if try hasPartitions() {
       let (known, own) = (try leadership(), try node().id)
       return try ReplicaRecord.replaceLost(
         in: log, cluster: clusterID(), generation: known.generation,
-        replica: known.inSync.last { $0.node == own }?.replica ?? ClusterFounding.randomID(), epoch: known.epoch, files: files)
+        replica: known.inSync.last { $0.node == own }?.replica ?? ClusterFounding.randomID(),
+        epoch: known.epoch, files: files)
     }
     try files.createDirectories(log)
     try ReplicaRecord(adopting: log, cluster: clusterID(), generation: leadership().generation, files: files)
@@ -219,7 +221,9 @@ struct ClusterDirectory: Sendable {
 
 extension CommandFailure {
   /// Throws if other nodes have copies of a log. A repair would leave a gap that no leader fills, in a node that counts as in sync.
-  package static func requireOnlyCopy(ofLog path: FilePath, otherwise problem: String = "the repair has not been made") throws {
+  package static func requireOnlyCopy(
+    ofLog path: FilePath, otherwise problem: String = "the repair has not been made"
+  ) throws {
     let directory = ClusterDirectory(in: path.parent)
     guard path.name == directory.log.name, try directory.exists,
       try directory.hasOtherCopy()

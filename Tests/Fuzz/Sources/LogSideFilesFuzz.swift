@@ -66,7 +66,9 @@ private func withRightChecksum(_ content: ByteBuffer) -> ByteBuffer {
 }
 
 private func checkReplica(_ content: ByteBuffer) {
-  if let epochs = LogEpochs(parsing: content) { law(ByteBuffer(epochs.text) == content, "the epochs were written otherwise") }
+  if let epochs = LogEpochs(parsing: content) {
+    law(ByteBuffer(epochs.text) == content, "the epochs were written otherwise")
+  }
   guard let record = ReplicaRecord(parsing: content) else { return }
   law(record.epoch >= 0 && record.applied >= 0, "a replica has a negative epoch or offset")
   law(ByteBuffer(record.text) == content, "the replica was written otherwise")

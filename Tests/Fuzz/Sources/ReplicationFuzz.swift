@@ -18,7 +18,8 @@ let replicationFuzz = FuzzTarget(name: "replication") { bytes in
     { _ = try AppendMessage(serializedBytes: $0).updates.map(AppendPart.init) },
     { _ = try [PartitionKey: Int64](AcknowledgeMessage(serializedBytes: $0).ends) },
     { _ = try SocketAddress(Varve_Replication_V1_Relay(serializedBytes: $0).client) },
-    { _ = try FetchMessage(serializedBytes: $0).range() }, { _ = try PartitionCopy(CopyMessage(serializedBytes: $0)) },
+    { _ = try FetchMessage(serializedBytes: $0).range() },
+    { _ = try PartitionCopy(CopyMessage(serializedBytes: $0)) },
   ]
   // A refusal is a valid outcome.
   try? readers[Int(first) % readers.count](message)
@@ -52,7 +53,9 @@ private func readFollow(_ bytes: ByteBuffer) throws {
   ])
   let leader = ReplicaProgress(first: 10, end: 100, highWatermark: 90, purgedEnd: 20, epochs: epochs)
   for state in try FollowMessage(serializedBytes: bytes).states().values {
-    if case .ahead(let shared) = state.relation(to: leader) { law((90...100).contains(shared), "the leader keeps \(shared) records") }
+    if case .ahead(let shared) = state.relation(to: leader) {
+      law((90...100).contains(shared), "the leader keeps \(shared) records")
+    }
     guard case .at(let offset) = StreamStart(follower: state, leader: leader) else { continue }
     law((leader.first...leader.end).contains(offset) && offset <= state.end, "the stream starts at \(offset)")
   }

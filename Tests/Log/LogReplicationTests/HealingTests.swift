@@ -58,7 +58,8 @@ enum Harm: CaseIterable {
   /// Changes one bit of a record in place.
   private func damage(_ number: Int, on files: SimulatedFileSystem) throws {
     let path = directory / SegmentFileName.name(Int64(number / 8 * 8), .log)
-    let found = Array(try files.contents(of: path, bytesMaximum: 1 << 20)).firstRange(of: Array("<\(number)>".utf8))
+    let found = Array(try files.contents(of: path, bytesMaximum: 1 << 20)).firstRange(
+      of: Array("<\(number)>".utf8))
     let file = try files.open(path, .write)
     try file.write(ByteBuffer("="), at: try #require(found).lowerBound)
     try file.sync()
@@ -70,7 +71,8 @@ enum Harm: CaseIterable {
     var found: [String] = []
     for partition in log.partitions {
       let extent = partition.extent()
-      found.append("\(partition.id) \(extent) \(partition.abortedTransactions(in: extent.first..<extent.end))")
+      found.append(
+        "\(partition.id) \(extent) \(partition.abortedTransactions(in: extent.first..<extent.end))")
       var reader = try partition.subscription(from: extent.first)
       while let batch = try await reader.nextIfAny() {
         found.append("\(batch.header.baseOffset): \(CRC32C.checksum(of: batch.bytes.readable))")
@@ -116,7 +118,9 @@ enum Harm: CaseIterable {
         cluster.disks = disks.map { $0.afterCrash(.everything) }
         cluster.store.value.withLock { $0 = value }
         try harm.apply(to: path, on: cluster.disks[1], older: older)
-        do { try await expectHealed(cluster, expected, path.string) } catch { Issue.record(error, "\(path): \(cluster.obstacles)") }
+        do { try await expectHealed(cluster, expected, path.string) } catch {
+          Issue.record(error, "\(path): \(cluster.obstacles)")
+        }
         #expect(cluster.store.value.withLock { $0.leader.node } == cluster.roster.nodes[1].id)
         try await cluster.stopAll(isClean: true)
       }
@@ -124,7 +128,9 @@ enum Harm: CaseIterable {
   }
 
   /// Nil stands for nodes that keep running.
-  @Test(arguments: [true, false, nil]) func damageOnAllNodesHealsIfEachBatchHasOneGoodCopy(isClean: Bool?) async throws {
+  @Test(arguments: [true, false, nil]) func damageOnAllNodesHealsIfEachBatchHasOneGoodCopy(isClean: Bool?)
+    async throws
+  {
     try await TestCluster.with(3) { cluster in
       _ = try await create(on: cluster, records: 23)
       let expected = try await contents(of: cluster[0].log)
@@ -149,7 +155,9 @@ enum Harm: CaseIterable {
       try await cluster.settle()
       let log = cluster[try await cluster.leader()].log
       try await fill(log.createTopic(other.topic).partitions[0], 0..<3)
-      try await waitUntil { try log.partition(events).damage?.description.contains("the offsets 2 to 2") == true }
+      try await waitUntil {
+        try log.partition(events).damage?.description.contains("the offsets 2 to 2") == true
+      }
       await #expect(throws: LogError.self) { try await log.partition(events).append(record("refused")) }
       for index in 0..<3 { #expect(try cluster[index].log.partition(events).progress.end == 6) }
     }

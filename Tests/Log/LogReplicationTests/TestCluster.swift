@@ -108,7 +108,8 @@ final class TestCluster {
     if try !files.exists(Self.path) { _ = try Self.adopt(files, cluster: id) }
     if (try? ReplicaRecord.read(in: Self.path, files: files)) == nil {
       let member = try #require(known.inSync.last { $0.node == roster.nodes[index].id })
-      try ReplicaRecord.replaceLost(in: Self.path, cluster: id, generation: id, replica: member.replica, epoch: known.epoch, files: files)
+      try ReplicaRecord.replaceLost(
+        in: Self.path, cluster: id, generation: id, replica: member.replica, epoch: known.epoch, files: files)
     }
     var settings = EventLog.Configuration(path: Self.path)
     settings.isReplicated = true
@@ -167,7 +168,8 @@ final class TestCluster {
       }
       let value = store.value.withLock { $0 }
       return running.values.allSatisfy { node in
-        node.replicator.status.activeLeader == value.leader.node && value.inSync.contains { $0.replica == node.log.replica?.replica }
+        node.replicator.status.activeLeader == value.leader.node
+          && value.inSync.contains { $0.replica == node.log.replica?.replica }
       }
     }
   }

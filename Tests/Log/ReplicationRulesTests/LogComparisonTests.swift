@@ -12,21 +12,26 @@ import Testing
     let records = text.compactMap(\.wholeNumberValue)
     return ReplicaProgress(
       end: Int64(records.count), highWatermark: Int64(text.prefix { $0 != "|" }.count),
-      epochs: records.enumerated().reduce(LeaderEpochCheckpoint()) { $0.adding(Int32($1.element), at: Int64($1.offset)) })
+      epochs: records.enumerated().reduce(LeaderEpochCheckpoint()) {
+        $0.adding(Int32($1.element), at: Int64($1.offset))
+      })
   }
 
   private func step(
-    _ standing: LogStanding, _ own: String, _ others: [Int: String], responding: [Int] = [], exhausted: Bool = false, time: Int = 0
+    _ standing: LogStanding, _ own: String, _ others: [Int: String], responding: [Int] = [],
+    exhausted: Bool = false, time: Int = 0
   ) -> String {
     var comparison = LogComparison(
-      Leadership(nodes: 4, inSync: [0, 1, 2]), standing: standing, absent: Set(peers).subtracting(responding.map { peers[$0] }),
+      Leadership(nodes: 4, inSync: [0, 1, 2]), standing: standing,
+      absent: Set(peers).subtracting(responding.map { peers[$0] }),
       timing: ReplicationTiming(), now: at(0))
     for (node, text) in others.sorted(by: { $0.key < $1.key }) {
       comparison.heard(member(node), [key(0): FollowerPartition(log(text))])
       if exhausted { comparison.exhausted(peers[node], key(0), at: log(own).end) }
     }
     return switch comparison.next([key(0): log(own)], now: at(time)) {
-    case .take(let tails, let node): "take \(tails[0].shared) to \(tails[0].end) from \(name(of: peers.firstIndex(of: node)!))"
+    case .take(let tails, let node):
+      "take \(tails[0].shared) to \(tails[0].end) from \(name(of: peers.firstIndex(of: node)!))"
     case .stop(_, let committed): "stop before \(committed)"
     case .wait: "wait"
     case .stepDown: "step down"

@@ -74,7 +74,11 @@ import Testing
       simulation.run(for: 500)
       for node in simulation.nodes {
         if isClean { simulation.restart(node, because: "it was stopped") } else { simulation.powerOff(node) }
-        if node.index == 1 { simulation.lie(lie, on: node, partition: partition) } else { node.etcdLink = .losesSwaps }
+        if node.index == 1 {
+          simulation.lie(lie, on: node, partition: partition)
+        } else {
+          node.etcdLink = .losesSwaps
+        }
       }
       simulation.nodes.forEach(simulation.start)
       simulation.requireWrite(within: 6000)

@@ -15,9 +15,10 @@ import pytest
 
 from ..harness import PATIENCE, wait
 from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
-from ..harness.disks import LoopDisk
+from ..harness.disks import LoopDisk, cut_power
 from ..harness.network import Network
 from .applications import Applications
+from .harm import changed_syncs, flip, truncate
 from .history import TOPIC, History
 from .pipeline import TOPICS, Pipeline, java_copier
 
@@ -86,6 +87,38 @@ def kill_follower(cluster, history, leader, followers):
 def kill_all(cluster, history, leader, followers):
     for node in cluster.nodes:
         node.kill()
+
+
+def cut_power_and_lose_records(cluster, history, leader, followers):
+    for node in cluster.nodes:
+        signal_with_etcd(node, signal.SIGKILL)
+    cut_power([node.disk for node in cluster.nodes], cluster.nodes)
+    for node in cluster.nodes:
+        wait("the disk", lambda node=node: node.disk.remount() or True, ignoring=AssertionError)
+    for partition, harm in zip(sorted(followers[0].data.glob("log/*-0")), itertools.cycle([flip, truncate])):
+        harm(max(partition.glob("*.log")), None)
+    # The node that starts first campaigns first.
+    followers[0].launch().wait_for_lines("replication started")
+
+
+def fail_syncs(node, history):
+    before = len(node.lines("partition stopped after a write error"))
+    with changed_syncs(node, "error=EIO"):
+        node.wait_for_lines("partition stopped after a write error", before + 1)
+        history.wait_for_writes()
+
+
+def fail_syncs_of_leader(cluster, history, leader, followers):
+    fail_syncs(leader, history)
+
+
+def fail_syncs_of_follower(cluster, history, leader, followers):
+    fail_syncs(followers[0], history)
+
+
+def slow_down_follower(cluster, history, leader, followers):
+    with changed_syncs(followers[0], "delay_exit=200ms"):
+        wait("its removal", lambda: followers[0].name not in cluster.status(cluster.leader()).get("in_sync", [followers[0].name]))
 
 
 def pause_leader(cluster, history, leader, followers):
@@ -182,6 +215,7 @@ def transfer(cluster, history, leader, followers):
 FAULTS = [pause_leader, cut_off_leader, empty_leader, kill_all]
 FAULTS += [kill_leader, kill_follower, cut_off_follower, lose_packets_to_leader, transfer]
 FAULTS += [fill_leader, fill_follower, pause_etcd, replace_follower, restart_leader]
+FAULTS += [cut_power_and_lose_records, fail_syncs_of_leader, fail_syncs_of_follower, slow_down_follower]
 
 
 def inflict(fault, cluster, history, leader, followers):
@@ -263,6 +297,6 @@ def test_a_blocked_relay_a_frozen_leader_and_lost_logs_do_not_pass_unnoticed(fol
         for node in cluster.nodes:
             node.kill()
         for node in followers:
-            (node.data / "log/replica").unlink()
+            shutil.rmtree(node.data / "log")
             node.launch()
         wait("the true set", lambda: cluster.status(followers[0]).get("in_sync") == [leader.name])

@@ -174,25 +174,17 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
 
     flip(segment(other, "jobs"), RECORD)
     other.wait_for_lines("scrub found damage")
-    for node in cluster.nodes:
-        wait("the damage", lambda node=node: cluster.status(node).get("unsettled") == f"the log of {other.name} is damaged")
-        wait("its effect", lambda node=node: cluster.status(node).get("survives_loss_of") == [other.name])
-    assert f"{other.name}: its copy of jobs-0 is damaged" in new.run("cluster", "status").stdout
+    other.wait_for_lines("segment healed")
+    other.run("log", "verify")
 
     other.stop()
-    assert "delete data/log/replica" in other.run("log", "repair", "jobs", "--yes", code=65).stderr
-    (other.data / "log/jobs-0").rename(other.data / "jobs-0")
-    assert (
-        "Restore nothing from a backup" in other.run("serve", *other.arguments({"admin.listen": "127.0.0.1:0"}), code=69).stderr
-    )
-    (other.data / "jobs-0").rename(other.data / "log/jobs-0")
-    (other.data / "log/replica").unlink()
+    assert "start this node" in other.run("log", "repair", "jobs", "--yes", code=65).stderr
+    shutil.rmtree(other.data / "log/jobs-0")
     shutil.rmtree(other.data / "etcd")
     append(cluster, "one")
     other.launch().wait_for_lines("etcd started")
     cluster.settle()
     expect_records([other], ["old", "one"])
-    assert (other.data / "aside-1/log/jobs-0").is_dir()
 
     wait("the node to be recorded", lambda: member_states(cluster.leader())[other.name])
     cluster.leader().run("cluster", "node", "update", other.name, "--name", "renamed")
@@ -242,15 +234,16 @@ def test_a_cluster_moves_to_another_node(folder):
     expect_records([new], ["old", "one"])
 
 
-def test_the_only_complete_log_is_not_moved_aside_and_can_be_repaired_and_recovered(folder):
+def test_the_only_complete_log_gives_up_no_partition_and_can_be_repaired_and_recovered(folder):
     cluster = with_data(Cluster(folder, 1, fails_over=True)).start()
     (node,) = cluster.nodes
     append(cluster, "one")
     cluster.join(cluster.new_node())
     node.kill()
     flip(segment(node, "jobs"), RECORD)
-    (node.data / "log/replica").unlink()
-    assert "only complete copy" in node.run("serve", *node.arguments({"admin.listen": "127.0.0.1:0"}), code=69).stderr
+    (node.data / "log/jobs-0").rename(node.data / "jobs-0")
+    assert "jobs-0 is missing" in node.run("serve", *node.arguments({"admin.listen": "127.0.0.1:0"}), code=69).stderr
+    (node.data / "jobs-0").rename(node.data / "log/jobs-0")
     node.run("log", "repair", "jobs", "--yes")
     key = (node.data / "cluster/key").read_text()
     node.run("cluster", "recover", *node.arguments())
@@ -311,6 +304,8 @@ def test_cluster_of_one_goes_on_beside_a_damaged_topic_and_repairs_it(folder):
     node.launch()
     append(cluster, "one")
     node.run("log", "append", "damaged", "refused", code=65)
+    wait("the damage", lambda: cluster.status(node).get("unsettled") == "the log of n1 is damaged")
+    assert "n1: its copy of damaged-0 is damaged" in node.run("cluster", "status").stdout
     node.stop()
     node.run("log", "repair", "damaged", "--yes")
     node.run("cluster", "recover", *node.arguments())

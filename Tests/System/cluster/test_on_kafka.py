@@ -3,15 +3,17 @@
 import contextlib
 import itertools
 import random
+import shutil
 import signal
 import sys
 import time
 import types
 
 import pytest
+import signal_with_etcd
 
 from ..harness import ROOT, Cluster, Process, free_port, wait
-from ..harness.cluster import signal_with_etcd
+from ..harness.cluster import shutil
 from ..harness.postgres import Postgres
 from .applications import Applications
 from .files import STRIPE
@@ -75,7 +77,7 @@ def cut_leader_off_kafka(nodes, history):
 def lose_leaders_log(nodes, history):
     leader = nodes.leader()
     leader.kill()
-    (leader.data / "log/replica").unlink()
+    shutil.rmtree(leader.data / "log")
 
 
 def inflict(fault, group, history):

@@ -254,7 +254,6 @@ OTHER_FILES = {
     "data/log/orders-0/*.snapshot": -1,
     "data/log/orders-0/clean-shutdown": 50,
     "data/log/orders-0/durable-end": 11,
-    "data/log/orders-0/leader-epoch-checkpoint": 0,
     "data/log/orders-0/manifest": 37,
     "data/log/orders-0/topic": 90,
     "data/log/files-0/partition.metadata": 30,

@@ -79,7 +79,9 @@ public struct RestoredPartition: Sendable {
   private var epochs = LeaderEpochCheckpoint()
   private var hasProducers = false
 
-  fileprivate init(_ directory: SegmentDirectory, _ epochFile: EpochFile, start: Int64, moment: Int64) throws(FileError) {
+  fileprivate init(_ directory: SegmentDirectory, _ epochFile: EpochFile, start: Int64, moment: Int64)
+    throws(FileError)
+  {
     self.epochFile = epochFile
     (self.directory, self.start, end, self.moment) = (directory, start, start, moment)
     segment = (

@@ -55,14 +55,17 @@ extension Partition {
     } catch .cancelled, .closed {
       return defect
     } catch {
-      shared.logger.warning("healing a partition failed", ["partition": .describing(id), "cause": .error(error)])
+      shared.logger.warning(
+        "healing a partition failed", ["partition": .describing(id), "cause": .error(error)])
     }
     return defect
   }
 
   private func healAll(_ delegate: any ReplicationDelegate) async throws(LogError) {
     if defect == nil || defect == .closed { return }
-    try await onPool { [directory] () throws(FileError) in try directory.files.createDirectories(directory.path) }
+    try await onPool { [directory] () throws(FileError) in
+      try directory.files.createDirectories(directory.path)
+    }
     if case .stopped = status {
       // A leader steps down instead, because its followers may have records that reopening removes.
       if leaderEpoch != nil { return }
@@ -81,7 +84,8 @@ extension Partition {
     var errors = [status.error]
     let findings = scrubFindings.withLock { $0 }
     for segment in status == .open ? table.segments : [] where !segment.isSwap {
-      errors.append(findings[segment.base].map { .damaged(Corruption($0, inSegment: segment.base, of: directory)) })
+      errors.append(
+        findings[segment.base].map { .damaged(Corruption($0, inSegment: segment.base, of: directory)) })
     }
     return errors.compactMap { error in
       guard case .damaged(let damage) = error, let name = SegmentFileName.parse(damage.segment.name),
@@ -101,7 +105,9 @@ extension Partition {
     }
     if let missing = try await rebuild.run() {
       guard rebuild.authority != nil, missing.lowerBound >= progress.highWatermark else {
-        try await onPool { [directory] () throws(FileError) in try directory.files.remove(directory.cleaned(base)) }
+        try await onPool { [directory] () throws(FileError) in
+          try directory.files.remove(directory.cleaned(base))
+        }
         if rebuild.authority == nil { return report(damage, inSegment: base, missing: missing) }
         return try await startOver(because: damage.description)
       }
@@ -136,7 +142,8 @@ extension Partition {
     (damage.isReplicated, damage.missing) = (true, missing)
     scrubFindings.withLock { $0[base] = .damaged(damage) }
     queue.withLock { if case .refusing(.damaged) = $0.status { $0.status = .refusing(.damaged(damage)) } }
-    shared.logger.error("no intact copy found", ["partition": .describing(id), "damage": .describing(damage)])
+    shared.logger.error(
+      "no intact copy found", ["partition": .describing(id), "damage": .describing(damage)])
   }
 
   private func setAside(_ batches: IntactBatches, from offset: Int64) async throws(LogError) {
@@ -154,7 +161,9 @@ extension Partition {
   private func replaceIfLeaderHasIt(_ delegate: any ReplicationDelegate) async throws(LogError) {
     for source in delegate.sources(of: self) {
       // The next attempt asks a node again that does not respond.
-      guard let failure = openingFailure, (try? await source(0..<0))?.isAuthoritative == true else { continue }
+      guard let failure = openingFailure, (try? await source(0..<0))?.isAuthoritative == true else {
+        continue
+      }
       return try await startOver(because: failure.description)
     }
   }
@@ -166,7 +175,8 @@ extension Partition {
     let kept = try await onPool { [directory] () throws(FileError) in
       let kept = try directory.files.unusedPath(directory.aside / "segments")
       try directory.files.createDirectories(kept)
-      for entry in try directory.files.list(directory.path) where SegmentFileName.parse(entry.name)?.kind == .log {
+      for entry in try directory.files.list(directory.path)
+      where SegmentFileName.parse(entry.name)?.kind == .log {
         try directory.files.link(directory.path / entry.name, to: kept / entry.name)
       }
       try directory.files.syncDirectory(kept)
@@ -183,7 +193,9 @@ extension Partition {
   /// Stops the partition if it has damage of which no intact copy was found.
   public func stopIfBeyondHealing() async throws(LogError) {
     try await withoutMaintenance { () throws(LogError) in
-      guard status == .open, let found = damagedSegments.first(where: { $0.damage.missing != nil }) else { return }
+      guard status == .open, let found = damagedSegments.first(where: { $0.damage.missing != nil }) else {
+        return
+      }
       try await perform(.stop(found.damage))
     }
   }

@@ -25,7 +25,8 @@ extension Partition {
   /// may have the rest.
   public func copy(of range: Range<Int64>) async throws(LogError) -> PartitionCopy {
     try await shared.pool.perform { [self] () throws(LogError) in
-      let batches = range.lowerBound < min(range.upperBound, progress.end) ? try intactBatches(in: range) : nil
+      let batches =
+        range.lowerBound < min(range.upperBound, progress.end) ? try intactBatches(in: range) : nil
       var copy = PartitionCopy(progress: progress)
       // A request to delete records may have put the first offset in the middle of a batch, where no copy can begin.
       copy.progress.first = table.segment(of: copy.progress.first)?.base ?? copy.progress.first
@@ -33,7 +34,9 @@ extension Partition {
       copy.gaps = try LogError.wrapFileErrors { () throws(FileError) in try KnownGaps.load(directory).gaps }
       guard let batches, let first = BatchDetector.header(batches) else { return copy }
       copy.batches = batches
-      if let base = table.segment(of: first.baseOffset)?.base, base >= range.lowerBound { copy.segmentBase = base }
+      if let base = table.segment(of: first.baseOffset)?.base, base >= range.lowerBound {
+        copy.segmentBase = base
+      }
       return copy
     }
   }
@@ -41,8 +44,10 @@ extension Partition {
   private func intactBatches(in range: Range<Int64>) throws(LogError) -> ByteBuffer? {
     if status == .open && range.lowerBound >= progress.first {
       do throws(LogError) {
-        var reader = try BatchReader(table, from: LogOffset(range.lowerBound), options: FollowerCursor.options)
-        return try reader.nextBatches(bytesMaximum: IntactBatches.runBytes, before: LogOffset(range.upperBound))
+        var reader = try BatchReader(
+          table, from: LogOffset(range.lowerBound), options: FollowerCursor.options)
+        return try reader.nextBatches(
+          bytesMaximum: IntactBatches.runBytes, before: LogOffset(range.upperBound))
       } catch {
         // The reader begins at an entry of the index, so the damage may lie before the range.
         guard error.isDamage else { throw error }
@@ -79,11 +84,14 @@ struct IntactBatches: Sendable {
     let (directory, progress) = (partition.directory, partition.progress)
     offsets = base..<max(base, partition.table.segment(after: base)?.base ?? progress.end)
     gaps = try KnownGaps.load(directory).gaps
-    file = try FileError.nilIfNotFound { () throws(FileError) in try directory.files.open(directory.log(base), .read) }
+    file = try FileError.nilIfNotFound { () throws(FileError) in
+      try directory.files.open(directory.log(base), .read)
+    }
     guard let file else { return }
     let compactedEnd = try PartitionManifest.read(directory)?.compactedEnd ?? .max
     let scope = SegmentIterator.Scope(
-      base: base, bound: offsets.upperBound, isContiguous: base >= compactedEnd, acceptedGaps: gaps, records: false)
+      base: base, bound: offsets.upperBound, isContiguous: base >= compactedEnd, acceptedGaps: gaps,
+      records: false)
     do throws(FileError) { try scan(file, scope, progress.epochs) } catch {
       // The disk cannot read the rest.
       guard error.number == .inputOutput else { throw error }

@@ -67,7 +67,8 @@ public final class Partition: Sendable {
     if let damage = recovered.damage { queue.status = .refusing(.damaged(damage)) }
     if let failure = recovered.failure { queue.status = .refusing(failure) }
     self.queue = LockedValue(queue)
-    let damaged = CorruptionReporter(queue: self.queue, findings: shared.replica == nil ? nil : scrubFindings, logger: shared.logger)
+    let damaged = CorruptionReporter(
+      queue: self.queue, findings: shared.replica == nil ? nil : scrubFindings, logger: shared.logger)
     if recovered.writer == nil { shared.replica?.doubt() }
     table = SegmentTable(
       directory, settings: settings, segments: recovered.segments, active: recovered.writer?.index,
@@ -178,8 +179,10 @@ private struct CorruptionReporter: Sendable {
 
   func note(_ damage: Corruption) {
     if let findings, let base = SegmentFileName.parse(damage.segment.name)?.base {
-      guard findings.withLock({ $0[base] == nil && $0.updateValue(.damaged(damage), forKey: base) == nil }) else { return }
-      return logger.error("reader found damage", ["partition": .describing(damage.partition), "damage": .describing(damage)])
+      guard findings.withLock({ $0[base] == nil && $0.updateValue(.damaged(damage), forKey: base) == nil })
+      else { return }
+      return logger.error(
+        "reader found damage", ["partition": .describing(damage.partition), "damage": .describing(damage)])
     }
     let isNew = queue.withLock { queue in
       guard case .open = queue.status else { return false }

@@ -112,7 +112,8 @@ public struct BatchReader: Sendable {
     guard let segment else { return batches }
     while nextOffset < min(limit, knownEnd), let header = nextHeader,
       batches.count + header.totalBytes <= bytesMaximum, header.totalBytes <= block.count,
-      position + header.totalBytes <= segment.info.bytes ?? .max, hasPlausibleOffset(header), header.leaderEpoch == epoch,
+      position + header.totalBytes <= segment.info.bytes ?? .max, hasPlausibleOffset(header),
+      header.leaderEpoch == epoch,
       !options.checksums || block.withReadableBytes({ RecordBatch.checksumIsRight(header, $0) })
     {
       // Anything else than a valid batch in memory is left to `next`.
@@ -214,7 +215,9 @@ public struct BatchReader: Sendable {
             source.directory.partition, requested: nextOffset, first: extent.first, end: extent.end)
         }
         attempts += 1
-        guard error.isNotFound && attempts < Self.openAttemptsMaximum else { throw failure(error, inSegment: found.base) }
+        guard error.isNotFound && attempts < Self.openAttemptsMaximum else {
+          throw failure(error, inSegment: found.base)
+        }
         candidate = try source.segment(of: nextOffset.value)
       }
     }
@@ -297,7 +300,8 @@ public struct BatchReader: Sendable {
   /// Throws if a sealed segment has lost its last batches.
   private func requireEnd(of segment: OpenSegment, before base: Int64) throws(LogError) {
     guard source.hasAdjacentSegments, expected < base else { return }
-    let gaps = try LogError.wrapFileErrors { () throws(FileError) in try KnownGaps.load(source.directory).gaps }
+    let gaps = try LogError.wrapFileErrors { () throws(FileError) in try KnownGaps.load(source.directory).gaps
+    }
     if gaps.allow(LogOffset(base), after: LogOffset(expected)) { return }
     throw damaged(segment, .truncated(needed: RecordBatchHeader.byteCount, got: 0))
   }
@@ -359,7 +363,9 @@ public struct BatchReader: Sendable {
     // The checksum of a batch does not cover its epoch, and a wrong one stalls Kafka's consumers. So the history decides.
     if let epoch, epoch != header.leaderEpoch {
       batch.header.leaderEpoch = epoch
-      batch.bytes.withMutableReadableBytes { $0.storeBytes(of: epoch.bigEndian, toByteOffset: 12, as: Int32.self) }
+      batch.bytes.withMutableReadableBytes {
+        $0.storeBytes(of: epoch.bigEndian, toByteOffset: 12, as: Int32.self)
+      }
     }
     return RecordBatch(trusted: batch.header, bytes: batch.bytes)
   }
@@ -396,15 +402,17 @@ public struct BatchReader: Sendable {
   }
 
   private func damaged(_ segment: OpenSegment, _ error: RecordError) -> LogError {
-    report(Corruption(
-      partition: source.directory.partition, segment: segment.file.path, position: position,
-      expected: "a batch with offset \(nextOffset) or after", found: error.description))
+    report(
+      Corruption(
+        partition: source.directory.partition, segment: segment.file.path, position: position,
+        expected: "a batch with offset \(nextOffset) or after", found: error.description))
   }
 
   /// In a cluster, a segment that is missing or unreadable heals like any other damage.
   private func failure(_ cause: FileError, inSegment base: Int64) -> LogError {
     let error = LogError.file(cause)
-    return source.isReplicated && error.isDamage ? report(Corruption(error, inSegment: base, of: source.directory)) : error
+    return source.isReplicated && error.isDamage
+      ? report(Corruption(error, inSegment: base, of: source.directory)) : error
   }
 
   private func report(_ found: Corruption) -> LogError {

@@ -62,7 +62,9 @@ public struct LogSubscription: Sendable {
     let defect = await partition.heal()
     try reader.restart()
     // The error of the partition names the offsets that no node has.
-    do throws(LogError) { return try await readOnce(body) } catch { throw error.isDamage ? defect ?? error : error }
+    do throws(LogError) { return try await readOnce(body) } catch {
+      throw error.isDamage ? defect ?? error : error
+    }
   }
 
   /// Reads at once if the data is cached, otherwise on the blocking pool.

@@ -141,9 +141,13 @@ struct PartitionRecovery {
   private func findEpochs(of recovered: inout RecoveredPartition) throws(FileError) {
     guard let epochFile, committed != nil || restoredEpoch > 0 else { return }
     var epochs =
-      if let stored = epochFile[directory.partition] { stored } else { try LeaderEpochCheckpoint(scanning: recovered.segments, in: directory) }
+      if let stored = epochFile[directory.partition] { stored } else {
+        try LeaderEpochCheckpoint(scanning: recovered.segments, in: directory)
+      }
     // By the end of the restored records, a Kafka consumer notices that it has read further.
-    if restoredEpoch > 0 && recovered.writer != nil { epochs = epochs.adding(restoredEpoch, at: recovered.end) }
+    if restoredEpoch > 0 && recovered.writer != nil {
+      epochs = epochs.adding(restoredEpoch, at: recovered.end)
+    }
     (recovered.history.epochs, epochFile[directory.partition]) = (epochs, epochs)
   }
 
@@ -301,7 +305,9 @@ struct PartitionRecovery {
     let gaps = try acceptedGaps()
     // After a repair the last segment may be a compacted one.
     let isContiguous = !settings.cleanup.compacts && active.base >= manifest?.compactedEnd ?? 0
-    let scanner = SegmentScanner(isContiguous: isContiguous, acceptedGaps: gaps, durableEnd: durableEnd, epochs: committed == nil ? nil : epochFile?[directory.partition])
+    let scanner = SegmentScanner(
+      isContiguous: isContiguous, acceptedGaps: gaps, durableEnd: durableEnd,
+      epochs: committed == nil ? nil : epochFile?[directory.partition])
     var earlier = lostStart
     if earlier == nil { earlier = try damageBefore(active, in: segments, gaps) }
     if let damage = earlier {
@@ -331,7 +337,8 @@ struct PartitionRecovery {
       end = early
     }
     var reason = "records before \(durableEnd) were durable"
-    let scope = SegmentIterator.Scope(base: active.base, isContiguous: isContiguous, acceptedGaps: gaps, records: false)
+    let scope = SegmentIterator.Scope(
+      base: active.base, isContiguous: isContiguous, acceptedGaps: gaps, records: false)
     let tail = cut == nil ? try SegmentTail(after: end.position, in: file, scope) : nil
     // A power cut neither removes nor damages the file with the high watermark.
     let mayBeTorn = end.nextOffset >= durableEnd && highWatermark != .missing && highWatermark != .damaged
@@ -354,7 +361,10 @@ struct PartitionRecovery {
       let path = try directory.setAside(end.position..<tail.endPosition, of: file)
       logger.warning(
         "batches behind an interrupted write set aside",
-        ["partition": name, "from": .int(Int(end.nextOffset)), "to": .int(Int(tail.end)), "path": .string(path.string)])
+        [
+          "partition": name, "from": .int(Int(end.nextOffset)), "to": .int(Int(tail.end)),
+          "path": .string(path.string),
+        ])
     } else if case .broken(let error) = end.remainder {
       logger.warning(
         "incomplete batch truncated",

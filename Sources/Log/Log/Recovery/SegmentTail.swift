@@ -42,7 +42,9 @@ struct SegmentTail {
     while start < range.upperBound {
       let end = (start / sectorBytes + 1) * sectorBytes
       // A batch begins with the zeros of its offset.
-      if end - start > offset.leadingZeroBitCount / 8, try bytes.firstNonzero(from: start) >= end { return true }
+      if end - start > offset.leadingZeroBitCount / 8, try bytes.firstNonzero(from: start) >= end {
+        return true
+      }
       start = end
     }
     return false

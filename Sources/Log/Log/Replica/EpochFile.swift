@@ -26,7 +26,8 @@ extension LogEpochs {
   public init?(parsing bytes: ByteBuffer) {
     guard let text = String(validating: bytes) else { return nil }
     let lines = text.split(separator: "\n").dropFirst().dropLast().map { $0.split(separator: " ") }
-    guard let word = lines.first?.last, let revision: Int64 = TextLines.number(word), revision < 1 << 62 else {
+    guard let word = lines.first?.last, let revision: Int64 = TextLines.number(word), revision < 1 << 62
+    else {
       return nil
     }
     self.init(revision: revision)
@@ -89,7 +90,9 @@ final class EpochFile: Sendable {
   subscript(id: PartitionID) -> LeaderEpochCheckpoint? {
     get { state.withLock { $0.content.partitions[id] } }
     set {
-      state.withLock { if exchange(&$0.content.partitions[id], with: newValue) != newValue { $0.isStored = false } }
+      state.withLock {
+        if exchange(&$0.content.partitions[id], with: newValue) != newValue { $0.isStored = false }
+      }
     }
   }
 
@@ -107,7 +110,9 @@ final class EpochFile: Sendable {
 
 extension EventLog {
   /// Stores the histories of several partitions with one write. No records may be appended to these partitions meanwhile.
-  public func record(_ histories: [(partition: Partition, epochs: LeaderEpochCheckpoint)]) async throws(LogError) {
+  public func record(_ histories: [(partition: Partition, epochs: LeaderEpochCheckpoint)])
+    async throws(LogError)
+  {
     let changed = histories.filter { $0.partition.progress.epochs != $0.epochs }
     if changed.isEmpty { return }
     try await changeDirectories { [shared] _ throws(FileError) in

@@ -57,7 +57,9 @@ final class ReplicaState: Sendable {
   func doubt() { standing.withLock { $0 = (.claim, $0.doubts + 1) } }
 
   /// Changes the file `replica` durably. It blocks.
-  func update(in log: FilePath, files: any FileSystem, _ change: (inout ReplicaRecord) -> Void) throws(FileError) {
+  func update(in log: FilePath, files: any FileSystem, _ change: (inout ReplicaRecord) -> Void)
+    throws(FileError)
+  {
     try storing.withLock { _ throws(FileError) in
       var changed = record.withLock { $0 }
       change(&changed)
@@ -114,7 +116,9 @@ extension EventLog {
   public func keepStanding() async {
     guard shared.replica != nil else { return }
     do throws(LogError) {
-      try await changeDirectories { [self] _ throws(FileError) in try standing.leave(in: path, files: shared.files) }
+      try await changeDirectories { [self] _ throws(FileError) in
+        try standing.leave(in: path, files: shared.files)
+      }
     } catch {
       shared.logger.warning("marking the log as closed cleanly failed", ["cause": .error(error)])
     }
@@ -233,7 +237,9 @@ extension EventLog {
       record.snapshots.removeAll { $0.partition.topic == deleted?.name }
     }
     if let topic {
-      if let epoch = replicaState.catalogue.withLock({ $0.leaderEpoch }) { try await begin(epoch, in: topic.partitions) }
+      if let epoch = replicaState.catalogue.withLock({ $0.leaderEpoch }) {
+        try await begin(epoch, in: topic.partitions)
+      }
       for partition in topic.partitions { partition.alter(topic.settings) }
     }
     state.withLock { state in

@@ -40,7 +40,8 @@ extension LeaderEpochCheckpoint {
   func hasTakenBack(_ header: RecordBatchHeader) -> Bool {
     let index = entries.partitionPoint { $0.startOffset < header.baseOffset }
     guard index < entries.count, entries[index].startOffset == header.baseOffset else { return false }
-    return header.leaderEpoch < entries[index].epoch && header.leaderEpoch >= max(1, epoch(before: header.baseOffset))
+    return header.leaderEpoch < entries[index].epoch
+      && header.leaderEpoch >= max(1, epoch(before: header.baseOffset))
   }
 
   /// Reads the history from the headers of the batches. Where compaction has removed the first batches of an epoch, it seems to
@@ -52,7 +53,8 @@ extension LeaderEpochCheckpoint {
       let scope = SegmentIterator.Scope(base: segment.base, isContiguous: false, records: false)
       var iterator = SegmentIterator(file, fileBytes: try file.status().bytes, scope)
       while let step = try iterator.next() {
-        guard case .batch(let batch, _) = step, batch.header.leaderEpoch > found.entries.last?.epoch ?? -1 else { continue }
+        guard case .batch(let batch, _) = step, batch.header.leaderEpoch > found.entries.last?.epoch ?? -1
+        else { continue }
         found = found.adding(batch.header.leaderEpoch, at: batch.header.baseOffset)
       }
     }

@@ -211,7 +211,9 @@ public final class FollowerCursor {
     (update.highWatermark, update.deletedBefore) = (progress.highWatermark, progress.deletedBefore)
     // The epochs come before their records, so that a follower stores those of all partitions at once.
     if exchange(&sentEpochs, with: progress.epochs) != progress.epochs { update.epochs = progress.epochs }
-    if position == from && sent == (update.highWatermark, update.deletedBefore) && update.epochs == nil { return nil }
+    if position == from && sent == (update.highWatermark, update.deletedBefore) && update.epochs == nil {
+      return nil
+    }
     sent = (update.highWatermark, update.deletedBefore)
     if position == from { return update }
     partition.followerPositions.withLock { $0[ObjectIdentifier(self)] = position }

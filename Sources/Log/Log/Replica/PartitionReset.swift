@@ -68,7 +68,8 @@ public struct PartitionReset: Hashable, Sendable {
   /// Nil if there is no such file.
   static func read(_ directory: SegmentDirectory) throws(FileError) -> PartitionReset? {
     guard try directory.files.exists(directory.reset) else { return nil }
-    return PartitionReset(parsing: try directory.files.contents(of: directory.reset, bytesMaximum: bytesMaximum)) ?? .empty
+    return PartitionReset(
+      parsing: try directory.files.contents(of: directory.reset, bytesMaximum: bytesMaximum)) ?? .empty
   }
 
   /// Carries out a stored reset, if there is one. Every step can be repeated.

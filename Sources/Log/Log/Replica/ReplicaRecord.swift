@@ -53,11 +53,14 @@ public struct ReplicaRecord: Hashable, Sendable {
     in log: FilePath, cluster: UUID, generation: UUID, replica: UUID, epoch: Int32, files: any FileSystem
   ) throws(LogError) {
     _ = try LogError.wrapFileErrors { () throws(FileError) in try LogStanding.take(from: log, files: files) }
-    try ReplicaRecord(cluster: cluster, generation: generation, replica: replica, epoch: epoch).store(in: log, files: files)
+    try ReplicaRecord(cluster: cluster, generation: generation, replica: replica, epoch: epoch).store(
+      in: log, files: files)
   }
 
   private init(cluster: UUID, generation: UUID, replica: UUID, epoch: Int32) {
-    (self.cluster, self.generation, self.replica, self.epoch, applied) = (cluster, generation, replica, epoch, 0)
+    (self.cluster, self.generation, self.replica, self.epoch, applied) = (
+      cluster, generation, replica, epoch, 0
+    )
   }
 
   /// Nil if the log is not part of a cluster.
@@ -116,7 +119,8 @@ public struct ReplicaRecord: Hashable, Sendable {
     let values = lines.prefix(6).compactMap(\.last)
     guard values.count == 6, let cluster = UUID(values[0]), let generation = UUID(values[1]),
       let replica = UUID(values[2]), let epoch: Int32 = TextLines.number(values[3][...]),
-      let applied: Int64 = TextLines.number(values[4][...]), let revision: Int64 = TextLines.number(values[5][...])
+      let applied: Int64 = TextLines.number(values[4][...]),
+      let revision: Int64 = TextLines.number(values[5][...])
     else { return nil }
     (self.cluster, self.generation, self.replica) = (cluster, generation, replica)
     (self.epoch, self.applied, epochsRevision) = (epoch, applied, revision)

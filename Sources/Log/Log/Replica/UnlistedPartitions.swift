@@ -7,14 +7,18 @@ import Runtime
 /// is copied again. A directory that the list does not explain stays, and is used again when the list has caught up.
 extension EventLogOpener {
   /// Gives each listed partition its own directory. Returns true if one of them had none.
-  func restoreDirectories(_ survey: TopicDirectories.Survey, _ catalogue: EventLogCatalogue) throws(LogError) -> Bool {
+  func restoreDirectories(_ survey: TopicDirectories.Survey, _ catalogue: EventLogCatalogue) throws(LogError)
+    -> Bool
+  {
     let listed = Set(survey.topics.flatMap(\.partitions))
     let strangers = survey.misplaced.map(\.found) + survey.unknown.filter { listed.contains($0.partition) }
-    for found in strangers { try moveAway(found) }
     let missing = listed.intersection(survey.missing + strangers.map(\.partition))
+    if isOnlyCopy && !missing.isEmpty { try directories.requireAgreement(survey, catalogue) }
+    for found in strangers { try moveAway(found) }
     for entry in survey.topics {
       for id in entry.partitions where missing.contains(id) {
-        shared.logger.warning("partition missing, to be copied from another node", ["partition": .describing(id)])
+        shared.logger.warning(
+          "partition missing, to be copied from another node", ["partition": .describing(id)])
         try createOrReuse(id, topicID: entry.id, catalogue)
       }
     }
@@ -45,22 +49,33 @@ extension EventLogOpener {
       let target = try shared.files.unusedPath(place(of: found.partition, found.topicID ?? .zero))
       try shared.files.renameDurably(found.path, to: target)
       shared.logger.warning(
-        "directory of another partition moved", ["from": .string(found.path.string), "to": .string(target.string)])
+        "directory of another partition moved",
+        ["from": .string(found.path.string), "to": .string(target.string)])
     }
   }
 
-  private func place(of id: PartitionID, _ topicID: UUID) -> FilePath { path / "\(topicID)-\(id.index).unlisted" }
+  private func place(of id: PartitionID, _ topicID: UUID) -> FilePath {
+    path / "\(topicID)-\(id.index).unlisted"
+  }
 
   /// Replays the applied part of the topic list, as far as that part can be read. The rest is applied again once the list has healed.
   func replay(_ list: Partition, of replica: ReplicaState) throws(LogError) -> EventLogCatalogue {
     var (catalogue, applied) = (EventLogCatalogue(), replica.record.withLock { $0.applied })
     var reader = try list.reader(from: .beginning)
     do throws(LogError) { try catalogue.replay(&reader, before: applied) } catch {
-      guard error.isDamage else { throw error }
+      guard error.isDamage, !isOnlyCopy else { throw error }
     }
     if reader.nextOffset.value < applied {
+      if isOnlyCopy {
+        throw .malformedFile(
+          path: list.directory.path,
+          reason:
+            "has lost records, and no other node was in sync; see \"After a disaster\" in the guide to replication"
+        )
+      }
       applied = reader.nextOffset.value
-      shared.logger.warning("topic list incomplete, to be copied from another node", ["offset": .int(Int(applied))])
+      shared.logger.warning(
+        "topic list incomplete, to be copied from another node", ["offset": .int(Int(applied))])
       replica.doubt()
       replica.record.withLock { $0.applied = applied }
       replica.catalogue.withLock { $0.appliedEnd = applied }

@@ -83,7 +83,8 @@ struct SegmentScanner {
           return end
         }
         if epochs?.hasTakenBack(header) == true {
-          end.remainder = .broken(.malformedHeader("epoch \(header.leaderEpoch), whose leader was replaced before this offset"))
+          end.remainder = .broken(
+            .malformedHeader("epoch \(header.leaderEpoch), whose leader was replaced before this offset"))
           return end
         }
         beforeGap = header.baseOffset > end.nextOffset && end.nextOffset < durableEnd ? end : nil

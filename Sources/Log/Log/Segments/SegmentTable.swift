@@ -117,7 +117,9 @@ final class SegmentTable: BatchSource {
     }
   }
 
-  func leaderEpoch(at offset: Int64) -> Int32? { state.withLock { $0.history.epochs.epoch(before: offset + 1) } }
+  func leaderEpoch(at offset: Int64) -> Int32? {
+    state.withLock { $0.history.epochs.epoch(before: offset + 1) }
+  }
 
   var hasAdjacentSegments: Bool { true }
 

@@ -270,7 +270,8 @@ struct PartitionAnalysis {
     var expected = last.base
     for (index, region) in last.regions.enumerated() {
       if isInvalid(region, expected, in: last) && durableEnd.map({ expected >= $0 }) ?? (index > lastRun),
-        try index >= lastRun ? true : isTorn(region, in: last) {
+        try index >= lastRun ? true : isTorn(region, in: last)
+      {
         last.cutTail(from: index)
         segments[segments.count - 1] = last
         return
@@ -279,7 +280,8 @@ struct PartitionAnalysis {
     }
   }
 
-  private func isTorn(_ region: SegmentAnalysis.Region, in segment: SegmentAnalysis) throws(FileError) -> Bool {
+  private func isTorn(_ region: SegmentAnalysis.Region, in segment: SegmentAnalysis) throws(FileError) -> Bool
+  {
     guard case .bad(let range, let offset, _) = region else { return false }
     return try SegmentTail.isTorn(range, offset: offset, in: try directory.files.open(segment.path, .read))
   }

@@ -29,6 +29,8 @@ public final class EventLog: Sendable {
     public var topicDefaults = TopicSettings()
     /// True for a log with the file `replica`, which a node of a cluster opens.
     public var isReplicated = false
+    /// True if no other node of the cluster was in sync. What the log has lost then keeps it from opening, as on a single node.
+    public var isOnlyCopy = false
     /// Called before each partition is opened and recovered, with its number from 1 and the total.
     public var onOpening: @Sendable (_ number: Int, _ total: Int) -> Void = { _, _ in }
     /// False opens only the internal topic, in order to repair it.
@@ -125,7 +127,8 @@ public final class EventLog: Sendable {
       registry: registry)
     do throws(LogError) {
       let opener = EventLogOpener(
-        path: configuration.path, shared: shared, onOpening: configuration.onOpening)
+        path: configuration.path, shared: shared, isOnlyCopy: configuration.isOnlyCopy,
+        onOpening: configuration.onOpening)
       metadata = try opener.openMetadata()
       var initial = State(catalogue: try opener.replay(metadata))
       var interrupted: [TopicEntry] = []

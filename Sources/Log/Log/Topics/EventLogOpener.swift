@@ -7,6 +7,7 @@ import Runtime
 struct EventLogOpener {
   let path: FilePath
   let shared: EventLogDependencies
+  var isOnlyCopy = false
   var onOpening: @Sendable (_ number: Int, _ total: Int) -> Void = { _, _ in }
 
   static let metadataSettings: TopicSettings = {

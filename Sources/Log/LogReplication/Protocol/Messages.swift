@@ -113,7 +113,8 @@ extension FollowMessage {
     for message in partitions {
       var state = FollowerPartition(
         end: try offset(message.end), lastEpoch: message.lastEpoch,
-        highWatermark: try offset(min(message.highWatermark, message.end)), purgedEnd: try offset(message.purgedEnd))
+        highWatermark: try offset(min(message.highWatermark, message.end)),
+        purgedEnd: try offset(message.purgedEnd))
       state.deletedBefore = try offset(min(message.deletedBefore, state.highWatermark))
       (state.epochs, state.isStopped) = (try LeaderEpochCheckpoint(message.epochs), message.isStopped)
       states[try PartitionKey(message.partition)] = state
@@ -199,7 +200,9 @@ public struct AppendPart: Sendable {
 extension FetchMessage {
   init(_ range: Range<Int64>, of key: PartitionKey, generation: UUID) {
     self.init()
-    (self.generation, partition, start, end) = (generation.field, key.message, range.lowerBound, range.upperBound)
+    (self.generation, partition, start, end) = (
+      generation.field, key.message, range.lowerBound, range.upperBound
+    )
   }
 
   public func range() throws -> Range<Int64> { try offset(start)..<offset(max(start, end)) }
@@ -210,7 +213,8 @@ extension PartitionCopy {
     let update = try AppendPart(message.update).update
     self.init(
       progress: ReplicaProgress(
-        first: try offset(min(message.first, message.end)), end: try offset(message.end), highWatermark: update.highWatermark,
+        first: try offset(min(message.first, message.end)), end: try offset(message.end),
+        highWatermark: update.highWatermark,
         purgedEnd: try offset(message.purgedEnd), epochs: update.epochs ?? LeaderEpochCheckpoint()))
     (batches, segmentBase, gaps) = (update.batches, update.segmentBase, update.gaps ?? KnownGaps.none)
   }
@@ -220,7 +224,9 @@ extension PartitionCopy {
     var (part, message) = (AppendPart(.topicList), CopyMessage())
     (part.update.batches, part.update.segmentBase, part.update.gaps) = (batches, segmentBase, gaps)
     (part.update.epochs, part.update.highWatermark) = (progress.epochs, progress.highWatermark)
-    (message.update, message.first, message.end, message.purgedEnd) = (part.message, progress.first, progress.end, progress.purgedEnd)
+    (message.update, message.first, message.end, message.purgedEnd) = (
+      part.message, progress.first, progress.end, progress.purgedEnd
+    )
     return message
   }
 }

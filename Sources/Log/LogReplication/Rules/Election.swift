@@ -92,7 +92,8 @@ public struct Election: Sendable {
   ///   - defect: the reason why this node could not lead, such as a stopped partition.
   ///   - isDamaged: true if a partition has yet to heal.
   public mutating func probed(
-    _ opinions: [Opinion], ends: [PartitionKey: Int64], defect: String?, isDamaged: Bool = false, now: MonotonicInstant
+    _ opinions: [Opinion], ends: [PartitionKey: Int64], defect: String?, isDamaged: Bool = false,
+    now: MonotonicInstant
   ) -> Action? {
     guard case .probing = phase else { return nil }
     (phase, notBefore) = (.waiting, now.advanced(by: timing.stagger))
@@ -103,10 +104,14 @@ public struct Election: Sendable {
     if obstacle == nil && lacksRecords && known.inSync.count > 1 {
       let since = yieldingSince.flatMap { $0 >= silentSince ? $0 : nil } ?? now
       yieldingSince = since
-      if now.since(since) < timing.electionTimeout { obstacle = "this node has lost records, and lets the others campaign first" }
+      if now.since(since) < timing.electionTimeout {
+        obstacle = "this node has lost records, and lets the others campaign first"
+      }
     }
     guard obstacle == nil else { return nil }
-    return campaign(absent: Set(known.inSync.map(\.node) + known.roster.dataNodes.map(\.id)).subtracting(opinions.map(\.node)))
+    return campaign(
+      absent: Set(known.inSync.map(\.node) + known.roster.dataNodes.map(\.id)).subtracting(
+        opinions.map(\.node)))
   }
 
   private func objection(of opinions: [Opinion]) -> String? {

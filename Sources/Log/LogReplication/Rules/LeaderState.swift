@@ -321,7 +321,8 @@ public struct LeaderState: Sendable {
       let delay = removals[follower.node].map {
         $0.last.advanced(by: Self.rejoinBackoff.delay(after: $0.count))
       }
-      return follower.isNearEnd && now < follower.deadline && (isReplacement || now >= delay ?? now && !pace.slow.contains(follower.node))
+      return follower.isNearEnd && now < follower.deadline
+        && (isReplacement || now >= delay ?? now && !pace.slow.contains(follower.node))
         && !counted.contains(replica)
         && roster[follower.node] != nil
     }

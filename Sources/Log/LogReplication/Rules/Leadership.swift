@@ -174,7 +174,9 @@ public struct PartitionKey: Hashable, Comparable, Sendable {
     self.index = index
   }
 
-  public static func < (left: Self, right: Self) -> Bool { (left.topic, left.index) < (right.topic, right.index) }
+  public static func < (left: Self, right: Self) -> Bool {
+    (left.topic, left.index) < (right.topic, right.index)
+  }
 
   /// The partition of the internal topic.
   public static let topicList = PartitionKey(topic: .zero, index: 0)

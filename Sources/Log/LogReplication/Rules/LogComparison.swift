@@ -48,8 +48,11 @@ public struct LogComparison: Sendable {
     now: MonotonicInstant
   ) {
     (self.leadership, self.standing) = (leadership, standing)
-    members = leadership.inSync.filter { $0.node != leadership.leader.node && leadership.roster[$0.node] != nil }
-    for node in leadership.roster.dataNodes.map(\.id) where node != leadership.leader.node && !absent.contains(node) {
+    members = leadership.inSync.filter {
+      $0.node != leadership.leader.node && leadership.roster[$0.node] != nil
+    }
+    for node in leadership.roster.dataNodes.map(\.id)
+    where node != leadership.leader.node && !absent.contains(node) {
       deadlines[node] = now.advanced(by: isMember(node) ? timing.blockage : timing.acknowledgement)
     }
   }
@@ -67,7 +70,9 @@ public struct LogComparison: Sendable {
   public mutating func forget(_ node: PeerID) { reports.removeAll { $0.member.node == node } }
 
   public mutating func exhausted(_ node: PeerID, _ partition: PartitionKey, at end: Int64) {
-    if let index = reports.firstIndex(where: { $0.member.node == node }) { reports[index].exhausted[partition] = end }
+    if let index = reports.firstIndex(where: { $0.member.node == node }) {
+      reports[index].exhausted[partition] = end
+    }
   }
 
   /// - Parameter own: the winner's partitions, apart from those that are stopped.
@@ -76,7 +81,9 @@ public struct LogComparison: Sendable {
     var (isConfirmed, opponent) = (false, PeerID?.none)
     for report in reports {
       let node = report.member.node
-      let pairs = report.partitions.compactMap { key, other in own[key].map { (key: key, own: $0, other: other) } }
+      let pairs = report.partitions.compactMap { key, other in
+        own[key].map { (key: key, own: $0, other: other) }
+      }
       if pairs.contains(where: { $0.other.relation(to: $0.own) == .contradicts }) {
         if isMember(node) { opponent = node }
         continue
@@ -88,9 +95,12 @@ public struct LogComparison: Sendable {
     }
     var awaited = deadlines.filter { now < $1 && !hasHeard($0) }.map(\.key)
     if awaited.isEmpty, !isConfirmed, let opponent {
-      return .stepDown(reason: "its log contradicts committed records of \(leadership.roster.name(of: opponent))")
+      return .stepDown(
+        reason: "its log contradicts committed records of \(leadership.roster.name(of: opponent))")
     }
-    if awaited.isEmpty && !isConfirmed && standing == .claim { awaited = members.map(\.node).filter { !hasHeard($0) } }
+    if awaited.isEmpty && !isConfirmed && standing == .claim {
+      awaited = members.map(\.node).filter { !hasHeard($0) }
+    }
     guard awaited.isEmpty else {
       let names = awaited.map(leadership.roster.name).sorted().joined(separator: " or ")
       return .wait(
@@ -99,13 +109,17 @@ public struct LogComparison: Sendable {
     }
     // The word of one node stops no partition if another node can do without those records.
     for (key, progress) in own.sorted(by: { $0.key < $1.key }) where !isConfirmed {
-      let committed = reports.filter { isMember($0.member.node) }.compactMap { $0.partitions[key]?.highWatermark }.max()
+      let committed = reports.filter { isMember($0.member.node) }.compactMap {
+        $0.partitions[key]?.highWatermark
+      }.max()
       if let committed, committed > progress.end { return .stop(key, committed: committed) }
     }
     return .lead
   }
 
-  private func tail(of key: PartitionKey, _ other: FollowerPartition, beyond own: ReplicaProgress, isMember: Bool) -> Tail? {
+  private func tail(
+    of key: PartitionKey, _ other: FollowerPartition, beyond own: ReplicaProgress, isMember: Bool
+  ) -> Tail? {
     var (shared, end) = (own.end, own.end)
     if case .ahead(let from) = other.relation(to: own), isMember || other.highWatermark > from {
       (shared, end) = (from, isMember ? other.end : other.highWatermark)
@@ -114,6 +128,7 @@ public struct LogComparison: Sendable {
     let hasTopics = key == .topicList && other.highWatermark > own.highWatermark
     guard end > shared || hasTopics || other.deletedBefore > own.deletedBefore else { return nil }
     return Tail(
-      partition: key, shared: shared, end: end, highWatermark: other.highWatermark, deletedBefore: other.deletedBefore)
+      partition: key, shared: shared, end: end, highWatermark: other.highWatermark,
+      deletedBefore: other.deletedBefore)
   }
 }

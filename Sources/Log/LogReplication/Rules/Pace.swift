@@ -48,7 +48,9 @@ public struct Pace: Sendable {
         best.flatMap { best in means[id].map { $0 > best * factor + tolerance * factor / Self.factorOfSlow } }
       }
       if let since = node.lastSlow {
-        if let isSlow = exceeds(Self.factorOfFast) { (node.streak, node.lastSlow) = isSlow ? (0, now) : (node.streak + 1, since) }
+        if let isSlow = exceeds(Self.factorOfFast) {
+          (node.streak, node.lastSlow) = isSlow ? (0, now) : (node.streak + 1, since)
+        }
         if node.streak >= Self.windowsUntilFast || now.since(since) >= Self.forgottenAfter { node = Node() }
       } else if node.count > 0 {
         // A copy is given up only if writers spend much of their time waiting for it.

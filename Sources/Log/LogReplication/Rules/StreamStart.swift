@@ -38,7 +38,8 @@ public struct FollowerPartition: Hashable, Sendable {
     // Before the first record of a copy that was reset or rebuilt, the epochs may be unknown.
     if (lastEpoch, end) <= (leader.lastEpoch, leader.end) {
       let shared = leader.epochs.end(of: lastEpoch, before: leader.end)
-      return shared < highWatermark && !epochs.entries.isEmpty && shared >= leader.first ? .contradicts : .behind
+      return shared < highWatermark && !epochs.entries.isEmpty && shared >= leader.first
+        ? .contradicts : .behind
     }
     let shared = min(leader.end, max(leader.first, epochs.end(of: leader.lastEpoch, before: end)))
     return shared < leader.highWatermark ? .contradicts : .ahead(from: shared)

@@ -26,9 +26,12 @@ extension Simulation {
       node.standing = .claim
     case .lostTail: log.lose(from: offset)
     case .lostPartition: (node.partitions[partition], node.standing) = (SimulatedPartition(partition), .claim)
-    case .changedEpoch where bug == .epochsWithoutChecksum: log.epochs.entries[log.epochs.entries.count - 1].epoch ^= 4
+    case .changedEpoch where bug == .epochsWithoutChecksum:
+      log.epochs.entries[log.epochs.entries.count - 1].epoch ^= 4
     case .changedEpoch:
-      log.epochs = log.records.compactMap(\.self).reduce(LeaderEpochCheckpoint()) { $0.adding($1.epoch, at: Int64($1.offset)) }
+      log.epochs = log.records.compactMap(\.self).reduce(LeaderEpochCheckpoint()) {
+        $0.adding($1.epoch, at: Int64($1.offset))
+      }
     case .changedLeadership where bug == .probeTrusted: node.cached.version ^= 64
     case .changedLeadership: node.cached = values[max(0, Int(node.cached.version) - 2)]
     }
@@ -38,8 +41,10 @@ extension Simulation {
 extension SimulatedProcess {
   /// The processes that a request would reach, and that would respond.
   var reachable: [SimulatedProcess] {
-    simulation.nodes.filter { $0 !== node && !$0.unreachable.contains(node.index) && !node.unreachable.contains($0.index) }
-      .compactMap(\.process).filter { !$0.isPaused && accepts($0.node) && $0.accepts(node) }
+    simulation.nodes.filter {
+      $0 !== node && !$0.unreachable.contains(node.index) && !node.unreachable.contains($0.index)
+    }
+    .compactMap(\.process).filter { !$0.isPaused && accepts($0.node) && $0.accepts(node) }
   }
 
   /// The counterpart of `Partition.heal`.
@@ -47,13 +52,20 @@ extension SimulatedProcess {
     for log in node.partitions {
       guard let hole = log.holes.min() else { continue }
       let copies = reachable.map { $0.node.partitions[log.index] }.filter { copy in
-        hole >= copy.first && !copy.holes.contains(hole) && hole < log.progress.mixableEnd(with: copy.progress, from: Int64(hole))
+        hole >= copy.first && !copy.holes.contains(hole)
+          && hole < log.progress.mixableEnd(with: copy.progress, from: Int64(hole))
       }
       if let copy = copies.first {
         log.records[hole] = copy.records[hole]
         log.holes.remove(hole)
-      } else if reachable.contains(where: { $0.term?.isServing == true && $0.term?.epoch ?? 0 >= max(known.epoch, node.storedEpoch) }) {
-        if hole >= log.highWatermark { log.lose(from: hole) } else { node.partitions[log.index] = SimulatedPartition(log.index) }
+      } else if reachable.contains(where: {
+        $0.term?.isServing == true && $0.term?.epoch ?? 0 >= max(known.epoch, node.storedEpoch)
+      }) {
+        if hole >= log.highWatermark {
+          log.lose(from: hole)
+        } else {
+          node.partitions[log.index] = SimulatedPartition(log.index)
+        }
       }
     }
   }
@@ -61,10 +73,12 @@ extension SimulatedProcess {
   /// The counterpart of `PeerReplicator.take`.
   func take(_ tail: LogComparison.Tail, from other: SimulatedNode) {
     let (log, source) = (node.partitions[tail.partition.index], other.partitions[tail.partition.index])
-    simulation.note("\(node.name) takes \(tail.shared) to \(tail.end) of partition \(log.index) from \(other.name)")
+    simulation.note(
+      "\(node.name) takes \(tail.shared) to \(tail.end) of partition \(log.index) from \(other.name)")
     log.truncate(to: Int(tail.shared))
     if StreamStart(follower: FollowerPartition(log.progress), leader: source.progress) == .reset {
-      log.reset(PartitionReset(start: Int64(source.first), purgedEnd: Int64(source.purgedEnd), epochs: source.epochs))
+      log.reset(
+        PartitionReset(start: Int64(source.first), purgedEnd: Int64(source.purgedEnd), epochs: source.epochs))
     }
     log.records += source.records[log.end..<max(log.end, Int(tail.end))]
     (log.epochs, log.commitLimit) = (source.epochs, max(log.commitLimit, Int(tail.highWatermark)))

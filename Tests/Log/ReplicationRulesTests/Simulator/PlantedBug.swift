@@ -234,8 +234,12 @@ extension Simulation {
     case .claimTrusted, .probeTrusted, .epochsWithoutChecksum:
       // All nodes stop, and B campaigns first.
       for _ in 0..<3 { write() }
-      for node in nodes { if bug == .claimTrusted { powerOff(node) } else { restart(node, because: "it was stopped") } }
-      lie(bug == .claimTrusted ? .lostTail : bug == .probeTrusted ? .changedLeadership : .changedEpoch, on: b, partition: 0)
+      for node in nodes {
+        if bug == .claimTrusted { powerOff(node) } else { restart(node, because: "it was stopped") }
+      }
+      lie(
+        bug == .claimTrusted ? .lostTail : bug == .probeTrusted ? .changedLeadership : .changedEpoch, on: b,
+        partition: 0)
 
     case .noResetAfterPurge:
       // C is away while a key is deleted and its tombstone is removed.

@@ -141,7 +141,8 @@ final class RandomSchedule {
     case .handOver:
       if let term = simulation.leader { term.node.process?.perform(term.handOver) }
     case .rosterChange:
-      guard let term = simulation.leader, term.node !== node, !simulation.nodes.contains(where: \.hasLied) else { return }
+      guard let term = simulation.leader, term.node !== node, !simulation.nodes.contains(where: \.hasLied)
+      else { return }
       term.changeRoster { $0.nodes.removeAll { $0.id == node.id } }
       later { $0.leader?.changeRoster { if $0[node.id] == nil { $0.nodes.append(rosterEntry(node.index)) } } }
     }

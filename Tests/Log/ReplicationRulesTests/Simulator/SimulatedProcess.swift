@@ -71,7 +71,9 @@ final class SimulatedProcess {
 
   /// Calls `work` when the disk has done a write and a sync.
   func afterSync(_ work: @escaping () -> Void) {
-    after(node.diskHangs ? 100 : simulation.delay() + node.syncDelay) { [self] in node.diskHangs ? afterSync(work) : work() }
+    after(node.diskHangs ? 100 : simulation.delay() + node.syncDelay) { [self] in
+      node.diskHangs ? afterSync(work) : work()
+    }
   }
 
   /// Breaks the cycles of references of a process that has ended.
@@ -216,21 +218,26 @@ final class SimulatedProcess {
       store(epoch: value.epoch)
       simulation.note("\(node.name) leads epoch \(value.epoch)")
       comparison = LogComparison(
-        value, standing: bug == .claimTrusted ? .confirmed : node.standing, absent: absent, timing: simulation.timing, now: now)
+        value, standing: bug == .claimTrusted ? .confirmed : node.standing, absent: absent,
+        timing: simulation.timing, now: now)
       probe(nil)
       completeLog(value, absent: absent)
     }
   }
 
   private func completeLog(_ value: Leadership, absent: Set<PeerID>) {
-    guard known.epoch == value.epoch else { return simulation.restart(node, because: "a later leader was elected") }
+    guard known.epoch == value.epoch else {
+      return simulation.restart(node, because: "a later leader was elected")
+    }
     let own = Dictionary(uniqueKeysWithValues: node.partitions.map { (key($0.index), $0.progress) })
     switch comparison?.next(own, now: now) ?? .lead {
     case .wait: break
     case .stepDown(let reason): return simulation.restart(node, because: reason)
     case .stop: simulation.history.require(false, .durability, "no node has the committed records")
     case .take(let tails, let id):
-      if let other = reachable.first(where: { $0.node.id == id }), other.states == reported[id], !other.isDamaged {
+      if let other = reachable.first(where: { $0.node.id == id }), other.states == reported[id],
+        !other.isDamaged
+      {
         take(tails[0], from: other.node)
       } else {
         comparison?.forget(id)
@@ -248,7 +255,9 @@ final class SimulatedProcess {
   private var states: [FollowerPartition] { node.partitions.map { FollowerPartition($0.progress) } }
 
   /// Takes a follower's `Follow`.
-  private func serve(_ member: Leadership.Member, epoch: Int32, _ states: [FollowerPartition], on stream: SimulatedStream) {
+  private func serve(
+    _ member: Leadership.Member, epoch: Int32, _ states: [FollowerPartition], on stream: SimulatedStream
+  ) {
     if let term { return term.admit(member, epoch: epoch, states, on: stream) }
     if epoch <= known.epoch && accepts(stream.follower.node) {
       reported[member.node] = states

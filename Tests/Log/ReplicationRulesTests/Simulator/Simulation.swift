@@ -299,7 +299,9 @@ final class Simulation {
   /// True if a member remains without this node's disk, whichever of the swaps under way is executed.
   func survivesLoss(of node: SimulatedNode) -> Bool {
     ([stored] + requests.map(\.swap).filter { $0.old == stored }.map(\.new)).allSatisfy { value in
-      nodes.contains { $0 !== node && !$0.hasLied && value.inSync.contains($0.own) && value.roster[$0.id] != nil }
+      nodes.contains {
+        $0 !== node && !$0.hasLied && value.inSync.contains($0.own) && value.roster[$0.id] != nil
+      }
     }
   }
 

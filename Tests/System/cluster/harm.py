@@ -1,0 +1,58 @@
+"""What a disk that lies does to the files of one node."""
+
+import contextlib
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+from ..harness import wait
+
+
+def middle(content):
+    # The rest of a segment is preallocated.
+    return len(content.rstrip(b"\0")) // 2
+
+
+def flip(path, older):
+    with open(path, "r+b") as file:
+        if content := file.read():
+            file.seek(middle(content))
+            file.write(bytes([content[middle(content)] ^ 4]))
+
+
+def truncate(path, older):
+    with open(path, "r+b") as file:
+        file.truncate(middle(file.read()))
+
+
+def delete(path, older):
+    shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+
+def age(path, older):
+    """`older` is the path in an earlier copy of the data directory."""
+    delete(path, older)
+    if older.exists():
+        subprocess.run(["cp", "--archive", older, path], check=True)
+
+
+def kinds_of_files(data):
+    """The largest file of each kind, by its path with `*` for numbers. Of the node's own topics, two stand for the others."""
+    paths = sorted((path for path in data.rglob("*") if path.is_file()), key=lambda path: path.stat().st_size)
+    kinds = {re.sub(r"(?<![a-z])[0-9a-f]{2,}(?![a-z])|\d+", "*", str(path.relative_to(data))): path for path in paths}
+    return {kind: path for kind, path in kinds.items() if not re.match(r"log/(?!__varve-|files-|orders-).*/|.*aside", kind)}
+
+
+@contextlib.contextmanager
+def changed_syncs(node, effect):
+    """Changes each sync of a running node, as by `error=EIO` or `delay_exit=200ms`."""
+    calls, pid = "fsync,fdatasync", node.process.pid
+    with subprocess.Popen(
+        ["strace", "-qqf", "-o/dev/null", f"-etrace={calls}", f"-einject={calls}:{effect}", f"-p{pid}"]
+    ) as tracer:
+        try:
+            wait("the tracer", lambda: f"TracerPid:\t{tracer.pid}" in Path(f"/proc/{pid}/status").read_text())
+            yield
+        finally:
+            tracer.kill()

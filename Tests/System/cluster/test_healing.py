@@ -1,0 +1,129 @@
+"""One file of one node is damaged, and that node is made the leader. Nothing is lost, and nobody has to do anything.
+
+`HealingTests` does this to every file of the log, within one process. Here the short run takes a sample of the whole data directory.
+"""
+
+import itertools
+import random
+import signal
+import subprocess
+
+import pytest
+
+from ..harness import wait
+from ..harness.cluster import signal_with_etcd
+from ..harness.disks import LoopDisk, cut_power
+from .files import FilesCluster
+from .harm import age, delete, flip, kinds_of_files, truncate
+
+pytestmark = pytest.mark.needs("root", "loop")
+
+
+class Sweep(FilesCluster):
+    def __init__(self, folder):
+        super().__init__(folder, settings={"topics": {"orders": {"segment_bytes": "4KiB"}}}, fails_over=True)
+        self.victim, self.older, self.records, self.files = self.nodes[1], folder / "older", [], {}
+        for node in self.nodes:
+            node.disk = LoopDisk(node.data, 2 << 30)
+            node.data.chmod(0o700)
+
+    def prepare(self):
+        self.start().wait_for_disks()
+        self.write()
+        self.victim.stop()
+        subprocess.run(["cp", "--archive", "--sparse=always", self.victim.data, self.older], check=True)
+        self.victim.launch()
+        return self
+
+    def write(self):
+        self.settle()
+        records, path = [f"{len(self.records) + number:0300}" for number in range(15)], f"/{len(self.records) % 4}"
+        text = "\n".join(records)
+        wait(
+            "the records", lambda: self.leader().run("log", "append", "orders", "--batch=1", input=text), ignoring=AssertionError
+        )
+        self.records += records
+        self.files[path] = random.randbytes(100_000)
+        self.store(path, self.files[path])
+
+    def stop_cleanly(self):
+        self.victim.stop()
+
+    def cut_power(self):
+        for node in self.nodes:
+            signal_with_etcd(node, signal.SIGKILL)
+        cut_power([node.disk for node in self.nodes], self.nodes)
+        for node in self.nodes:
+            wait("the disk", lambda node=node: node.disk.remount() or True, ignoring=AssertionError)
+
+    def harm(self, harm, path):
+        print(harm.__name__, path)
+        harm(path, self.older / path.relative_to(self.victim.data))
+
+    def check(self):
+        def leads():
+            return self.leader() is self.victim or not self.leader().run("cluster", "transfer", self.victim.name, code=None)
+
+        def has_all(node):
+            # An append that was repeated after a failover may have doubled some.
+            return set(node.run("log", "cat", "orders", "--value-only", code=None).stdout.split()) == set(self.records)
+
+        # The node that starts first campaigns first.
+        self.victim.launch().wait_for_lines("replication started")
+        for node in self.nodes:
+            if not node.is_running:
+                node.launch()
+        self.settle()
+        wait("the damaged node to lead", leads)
+        self.settle()
+        for node in self.nodes:
+            wait(f"the records on {node.name}", lambda node=node: has_all(node))
+        assert {path: self.retrieve(path) for path in self.files} == self.files
+        assert self.running == self.nodes
+
+    def verify_logs(self):
+        for node in self.nodes:
+            node.run("replay", "--verify")
+
+
+SAMPLE = [
+    (Sweep.cut_power, {"log/files-0/*.log": flip, "log/orders-0/*.log": truncate, "log/leader-epochs": age}),
+    (Sweep.stop_cleanly, {"log/__varve-0": delete, "log/replica": flip, "etcd/member/wal/*.wal": flip}),
+    (Sweep.cut_power, {"log/files-0": delete, "cluster/leadership": flip, "projections/cluster/*.sqlite": truncate}),
+]
+
+
+@pytest.mark.any_engine
+def test_a_sample_of_damaged_files(folder):
+    with Sweep(folder) as sweep:
+        sweep.prepare()
+        for stop, harms in SAMPLE:
+            sweep.write()
+            stop(sweep)
+            for pattern, harm in harms.items():
+                if not (sweep.brokers and pattern.startswith("etcd")):
+                    sweep.harm(harm, max(sweep.victim.data.glob(pattern)))
+            sweep.check()
+        sweep.verify_logs()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("harm", "stop"), list(itertools.product([flip, truncate, delete, age], [Sweep.stop_cleanly, Sweep.cut_power]))
+)
+def test_every_kind_of_file(folder, harm, stop):
+    with Sweep(folder) as sweep:
+        done = set()
+        sweep.prepare()
+        while True:
+            sweep.write()
+            stop(sweep)
+            kinds = kinds_of_files(sweep.victim.data)
+            if kind := min(kinds.keys() - done, default=None):
+                sweep.harm(harm, kinds[kind])
+                done.add(kind)
+            sweep.check()
+            if not kind:
+                break
+        assert len(done) > 30
+        sweep.verify_logs()
