@@ -104,6 +104,14 @@ groups:
           summary: 'Only {{ $value | humanize }} nodes of {{ $labels.job }} are in sync'
           runbook: docs/operating/runbooks.md#varvereplicaoutofsync
 
+      - alert: VarveNodeSlow
+        expr: max by (job, node) (varve_cluster_node_slow) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} is much slower than the other nodes of {{ $labels.job }}'
+          runbook: docs/operating/runbooks.md#varvenodeslow
+
   - name: varve-log
     rules:
       - alert: VarvePartitionStopped

@@ -88,7 +88,7 @@ struct ClusterStatusCommand: DataCommand {
     "status", "Show a summary of the cluster.",
     purpose: """
       A node that replicates its log shows the leader, the nodes in sync and etcd's members, and exits with 69 \
-      if there is no leader. Any other shows nodes, disks and capacity. The writable capacity is that of online disks on active nodes, without \
+      if no leader serves. Any other shows nodes, disks and capacity. The writable capacity is that of online disks on active nodes, without \
       their reserved space; the second figure is what remains for file contents under the policy of /.
       """,
     examples: [
@@ -113,7 +113,7 @@ struct ClusterStatusCommand: DataCommand {
       guard
         let status = try await options.node.call(ReplicationOperations.status, Nothing(), console).replication
       else { return nil }
-      return status.obstacle ?? (waitsForAll ? status.unsettled : nil)
+      return status.obstacle ?? status.leaderOutage ?? (waitsForAll ? status.unsettled : nil)
     } catch let failure as CommandFailure where [.unavailable, .temporary].contains(failure.code) {
       return failure.messages.first ?? "the node does not respond"
     }
@@ -141,6 +141,7 @@ struct ClusterStatusCommand: DataCommand {
           status.unfollowedLeader.map { "this node does not follow the leader \($0)" } ?? "there is no leader"
         throw CommandFailure(.unavailable, "\(state): \(obstacle)")
       }
+      if let outage = status.leaderOutage { throw CommandFailure(.unavailable, outage) }
     }
   }
 }

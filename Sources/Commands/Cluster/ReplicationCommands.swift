@@ -143,6 +143,10 @@ extension ValueFormat where Value == String {
 }
 
 extension ReplicationAPI.Status {
+  var leaderOutage: String? {
+    nodes.first { $0.name == leader }?.outage.map { "the leader cannot serve: \($0)" }
+  }
+
   var text: String {
     let fatal = nodes.filter { $0.connected && !survivesLossOf.contains($0.name) }.map(\.name)
     let survival =
@@ -163,6 +167,8 @@ extension ReplicationAPI.Status {
         warnings.append("\(node.name): \(obstacle)")
       }
     }
+    warnings += nodes.compactMap { node in node.outage.map { "\(node.name) cannot serve: \($0)" } }
+    warnings += nodes.filter(\.slow).map { "\($0.name) is much slower than the other nodes" }
     let notes = (files.map { ["files     \($0)"] } ?? []) + warnings.map { "warning   \($0)" }
     let lines =
       [
@@ -191,7 +197,8 @@ extension ReplicationAPI.Status {
     if !node.connected { return "unreachable" }
     if node.witness { return "witness" }
     if node.damagedPartition != nil { return node.name == leader ? "leader, damaged" : "damaged" }
-    return node.name == leader ? "leader" : inSync.contains(node.name) ? "in sync" : "catching up"
+    let role = node.name == leader ? "leader" : inSync.contains(node.name) ? "in sync" : "catching up"
+    return role + (node.outage != nil ? ", cannot serve" : node.slow ? ", slow" : "")
   }
 }
 

@@ -124,6 +124,13 @@ package final class PublishedStatus: Sendable {
       current().map { Double($0.elections) }
     }
     registry.gauge(
+      "varve_cluster_node_slow", help: "1 if a node is much slower than the others, on the leader.",
+      labels: ["node"]
+    ) {
+      guard let status = current(), status.role == .leader else { return [] }
+      return status.leadership.roster.dataNodes.map { ([$0.name], status.slow.contains($0.id) ? 1.0 : 0.0) }
+    }
+    registry.gauge(
       "varve_cluster_follower_lag", help: "Records that a follower has not acknowledged, on the leader.",
       labels: ["node"]
     ) {

@@ -106,6 +106,8 @@ package struct AccessFeature: NodeFeature {
     let shared =
       configuration.isInCluster ? try ClusterDirectory(in: scope.data).sharedKey(for: "local user") : nil
     try FileIdentities.createLocal(in: path, shared: shared)
+    // This takes a copy of a new key.
+    if configuration.isInCluster { try ClusterDirectory(in: scope.data).repair(logger: scope.logger) }
     let directory = IdentityDirectory(
       path, into: rules.principals, time: scope.time, logger: scope.context.logger("files"))
     try directory.reload()

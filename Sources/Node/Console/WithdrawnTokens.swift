@@ -1,5 +1,4 @@
 import AdminGateway
-import CommandLine
 import Core
 import Crypto
 import Disk
@@ -12,7 +11,6 @@ import Runtime
 ///
 /// It is a file and not a topic, because each node has its own configuration, which may change while the log takes no appends.
 final class WithdrawnTokens: Sendable {
-  private static let fileBytesMaximum = 64 << 20
   /// Longer than a session lasts that has begun at the last moment of a link.
   private static let keptMs = (Session.lifeSeconds + SessionOperations.linkSecondsMaximum + 86_400) * 1000
   /// The digest that stands for every token, also one that is not configured at present.
@@ -67,10 +65,12 @@ final class WithdrawnTokens: Sendable {
       next.withdrawn += lost.map { Withdrawal(digest: $0, atMs: atMs) }
       next.present = present
       contents.withLock { $0 = next }
-      if next == saved { return }
       do {
-        try LocalFileSystem().replace(
-          atomically: path, with: ByteBuffer(try JSONValue(encoding: next).text()))
+        if next == saved {
+          _ = try MirroredFile(path).repair()
+          return
+        }
+        try MirroredFile(path).write(ByteBuffer(try JSONValue(encoding: next).text()))
         saved = next
       } catch {
         // A full disk must prevent neither a start nor a revocation. The next update tries again.
@@ -80,14 +80,8 @@ final class WithdrawnTokens: Sendable {
   }
 
   private func read() throws -> Contents {
-    let files = LocalFileSystem()
-    guard try files.exists(path) else { return Contents() }
-    let bytes = try files.contents(of: path, bytesMaximum: Self.fileBytesMaximum)
-    let contents = try JSONValue(parsing: bytes.readable).decoded(as: Contents.self)
-    guard contents.withdrawn.allSatisfy({ $0.atMs < .max / 2 }) else {
-      throw CommandFailure(.data, "\(path) has a time in the far future")
-    }
-    return contents
+    guard let bytes = try MirroredFile(path).read() else { return Contents() }
+    return try JSONValue(parsing: bytes.readable).decoded(as: Contents.self)
   }
 
   private static func digest(of principal: Principal) -> String {

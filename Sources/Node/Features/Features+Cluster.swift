@@ -90,25 +90,16 @@ struct LeaderFeature: Feature {
   func start(_ scope: FeatureScope) async throws {
     guard let replication = try await scope.need(ReplicationFeature.self) else { return }
     let (replicator, features, time) = (replication.replicator, scope.features, scope.time)
-    let tablesFailure = LockedValue<String?>(nil)
-    if features.configuration?.sharesTablesInCluster == true {
-      // A follower has no tables then, and can serve its clients only as well as the leader does.
-      scope.every(.seconds(1), "leader-tables") {
-        guard let leader = replicator.status.activeLeader, leader != replicator.id,
-          let failure = await replication.control.report(of: leader)?.tablesFailure
-        else { return }
-        tablesFailure.withLock {
-          $0 = failure.isEmpty ? nil : "the leader's tables are not ready: \(failure)"
-        }
-      }
-    }
+    let fitness = replication.control.fitness
     scope.health.state = .notReady(reason: "waiting for a leader")
     scope.run { for await _ in replicator.statuses { features.wakeWaiting() } }
     scope.run {
       var lastServed: MonotonicInstant?
       while !scope.isStopping {
         let now = time.monotonic
-        if let obstacle = Self.obstacle(replicator.status, features, tablesFailure.withLock { $0 }) {
+        // A follower without tables of its own can serve its clients only as well as the leader does.
+        let tablesFailure = fitness?.leaderTablesFailure.map { "the leader's tables are not ready: \($0)" }
+        if let obstacle = Self.obstacle(replicator.status, features, tablesFailure) {
           if lastServed.map({ now.since($0) >= Self.patience }) ?? true {
             scope.health.state = .notReady(reason: obstacle)
           }

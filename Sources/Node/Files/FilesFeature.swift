@@ -75,6 +75,7 @@ package struct FilesFeature: NodeFeature {
     let user = Caller.process
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: user.user, group: user.group))
     var settings = try configuration.service()
+    settings.isLogShortOfSpace = { log.isShortOfSpace }
     // Clients need up to one lease to notice that a leader hangs.
     if chunks.isInCluster { settings.gracePeriod *= 2 }
     let service = FileService(

@@ -20,10 +20,6 @@ import Runtime
 final class ClusterControl: Sendable {
   private static let invitationSeconds: Int64 = 3600
   private static let reportTimeout = Duration.seconds(2)
-  /// A disk with less free space counts as full. A write that has failed may leave some.
-  private static let fullDiskBytes: UInt64 = 16 << 20
-  /// Well above `fullDiskBytes`, so that nodes whose disks fill up together do not pass the leadership around.
-  private static let successorBytesMinimum: UInt64 = 64 << 20
 
   private struct Attachment {
     weak var replicator: (any Replicator)?
@@ -35,6 +31,8 @@ final class ClusterControl: Sendable {
   let client: EtcdClient?
   /// Nil if the cluster uses an existing etcd, or none.
   let etcd: EtcdKeeper?
+  /// Nil on a witness.
+  let fitness: FitnessMonitor?
   private let directory: ClusterDirectory
   private let restart: ProcessRestart
   private let setup: [String: String]
@@ -43,13 +41,14 @@ final class ClusterControl: Sendable {
   private let time = SystemTime()
   private let removing = AsyncMutex()
   private let attachment = LockedValue(Attachment())
-  private let hasSpaceToLead = LockedValue(false)
 
   init(
     cluster: UUID, own: Roster.Node, directory: ClusterDirectory, client: EtcdClient?, etcd: EtcdKeeper?,
-    restart: ProcessRestart, setup: [String: String], features: Features, logger: Logger
+    fitness: FitnessMonitor?, restart: ProcessRestart, setup: [String: String], features: Features,
+    logger: Logger
   ) {
     (self.cluster, self.own, self.directory, self.client) = (cluster, own, directory, client)
+    self.fitness = fitness
     (self.etcd, self.restart, self.setup, self.features, self.logger) = (
       etcd, restart, setup, features, logger
     )
@@ -169,7 +168,7 @@ final class ClusterControl: Sendable {
       return lag
     }
     guard let change = request.change else {
-      response.lacksEtcdData = try await etcd?.hasData() == false
+      response.lacksEtcdData = try await etcd?.hasUsableData() == false
       (response.setup, response.release) = (setup, VarveVersion.text)
       response.movesBlobs = blobs?.isMoving == true
       response.unmovedBlobs = blobs?.nodesWithUnmovedBlobs ?? []
@@ -184,9 +183,7 @@ final class ClusterControl: Sendable {
         !isOnKafka && members.contains { $0.node == own.id } && !members.contains { $0.replica == replica }
       let damaged = features.started(LogFeature.self)?.partitions.first { $0.damage != nil }
       response.damagedPartition = damaged?.id.description ?? ""
-      let tables = features.context.health.report.components.first { $0.name == ProjectionsFeature.name }
-      if case .notReady(let reason) = tables?.state { response.tablesFailure = String(reason.prefix(1000)) }
-      response.hasSpaceToLead = hasSpaceToLead.withLock { $0 }
+      fitness?.describe(in: &response, status)
       return response
     }
     do {
@@ -284,7 +281,8 @@ final class ClusterControl: Sendable {
     return try await blobs?.findNodesWithUnmovedBlobs().contains(node.description) == true
   }
 
-  private func transfer(to name: String, _ status: ReplicationStatus) throws {
+  /// - Parameter handicap: the one that this node reports afterwards; see `Succession`.
+  func transfer(to name: String, _ status: ReplicationStatus, handicap: UInt32 = 0) throws {
     let successor = try status.leadership.roster.node(named: name).id
     if successor == own.id { return }
     guard status.leadership.inSync.contains(where: { $0.node == successor }),
@@ -296,25 +294,7 @@ final class ClusterControl: Sendable {
         "no leader can be elected while \(isOnKafka ? "Kafka" : "etcd") is unavailable: \(failure)")
     }
     logger.info("transferring leadership", ["node": .string(name)])
-    restart.beginTransfer(to: successor)
-  }
-
-  /// Hands over if this node leads but is not ready, the disk of its tables is full, and another node would do better. The log
-  /// would not make it step down, since that may have preallocated space or another disk.
-  func checkSpace(ofTables tables: FilePath) async throws {
-    let free = try await features.context.loops.pool.perform {
-      let files = LocalFileSystem()
-      return try files.space(at: files.exists(tables) ? tables : tables.parent).availableBytes
-    }
-    let isReady = features.context.health.report.isReady
-    hasSpaceToLead.withLock { $0 = isReady && free >= Self.successorBytesMinimum }
-    guard !isReady, free < Self.fullDiskBytes, try replicator.status.role == .leader else { return }
-    let able = await reports().filter { $0.value.hasSpaceToLead && $0.value.damagedPartition.isEmpty }
-    let status = try replicator.status
-    let inSync = status.leadership.inSync.map { status.leadership.roster.name(of: $0.node) }
-    guard !restart.isNodeStopping, let successor = inSync.first(where: { able[$0] != nil }) else { return }
-    try transfer(to: successor, status)
-    logger.warning("stepping down as leader", ["cause": .string("the disk of \(tables) is full")])
+    restart.beginTransfer(to: successor, handicap: handicap)
   }
 
   // MARK: Joining
@@ -340,8 +320,9 @@ final class ClusterControl: Sendable {
     let former = request.formerID.isEmpty ? nil : try PeerID(parsing: request.formerID)
     var response = JoinResponse()
     // The files are read first, so that an error leaves the roster as it is.
-    response.files = try await features.context.loops.pool.perform { [directory] in
-      try JoinFiles(directory).collect(for: node, now: now)
+    response.files = try await features.context.loops.pool.perform { [directory, logger] in
+      try directory.repair(logger: logger)
+      return try JoinFiles(directory).collect(for: node, now: now)
     }
     var trial = replicator.status.leadership.roster
     if request.replaces, let old = trial.nodes.first(where: { $0.name == node.name && $0.id != node.id }) {

@@ -8,6 +8,7 @@ import LibP2P
 import Log
 import LogReplication
 import Observability
+import Protobuf
 import Runtime
 import TLS
 
@@ -15,9 +16,9 @@ import TLS
 ///
 /// docs/reference/formats/cluster.md describes the files.
 struct ClusterDirectory: Sendable {
+  /// An entry of the file `identity`.
   enum File: String {
-    case id, key, secret, node, leadership
-    case chunkEpoch = "chunk-epoch"
+    case id, key, secret, node
     case authority = "authority.crt"
     case authorityKey = "authority.key"
     case certificate = "etcd.crt"
@@ -25,10 +26,13 @@ struct ClusterDirectory: Sendable {
     case existingEtcd = "existing-etcd"
     case kafka
     case unstamped = "kafka-unstamped"
+
+    /// The entries that are also files of their own, for etcd and OpenSSL.
+    static let exported: [File] = [.authority, .certificate, .certificateKey]
   }
 
   static let name = "cluster"
-  private static let fileBytesMaximum = 1 << 20
+  private static let keyFileBytesMaximum = 8 << 20
 
   let data: FilePath
   let path: FilePath
@@ -42,28 +46,90 @@ struct ClusterDirectory: Sendable {
   var exists: Bool { get throws { try files.exists(path) } }
   var etcd: FilePath { data / "etcd" }
   var log: FilePath { data / DataDirectory.logDirectoryName }
+  var chunkEpoch: FilePath { path / "chunk-epoch" }
+  private var identityFile: MirroredFile { MirroredFile(path / "identity") }
+  private var leadershipFile: MirroredFile { MirroredFile(path / "leadership") }
 
+  /// The path of an exported entry.
   subscript(file: File) -> FilePath { path / file.rawValue }
 
+  func has(_ file: File) throws -> Bool { try entries()[file.rawValue] != nil }
+
   func contents(of file: File) throws -> ByteBuffer {
-    try files.contents(of: self[file], bytesMaximum: Self.fileBytesMaximum)
+    guard let content = try entries()[file.rawValue] else { throw damage(of: identityFile) }
+    return content
   }
 
-  func store(_ content: ByteBuffer, as file: File) throws {
-    try files.replace(atomically: self[file], with: content)
+  /// - Parameter content: nil removes the entry.
+  func store(_ content: ByteBuffer?, as file: File) throws {
+    try changeEntries { $0[file.rawValue] = content }
+    if let content, File.exported.contains(file) { try files.replace(atomically: self[file], with: content) }
   }
 
-  func finish() throws { try files.renameDurably(path, to: ClusterDirectory(in: data).path) }
+  func finish() throws {
+    try repair(logger: .disabled)
+    try files.renameDurably(path, to: ClusterDirectory(in: data).path)
+  }
+
+  /// Writes the files again that are damaged, missing or outdated, and takes copies of new keys.
+  ///
+  /// - Parameter moved: a key that the operator keeps outside the data directory, where no copy of it may stay.
+  func repair(forgetting moved: SharedKey? = nil, logger: Logger) throws {
+    func report(_ path: FilePath) {
+      logger.warning("file restored from its copy", ["path": .string(path.string)])
+    }
+    do {
+      for file in [identityFile, leadershipFile] { try file.repair().forEach(report) }
+      try changeEntries { entries in
+        for file in File.exported {
+          if let content = entries[file.rawValue], try files.restore(self[file], to: content) {
+            report(self[file])
+          }
+        }
+        if let moved { entries[moved.path] = nil }
+        for key in SharedKey.allCases {
+          // A file that cannot be read counts as lost.
+          let found = try? files.contents(of: data / key.path, bytesMaximum: Self.keyFileBytesMaximum)
+          guard let content = key.choose(found: found, copy: entries[key.path]) else { continue }
+          if content != found, try files.restore(data / key.path, to: content) { report(data / key.path) }
+          entries[key.path] = content
+        }
+      }
+    } catch let error as FileError where error.isOutOfSpace {
+      // The node has to start, so that something can be deleted.
+      logger.warning("repairing the node's files failed", ["cause": .error(error)])
+    }
+  }
+
+  static func entries(in bytes: ByteBuffer?) throws -> [String: ByteBuffer] {
+    let stored = try Varve_Membership_V1_StoredIdentity(serializedBytes: bytes ?? ByteBuffer())
+    return Dictionary(stored.entries.map { ($0.path, $0.content) }) { _, last in last }
+  }
+
+  private func entries() throws -> [String: ByteBuffer] { try Self.entries(in: read(identityFile)) }
+
+  private func changeEntries(_ change: (inout [String: ByteBuffer]) throws -> Void) throws {
+    try identityFile.update { bytes in
+      var (entries, stored) = (try Self.entries(in: bytes), Varve_Membership_V1_StoredIdentity())
+      try change(&entries)
+      stored.entries = entries.sorted { $0.key < $1.key }.map { JoinResponse.File($0.key, $0.value) }
+      return try stored.serializedBytes()
+    }
+  }
+
+  private func read(_ file: MirroredFile) throws -> ByteBuffer? {
+    do { return try file.read() } catch is CommandFailure { throw damage(of: file) }
+  }
 
   private func read<Value>(_ file: File, _ parse: (String) throws -> Value?) throws -> Value {
     let text = String(validating: try contents(of: file))
-    guard let text, let value = try? parse(text) else { throw damage(of: file) }
+    guard let text, let value = try? parse(text) else { throw damage(of: identityFile) }
     return value
   }
 
-  private func damage(of file: File) -> CommandFailure {
+  private func damage(of file: MirroredFile) -> CommandFailure {
     CommandFailure(
-      .data, "\(self[file]) is damaged",
+      .data, "both copies of \(file.path) are damaged or missing",
       hint: "remove this node with `varve cluster node remove`, and let it join with an empty data directory")
   }
 
@@ -110,27 +176,24 @@ struct ClusterDirectory: Sendable {
 
   /// The newest value of etcd's that the node has stored.
   func leadership() throws -> Leadership {
-    do {
-      return try Leadership(encoded: contents(of: .leadership))
-    } catch let error as ReplicationError where error == .newerRelease {
-      throw CommandFailure(.data, "\(self[.leadership]): \(error)")
-    } catch {
-      throw damage(of: .leadership)
+    guard let bytes = try read(leadershipFile) else { throw damage(of: leadershipFile) }
+    do { return try Leadership(encoded: bytes) } catch {
+      throw CommandFailure(.data, "\(leadershipFile.path): \(error)")
     }
   }
 
-  func store(_ leadership: Leadership) throws { try store(try leadership.encoded(), as: .leadership) }
+  func store(_ leadership: Leadership) throws { try leadershipFile.write(try leadership.encoded()) }
 
   /// True if the cluster is known to keep its key in an etcd that its nodes do not run.
-  var usesExistingEtcd: Bool { get throws { try files.exists(self[.existingEtcd]) } }
+  var usesExistingEtcd: Bool { get throws { try has(.existingEtcd) } }
 
   // MARK: Kafka
 
   /// True if the cluster's log is in a Kafka cluster.
-  var isOnKafka: Bool { get throws { try files.exists(self[.kafka]) } }
+  var isOnKafka: Bool { get throws { try has(.kafka) } }
 
   /// True if an earlier release has begun that log.
-  var beganUnstamped: Bool { get throws { try files.exists(self[.unstamped]) } }
+  var beganUnstamped: Bool { get throws { try has(.unstamped) } }
 
   func moveToKafka(_ installation: Installation) throws {
     if installation.hasUnstampedTopics { try store(ByteBuffer(), as: .unstamped) }

@@ -164,7 +164,7 @@ struct ClusterFounding: Sendable {
         version: known.version + Self.recoveryVersions, at: address, in: current)
       try current.store(key.seed, as: .key)
       try record.store(in: current.log, files: files)
-      if try current.isOnKafka { try files.removeDurably(current[.kafka]) }
+      if try current.isOnKafka { try current.store(nil, as: .kafka) }
       return report
     }
   }
@@ -238,11 +238,7 @@ struct ClusterFounding: Sendable {
     } cleanup: {
       await etcd.stop()
     }
-    if !options.isSupervised {
-      try directory.store(ByteBuffer(), as: .existingEtcd)
-    } else if try directory.usesExistingEtcd {
-      try files.remove(directory[.existingEtcd])
-    }
+    try directory.store(options.isSupervised ? nil : ByteBuffer(), as: .existingEtcd)
     try directory.store(value)
   }
 

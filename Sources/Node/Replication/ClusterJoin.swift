@@ -33,7 +33,7 @@ struct ClusterJoin: Sendable {
 
   /// It blocks between its requests, which does no harm in a command.
   func run(_ request: ReplicationAPI.Joining, on loop: EventLoop) async throws -> ReplicationAPI.Joined {
-    let isRepeated = try files.exists(unfinished[.key])
+    let isRepeated = try unfinished.has(.key)
     let key = isRepeated ? try unfinished.key() : try Ed25519.PrivateKey()
     let node = try Roster.Node(
       id: PeerID(key.publicKey), name: request.name, advertised: request.advertise, isWitness: request.witness
@@ -79,8 +79,7 @@ struct ClusterJoin: Sendable {
   }
 
   static func requireNoData(in data: FilePath, mayHaveKeys: Bool = false) throws {
-    let files = LocalFileSystem()
-    let isRepeated = try files.exists(ClusterDirectory(unfinishedIn: data)[.key])
+    let isRepeated = try ClusterDirectory(unfinishedIn: data).has(.key)
     let names = [ClusterDirectory.name] + Self.history + (isRepeated || mayHaveKeys ? [] : JoinFiles.shared)
     guard let found = try names.first(where: ClusterDirectory(in: data).hasContent) else { return }
     throw CommandFailure(

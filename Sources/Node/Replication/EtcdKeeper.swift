@@ -19,8 +19,10 @@ final class EtcdKeeper: Sendable {
   private let server = LockedValue<EtcdServer?>(nil)
   /// The member whose data is in the directory. A later member of this node has the same name and address, but another id.
   private let memberID = LockedValue<EtcdMember.ID?>(nil)
-  /// False while the last change of the members, which may be that of a former leader, is etcd's last entry.
-  private let isChangeRecorded = LockedValue(false)
+  /// The value that this leader has written to `membersKey` since the last change of the members.
+  private let recorded = LockedValue<[UInt8]?>(nil)
+  /// With the number of the server's failures at the last check.
+  private let checked = LockedValue((diagnosis: EtcdDiagnosis(), failures: 0))
   /// The node that is being removed.
   private let leaving = LockedValue<String?>(nil)
   private let files = LocalFileSystem()
@@ -30,17 +32,22 @@ final class EtcdKeeper: Sendable {
   }
 
   private var client: EtcdClient { store.client }
-  private var idFile: FilePath { settings.directory / "member-id" }
+  private var idFile: MirroredFile { MirroredFile(settings.directory / "member-id") }
+  private var isDamaged: Bool { checked.withLock { $0.diagnosis.isDamaged } }
 
   /// The reason why the member does not run although it should.
   var failure: String? {
+    if isDamaged { return "this node's member of etcd does not work, and is being replaced" }
     guard let status = server.withLock({ $0 })?.status, status.processID == nil else { return nil }
     return status.lastFailure.map {
-      "\($0); if its data is damaged and the other members have a majority, stop this node and delete \(settings.directory)"
+      "\($0); a damaged member is replaced when the other members have a majority"
     }
   }
 
-  func hasData() async throws -> Bool {
+  /// False makes the leader remove this node's member, and add a new one.
+  func hasUsableData() async throws -> Bool { isDamaged ? false : try await hasData() }
+
+  private func hasData() async throws -> Bool {
     try await loop.pool.perform { [settings] in try EtcdServerSettings.hasData(in: settings.directory) }
   }
 
@@ -49,9 +56,9 @@ final class EtcdKeeper: Sendable {
   /// Starts the member if the node has one.
   func start() async throws {
     guard try await hasData() else { return }
-    let id = try await loop.pool.perform { [self] () -> EtcdMember.ID? in
-      guard try files.exists(idFile) else { return nil }
-      let text = String(validating: try files.contents(of: idFile, bytesMaximum: 64))
+    // Without the ID, the data is taken for that of the listed member until `checkMember` finds otherwise.
+    let id = try? await loop.pool.perform { [self] () -> EtcdMember.ID? in
+      let text = try idFile.read().flatMap { String(validating: $0) }
       return text.flatMap { EtcdMember.ID($0.filter { !$0.isNewline }, radix: 16) }
     }
     memberID.withLock { $0 = id }
@@ -75,30 +82,72 @@ final class EtcdKeeper: Sendable {
   /// Starts or ends the member as etcd's list says, and returns that list. It is nil while etcd has no quorum, which the
   /// replicator reports.
   func followMembers() async throws -> [EtcdMember]? {
-    guard let members = try? await client.members(timeout: Self.timeout) else { return nil }
+    guard let listed = try? await client.members(timeout: Self.timeout),
+      let members = try? await store.confirm(listed, as: \.members, timeout: Self.timeout)
+    else { return nil }
     let own = members.first { $0.peerURL == settings.peerURL }
-    if server.withLock({ $0 != nil }) {
+    if let running = server.withLock({ $0 }) {
       let known = memberID.withLock { $0 }
       if let own, known == nil { try await remember(own.id) }
       if let own, known == nil || known == own.id { return members }
-      logger.info("etcd member removed")
-      await stop()
-      // etcd never takes a removed member back, and the others have all its data.
-      try await loop.pool.perform { [self] in
-        if try files.exists(settings.directory) { try files.removeTree(settings.directory) }
+      // The word of a single voter is not enough to delete data. A member that was really removed also ends by itself.
+      if members.count(where: { !$0.isLearner }) == 1 && running.status.failures == 0
+        && own?.hasStarted != false
+      {
+        return members
       }
+      logger.info("etcd member removed")
+      try await discardMember()
     }
     if let own, !own.hasStarted {
+      // A member that has lost its write-ahead log leaves its database behind.
+      try await discardMember()
       try await remember(own.id)
       try await launch(in: .existing(members: members))
     }
     return members
   }
 
+  /// etcd never takes a removed member back, and the others have all its data.
+  private func discardMember() async throws {
+    await stop()
+    try await loop.pool.perform { [self] in
+      if try files.exists(settings.directory) { try files.removeTree(settings.directory) }
+    }
+    checked.withLock { $0 = (EtcdDiagnosis(), 0) }
+  }
+
+  /// Compares this node's member with the others. Its data is deleted only after etcd has removed it, so nodes that are wrong about
+  /// their members cannot destroy the majority.
+  func checkMember() async throws {
+    guard let running = server.withLock({ $0 }) else { return }
+    let own = try? await store.view(of: settings.endpoint, timeout: Self.timeout)
+    // Without a quorum nothing can be concluded, and the replicator reports that.
+    guard let agreed = try? await store.agreedView(timeout: Self.timeout), server.withLock({ $0 === running })
+    else { return }
+    let (status, wasDamaged) = (running.status, isDamaged)
+    checked.withLock { checked in
+      let hasEnded =
+        exchange(&checked.failures, with: status.failures) < status.failures || status.processID == nil
+      checked.diagnosis.note(
+        hasEnded ? .hasEnded : own == nil ? .isSilent : own == agreed ? .agrees : .differs)
+    }
+    guard isDamaged else { return }
+    if !wasDamaged {
+      let cause =
+        own == nil ? status.lastFailure ?? "it does not respond" : "it contradicts the other members"
+      logger.warning("etcd member damaged, replacing it", ["cause": .string(cause)])
+    }
+    // The leader expects no data of a learner that has not started, and would wait for it forever.
+    if let learner = agreed.members.first(where: { $0.id == memberID.withLock { $0 } && !$0.hasStarted }) {
+      try await client.remove(learner.id, timeout: Self.timeout)
+    }
+  }
+
   private func remember(_ id: EtcdMember.ID) async throws {
     try await loop.pool.perform { [self] in
       try files.createDirectories(settings.directory)
-      try files.replace(atomically: idFile, with: ByteBuffer("\(String(id, radix: 16))\n"))
+      try idFile.write(ByteBuffer("\(String(id, radix: 16))\n"))
     }
     memberID.withLock { $0 = id }
   }
@@ -138,7 +187,10 @@ final class EtcdKeeper: Sendable {
     let alive = Set(reports.keys).union(await client.responding(of: removed).map(\.name))
     func name(_ id: EtcdMember.ID) -> LoggingValue { .string(members.first { $0.id == id }?.name ?? "") }
     let step = EtcdMembership(nodes: nodes, members: members, alive: alive).nextStep
-    if step != .nothing { isChangeRecorded.withLock { $0 = false } }
+    let isSettled = step == .nothing && members.count { !$0.isLearner } >= 3
+    let mark = isSettled ? EtcdLeadershipStore.severalVoters : [0]
+    try await record(mark)
+    if step != .nothing { recorded.withLock { $0 = nil } }
     do throws(EtcdError) {
       switch step {
       case .nothing: break
@@ -160,15 +212,19 @@ final class EtcdKeeper: Sendable {
       guard error == .unhealthyCluster || error == .learnerNotInSync else { throw error }
       logger.debug("change of etcd's members postponed", ["cause": .error(error)])
     }
-    try await recordChange()
+    try await record(mark)
   }
 
   /// A member stores that an entry is committed only together with the next one. If all were killed before that, a promoted member
-  /// would restart as a learner, and a majority with it could elect no leader. Any swap makes an entry, whatever its outcome.
-  private func recordChange() async throws {
-    if isChangeRecorded.withLock({ $0 }) { return }
-    _ = try await client.swap("\(store.key)-members", from: nil, to: [0], timeout: Self.timeout)
-    isChangeRecorded.withLock { $0 = true }
+  /// would restart as a learner, and a majority with it could elect no leader. So the mark is written after every change.
+  private func record(_ mark: [UInt8]) async throws {
+    if recorded.withLock({ $0 }) == mark { return }
+    let old = try await client.get(store.membersKey, serializable: false, timeout: Self.timeout)
+    guard try await client.swap(store.membersKey, from: old, to: mark, timeout: Self.timeout) == .swapped
+    else {
+      throw ReplicationError("another node is changing the members of etcd")
+    }
+    recorded.withLock { $0 = mark }
   }
 }
 

@@ -11,6 +11,9 @@ import TLS
 struct EtcdLeadershipStore: LeadershipStore {
   let client: EtcdClient
   let key: String
+  /// False for an existing etcd, whose members may be behind one address.
+  let isSupervised: Bool
+  let lastAgreed = LockedValue<EtcdView?>(nil)
 
   /// - Parameter own: its member is asked first.
   init(
@@ -35,18 +38,24 @@ struct EtcdLeadershipStore: LeadershipStore {
         ? ([own] + roster.nodes).map(\.etcdEndpoint) : configuration.endpoints,
       tls: context, on: loop, logger: logger)
     key = "/varve/\(cluster)/leadership"
+    isSupervised = configuration.isSupervised
   }
 
   func read(timeout: Duration) async throws -> Leadership {
-    try decode(try await client.get(key, serializable: false, timeout: timeout))
+    let response = try await client.get(key, serializable: false, timeout: timeout)
+    return try decode(try await confirm(response, as: \.value, timeout: timeout))
   }
 
   func swap(_ swap: LeadershipSwap, timeout: Duration) async throws -> Leadership? {
     let (old, new) = (Array(try swap.old.encoded()), Array(try swap.new.encoded()))
-    switch try await client.swap(key, from: old, to: new, timeout: timeout) {
-    case .swapped: return nil
-    case .differs(let current): return try decode(current)
+    let result = try await client.swap(key, from: old, to: new, timeout: timeout)
+    let claimed: [UInt8]? = if case .differs(let current) = result { current } else { new }
+    // A stale value would not do here.
+    lastAgreed.withLock { $0 = nil }
+    guard try await confirm(claimed, as: \.value, timeout: timeout) == claimed else {
+      throw ReplicationError("the other members of etcd have not confirmed the outcome of a change")
     }
+    return result == .swapped ? nil : try decode(claimed)
   }
 
   /// Stores the first value of a generation, whatever the key has. It waits for an etcd that has only just started.

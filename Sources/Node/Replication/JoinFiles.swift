@@ -11,7 +11,10 @@ struct JoinFiles {
   /// The entries of a data directory that all nodes need, and that are not in the log.
   static let shared = keys + [SyncFeature.trialAccountsFileName, identities]
   private static let keys = [Principals.keyFileName, KEKFile.name]
-  private static let identities = "identities"
+  static let identities = "identities"
+  private static let given: [ClusterDirectory.File] = [
+    .authority, .authorityKey, .secret, .certificate, .certificateKey, .existingEtcd, .kafka, .unstamped,
+  ]
   private static let fileBytesMaximum = 32 << 20
 
   private let directory: ClusterDirectory
@@ -51,11 +54,7 @@ struct JoinFiles {
     if try directory.beganUnstamped { own[.unstamped] = ByteBuffer() }
     var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
     if !node.isWitness { contents += try sharedFiles() }
-    return contents.map { path, content in
-      var file = JoinResponse.File()
-      (file.path, file.content) = (path, content)
-      return file
-    }
+    return contents.map { JoinResponse.File($0, $1) }
   }
 
   /// The contents of the files in `shared`, with their paths in the data directory.
@@ -76,21 +75,19 @@ struct JoinFiles {
 
   func store(_ received: [JoinResponse.File]) throws {
     for file in received {
+      if let entry = Self.given.first(where: { file.path == "\(ClusterDirectory.name)/\($0.rawValue)" }) {
+        try directory.store(file.content, as: entry)
+        continue
+      }
       let path = try place(of: file.path)
       try files.createDirectories(path.parent)
       try files.replace(atomically: path, with: file.content)
     }
   }
 
-  /// Throws for any path that `collect` does not produce.
+  /// Throws for any path that `sharedFiles` does not produce.
   func place(of path: String) throws -> FilePath {
     let names = path.pathNames
-    let given: [ClusterDirectory.File] = [
-      .authority, .authorityKey, .secret, .certificate, .certificateKey, .existingEtcd, .kafka, .unstamped,
-    ]
-    if let file = given.first(where: { names == [ClusterDirectory.name, $0.rawValue] }) {
-      return directory[file]
-    }
     if names.count == 1, names[0] != Self.identities, Self.shared.contains(names[0]) {
       return directory.data / names[0]
     }
@@ -100,5 +97,12 @@ struct JoinFiles {
     throw CommandFailure(
       .data, "the leader has sent the unknown file \(Quoting.quoted(path))",
       hint: "use the program of the leader's version")
+  }
+}
+
+extension JoinResponse.File {
+  init(_ path: String, _ content: ByteBuffer) {
+    self.init()
+    (self.path, self.content) = (path, content)
   }
 }

@@ -178,7 +178,7 @@ package struct KafkaEnrollment: Sendable {
   {
     let (value, invitation) = (installation.leadership, try Ed25519.PrivateKey())
     var id = PeerID(invitation.publicKey)
-    if try files.exists(unfinished[.key]) {
+    if try unfinished.has(.key) {
       // If an earlier attempt has not had its effect, a new key gets the leader's refusals at once.
       let earlier = PeerID(try unfinished.key().publicKey)
       if value.roster[earlier] == nil { try files.removeTree(unfinished.path) } else { id = earlier }
@@ -238,7 +238,7 @@ package struct KafkaEnrollment: Sendable {
     _ commit: (Roster.Node, KafkaTransfer) async throws -> Installation
   ) async throws -> Bool {
     try await DataDirectory.withLock(of: current.data) {
-      let key = try files.exists(unfinished[.key]) ? unfinished.key() : Ed25519.PrivateKey()
+      let key = try unfinished.has(.key) ? unfinished.key() : Ed25519.PrivateKey()
       let node = try await configuration.newNode(
         PeerID(key.publicKey), in: expected?.leadership.roster, on: loop)
       _ = try await configuration.checkForCluster(as: node, on: loop)

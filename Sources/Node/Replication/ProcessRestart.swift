@@ -14,8 +14,13 @@ package final class ProcessRestart: Sendable {
   private struct State {
     var etcd: EtcdKeeper?
     var successor: PeerID?
+    var handicap: UInt32 = 0
   }
 
+  private static let handicapVariable = "_VARVE_HANDICAP"
+
+  /// The handicap for which the former image of this process has given way; see `Succession`.
+  let formerHandicap = getenv(ProcessRestart.handicapVariable).flatMap { UInt32(String(cString: $0)) } ?? 0
   private let context: NodeContext
   /// Resolved at the start. Through /proc/self/exe the process would get the name "exe".
   private let program: String?
@@ -37,8 +42,9 @@ package final class ProcessRestart: Sendable {
   var isNodeStopping: Bool { context.health.component("node").state == .notReady(reason: "stopping") }
 
   /// Stops the features, after which `finishTransfer` restarts the process.
-  func beginTransfer(to successor: PeerID) {
+  func beginTransfer(to successor: PeerID, handicap: UInt32) {
     if isNodeStopping { return }
+    state.withLock { $0.handicap = handicap }
     // An operator's signal then counts as the second one and ends the process, instead of being lost in the restart.
     if state.withLock({ exchange(&$0.successor, with: successor) }) == nil { kill(getpid(), SIGTERM) }
   }
@@ -76,7 +82,12 @@ package final class ProcessRestart: Sendable {
     let kept = context.provided(SecretReloader.self).first.flatMap {
       ConfigurationReader.keepAcrossExec($0.files)
     }
-    return Array(own) + (kept.map { [strdup($0)] } ?? []) + [nil]
+    let name = "\(Self.handicapVariable)="
+    var entries = Array(own).filter { $0.map { String(cString: $0).hasPrefix(name) } == false }
+    for case let entry? in [kept, name + String(state.withLock { $0.handicap })] {
+      entries.append(strdup(entry))
+    }
+    return entries + [nil]
   }
 
   /// Restarts at once. A node that was told to stop ends instead.

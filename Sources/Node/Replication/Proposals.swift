@@ -24,8 +24,10 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
   /// - Parameter isSpread: true if the nodes lead different partitions.
   func connect(_ service: DomainService<Decider>, _ scope: FeatureScope, isSpread: Bool = false) async throws
   {
-    try await forwarding.start(scope, onFollowers: isSpread) { proposal, _ in
-      try await (proposal.provenance ?? Provenance()).bind { try await execute(proposal, in: service) }
+    try await forwarding.start(scope, onFollowers: isSpread) { [features = scope.features] proposal, _ in
+      // The leader of the cluster then stands in at once, instead of after a timeout.
+      if !forwarding.isLeading && features.fitness?.lacksDatabase == true { return nil }
+      return try await (proposal.provenance ?? Provenance()).bind { try await execute(proposal, in: service) }
     }
     let (domain, count) = (service.domain, service.positions.count)
     service.serveOnFollowers { command, id in

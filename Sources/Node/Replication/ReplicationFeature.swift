@@ -16,6 +16,7 @@ package struct ReplicationFeature: NodeFeature {
   package static var operations: [AnyNodeOperation] { ReplicationOperations.all }
   static let notInSync = "not in sync"
   private static let membersInterval = Duration.milliseconds(500)
+  private static let memberCheckInterval = Duration.seconds(2)
   private static let progressInterval = Duration.seconds(5)
   private static let kafkaTimeInterval = Duration.seconds(600)
 
@@ -24,8 +25,6 @@ package struct ReplicationFeature: NodeFeature {
   /// The names of the features that are on.
   private let services: [String]
   private let directory: ClusterDirectory
-  /// The directory of the node's own tables; nil if all nodes share those in PostgreSQL.
-  private let tables: FilePath?
   /// Nil outside a cluster.
   private let restart: ProcessRestart?
 
@@ -33,8 +32,6 @@ package struct ReplicationFeature: NodeFeature {
     node = configuration
     services = Features.all.filter { $0.isEnabled(in: configuration) }.map { $0.name }
     directory = ClusterDirectory(in: configuration.dataPath)
-    tables =
-      configuration.sharesTablesInCluster ? nil : configuration.dataPath / ReadModelStorage.directoryName
     restart = configuration.isInCluster ? ProcessRestart(context) : nil
     if let restart { context.provide(restart) }
   }
@@ -74,10 +71,13 @@ package struct ReplicationFeature: NodeFeature {
 
     var setup = try await scope.loops.pool.perform { [directory] in try JoinFiles(directory).keyDigests() }
     for name in services { setup["the service \(name)"] = "" }
+    let space = try await scope.need(DiskFeature.self)
+    let fitness = try log.map {
+      try FitnessMonitor(node, log: $0, space: space, restart: restart, context: scope.context)
+    }
     let control = ClusterControl(
-      cluster: cluster, own: own, directory: directory, client: store?.client, etcd: etcd, restart: restart,
-      setup: setup,
-      features: scope.features, logger: scope.logger)
+      cluster: cluster, own: own, directory: directory, client: store?.client, etcd: etcd, fitness: fitness,
+      restart: restart, setup: setup, features: scope.features, logger: scope.logger)
     var options = ReplicatorConfiguration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
     options.timing = ReplicationTiming(electionTimeout: configuration.electionTimeout)
@@ -103,6 +103,7 @@ package struct ReplicationFeature: NodeFeature {
       let last = replicator.status.leadership
       if hasLed && last.leader.node != own.id { await remember(last, on: loop, logger) }
     }
+    try fitness?.start(scope, control, on: loop)
     try await replicator.start()
     if let secret = configuration.bootstrap.secret {
       let server = try BootstrapPort(secret).open(
@@ -120,6 +121,7 @@ package struct ReplicationFeature: NodeFeature {
         replicator, since: leadership, client: etcd == nil ? nil : store?.client, on: loop, logger)
     }
     if let etcd {
+      scope.every(Self.memberCheckInterval, "etcd-check", on: loop) { try await etcd.checkMember() }
       scope.every(Self.membersInterval, "etcd-members", after: .zero, on: loop) {
         guard let members = try await etcd.followMembers(), replicator.status.role == .leader else { return }
         let reports = await control.reports()
@@ -134,9 +136,6 @@ package struct ReplicationFeature: NodeFeature {
         else { return }
         logger.info("copying the log", ["records_left": .int(Int(lag.records))])
       }
-    }
-    if log != nil, let tables {
-      scope.every(.seconds(1), "table-space", on: loop) { try await control.checkSpace(ofTables: tables) }
     }
     // Open files still take writes, so the node would go on counting as a copy, or lead a cluster that can do nothing.
     scope.every(.seconds(1), "data-directory", on: loop) {
@@ -204,6 +203,11 @@ package struct ReplicationFeature: NodeFeature {
     if inSync.count < min(dataNodes.count, isOnKafka ? .max : Leadership.inSyncMaximum) {
       let behind = dataNodes.filter { !inSync.contains($0.id) }.map(\.name)
       reasons.append("\(notInSync): \(behind.joined(separator: ", "))")
+    }
+    if !status.slow.isEmpty {
+      reasons.append(
+        "much slower than the other nodes: "
+          + status.slow.map(roster.name(of:)).sorted().joined(separator: ", "))
     }
     return reasons.isEmpty ? .ready : .degraded(reason: reasons.joined(separator: "; "))
   }

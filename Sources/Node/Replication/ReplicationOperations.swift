@@ -143,6 +143,10 @@ package enum ReplicationAPI {
       package let obstacle: String?
       /// The first partition of its log in which it has found damage. It may be in the in-sync set all the same.
       package let damagedPartition: String?
+      /// The reason why it cannot serve, such as a full disk or an unreachable database.
+      package let outage: String?
+      /// True if the leader finds it much slower than the other nodes.
+      package let slow: Bool
       /// The version of its program; nil if it has not responded, and empty if it is too old to say.
       package let release: String?
       /// Its ID in the tables of the cluster, unless it was a member before it had a key.
@@ -218,6 +222,8 @@ extension ClusterControl {
     let moving = roster.nodes.first {
       reports[$0.name]?.movesBlobs == true || report?.unmovedBlobs.contains($0.id.description) == true
     }.map { "blobs are still on \($0.name) only" }
+    let outages = reports.mapValues(\.outage).filter { !$0.value.isEmpty }
+    let slow = roster.nodes.filter { report?.slow.contains($0.id.description) == true }
     var unsettled = moving
     // The largest odd number that the nodes allow.
     let voters = (min(roster.nodes.count, EtcdMembership.votersMaximum) - 1) | 1
@@ -225,6 +231,10 @@ extension ClusterControl {
       unsettled = "\(node.name) is unreachable"
     } else if let name = damaged.keys.min() {
       unsettled = "the log of \(name) is damaged"
+    } else if let (name, outage) = outages.min(by: { $0.key < $1.key }) {
+      unsettled = "\(name) cannot serve: \(outage)"
+    } else if let node = slow.first {
+      unsettled = "\(node.name) is much slower than the other nodes"
     } else if isOnKafka, let failure = status.storeFailure {
       unsettled = "the Kafka cluster is unavailable: \(failure)"
     } else if isOnKafka || inSync.count < Leadership.inSyncMaximum,
@@ -252,7 +262,8 @@ extension ClusterControl {
           connected: up.contains(node),
           lag: report?.lags.first { $0.node == node.id.description }.map { Int($0.records) },
           obstacle: reports[node.name].flatMap { leader == nil || $0.obstacle.isEmpty ? nil : $0.obstacle },
-          damagedPartition: damaged[node.name], release: reports[node.name]?.release,
+          damagedPartition: damaged[node.name], outage: outages[node.name], slow: slow.contains(node),
+          release: reports[node.name]?.release,
           id: node.id.memberID.description)
       },
       etcdMembers: members.sorted { $0.name < $1.name }.map {

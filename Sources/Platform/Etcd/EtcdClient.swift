@@ -108,11 +108,15 @@ public final class EtcdClient: Sendable {
       let deadline = loop.time.monotonic.advanced(by: timeout)
       // etcd 3.4 always returns its own list. After a linearizable read of any key, that list is up to date.
       if !serializable { _ = try await get("/", serializable: false, from: endpoint, timeout: timeout) }
-      let response = try await call(
-        WireClusterService.Methods.memberList, WireMemberListRequest(), at: endpoint,
-        timeout: timeLeft(until: deadline))
-      return response.members.map(EtcdMember.init)
+      return try await members(of: endpoint, timeout: timeLeft(until: deadline))
     }
+  }
+
+  /// Returns one member's own list. That member need not be among the endpoints.
+  public func members(of endpoint: HostPort, timeout: Duration) async throws(EtcdError) -> [EtcdMember] {
+    let response = try await call(
+      WireClusterService.Methods.memberList, WireMemberListRequest(), at: endpoint, timeout: timeout)
+    return response.members.map(EtcdMember.init)
   }
 
   /// Adds a member that receives the data but does not vote. Its server is started afterwards.
@@ -222,7 +226,8 @@ public final class EtcdClient: Sendable {
     }
   }
 
-  private func demote(_ endpoint: HostPort, disconnecting: Bool) {
+  /// Moves an endpoint to the end of the order.
+  public func demote(_ endpoint: HostPort, disconnecting: Bool = false) {
     state.withLock { state in
       guard let index = state.order.firstIndex(of: endpoint) else { return }
       state.order.append(state.order.remove(at: index))

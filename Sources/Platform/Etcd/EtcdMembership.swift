@@ -7,7 +7,7 @@ public struct EtcdMembership: Sendable {
   public struct Node: Hashable, Sendable {
     public var name: String
     public var peerURL: String
-    /// True if the node has no data directory of etcd. That is an error only if it has a member that has started.
+    /// True if the node has no usable data of etcd. That is an error only if it has a member that has started.
     public var lacksData: Bool
 
     public init(name: String, peerURL: String, lacksData: Bool = false) {

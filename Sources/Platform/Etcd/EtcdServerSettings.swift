@@ -135,7 +135,7 @@ extension EtcdServerError: CustomStringConvertible {
     case .notInstalled(nil): "etcd is not on PATH; \(advice)"
     case .unsupportedVersion(let path, let found): "\(path) reports \(Quoting.quoted(found)); \(advice)"
     case .dataMissing(let directory):
-      "etcd's data in \(directory) is missing; the member must be removed from the cluster and added again"
+      "etcd's data in \(directory) is missing"
     case .file(let error): "starting etcd failed: \(error)"
     case .system(let error): "starting etcd failed: \(error)"
     case .notRun(let error): "starting etcd failed: \(error)"

@@ -389,4 +389,12 @@ extension NamespaceCommand {
       false
     }
   }
+
+  /// Content is not included, since it is refused before it is buffered.
+  var addsToFiles: Bool {
+    switch self {
+    case .create, .createFile, .link, .setExtendedAttribute: true
+    default: false
+    }
+  }
 }

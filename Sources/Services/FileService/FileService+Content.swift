@@ -28,6 +28,7 @@ extension FileService {
     let (end, overflow) = offset.addingReportingOverflow(UInt64(bytes.count))
     if overflow || end > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
     if file.isClosed { throw FileOperationError(.stale) }
+    try requireSpaceInLog()
     try await refreshPolicy(of: file)
     try checkParity(of: file.coding)
     var (position, rest) = (offset, bytes)

@@ -115,13 +115,26 @@ extension FileService {
 
   private static let deletedFilesPerPage = 500
 
+  /// A disk with more free space than this is not the one on which the log is short of space.
+  private static let logShortageBytes = 128 << 20
+
+  func requireSpaceInLog() throws(FileOperationError) {
+    if configuration.isLogShortOfSpace() {
+      throw FileOperationError(.noSpace, "the disks of the log are full")
+    }
+  }
+
   /// Removes files for good whose time has passed.
   private func removeExpiredFiles() async {
     // The next start may have to give one of them its name back.
     if checkpointer.hasUnverifiedWrites || refusal != nil { return }
     // A later log may have restored one of them, or finished its upload.
     if logCopies?.doubtsLog == true { return }
-    let until = time.wall.milliseconds - Int64(configuration.deletedFilesKept.wholeNanoseconds / 1_000_000)
+    // No write makes deleted files give way while all writes are refused.
+    let givesWay =
+      configuration.isLogShortOfSpace() && chunks.disks.contains { $0.isFull(for: Self.logShortageBytes) }
+    let kept = givesWay ? .zero : configuration.deletedFilesKept
+    let until = time.wall.milliseconds - Int64(kept.wholeNanoseconds / 1_000_000)
     do {
       try await expireNames(until: until)
       while case let files = try await closedDeletedFiles(until: until), !files.isEmpty, !Task.isCancelled {

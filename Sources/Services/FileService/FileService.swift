@@ -42,6 +42,8 @@ public final class FileService: Sendable {
     /// The time without a change of a file after which its patches are merged.
     public var mergeDelay = Duration.seconds(600)
     public var snapshotSchedules: [SnapshotSchedule] = []
+    /// Returns true while the last space for the log is kept for deletions.
+    public var isLogShortOfSpace: @Sendable () -> Bool = { false }
 
     public init(coding: StripeCoding) { self.coding = coding }
   }
@@ -226,6 +228,7 @@ public final class FileService: Sendable {
     -> NamespaceDomain.Reply
   {
     if command.changesFiles, let refusal { throw refusal }
+    if command.addsToFiles { try requireSpaceInLog() }
     if chunks.isInCluster { try checkReservedName(in: command) }
     do { try await commands.acquire() } catch {
       throw FileOperationError(.interrupted)

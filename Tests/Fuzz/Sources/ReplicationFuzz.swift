@@ -72,6 +72,7 @@ let membershipFuzz = FuzzTarget(name: "membership") { bytes in
     readJoinRequest, readJoinResponse,
     { _ = try ControlRequest(serializedBytes: $0).refusalAsUnknown?.failure },
     { _ = try ControlResponse(serializedBytes: $0).refusal.failure },
+    readStoredFiles,
   ]
   // A refusal is a valid outcome.
   try? readers[Int(first) % readers.count](message)
@@ -95,6 +96,15 @@ let bootstrapFuzz = FuzzTarget(name: "bootstrap") { bytes in
 private func readToken(_ text: String) throws {
   let token = try JoinToken(parsing: text)
   law((try? JoinToken(parsing: token.text()).nodes) == token.nodes, "printed again, it names other nodes")
+}
+
+private func readStoredFiles(_ bytes: ByteBuffer) throws {
+  let copy = MirroredFile.Copy(bytes, name: "a") ?? MirroredFile.Copy(content: bytes, sequence: 1)
+  law(MirroredFile.Copy(copy.encoded(name: "a"), name: "a") == copy, "stored again, it is another file")
+  for key in SharedKey.allCases {
+    law(key.choose(found: bytes, copy: bytes) == bytes, "an unchanged key is lost")
+  }
+  _ = try ClusterDirectory.entries(in: bytes)
 }
 
 private func readJoinRequest(_ bytes: ByteBuffer) throws {

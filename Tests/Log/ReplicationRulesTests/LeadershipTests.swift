@@ -26,14 +26,28 @@ import Testing
       [0x08, 1], field(2, [UInt8](repeating: 0xff, count: 16)), [0x18, 1], field(4, member), field(5, member),
       field(6, Array("test".utf8)), field(7, node),
     ]
-    #expect(try Leadership(nodes: 1).encoded() == ByteBuffer(fields.flatMap(\.self)))
+    #expect(
+      try Leadership(nodes: 1).encoded()
+        == Leadership.appendingChecksum(to: ByteBuffer(fields.flatMap(\.self))))
+  }
+
+  @Test func aValueWithAnyFlippedBitIsRefused() throws {
+    let intact = [UInt8](try Leadership(nodes: 1).encoded())
+    for bit in 0..<intact.count * 8 {
+      var bytes = intact
+      bytes[bit / 8] ^= 1 << (bit % 8)
+      #expect(throws: ReplicationError.self) { try Leadership(encoded: ByteBuffer(bytes)) }
+    }
+  }
+
+  private func encode(_ value: Leadership, adding fields: String) throws -> ByteBuffer {
+    Leadership.appendingChecksum(
+      to: ByteBuffer(Array([UInt8](try value.encoded()).dropLast(4)) + Array(fields.utf8)))
   }
 
   @Test func aSwapComparesAndKeepsTheFieldsOfANewerRelease() throws {
     func withNewField(_ value: Leadership) throws -> ByteBuffer {
-      var bytes = try value.encoded()
-      bytes.append("\u{78}\u{01}")
-      return bytes
+      try encode(value, adding: "\u{78}\u{01}")
     }
     let (old, stored) = (Leadership(nodes: 3), try withNewField(Leadership(nodes: 3)))
     var election = Election(
@@ -48,8 +62,7 @@ import Testing
     "\u{48}\u{01}", "\u{22}\u{02}\u{78}\u{01}",
   ])
   func aValueThatThisReleaseCannotKeepIsRefused(addition: String) throws {
-    var bytes = try Leadership(nodes: 3).encoded()
-    bytes.append(addition)
+    let bytes = try encode(Leadership(nodes: 3), adding: addition)
     #expect(throws: ReplicationError.newerRelease) { try Leadership(encoded: bytes) }
   }
 

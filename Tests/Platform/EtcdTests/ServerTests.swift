@@ -25,7 +25,7 @@ import Testing
 
       try FileManager.default.removeItem(atPath: settings.directory.string)
       kill(try #require(server.status.processID), SIGKILL)
-      try await waitUntil { server.status.lastFailure?.contains("must be removed from the cluster") == true }
+      try await waitUntil { server.status.lastFailure?.contains("is missing") == true }
       #expect(server.status.processID == nil)
       await server.stop()
       settings.initialCluster = nil

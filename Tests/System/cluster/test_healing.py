@@ -1,6 +1,6 @@
 """One file of one node is damaged, and that node is made the leader. Nothing is lost, and nobody has to do anything.
 
-`HealingTests` does this to every file of the log, within one process. Here the short run takes a sample of the whole data directory.
+`HealingTests` does this to every file of the log, within one process. These tests cover the whole data directory.
 """
 
 import itertools

@@ -9,7 +9,7 @@ import pytest
 
 from ..faults.test_flipped_bits import RECORD, flip, segment
 from ..harness import Cluster, Process, free_port, wait
-from ..harness.cluster import ETCD
+from ..harness.cluster import ETCD, secret_of
 
 
 def records(node):
@@ -56,8 +56,9 @@ def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
     assert sorted(status["survives_loss_of"]) == ["n1", "n2", "n3"]
     wait("its status", lambda: "survives  the loss of any one node\n" in second.run("cluster", "status", code=None).stdout)
     assert status["differences"] == []
-    for path in ["identities/anna.key", "access.key", "federation.seal", "trial-accounts.json", "cluster/secret"]:
+    for path in ["identities/anna.key", "access.key", "federation.seal", "trial-accounts.json"]:
         assert (third.data / path).read_bytes() == (first.data / path).read_bytes()
+    assert secret_of(third, "secret") == secret_of(first, "secret") is not None
     assert {path.stat().st_mode & 0o777 for path in (third.data / "cluster").iterdir()} == {0o600}
     append(cluster, "one")
     expect_records(cluster.nodes, ["old", "one"])
@@ -152,9 +153,7 @@ def test_refusals_change_nothing(folder):
     assert "is that of the node n2" in cluster.join(second, name="other", address=third.address, code=65).stderr
 
     # The leader has admitted the node, but its response was lost.
-    (second.data / "cluster.new").mkdir()
-    (second.data / "cluster/key").rename(second.data / "cluster.new/key")
-    shutil.rmtree(second.data / "cluster")
+    (second.data / "cluster").rename(second.data / "cluster.new")
     cluster.join(second, token=token)
     expect_records([second.launch()], ["old"])
     cluster.join(third, token=cluster.token(second))
@@ -245,9 +244,9 @@ def test_the_only_complete_log_gives_up_no_partition_and_can_be_repaired_and_rec
     assert "jobs-0 is missing" in node.run("serve", *node.arguments({"admin.listen": "127.0.0.1:0"}), code=69).stderr
     (node.data / "jobs-0").rename(node.data / "log/jobs-0")
     node.run("log", "repair", "jobs", "--yes")
-    key = (node.data / "cluster/key").read_text()
+    key = secret_of(node, "key")
     node.run("cluster", "recover", *node.arguments())
-    assert (node.data / "cluster/key").read_text() != key
+    assert secret_of(node, "key") != key
     node.launch()
     append(cluster, "two")
     expect_records([node], ["one", "two"])
@@ -258,7 +257,8 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     cluster = with_data(Cluster(folder, fails_over=True)).start(witnesses=1)
     witness, stopped = cluster["n3"], cluster.leader()
     wait("the witness to know the leader", lambda: cluster.status(witness).get("leader") == stopped.name)
-    assert not any((witness.data / name).exists() for name in ["log", "projections", "federation.seal", "cluster/secret"])
+    assert not any((witness.data / name).exists() for name in ["log", "projections", "federation.seal"])
+    assert not secret_of(witness, "secret")
     assert "varve_cluster_has_leader" not in witness.metrics()
     entries = stopped.run("audit", "--json").stdout.count("token")
     cluster.token(cluster.followers()[0])

@@ -10,10 +10,9 @@ import time
 import types
 
 import pytest
-import signal_with_etcd
 
 from ..harness import ROOT, Cluster, Process, free_port, wait
-from ..harness.cluster import shutil
+from ..harness.cluster import signal_with_etcd
 from ..harness.postgres import Postgres
 from .applications import Applications
 from .files import STRIPE

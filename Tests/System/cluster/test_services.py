@@ -87,7 +87,7 @@ def policies(node):
 
 @pytest.mark.needs("root")
 def test_a_leader_whose_tables_lack_space_hands_over_once_another_node_has_some(folder):
-    cluster = Cluster(folder, 2)
+    cluster = Cluster(folder, 2, fails_over=True)
     first, second = cluster.nodes
 
     def start(node):
@@ -105,10 +105,11 @@ def test_a_leader_whose_tables_lack_space_hands_over_once_another_node_has_some(
         paths = (f"/{number}" for number in itertools.count())
         wait("a refusal", lambda: first.run("cluster", "policy", "set", next(paths), code=None).returncode != 0)
         wait("the leader to report it", lambda: not first.is_ready())
-        runs = 'varve_periodic_job_runs_total{name="table-space"}'
+        runs = 'varve_periodic_job_runs_total{name="succession"}'
         before = first.metrics()[runs]
-        wait("the job", lambda: first.metrics()[runs] >= before + 2)
+        wait("the job", lambda: first.metrics()[runs] >= before + 7)
         assert not first.settle().lines("transferring leadership")
+        wait("the status", lambda: "the leader cannot serve" in second.run("cluster", "status", code=69).stderr)
 
         run(["mount", "-o", "remount,size=128m", second.data / "projections"])
         succeed(second, "cluster", "policy", "set", "/after")
@@ -126,7 +127,14 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
         return set(postgres.query(f"{query} AND {condition}").split())
 
     with Postgres(folder / "postgres") as postgres:
-        settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
+
+        def settings(node):
+            postgres.query(f"CREATE ROLE {node.name} LOGIN SUPERUSER")
+            return {
+                "projections.store": "postgres",
+                "projections.postgres.connection": postgres.address.replace("varve@", f"{node.name}@"),
+            }
+
         with Cluster(folder, 3, settings, fails_over=True) as cluster:
             cluster.start()
             on_leader(cluster, "cluster", "policy", "set", "/before")
@@ -171,6 +179,12 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
             wait("all nodes to report the outage", lambda: not any(node.is_ready() for node in cluster.nodes))
             postgres.start()
             cluster.settle()
+
+            # Only the leader loses the database.
+            former, followers = cluster.leader(), cluster.followers()
+            postgres.query(f"ALTER ROLE {former.name} NOLOGIN")
+            postgres.query(f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{former.name}'")
+            on_leader(cluster, "cluster", "policy", "set", "/last", among=followers)
 
 
 @pytest.mark.any_engine

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 from pathlib import Path
 
 from .node import Node
@@ -24,6 +25,12 @@ def etcd_of(node):
             if int(path.read_text().rpartition(")")[2].split()[1]) == node.process.pid:
                 found.append(int(path.parent.name))
     return found
+
+
+def secret_of(node, name):
+    """The entry `key` or `secret` of a node's file `cluster/identity`, or None."""
+    found = re.search(rb"\n%c%s\x12A(\w{64})" % (len(name), name.encode()), (node.data / "cluster/identity").read_bytes())
+    return found and found[1]
 
 
 def signal_with_etcd(node, number):

@@ -19,7 +19,7 @@ from ..clients import sync_client_peer as sync
 from ..cluster.history import TOPIC, History, LogClient
 from ..cluster.test_services import on_leader, succeed, values
 from ..harness import PATIENCE, ROOT, Cluster, Node, Process, free_port, wait
-from ..harness.cluster import ETCD
+from ..harness.cluster import ETCD, secret_of
 from ..harness.ports import free_ports
 from ..harness.postgres import Postgres
 from ..sync.accounts import IdentityProvider
@@ -219,7 +219,7 @@ def test_nodes_that_start_together_form_one_cluster_and_can_lose_their_directori
         assert "/kept" in succeed(former, "cluster", "policy", "list").stdout
         assert cluster.settle()["differences"] == []
         # The keys have come from the leader.
-        key = (former.data / "cluster/secret").read_bytes().strip()
+        key = secret_of(former, "secret")
         assert not any(key in (message.value() or b"") for message in in_kafka(kafka, "lake.varve.leader"))
 
 

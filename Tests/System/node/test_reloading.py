@@ -111,17 +111,18 @@ def test_a_restored_token_does_not_restore_its_sessions(folder, restarts):
         restart(node)
         assert list(map(api_status, clients)) == [200, 401, 401, 401, 200, 200]
 
-        (node.data / "console.tokens").write_text("{")
+        (node.data / "console.tokens").unlink()
+        restart(node)
+        assert list(map(api_status, clients)) == [200, 401, 401, 401, 200, 200]
+
+        for name in ["console.tokens", "console.tokens.copy"]:
+            (node.data / name).write_text("{")
         write_tokens(folder, principals(kept={}))
         restart(node)
         write_tokens(folder, tokens)
         reload(node)
         assert set(map(api_status, clients)) == {401}
         assert api_status(sign_in(node, token("kept"))) == 200
-
-        (node.data / "console.tokens").write_text(json.dumps({"present": [], "withdrawn": [{"digest": "", "at_ms": 2**63 - 1}]}))
-        restart(node)
-        assert set(map(api_status, clients)) == {401}
 
 
 def test_a_shared_token_has_the_lowest_right(folder):

@@ -42,6 +42,7 @@ CASES = [
     ("ReloadFailed", "varve_tls_reload_failed", 1, 0, {}),
     ("ReloadFailed", "varve_secrets_reload_failed", 1, 0, {}),
     ("NoLeader", "varve_cluster_has_leader", 0, 1, {}),
+    ("NodeSlow", "varve_cluster_node_slow,node=n2", 1, 0, {}),
     ("ReplicaOutOfSync", "varve_cluster_in_sync_replicas", 2, 3, CLUSTER),
     ("PartitionStopped", "varve_log_partition_stopped", 1, 0, {}),
     ("PartitionDamaged", "varve_log_partition_damaged", 1, "_", {}),

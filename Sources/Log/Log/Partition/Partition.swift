@@ -287,6 +287,8 @@ extension Partition {
   public func enqueue(
     _ batch: AdmittedBatch, completion: @escaping @Sendable (Result<AppendReceipt, LogError>) -> Void
   ) -> BatchAttempt {
+    // An open transaction would hold up retention.
+    if let error = shortage(), !batch.batch.header.attributes.isControl { return .refused(error) }
     let now = shared.time.monotonic
     let function = AppendCompletion.function { outcome in
       switch outcome {
@@ -322,6 +324,7 @@ extension Partition {
     _ records: UnsafeBufferPointer<Record>, _ options: AppendOptions, waiter: AppendCompletion?,
     waitsForSync: Bool = true, onWritten: (@Sendable () -> Void)? = nil
   ) -> AppendQueue.AppendResult {
+    if let error = shortage() { return .refused(error) }
     let wall = shared.time.wall.milliseconds
     let now = shared.time.monotonic
     return queue.withLock {

@@ -45,6 +45,7 @@ final class ReplicaState: Sendable {
   let applying = AsyncMutex()
   /// The topics' settings and the consumers' positions have all changes from before this time, in milliseconds since 1970.
   let confirmedAt = LockedValue<Int64?>(nil)
+  let shortage = LockedValue<SpaceShortage?>(nil)
   let delegate = LockedValue<(any ReplicationDelegate)?>(nil)
 
   init(_ record: ReplicaRecord, standing: LogStanding) {

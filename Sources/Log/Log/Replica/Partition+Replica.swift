@@ -72,6 +72,12 @@ extension Partition {
 
   /// Stores the leader's batches as they are, and returns the end of the partition once that is synced.
   public func append(_ update: PartitionUpdate) async throws(LogError) -> Int64 {
+    if !update.batches.isEmpty, let error = shortage(isCopy: true) {
+      var deletion = PartitionUpdate()
+      (deletion.highWatermark, deletion.deletedBefore) = (update.highWatermark, update.deletedBefore)
+      _ = try await append(deletion)
+      throw error
+    }
     var (rest, headers) = (update.batches, ContiguousArray<RecordBatchHeader>())
     while !rest.isEmpty {
       do throws(RecordError) {

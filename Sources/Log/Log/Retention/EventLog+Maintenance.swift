@@ -24,6 +24,9 @@ extension EventLog {
       if let now = maintenanceTime {
         _ = retain(partition, force: false, now: now)
         _ = compact(partition, isRequested: false, now: now)
+      } else if isShortOfSpace {
+        // The node cannot catch up before it has freed the records that an operator has deleted.
+        _ = retain(partition, force: false, expires: false)
       }
       advanceCompactionDeadline(of: partition)
     }
@@ -58,19 +61,21 @@ extension EventLog {
       partitions: try await onScheduler(topic) { log, partition in log.retain(partition, force: force) })
   }
 
-  func retain(_ partition: Partition, force: Bool, now: Int64? = nil) -> Result<
+  func retain(_ partition: Partition, force: Bool, now: Int64? = nil, expires: Bool = true) -> Result<
     RetentionReport.Part, LogError
   >? {
     var settings = partition.settings
+    if !expires { (settings.retentionAge, settings.retentionBytes) = (nil, nil) }
     if isComplete(partition) {
       // Only a limit of history deletes its records. An earlier version may have stored a retention limit for it.
-      let first = partition.extent().first
-      if first == .zero { return nil }
+      if partition.extent().first == .zero { return nil }
       (settings.retentionAge, settings.retentionBytes) = (nil, nil)
-      // A follower learns of its leader's new segment only with the next record.
-      if partition.segmentStart(of: partition.nextOffset) < first {
-        partition.updateWriterRequests { $0.seal = true }
-      }
+    }
+    // A follower learns of its leader's new segment only with the next record, and a full log gets no next record at all.
+    if isComplete(partition) || isShortOfSpace,
+      partition.segmentStart(of: partition.nextOffset) < partition.extent().first
+    {
+      partition.updateWriterRequests { $0.seal = true }
     }
     let part = maintain(partition) { history throws(LogError) in
       let retention = PartitionRetention(

@@ -57,6 +57,8 @@ final class SegmentPreallocator: Sendable {
 
   private func make(bytes: Int, in directory: SegmentDirectory) -> PreallocatedSegment? {
     do throws(FileError) {
+      // Zeros must not take the last space from records.
+      guard try directory.files.space(at: directory.path).availableBytes / 2 >= bytes else { return nil }
       let (file, path) = try directory.files.createTemporaryFile(
         in: directory.path, for: "segment")
       do throws(FileError) {

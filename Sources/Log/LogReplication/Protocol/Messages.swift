@@ -237,12 +237,22 @@ extension Leadership {
   /// Leaves space for the epochs that a recovery skips.
   private static let epochs: Range<Int32> = 0..<1 << 30
 
-  /// The bytes in etcd.
-  public func encoded() throws -> ByteBuffer { try message.serializedBytes() }
+  /// The bytes in etcd: the message and its CRC-32C.
+  public func encoded() throws -> ByteBuffer { Self.appendingChecksum(to: try message.serializedBytes()) }
+
+  package static func appendingChecksum(to message: ByteBuffer) -> ByteBuffer {
+    var bytes = message
+    bytes.append(bigEndian: CRC32C.checksum(of: message.readable))
+    return bytes
+  }
 
   /// A swap compares the whole value, so one that this release cannot write again byte for byte is refused.
   public init(encoded bytes: ByteBuffer) throws {
-    try self.init(Varve_Replication_V1_Leadership(serializedBytes: bytes))
+    let content = bytes.slice(from: 0, count: max(0, bytes.count - MemoryLayout<UInt32>.size))
+    guard Self.appendingChecksum(to: content) == bytes else {
+      throw ReplicationError("the state of the cluster has a wrong checksum")
+    }
+    try self.init(Varve_Replication_V1_Leadership(serializedBytes: content))
     guard try encoded() == bytes else { throw ReplicationError.newerRelease }
   }
 

@@ -75,7 +75,7 @@ struct HolderFeature: Feature {
     }
     return try await scope.loops.pool.perform {
       try ChunkHolder(
-        disks, epochFile: ClusterDirectory(in: scope.data)[.chunkEpoch],
+        disks, epochFile: ClusterDirectory(in: scope.data).chunkEpoch,
         threadsPerDisk: configuration.threads, packsChunks: configuration.packs,
         pool: scope.loops.pool, time: scope.time, log: scope.logger
       ) { try await places.checkPlace(of: $0) }

@@ -193,6 +193,19 @@ struct Varve_Membership_V1_JoinResponse: Protobuf.Message {
   ])
 }
 
+/// The content of the file cluster/identity, sorted by path.
+struct Varve_Membership_V1_StoredIdentity: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  var entries: [Varve_Membership_V1_JoinResponse.File] = []
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.membership.v1.StoredIdentity", [
+    .repeated(1, Varve_Membership_V1_JoinResponse.File.self, MemoryLayout<Self>.offset(of: \.entries)),
+  ])
+}
+
 /// A request of one node to another. One without a change only asks for the report.
 struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
   var unknownFields = Protobuf.UnknownStorage()
@@ -293,7 +306,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
 
   var lags: [Varve_Membership_V1_ControlResponse.Lag] = []
 
-  /// True if the node has no data directory of etcd.
+  /// True if the node has no data of etcd, or its member is damaged.
   var lacksEtcdData: Bool = false
 
   /// The expiry of a new invitation, in seconds since 1970.
@@ -320,8 +333,8 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The first partition of the node's log in which it has found damage.
   var damagedPartition: String = ""
 
-  /// True if the node is ready, and has tables of its own with space to grow.
-  var hasSpaceToLead: Bool = false
+  /// How badly the node serves, or would serve, as the leader. 0 is best.
+  var handicap: UInt32 = 0
 
   /// The reason why the node's tables are not ready.
   var tablesFailure: String = ""
@@ -334,6 +347,15 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
 
   /// The version of the node's program.
   var release: String = ""
+
+  /// The reason why the node has not been able to serve for some time.
+  var outage: String = ""
+
+  /// True if the node keeps the rest of its disk for deletions.
+  var isDiskFull: Bool = false
+
+  /// The peer IDs of the nodes that are much slower than the others. Only the leader sets it.
+  var slow: [String] = []
 
   private var _refusal: Varve_Membership_V1_Refusal?
 
@@ -368,11 +390,14 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.filesAreAtRisk)),
     .plain(11, .bool, MemoryLayout<Self>.offset(of: \.movesBlobs)),
     .plain(12, .string, MemoryLayout<Self>.offset(of: \.damagedPartition)),
-    .plain(13, .bool, MemoryLayout<Self>.offset(of: \.hasSpaceToLead)),
+    .plain(13, .uint32, MemoryLayout<Self>.offset(of: \.handicap)),
     .plain(14, .string, MemoryLayout<Self>.offset(of: \.tablesFailure)),
     .repeated(15, .string, MemoryLayout<Self>.offset(of: \.unmovedBlobs)),
     .plain(16, .bool, MemoryLayout<Self>.offset(of: \.hasLostLog)),
     .plain(17, .string, MemoryLayout<Self>.offset(of: \.release)),
+    .plain(24, .string, MemoryLayout<Self>.offset(of: \.outage)),
+    .plain(25, .bool, MemoryLayout<Self>.offset(of: \.isDiskFull)),
+    .repeated(26, .string, MemoryLayout<Self>.offset(of: \.slow)),
   ])
 }
 

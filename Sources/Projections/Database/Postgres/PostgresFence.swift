@@ -76,3 +76,29 @@ public struct PostgresFence: Hashable, Sendable {
       reason: "the leader of epoch \(stored) has taken over the tables, and this node has epoch \(epoch)")
   }
 }
+
+extension PostgresSettings {
+  /// Sends the server a query at intervals, on a connection of its own, until the task is cancelled. The caller runs on `loop`.
+  ///
+  /// - Parameter report: gets the error of each attempt, or nil.
+  public func monitor(
+    every interval: Duration, timeout: Duration, on loop: EventLoop, report: (DatabaseError?) -> Void
+  ) async {
+    var settings = self
+    (settings.fence, settings.connectTimeout) = (nil, timeout * 2)
+    (settings.statementTimeout, settings.answerTimeout) = (timeout, timeout * 2)
+    func pause() async -> Bool { (try? await loop.sleep(for: interval)) != nil }
+    repeat {
+      do throws(DatabaseError) {
+        let connection = try await PostgresConnection.connect(settings, on: loop)
+        defer { connection.close() }
+        repeat {
+          try await connection.run(script: "SELECT 1")
+          report(nil)
+        } while await pause()
+      } catch {
+        report(error)
+      }
+    } while await pause()
+  }
+}

@@ -128,6 +128,10 @@ enum ClusterPage {
         <code>log/replica</code> in its data directory, and start it. It then copies the log again.
         """
     }
+    if let outage = member.peer?.outage { return "\(member.name) cannot serve: \(prose: outage)." }
+    if member.peer?.slow == true {
+      return "\(member.name) is much slower than the other nodes. Check its disk and its network."
+    }
     return member.peer?.obstacle.map { "\(member.name) does not follow the leader: \(prose: $0)." }
   }
 

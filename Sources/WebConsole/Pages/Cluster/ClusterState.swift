@@ -96,6 +96,8 @@ struct ClusterState {
     if !peer.connected { return (.bad, "unreachable") }
     if peer.damagedPartition != nil { return (.bad, "damaged") }
     if peer.witness { return (.off, "witness") }
+    if peer.outage != nil { return (.bad, "cannot serve") }
+    if peer.slow { return (.warning, "slow") }
     if leads(member) { return (.info, "leader") }
     return isInSync(member) ? (.good, "in sync") : (.warning, "catching up")
   }

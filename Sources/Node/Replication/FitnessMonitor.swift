@@ -1,0 +1,187 @@
+import Bangumi
+import Capture
+import Core
+import Database
+import Disk
+import LibP2P
+import Log
+import LogReplication
+import Observability
+import Runtime
+import Sync
+
+/// Measures how well a data node could serve, and acts on it: a leader gives way as `Succession` decides, and the log refuses records
+/// while space is short.
+final class FitnessMonitor: Sendable {
+  private static let interval = Duration.seconds(1)
+  /// Tables may have a disk of their own, on which a successor needs this much.
+  private static let tableBytesMinimum: UInt64 = 64 << 20
+
+  private struct State {
+    var succession: Succession
+    var databaseFailure: String?
+    var tablesHaveSpace = true
+    var outageSince: MonotonicInstant?
+    /// The other nodes that have reported a full disk to this leader.
+    var fullNodes: Set<String> = []
+    var leaderTablesFailure: String?
+  }
+
+  private let log: EventLog
+  private let space: LockedValue<SpaceBudget>
+  private let storage: ReadModelStorage
+  private let sharesTables: Bool
+  /// The topics that elections, deletions and signing in need.
+  private let essential: ReservedNames
+  private let electionTimeout: Duration
+  private let restart: ProcessRestart
+  private let context: NodeContext
+  private let state: LockedValue<State>
+
+  init(
+    _ configuration: NodeConfiguration, log: EventLog, space: LockedValue<SpaceBudget>,
+    restart: ProcessRestart,
+    context: NodeContext
+  ) throws {
+    (self.log, self.space, self.restart, self.context) = (log, space, restart, context)
+    (storage, sharesTables) = (try ReadModelStorage(configuration), configuration.sharesTablesInCluster)
+    var names = configuration.reservedNames
+    names.topics.subtract([SyncDomain.topicText, CaptureProjection.topicText, TimelineDomain.topicText])
+    names.topicPrefixes = [TopicName.orderPrefix]
+    (essential, electionTimeout) = (names, configuration.cluster.electionTimeout)
+    state = LockedValue(
+      State(succession: Succession(patience: electionTimeout * 2.5, remembered: restart.formerHandicap)))
+  }
+
+  func start(_ scope: FeatureScope, _ control: ClusterControl, on loop: EventLoop) throws {
+    try limitRecords(control)
+    scope.every(DiskFeature.interval, "space-limit", on: loop) { try self.limitRecords(control) }
+    scope.every(Self.interval, "succession", on: loop) { [logger = scope.logger] in
+      try await self.compare(control, logger)
+    }
+    switch storage {
+    case .schemas(let settings):
+      scope.spawn(on: loop) { [state, electionTimeout] in
+        await settings.monitor(every: Self.interval, timeout: electionTimeout, on: loop) { failure in
+          state.withLock { $0.databaseFailure = failure?.description }
+        }
+      }
+    case .directory(let tables):
+      scope.every(Self.interval, "table-space", after: .zero, on: loop) { [state] in
+        let free = try await loop.pool.perform {
+          let files = LocalFileSystem()
+          return try files.space(at: files.exists(tables) ? tables : tables.parent).availableBytes
+        }
+        state.withLock { $0.tablesHaveSpace = free >= Self.tableBytesMinimum }
+      }
+    }
+  }
+
+  // MARK: Measuring
+
+  var lacksDatabase: Bool { state.withLock { $0.databaseFailure != nil } }
+
+  /// The reason why the tables of the leader that this node follows are not ready.
+  var leaderTablesFailure: String? { state.withLock { $0.leaderTablesFailure } }
+
+  private var isFull: Bool { space.withLock { $0.isFull } }
+
+  private var tablesFailure: String? {
+    let tables = context.health.component(ProjectionsFeature.name).state
+    return state.withLock { $0.databaseFailure } ?? (tables.isReady ? nil : tables.reason)
+  }
+
+  /// The reason why the node cannot serve.
+  private var outage: String? {
+    if isFull { return DiskFeature.fullReason }
+    if log.isShortOfSpace { return "the disks of its followers are full" }
+    return tablesFailure.map { "its tables are not ready: \($0)" }
+  }
+
+  private var unusablePartitions: Int { log.partitions.count { $0.status != .open || $0.damage != nil } }
+
+  /// A follower is held to a higher standard, so that it does not have to give way soon after it has taken over.
+  private func handicap(_ status: ReplicationStatus) -> UInt32 {
+    let (leads, known) = (status.role == .leader, state.withLock { $0 })
+    // Shared tables are in the same state for every node that reaches them.
+    let hasStorage =
+      leads
+      ? !isFull && (sharesTables || tablesFailure == nil)
+      : space.withLock { $0.sufficesToLead } && known.tablesHaveSpace
+        && (sharesTables || context.health.report.isReady)
+    var sum = Handicap.partitions(unusablePartitions)
+    if !hasStorage { sum += Handicap.storage }
+    if known.databaseFailure != nil { sum += Handicap.database }
+    if leads && status.slow.contains(status.leadership.leader.node) { sum += Handicap.slow }
+    return leads ? sum : max(sum, known.succession.remembered)
+  }
+
+  func describe(in report: inout ControlResponse, _ status: ReplicationStatus) {
+    (report.handicap, report.isDiskFull) = (handicap(status), isFull)
+    report.slow = status.slow.map(\.description)
+    report.tablesFailure = String(tablesFailure?.prefix(1000) ?? "")
+    // Tables are not ready for a moment after every start and election.
+    if let since = state.withLock({ $0.outageSince }), context.time.monotonic.since(since) >= electionTimeout
+    {
+      report.outage = String(outage?.prefix(1000) ?? "")
+    }
+  }
+
+  // MARK: Acting
+
+  private func compare(_ control: ClusterControl, _ logger: Logger) async throws {
+    let (before, cause, began) = (try control.replicator.status, outage, context.time.monotonic)
+    state.withLock { $0.outageSince = cause == nil ? nil : $0.outageSince ?? began }
+    guard before.role == .leader else { return await observe(before.activeLeader, control) }
+    let reports = await control.reports().filter { $0.key != control.own.name }
+    let status = try control.replicator.status
+    var candidates: [String: UInt32] = [:]
+    for member in status.leadership.inSync where status.storeFailure == nil {
+      let name = status.leadership.roster.name(of: member.node)
+      guard let report = reports[name], report.obstacle.isEmpty, !report.hasLostLog else { continue }
+      candidates[name] = report.handicap | (status.slow.contains(member.node) ? Handicap.slow : 0)
+    }
+    let (own, now) = (handicap(status), context.time.monotonic)
+    let successor = state.withLock { state in
+      state.fullNodes = Set(reports.filter(\.value.isDiskFull).keys)
+      return state.succession.lead(with: own, candidates: candidates, now: now)
+    }
+    guard let successor, !restart.isNodeStopping else { return }
+    // A follower measures these two itself, and so notices when they have passed.
+    try control.transfer(to: successor, status, handicap: isFull || lacksDatabase ? 0 : own)
+    let lesser = own == Handicap.slow ? "its disk is slow" : "partitions of its log are stopped or damaged"
+    logger.warning("stepping down as leader", ["cause": .string(cause ?? lesser)])
+  }
+
+  private func observe(_ leader: PeerID?, _ control: ClusterControl) async {
+    guard sharesTables || state.withLock({ $0.succession.remembered > 0 }) else { return }
+    var report: ControlResponse?
+    if let leader { report = await control.report(of: leader) }
+    let (handicap, failure, now) = (report?.handicap, report?.tablesFailure, context.time.monotonic)
+    state.withLock { state in
+      state.succession.follow(leaderWith: handicap, now: now)
+      if sharesTables, let failure { state.leaderTablesFailure = failure.isEmpty ? nil : failure }
+    }
+  }
+
+  /// Clients are refused if their records would use up the reserve of a node that commits cannot do without. Any other node stops
+  /// copying them instead.
+  private func limitRecords(_ control: ClusterControl) throws {
+    let leadership = try control.replicator.status.leadership
+    let (members, budget) = (
+      leadership.inSync.map { leadership.roster.name(of: $0.node) }, space.withLock { $0 }
+    )
+    let spare = control.isOnKafka ? members.count : max(0, members.count - leadership.roster.inSyncMinimum)
+    guard budget.isFull || state.withLock({ $0.fullNodes.intersection(members).count }) > spare else {
+      return log.setShortage(nil)
+    }
+    // On Kafka a node can lead, and so delete, only after it has copied everything.
+    let isDispensable = !control.isOnKafka && (spare > 0 || !members.contains(control.own.name))
+    log.setShortage(SpaceShortage(exempt: essential, refusesCopies: budget.isExhausted && isDispensable))
+  }
+}
+
+extension Features {
+  /// Nil outside a cluster, and on a witness.
+  var fitness: FitnessMonitor? { started(ReplicationFeature.self)??.control.fitness }
+}
