@@ -95,6 +95,15 @@ package struct NodeOverview: Codable, Sendable {
           text: "the last reload failed, so the earlier tokens and secrets are in use",
           remedy: "correct the configuration or the file of the secret, and send the node SIGHUP"))
     }
+    if let held = node.startedLog?.heldTopics, let first = held.first {
+      attention.append(
+        Finding(
+          severity: .warning, subject: "retention",
+          text:
+            "a repair has suspended the retention and compaction of \(held.count.counted("topic")), first \(first)",
+          remedy: "commit the positions that `varve log consumers list` lacks; "
+            + "then change the topic's retention or cleanup with `varve log topic alter`"))
+    }
     for found in node.startedLog?.consumers.compactMap(UnfinishedImport.init) ?? [] {
       attention.append(
         Finding(severity: .warning, subject: "topic \(found.topic)", text: found.text, remedy: found.remedy))

@@ -32,7 +32,11 @@ struct BackupFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws -> BackupState {
-    guard scope.isServing, let interval = configuration.backup.interval else { return state }
+    guard scope.isServing else { return state }
+    scope.every(.seconds(1), "backup-health") { [state] in
+      scope.health.state = state.problem.map { .degraded(reason: $0) } ?? .ready
+    }
+    guard let interval = configuration.backup.interval else { return state }
     let node = OperatedNode(configuration, on: scope.loops.next(), serving: scope.features)
     let observer = BackupObserver(warn: { scope.logger.warning("backup warning", ["cause": .string($0)]) })
     scope.every(.seconds(1), "backup") { [state] in
@@ -41,11 +45,11 @@ struct BackupFeature: NodeFeature {
       else { return }
       do {
         _ = try await state.create(BackupOperations.Request(), of: node, observer)
-        scope.health.state = .ready
+        state.hasScheduleFailed.withLock { $0 = false }
       } catch {
         try Task.checkCancellation()
         scope.logger.error("backup failed", ["cause": .error(error)])
-        scope.health.state = .degraded(reason: "the last scheduled backup has failed; the log has the cause")
+        state.hasScheduleFailed.withLock { $0 = true }
         return try await scope.time.sleep(for: min(interval, Self.retryInterval))
       }
       guard let count = configuration.backup.keep else { return }
@@ -65,9 +69,14 @@ struct BackupFeature: NodeFeature {
 /// Lets a node make one backup at a time, and remembers the last one across restarts.
 final class BackupState: Sendable {
   private static let clockToleranceMilliseconds: Int64 = 60_000
+  /// A backup that makes no progress for this long is reported. No other backup can begin meanwhile.
+  private static let stallMinutes = 15
 
   /// It is held while the log is copied, when a trim of history could remove no segment.
   let trims = Hold()
+  let hasScheduleFailed = LockedValue(false)
+  /// The time of the last progress of the running backup.
+  private let progress = LockedValue<MonotonicInstant?>(nil)
   private let file: FilePath
   private let location: String?
   private let time: any TimeSource
@@ -90,6 +99,29 @@ final class BackupState: Sendable {
 
   var isRunning: Bool { state.withLock { $0.isRunning } }
 
+  fileprivate var problem: String? {
+    if let last = progress.withLock({ $0 }), time.monotonic.since(last) >= .seconds(60 * Self.stallMinutes) {
+      return
+        "the running backup has made no progress for \(Self.stallMinutes) minutes; check its destination and the disks"
+    }
+    return hasScheduleFailed.withLock { $0 }
+      ? "the last scheduled backup has failed; the log has the cause" : nil
+  }
+
+  private func recordProgress() { progress.withLock { $0 = time.monotonic } }
+
+  private func watching(_ observer: BackupObserver) -> BackupObserver {
+    BackupObserver(
+      begin: { step, bytes in
+        self.recordProgress()
+        let advance = observer.begin(step, bytes)
+        return { bytes in
+          self.recordProgress()
+          advance(bytes)
+        }
+      }, warn: observer.warn)
+  }
+
   fileprivate func create(
     _ request: BackupOperations.Request, of node: OperatedNode, _ observer: BackupObserver
   )
@@ -100,8 +132,10 @@ final class BackupState: Sendable {
         .temporary, "the node is making another backup", hint: "try again later", reason: "too_many_requests")
     }
     defer { state.withLock { $0.isRunning = false } }
+    recordProgress()
+    defer { progress.withLock { $0 = nil } }
     let configuration = node.configuration.backup
-    let summary = try await request.run(configuration, beside: node.dataPath, observer) {
+    let summary = try await request.run(configuration, beside: node.dataPath, watching(observer)) {
       repository, options in
       let isConfigured = try request.isForLocation(of: configuration)
       let withSecrets = request.withSecrets || (isConfigured && configuration.withSecrets)

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, TRY_LATER, read, write
+from ..files.test_stalls import hanging
 from ..harness import VARVE, Node, Process, free_port, wait
 from ..harness.clock import Clock
 from ..harness.postgres import Postgres
@@ -249,6 +250,19 @@ def test_the_status_shows_a_scheduled_backup_that_fails(folder):
 
         node.wait_until("the report", is_reported)
         obstacle.unlink()
+        node.wait_until("its end", lambda: not is_reported())
+
+
+def test_the_status_shows_a_backup_that_hangs(folder):
+    def is_reported():
+        return "has made no progress" in node.run("status", code=None).stdout
+
+    clock, place = Clock(folder), folder / "backups"
+    clock.control()
+    with Node(folder / "node", {"backup.location": str(place), "backup.interval": "1h"}) as node:
+        node.start(env=clock.environment).wait_for_lines("backup complete")
+        with hanging(list(place.glob("backups/*"))):
+            node.wait_until("the report", lambda: clock.advance(600) or is_reported())
         node.wait_until("its end", lambda: not is_reported())
 
 

@@ -24,6 +24,7 @@ def test_a_deleted_topic_comes_back_from_a_backup(folder):
         assert "To get the topic back, run `varve log repair __varve`" in node.run("log", "verify", code=BAD_DATA).stderr
         assert "retention and compaction are suspended" in node.run("log", "repair", "__varve").stdout
         assert node.start().lines("retention and compaction suspended after a repair", topic="orders")
+        assert "suspended the retention and compaction of 1 topic" in node.run("status", code=None).stdout
         assert "precious" in node.run("log", "cat", "orders").stdout
 
 

@@ -3,6 +3,9 @@ import Observability
 import Runtime
 
 extension EventLog {
+  /// The topics whose retention and compaction a repair has suspended.
+  public var heldTopics: [TopicName] { state.withLock { $0.held }.sorted() }
+
   /// Rolls old segments, closes idle files, reopens partitions that stopped for lack of space or descriptors,
   /// and runs retention and compaction where they are due.
   func runMaintenance() {

@@ -79,8 +79,8 @@ struct EventLogOpener {
         [
           "topic": .string(topic.text),
           "hint": .string(
-            "commit the positions that `varve log consumers list` lacks, since only those keep unread records; then correct "
-              + "the topic's retention or cleanup, or remove \(directories.hold(of: topic)) and restart"),
+            "commit the positions that `varve log consumers list` lacks, since only those keep unread records; then change "
+              + "the topic's retention or cleanup with `varve log topic alter`"),
         ])
     }
     for entry in survey.withoutCopy {
