@@ -287,6 +287,7 @@ let services: [Target] = [
   library(
     "Backup", in: "Services", .size,
     ["CommandLine", "Core", "CXXHash", "Disk", "Log", "Needles", "Runtime", "S3"]),
+  library("Damage", in: "Services", .size, ["Core", "Disk", "Observability", "Runtime"]),
   library(
     "DomainLogs", in: "Services", .size,
     ["Core", "Log", "LogClient", "Projections"]),
@@ -294,9 +295,8 @@ let services: [Target] = [
   library(
     "FileService", in: "Services", .speed,
     [
-      "Chunks", "Cluster", "CommandLine", "Core", "Crypto", "Database", "Disk", "FileInterface", "Log",
-      "Namespace",
-      "Observability", "Projections", "Protobuf", "Runtime",
+      "Chunks", "Cluster", "CommandLine", "Core", "Crypto", "Damage", "Database", "Disk", "FileInterface",
+      "Log", "Namespace", "Observability", "Projections", "Protobuf", "Runtime",
     ]),
   library(
     "BangumiStore", in: "Services", .size,
@@ -339,7 +339,8 @@ let gateways: [Target] = [
   library(
     "VolumeGateway", in: "Gateways/Volume", .speed,
     [
-      "Core", "Crypto", "CXXHash", "Disk", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Identity", "Images",
+      "Core", "Crypto", "CXXHash", "Damage", "Disk", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Identity",
+      "Images",
       "JSON", "Needles", "Observability", "Projections", "Protobuf", "Runtime", "S3", "TLS", "VolumeProtocol",
       "Volumes",
     ]),
@@ -389,8 +390,9 @@ let node: [Target] = [
     [
       "Access", "AdminGateway", "Backup", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers",
       "Capture",
-      "CBOR", "Chunks", "Cluster", "CMalloc", "CommandLine", "Configuration", "Core", "Crypto", "Database",
-      "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "Etcd", "EventFields", "FileInterface",
+      "CBOR", "Chunks", "Cluster", "CMalloc", "CommandLine", "Configuration", "Core", "Crypto", "Damage",
+      "Database", "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "Etcd", "EventFields",
+      "FileInterface",
       "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol",
       "GRPC",
       "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
@@ -480,7 +482,8 @@ let suites: [Target] = [
   tests(
     "FileServiceTests", in: "Services",
     [
-      "Chunks", "Cluster", "Core", "Database", "Disk", "DomainTestKit", "FileInterface", "FileService",
+      "Chunks", "Cluster", "Core", "Damage", "Database", "Disk", "DomainTestKit", "FileInterface",
+      "FileService",
       "FilesTestKit", "Log", "Namespace", "Observability", "Projections", "Runtime", "SimulatedDisk",
       "TestKit",
     ]),
@@ -694,7 +697,7 @@ let suites: [Target] = [
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
     "AdminGateway", "Backup", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core",
-    "Crypto",
+    "Crypto", "Damage",
     "Database", "Declarations", "DeclaredProjections", "Disk", "EventFields", "FileService", "FilesHTTP",
     "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
     "KafkaLog", "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture",

@@ -153,6 +153,11 @@ extension ReplicationAPI.Status {
       survivesLossOf.isEmpty
       ? "no loss of a node"
       : "the loss of any one node" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
+    let domains = neededFailureDomains.map {
+      $0.isEmpty
+        ? ", or of any one failure domain"
+        : "; writes stop without the failure domain \($0.joined(separator: " or "))"
+    }
     let voters = etcdMembers.filter(\.voter)
     let store =
       kafka.map { "kafka     \($0.brokers.joined(separator: ", "))" + ($0.failure.map { ": \($0)" } ?? "") }
@@ -177,7 +182,7 @@ extension ReplicationAPI.Status {
         "in sync   \(inSync.joined(separator: ", "))"
           + (kafka == nil ? "; the minimum is \(inSyncMinimum)" : ""),
         store,
-        "survives  \(survival)",
+        "survives  \(survival)\(domains ?? "")",
       ] + notes
     let count = kafka == nil ? 5 : 4
     var table = TextTable(
@@ -197,6 +202,7 @@ extension ReplicationAPI.Status {
     if !node.connected { return "unreachable" }
     if node.witness { return "witness" }
     if node.damagedPartition != nil { return node.name == leader ? "leader, damaged" : "damaged" }
+    if node.obstacle != nil && !inSync.contains(node.name) { return "stuck" }
     let role = node.name == leader ? "leader" : inSync.contains(node.name) ? "in sync" : "catching up"
     return role + (node.outage != nil ? ", cannot serve" : node.slow ? ", slow" : "")
   }

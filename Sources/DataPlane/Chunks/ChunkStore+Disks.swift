@@ -50,9 +50,11 @@ extension ChunkStore {
 
   /// Writes the markers of the disks that have lost nothing else, and returns these. Only an operator can tell whether a disk
   /// without any content was deleted or is just not mounted.
-  public func restoreMarkers() async throws(ChunkError) -> [DiskInfo] {
+  public func restoreMarkers(where isWanted: (DiskInfo) -> Bool = { _ in true }) async throws(ChunkError)
+    -> [DiskInfo]
+  {
     var initialized: [DiskInfo] = []
-    for info in disks {
+    for info in disks where isWanted(info) {
       do {
         guard try await disk(info.number).hasLostMarker() else { continue }
       } catch {
@@ -60,6 +62,7 @@ extension ChunkStore {
         continue
       }
       try await initialize(info.number)
+      log.warning("disk marker written again", ["disk": .string(info.id)])
       initialized.append(info)
     }
     return initialized
@@ -162,6 +165,8 @@ extension ChunkStore {
 
   /// One chunk in so many may be corrupt.
   private static let corruptFraction = 10
+  /// So many may be corrupt in any sample. They say little about the disk, and are repaired once it is online.
+  private static let corruptTolerated = 2
 
   /// Reads a sample of the chunks on a disk that is back. The caller compares it with the metadata, after `onChange`.
   ///
@@ -169,7 +174,8 @@ extension ChunkStore {
   private func validate(_ disk: any ChunkDisk) async -> String? {
     do {
       let (chunks, corrupt) = try await disk.sample()
-      return corrupt * Self.corruptFraction > chunks ? "\(corrupt) of \(chunks) chunks are corrupt" : nil
+      return corrupt > max(Self.corruptTolerated, chunks / Self.corruptFraction)
+        ? "\(corrupt) of \(chunks) chunks are corrupt" : nil
     } catch {
       return "\(error)"
     }

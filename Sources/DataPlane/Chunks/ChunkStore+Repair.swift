@@ -4,8 +4,8 @@ import ErasureCoding
 import Observability
 import Runtime
 
-/// The depth of a check.
-public enum CheckDepth: Hashable, Sendable {
+/// The depth of a check. The list of damage stores its number.
+public enum CheckDepth: Int, Hashable, Sendable {
   /// Each chunk has a file of the right length.
   case quick
   /// Also the checksums of headers and data.

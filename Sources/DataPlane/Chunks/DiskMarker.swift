@@ -42,6 +42,15 @@ public struct DiskMarker: Hashable, Sendable {
       diskID: try text("disk_id"), nodeID: try text("node_id"), clusterID: try text("cluster_id"),
       layout: layout)
     emptyAt = value["empty_at_ms"]?.number?.int64
+    // Without it, a flipped bit in a name would make the disk pass for another one.
+    if let stored = value["checksum"], stored.number?.int64 != Int64(checksum) {
+      throw .malformed("its checksum does not match")
+    }
+  }
+
+  private var checksum: UInt32 {
+    let fields = ByteBuffer("\(diskID) \(nodeID) \(clusterID) \(layout.rawValue) \(emptyAt ?? 0)")
+    return CRC32.checksum(of: fields.readable)
   }
 
   /// True if both are markers of one disk.
@@ -54,6 +63,7 @@ public struct DiskMarker: Hashable, Sendable {
     writer.value([
       "disk_id": .string(diskID), "node_id": .string(nodeID), "cluster_id": .string(clusterID),
       "layout_version": .integer(layout.rawValue), "empty_at_ms": emptyAt.map { .integer(Int($0)) } ?? .null,
+      "checksum": .integer(Int(checksum)),
     ])
     return writer.finish()
   }
@@ -92,7 +102,7 @@ public struct DiskMarker: Hashable, Sendable {
     } catch {
       switch error {
       case .missing: break
-      case .malformed where isKnown: break
+      case .malformed where isKnown || adopts: break
       default: throw error
       }
       do { marker.emptyAt = try files.hasTopDirectories(in: root) ? nil : time.milliseconds } catch {
@@ -132,7 +142,7 @@ extension DiskMarkerError: CustomStringConvertible {
     switch self {
     case .missing(let root):
       "\(root) has no file \(DiskMarker.fileName): the disk is not mounted, or was never initialized; "
-        + "if only that file is lost, `varve files repair` writes it again"
+        + "if only that file is lost, the running node writes it again"
     case .foreign(let found, let expected)
     where found.nodeID == expected.nodeID && found.clusterID == expected.clusterID:
       "its marker says that this is the node's disk \(found.diskID), not \(expected.diskID): "
@@ -141,7 +151,7 @@ extension DiskMarkerError: CustomStringConvertible {
       "the disk belongs to another configuration: its marker says disk \(found.diskID) of node \(found.nodeID) "
         + "in cluster \(found.clusterID), expected \(expected.diskID) of \(expected.nodeID) in \(expected.clusterID)"
     case .malformed(let reason):
-      "invalid \(DiskMarker.fileName): \(reason); if the disk is one of this node, `varve files repair` writes it again"
+      "invalid \(DiskMarker.fileName): \(reason); if the disk is one of this node, the running node writes it again"
     case .file(let error): "\(error)"
     }
   }

@@ -21,7 +21,7 @@ struct FailureDomains: Sendable {
     case disk, node, label
   }
 
-  private enum Domain: Hashable {
+  enum Domain: Hashable {
     case node(String)
     case label(String)
   }
@@ -34,17 +34,22 @@ struct FailureDomains: Sendable {
 
   /// - Parameter isUsable: selects the disks that decide the level.
   init(_ disks: [DiskInfo], where isUsable: (DiskInfo) -> Bool = \.takesWrites) {
-    func labelled(_ site: DiskSite) -> Domain { site.label.isEmpty ? .node(site.node) : .label(site.label) }
     let sites = disks.compactMap { isUsable($0) ? $0.configuration.site : nil }
     nodes = Set(sites.map(\.node)).count
-    level = Set(sites.map(labelled)).count > 1 ? .label : nodes > 1 ? .node : .disk
+    level = Set(sites.map(Self.labelled)).count > 1 ? .label : nodes > 1 ? .node : .disk
     for disk in disks where level != .disk {
-      domains[disk.number] = disk.configuration.site.map { level == .label ? labelled($0) : .node($0.node) }
+      domains[disk.number] = disk.configuration.site.map {
+        level == .label ? Self.labelled($0) : .node($0.node)
+      }
     }
   }
 
   /// The domains as they are when all disks work.
   init(ofAll disks: [DiskInfo]) { self.init(disks) { !$0.isDraining } }
+
+  static func labelled(_ site: DiskSite) -> Domain {
+    site.label.isEmpty ? .node(site.node) : .label(site.label)
+  }
 
   func groups(of disks: [DiskInfo]) -> [[DiskInfo]] {
     level == .disk ? disks.map { [$0] } : Array(Dictionary(grouping: disks) { domains[$0.number] }.values)

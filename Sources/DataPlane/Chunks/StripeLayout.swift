@@ -42,17 +42,26 @@ public struct RedundancyRules: Sendable {
     case drain
   }
 
+  /// Narrow stripes take more space. For a disk that may yet return, they must not take the last of it.
+  private static let narrowingPercentMaximum = 90.0
+
   private let policy: PlacementPolicy
   private let disks: [DiskInfo]
   private let states: [DiskNumber: DiskState]
   private let emptied: Set<DiskNumber>
+  private let dead: Set<DiskNumber>
   private let sites: [DiskNumber: DiskSite]
   private let domains: FailureDomains
   /// False while so many nodes are away that a new encoding would survive less than the old one.
   private let hasEnoughDomains: Bool
 
-  /// - Parameter emptied: disks that work, but lack chunks which they should have.
-  public init(_ policy: PlacementPolicy, disks: [DiskInfo], emptied: Set<DiskNumber> = []) {
+  /// - Parameters:
+  ///   - emptied: disks that work, but lack chunks which they should have.
+  ///   - dead: disks that have not worked for so long that their chunks count as lost.
+  public init(
+    _ policy: PlacementPolicy, disks: [DiskInfo], emptied: Set<DiskNumber> = [], dead: Set<DiskNumber> = []
+  ) {
+    self.dead = dead
     self.policy = policy
     self.disks = disks
     self.emptied = emptied
@@ -76,6 +85,18 @@ public struct RedundancyRules: Sendable {
     Self.spare(soundDisks(of: stripe).map { sites[$0]?.node }, dataChunks: stripe.dataChunks)
   }
 
+  /// Returns the number of failure domains that the stripe can lose, whichever they are. A node without a label is a domain by itself.
+  public func spareDomains(of stripe: StripeLayout) -> Int {
+    Self.spare(
+      soundDisks(of: stripe).map { sites[$0].map(FailureDomains.labelled) }, dataChunks: stripe.dataChunks)
+  }
+
+  /// True if a node with disks has the label of a failure domain.
+  public var hasLabels: Bool { sites.values.contains { !$0.label.isEmpty } }
+
+  /// Returns true if a disk is retired or dead, so that its chunks belong on others.
+  public func isGivenUp(_ disk: DiskNumber) -> Bool { states[disk] == nil || dead.contains(disk) }
+
   /// Returns true if the stripe could not be read without a node, or would have fewer than `spareChunks` to spare.
   public func depends(_ stripe: StripeLayout, on node: String, spareChunks: Int = 0) -> Bool {
     stripe.disks.contains { $0.flatMap { sites[$0]?.node } == node }
@@ -90,7 +111,7 @@ public struct RedundancyRules: Sendable {
   /// Returns true if a new encoding of a stripe is worth more than the old one.
   public func prefers(_ new: StripeLayout, to old: StripeLayout) -> Bool {
     guard !new.disks.contains(nil), !isCrowded(new) else { return false }
-    let isComplete = old.disks.allSatisfy { $0.flatMap { states[$0] } != nil }
+    let isComplete = old.disks.allSatisfy { $0.map(isGivenUp) == false }
     return !isComplete || new.dataChunks > old.dataChunks || isCrowded(old)
       || disks.contains { $0.isDraining && old.disks.contains($0.number) }
   }
@@ -123,10 +144,10 @@ public struct RedundancyRules: Sendable {
     (states[disk] == .online || states[disk] == .validating) && !emptied.contains(disk)
   }
 
-  /// Returns what can be done for a stripe now. Chunks on a disk that is offline are left alone, since it may return.
+  /// Returns what can be done for a stripe now. Chunks on a disk that is offline are left alone until it counts as dead.
   public func remedy(for stripe: StripeLayout) -> Remedy? {
     guard spareDisks(of: stripe) != nil else { return nil }
-    let used = stripe.disks.compactMap(\.self).filter { states[$0] != nil }
+    let used = stripe.disks.compactMap(\.self).filter { !isGivenUp($0) }
     if used.contains(where: { emptied.contains($0) && states[$0] == .online }) { return .repair }
     let (lost, shared) = (stripe.disks.count - used.count, used.count - Set(used).count)
     let (isCrowded, isDrained) = (isCrowded(stripe), isOnDrainingNode(stripe))
@@ -139,7 +160,10 @@ public struct RedundancyRules: Sendable {
     let width = policy.dataChunks(
       upTo: max(stripe.dataChunks, stripe.policyDataChunks), parityChunks: stripe.parityChunks,
       contentBytes: stripe.contentBytes, on: disks)
-    if lost > unused && width != nil { return .narrow }
+    let mayNarrow =
+      dead.isDisjoint(with: stripe.disks.compactMap(\.self))
+      || disks.allSatisfy { !$0.takesWrites || $0.usagePercent < Self.narrowingPercentMaximum }
+    if lost > unused && width != nil && mayNarrow { return .narrow }
     if lost > 0 { return unused > 0 ? .repair : nil }
     if width != nil && (isCrowded || isDrained) { return isCrowded ? .disperse : .drain }
     if let width, width > stripe.dataChunks { return .widen }

@@ -6,6 +6,12 @@ import Observability
 import Projections
 import Runtime
 
+/// The failure domains of the nodes that have one, by their names. The leader keeps this copy, so that the status of the cluster never
+/// waits for the tables.
+final class FailureDomainLabels: Sendable {
+  let byNode = LockedValue<[String: String]>([:])
+}
+
 /// The nodes, disks and policies of the cluster.
 struct ClusterFeature: NodeFeature {
   static let name = "cluster"
@@ -14,6 +20,7 @@ struct ClusterFeature: NodeFeature {
 
   private static let membersInterval = Duration.seconds(1)
 
+  private let labels = FailureDomainLabels()
   private let leader: NodeAddress?
   /// Set on a Kafka cluster, whose nodes begin without `varve cluster init`.
   private let creation: ClusterCommand?
@@ -36,6 +43,7 @@ struct ClusterFeature: NodeFeature {
         }
       }
       if scope.features.isInCluster && scope.isServing {
+        scope.provide(labels)
         scope.every(Self.membersInterval, "members") { try await recordMembers(in: domain, scope) }
       }
       return domain
@@ -52,6 +60,11 @@ struct ClusterFeature: NodeFeature {
     let members = try await domain.read { tables throws(DatabaseError) in
       try await ClusterQueries(tables).nodes(includingRemoved: true)
     }
+    var found: [String: String] = [:]
+    for node in status.leadership.roster.nodes {
+      found[node.name] = status.member(node.id, among: members)?.failureDomain
+    }
+    labels.byNode.withLock { [found] in $0 = found.filter { !$0.value.isEmpty } }
     for command in status.changes(to: members, now: scope.time.wall) { _ = try await domain.submit(command) }
   }
 }

@@ -14,26 +14,40 @@ extension Features {
 
   var relayObstacle: String? { started(RelayFeature.self)??.obstacle }
 
+  /// The reason why the node's log takes no records, such as a disk that is full or hangs.
+  var logObstacle: String? {
+    switch context.health.report.components.first(where: { $0.name == LogFeature.name })?.state {
+    case .notReady(let reason), .failed(let reason): String(reason.prefix(1000))
+    default: nil
+    }
+  }
+
   /// True if this process may append to its log. Outside a cluster it always may.
   var isLeading: Bool { !isInCluster || clusterStatus?.role == .leader }
 
   /// Throws if files could not be read without a node, or would give up their last redundancy without need. Call it on the leader.
   func requireFiles(without node: String) async throws {
     guard let configuration, FilesFeature.isEnabled(in: configuration) else { return }
-    let stripes = try await running(FilesFeature.self).administrator.stripes(dependingOn: node)
-    if stripes.lost == 0 {
-      if stripes.exposed == 0 { return }
+    switch try await running(FilesFeature.self).administrator.dependence(on: node) {
+    case nil: return
+    case .unchecked:
+      throw CommandFailure(
+        .data, "\(node) is running, and has too many chunks to check now that the files can do without them",
+        hint: "run `varve cluster node drain \(node)` and wait, or run `varve files repair` and add --force")
+    case .exposed(let stripes):
       throw CommandFailure(
         .data,
-        "\(stripes.exposed.counted("stripe")) of files would have no spare chunk without \(node), which is running",
+        "\(stripes.counted("stripe")) of files would have no spare chunk without \(node), which is running",
         hint: "run `varve cluster node drain \(node)` and wait; if the other nodes cannot take its chunks, "
           + "run `varve files repair` and add --force")
+    case .lost(let stripes):
+      throw CommandFailure(
+        .data, "\(stripes.counted("stripe")) of files cannot be read without the disks of \(node)",
+        hint:
+          "bring the nodes and disks back that are away, or run `varve cluster node drain \(node)` and wait; "
+          + "with `varve cluster node remove --force` the stripes are lost unless a new node gets these disks"
+      )
     }
-    throw CommandFailure(
-      .data, "\(stripes.lost.counted("stripe")) of files cannot be read without the disks of \(node)",
-      hint:
-        "bring the nodes and disks back that are away, or run `varve cluster node drain \(node)` and wait; "
-        + "with `varve cluster node remove --force` the stripes are lost unless a new node gets these disks")
   }
 
   /// The refusal of a change on a node that does not lead.

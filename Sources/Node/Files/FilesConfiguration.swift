@@ -41,6 +41,7 @@ package struct FilesConfiguration: ConfigurationSection {
   package var lease = Duration.seconds(10)
   package var diskCheckInterval = Duration.seconds(30)
   package var diskFailuresMaximum = 3
+  package var rebuildDelay = Duration.seconds(1800)
   package var scrub = ScrubConfiguration()
   /// Takes over the disks of a lost data directory. Only `varve files recover` sets it.
   package var adoptsDisks = false
@@ -136,6 +137,9 @@ package struct FilesConfiguration: ConfigurationSection {
       "disk_failures_maximum", \.diskFailuresMaximum, .integer(1...1000),
       "Failed checks in a row with which a disk is offline.")
     section.key(
+      "rebuild_delay", \.rebuildDelay, .duration(.seconds(1) ... .seconds(365 * 86_400)),
+      "Time for which a disk or its node may be away before its chunks are rebuilt on the other disks.")
+    section.key(
       "checkpoint_interval", \.checkpointInterval, .duration(.milliseconds(100) ... .seconds(3600)),
       "Time after which written content is stored and made durable without fsync.")
     section.key(
@@ -193,6 +197,7 @@ package struct FilesConfiguration: ConfigurationSection {
     (service.checkpointInterval, service.gracePeriod) = (checkpointInterval, lease)
     (service.scrub.interval, service.scrub.quickInterval) = (scrub.interval, scrub.quickInterval)
     (service.scrub.bytesPerSecond, service.scrub.stripesPerSecond) = (scrub.rate, scrub.stripesPerSecond)
+    service.rebuildDelay = rebuildDelay
     return service
   }
 }

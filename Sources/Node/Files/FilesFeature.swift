@@ -80,7 +80,7 @@ package struct FilesFeature: NodeFeature {
     if chunks.isInCluster { settings.gracePeriod *= 2 }
     let service = FileService(
       settings, namespace: namespace, cluster: cluster, chunks: chunks, logCopies: storage.logCopies,
-      on: scope.loops, time: time, logger: logger)
+      damage: scope.features.damage?.store, on: scope.loops, time: time, logger: logger)
     try await service.updatePolicies()
     if let epoch = storage.epoch {
       try await service.takeOver(epoch: UInt32(epoch), mayLackEvents: epoch >= ClusterFounding.recoveryEpochs)
@@ -103,6 +103,7 @@ package struct FilesFeature: NodeFeature {
       scope.every(configuration.mergeDelay, "files-merge") { try await service.mergePatches() }
       let pause = configuration.snapshots.values.map { $0.interval / 10 }.reduce(Self.scheduleInterval, min)
       scope.every(pause, "files-snapshots") { try await service.followSchedules() }
+      scope.spawn { await service.heal() }
       scope.spawn { await Scrubber(service).run() }
       scope.spawn { await Rebuilder(service).run() }
     }
@@ -147,6 +148,12 @@ package struct FilesFeature: NodeFeature {
       ChunkStoreConfiguration(
         nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: own), scope)
     await chunks.checkDisks()
+    // The recovery after a crash may need these disks.
+    do {
+      _ = try await chunks.restoreMarkers { scope.isServing && $0.state != .online && !$0.isStalled }
+    } catch {
+      scope.logger.warning("writing a disk marker failed", ["cause": .error(error)])
+    }
     for disk in chunks.disks where !disk.isStalled { scope.logger.warnIfExposed(disk.configuration.path) }
     // The copies have the topics that exist now.
     for topic in limitedTopics { try await HistoryTrimmer.prepare(TopicName(topic.rawValue), in: log) }

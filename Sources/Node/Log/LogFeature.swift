@@ -62,6 +62,7 @@ package struct LogFeature: NodeFeature {
         logger.error("closing event log failed", ["cause": .error(error)])
       }
     }
+    let damage = await DamageKeeper(beside: log, scope)
     // A command changes nothing but what it was asked to, and its configuration need not be the node's.
     guard scope.isServing else { return log }
     do { try await scope.loops.pool.perform { [followerMarker] in try followerMarker.update() } } catch {
@@ -80,10 +81,10 @@ package struct LogFeature: NodeFeature {
       scope.context.provide(control)
       scope.run { await LogScrubber.run(log, control: control, interval: scrub.interval) }
     }
-    scope.health.state = Self.health(of: log)
+    scope.health.state = Self.health(of: log, damage)
     let watchdog = WriteWatchdog(log)
     scope.reportHealth {
-      guard let stall = watchdog.check() else { return Self.health(of: log) }
+      guard let stall = watchdog.check() else { return Self.health(of: log, damage) }
       return .notReady(
         reason: "a write to \(log.path) has not returned for \(stall.components.seconds) s; check the disk")
     }
@@ -171,8 +172,13 @@ package struct LogFeature: NodeFeature {
 
   // MARK: Health
 
-  private static func health(of log: EventLog) -> HealthState {
+  private static func health(of log: EventLog, _ damage: DamageKeeper) -> HealthState {
+    // It is read first, since a finding is made before its partition counts as checked.
+    let unchecked = damage.uncheckedPartition
     let states = log.partitions.map { health(of: $0, heals: log.replica != nil) }.filter { $0 != .ready }
+    if states.isEmpty, let unchecked {
+      return .degraded(reason: "\(unchecked) was damaged before the start, and is being read again")
+    }
     guard case .degraded(let reason) = states.max(), states.count > 1 else { return states.max() ?? .ready }
     return .degraded(reason: "\(reason); \(states.count) partitions are damaged in all")
   }

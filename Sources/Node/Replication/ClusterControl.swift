@@ -170,6 +170,8 @@ final class ClusterControl: Sendable {
     guard let change = request.change else {
       response.lacksEtcdData = try await etcd?.hasUsableData() == false
       (response.setup, response.release) = (setup, VarveVersion.text)
+      response.failureDomains =
+        features.context.provided(FailureDomainLabels.self).last?.byNode.withLock { $0 } ?? [:]
       response.movesBlobs = blobs?.isMoving == true
       response.unmovedBlobs = blobs?.nodesWithUnmovedBlobs ?? []
       let files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service) }
@@ -177,12 +179,12 @@ final class ClusterControl: Sendable {
       response.files = isDown ? "are not available, see `varve status` on \(own.name)" : files?.summary ?? ""
       response.filesAreAtRisk =
         isDown || files?.isAtRisk == true || blobs != nil && blobs?.nodesWithUnmovedBlobs == nil
-      response.obstacle = status.obstacle ?? features.relayObstacle ?? ""
+      response.obstacle = status.obstacle ?? features.relayObstacle ?? features.logObstacle ?? ""
       let (members, replica) = (status.leadership.inSync, features.started(LogFeature.self)?.replica?.replica)
       response.hasLostLog =
         !isOnKafka && members.contains { $0.node == own.id } && !members.contains { $0.replica == replica }
       let damaged = features.started(LogFeature.self)?.partitions.first { $0.damage != nil }
-      response.damagedPartition = damaged?.id.description ?? ""
+      response.damagedPartition = damaged?.id.description ?? features.damage?.uncheckedPartition ?? ""
       fitness?.describe(in: &response, status)
       return response
     }

@@ -182,6 +182,8 @@ package enum ReplicationAPI {
     package let unfollowedLeader: String?
     /// Writes would go on on intact logs if any one of these nodes failed now.
     package let survivesLossOf: [String]
+    /// The failure domains whose loss, with all their nodes, would stop writes; nil if no node has one.
+    package let neededFailureDomains: [String]?
     /// The losses that the files would survive now; nil without a file system or a leader.
     package let files: String?
     /// The keys and services in which data nodes differ from the leader, so that a failover would change what clients see.
@@ -210,15 +212,16 @@ extension ClusterControl {
     let leader = status.role == .witness && report?.leads == true ? elected : status.activeLeader
     let up = roster.nodes.filter { $0.id == own.id || status.connected.contains($0.id) }
     let damaged = reports.mapValues(\.damagedPartition).filter { !$0.value.isEmpty }
-    func survivesLoss(of lost: Roster.Node) -> Bool {
-      guard inSync.contains(lost.id) else { return true }
-      let votes = responding.count { !$0.isLearner && (etcd == nil || $0.name != lost.name) }
+    func survivesLoss(of lost: [String]) -> Bool {
+      let votes = responding.count { !$0.isLearner && (etcd == nil || !lost.contains($0.name)) }
+      guard inSync.contains(where: { lost.contains(roster.name(of: $0)) }) else { return true }
       // A node outside the set may never catch up, as when its disk is full. Once a reader has met its damage, a
       // node can neither lead nor follow the next leader.
-      let rest = up.count { $0 != lost && inSync.contains($0.id) && damaged[$0.name] == nil }
+      let rest = up.count { !lost.contains($0.name) && inSync.contains($0.id) && damaged[$0.name] == nil }
       if isOnKafka { return rest > 0 }
       return votes > members.count { !$0.isLearner } / 2 && rest >= roster.inSyncMinimum
     }
+    let domains = Dictionary(grouping: report?.failureDomains ?? [:], by: \.value).mapValues { $0.map(\.key) }
     let moving = roster.nodes.first {
       reports[$0.name]?.movesBlobs == true || report?.unmovedBlobs.contains($0.id.description) == true
     }.map { "blobs are still on \($0.name) only" }
@@ -240,7 +243,8 @@ extension ClusterControl {
     } else if isOnKafka || inSync.count < Leadership.inSyncMaximum,
       let node = roster.nodes.first(where: { !$0.isWitness && !inSync.contains($0.id) })
     {
-      unsettled = "\(node.name) is catching up"
+      let obstacle = reports[node.name]?.obstacle ?? ""
+      unsettled = obstacle.isEmpty ? "\(node.name) is catching up" : "\(node.name) is stuck: \(obstacle)"
     } else if let (name, hindered) = reports.first(where: { !$0.value.obstacle.isEmpty }) {
       unsettled = "\(name): \(hindered.obstacle)"
     } else if etcd != nil, responding.count(where: { !$0.isLearner }) < voters {
@@ -275,7 +279,9 @@ extension ClusterControl {
         : nil,
       obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
       unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
-      survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name),
+      survivesLossOf: leader == nil ? [] : up.map(\.name).filter { survivesLoss(of: [$0]) },
+      neededFailureDomains: leader == nil || domains.isEmpty
+        ? nil : domains.filter { !survivesLoss(of: $0.value) }.keys.sorted(),
       files: moving ?? report.flatMap { $0.files.isEmpty ? nil : $0.files },
       differences: roster.dataNodes.flatMap { node -> [String] in
         guard let report, let other = reports[node.name] else { return [] }

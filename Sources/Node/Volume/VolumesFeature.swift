@@ -35,6 +35,7 @@ struct VolumesFeature: Feature {
       name: "volume-care", threads: 2, queueLimit: 256, lowPriority: true)
     let server = try await openVolumes(parts, lowPriorityPool, logger)
     scope.onStop { _ in
+      await server.saveDamage()
       // The next start removes incomplete files.
       await lowPriorityPool.shutdown()
       server.shards.close()
@@ -49,6 +50,7 @@ struct VolumesFeature: Feature {
       let interval = VolumeServer.remoteMaintenanceInterval
       await PeriodicJob("volume-maintenance", every: interval, after: .zero, time: scope.time).run {
         reportDamage(of: server, to: scope.health)
+        await server.saveDamage()
         if tiers != nil { await server.maintainRemoteStorages() }
       }
     }

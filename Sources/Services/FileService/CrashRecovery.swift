@@ -19,6 +19,8 @@ struct CrashRecovery {
   private static let unsyncedNumbersMaximum: UInt64 = 1 << 24
 
   private let service: FileService
+  /// The readable stripes that lack chunks.
+  private let incomplete = LockedValue<Set<StripeID>>([])
   private var checkpointer: Checkpointer { service.checkpointer }
 
   init(_ service: FileService) { self.service = service }
@@ -69,8 +71,8 @@ struct CrashRecovery {
       try await rescue(inode, from: lost)
     }
     await correctMarkers()
-    // Once the sync is recorded, nothing remembers that these stripes lack chunks.
-    await Repairer(service).repairQueued()
+    // Once the sync is recorded, no later start examines these stripes.
+    for id in incomplete.withLock({ $0 }) where !Task.isCancelled { await Repairer(service).repair(id) }
     await checkpointer.run()
 
     for inode in Set(plan.files.keys).union(plan.names.compactMap(\.to)).sorted() {
@@ -238,7 +240,7 @@ struct CrashRecovery {
     if damage.count > gone.count { checkpointer.uncheckedStripes.append(id) }
     // A disk that is away may complete the stripe, and the write may have been synced: `fsync` does not wait for its record.
     if damage.count > stripe.parityChunks { return .unknown }
-    if !gone.isEmpty { service.repairs.queue.add(id) }
+    if !gone.isEmpty { incomplete.withLock { _ = $0.insert(id) } }
     return .readable
   }
 

@@ -1,6 +1,7 @@
 public import Chunks
 public import Cluster
 public import Core
+import Damage
 import Database
 import Disk
 public import FileInterface
@@ -301,7 +302,7 @@ public struct FileAdministrator: FileAdministration {
         FileClusterStatus.Node(
           node, disks: found.1.filter { $0.node == node.id }.map(named), lastSeen: now, applied: applied)
       }, redundancy: monitor.redundancy, progress: service.repairs.progress.withLock { $0 },
-      repairBacklog: UInt64(service.repairs.queue.count))
+      repairBacklog: UInt64(service.knownDamage.list.all(.stripe).count))
   }
 
   public func problems() async -> [String] {

@@ -1,4 +1,5 @@
 import Chunks
+import Damage
 import FileInterface
 public import Observability
 import Runtime
@@ -90,7 +91,7 @@ extension FileService {
     }
     registry.gauge(
       "varve_files_repair_queue_stripes", help: "Stripes that wait for repair.",
-      read: value { $0.repairs.queue.count })
+      read: value { $0.knownDamage.list.all(.stripe).count })
     registry.gauge(
       "varve_files_log_copies", help: "Current copies of the log on the disks.",
       read: value { $0.logCopies?.current ?? 0 })

@@ -1,5 +1,6 @@
 import Chunks
 import Core
+import Damage
 import Database
 import Disk
 public import FileInterface
@@ -22,6 +23,7 @@ extension FileService {
       throw FileOperationError(.invalid, "orphans are not removed while \(divergence)")
     }
     var report = FileCheckReport()
+    let unlisted = knownDamage.list[.unlistedStripes]
     func add(_ issue: FileIssue) async {
       report.issues[issue.severity, default: 0] += 1
       if issue.kind == .unrecoverableStripe { report.lostStripes += 1 }
@@ -68,10 +70,12 @@ extension FileService {
       if Task.isCancelled { report.stopped = "it was cancelled" }
       await progress(report)
     }
-    if report.stopped == nil && only == nil {
-      RedundancyMonitor(self).record(lostStripes: report.lostStripes)
-      if options.repairs { await Repairer(self).repairUnchecked() }
+    if report.stopped == nil && only == nil && options.repairs {
+      if options.depth != .quick { dismissUnlistedStripes(unlisted) }
+      await Repairer(self).repairUnchecked()
     }
+    await knownDamage.save()
+    try await RedundancyMonitor(self).refresh(isExact: only == nil)
     if report.stopped == nil && (options.removesOrphans || options.depth == .deep && only == nil) {
       // Lost stripes suggest that the log is behind the disks, so that it cannot tell what is an orphan.
       let removes = options.removesOrphans && report.lostStripes == 0
@@ -133,8 +137,16 @@ extension FileService {
   func issues(
     of batch: [ListedStripe], _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
   ) async throws(FileOperationError) -> [[FileIssue]] {
-    let arrivals = chunks.diskArrivals
     var findings = try await examine(batch, depth)
+    let byID = Dictionary(findings.map { ($0.listed.id, $0) }) { $1 }
+    for listed in batch {
+      let (damage, isUnreadable) = (byID[listed.id]?.damage ?? [], byID[listed.id]?.unreadable != nil)
+      let fits = record(
+        damage, of: location(of: listed.stripe, in: listed.file), checked: depth.chunkDepth,
+        isUnreadable: isUnreadable)
+      // The quick passes find missing chunks again.
+      if !fits && !repairs && !damage.allSatisfy(\.isMissing) { recordUnlistedStripes() }
+    }
     if repairs { await repair(&findings, depth, replacesOffline: replacesOffline) }
     if findings.contains(where: { $0.unreadable != nil }), try await !snapshots().isEmpty {
       // A stripe is listed only once, however many snapshots have it.
@@ -150,7 +162,7 @@ extension FileService {
     return batch.map { listed in
       let issues = issues[listed.id] ?? []
       self.repairs.findings.withLock {
-        $0.record(issues, of: listed.id, listed.stripe, depth, at: time.wall, after: arrivals)
+        $0.record(issues, of: listed.id, listed.stripe, depth, at: time.wall)
       }
       return issues
     }

@@ -21,7 +21,6 @@ extension FileService {
       group.addTask {
         await self.periodically("files-checkpoint") { await self.checkpoint(mayPostpone: true) }
       }
-      group.addTask { await self.periodically("files-repair-queued") { await Repairer(self).repairQueued() } }
       group.addTask {
         await self.periodically("files-repair-unsynced") { await Repairer(self).repairUnsynced() }
       }

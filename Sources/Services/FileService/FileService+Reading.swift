@@ -155,7 +155,7 @@ extension FileService {
         readsPart ? try await chunks.read(location, range: range) : try await chunks.read(location)
       if !damage.isEmpty {
         counters.degradedReads.add(1, ordering: .relaxed)
-        reportDamage(damage, of: stripe, in: file.inode)
+        reportDamage(damage, of: location, in: file.inode)
       }
       counters.readBytes.add(bytes.count, ordering: .relaxed)
       if readsPart { return bytes.detached }
@@ -167,19 +167,19 @@ extension FileService {
       logger.error(
         "reading a stripe failed",
         ["inode": .describing(file.inode), "stripe": .describing(stripe.index), "cause": .describing(error)])
-      if case .tooFewChunks(_, _, let damage) = error { reportDamage(damage, of: stripe, in: file.inode) }
+      if case .tooFewChunks(_, _, let damage) = error { reportDamage(damage, of: location, in: file.inode) }
       throw FileOperationError(error)
     }
   }
 
-  private func reportDamage(_ damage: [ChunkDamage], of stripe: FileStripe, in inode: InodeNumber) {
+  private func reportDamage(_ damage: [ChunkDamage], of stripe: StoredStripe, in inode: InodeNumber) {
     // The failure of a disk is logged once, and the scrubber repairs when there is a disk again.
     let online = chunks.disks.filter { $0.state == .online }.map(\.number)
     guard damage.contains(where: { $0.disk.map(online.contains) ?? false }) else { return }
     logger.warning(
       "chunks are damaged or missing",
       ["inode": .describing(inode), "stripe": .describing(stripe.index), "chunks": .describing(damage.count)])
-    repairs.queue.add(StripeID(inode: inode, index: stripe.index))
+    record(damage, of: stripe, checked: nil, isUnreadable: damage.count > stripe.parityChunks)
   }
 }
 

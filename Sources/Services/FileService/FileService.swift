@@ -1,6 +1,7 @@
 public import Chunks
 public import Cluster
 public import Core
+public import Damage
 import Database
 import Disk
 import FileInterface
@@ -37,6 +38,8 @@ public final class FileService: Sendable {
     /// The owner of the missing directories that recovering and restoring create. Its permissions are not checked.
     public var owner = Caller.root
     public var scrub = ScrubPolicy()
+    /// The time for which a disk must have failed before its chunks are rebuilt on the others.
+    public var rebuildDelay = Duration.seconds(1800)
     /// False keeps the file system readable for releases without packs: it gets no patches, and copies share no stripes.
     public var usesNewFormat = true
     /// The time without a change of a file after which its patches are merged.
@@ -100,6 +103,7 @@ public final class FileService: Sendable {
   let discarded = DiscardedWrites()
   let checkpointer: Checkpointer
   public let logCopies: LogCopies?
+  let knownDamage: DamageStore
   let repairs = RepairState()
   /// Of the passes that read all chunks. Its rate also limits the moving of chunks.
   public let scrub: ScrubControl
@@ -126,17 +130,20 @@ public final class FileService: Sendable {
   /// Has the policies of directories; nil in a file system without a cluster.
   let cluster: DomainService<ClusterDomain>?
 
-  /// - Parameter namespace: its root directory exists.
+  /// - Parameters:
+  ///   - namespace: its root directory exists.
+  ///   - damage: the node's list of damage; nil for one that ends with the service.
   public init(
     _ configuration: Configuration, namespace: DomainService<NamespaceDomain>,
     cluster: DomainService<ClusterDomain>? = nil, chunks: ChunkStore, logCopies: LogCopies? = nil,
-    on group: EventLoopGroup, time: any TimeSource, logger: Logger
+    damage: DamageStore? = nil, on group: EventLoopGroup, time: any TimeSource, logger: Logger
   ) {
     self.configuration = configuration
     self.namespace = namespace
     self.cluster = cluster
     self.chunks = chunks
     self.logCopies = logCopies
+    knownDamage = damage ?? DamageStore()
     self.group = group
     self.time = time
     scrub = ScrubControl(bytesPerSecond: configuration.scrub.bytesPerSecond, time: time)

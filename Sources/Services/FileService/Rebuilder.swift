@@ -24,7 +24,6 @@ public struct Rebuilder: Sendable {
   private enum Outcome: Sendable {
     case changed
     case unchanged
-    case lost
     case failed(FileOperationError)
   }
 
@@ -32,7 +31,6 @@ public struct Rebuilder: Sendable {
   private struct Totals {
     var passes = 0
     var changed = 0
-    var lost = 0
     var failed = 0
     /// True if the disks have changed, so that other work may be more urgent.
     var isInterrupted = false
@@ -123,7 +121,6 @@ public struct Rebuilder: Sendable {
         return { urgency($0, rules) == spare ? rules.remedy(for: $0).map { .remedy($0) } : nil }
       }
     }
-    if totals.lost > monitor.foundLost { monitor.record(lostStripes: totals.lost) }
     // The tables record the chunks that found no disk, so that these stay visible.
     if totals.failed == 0 && monitor.conditions == conditions { monitor.record(rebuilt: emptied) }
   }
@@ -191,7 +188,6 @@ public struct Rebuilder: Sendable {
         switch outcome {
         case .changed: totals.changed += 1
         case .unchanged: break
-        case .lost: totals.lost += 1
         case .failed(let error): (totals.failed, failure) = (totals.failed + 1, error)
         }
       }
@@ -253,15 +249,20 @@ public struct Rebuilder: Sendable {
   private func repair(_ stripes: [ListedStripe]) async -> [Outcome] {
     // A rebuild that was interrupted does not read again what it has written.
     let checks = await chunks.check(stripes.map { service.location(of: $0.stripe, in: $0.file) }, .quick)
-    let known = chunks.disks.map(\.number)
+    let rules = monitor.rules
     var (outcomes, damaged) = ([Outcome](), [(listed: ListedStripe, chunks: Int)]())
     for (listed, check) in zip(stripes, checks) {
       do throws(FileOperationError) {
         let damage = try check.mapError { FileOperationError($0) }.get()
-        if damage.allSatisfy({ $0.kind == .diskOffline && $0.disk.map(known.contains) == true }) {
+        if damage.allSatisfy({ $0.kind == .diskOffline && $0.disk.map(rules.isGivenUp) == false }) {
           outcomes.append(.unchanged)
         } else if damage.count > listed.stripe.parityChunks {
-          outcomes.append(try await service.stripe(listed.id)?.stripe == listed.stripe ? .lost : .unchanged)
+          if try await service.stripe(listed.id)?.stripe == listed.stripe {
+            service.record(
+              damage, of: service.location(of: listed.stripe, in: listed.file), checked: .quick,
+              isUnreadable: true)
+          }
+          outcomes.append(.unchanged)
         } else {
           damaged.append((listed, damage.count))
         }

@@ -1,6 +1,7 @@
 import Chunks
 import CommandLine
 import Core
+import Damage
 import Database
 import Disk
 import FileInterface
@@ -13,14 +14,14 @@ import Runtime
 /// Knows how many disk failures the stripes would survive, and logs when that changes.
 ///
 /// It does not wait for a scrub. The tables name the disks of every stripe, so one query groups the stripes by their disks, and
-/// the states of the disks decide the rest. Only a disk that has lost its chunks without failing is not visible there; a sample of
-/// the chunk files finds it.
+/// the states of the disks and the list of damage decide the rest. Only a disk that has lost its chunks without failing is not visible
+/// there; a sample of the chunk files finds it.
 public struct RedundancyMonitor: Sendable {
   /// The stripes that have one layout. Its `contentBytes` are their average.
   struct Group: Sendable {
     let layout: StripeLayout
-    let stripes: Int
-    let bytes: Int
+    var stripes: Int
+    var bytes: Int
   }
 
   /// The states of the disks, on which the redundancy of every stripe depends.
@@ -28,6 +29,38 @@ public struct RedundancyMonitor: Sendable {
     var states: [DiskNumber: DiskState] = [:]
     var sites: [DiskSite] = []
     var emptied: Set<DiskNumber> = []
+    var dead: Set<DiskNumber> = []
+  }
+
+  /// The stripes in the list of damage.
+  struct Damaged: Sendable {
+    var entries: [DamageList.Place: DamageList.Entry] = [:]
+    var layouts: [DamageList.Place: StripeLayout] = [:]
+    /// The position of the tables and the time when `layouts` were read.
+    var read: (position: LogOffset?, time: MonotonicInstant)?
+
+    /// Moves each of these stripes from its group to one of its own, which lacks the damaged chunks.
+    func applied(to groups: [Group]) -> [Group] {
+      if layouts.isEmpty { return groups }
+      func shape(_ layout: StripeLayout) -> StripeLayout {
+        var shape = layout
+        shape.contentBytes = 0
+        return shape
+      }
+      let indices = Dictionary(groups.enumerated().map { (shape($1.layout), $0) }) { first, _ in first }
+      var groups = groups
+      for (place, var layout) in layouts {
+        if let index = indices[shape(layout)] {
+          groups[index].stripes -= 1
+          groups[index].bytes = max(0, groups[index].bytes - layout.contentBytes)
+        }
+        for chunk in layout.disks.indices where entries[place]?.faults[chunk] != nil {
+          layout.disks[chunk] = nil
+        }
+        groups.append(Group(layout: layout, stripes: 1, bytes: layout.contentBytes))
+      }
+      return groups.filter { $0.stripes > 0 }
+    }
   }
 
   struct State: Sendable {
@@ -43,15 +76,14 @@ public struct RedundancyMonitor: Sendable {
     var emptied: Set<DiskNumber> = []
     /// The number of disk arrivals at the last sample; nil if another one is due anyway.
     var sampledArrivals: Int?
-    /// The stripes that the last scrub, check or rebuild could not read. The tables do not know of corrupt chunks.
-    var foundLost = 0
-    /// The lost stripes among the `StripeFindings`. These also have the results of failed reads, and outlast a quick scrub.
-    var lostInFindings = 0
+    var damaged = Damaged()
   }
 
   /// While the disks stay as they are, this many stripes add one second to the interval between queries. That keeps their cost
   /// at about a hundredth of a core.
   private static let stripesPerSecond = 10_000
+  /// The same for the stripes in the list of damage, each of which takes a query of its own.
+  private static let damagedStripesPerSecond = 200
   private static let sample = (places: 8, stripesEach: 32)
 
   private let service: FileService
@@ -60,15 +92,9 @@ public struct RedundancyMonitor: Sendable {
   public init(_ service: FileService) { self.service = service }
 
   /// The result of the last `refresh`.
-  var redundancy: FileRedundancy {
-    state.withLock { state in
-      var redundancy = state.redundancy
-      redundancy.count(asLost: max(state.foundLost, state.lostInFindings))
-      return redundancy
-    }
-  }
+  var redundancy: FileRedundancy { state.withLock { $0.redundancy } }
 
-  /// The number of stripes that cannot be read, as far as the last `refresh` and the last check have shown.
+  /// The number of stripes that cannot be read, as of the last `refresh`.
   public var lostStripes: Int { redundancy.lostStripes }
 
   /// One line about the losses that the files of a cluster would survive, as of the last `refresh`.
@@ -76,6 +102,7 @@ public struct RedundancyMonitor: Sendable {
     guard let byNodes = state.withLock({ $0.read == nil ? nil : $0.byNodes }) else {
       return "are being examined"
     }
+    if hasUnlistedDamage { return "have more damage than the list holds, and are being scrubbed" }
     return byNodes.summary(redundancy, service.repairs.progress.withLock { $0 })
   }
 
@@ -84,12 +111,17 @@ public struct RedundancyMonitor: Sendable {
 
   /// True if stripes are lost, or if several nodes have disks and the files are not known to survive the loss of each.
   public var isAtRisk: Bool {
-    if lostStripes > 0 { return true }
+    if lostStripes > 0 || hasUnlistedDamage { return true }
     return state.withLock { $0.read == nil || $0.byNodes.exposedStripes > 0 }
       && Set(service.chunks.disks.map(\.node)).count > 1
   }
 
   var groups: [Group] { state.withLock { $0.groups } }
+
+  /// Like `groups`, without the chunks that are known to be damaged.
+  var intactGroups: [Group] { state.withLock { $0.damaged.applied(to: $0.groups) } }
+
+  private var hasUnlistedDamage: Bool { service.knownDamage.list[.unlistedStripes] != nil }
 
   var stripes: Int { state.withLock { $0.stripes } }
 
@@ -100,12 +132,13 @@ public struct RedundancyMonitor: Sendable {
     Conditions(
       states: Dictionary(service.chunks.disks.map { ($0.number, $0.state) }) { first, _ in first },
       sites: service.chunks.disks.compactMap(\.configuration.site),
-      emptied: state.withLock { $0.emptied })
+      emptied: state.withLock { $0.emptied }, dead: service.deadDisks)
   }
 
   var rules: RedundancyRules {
     RedundancyRules(
-      service.chunks.placement, disks: service.chunks.disks, emptied: state.withLock { $0.emptied })
+      service.chunks.placement, disks: service.chunks.disks, emptied: state.withLock { $0.emptied },
+      dead: service.deadDisks)
   }
 
   /// Returns the reasons why files are less safe than their policies demand, or cannot be stored.
@@ -137,6 +170,10 @@ public struct RedundancyMonitor: Sendable {
         "\(redundancy.degradedStripes.counted("stripe lacks", "stripes lack")) chunks and \(redundancy.unprotected.stripes) may not survive "
           + "the loss of another disk, see `varve files stats`")
     }
+    if hasUnlistedDamage {
+      problems.append(
+        "more stripes are damaged than the list of damage holds, see `varve scrub status files`")
+    }
     if exposedStripes > 0 && isAtRisk {
       problems.append(
         "\(exposedStripes.counted("stripe")) may not survive the loss of a node, see `varve cluster status`")
@@ -164,9 +201,8 @@ public struct RedundancyMonitor: Sendable {
   func refresh(isExact: Bool) async throws(FileOperationError) {
     await service.repairs.refreshing.lock()
     defer { service.repairs.refreshing.unlock() }
+    service.recordFailedDisks()
     try await findEmptiedDisks()
-    let lost = try await service.lostStripesInFindings()
-    state.withLock { $0.lostInFindings = lost }
     let (before, conditions) = (state.withLock { $0 }, conditions)
     let (position, now) = (service.namespace.positions.first?.next, service.time.monotonic)
     let interval = Duration.seconds(max(1, before.stripes / Self.stripesPerSecond))
@@ -175,17 +211,37 @@ public struct RedundancyMonitor: Sendable {
         read.position != position
           && (isExact || conditions != before.conditions || now.since(read.time) >= interval)
       } ?? true
-    guard reads || conditions != before.conditions else { return }
+    let damaged = try await readDamaged(after: before.damaged, at: position, isExact: isExact)
+    guard reads || damaged != nil || conditions != before.conditions else { return }
     let groups = reads ? try await readGroups() : before.groups
-    let redundancy = FileRedundancy(of: groups, rules)
-    let byNodes = service.chunks.isInCluster ? NodeRedundancy(of: groups, rules) : NodeRedundancy()
+    let intact = (damaged ?? before.damaged).applied(to: groups)
+    let redundancy = FileRedundancy(of: intact, rules)
+    let byNodes = service.chunks.isInCluster ? NodeRedundancy(of: intact, rules) : NodeRedundancy()
     state.withLock { state in
       (state.groups, state.stripes) = (groups, groups.reduce(0) { $0 + $1.stripes })
       (state.conditions, state.redundancy, state.byNodes) = (conditions, redundancy, byNodes)
+      if let damaged { state.damaged = damaged }
       if reads { state.read = (position, now) }
     }
     service.logCopies?.follow(storedParity: groups.map(\.layout.parityChunks).max() ?? 0)
+    for disk in service.chunks.disks
+    where conditions.dead.subtracting(before.conditions.dead).contains(disk.number) {
+      service.logger.warning(
+        "disk has not returned", ["disk": .string(disk.id), "effect": "its chunks are rebuilt on the others"])
+    }
     logChange(from: before.redundancy, to: redundancy)
+  }
+
+  /// Returns nil if the last result will do.
+  private func readDamaged(after last: Damaged, at position: LogOffset?, isExact: Bool)
+    async throws(FileOperationError) -> Damaged?
+  {
+    let (entries, now) = (service.knownDamage.list.all(.stripe), service.time.monotonic)
+    if entries == last.entries && (entries.isEmpty || last.read?.position == position) { return nil }
+    let interval = Duration.seconds(min(entries.count, last.entries.count) / Self.damagedStripesPerSecond)
+    if !isExact, let read = last.read, now.since(read.time) < interval { return nil }
+    let layouts = try await service.stripes(at: Array(entries.keys)).mapValues { StripeLayout($0.stripe) }
+    return Damaged(entries: entries, layouts: layouts, read: (position, now))
   }
 
   private func readGroups() async throws(FileOperationError) -> [Group] {
@@ -226,12 +282,7 @@ public struct RedundancyMonitor: Sendable {
     }
   }
 
-  // MARK: Findings
-
-  /// The stripes that the last scrub, check or rebuild could not read.
-  var foundLost: Int { state.withLock { $0.foundLost } }
-
-  func record(lostStripes: Int) { state.withLock { $0.foundLost = lostStripes } }
+  // MARK: Emptied disks
 
   /// Has the next `refresh` take a sample, since a disk may have been replaced or emptied.
   func suspectEmptiedDisk() { state.withLock { $0.sampledArrivals = nil } }
@@ -269,20 +320,6 @@ public struct RedundancyMonitor: Sendable {
 }
 
 extension FileRedundancy {
-  /// Raises the number of lost stripes to what a check has found. The tables do not tell which these are, so they are taken from
-  /// the safest ones.
-  fileprivate mutating func count(asLost found: Int) {
-    var unknown = max(0, found - lostStripes)
-    lostStripes += unknown
-    for (spare, var amount) in bySpareDisks.sorted(by: { $0.key > $1.key }) where unknown > 0 {
-      let taken = min(unknown, amount.stripes)
-      amount.bytes -= amount.bytes / amount.stripes * taken
-      amount.stripes -= taken
-      bySpareDisks[spare] = amount.stripes == 0 ? nil : amount
-      unknown -= taken
-    }
-  }
-
   fileprivate init(of groups: [RedundancyMonitor.Group], _ rules: RedundancyRules) {
     self.init()
     for group in groups {

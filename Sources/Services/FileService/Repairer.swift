@@ -24,8 +24,6 @@ extension ListedStripe {
 
 /// The state of a file service's repairs.
 final class RepairState: Sendable {
-  /// Stripes in which reads have found damage.
-  let queue = RepairQueue()
   /// Held while chunks of a stripe are repaired, moved or encoded again. Several are taken in their order.
   let relocating = KeyedMutex<StripeName>()
   /// Nil unless a `Rebuilder` is at work.
@@ -125,14 +123,6 @@ struct Repairer: Sendable {
     }
   }
 
-  /// Repairs the stripes in which reads have found damage.
-  func repairQueued() async {
-    let queued = state.queue.takeAll()
-    // The same disk may lack many more chunks.
-    if !queued.isEmpty { RedundancyMonitor(service).suspectEmptiedDisk() }
-    for id in queued where !Task.isCancelled { await repair(id) }
-  }
-
   /// Writes the chunks that a stalled disk has not synced to other disks, so that an `fsync` does not cost their redundancy.
   func repairUnsynced() async {
     for stripe in chunks.takeUnsyncedStripes() where !Task.isCancelled {
@@ -151,10 +141,10 @@ struct Repairer: Sendable {
     }
   }
 
-  private func repair(_ id: StripeID) async {
+  func repair(_ id: StripeID) async {
     do throws(FileOperationError) {
       do { try await restore(id, replacesOffline: false) } catch {
-        // If the stripe is lost, the check records that for the health and the metrics.
+        // The check puts the stripe on the list of damage.
         if let listed = try await service.stripe(id) {
           _ = try await service.issues(of: [listed], .shallow, repairs: false, replacesOffline: false)
         }
@@ -189,10 +179,9 @@ struct Repairer: Sendable {
     let relocated = await relocate(batch) { stripes in
       let checks = onlyIfMissing ? await chunks.check(stripes, .quick) : []
       let damaged = stripes.indices.filter { !onlyIfMissing || checks[$0] != .success([]) }
-      let known = chunks.disks.map(\.number)
+      let rules = RedundancyMonitor(service).rules
       let repaired = await chunks.repair(damaged.map { stripes[$0] }) { stripe in
-        // A retired disk does not come back.
-        replacesOffline || stripe.disks.contains { $0.map { !known.contains($0) } ?? false }
+        replacesOffline || stripe.disks.contains { $0.map(rules.isGivenUp) ?? false }
       }
       var results = stripes.map(Result<StoredStripe, ChunkError>.success)
       for (index, result) in zip(damaged, repaired) { results[index] = result }
@@ -206,6 +195,7 @@ struct Repairer: Sendable {
         // The repair has read or written every chunk whose disk is online.
         let isWhole = repaired.disks.allSatisfy { $0.map(online.contains) ?? false }
         let missing = isWhole ? [] : try await service.damage(of: repaired, .quick)
+        service.record(missing, of: repaired, checked: onlyIfMissing ? .quick : .deep)
         if missing.isEmpty {
           service.counters.repairedStripes.add(1, ordering: .relaxed)
           state.findings.withLock { $0.recordRepair(of: id) }

@@ -1,5 +1,6 @@
 import Chunks
 import Core
+import Damage
 import Database
 import Disk
 import FileInterface
@@ -43,8 +44,6 @@ public struct Scrubber: Sendable {
     var repaired = 0
     var degraded = 0
     var lost = 0
-    /// False if it continues a pass of an earlier process, whose findings are unknown.
-    var isWhole = true
   }
 
   private let service: FileService
@@ -91,7 +90,7 @@ public struct Scrubber: Sendable {
     let job = PeriodicJob("files-orphans", every: min(policy.quickInterval, Self.delayMaximum), time: time)
     await job.run(logger: service.logger) {
       let arrivals = service.chunks.diskArrivals
-      guard arrivals != collected, RedundancyMonitor(service).foundLost == 0 else { return }
+      guard arrivals != collected, try await !hasLostStripes() else { return }
       try await collectOrphans()
       collected = arrivals
     }
@@ -100,11 +99,14 @@ public struct Scrubber: Sendable {
   /// Continues the pass that reads all chunks, or begins one if its time has come.
   public func deepPassIfDue() async throws(FileOperationError) {
     var cursor = try await service.read { queries throws(DatabaseError) in try await queries.scrubCursor() }
+    let unlisted = cursor.last == .start ? service.knownDamage.list[.unlistedStripes] : nil
     if cursor.last == .start {
       if cursor.began > 0 {
         service.scrub.recallSuccess(at: Timestamp(seconds: cursor.began / 1000, nanoseconds: 0))
       }
-      guard .milliseconds(time.wall.milliseconds - cursor.began) >= policy.interval else { return }
+      guard unlisted != nil || .milliseconds(time.wall.milliseconds - cursor.began) >= policy.interval else {
+        return
+      }
       cursor.began = time.wall.milliseconds
     }
     let start = cursor.last
@@ -113,12 +115,13 @@ public struct Scrubber: Sendable {
     }
     service.scrub.beginPass(total: total)
     var stored = time.monotonic
-    var pass = Pass(last: cursor.last, isWhole: cursor.last == .start)
+    var pass = Pass(last: cursor.last)
     try await advance(&pass, .deep) { last throws(FileOperationError) in
       guard time.monotonic.since(stored) >= Self.cursorInterval else { return }
       (cursor.last, stored) = (last, time.monotonic)
       _ = try await service.submit(.recordScrub(cursor))
     }
+    service.dismissUnlistedStripes(unlisted)
     for issue in try await service.logCopies?.check(reads: true, repairs: true) ?? [] where issue.isRepaired {
       service.logger.warning("log copy repaired", ["damage": .string(issue.description)])
     }
@@ -128,9 +131,16 @@ public struct Scrubber: Sendable {
     service.scrub.endPass()
   }
 
+  /// Lost stripes suggest that the log is behind the disks, so that it cannot tell what is an orphan.
+  private func hasLostStripes() async throws(FileOperationError) -> Bool {
+    let monitor = RedundancyMonitor(service)
+    try await monitor.refresh(isExact: true)
+    return monitor.lostStripes > 0
+  }
+
   private func collectOrphans() async throws(FileOperationError) {
     var (removed, kept) = (0, 0)
-    try await service.findOrphans(removing: RedundancyMonitor(service).foundLost == 0 ? .superseded : .none) {
+    try await service.findOrphans(removing: hasLostStripes() ? .none : .superseded) {
       issue in
       if issue.isRepaired { removed += 1 } else { kept += 1 }
     } pace: { count in
@@ -192,7 +202,6 @@ public struct Scrubber: Sendable {
       try await reached(pass.last)
     }
     let (repaired, degraded, lost) = (pass.repaired, pass.degraded, pass.lost)
-    if pass.isWhole { RedundancyMonitor(service).record(lostStripes: lost) }
     pass = Pass()
     if degraded + lost > 0 {
       service.logger.warning(

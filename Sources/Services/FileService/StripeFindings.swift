@@ -1,18 +1,15 @@
-import Chunks
 import Core
 import Database
 public import FileInterface
 public import Namespace
 public import Runtime
 
-/// The damage that the scrubs and checks of this process have found, by stripe.
+/// The descriptions of the latest findings and repairs, for operators to read. Health and repairs go by the `DamageList`.
 public struct StripeFindings: Sendable {
   public struct Entry: Sendable {
     let stripe: FileStripe
     public let time: Timestamp
     public fileprivate(set) var issues: [FileIssue]
-    /// The number of disk arrivals before the check.
-    fileprivate let arrivals: Int
 
     /// Entries of a lower rank give way first.
     fileprivate var rank: Int {
@@ -28,7 +25,7 @@ public struct StripeFindings: Sendable {
   /// Records the result of a check, which has no issues if the stripe is intact.
   mutating func record(
     _ issues: [FileIssue], of id: StripeID, _ stripe: FileStripe, _ depth: FileCheckOptions.Depth,
-    at time: Timestamp, after arrivals: Int
+    at time: Timestamp
   ) {
     if let known = entries[id] {
       if known.rank == 0 && issues.isEmpty { return }
@@ -37,16 +34,11 @@ public struct StripeFindings: Sendable {
       if depth == .quick && open.contains(.corruptedChunk) { return }
       if depth != .deep && open == [.unrecoverableStripe] { return }
     }
-    entries[id] = issues.isEmpty ? nil : Entry(stripe: stripe, time: time, issues: issues, arrivals: arrivals)
+    entries[id] = issues.isEmpty ? nil : Entry(stripe: stripe, time: time, issues: issues)
     guard entries.count > Self.stripesMaximum,
       let least = entries.min(by: { ($0.value.rank, $0.value.time) < ($1.value.rank, $1.value.time) })
     else { return }
     entries[least.key] = nil
-  }
-
-  /// Counts the stripes that cannot be read, unless a disk has arrived since their check. It may have brought their chunks.
-  func lostStripes(after arrivals: Int) -> Int {
-    entries.values.count { $0.rank == 2 && $0.arrivals == arrivals }
   }
 
   mutating func recordRepair(of id: StripeID) {
@@ -61,13 +53,6 @@ extension FileService {
   public func findings() async throws(FileOperationError) -> [StripeID: StripeFindings.Entry] {
     try await dropOutdatedFindings()
     return repairs.findings.withLock { $0.entries }
-  }
-
-  /// Counts the findings of stripes that cannot be read.
-  func lostStripesInFindings() async throws(FileOperationError) -> Int {
-    var count: Int { repairs.findings.withLock { $0.lostStripes(after: chunks.diskArrivals) } }
-    if count > 0 { try await dropOutdatedFindings() }
-    return count
   }
 
   private func dropOutdatedFindings() async throws(FileOperationError) {

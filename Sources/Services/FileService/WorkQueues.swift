@@ -1,6 +1,5 @@
 import Chunks
 import Log
-import Namespace
 import Runtime
 
 /// Stripes that a file or a snapshot has given up. Unless another one has them, their chunks are removed after the next sync: until then
@@ -31,34 +30,6 @@ final class GarbageQueue: Sendable {
       if isHeld { return [] }
       defer { entries = [] }
       return entries
-    }
-  }
-}
-
-/// Stripes with damaged or missing chunks, each once.
-final class RepairQueue: Sendable {
-  /// More are found again by the next scan.
-  static let stripesMaximum = 100_000
-
-  private struct State: ~Copyable {
-    var order: [StripeID] = []
-    var known: Set<StripeID> = []
-  }
-
-  private let state = LockedValue(State())
-
-  var count: Int { state.withLock { $0.order.count } }
-
-  func add(_ id: StripeID) {
-    state.withLock { state in
-      if state.order.count < Self.stripesMaximum && state.known.insert(id).inserted { state.order.append(id) }
-    }
-  }
-
-  func takeAll() -> [StripeID] {
-    state.withLock { state in
-      defer { (state.order, state.known) = ([], []) }
-      return state.order
     }
   }
 }

@@ -134,6 +134,18 @@ struct RedundancyTests {
     #expect(rules.spareDisks(of: other) == 1 && !rules.isDegraded(other) && rules.remedy(for: other) == nil)
   }
 
+  @Test(
+    arguments: [
+      ([.offline, 500, 500, 50], .repair), ([.suspect, 500, 500], .narrow), ([.offline, 500, 50], nil),
+      ([.offline, .offline, 500, 500], nil),
+    ] as [([Disk], RedundancyRules.Remedy?)])
+  func `chunks of a dead disk are rebuilt, unless that takes the last space`(
+    disks: [Disk], remedy: RedundancyRules.Remedy?
+  ) throws {
+    let rules = RedundancyRules(Self.policy(), disks: try Self.disks(disks), dead: [DiskNumber(1)])
+    #expect(rules.remedy(for: Self.stripe(2, on: [1, 2, 3])) == remedy)
+  }
+
   // MARK: Balance
 
   @Test(

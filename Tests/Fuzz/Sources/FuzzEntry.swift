@@ -36,6 +36,7 @@ let allTargets: [FuzzTarget] = [
   consoleMarkupFuzz,
   contentDecodingFuzz,
   cookiesFuzz,
+  damageListFuzz,
   debeziumChangeFuzz,
   didKeyFuzz,
   diskMarkerFuzz,

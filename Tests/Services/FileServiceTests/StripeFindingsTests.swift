@@ -15,7 +15,7 @@ import Testing
     findings.record(
       kinds.map { FileIssue(kind: $0, severity: .major, description: "") },
       of: StripeID(inode: .root, index: stripe.index), stripe,
-      depth, at: Timestamp(nanoseconds: Int64(index)), after: 0)
+      depth, at: Timestamp(nanoseconds: Int64(index)))
   }
 
   @Test(arguments: [
@@ -29,13 +29,6 @@ import Testing
     record([kind], .deep)
     record([], depth)
     #expect(findings.entries.isEmpty == dismisses)
-  }
-
-  @Test mutating func aStripeCountsAsLostUntilADiskArrives() {
-    record([.corruptedChunk, .missingChunk, .unrecoverableStripe], .shallow)
-    record([.corruptedChunk], .shallow, index: 1)
-    record([.missingChunk], .quick)
-    #expect([0, 1].map(findings.lostStripes) == [1, 0])
   }
 
   @Test mutating func aLostStripeOutlastsManyLesserFindings() {

@@ -19,7 +19,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ..clients.sync_client_peer import User
-from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, read, write
+from ..faults.test_flipped_bits import flip
+from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, read, write
 from ..files.packs import read_chunk, tear_chunk
 from ..harness import PATIENCE, ROOT, Process, free_port, run, wait
 from ..harness.cluster import Cluster, signal_with_etcd
@@ -500,3 +501,46 @@ def test_the_path_of_a_moved_disk_is_recorded(cluster):
     node.launch()
     wait("the new path", lambda: str(path) in {disk["path"] for disk in cluster.objects("disk", "list")})
     cluster.wait_for_disks()
+
+
+def test_damage_counts_for_a_removal_and_after_a_failover_and_a_dead_node_is_rebuilt(folder):
+    def status_has(*texts):
+        wait(texts[0], lambda: all(text in cluster.command("cluster", "status") for text in texts))
+
+    # Listed stripes are repaired at the interval of the checkpoints.
+    settings = {"files.packs": False, "files.checkpoint_interval": "1h", "files.rebuild_delay": "1s"}
+    with FilesCluster(folder, settings=settings | {"files.disk_check_interval": "1s"}, fails_over=True) as cluster:
+        cluster.start().wait_for_disks()
+        cluster.command("scrub", "set", "files", "--pause")
+        cluster.store("/small", os.urandom(1000))
+        old, (new, third) = cluster.leader(), cluster.followers()
+        chunks = [chunk for node in (old, new, third) for chunk in cluster.chunks(node)]
+        for chunk in chunks[:2]:
+            flip(chunk, 900)
+        assert "cannot be read without" in old.run("cluster", "node", "remove", third.name, code=BAD_DATA).stderr
+        flip(chunks[2], 900)
+        old.run("files", "verify", "--deep", code=DATA_LOST)
+        wait("the copy of the list", lambda: b" 0:1 1:1 2:1" in read(new.data / "damage"), ignoring=OSError)
+        cluster.command("cluster", "transfer", new.name)
+        status_has("1 of 1 stripe cannot be read")
+        cluster.wait_for_disks()
+        flip(chunks[0], 900)
+        cluster.command("files", "repair")
+
+        marker = third.data / "disks/a/.wormfs_disk.json"
+        flip(marker, read(marker).index(b'"a"') + 1)
+        wait("the marker", lambda: b'"a"' in read(marker))
+        cluster.wait_for_disks()
+        cluster.store("/large", content := os.urandom(2 * STRIPE))
+        for node in cluster.nodes:
+            cluster.command("cluster", "node", "update", node.name, "--failure-domain", "rack")
+        status_has("writes stop without the failure domain rack", "but not of every failure domain")
+        for node in cluster.nodes:
+            cluster.command("cluster", "node", "update", node.name, "--failure-domain", f"rack-{node.name}")
+        status_has("or of any one failure domain", "or of any 1 failure domain")
+
+        cluster.settle()
+        cluster.destroy(third)
+        wait("the failure", lambda: sum(disk["state"] == "online" for disk in cluster.objects("disk", "list")) == 4)
+        cluster.wait_for_redundancy()
+        assert cluster.retrieve("/large") == content

@@ -122,6 +122,7 @@ def test_a_follower_that_has_stopped_copying_is_reported_and_serves_no_revoked_p
     for command in (["cluster", "node", "remove", other.name], ["log", "cat", "jobs"]):
         assert stopped.run(*command, *as_eve, code=None).returncode != 0
     wait("the status", lambda: cluster.status(other).get("survives_loss_of") == [stopped.name])
+    wait("its state", lambda: f"{stopped.name} is stuck: " in (cluster.status(other).get("unsettled") or ""))
     assert "not in sync first" in cluster.leader().run("cluster", "node", "remove", other.name, code=65).stderr
     wait("its own status", lambda: "does not follow the leader" in stopped.run("cluster", "status", code=None).stderr)
 

@@ -93,7 +93,8 @@ def test_only_the_right_node_sees_the_paths_of_stripes(full_node):
 
 @pytest.mark.basic
 def test_a_check_finds_a_flipped_bit_and_is_clean_after_the_repair(folder):
-    with files_node(folder, 3).start() as node:
+    # The node would repair the chunk by itself at that interval.
+    with files_node(folder, 3, {"files.checkpoint_interval": "1h"}).start() as node:
         client = Client(node)
         node.run("scrub", "set", "files", "--pause")
         file = node.store("/<i>.bin", os.urandom(STRIPE))

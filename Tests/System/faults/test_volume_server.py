@@ -703,6 +703,9 @@ def test_the_health_shows_what_a_scrub_has_found(folder, method, name):
     position = (folder / name).read_bytes().index(b"content")
     flip_bits(folder / name, position, 1)
     assert [is_damaged_after(mode) for mode in (index, local, index)] == [False, True, True]
+    server.process.stop()
+    server.start(f"-metricsPort={metrics_port}")
+    assert is_damaged_after(index)
     flip_bits(folder / name, position, 1)
     assert not is_damaged_after(local)
 

@@ -620,16 +620,13 @@ def test_an_empty_data_directory_initializes_no_mount_point_beside_a_disk_that_i
 
 
 @pytest.mark.parametrize("damage", [(b"{", b"z"), (b'"d1"', b'"e1"')], ids=["syntax", "name"])
-def test_the_advice_of_recover_leads_past_a_damaged_marker(folder, damage):
+def test_recover_writes_a_damaged_marker_again(folder, damage):
     node, marker = FilesNode.with_disks(folder, 3, SETTINGS), folder / "d1/.wormfs_disk.json"
     content = randbytes(3 * STRIPE)
     node.store("/file", content)
     lose(folder, "data")
     write(marker, read(marker).replace(*damage))
-    assert f"delete {marker}, run this again, and then `varve files repair`" in node.files("recover", code=BAD_CONFIGURATION)
-    marker.unlink()
     node.files("recover")
-    node.files("repair")
     assert "no issues" in node.files("verify", "--deep") and node.retrieve("/file") == content
 
 

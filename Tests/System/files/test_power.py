@@ -369,6 +369,7 @@ def test_a_start_corrects_markers_from_the_future_which_would_excuse_torn_writes
     assert len(markers) == 3
     for marker in markers:
         fields = json.loads(marker.read_text())
+        del fields["checksum"]
         marker.write_text(json.dumps(fields | {"empty_at_ms": fields["empty_at_ms"] + 86_400_000}))
     node.start()
     assert all(json.loads(marker.read_text())["empty_at_ms"] <= time.time() * 1000 for marker in markers)
@@ -633,6 +634,7 @@ def test_disks_that_were_copied_without_their_times_are_rolled_back(folder, empt
         synced = tear(folder, node)
         for marker in folder.glob("d?/.wormfs_disk.json"):
             fields = json.loads(marker.read_text())
+            del fields["checksum"]
             if empty_at == "unknown":
                 fields.pop("empty_at_ms", None)
             elif empty_at == "in the future":
@@ -641,15 +643,11 @@ def test_disks_that_were_copied_without_their_times_are_rolled_back(folder, empt
         assert contents(node.start()) == synced
 
 
-def test_repair_writes_markers_again_while_a_rollback_waits_for_their_disks(folder):
+def test_the_start_writes_the_markers_again_that_a_rollback_needs(folder):
     with start(folder) as node:
         synced = tear(folder, node)
         write(folder / "d0/.wormfs_disk.json", "damaged")
         os.remove(folder / "d1/.wormfs_disk.json")
-        node.start().wait_for_lines("a write may be torn")
-        errors = node.run("files", "repair", code=None).stderr
-        assert errors.count("was written again") == 2 and "restart the node" in errors and "new disk" not in errors
-        node.stop()
         assert contents(node.start()) == synced
         node.verify_and_stop()
 

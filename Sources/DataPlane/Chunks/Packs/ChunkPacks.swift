@@ -111,8 +111,7 @@ final class ChunkPacks: Sendable {
           "pack is damaged",
           [
             "path": .describing(directory / pack.fileName),
-            "hint":
-              "run `varve files repair`; its other chunks stay in use, so repair again if you remove it",
+            "effect": "its intact chunks stay in use, and the scrubber rebuilds the others",
           ])
       }
       let id = table.add(pack, phase, bytes: bytes)

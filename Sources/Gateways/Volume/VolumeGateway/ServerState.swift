@@ -53,7 +53,7 @@ final class ServerState: Sendable {
         "server state is damaged, starting in maintenance mode",
         [
           "path": .string(path.string), "cause": .error(error),
-          "hint": "turn maintenance mode off, or delete this file and restart the server",
+          "hint": "turn maintenance mode off, which writes the file again",
         ])
       var state = VolumeServerPb_VolumeServerState()
       state.maintenance = true

@@ -1,3 +1,4 @@
+import Damage
 import Disk
 import Images
 public import Needles
@@ -20,8 +21,8 @@ public final class VolumeServer: Sendable {
   private let stopping = LockedValue(false)
   /// Volumes that the start found and could not mount.
   private let unmounted = LockedValue<Set<VolumeID>>([])
-  /// The modes in which the last scrub of a volume found damage.
-  private let failedScrubs = LockedValue<[VolumeID: Set<VolumeServerPb_VolumeScrubMode>]>([:])
+  /// The faults of a volume are the modes in which its last scrubs have found damage.
+  private let damage: DamageStore
   private let scrubObservers = LockedValue<[@Sendable (VolumeServer) -> Void]>([])
 
   /// Call it at the start. Without the library, images would be served in their full size, and no client would be told.
@@ -41,8 +42,15 @@ public final class VolumeServer: Sendable {
   ) async throws(NeedleError) -> VolumeServer {
     var volumes = volumes
     volumes.isPreallocating = master.rules.preallocates
+    let damage = await DamageStore(
+      at: volumes.locations[0].path / "varve.damage",
+      in: AsyncFileSystem(parts.files, pool: parts.pool, whenFull: .wait), logger: logger)
     let onChange = volumes.onChange
     volumes.onChange = { change in
+      // New files have taken the place of the damaged ones.
+      if case .mounted(let volume, let origin) = change, origin != .found {
+        damage.change { $0.remove(.volume(volume.id.rawValue)) }
+      }
       onChange(change)
       if let storeChange = StoreChange(change) { master.announce(storeChange) }
     }
@@ -59,7 +67,8 @@ public final class VolumeServer: Sendable {
       beside: store, configuration, lowPriorityPool, onShardChange, master, logger)
     let state = try await ServerState.load(store, logger: logger)
     let server = VolumeServer(
-      configuration, access: access, store: store, shards: shards, state: state, master: master,
+      configuration, access: access, store: store, shards: shards, state: state, damage: damage,
+      master: master,
       logger: logger)
     try await server.logDamage()
     return server
@@ -67,12 +76,13 @@ public final class VolumeServer: Sendable {
 
   private init(
     _ configuration: VolumeServerConfiguration, access: VolumeServerAccess, store: VolumeStore,
-    shards: ErasureStore, state: ServerState, master: MasterClient, logger: Logger
+    shards: ErasureStore, state: ServerState, damage: DamageStore, master: MasterClient, logger: Logger
   ) {
     self.configuration = configuration
     self.store = store
     self.shards = shards
     self.state = state
+    self.damage = damage
     self.master = master
     self.logger = logger
     currentAccess = LockedValue(access)
@@ -118,7 +128,9 @@ extension VolumeServer {
       ids.subtract(mounted)
       return ids
     }
-    ids.formUnion(failedScrubs.withLock { Array($0.keys) }.filter { isMounted($0) })
+    for case .volume(let id) in damage.list.all(.volume).keys where isMounted(VolumeID(rawValue: id)) {
+      ids.insert(VolumeID(rawValue: id))
+    }
     ids.formUnion(store.volumes.filter { $0.statistics.readOnly.contains(.damaged) }.map(\.id))
     ids.formUnion(store.volumes.filter { $0.expiry?.conflict != nil }.map(\.id))
     ids.formUnion(shards.open.map(\.volume).filter(\.hasInvalidExpiry).map(\.id))
@@ -131,16 +143,22 @@ extension VolumeServer {
   }
 
   /// A scrub without findings clears only those that it would have repeated.
-  func recordScrub(of id: VolumeID, _ mode: VolumeServerPb_VolumeScrubMode, isSound: Bool) {
+  func recordScrub(of id: VolumeID, _ mode: VolumeServerPb_VolumeScrubMode, isSound: Bool) async {
     let coversAll = mode != .index && shards.volume(id) == nil
-    let hasChanged = failedScrubs.withLock { failed in
-      let before = failed[id] ?? []
-      let after = isSound ? before.subtracting(coversAll ? before : [mode]) : before.union([mode])
-      failed[id] = after.isEmpty ? nil : after
-      return after != before
+    let (place, part) = (DamageList.Place.volume(id.rawValue), Int(mode.number))
+    let before = damage.list[place]
+    damage.change { list in
+      list.record(isSound ? [:] : [part: 0], at: place, now: store.parts.time.wall.seconds) { known, _ in
+        isSound && (coversAll || known == part)
+      }
     }
-    for observer in scrubObservers.withLock({ $0 }) where hasChanged { observer(self) }
+    if damage.list[place] == before { return }
+    await saveDamage()
+    for observer in scrubObservers.withLock({ $0 }) { observer(self) }
   }
+
+  /// Stores the list of damage if it has changed.
+  public func saveDamage() async { await damage.save() }
 
   private func isMounted(_ id: VolumeID) -> Bool { store.volume(id) != nil || shards.volume(id) != nil }
 

@@ -73,6 +73,18 @@ public struct LogScrubber: Sendable {
     }
   }
 
+  /// Reads the segments that `isWanted` selects by their partitions and base offsets, without pauses.
+  ///
+  /// - Returns: false if the task was cancelled or the log was closed before the end.
+  public static func check(_ log: EventLog, where isWanted: (PartitionID, Int64) -> Bool) async -> Bool {
+    var pass = LogScrubber(log)
+    pass.sections.removeAll { !isWanted($0.partition.id, $0.base) }
+    while !Task.isCancelled {
+      do { if try await pass.step(bytesMaximum: stepBytesMaximum) == nil { return true } } catch { break }
+    }
+    return false
+  }
+
   /// Reads about `bytesMaximum` bytes of one segment.
   ///
   /// - Returns: the bytes that were read; nil at the end of the pass.
@@ -149,6 +161,15 @@ public struct LogScrubber: Sendable {
 }
 
 extension Partition {
+  /// The base offsets of the existing segments in which damage has been found.
+  public var damagedSegments: [Int64] {
+    var bases = scrubFindings.withLock { Set($0.keys) }
+    if case .readOnly(.damaged(let damage)) = status, let file = SegmentFileName.parse(damage.segment.name) {
+      bases.insert(file.base)
+    }
+    return bases.isEmpty ? [] : table.segments.map(\.base).filter(bases.contains)
+  }
+
   /// The reason why records cannot be read: damage that recovery, a reader or the scrubber has found, or the error
   /// that kept the partition from opening. Nil if there is none.
   public var damage: LogError? {

@@ -357,6 +357,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The peer IDs of the nodes that are much slower than the others. Only the leader sets it.
   var slow: [String] = []
 
+  /// The failure domains of the nodes that have one, by their names. Only the leader sets it.
+  var failureDomains: [String: String] = [:]
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -398,6 +401,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(24, .string, MemoryLayout<Self>.offset(of: \.outage)),
     .plain(25, .bool, MemoryLayout<Self>.offset(of: \.isDiskFull)),
     .repeated(26, .string, MemoryLayout<Self>.offset(of: \.slow)),
+    .map(27, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.failureDomains)),
   ])
 }
 

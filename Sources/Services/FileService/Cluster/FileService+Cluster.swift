@@ -103,24 +103,57 @@ extension FileAdministrator {
     try await RedundancyMonitor(service).refresh(isExact: false)
   }
 
-  /// Returns the number of stripes that could not be read without the disks of a node. `exposed` ones would then have no spare chunk,
-  /// so that a corrupt one which no scrub has found yet would lose them; it is 0 if the disks are away already.
-  public func stripes(dependingOn node: String) async throws(FileOperationError) -> (lost: Int, exposed: Int)
-  {
+  /// The removal of a node reads chunks for at most this long, since its caller is waiting.
+  private static let removalCheckTime = Duration.seconds(8)
+
+  /// The reason why the files need a node.
+  public enum Dependence: Sendable {
+    /// So many stripes could not be read without it.
+    case lost(Int)
+    /// So many stripes would have no spare chunk, although the node is running.
+    case exposed(Int)
+    /// The node is running, and has more stripes than could be read in time.
+    case unchecked
+  }
+
+  /// Reads the stripes that have chunks on a node, and returns nil if they can do without it.
+  public func dependence(on node: String) async throws(FileOperationError) -> Dependence? {
+    let deadline = service.time.monotonic.advanced(by: Self.removalCheckTime)
     // Another node may just have been removed, and open files may have chunks that the tables do not know yet.
     try await disks.clusterDisks?.refresh()
     await service.writeBackAll()
     await service.chunks.checkDisks()
+    let own = service.chunks.disks.filter { $0.node == node }
+    let (numbers, isPresent) = (Set<DiskNumber?>(own.map(\.number)), own.contains { $0.state == .online })
+    if let known = try await knownDependence(on: node, isPresent: isPresent) { return known }
+    if RedundancyMonitor(service).groups.allSatisfy({ numbers.isDisjoint(with: $0.layout.disks) }) {
+      return nil
+    }
+    var batch = try await service.batch(after: .start)
+    while let last = batch.last {
+      let affected = batch.filter { !numbers.isDisjoint(with: StripeLayout($0.stripe).disks) }
+      _ = try await service.issues(of: affected, .shallow, repairs: false, replacesOffline: false)
+      batch = try await service.batch(after: last.id)
+      if service.time.monotonic >= deadline { break }
+    }
+    // A node that is away cannot be drained, and a refusal would only delay the rebuild.
+    return try await knownDependence(on: node, isPresent: isPresent)
+      ?? (isPresent && !batch.isEmpty ? .unchecked : nil)
+  }
+
+  private func knownDependence(on node: String, isPresent: Bool) async throws(FileOperationError)
+    -> Dependence?
+  {
     let monitor = RedundancyMonitor(service)
     try await monitor.refresh(isExact: true)
-    let rules = monitor.rules
+    let (rules, groups) = (monitor.rules, monitor.intactGroups)
     func count(spareChunks: Int) -> Int {
-      monitor.groups.reduce(0) {
+      groups.reduce(0) {
         $0 + (rules.depends($1.layout, on: node, spareChunks: spareChunks) ? $1.stripes : 0)
       }
     }
-    let isPresent = service.chunks.disks.contains { $0.node == node && $0.state == .online }
-    return (count(spareChunks: 0), isPresent ? count(spareChunks: 1) : 0)
+    let (lost, exposed) = (count(spareChunks: 0), isPresent ? count(spareChunks: 1) : 0)
+    return lost > 0 ? .lost(lost) : exposed > 0 ? .exposed(exposed) : nil
   }
 }
 
@@ -131,10 +164,13 @@ struct NodeRedundancy: Sendable {
   private(set) var exposedStripes = 0
   private var drainingStripes = 0
   private var spareNodes = Int.max
+  /// Nil if no node has the label of a failure domain.
+  private var spareDomains: Int?
 
   init() {}
 
   init(of groups: [RedundancyMonitor.Group], _ rules: RedundancyRules) {
+    if rules.hasLabels { spareDomains = groups.map { rules.spareDomains(of: $0.layout) }.min() }
     for group in groups {
       let spare = rules.spareNodes(of: group.layout)
       (stripes, spareNodes) = (stripes + group.stripes, min(spareNodes, spare))
@@ -146,13 +182,18 @@ struct NodeRedundancy: Sendable {
   func summary(_ redundancy: FileRedundancy, _ progress: RepairProgress?) -> String {
     if stripes == 0 { return "have no content yet" }
     let spareDisks = redundancy.bySpareDisks.keys.min() ?? 0
+    let domains = spareDomains.map {
+      $0 == 0 ? ", but not of every failure domain" : ", or of any \($0.counted("failure domain"))"
+    }
     var parts =
       if redundancy.lostStripes > 0 {
         ["\(redundancy.lostStripes) of \(stripes.counted("stripe")) cannot be read"]
       } else if exposedStripes > 0 {
         ["\(exposedStripes) of \(stripes.counted("stripe")) may not survive the loss of a node"]
       } else {
-        ["survive the loss of any \(spareNodes.counted("node")) or any \(spareDisks.counted("disk"))"]
+        [
+          "survive the loss of any \(spareNodes.counted("node")) or any \(spareDisks.counted("disk"))\(domains ?? "")"
+        ]
       }
     if drainingStripes > 0 { parts.append("\(drainingStripes.counted("stripe")) left on draining nodes") }
     if let progress {

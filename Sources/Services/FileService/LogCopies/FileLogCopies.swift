@@ -238,13 +238,10 @@ package struct FileLogCopies {
         hint: "name that directory with --data; if it is beyond repair, move it away first")
     }
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) where hasCopy || !isForced {
-      let renewal = "delete \(path / DiskMarker.fileName), run this again, and then `varve files repair`"
       let marker: DiskMarker
       do { marker = try DiskMarker(at: path, in: files) } catch {
-        if case .malformed(let reason) = error {
-          throw CommandFailure(
-            .configuration, "files.disks.\(name): invalid \(DiskMarker.fileName): \(reason)", hint: renewal)
-        }
+        // The recovery writes it again.
+        if case .malformed = error { continue }
         // The disk is lost, and the file system reports that.
         if hasCopy { continue }
         throw CommandFailure(
@@ -257,13 +254,9 @@ package struct FileLogCopies {
       if !hasCopy || marker.diskID == name { continue }
       let advice =
         "if disks are swapped, mount each at its own path; if they were renamed, give them the names that they had"
-      // The marker is plausible if the disk that it names is not at its own path, which may have no marker at all.
-      let isMisplaced = paths[marker.diskID].map {
-        (try? DiskMarker(at: $0, in: files))?.diskID != marker.diskID
-      }
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(path) is the disk \(marker.diskID)",
-        hint: isMisplaced == true ? advice : "\(advice); only if neither, the marker is damaged: \(renewal)")
+        hint: advice)
     }
     if let (later, others) = await recovery.disksThatWentOnAlone() {
       throw CommandFailure(

@@ -155,7 +155,8 @@ enum ClusterPage {
       return "is not replicated by this node. With three nodes it would survive the loss of any one."
     }
     if status.leader == nil { return "takes no writes through this node until it has a leader." }
-    let needed = status.nodes.filter { $0.connected && !status.survivesLossOf.contains($0.name) }.map(\.name)
+    var needed = status.nodes.filter { $0.connected && !status.survivesLossOf.contains($0.name) }.map(\.name)
+    needed += (status.neededFailureDomains ?? []).map { "the failure domain \($0)" }
     if needed.isEmpty { return "survives the loss of any one node, with every acknowledged record." }
     return "takes no more writes if \(needed.joined(separator: " or ")) fails."
   }

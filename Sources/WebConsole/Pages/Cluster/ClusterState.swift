@@ -99,6 +99,7 @@ struct ClusterState {
     if peer.outage != nil { return (.bad, "cannot serve") }
     if peer.slow { return (.warning, "slow") }
     if leads(member) { return (.info, "leader") }
+    if peer.obstacle != nil && !isInSync(member) { return (.bad, "stuck") }
     return isInSync(member) ? (.good, "in sync") : (.warning, "catching up")
   }
 

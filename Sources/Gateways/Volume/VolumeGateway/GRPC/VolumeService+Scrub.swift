@@ -24,7 +24,7 @@ extension VolumeService {
       guard let scrub = try await scrub(volume, try depth(of: request.mode), &rateLimiter) else { continue }
       response.totalVolumes += 1
       response.totalFiles += UInt64(scrub.rowCount)
-      server.recordScrub(of: volume.id, request.mode, isSound: scrub.faults.isEmpty)
+      await server.recordScrub(of: volume.id, request.mode, isSound: scrub.faults.isEmpty)
       if scrub.faults.isEmpty { continue }
       broken.append(volume)
       response.brokenVolumeIds.append(volume.id.rawValue)
@@ -119,7 +119,7 @@ extension VolumeService {
       else { continue }
       response.totalVolumes += 1
       response.totalFiles += UInt64(scrub.needleCount)
-      server.recordScrub(of: volume.id, request.mode, isSound: scrub.isSound)
+      await server.recordScrub(of: volume.id, request.mode, isSound: scrub.isSound)
       if scrub.isSound { continue }
       response.brokenVolumeIds.append(volume.id.rawValue)
       response.brokenShardInfos += shardInfos(of: volume, scrub.brokenShards)

@@ -1,0 +1,131 @@
+import Core
+import Damage
+import Disk
+import LibP2P
+import Log
+import LogReplication
+import Observability
+import Runtime
+
+/// Keeps a node's list of damage across restarts and failovers.
+///
+/// It stores the list, enters the findings of the log, and has the log examine them again after a start. In a cluster, the leader sends
+/// the entries of the file system to the other nodes, so that its successor has them.
+final class DamageKeeper: Sendable {
+  private static let protocolName = "/varve/damage/1"
+  private static let interval = Duration.seconds(1)
+
+  let store: DamageStore
+  private let log: EventLog
+  private let features: Features
+  private let logger: Logger
+  private let time = SystemTime()
+  /// The listed segments that have not been read again since the start, by their partitions.
+  private let unchecked = LockedValue<[String: Set<Int64>]>([:])
+
+  init(beside log: EventLog, _ scope: FeatureScope) async {
+    store = await DamageStore(at: scope.data / "damage", in: scope.context.fileSystem, logger: scope.logger)
+    (self.log, features, logger) = (log, scope.features, scope.logger)
+    scope.context.provide(self)
+    scope.onStop { _ in await self.store.save() }
+    guard scope.isServing else { return }
+    for case .segment(let partition, let base) in store.list.all(.segment).keys {
+      unchecked.withLock { _ = $0[partition, default: []].insert(base) }
+    }
+    scope.onStop { _ in self.enterSegments() }
+    scope.spawn { await self.recheckSegments() }
+    scope.every(Self.interval, "damage-list") {
+      self.enterSegments()
+      await self.store.save()
+    }
+    guard features.isInCluster else { return }
+    scope.context.provide(PeerProtocol(name: Self.protocolName) { try await self.receive(on: $0) })
+    scope.spawn { await self.keepSending() }
+  }
+
+  // MARK: The log
+
+  /// A partition that was damaged before the start, and has not been read again yet.
+  var uncheckedPartition: String? { unchecked.withLock { $0.keys.min() } }
+
+  private func recheckSegments() async {
+    let segments = unchecked.withLock { $0 }
+    if segments.isEmpty { return }
+    let isComplete = await LogScrubber.check(log) { segments[$0.description]?.contains($1) == true }
+    if isComplete { unchecked.withLock { $0 = [:] } }
+  }
+
+  private func enterSegments() {
+    var places: [DamageList.Place] = []
+    for (partition, bases) in unchecked.withLock({ $0 }) {
+      for base in bases { places.append(.segment(partition: partition, base: base)) }
+    }
+    for partition in log.partitions {
+      for base in partition.damagedSegments {
+        places.append(.segment(partition: partition.id.description, base: base))
+      }
+    }
+    store.change { $0.replace(.segment, with: places, now: time.wall.seconds) }
+  }
+
+  // MARK: Other nodes
+
+  private func keepSending() async {
+    // The list that each connected node has confirmed, by its name.
+    var confirmed: [String: DamageList] = [:]
+    await PeriodicJob("damage-copies", every: Self.interval, time: time).run {
+      guard let status = features.clusterStatus, status.role == .leader else { return }
+      let others = status.leadership.roster.dataNodes.filter { status.connected.contains($0.id) }.map(\.name)
+      let list = store.list.ofFiles
+      confirmed = confirmed.filter { others.contains($0.key) }
+      if others.allSatisfy({ confirmed[$0] == list }) { return }
+      let bytes = list.encoded()
+      let responses = await features.requestFromOthers(Self.protocolName, logger: logger) { stream in
+        let deadline = stream.loop.deadline(in: Self.interval)
+        try await stream.send(try ForwardedMessage.encode(Copy(bytes)), until: deadline)
+        stream.finishWriting()
+        return try ForwardedMessage.decode(Copy.self, from: try await stream.receiveToEnd(until: deadline))
+          .list
+      }
+      for (name, former) in responses {
+        if confirmed.updateValue(list, forKey: name) == nil { suspectStripes(of: former) }
+      }
+    }
+  }
+
+  /// Another node may have findings of an earlier leader that this one has missed. They may also be repaired by now, so they count only
+  /// once they have been examined.
+  private func suspectStripes(of other: DamageList) {
+    store.change { list in
+      for (place, entry) in other.all(.stripe) where list[place] == nil {
+        list.set(DamageList.Entry(since: entry.since), at: place)
+      }
+    }
+  }
+
+  /// Takes the leader's entries, and responds with those that they replace.
+  private func receive(on stream: PeerStream) async throws {
+    let deadline = stream.loop.deadline(in: Self.interval)
+    var list = try ForwardedMessage.decode(Copy.self, from: try await stream.receiveToEnd(until: deadline))
+      .list
+    guard features.clusterStatus?.leadership.leader.node == stream.peer else {
+      throw ReplicationError("\(stream.peer) is not the leader")
+    }
+    store.change { swap(&$0.ofFiles, &list) }
+    try await stream.send(try ForwardedMessage.encode(Copy(list.encoded())), until: deadline)
+  }
+
+  /// A list in a message. Without this envelope, a stream that ends early would pass for an empty list.
+  private struct Copy: Codable {
+    let lines: String
+
+    init(_ bytes: ByteBuffer) { lines = String(decoding: [UInt8](bytes), as: UTF8.self) }
+
+    var list: DamageList { DamageList.parse(ByteBuffer(lines)).list }
+  }
+}
+
+extension Features {
+  /// Nil until the log is open.
+  var damage: DamageKeeper? { context.provided(DamageKeeper.self).last }
+}

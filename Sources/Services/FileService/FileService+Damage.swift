@@ -1,0 +1,153 @@
+import Chunks
+import Core
+import Damage
+import Database
+import FileInterface
+import Namespace
+import Observability
+import Runtime
+
+/// The file system's entries in the list of damage, and the repairs that follow from them.
+///
+/// The list has only the damage that the tables and the states of the disks do not show: chunks that are wrong or missing on a disk
+/// that works, and the time since which a disk has not worked.
+extension FileService {
+  private static let markerInterval = Duration.seconds(5)
+  private static let firstRepairRetry = Duration.seconds(10)
+
+  /// Repairs the listed stripes and the markers of the disks, until the task is cancelled.
+  public func heal() async {
+    await withDiscardingTaskGroup { group in
+      group.addTask { await self.keepRepairing() }
+      group.addTask { await self.keepRestoringMarkers() }
+    }
+  }
+
+  // MARK: Stripes
+
+  /// Records the damage that a read or a check has found in a stripe, which may be none.
+  ///
+  /// - Parameters:
+  ///   - depth: the depth to which all chunks were checked; nil after a read, which has seen only some.
+  ///   - isUnreadable: true if the content is lost. It may be so although no single chunk is to blame.
+  /// - Returns: false if the list is full.
+  @discardableResult
+  func record(
+    _ found: [ChunkDamage], of stripe: StoredStripe, checked depth: CheckDepth?, isUnreadable: Bool = false
+  ) -> Bool {
+    let place = DamageList.Place.stripe(origin: stripe.fileID, index: stripe.index, version: stripe.version)
+    var faults = DamageList.Faults()
+    for damage in found { faults[damage.chunk] = damage.kind.visibleFrom?.rawValue }
+    if isUnreadable && found.isEmpty {
+      for chunk in stripe.disks.indices { faults[chunk] = CheckDepth.deep.rawValue }
+    }
+    var fits = true
+    knownDamage.change { list in
+      // An entry without faults comes from another node, and waits for a deep check.
+      if list[place]?.faults.isEmpty == true && faults.isEmpty && depth != .deep { return }
+      fits = list.record(faults, at: place, now: time.wall.seconds, isLost: isUnreadable) { chunk, needed in
+        guard let depth, depth.rawValue >= needed else { return false }
+        return !found.contains { $0.chunk == chunk && $0.kind == .diskOffline }
+      }
+    }
+    return fits
+  }
+
+  /// Has the scrubber read all chunks, since the list has no space for further stripes.
+  func recordUnlistedStripes() {
+    knownDamage.change { $0.set(DamageList.Entry(since: time.wall.seconds), at: .unlistedStripes) }
+  }
+
+  /// Call it after all stripes have been read and repaired, with the entry that the list had before.
+  func dismissUnlistedStripes(_ entry: DamageList.Entry?) {
+    knownDamage.change { if $0[.unlistedStripes] == entry { $0.remove(.unlistedStripes) } }
+  }
+
+  /// Returns the stripes at some places, and takes those off the list that no file or snapshot has any more.
+  func stripes(at places: [DamageList.Place]) async throws(FileOperationError) -> [DamageList.Place:
+    ListedStripe]
+  {
+    if places.isEmpty { return [:] }
+    let found = try await read(isBrief: places.count == 1) { queries throws(DatabaseError) in
+      var found: [DamageList.Place: ListedStripe] = [:]
+      for place in places {
+        guard case .stripe(let origin, let index, let version) = place else { continue }
+        found[place] = try await queries.stripe(of: origin, index: index, version: version)
+      }
+      return found
+    }
+    knownDamage.change { list in for place in places where found[place] == nil { list.remove(place) } }
+    return found
+  }
+
+  /// A stripe that stays damaged is tried again when a disk arrives, and otherwise at growing intervals.
+  private func keepRepairing() async {
+    var backoff = Backoff(
+      Self.firstRepairRetry, upTo: max(Self.firstRepairRetry, configuration.scrub.quickInterval))
+    var (failed, arrivals, retry) = (Set<DamageList.Place>(), chunks.diskArrivals, time.monotonic)
+    await PeriodicJob("files-repair", every: configuration.checkpointInterval, time: time).run(logger: logger)
+    {
+      let listed = Set(knownDamage.list.all(.stripe).keys)
+      failed.formIntersection(listed)
+      if failed.isEmpty { backoff.reset() }
+      let hasArrival = exchange(&arrivals, with: chunks.diskArrivals) != arrivals
+      let triesAll = failed.isEmpty || hasArrival || time.monotonic >= retry
+      // The same disk may lack many more chunks.
+      if listed != failed { RedundancyMonitor(self).suspectEmptiedDisk() }
+      failed.formUnion(try await repair(at: triesAll ? listed : listed.subtracting(failed)))
+      if triesAll { retry = time.monotonic.advanced(by: backoff.next()) }
+    }
+  }
+
+  /// Examines listed stripes again, repairs them, and returns the places that are still damaged.
+  func repair(at places: Set<DamageList.Place>) async throws(FileOperationError) -> Set<DamageList.Place> {
+    for place in places where knownDamage.list[place] != nil && !Task.isCancelled {
+      guard let listed = try await stripes(at: [place])[place] else { continue }
+      // No chunk may change while a rollback waits for the next start.
+      _ = try await issues(of: [listed], .deep, repairs: refusal == nil, replacesOffline: false)
+    }
+    return places.intersection(knownDamage.list.all(.stripe).keys)
+  }
+
+  // MARK: Disks
+
+  func recordFailedDisks() {
+    let failed = chunks.disks.filter { $0.state != .online }.map { DamageList.Place.disk($0.number.rawValue) }
+    knownDamage.change { $0.replace(.disk, with: failed, now: time.wall.seconds) }
+  }
+
+  /// The disks that have not worked for so long that their chunks are rebuilt on the others.
+  var deadDisks: Set<DiskNumber> {
+    // The rollback at the next start needs the chunks where they are.
+    if refusal != nil { return [] }
+    let (list, now) = (knownDamage.list, time.wall.seconds)
+    let dead = chunks.disks.filter { disk in
+      guard disk.state != .online, let entry = list[.disk(disk.number.rawValue)] else { return false }
+      return .seconds(now - entry.since) >= configuration.rebuildDelay
+    }
+    return Set(dead.map(\.number))
+  }
+
+  /// A disk has to fail at two runs, because a directory that is being deleted also lacks its marker for a moment.
+  private func keepRestoringMarkers() async {
+    var failed: Set<DiskNumber> = []
+    await PeriodicJob("files-markers", every: Self.markerInterval, time: time).run(logger: logger) {
+      let before = exchange(&failed, with: Set(chunks.disks.filter { $0.state != .online }.map(\.number)))
+      _ = try await chunks.restoreMarkers {
+        before.contains($0.number) && $0.state != .online && !$0.isStalled
+      }
+    }
+  }
+}
+
+extension ChunkDamage.Kind {
+  /// The least depth of a check that finds this damage; nil if the tables or the state of the disk show it.
+  fileprivate var visibleFrom: CheckDepth? {
+    switch self {
+    case .lost, .diskOffline: nil
+    case .missing: .quick
+    case .unreadable, .wrongLength, .corrupt, .foreign: .shallow
+    case .inconsistent: .deep
+    }
+  }
+}
