@@ -74,13 +74,13 @@ extension Partition {
       return try await replaceIfLeaderHasIt(delegate)
     }
     var tried: Set<Int64> = []
-    while let (base, damage) = damagedSegments.first(where: { !tried.contains($0.base) }) {
+    while let (base, damage) = segmentsToHeal.first(where: { !tried.contains($0.base) }) {
       tried.insert(base)
       try await heal(segment: base, damage, delegate)
     }
   }
 
-  private var damagedSegments: [(base: Int64, damage: Corruption)] {
+  private var segmentsToHeal: [(base: Int64, damage: Corruption)] {
     var errors = [status.error]
     let findings = scrubFindings.withLock { $0 }
     for segment in status == .open ? table.segments : [] where !segment.isSwap {
@@ -193,7 +193,7 @@ extension Partition {
   /// Stops the partition if it has damage of which no intact copy was found.
   public func stopIfBeyondHealing() async throws(LogError) {
     try await withoutMaintenance { () throws(LogError) in
-      guard status == .open, let found = damagedSegments.first(where: { $0.damage.missing != nil }) else {
+      guard status == .open, let found = segmentsToHeal.first(where: { $0.damage.missing != nil }) else {
         return
       }
       try await perform(.stop(found.damage))
