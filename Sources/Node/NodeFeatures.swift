@@ -57,7 +57,7 @@ extension Features {
       try configuration.isWitness ? Self.ofWitness : Self.all.filter { $0.isEnabled(in: configuration) }
     var features: [any Feature] = try enabled.map { try $0.init(configuration, context) }
     if configuration.isInCluster, let index = features.firstIndex(where: { $0 is ReplicationFeature }) {
-      features.insert(LeaderFeature(), at: index + 1)
+      features.insert(contentsOf: [ClockFeature(), LeaderFeature()] as [any Feature], at: index + 1)
       features.insert(DiskFeature(), at: features.prefix { $0 is AdminFeature }.count)
       if features.contains(where: { $0 is RelayFeature }) { features.append(HandoverFeature()) }
       if features.contains(where: { $0 is FilesFeature }),

@@ -112,6 +112,14 @@ groups:
           summary: '{{ $labels.node }} is much slower than the other nodes of {{ $labels.job }}'
           runbook: docs/operating/runbooks.md#varvenodeslow
 
+      - alert: VarveClockWrong
+        expr: max by (job, node) (abs(varve_cluster_clock_offset_seconds)) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clock of {{ $labels.node }} in {{ $labels.job }} is off by {{ $value | humanizeDuration }}'
+          runbook: docs/operating/runbooks.md#varveclockwrong
+
   - name: varve-log
     rules:
       - alert: VarvePartitionStopped
@@ -156,8 +164,9 @@ groups:
 
       - alert: VarveConsumerFallingBehind
         expr: |
-          # A consumer that works in batches has peaks, so the lowest values are compared.
-          min_over_time(varve_log_consumer_lag[15m]) > min_over_time(varve_log_consumer_lag[15m] offset 15m)
+          # A consumer that works in batches has peaks, so the lowest values are compared. Groups move with the leader.
+          min by (job, kind, consumer, topic, partition) (min_over_time(varve_log_consumer_lag{kind!="snapshot"}[15m]))
+          > min by (job, kind, consumer, topic, partition) (min_over_time(varve_log_consumer_lag[15m] offset 15m))
         for: 1h
         labels: {severity: warning}
         annotations:

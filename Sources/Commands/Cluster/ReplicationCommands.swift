@@ -162,7 +162,7 @@ extension ReplicationAPI.Status {
     let store =
       kafka.map { "kafka     \($0.brokers.joined(separator: ", "))" + ($0.failure.map { ": \($0)" } ?? "") }
       ?? "etcd      \(etcdFailure ?? "\(voters.count(where: \.responds)) of \(voters.count) voters respond")"
-    var warnings = differences
+    var warnings = differences + wrongClocks
     for node in nodes {
       if let partition = node.damagedPartition {
         warnings.append(

@@ -56,7 +56,7 @@ package final class KafkaFollower: @unchecked Sendable {
   private let kafka: KafkaLog
   private let consumer: KafkaConsumer
   private let logger: Logger
-  private let time = SystemTime()
+  private let time: any TimeSource
   private var log: EventLog?
   private let doubts: Int?
   private var position = KafkaPosition.beginning
@@ -74,7 +74,11 @@ package final class KafkaFollower: @unchecked Sendable {
   private var hasForeignRecords: Set<TopicName> = []
 
   /// - Parameter target: nil to read only `varve.leader`.
-  package init(_ kafka: KafkaLog, into target: Target? = nil, logger: Logger = .disabled) throws {
+  package init(
+    _ kafka: KafkaLog, into target: Target? = nil, time: any TimeSource = SystemTime(),
+    logger: Logger = .disabled
+  ) throws {
+    self.time = time
     (self.kafka, self.logger, log, currentAt) = (kafka, logger, target?.log, target?.currentAt)
     (consumer, doubts) = (try kafka.consumer(), target?.log.doubts)
   }

@@ -97,7 +97,7 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
     )
     id = PeerID(configuration.key.publicKey)
     var loops = EventLoopGroup.Configuration(loops: 1)
-    (loops.name, loops.poolThreads) = ("replication", 2)
+    (loops.name, loops.poolThreads, loops.time) = ("replication", 2, configuration.time)
     group = try EventLoopGroup(loops)
     loop = group.next()
     (barrierRequested, lastCurrent) = (AsyncCondition(loop), LockedValue(currentAt))
@@ -260,7 +260,7 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
     repeat {
       do {
         let target = hasWon ? nil : KafkaFollower.Target(log, currentAt: currentAt)
-        let started = try KafkaFollower(kafka, into: target, logger: logger)
+        let started = try KafkaFollower(kafka, into: target, time: loop.time, logger: logger)
         (follower, catchUpEnd) = (started, nil)
         try await withCleanup({ try await advance(started) }, cleanup: { await started.close() })
       } catch let error as KafkaFollower.NeedsReopening {
@@ -436,7 +436,7 @@ public final class KafkaReplicator: Replicator, @unchecked Sendable {
     }
     // After an outage of its own network, this node has yet to read that the leader has gone on.
     guard try await follower.committedEnd() <= follower.copiedEnd, isElectionDue else { return nil }
-    let writer = try await KafkaWriter(fencing: kafka)
+    let writer = try await KafkaWriter(fencing: kafka, time: loop.time)
     do {
       // Everything that was committed is before the first transaction of this producer.
       try await writer.commit()

@@ -37,13 +37,13 @@ final class KafkaWriter: @unchecked Sendable {
   private(set) var failure: (any Error)?
 
   private let producer: KafkaProducer
-  private let time = SystemTime()
+  private let time: any TimeSource
   private let mutex = AsyncMutex()
   private var cursors: [PartitionID: FollowerCursor] = [:]
 
   /// Fences the former writer.
-  init(fencing kafka: KafkaLog) async throws {
-    self.kafka = kafka
+  init(fencing kafka: KafkaLog, time: any TimeSource = SystemTime()) async throws {
+    (self.kafka, self.time) = (kafka, time)
     producer = try await kafka.fence(kafka.leaderTopic)
   }
 

@@ -84,7 +84,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
     (self.logger, self.restart) = (logger, restart)
     id = PeerID(configuration.key.publicKey)
     var loops = EventLoopGroup.Configuration(loops: 1)
-    (loops.name, loops.poolThreads) = ("replication", 2)
+    (loops.name, loops.poolThreads, loops.time) = ("replication", 2, configuration.time)
     group = try EventLoopGroup(loops)
     loop = group.next()
     (electionDue, leaderChanged, hinted) = (AsyncCondition(loop), AsyncCondition(loop), AsyncCondition(loop))

@@ -60,6 +60,7 @@ public struct ReplicatorConfiguration: Sendable {
   public var leadership: Leadership
   public var address: SocketAddress
   public var timing = ReplicationTiming()
+  public var time: any TimeSource = SystemTime()
   /// The bytes per second that a leader sends to a node that is catching up; nil for no limit.
   public var catchUpRate: Int?
   /// Further protocols. Holders of invitations can open them too, so a handler checks its peer against the roster.

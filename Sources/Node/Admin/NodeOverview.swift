@@ -104,6 +104,7 @@ package struct NodeOverview: Codable, Sendable {
           remedy: "commit the positions that `varve log consumers list` lacks; "
             + "then change the topic's retention or cleanup with `varve log topic alter`"))
     }
+    attention += try node.monitor().laggingConsumers
     for found in node.startedLog?.consumers.compactMap(UnfinishedImport.init) ?? [] {
       attention.append(
         Finding(severity: .warning, subject: "topic \(found.topic)", text: found.text, remedy: found.remedy))

@@ -200,7 +200,7 @@ extension OperationCall where Host == OperatedNode {
 extension AdminAPI {
   package convenience init(for node: OperatedNode, logger: Logger, health: HealthComponent? = nil) {
     self.init(
-      on: node.loop, time: SystemTime(), logger: logger, health: health,
+      on: node.loop, time: node.loop.time, logger: logger, health: health,
       auditsReads: node.serving != nil && node.configuration.console.audit == .all, confirm: node.confirm
     ) {
       entry in

@@ -75,7 +75,7 @@ final class SessionStore: Sendable {
       }
     }
     position.withLock { $0 = extent.end }
-    let oldest = features.context.time.wall.seconds - Self.retentionSeconds
+    let oldest = features.context.time.earliest.seconds - Self.retentionSeconds
     sessions.withLock { $0 = $0.filter { $0.value.startedAt > oldest } }
   }
 

@@ -61,7 +61,9 @@ final class WithdrawnTokens: Sendable {
       lost.formUnion(next.present.subtracting(present))
       let now = time.wall.milliseconds
       let atMs = max(now, (next.withdrawn.last?.atMs ?? 0) + 1)
-      next.withdrawn.removeAll { lost.contains($0.digest) || $0.atMs < now - Self.keptMs }
+      next.withdrawn.removeAll {
+        lost.contains($0.digest) || $0.atMs < time.earliest.milliseconds - Self.keptMs
+      }
       next.withdrawn += lost.map { Withdrawal(digest: $0, atMs: atMs) }
       next.present = present
       contents.withLock { $0 = next }

@@ -92,7 +92,7 @@ package final class FeatureScope: Sendable {
   package var context: NodeContext { features.context }
   package var loops: EventLoopGroup { context.loops }
   package var metrics: MetricRegistry { context.metrics }
-  package var time: SystemTime { context.time }
+  package var time: some TimeSource { context.time }
   package var data: FilePath { context.data }
 
   /// False in a command that has started the feature for itself, and has no use for background work.

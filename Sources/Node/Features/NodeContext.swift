@@ -9,7 +9,8 @@ package struct NodeContext: Sendable {
   package let metrics = MetricRegistry()
   package let health = Health()
   package let loops: EventLoopGroup
-  package let time = SystemTime()
+  let clock: NodeClock
+  package var time: some TimeSource { clock }
   /// The data directory; the working directory for a process that has none.
   package let data: FilePath
   private let contributions = LockedValue<[any Sendable]>([])
@@ -17,9 +18,12 @@ package struct NodeContext: Sendable {
   /// Starts logging and the event loops.
   package init(
     logging: LoggingConfiguration, loops: EventLoopGroup.Configuration = .server,
-    data: FilePath = FilePath(".")
+    data: FilePath = FilePath("."), isInCluster: Bool = false
   ) throws {
     logs = try Self.pipeline(logging)
+    clock = NodeClock(isInCluster: isInCluster)
+    var loops = loops
+    loops.time = clock
     self.loops = try EventLoopGroup(loops)
     self.data = data
     _ = ProcessMetrics(registry: metrics)
@@ -39,7 +43,9 @@ package struct NodeContext: Sendable {
     if configuration.runtime.loops > 0 { loops.loops = configuration.runtime.loops }
     loops.poolThreads = configuration.runtime.blockingThreads
     loops.poolQueueLimit = configuration.runtime.blockingQueue
-    try self.init(logging: configuration.log, loops: loops, data: FilePath(configuration.data))
+    try self.init(
+      logging: configuration.log, loops: loops, data: FilePath(configuration.data),
+      isInCluster: configuration.isInCluster)
   }
 
   package func logger(_ module: String) -> Logger { logs.logger(module) }

@@ -77,7 +77,7 @@ private struct Leader: LogLeader {
   let calls: Forwarding<ForwardedCall, ForwardedCall.Outcome>
   let log: EventLog
   let principals: Principals
-  let time: SystemTime
+  let time: any TimeSource
 
   var isThisNode: Bool { calls.isLeading }
 

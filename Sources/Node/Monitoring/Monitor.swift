@@ -1,5 +1,6 @@
 import Core
 import Disk
+import KafkaGateway
 import LibP2P
 import Log
 import LogReplication
@@ -36,6 +37,7 @@ final class Monitor: Sendable {
     /// The shortages of space that were logged, by their subjects.
     var shortages: [String: (severity: NodeOverview.Finding.Severity, time: MonotonicInstant)] = [:]
     var totals: Totals?
+    var lagTrend = LagTrend()
     var workers: [Worker: (processed: Int, perSecond: Double)] = [:]
     var levelsReset: (task: Task<Void, Never>, time: Timestamp)?
   }
@@ -69,6 +71,16 @@ final class Monitor: Sendable {
     scope.metrics.gauge("varve_heap_used_bytes", help: "Memory that is allocated and not yet freed.") {
       monitor.state.withLock { $0.heapBytes }
     }
+    scope.metrics.gauge(
+      "varve_log_consumer_lag",
+      help: "Records between the position of a consumer or a consumer group and the end.",
+      labels: ["kind", "consumer", "topic", "partition"]
+    ) {
+      monitor.largestLags().map { consumer, partition, lag in
+        ([consumer.kind, consumer.name, partition.topic.text, String(partition.index)], Double(lag))
+      }
+    }
+    scope.every(.seconds(30), "consumer-lag") { try await node.blocking { monitor.sampleLags() } }
     ScrubOperations.addMetrics(of: scope.features, node.configuration)
     scope.every(.seconds(30), "release-memory") { try await node.blocking { Allocator.releaseFreeMemory() } }
     scope.onStop { _ in await monitor.save() }
@@ -156,6 +168,29 @@ final class Monitor: Sendable {
     let file = try LocalFileSystem().open(samplesPath, [.write, .create, .truncate])
     try file.write(bytes.readable, at: 0)
     try file.close()
+  }
+
+  // MARK: Consumers
+
+  var laggingConsumers: [NodeOverview.Finding] { state.withLock { $0.lagTrend }.findings }
+
+  /// The limit on series must not hide a consumer that falls behind.
+  private func largestLags() -> [(consumer: ConsumerState, partition: PartitionID, lag: Int)] {
+    guard let log = node.startedLog else { return [] }
+    var all: [(consumer: ConsumerState, partition: PartitionID, lag: Int)] = []
+    for consumer in ConsumerList.inMemory(log, broker: features.started(KafkaFeature.self) ?? nil) {
+      if let partition = consumer.partition, let lag = consumer.lag { all.append((consumer, partition, lag)) }
+    }
+    return Array(all.sorted { $0.lag > $1.lag }.prefix(MetricLimits.seriesMaximum))
+  }
+
+  private func sampleLags() {
+    var lags: [LagTrend.Reader: Int] = [:]
+    // The lag of a snapshot always grows until the next one is taken.
+    for (consumer, partition, lag) in largestLags() where consumer.kind != ConsumerKind.snapshot.rawValue {
+      lags[LagTrend.Reader(kind: consumer.kind, name: consumer.name, partition: partition.description)] = lag
+    }
+    state.withLock { $0.lagTrend.record(lags, at: context.time.monotonic) }
   }
 
   // MARK: Space

@@ -38,7 +38,7 @@ final class ClusterControl: Sendable {
   private let setup: [String: String]
   private let features: Features
   private let logger: Logger
-  private let time = SystemTime()
+  private var time: some TimeSource { features.context.time }
   private let removing = AsyncMutex()
   private let attachment = LockedValue(Attachment())
 
@@ -75,6 +75,8 @@ final class ClusterControl: Sendable {
 
   var isOnKafka: Bool { client == nil }
   var brokers: [HostPort] { features.configuration?.eventLog.kafka.cluster.brokers ?? [] }
+
+  var wrongClocks: [String] { features.started(ClockFeature.self)??.warnings ?? [] }
 
   private var blobs: ClusterBlobStore? { features.context.provided(ClusterBlobStore.self).last }
 
@@ -324,7 +326,7 @@ final class ClusterControl: Sendable {
     // The files are read first, so that an error leaves the roster as it is.
     response.files = try await features.context.loops.pool.perform { [directory, logger] in
       try directory.repair(logger: logger)
-      return try JoinFiles(directory).collect(for: node, now: now)
+      return try JoinFiles(directory).collect(for: node)
     }
     var trial = replicator.status.leadership.roster
     if request.replaces, let old = trial.nodes.first(where: { $0.name == node.name && $0.id != node.id }) {

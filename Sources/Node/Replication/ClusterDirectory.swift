@@ -216,17 +216,17 @@ struct ClusterDirectory: Sendable {
   }
 
   /// Creates an authority for etcd, and the certificate of this node.
-  func createAuthority(named name: String, for node: Roster.Node, now: Timestamp) throws {
-    let authority = try CertificateAuthority(name: name, now: now)
+  func createAuthority(named name: String, for node: Roster.Node) throws {
+    let authority = try CertificateAuthority(name: name)
     try store(ByteBuffer(authority.root.certificate), as: .authority)
     try store(ByteBuffer(authority.root.key.reveal()), as: .authorityKey)
-    for (file, content) in try issueCertificate(for: node, now: now) { try store(content, as: file) }
+    for (file, content) in try issueCertificate(for: node) { try store(content, as: file) }
   }
 
-  func issueCertificate(for node: Roster.Node, now: Timestamp) throws -> [File: ByteBuffer] {
+  func issueCertificate(for node: Roster.Node) throws -> [File: ByteBuffer] {
     let root = CertifiedKey(
       certificate: try read(.authority) { $0 }, key: try read(.authorityKey) { Secret($0) })
-    let issued = try CertificateAuthority(root).issue(name: node.name, hosts: [node.address.host], now: now)
+    let issued = try CertificateAuthority(root).issue(name: node.name, hosts: [node.address.host])
     return [.certificate: ByteBuffer(issued.certificate), .certificateKey: ByteBuffer(issued.key.reveal())]
   }
 

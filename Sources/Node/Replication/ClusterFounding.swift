@@ -221,7 +221,7 @@ struct ClusterFounding: Sendable {
       return try directory.store(value)
     }
     if try files.exists(directory.etcd) { _ = try directory.moveAside([directory.etcd.name]) }
-    try directory.createAuthority(named: roster.name, for: node, now: loop.time.wall)
+    try directory.createAuthority(named: roster.name, for: node)
     let store = try EtcdLeadershipStore(
       cluster: record.cluster, own: node, roster: roster, options, directory: directory, on: loop,
       logger: .disabled)

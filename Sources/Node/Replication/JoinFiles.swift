@@ -44,9 +44,9 @@ struct JoinFiles {
   }
 
   /// A witness never leads, so it gets no secret but its own key for etcd.
-  func collect(for node: Roster.Node, now: Timestamp) throws -> [JoinResponse.File] {
+  func collect(for node: Roster.Node) throws -> [JoinResponse.File] {
     let isOnKafka = try directory.isOnKafka
-    var own = isOnKafka ? [.kafka: ByteBuffer()] : try directory.issueCertificate(for: node, now: now)
+    var own = isOnKafka ? [.kafka: ByteBuffer()] : try directory.issueCertificate(for: node)
     let copied: [ClusterDirectory.File] =
       isOnKafka ? [.secret] : node.isWitness ? [.authority] : [.authority, .authorityKey, .secret]
     for file in copied { own[file] = try directory.contents(of: file) }

@@ -82,6 +82,8 @@ package struct ReplicationFeature: NodeFeature {
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
     options.timing = ReplicationTiming(electionTimeout: configuration.electionTimeout)
     options.handlers = control.handlers
+    options.handlers[ClockComparison.protocolName] = { try await ClockComparison.respond(on: $0) }
+    options.time = scope.time
     if configuration.catchUpRate > 0 { options.catchUpRate = max(configuration.catchUpRate, 1 << 20) }
     let replicator: any Replicator =
       if let log, store == nil {

@@ -188,6 +188,8 @@ package enum ReplicationAPI {
     package let files: String?
     /// The keys and services in which data nodes differ from the leader, so that a failover would change what clients see.
     package let differences: [String]
+    /// A sentence about each node whose clock differs from the time of the cluster.
+    package let wrongClocks: [String]
     /// The reason why the cluster is not complete; nil if all nodes are up, intact and in sync, etcd has all its voters, and no file
     /// depends on one node.
     package let unsettled: String?
@@ -286,7 +288,7 @@ extension ClusterControl {
       differences: roster.dataNodes.flatMap { node -> [String] in
         guard let report, let other = reports[node.name] else { return [] }
         return Self.differences(of: other.setup, from: report.setup).map { "\(node.name) \($0)" }
-      }, unsettled: unsettled)
+      }, wrongClocks: wrongClocks, unsettled: unsettled)
   }
 
   private static func differences(of setup: [String: String], from leader: [String: String]) -> [String] {

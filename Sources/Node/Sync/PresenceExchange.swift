@@ -28,7 +28,7 @@ final class PresenceExchange: Sendable {
 
   private let state = LockedValue(State())
   private let logger: Logger
-  private let time: SystemTime
+  private let time: any TimeSource
 
   /// Call it in the `init` of a feature, before the relay starts.
   init(_ context: NodeContext) {

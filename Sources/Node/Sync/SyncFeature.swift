@@ -264,10 +264,12 @@ struct SyncFeature: NodeFeature {
     let job = PeriodicJob("sync-cleanup", every: Self.maintenanceInterval, after: .zero, time: scope.time)
     await job.run(logger: scope.logger) {
       if scope.time.monotonic >= nextSearch {
-        await garbageCollector?.findOrphans(at: scope.time.wall)
+        await garbageCollector?.findOrphans(at: scope.time.earliest)
         nextSearch = scope.time.monotonic.advanced(by: Self.orphanSearchInterval)
       }
       let expiry = await Result<Void, any Error> {
+        // These commands delete by the time of their events.
+        guard scope.context.clock.isConfirmed else { return }
         try await spaces.submit(.purgeInvitations)
         try await spaces.submit(.sweepActions())
       }

@@ -92,7 +92,7 @@ private final class VolumeMapRecorder: Sendable {
   private var isStopping: Bool { scope.isStopping }
   private var logger: Logger { scope.logger }
   private var health: HealthComponent { scope.health }
-  private var time: SystemTime { scope.time }
+  private var time: some TimeSource { scope.time }
 
   func start(_ server: VolumeServer, on loop: EventLoop) {
     let ticks = loop.spawn { [self] in await tick() }

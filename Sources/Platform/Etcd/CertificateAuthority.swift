@@ -1,7 +1,7 @@
 import COpenSSL
 public import Core
 public import Crypto
-public import Runtime
+import Runtime
 
 /// A certificate with its private key, both in PEM.
 public struct CertifiedKey: Sendable {
@@ -16,20 +16,19 @@ public struct CertifiedKey: Sendable {
 
 /// A private certificate authority with a P-256 key, for mutual TLS between the nodes of one cluster.
 ///
-/// Nothing renews its certificates, and an expired one would stop the cluster. They are therefore valid for as long as the
-/// authority is.
+/// Nothing renews its certificates, and an expired one would stop the cluster. A node with a wrong clock must not lose
+/// etcd either, nor issue a certificate that the others refuse. They are therefore valid at all times.
 public struct CertificateAuthority: Sendable {
-  private static let validDays: Int32 = 36_525
   /// The longest common name that X.509 allows.
   private static let nameCharactersMaximum = 64
 
   /// The authority's own certificate and key. Peers that only verify certificates need no more than the certificate.
   public let root: CertifiedKey
 
-  /// Creates an authority that is valid for 100 years.
-  public init(name: String, now: Timestamp) throws(CryptoError) {
+  /// Creates an authority with a new key.
+  public init(name: String) throws(CryptoError) {
     root = try Self.sign(
-      name: name, unit: "authority", by: nil, now: now,
+      name: name, unit: "authority", by: nil,
       extensions: [
         (NID_basic_constraints, "critical,CA:TRUE,pathlen:0"), (NID_key_usage, "critical,keyCertSign"),
         (NID_subject_key_identifier, "hash"),
@@ -45,7 +44,7 @@ public struct CertificateAuthority: Sendable {
   /// Creates a key, and a certificate that is valid for both a server and a client.
   ///
   /// - Parameter hosts: the host names and IP addresses under which clients reach the server.
-  public func issue(name: String, hosts: [String], now: Timestamp) throws(CryptoError) -> CertifiedKey {
+  public func issue(name: String, hosts: [String]) throws(CryptoError) -> CertifiedKey {
     var extensions = [
       (NID_basic_constraints, "critical,CA:FALSE"), (NID_key_usage, "critical,digitalSignature"),
       (NID_ext_key_usage, "serverAuth,clientAuth"), (NID_subject_key_identifier, "hash"),
@@ -54,7 +53,7 @@ public struct CertificateAuthority: Sendable {
     if !hosts.isEmpty {
       extensions.append((NID_subject_alt_name, try hosts.map(Self.alternativeName).joined(separator: ",")))
     }
-    return try Self.sign(name: name, unit: "node", by: try Issuer(root), now: now, extensions: extensions)
+    return try Self.sign(name: name, unit: "node", by: try Issuer(root), extensions: extensions)
   }
 
   private static func alternativeName(_ host: String) throws(CryptoError) -> String {
@@ -68,7 +67,7 @@ public struct CertificateAuthority: Sendable {
 
   /// Creates a key and its certificate, which is self-signed if there is no issuer.
   private static func sign(
-    name: String, unit: String, by issuer: Issuer?, now: Timestamp, extensions: [(Int32, String)]
+    name: String, unit: String, by issuer: Issuer?, extensions: [(Int32, String)]
   ) throws(CryptoError) -> CertifiedKey {
     let key = try generateKey()
     defer { EVP_PKEY_free(key) }
@@ -79,17 +78,15 @@ public struct CertificateAuthority: Sendable {
     let subject = X509_get_subject_name(certificate)
     let commonName = String(String.UnicodeScalarView(name.unicodeScalars.prefix(nameCharactersMaximum)))
     let serial = UInt64.random(in: 1...UInt64.max)
-    let seconds = Int(now.seconds)
     guard X509_set_version(certificate, Int(X509_VERSION_3)) == 1,
       ASN1_INTEGER_set_uint64(X509_get_serialNumber(certificate), serial) == 1,
       X509_NAME_add_entry_by_txt(subject, "OU", MBSTRING_UTF8, unit, -1, -1, 0) == 1,
       X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_UTF8, commonName, -1, -1, 0) == 1,
       X509_set_issuer_name(certificate, X509_get_subject_name(issuer?.certificate ?? certificate)) == 1,
       X509_set_pubkey(certificate, key) == 1,
-      // Validity begins a day ago, because the clock of another node may be behind.
-      ASN1_TIME_adj(X509_getm_notBefore(certificate), seconds, -1, 0) != nil,
-      issuer.map({ X509_set1_notAfter(certificate, X509_get0_notAfter($0.certificate)) == 1 })
-        ?? (ASN1_TIME_adj(X509_getm_notAfter(certificate), seconds, validDays, 0) != nil)
+      ASN1_TIME_set_string_X509(X509_getm_notBefore(certificate), "19700101000000Z") == 1,
+      // RFC 5280 gives this value to certificates that do not expire.
+      ASN1_TIME_set_string_X509(X509_getm_notAfter(certificate), "99991231235959Z") == 1
     else { throw failure("fill in the certificate of \(Quoting.quoted(name))") }
 
     var context = X509V3_CTX()

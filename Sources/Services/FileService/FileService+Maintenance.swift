@@ -133,7 +133,7 @@ extension FileService {
     let givesWay =
       configuration.isLogShortOfSpace() && chunks.disks.contains { $0.isFull(for: Self.logShortageBytes) }
     let kept = givesWay ? .zero : configuration.deletedFilesKept
-    let until = time.wall.milliseconds - Int64(kept.wholeNanoseconds / 1_000_000)
+    let until = (givesWay ? time.wall : time.earliest).milliseconds - Int64(kept.wholeNanoseconds / 1_000_000)
     do {
       try await expireNames(until: until)
       while case let files = try await closedDeletedFiles(until: until), !files.isEmpty, !Task.isCancelled {

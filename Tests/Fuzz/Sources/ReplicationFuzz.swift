@@ -73,6 +73,11 @@ let membershipFuzz = FuzzTarget(name: "membership") { bytes in
     { _ = try ControlRequest(serializedBytes: $0).refusalAsUnknown?.failure },
     { _ = try ControlResponse(serializedBytes: $0).refusal.failure },
     readStoredFiles,
+    {
+      let reading = try ClockResponse(serializedBytes: $0).reading(at: MonotonicInstant(nanoseconds: 1 << 50))
+      var time = ClusterTime(own: 0, stored: nil)
+      if let reading { time.compare(own: 0, with: [reading], nodes: 3) }
+    },
   ]
   // A refusal is a valid outcome.
   try? readers[Int(first) % readers.count](message)

@@ -15,12 +15,12 @@ import Testing
       (["-purpose", "sslclient", "-verify_ip", "192.0.2.7"], 0, true),
       (["-verify_ip", "2001:db8::7"], 0, true),
       (["-verify_hostname", "db2.example"], 0, false),
-      ([], -23, true), ([], -25, false), ([], 99 * 365 * 24, true),
+      ([], -57 * 365 * 24, true), ([], 200 * 365 * 24, true),
     ] as [([String], Int64, Bool)])
   func opensslVerifiesCertificates(options: [String], hoursLater: Int64, isValid: Bool) async throws {
-    let root = try CertificateAuthority(name: "prod", now: now).root
+    let root = try CertificateAuthority(name: "prod").root
     let issued = try CertificateAuthority(root).issue(
-      name: String(repeating: "é", count: 100), hosts: ["db1.example", "192.0.2.7", "2001:db8::7"], now: now)
+      name: String(repeating: "é", count: 100), hosts: ["db1.example", "192.0.2.7", "2001:db8::7"])
     let arguments = ["verify", "-x509_strict", "-attime", "\(now.seconds + hoursLater * 3600)"] + options
     let ending = try await blocking {
       let folder = try TemporaryFolder()
@@ -35,13 +35,13 @@ import Testing
 
   @Test(arguments: ["", "a,DNS:b", "*.example", "a b", "[::1]"]) func refusesInvalidHosts(host: String) throws
   {
-    let authority = try CertificateAuthority(name: "prod", now: now)
-    #expect(throws: CryptoError.self) { try authority.issue(name: "a", hosts: [host], now: now) }
+    let authority = try CertificateAuthority(name: "prod")
+    #expect(throws: CryptoError.self) { try authority.issue(name: "a", hosts: [host]) }
   }
 
   @Test func loadsOnlyAnAuthorityWithItsOwnKey() throws {
-    let authority = try CertificateAuthority(name: "prod", now: now)
-    let issued = try authority.issue(name: "a", hosts: [], now: now)
+    let authority = try CertificateAuthority(name: "prod")
+    let issued = try authority.issue(name: "a", hosts: [])
     let invalid = [
       issued, CertifiedKey(certificate: authority.root.certificate, key: issued.key),
       CertifiedKey(certificate: "", key: authority.root.key),

@@ -60,7 +60,7 @@ import Testing
       let settings = try fixture.settings("a")
       try await fixture.start(settings)
       let client = try await fixture.connect(to: settings)
-      let other = try CertificateAuthority(name: "test", now: SystemTime().wall)
+      let other = try CertificateAuthority(name: "test")
       let foreign = try fixture.settings("foreign", signedBy: other)
       let anonymous = TLSClientConfiguration(trust: .authorities(file: settings.authorityFile))
       for tls in [foreign.clientTLS, anonymous, nil] {

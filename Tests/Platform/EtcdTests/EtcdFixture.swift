@@ -44,7 +44,7 @@ final class EtcdFixture {
     self.program = program
     self.loop = loop
     folder = try TemporaryFolder()
-    authority = try CertificateAuthority(name: "test", now: SystemTime().wall)
+    authority = try CertificateAuthority(name: "test")
     try Data(authority.root.certificate.utf8).write(to: folder.url("authority.pem"))
   }
 
@@ -63,7 +63,7 @@ final class EtcdFixture {
     throws
     -> EtcdServerSettings
   {
-    let issued = try (other ?? authority).issue(name: name, hosts: [host], now: SystemTime().wall)
+    let issued = try (other ?? authority).issue(name: name, hosts: [host])
     try Data(issued.certificate.utf8).write(to: folder.url("\(name).pem"))
     try Data(issued.key.reveal().utf8).write(to: folder.url("\(name).key"))
     var settings = EtcdServerSettings(

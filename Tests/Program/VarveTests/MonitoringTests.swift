@@ -74,3 +74,23 @@ import Testing
     }
   }
 }
+
+@Suite struct LagTrendTests {
+  /// The lags are those of every five minutes.
+  @Test(
+    arguments: [
+      (Array(1...16), true), (Array(1...15), false), (Array(repeating: 5000, count: 30), false),
+      (Array(1...16) + [0], false), ((1...30).map { $0.isMultiple(of: 3) ? 0 : $0 }, false),
+    ] as [([Int], Bool)])
+  func onlyALagThatKeepsGrowingIsReported(lags: [Int], isReported: Bool) {
+    var (trend, now) = (LagTrend(), MonotonicInstant(nanoseconds: 0))
+    let readers = ["t-0", "t-1"].map { LagTrend.Reader(kind: "group", name: "billing", partition: $0) }
+    for lag in lags {
+      trend.record([readers[0]: lag, readers[1]: lag], at: now)
+      now = now.advanced(by: .seconds(300))
+    }
+    #expect(trend.findings.map(\.subject) == (isReported ? ["group billing"] : []))
+    trend.record([:], at: now)
+    #expect(trend.findings.isEmpty)
+  }
+}

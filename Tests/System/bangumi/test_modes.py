@@ -4,13 +4,11 @@ The rows are those of database.py, or those of --bangumi-sample.
 """
 
 import random
-import struct
 import time
-from pathlib import Path
 
 import pytest
 
-from ..harness import run
+from ..harness.clock import WrongClock
 from ..harness.postgres import Postgres
 from .checks import check_reads, check_writes
 from .servers import APIServer, BangumiNode, Client
@@ -21,24 +19,20 @@ INTERNAL_IDS = {"varve_row", "prsn_clt_id", "idx_clt_id"}
 MALFORMED = ["0", "-1", "a", "4294967296", "%00", "'%20OR%201=1--", "%F0%9F%98%80", "1e3", "%E6%B1%89", "99999999"]
 
 
-class Clock:
-    """A wall clock for processes with `env`. It stands still, so that a change gets the same time in both servers."""
+class Clock(WrongClock):
+    """A wall clock that stands still, so that a change gets the same time in both servers."""
 
     # Some changes share their second and others do not. Both cases matter to the order of lists.
     SECONDS_PER_CHANGE = 0.25
 
     def __init__(self, folder):
-        self.file, self.now = folder / "clock", int(time.time())
-        self.env = {"LD_PRELOAD": folder / "clock.so", "CLOCK_FILE": self.file}
-        run(["clang", "-shared", "-fPIC", "-o", folder / "clock.so", Path(__file__).with_name("clock.c")])
-        self.file.touch()
+        super().__init__(folder, is_stopped=True)
+        self.now = int(time.time())
         self.advance()
 
     def advance(self):
         self.now += self.SECONDS_PER_CHANGE
-        # The processes have mapped the file, so it must not be truncated.
-        with open(self.file, "r+b") as file:
-            file.write(struct.pack("l", int(self.now)))
+        self.set(int(self.now))
 
 
 class TwinClient(Client):
@@ -216,7 +210,9 @@ def compare_responses(folder, database, long, pytestconfig):
             dump.write_bytes(database.fill().dump())
         node.import_dumps(dump)
         clock = Clock(folder)
-        client = TwinClient(APIServer(folder / "server.log", database, **clock.env).start(), node.start(env=clock.env), clock)
+        client = TwinClient(
+            APIServer(folder / "server.log", database, **clock.environment).start(), node.start(env=clock.environment), clock
+        )
         if not option.bangumi_sample:
             check_reads(client)
             check_writes(client, sql)

@@ -321,13 +321,15 @@ class KafkaClients {
   // Transactions
 
   static void transactions() throws Exception {
-    try (var producer = producer("transactional.id", "writer"); var newer = producer("transactional.id", "writer")) {
+    try (var producer = producer("transactional.id", "writer"); var newer = producer("transactional.id", "writer"); var admin = admin()) {
       producer.initTransactions();
       for (String value : List.of("first", "aborted", "second")) {
         producer.beginTransaction();
         producer.send(new ProducerRecord<>("transactions", value)).get();
         if (value.equals("aborted")) producer.abortTransaction(); else producer.commitTransaction();
       }
+      // In version 2 of the protocol, each transaction raises the epoch.
+      equal(admin.describeTransactions(List.of("writer")).description("writer").get().producerEpoch(), 3);
       producer.beginTransaction();
       producer.send(new ProducerRecord<>("transactions", "fenced")).get();
       newer.initTransactions();

@@ -15,6 +15,7 @@ from .sweep import DoesNotFit, Gateway, ServerFault, new_name
 FORMATS = {"int8": ">b", "int16": ">h", "error": ">h", "int32": ">i", "int64": ">q", "bool": ">?"}
 UNKNOWN_SERVER_ERROR, STORAGE_ERROR = -1, 56
 TOPIC_RESOURCE, GZIP, TRANSACTIONAL = 2, 1, 16
+CONCURRENT_TRANSACTIONS = 51
 
 
 class Call:
@@ -194,6 +195,9 @@ class Kafka(Gateway):
         """Sends a valid request that prepares another."""
         request = Coder(CALLS[name], version).fill(CALLS[name].request, values)
         response, errors = self.exchange(name, version, request, PATIENCE)
+        if errors == [CONCURRENT_TRANSACTIONS]:
+            # The producer has continued on another connection.
+            response, errors = self.exchange(name, version, request, PATIENCE)
         assert not errors, f"{name} got {errors}"
         return response
 

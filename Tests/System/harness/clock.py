@@ -2,8 +2,11 @@
 
 import contextlib
 import glob
+import struct
 import time
 from pathlib import Path
+
+from .process import ROOT, run
 
 
 class Clock:
@@ -40,3 +43,19 @@ class Clock:
         draft = self.file.with_suffix(".new")
         draft.write_text(f"+{self.ahead}" + (f" x{self.speed}" if self.speed != 1 else ""))
         draft.replace(self.file)
+
+
+class WrongClock:
+    """The wall clock of a server that is started with `environment`. Unlike `Clock`, it lets no time pass."""
+
+    def __init__(self, folder, is_stopped=False):
+        self.file, library = folder / "wall-clock", folder / "wall_clock.so"
+        run(["clang", "-shared", "-fPIC", *["-DSTOPPED"] * is_stopped, "-o", library, ROOT / "Tests/System/clients/wall_clock.c"])
+        self.file.write_bytes(bytes(8))
+        self.environment = {"LD_PRELOAD": library, "WALL_CLOCK_FILE": self.file}
+
+    def set(self, seconds):
+        """Sets how far the clock is ahead, or the time of a stopped one. A running server follows at once."""
+        # The servers have mapped the file, so it must not be truncated.
+        with self.file.open("r+b") as file:
+            file.write(struct.pack("q", seconds))

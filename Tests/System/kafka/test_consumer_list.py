@@ -22,6 +22,7 @@ def test_groups_are_listed_with_their_lag_beside_a_node_and_without_it(folder):
         consumer.commit(offsets=[TopicPartition("orders", 0, 1)], asynchronous=False)
         consumer.close()
         assert positions(node) == [("group", "billing", 1, 2)]
+        assert node.metrics()['varve_log_consumer_lag{kind="group",consumer="billing",topic="orders",partition="0"}'] == 2
         assert "billing" in node.run("log", "topic", "describe", "orders").stdout
         runs = 'varve_periodic_job_runs_total{name="kafka-transactions"}'
         node.wait_until("a run of the periodic job", lambda: node.metrics().get(runs, 0) > 0)

@@ -44,6 +44,7 @@ CASES = [
     ("NoLeader", "varve_cluster_has_leader", 0, 1, {}),
     ("NodeSlow", "varve_cluster_node_slow,node=n2", 1, 0, {}),
     ("ReplicaOutOfSync", "varve_cluster_in_sync_replicas", 2, 3, CLUSTER),
+    ("ClockWrong", "varve_cluster_clock_offset_seconds,node=n2", -6, 5, {}),
     ("PartitionStopped", "varve_log_partition_stopped", 1, 0, {}),
     ("PartitionDamaged", "varve_log_partition_damaged", 1, "_", {}),
     ("SlowDisk", "varve_log_sync_seconds_bucket,le=0.066", "0+978", "0+980", SYNCS),

@@ -27,7 +27,7 @@ struct OfferedCalls: Sendable {
   private init() {
     // librdkafka before 2.11.1 compresses only for brokers that announce Produce from version 0 on.
     offers[ProduceRequest.call.key] = Offer(
-      call: ProduceRequest.call, versions: 3...11, announced: 0...11,
+      call: ProduceRequest.call, versions: 3...12, announced: 0...12,
       operations: .init(topic: .append, transactionalID: .append), respond: nil)
     offer(4...18, .init(topic: .read)) { (broker, request: FetchRequest, context) in
       await broker.fetch(request, context)
@@ -95,10 +95,10 @@ struct OfferedCalls: Sendable {
       (broker, request: AddOffsetsToTxnRequest, context) in
       await broker.addOffsetsToTransaction(request, context)
     }
-    offer(0...4, .init(transactionalID: .append)) { (broker, request: EndTxnRequest, context) in
+    offer(0...5, .init(transactionalID: .append)) { (broker, request: EndTxnRequest, context) in
       await broker.endTransaction(request, context)
     }
-    offer(0...4, .init(topic: .read, group: .read, transactionalID: .append)) {
+    offer(0...5, .init(topic: .read, group: .read, transactionalID: .append)) {
       (broker, request: TxnOffsetCommitRequest, context) in
       await broker.commitOffsetsInTransaction(request, context)
     }

@@ -141,7 +141,7 @@ public final class ResourceOwners: Sendable {
 
   func owner(ofKey key: String) -> String? {
     guard let lease = state.withLock({ $0.leases[key] }) else { return nil }
-    return lease.renewedAt > time.wall.milliseconds - Self.leaseMs ? lease.user : nil
+    return lease.renewedAt > time.earliest.milliseconds - Self.leaseMs ? lease.user : nil
   }
 
   /// Begins or renews a lease.
@@ -150,7 +150,8 @@ public final class ResourceOwners: Sendable {
     let log: EventLog? = state.withLock { state in
       if let lease = state.leases[key], lease.user == user, lease.renewedAt > now - Self.dayMs { return nil }
       if state.prunedAt < now - Self.dayMs {
-        for (key, lease) in state.leases where lease.renewedAt <= now - Self.leaseMs { state.remove(key) }
+        let expired = time.earliest.milliseconds - Self.leaseMs
+        for (key, lease) in state.leases where lease.renewedAt <= expired { state.remove(key) }
         state.prunedAt = now
       }
       // A lease that cannot be stored now is due for renewal, so that its first use after the topic has opened stores it.

@@ -400,6 +400,10 @@ final class PartitionWriter {
     try removeMarker()
     try old.close()
     segment = nil
+    if isReplicated, old.index.latestTimestamp ?? -1 < 0 {
+      // Records without timestamps expire by the time of their file, which the kernel has taken from this machine's clock.
+      try directory.files.open(directory.log(old.base), .write).setModified(shared.time.wall)
+    }
     // Outside a cluster, a write may be under way that has not reported its first batches yet.
     if !isReplicated { writtenEnd = base }
     try recordSynced()

@@ -103,7 +103,7 @@ final class SegmentRebuild: @unchecked Sendable {
     let last = isShort ? try RecordBatch(read: [], before: next) : nil
     try await partition.onPool { [self] () throws(FileError) in
       if let last { try append(last) }
-      try output.finish()
+      try output.finish(at: partition.shared.time.wall)
       if isSparse { try partition.table.announceCompaction(before: next) }
       if gaps != own.gaps { try gaps.store(in: directory) }
       for path in [directory.index(base), directory.timeIndex(base)] where try directory.files.exists(path) {

@@ -434,7 +434,7 @@ extension Partition {
       let latest = settings.retentionAge == nil ? nil : try table.latestTimestamp(of: segment)
       segments.append(AgedSegment(info: info, latest: latest))
     }
-    let plan = RetentionPlan(segments, settings, now: shared.time.wall.milliseconds, lowestPosition: nil)
+    let plan = RetentionPlan(segments, settings, now: shared.time.earliest.milliseconds, lowestPosition: nil)
     return zip(plan.expired, segments.dropFirst()).map { ($1.info.base, $0.bytes) }
   }
 

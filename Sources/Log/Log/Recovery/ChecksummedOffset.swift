@@ -1,14 +1,14 @@
-import Core
-import Disk
+package import Core
+package import Disk
 
 /// The format of files that hold one offset: a magic number, the offset in 64 bits, and the CRC-32C of both,
 /// big-endian.
-enum ChecksummedOffset {
+package enum ChecksummedOffset {
   static let byteCount = 16
   /// Above the size of any valid file.
   private static let bytesMaximum = 4096
 
-  static func encode(_ offset: Int64, magic: UInt32) -> ByteBuffer {
+  package static func encode(_ offset: Int64, magic: UInt32) -> ByteBuffer {
     var bytes = ByteBuffer(capacity: byteCount)
     bytes.append(bigEndian: magic)
     bytes.append(bigEndian: offset)
@@ -29,7 +29,7 @@ enum ChecksummedOffset {
     }
   }
 
-  static func load(
+  package static func load(
     _ path: FilePath, magic: UInt32, from files: any FileSystem
   ) throws(FileError) -> OffsetFileContent {
     do {

@@ -43,8 +43,8 @@ final class ReplicaState: Sendable {
   let catalogue: LockedValue<Catalogue>
   /// Held while committed records of the internal topic are applied.
   let applying = AsyncMutex()
-  /// The topics' settings and the consumers' positions have all changes from before this time, in milliseconds since 1970.
-  let confirmedAt = LockedValue<Int64?>(nil)
+  /// The topics' settings and the consumers' positions have all changes from before this time.
+  let confirmedAt = LockedValue<MonotonicInstant?>(nil)
   let shortage = LockedValue<SpaceShortage?>(nil)
   let delegate = LockedValue<(any ReplicationDelegate)?>(nil)
 
@@ -146,7 +146,7 @@ extension EventLog {
   /// Lets retention and compaction run up to the present. A node that is out of contact would otherwise remove records that the
   /// cluster has decided to keep, and later count as having them.
   public func confirmSettings() async throws(LogError) {
-    let now = shared.time.wall.milliseconds
+    let now = shared.time.monotonic
     try await passBarrier()
     try await applyCommitted()
     replicaState.confirmedAt.withLock { $0 = now }
@@ -154,12 +154,11 @@ extension EventLog {
 
   /// The time by which records count as expired, in milliseconds since 1970; nil if the settings may be outdated.
   var maintenanceTime: Int64? {
-    let now = shared.time.wall.milliseconds
+    let now = shared.time.earliest.milliseconds
     guard let replica = shared.replica else { return now }
-    guard let confirmed = replica.confirmedAt.withLock({ $0 }),
-      Duration.milliseconds(now - confirmed) < Self.confirmationInterval * 3
-    else { return nil }
-    return min(confirmed, now)
+    guard let confirmed = replica.confirmedAt.withLock({ $0 }) else { return nil }
+    let age = shared.time.monotonic.since(confirmed)
+    return age < Self.confirmationInterval * 3 ? now - age.boundedMilliseconds : nil
   }
 
   /// Accepts appends from now on. All records must be committed. A log never becomes a follower again before it is reopened.

@@ -82,7 +82,7 @@ extension EventLog {
     }
     let part = maintain(partition) { history throws(LogError) in
       let retention = PartitionRetention(
-        table: partition.table, settings: settings, now: now ?? shared.time.wall.milliseconds,
+        table: partition.table, settings: settings, now: now ?? shared.time.earliest.milliseconds,
         lowest: lowestPosition(in: partition), force: force, shouldStop: { self.mustStop(partition) },
         onDelete: { partition.metrics.deletedBytes.increment(by: UInt64($0)) })
       do throws(FileError) { return try retention.run(&history) } catch { throw .file(error) }
@@ -118,12 +118,18 @@ extension EventLog {
     _ partition: Partition, isRequested: Bool, now: Int64? = nil
   ) -> Result<CompactionReport.Part, LogError>? {
     if isComplete(partition) { return nil }
+    let now = now ?? shared.time.earliest.milliseconds
+    var settings = partition.settings
+    // The horizon that a tombstone gets must count from the present, even if `now` is far behind it.
+    settings.tombstoneRetention += .seconds(max(0, shared.time.wall.milliseconds - now) / 1000)
     let part = maintain(partition) { history throws(LogError) in
       try PartitionCompaction(
-        table: partition.table, settings: partition.settings, now: now ?? shared.time.wall.milliseconds,
+        table: partition.table, settings: settings, now: now,
         lowest: lowestPosition(in: partition), producers: partition.queue.withLock { $0.producers },
         keysMaximum: configuration.compactionKeysMaximum, isRequested: isRequested,
-        replicaLimit: compactionLimit(of: partition), shouldStop: { self.mustStop(partition) },
+        replicaLimit: compactionLimit(of: partition),
+        clusterTime: shared.replica == nil ? nil : shared.time.wall,
+        shouldStop: { self.mustStop(partition) },
         runShortJobs: { self.shared.scheduler.runShortJobs() },
         onReplace: { partition.metrics.compactedBytes.increment(by: UInt64($0)) }
       ).run(&history)
@@ -277,24 +283,6 @@ extension EventLog {
       self?.partitions.filter { $0.damage != nil }.prefix(MetricLimits.seriesMaximum).map {
         ([$0.id.topic.text, String($0.id.index)], 1)
       } ?? []
-    }
-    registry.gauge(
-      "varve_log_consumer_lag", help: "Records between a consumer's position and the end.",
-      labels: ["consumer", "topic", "partition"]
-    ) { [weak self] in self?.lags() ?? [] }
-  }
-
-  private func lags() -> [(labels: [String], value: Double)] {
-    consumers.prefix(MetricLimits.seriesMaximum).compactMap { position in
-      do throws(LogError) {
-        return (
-          [position.name.text, position.partition.topic.text, String(position.partition.index)],
-          Double(try lag(of: position))
-        )
-      } catch {
-        // The partition was deleted in the meantime.
-        return nil
-      }
     }
   }
 }

@@ -1,6 +1,7 @@
 import Core
 import Crypto
 import Disk
+import Runtime
 
 /// A compaction pass over one partition. It reads the latest offset of each key from the new records, and
 /// then rewrites all segments up to there that contain outdated records. It runs on the caller's thread, so
@@ -18,6 +19,8 @@ struct PartitionCompaction {
   var isRequested = false
   /// Nil outside a cluster. Otherwise segments with records from this offset on are left alone.
   var replicaLimit: Int64?
+  /// The time of the cluster; nil outside one.
+  var clusterTime: Timestamp?
   /// Checked regularly; true ends the pass early.
   var shouldStop: () -> Bool = { false }
   /// Called between segments, to run other jobs.
@@ -248,7 +251,7 @@ struct PartitionCompaction {
         do throws(FileError) { try cleaned.append(kept) } catch { throw .file(error) }
       }
     }
-    do throws(FileError) { try cleaned.finish() } catch { throw .file(error) }
+    do throws(FileError) { try cleaned.finish(at: clusterTime) } catch { throw .file(error) }
     return SegmentReplacement(
       range: group.range, others: group.segments.dropFirst().map(\.base), bytes: cleaned.bytes,
       index: cleaned.index)
@@ -308,9 +311,11 @@ struct CleanedSegment: ~Copyable {
   }
 
   /// Completes and syncs the file, though not its name.
-  mutating func finish() throws(FileError) {
+  mutating func finish(at time: Timestamp?) throws(FileError) {
     try flush()
     index.seal()
+    // Records without timestamps expire by the time of their file.
+    if let time { try file.setModified(time) }
     try file.sync()
     try file.close()
   }

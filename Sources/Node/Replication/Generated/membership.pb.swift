@@ -451,3 +451,21 @@ struct Varve_Membership_V1_SnapshotPart: Protobuf.Message {
     .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._sha256)),
   ])
 }
+
+/// Sent as soon as the stream is open. Times are in nanoseconds since 1970.
+struct Varve_Membership_V1_ClockResponse: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  /// The clock of the node's machine, without any correction.
+  var clock: Int64 = 0
+
+  /// A time that the node knows to have passed; 0 if it knows none.
+  var earliest: Int64 = 0
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.membership.v1.ClockResponse", [
+    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.clock)),
+    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.earliest)),
+  ])
+}

@@ -84,6 +84,9 @@ public protocol TimeSource: Sendable {
   var monotonic: MonotonicInstant { get }
   /// The wall clock, for people and protocols. It may jump.
   var wall: Timestamp { get }
+  /// A time that has certainly passed. Whatever deletes data because of its age goes by this time. It is before `wall` while a
+  /// source has doubts about its clock.
+  var earliest: Timestamp { get }
   /// True for a clock that moves only when told to. To sleep by such a clock, do not use the kernel's timers
   /// but wait for `onMove`.
   var isManual: Bool { get }
@@ -93,6 +96,8 @@ public protocol TimeSource: Sendable {
 }
 
 extension TimeSource {
+  public var earliest: Timestamp { wall }
+
   public var isManual: Bool { false }
 
   public func onMove(_ body: @escaping @Sendable () -> Void) {}

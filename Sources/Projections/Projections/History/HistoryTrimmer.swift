@@ -59,7 +59,7 @@ public struct HistoryTrimmer: Sendable {
   }
 
   private func firstOffset(youngerThan age: Duration) async throws -> LogOffset {
-    let time = engine.time.wall.milliseconds - Int64(age / .milliseconds(1))
+    let time = engine.time.earliest.milliseconds - Int64(age / .milliseconds(1))
     return try await log.events.offset(notBefore: max(0, time), in: id)
   }
 

@@ -118,6 +118,7 @@ enum ClusterPage {
     if let failure = status.kafka?.failure {
       warnings.append("This node cannot use the Kafka cluster: \(prose: failure).")
     }
+    for clock in status.wrongClocks { warnings.append("Check the time synchronization: \(prose: clock).") }
     return warnings + status.differences.map { "\($0). A failover would change what clients see." }
   }
 

@@ -19,6 +19,30 @@ import Testing
     return try RecordBatch(validating: encodedBatch([Record(value: value)])).compressed(.zstd).bytes
   }
 
+  @Test func onlyTheFirstBatchAddsItsPartitionToATransaction() async throws {
+    try await KafkaNode.with { node in
+      try await node.createTopic("t")
+      try await node.connect { client in
+        let producer = try await client.call(
+          InitProducerIdRequest { ($0.transactionalID, $0.transactionTimeoutMs) = ("x", 900_000) }, 0)
+        let steps: [(version: Int16, sequence: Int32, KafkaError)] = [
+          (11, 0, .invalidTransactionState), (12, 1, .outOfOrderSequenceNumber), (12, 0, .none),
+          (12, 1, .none),
+        ]
+        for (version, sequence, error) in steps {
+          let records = batch("\(sequence)") {
+            ($0.producerID, $0.producerEpoch, $0.baseSequence) = (producer.producerID, 0, sequence)
+            $0.attributes.isTransactional = true
+          }
+          var request = ProduceRequest("t", records)
+          request.transactionalID = "x"
+          #expect(try await client.call(request, version).result.errorCode == error)
+        }
+      }
+      #expect(try node.values("t") == ["0", "1"])
+    }
+  }
+
   // MARK: Acknowledgements
 
   @Test func appendsWithoutAcknowledgementHaveNoResponse() async throws {

@@ -16,6 +16,7 @@ final class CoordinatorFixture {
   struct Producer: Equatable {
     var id: Int64
     var epoch: Int16
+    var version = TransactionCoordinator.Version.one(0)
   }
 
   let time: ManualTime
@@ -94,7 +95,7 @@ final class CoordinatorFixture {
       $0.transactionTimeoutMs = timeoutMs
       ($0.producerID, $0.producerEpoch) = (former?.id ?? -1, former?.epoch ?? -1)
     }
-    return await transactions.initProducer(request, id: id, user: nil).map {
+    return await transactions.initProducer(request, id: id, user: nil, on: 0).map {
       Producer(id: $0.producerID, epoch: $0.epoch)
     }
   }
@@ -102,7 +103,7 @@ final class CoordinatorFixture {
   func add(_ index: Int32, of topic: String = "t", _ producer: Producer) async -> KafkaError? {
     await transactions.add(
       [TopicPartition(topic: topic, partition: index)], to: "id", producerID: producer.id,
-      epoch: producer.epoch)
+      epoch: producer.epoch, producer.version)
   }
 
   func append(_ text: String, to index: Int, _ producer: Producer) async throws -> KafkaError? {
@@ -116,7 +117,9 @@ final class CoordinatorFixture {
   }
 
   func end(committing: Bool, _ producer: Producer) async -> KafkaError? {
-    await transactions.end("id", producerID: producer.id, epoch: producer.epoch, committing: committing)
+    await transactions.end(
+      "id", producerID: producer.id, epoch: producer.epoch, committing: committing, producer.version
+    ).refusal
   }
 
   /// Commits the offset of a group in a partition of `t`, at once or in a producer's transaction.

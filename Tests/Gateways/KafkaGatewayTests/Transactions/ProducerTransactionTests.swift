@@ -75,6 +75,17 @@ import Testing
     #expect((restored.startedAt, restored.updatedAt) == (state.startedAt, state.updatedAt))
   }
 
+  @Test func offsetsThatWereRepeatedOrGivenUpAreNotAdmittedLater() {
+    var connections = ProducerConnections(initializedOn: 0)
+    let repeated = [1, 2, 2, 1, 2].map { connections.admitOffsets(on: $0) }
+    #expect(repeated == [true, false, true, false, true])
+    let givenUp = [
+      connections.admitAddition(on: 0, ofOffsets: true), connections.admitEnd(on: 0),
+      connections.admitOffsets(on: 2),
+    ]
+    #expect(givenUp == [true, true, false])
+  }
+
   @Test func statesThatNoCoordinatorWritesAreRefused() {
     let changes: [(inout TransactionLogValue) -> Void] = [
       { $0.status = 6 }, { $0.producerID = -1 }, { $0.producerEpoch = -1 },

@@ -18,6 +18,10 @@ import Testing
     case reinitialize
     /// Another instance of the producer starts. The former one makes the following calls.
     case rival
+    /// The following calls arrive on this connection, or in version 2 of the protocol.
+    case use(TransactionCoordinator.Version)
+    /// The following calls have this epoch.
+    case epoch(Int16)
     case timeout
     case restart
   }
@@ -40,6 +44,8 @@ import Testing
     .abort(.producerFenced),
   ]
   private static let invalid = KafkaError.invalidTransactionState
+  private static let again = KafkaError.concurrentTransactions
+  private static let openInVersion2 = [Step.use(.two)] + open
 
   private static let scenarios = [
     Scenario("an open transaction is hidden", open, gives: [], .ongoing),
@@ -68,16 +74,56 @@ import Testing
       .completeCommit),
     Scenario("a timeout aborts and fences", open + [.timeout] + fenced, gives: [], .completeAbort),
     Scenario(
-      "a transaction goes on after a restart", open + [.restart, .append("c", to: 1), .commit()],
+      "a transaction goes on after a restart",
+      open + [.restart, .append("c", to: 1), .commit(again), .commit()],
       gives: ["a", "b", "c"], .completeCommit),
     Scenario("a timeout after a restart", open + [.restart, .timeout], gives: [], .completeAbort),
     Scenario(
-      "an outcome survives a restart", open + [.commit(), .restart, .commit(), .abort(invalid)],
+      "an outcome survives a restart",
+      open + [.commit(), .restart, .commit(again), .commit(), .abort(invalid)],
       gives: ["a", "b"],
       .completeCommit),
   ]
 
-  @Test(arguments: scenarios)
+  private static let lateRequests = [
+    Scenario(
+      "a late commit on a replaced connection",
+      open + [
+        .use(.one(1)), .commit(again), .commit(), .add(0), .append("c", to: 0), .use(.one(0)), .commit(again),
+        .use(.one(1)), .abort(),
+      ],
+      gives: ["a", "b"], .completeAbort),
+    Scenario(
+      "a late abort behind another request, on a connection that was never seen",
+      open + [.use(.one(1)), .add(0, again), .abort(again), .use(.one(0)), .commit()], gives: ["a", "b"],
+      .completeCommit),
+    Scenario(
+      "a late partition opens no transaction", open + [.commit(), .use(.one(1)), .add(0, again)],
+      gives: ["a", "b"], .completeCommit),
+    Scenario(
+      "version 2 fences the requests of the last transaction",
+      openInVersion2 + [.commit(), .epoch(1), .add(0), .append("d", to: 0), .epoch(0)] + fenced,
+      gives: ["a", "b"], .ongoing),
+    Scenario(
+      "version 2 recognizes a repeated commit after a restart",
+      openInVersion2 + [.commit(), .restart, .commit(), .abort(invalid), .epoch(1), .commit(invalid)],
+      gives: ["a", "b"], .completeCommit),
+    Scenario(
+      "version 2 aborts a transaction whose first batch is late",
+      [.use(.two), .commit(invalid), .abort(), .abort(), .add(0, .producerFenced)], gives: [], .completeAbort),
+    Scenario(
+      "version 2 goes on after a timeout",
+      openInVersion2 + [
+        .timeout, .commit(.producerFenced), .abort(), .epoch(1), .add(0), .append("c", to: 0), .commit(),
+      ],
+      gives: ["c"], .completeCommit),
+    Scenario(
+      "version 2 does not take a rival's commit for its own",
+      [.reinitialize, .add(0), .commit(), .use(.two), .epoch(0), .commit(.producerFenced)], gives: [],
+      .completeCommit),
+  ]
+
+  @Test(arguments: scenarios + lateRequests)
   func readersSeeWhatWasCommitted(_ scenario: Scenario) async throws {
     try await CoordinatorFixture.with { fixture in
       try await run(scenario.steps, fixture)
@@ -99,6 +145,8 @@ import Testing
       case .abort(let error): #expect(await fixture.end(committing: false, producer) == error, "\(step)")
       case .reinitialize: producer = try await fixture.initProducer().get()
       case .rival: _ = try await fixture.initProducer().get()
+      case .use(let version): producer.version = version
+      case .epoch(let epoch): producer.epoch = epoch
       case .timeout:
         fixture.time.advance(by: .milliseconds(CoordinatorFixture.timeoutMs))
         try await fixture.wait { fixture.state?.status == .completeAbort }
@@ -170,6 +218,27 @@ import Testing
     }
   }
 
+  @Test func theCommitInTheLastEpochGivesANewProducerID() async throws {
+    try await CoordinatorFixture.with { fixture in
+      var producer = try await fixture.initProducer().get()
+      (producer.epoch, producer.version) = (.max - 1, .two)
+      var stored = try #require(fixture.state).stored
+      stored.producerEpoch = producer.epoch
+      try await fixture.restart { try await store(ProducerTransaction(id: "id", stored), in: fixture) }
+      #expect(await fixture.add(0, producer) == nil)
+      #expect(try await fixture.append("a", to: 0, producer) == nil)
+      for _ in ["the commit", "its repetition"] {
+        let next = try await fixture.transactions.end(
+          "id", producerID: producer.id, epoch: producer.epoch, committing: true, .two
+        ).get()
+        try await fixture.restart()
+        #expect(
+          next.producerID != producer.id && next.producerID == fixture.state?.producerID && next.epoch == 0)
+      }
+      #expect(try fixture.isStable() && fixture.committed() == ["a"])
+    }
+  }
+
   @Test func aTransactionThatTheCoordinatorHasLostIsAborted() async throws {
     try await CoordinatorFixture.with { fixture in
       try await run(Self.open, fixture)
@@ -198,6 +267,7 @@ import Testing
       let groups = fixture.broker.groups
       #expect(
         groups.offsets(of: "g").values.map(\.offset) == [1] && groups.unstableOffsets(of: "g").count == 1)
+      if restarts { #expect(await fixture.end(committing: committing, producer) == Self.again) }
       #expect(await fixture.end(committing: committing, producer) == nil)
       #expect(groups.offsets(of: "g").values.map(\.offset) == [committing ? 2 : 1])
       #expect(groups.unstableOffsets(of: "g").isEmpty)

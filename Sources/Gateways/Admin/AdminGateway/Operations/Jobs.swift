@@ -207,7 +207,7 @@ public final class JobTable: Sendable {
   }
 
   private func prune(_ entries: inout [Entry]) {
-    let oldest = Int(time.wall.seconds) - Self.keptDays * 86_400
+    let oldest = Int(time.earliest.seconds) - Self.keptDays * 86_400
     entries.removeAll { $0.call == nil && Int(($0.job.endedAt ?? $0.job.startedAt).seconds) < oldest }
     let ended = entries.indices.filter { entries[$0].call == nil }
     if let index = ended.dropLast(Self.unabridgedMaximum).last {

@@ -150,7 +150,7 @@ extension FileRequest {
         let upload = Upload(parsing: stored), upload.user == PercentEncoding.encode(user.name)
       else { throw HTTPError.notFound("no such upload") }
       let content = try await files.find(staged.contentName, in: staged.directory, as: .root)
-      if staging.expiry(of: content ?? record) <= server.time.wall {
+      if staging.expiry(of: content ?? record) <= server.time.earliest {
         throw HTTPError.notFound("the upload has expired")
       }
       if content == nil,

@@ -112,7 +112,7 @@ struct StagingDirectory: Sendable {
           guard let last = try await files.find(staged.contentName, in: directory, as: .root) ?? record
           else { return }
           let isInterrupted = record == nil && last.created < started
-          if isInterrupted || expiry(of: last) <= time.wall { try await remove(staged) }
+          if isInterrupted || expiry(of: last) <= time.earliest { try await remove(staged) }
         }
       }
     } catch {

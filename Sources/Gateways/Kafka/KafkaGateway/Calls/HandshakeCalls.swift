@@ -13,7 +13,20 @@ extension KafkaBroker {
     if !request.clientSoftwareName.isEmpty {
       context.session.software = "\(request.clientSoftwareName) \(request.clientSoftwareVersion)"
     }
-    return ApiVersionsResponse { $0.calls = OfferedCalls.all.ranges }
+    return ApiVersionsResponse {
+      $0.calls = OfferedCalls.all.ranges
+      // Clients use version 2 of the transaction protocol only if it is a finalized feature.
+      let name = "transaction.version"
+      $0.supportedFeatures = [
+        ApiVersionsResponse.SupportedFeature { ($0.name, $0.minVersion, $0.maxVersion) = (name, 1, 2) }
+      ]
+      $0.finalizedFeatures = [
+        ApiVersionsResponse.FinalizedFeature {
+          ($0.name, $0.minVersionLevel, $0.maxVersionLevel) = (name, 2, 2)
+        }
+      ]
+      $0.finalizedFeaturesEpoch = 1
+    }
   }
 
   func saslHandshake(_ request: SaslHandshakeRequest, _ context: CallContext) -> SaslHandshakeResponse {

@@ -4,6 +4,9 @@ import Log
 import Runtime
 
 extension KafkaBroker {
+  /// From this version of Produce on, a batch adds its partition to its transaction.
+  private static let addingVersion: Int16 = 12
+
   /// Queues the records of a request for the disk. `produce` completes when all are durable or refused.
   func produce(_ request: ProduceRequest, into produce: PendingProduce, _ context: CallContext) async {
     var denied = request.transactionalID.flatMap { id in
@@ -15,6 +18,9 @@ extension KafkaBroker {
     // The producers of transactions are not known yet, and those that the coordinator has lost are about to be aborted.
     if !hasCoordinators { denied = CallFailure(LogError.notLeader) }
     let isAcknowledged = [-1, 0, 1].contains(request.acks)
+    if denied == nil, context.version >= Self.addingVersion, let id = request.transactionalID {
+      denied = await addPartitions(of: request, to: id, context)
+    }
     for (topicIndex, topic) in request.topics.enumerated() {
       let found = self.topic(topic.name, id: topic.topicID, context)
       for (partitionIndex, partition) in topic.partitions.enumerated() {
@@ -36,15 +42,44 @@ extension KafkaBroker {
         case .success(let target):
           await append(
             partition.records, of: request.transactionalID, to: target, needsReplicas: request.acks == -1,
-            position, produce, context.session)
+            position, produce, context)
         }
       }
     }
   }
 
+  /// Adds the partitions that get their first batch of a transaction, all with one sync.
+  ///
+  /// A later batch adds nothing. If the first one was refused, a partition that does not know the producer would accept the later
+  /// one, and then take the repetition of the first for a duplicate.
+  private func addPartitions(of request: ProduceRequest, to id: String, _ context: CallContext) async
+    -> CallFailure?
+  {
+    var partitions: Set<TopicPartition> = []
+    var first: RecordBatchHeader?
+    for topic in request.topics where !Self.internalTopics.contains(topic.name) {
+      for sent in topic.partitions {
+        // The append reports what is wrong with the others.
+        guard let records = sent.records, let header = try? RecordBatchHeader(parsing: records.readable),
+          header.attributes.isTransactional, header.baseSequence == 0,
+          case .success = partition(sent.partition, of: self.topic(topic.name, context))
+        else { continue }
+        partitions.insert(TopicPartition(topic: topic.name, partition: sent.partition))
+        first = first ?? header
+      }
+    }
+    guard let first,
+      let error = await addImplicitly(
+        partitions, to: id, producerID: first.producerID, epoch: first.producerEpoch, context)
+    else { return nil }
+    let isFinal = [.invalidProducerEpoch, .invalidProducerIDMapping, .policyViolation].contains(error)
+    return isFinal
+      ? CallFailure(error) : CallFailure(.storageError, "the transaction cannot be stored at present")
+  }
+
   private func append(
     _ records: ByteBuffer?, of transactionalID: String?, to partition: Partition, needsReplicas: Bool,
-    _ position: PendingProduce.Position, _ produce: PendingProduce, _ session: ClientSession
+    _ position: PendingProduce.Position, _ produce: PendingProduce, _ context: CallContext
   ) async {
     let settings = partition.settings
     let appendTime = settings.timestampType == .appendTime ? time.wall.milliseconds : nil
@@ -61,12 +96,12 @@ extension KafkaBroker {
     let header = admitted.batch.header
     // The coordinator checks the producers of transactional batches.
     if header.producerID >= 0 && !header.attributes.isTransactional,
-      let denial = await session.rights.claim(producerID: header.producerID, in: partition.id.topic)
+      let denial = await context.rights.claim(producerID: header.producerID, in: partition.id.topic)
     {
       let error: KafkaError = denial == .ownersUnknown ? .storageError : .clusterAuthorizationFailed
       return produce.refuse(position, CallFailure(error, denial.description))
     }
-    let loop = session.loop
+    let loop = context.session.loop
     while true {
       let enqueue = {
         partition.enqueue(admitted) { result in
@@ -89,6 +124,10 @@ extension KafkaBroker {
           epoch: header.producerEpoch, enqueue)
         switch result {
         case .success(let made): attempt = made
+        case .failure(let failure)
+        where failure.error == .invalidTransactionState && context.version >= Self.addingVersion:
+          return produce.refuse(
+            position, CallFailure(.outOfOrderSequenceNumber, "the first batch of the transaction is missing"))
         case .failure(let failure): return produce.refuse(position, failure)
         }
       } else {

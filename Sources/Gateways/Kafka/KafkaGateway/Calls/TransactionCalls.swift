@@ -27,7 +27,9 @@ extension KafkaBroker {
     if let error = refusal(transactionalID: id, context) {
       return InitProducerIdResponse { $0.errorCode = error }
     }
-    switch await transactions.initProducer(request, id: id, user: context.rights.account) {
+    switch await transactions.initProducer(
+      request, id: id, user: context.rights.account, on: context.session.id)
+    {
     case .success(let producer):
       await context.rights.claim(.transactionalID(id))
       return InitProducerIdResponse {
@@ -68,7 +70,8 @@ extension KafkaBroker {
       refused = [:]
     } else if refused.isEmpty {
       let failure = await transactions.add(
-        partitions, to: request.transactionalID, producerID: request.producerID, epoch: request.producerEpoch)
+        partitions, to: request.transactionalID, producerID: request.producerID, epoch: request.producerEpoch,
+        .one(context.session.id))
       if failure == nil { await context.rights.claim(.transactionalID(request.transactionalID)) }
       error = Self.error(failure, context)
     }
@@ -97,8 +100,17 @@ extension KafkaBroker {
     }
     let failure = await transactions.add(
       [offsetsPartition(of: request.groupID)], to: request.transactionalID, producerID: request.producerID,
-      epoch: request.producerEpoch)
+      epoch: request.producerEpoch, .one(context.session.id))
     return AddOffsetsToTxnResponse { $0.errorCode = Self.error(failure, context) }
+  }
+
+  /// In version 2 of the transaction protocol, the first write to a partition adds it to the transaction. Nil on success.
+  func addImplicitly(
+    _ partitions: Set<TopicPartition>, to id: String, producerID: Int64, epoch: Int16, _ context: CallContext
+  ) async -> KafkaError? {
+    let error = await transactions.add(partitions, to: id, producerID: producerID, epoch: epoch, .two)
+    if error == nil { await context.rights.claim(.transactionalID(id)) }
+    return error == .producerFenced ? .invalidProducerEpoch : error
   }
 
   private func offsetsPartition(of group: String) -> TopicPartition {
@@ -119,6 +131,14 @@ extension KafkaBroker {
         request.groupID, memberID: request.memberID, instanceID: request.groupInstanceID,
         generation: request.generationID, request.topics.partitions)
     }
+    if error == .none && context.version >= 5 {
+      error =
+        await addImplicitly(
+          [offsetsPartition(of: request.groupID)], to: request.transactionalID,
+          producerID: request.producerID,
+          epoch: request.producerEpoch, context) ?? .none
+      if error == .concurrentTransactions { error = .coordinatorLoadInProgress }
+    }
     let outcome = await commit(request.topics, of: request.groupID, unless: error, context) { commits in
       await groups.commit(
         commits, of: request.groupID, user: context.rights.account, producerID: request.producerID,
@@ -126,7 +146,7 @@ extension KafkaBroker {
       ) { partition, batch in
         await transactions.append(
           batch, to: partition, of: request.transactionalID, producerID: request.producerID,
-          epoch: request.producerEpoch)
+          epoch: request.producerEpoch, on: context.session.id)
       }
     }
     return TxnOffsetCommitResponse {
@@ -148,10 +168,13 @@ extension KafkaBroker {
     if let error = refusal(transactionalID: request.transactionalID, context) {
       return EndTxnResponse { $0.errorCode = error }
     }
-    let failure = await transactions.end(
+    let result = await transactions.end(
       request.transactionalID, producerID: request.producerID, epoch: request.producerEpoch,
-      committing: request.committed)
-    return EndTxnResponse { $0.errorCode = Self.error(failure, context) }
+      committing: request.committed, context.version >= 5 ? .two : .one(context.session.id))
+    switch result {
+    case .success(let next): return EndTxnResponse { ($0.producerID, $0.producerEpoch) = next }
+    case .failure(let failure): return EndTxnResponse { $0.errorCode = Self.error(failure.error, context) }
+    }
   }
 
   // MARK: Administration

@@ -7,6 +7,7 @@ import Runtime
 ///
 /// `@unchecked Sendable`: used on the connection's event loop only.
 final class ClientSession: @unchecked Sendable {
+  let id = ProducerConnections.ID.random(in: .min ... .max)
   let loop: EventLoop
   let requests: RequestQueue
   /// The address of the client, as admin clients show it.

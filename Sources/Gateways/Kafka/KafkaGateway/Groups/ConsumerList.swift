@@ -43,21 +43,34 @@ public enum ConsumerList {
   ///
   /// - Parameter broker: nil if the Kafka port is off. The groups' offsets are then read from their topic, as on a follower.
   public static func read(_ log: EventLog, broker: KafkaBroker?) async throws -> [ConsumerState] {
-    var (offsets, groups) = (CommittedOffsets(), [String: Membership]())
     if let broker, broker.hasCoordinators {
-      let coordinator = broker.groups
-      if let failure = coordinator.failure { throw failure }
-      coordinator.state.withLock { state in
-        offsets = state.offsets
-        groups = state.groups.mapValues { ($0.state.rawValue, $0.members.count) }
-        for (id, group) in state.consumerGroups { groups[id] = (group.stateName, group.members.count) }
-      }
-    } else if let topic = log.unsortedTopics.first(where: { $0.name.text == GroupStorage.topicName }) {
+      if let failure = broker.groups.failure { throw failure }
+      return inMemory(log, broker: broker)
+    }
+    var offsets = CommittedOffsets()
+    if let topic = log.unsortedTopics.first(where: { $0.name.text == GroupStorage.topicName }) {
       for partition in topic.partitions {
         var subscription = try await partition.subscribe(from: .beginning, options: readerOptions)
         while let batch = try await subscription.nextIfAny() { try offsets.replay(batch) }
       }
     }
+    return list(log, offsets, [:])
+  }
+
+  /// The consumers of an open log, and the groups if this node coordinates them. It reads no records.
+  public static func inMemory(_ log: EventLog, broker: KafkaBroker?) -> [ConsumerState] {
+    var (offsets, groups) = (CommittedOffsets(), [String: Membership]())
+    broker?.groups.state.withLock { state in
+      offsets = state.offsets
+      groups = state.groups.mapValues { ($0.state.rawValue, $0.members.count) }
+      for (id, group) in state.consumerGroups { groups[id] = (group.stateName, group.members.count) }
+    }
+    return list(log, offsets, groups)
+  }
+
+  private static func list(_ log: EventLog, _ offsets: CommittedOffsets, _ groups: [String: Membership])
+    -> [ConsumerState]
+  {
     let topics = log.unsortedTopics.map { TopicDescription(name: $0.name, id: $0.id, settings: $0.settings) }
     return list(log.consumers, offsets, groups, topics) { id, _ in try log.partition(id).extent() }
   }

@@ -424,7 +424,7 @@ final class GroupCoordinator: Sendable {
 
   /// Deletes the offsets of groups that have had no members and commits for a week.
   func deleteExpiredOffsets() async {
-    let oldest = time.wall.milliseconds - Self.offsetRetentionMilliseconds
+    let oldest = time.earliest.milliseconds - Self.offsetRetentionMilliseconds
     let expired = state.withLock { state in
       state.groups.values.filter { group in
         guard group.isEmpty, state.emptySince[group.id] ?? .max < oldest else { return false }

@@ -33,6 +33,10 @@ struct ProducerTransaction: Sendable {
   private(set) var partitions: Set<TopicPartition> = []
   private(set) var startedAt: Int64 = -1
   private(set) var updatedAt: Int64
+  /// The producer ID of the last transaction, if its end has raised the epoch and no other transaction has begun.
+  private var previousProducerID: Int64?
+  /// Set if the markers of the decided transaction take the last epoch of the producer ID.
+  private var nextProducerID: Int64?
 
   init(id: String, producerID: Int64, timeoutMs: Int32, now: Int64) {
     self.id = id
@@ -50,27 +54,18 @@ struct ProducerTransaction: Sendable {
 
   // MARK: Producers
 
-  /// The highest epoch in use. Then the producer gets a new id.
+  /// The highest epoch that a producer gets, which leaves one for markers. Then the producer gets a new id.
   private static let epochMaximum = Int16.max - 1
 
   /// Gives the transactional id to a new instance of its producer, and fences the former one. No transaction is open.
   mutating func begin(newProducerID: Int64, timeoutMs: Int32, now: Int64) {
-    fence(newProducerID: newProducerID)
+    (producerID, epoch) = epoch < Self.epochMaximum ? (producerID, epoch + 1) : (newProducerID, 0)
+    previousProducerID = nil
     self.timeoutMs = timeoutMs
     status = .empty
     partitions = []
     startedAt = -1
     updatedAt = now
-  }
-
-  /// Raises the epoch, so that the former instance of the producer is refused.
-  mutating func fence(newProducerID: Int64) {
-    if epoch >= Self.epochMaximum {
-      producerID = newProducerID
-      epoch = 0
-    } else {
-      epoch += 1
-    }
   }
 
   /// The error for a request of a producer.
@@ -93,6 +88,7 @@ struct ProducerTransaction: Sendable {
       status = .ongoing
       partitions = []
       startedAt = now
+      previousProducerID = nil
     }
     partitions.formUnion(added)
     updatedAt = now
@@ -107,6 +103,7 @@ struct ProducerTransaction: Sendable {
     case refused(KafkaError)
   }
 
+  /// In version 1 of the protocol, where all transactions of a producer have the same epoch.
   func end(committing: Bool) -> End {
     switch status {
     case .ongoing: .decide
@@ -114,6 +111,29 @@ struct ProducerTransaction: Sendable {
     case .completeAbort, .prepareAbort: committing ? .refused(.invalidTransactionState) : .done
     case .empty: .refused(.invalidTransactionState)
     }
+  }
+
+  /// In version 2 of the protocol (KIP-890), where each end raises the epoch. A repeated request has the epoch before, and a late
+  /// one is fenced.
+  func end(committing: Bool, producerID: Int64, epoch: Int16) -> End {
+    let previousEpoch = previousProducerID == self.producerID ? self.epoch - 1 : Self.epochMaximum
+    if producerID == previousProducerID && epoch == previousEpoch {
+      guard committing == (status == .prepareCommit || status == .completeCommit) else {
+        // A producer that commits an aborted transaction has exceeded its timeout.
+        return .refused(committing ? .producerFenced : .invalidTransactionState)
+      }
+      return isDecided ? .refused(.concurrentTransactions) : .done
+    }
+    if let error = validate(producerID: producerID, epoch: epoch) { return .refused(error) }
+    if isDecided { return .refused(.concurrentTransactions) }
+    // An abort needs no open transaction: the batch that would have opened it may be on its way, and has to be fenced.
+    return status == .ongoing || !committing ? .decide : .refused(.invalidTransactionState)
+  }
+
+  /// Raises the epoch for the markers of a transaction, so that all later requests of that transaction are refused.
+  mutating func raiseEpoch(newProducerID: Int64) {
+    (previousProducerID, epoch) = (producerID, min(epoch, Self.epochMaximum) + 1)
+    if epoch > Self.epochMaximum { nextProducerID = newProducerID }
   }
 
   mutating func decide(committing: Bool, now: Int64) {
@@ -127,6 +147,7 @@ struct ProducerTransaction: Sendable {
   /// - Parameter foundEpoch: the highest epoch of those records; the state may have lost that too.
   mutating func abandon(foundIn found: Set<TopicPartition>, foundEpoch: Int16, now: Int64) {
     epoch = min(max(epoch, foundEpoch), Self.epochMaximum) + 1
+    previousProducerID = nil
     if status == .prepareCommit { return }
     partitions.formUnion(found)
     decide(committing: false, now: now)
@@ -135,6 +156,7 @@ struct ProducerTransaction: Sendable {
   /// Records that all partitions have their markers.
   mutating func complete(now: Int64) {
     status = status == .prepareCommit ? .completeCommit : .completeAbort
+    if let next = nextProducerID.take() { (producerID, epoch) = (next, 0) }
     partitions = []
     updatedAt = now
   }
@@ -156,6 +178,7 @@ struct ProducerTransaction: Sendable {
   var stored: TransactionLogValue {
     TransactionLogValue {
       $0.producerID = producerID
+      ($0.previousProducerID, $0.nextProducerID) = (previousProducerID, nextProducerID)
       $0.producerEpoch = epoch
       $0.timeoutMs = timeoutMs
       $0.status = status.rawValue
@@ -177,11 +200,13 @@ struct ProducerTransaction: Sendable {
   /// Nil for a state that this version does not know, or that no coordinator can have written.
   init?(id: String, _ stored: TransactionLogValue) {
     guard let status = Status(rawValue: stored.status), stored.producerID >= 0, stored.producerEpoch >= 0,
+      stored.nextProducerID ?? 0 >= 0,
       (stored.partitions ?? []).allSatisfy({ $0.partitionIDs.allSatisfy { $0 >= 0 } })
     else { return nil }
     self.id = id
     self.status = status
     producerID = stored.producerID
+    (previousProducerID, nextProducerID) = (stored.previousProducerID, stored.nextProducerID)
     epoch = stored.producerEpoch
     timeoutMs = stored.timeoutMs
     updatedAt = stored.lastUpdateTimestamp

@@ -13,11 +13,20 @@ final class TransactionCoordinator: Sendable {
   private static let timeoutMaximumMs: Int32 = 900_000
   private static let checkInterval = Duration.seconds(1)
 
+  /// The version of the transaction protocol in a request, which decides how a late request is recognized.
+  enum Version: Equatable {
+    /// By its connection.
+    case one(ProducerConnections.ID)
+    /// By its epoch.
+    case two
+  }
+
   /// The producer of a transactional id. Its requests are handled one after the other.
   final class Producer: Sendable {
     let mutex = AsyncMutex()
     /// Appends to the partitions of a transaction happen under this lock, so that none follows the end marker.
     let state: LockedValue<ProducerTransaction>
+    let connections = LockedValue(ProducerConnections())
     /// The partitions that have the marker of the decided transaction already.
     let marked = LockedValue<Set<TopicPartition>>([])
     /// Changed under the mutex. It keeps the size of the largest transaction, so that the next ones never lack memory.
@@ -102,7 +111,7 @@ final class TransactionCoordinator: Sendable {
 
   /// Gives a transactional id to a producer. An open transaction of a former instance is aborted.
   func initProducer(
-    _ request: InitProducerIdRequest, id: String, user: String?
+    _ request: InitProducerIdRequest, id: String, user: String?, on connection: ProducerConnections.ID
   ) async -> Result<(producerID: Int64, epoch: Int16), CallFailure> {
     if id.isEmpty { return .failure(CallFailure(.invalidRequest)) }
     guard (1...Self.timeoutMaximumMs).contains(request.transactionTimeoutMs) else {
@@ -124,7 +133,7 @@ final class TransactionCoordinator: Sendable {
     await producer.mutex.lock()
     defer { producer.mutex.unlock() }
     let state = producer.state.withLock { $0 }
-    if isNew { return await store(state, of: producer) }
+    if isNew { return await begin(state, of: producer, on: connection) }
     if request.producerID >= 0 {
       // The client repeats a request whose response was lost, or recovers from an error.
       if request.producerID == state.producerID && request.producerEpoch == state.epoch - 1
@@ -136,25 +145,30 @@ final class TransactionCoordinator: Sendable {
         return .failure(CallFailure(error))
       }
     }
-    if let failure = await finish(producer, committing: false, fencing: true) { return .failure(failure) }
+    if let failure = await fence(producer) { return .failure(failure) }
     var next = producer.state.withLock { $0 }
     next.begin(newProducerID: Self.newProducerID, timeoutMs: request.transactionTimeoutMs, now: now)
-    return await store(next, of: producer)
+    return await begin(next, of: producer, on: connection)
   }
 
   /// No id is assigned twice, whatever node assigns it and whatever a restart or a failover has lost: it is one of more than 2^62. None
   /// is among those that `varve log import` and bridges take.
   static var newProducerID: Int64 { Int64.random(in: 1 << 40..<ReservedNames.producerIDs.lowerBound) }
 
-  private func store(
-    _ state: ProducerTransaction, of producer: Producer
+  private func begin(
+    _ state: ProducerTransaction, of producer: Producer, on connection: ProducerConnections.ID
   ) async -> Result<(producerID: Int64, epoch: Int16), CallFailure> {
     if let failure = await store(state) { return .failure(failure) }
-    let formerID = producer.state.withLock { $0.producerID }
-    if formerID != state.producerID { owners.removeTransactional(formerID) }
-    owners.addTransactional(state.producerID)
-    producer.state.withLock { $0 = state }
+    publish(state, of: producer)
+    producer.connections.withLock { $0 = ProducerConnections(initializedOn: connection) }
     return .success((state.producerID, state.epoch))
+  }
+
+  /// Replaces the state by one that may have another producer ID.
+  private func publish(_ state: ProducerTransaction, of producer: Producer) {
+    owners.addTransactional(state.producerID)
+    let formerID = producer.state.withLock { exchange(&$0, with: state).producerID }
+    if formerID != state.producerID { owners.removeTransactional(formerID) }
   }
 
   private func producer(_ id: String) -> Producer? { producers.withLock { $0[id] } }
@@ -163,17 +177,20 @@ final class TransactionCoordinator: Sendable {
 
   /// Adds partitions to a transaction, and begins it if none is open. Nil on success.
   func add(
-    _ partitions: Set<TopicPartition>, to id: String, producerID: Int64, epoch: Int16
+    _ partitions: Set<TopicPartition>, to id: String, producerID: Int64, epoch: Int16, _ version: Version
   ) async -> KafkaError? {
     guard let producer = producer(id) else { return .invalidProducerIDMapping }
     await producer.mutex.lock()
     defer { producer.mutex.unlock() }
     var state = producer.state.withLock { $0 }
     if let error = state.validate(producerID: producerID, epoch: epoch) { return error }
-    switch state.status {
-    case .prepareCommit, .prepareAbort: return .concurrentTransactions
-    case .empty, .ongoing, .completeCommit, .completeAbort: break
+    if case .one(let connection) = version {
+      let hasOffsets = partitions.contains { $0.topic == GroupStorage.topicName }
+      guard producer.connections.withLock({ $0.admitAddition(on: connection, ofOffsets: hasOffsets) }) else {
+        return .concurrentTransactions
+      }
     }
+    if state.isDecided { return .concurrentTransactions }
     guard state.add(partitions, now: time.wall.milliseconds) else { return nil }
     let growth = state.byteCount - producer.memory.bytes
     if growth > 0 {
@@ -188,25 +205,45 @@ final class TransactionCoordinator: Sendable {
     return nil
   }
 
-  /// Commits or aborts a transaction. Nil on success.
-  func end(_ id: String, producerID: Int64, epoch: Int16, committing: Bool) async -> KafkaError? {
-    guard let producer = producer(id) else { return .invalidProducerIDMapping }
+  /// Commits or aborts a transaction, and returns the producer ID and the epoch for the next one.
+  func end(
+    _ id: String, producerID: Int64, epoch: Int16, committing: Bool, _ version: Version
+  ) async -> Result<(producerID: Int64, epoch: Int16), CallFailure> {
+    guard let producer = producer(id) else { return .failure(CallFailure(.invalidProducerIDMapping)) }
     await producer.mutex.lock()
     defer { producer.mutex.unlock() }
     let state = producer.state.withLock { $0 }
-    if let error = state.validate(producerID: producerID, epoch: epoch) { return error }
-    switch state.end(committing: committing) {
-    case .done: return nil
-    case .refused(let error): return error
-    case .decide: return await finish(producer, committing: committing, fencing: false)?.error
+    let step: ProducerTransaction.End
+    switch version {
+    case .one(let connection):
+      if let error = state.validate(producerID: producerID, epoch: epoch) {
+        return .failure(CallFailure(error))
+      }
+      let isCurrent = producer.connections.withLock { $0.admitEnd(on: connection) }
+      step = isCurrent ? state.end(committing: committing) : .refused(.concurrentTransactions)
+    case .two: step = state.end(committing: committing, producerID: producerID, epoch: epoch)
     }
+    switch step {
+    case .done: break
+    case .refused(let error): return .failure(CallFailure(error))
+    case .decide:
+      if let failure = await decide(producer, committing: committing, raisingEpoch: version == .two) {
+        // The outcome is open again.
+        producer.state.withLock { $0 = state }
+        return .failure(failure)
+      }
+      if let failure = await complete(producer) { return .failure(failure) }
+    }
+    return .success(producer.state.withLock { ($0.producerID, $0.epoch) })
   }
 
   /// Runs an append of a transaction, if its partition belongs to it.
   ///
+  /// - Parameter connection: that of a request with offsets, which have no sequence numbers.
   /// - Returns: the error of a producer whose transaction is not open.
   func append<Output>(
-    to partition: TopicPartition, of id: String, producerID: Int64, epoch: Int16, _ append: () -> Output
+    to partition: TopicPartition, of id: String, producerID: Int64, epoch: Int16,
+    on connection: ProducerConnections.ID? = nil, _ append: () -> Output
   ) -> Result<Output, CallFailure> {
     guard let producer = producer(id) else { return .failure(CallFailure(.invalidProducerIDMapping)) }
     return producer.state.withLock { state in
@@ -215,13 +252,17 @@ final class TransactionCoordinator: Sendable {
       guard state.status == .ongoing && state.partitions.contains(partition) else {
         return .failure(CallFailure(.invalidTransactionState, "the partition is in no open transaction"))
       }
+      if let connection, !producer.connections.withLock({ $0.admitOffsets(on: connection) }) {
+        return .failure(CallFailure(.coordinatorLoadInProgress))
+      }
       return .success(append())
     }
   }
 
   /// Appends a batch of a transaction and waits until it is durable.
   func append(
-    _ batch: RecordBatch, to partition: Partition, of id: String, producerID: Int64, epoch: Int16
+    _ batch: RecordBatch, to partition: Partition, of id: String, producerID: Int64, epoch: Int16,
+    on connection: ProducerConnections.ID? = nil
   ) async -> Result<AppendReceipt, CallFailure> {
     let target = TopicPartition(topic: partition.id.topic.text, partition: Int32(partition.id.index))
     let admitted: AdmittedBatch
@@ -231,7 +272,7 @@ final class TransactionCoordinator: Sendable {
     do throws(CallFailure) {
       while true {
         let result: Result<AppendReceipt, CallFailure>? = await suspend { waiter in
-          let attempt = append(to: target, of: id, producerID: producerID, epoch: epoch) {
+          let attempt = append(to: target, of: id, producerID: producerID, epoch: epoch, on: connection) {
             partition.enqueue(admitted) {
               waiter.resume(returning: $0.mapError { CallFailure(coordinating: $0) })
             }
@@ -254,26 +295,31 @@ final class TransactionCoordinator: Sendable {
     }
   }
 
-  /// Ends an open transaction, or one whose outcome is decided. The caller holds the producer's mutex.
-  ///
-  /// - Parameter fencing: raises the epoch first, so that the producer cannot go on.
-  private func finish(_ producer: Producer, committing: Bool, fencing: Bool) async -> CallFailure? {
-    var state = producer.state.withLock { $0 }
-    if state.status == .ongoing {
-      if fencing { state.fence(newProducerID: state.producerID) }
+  // MARK: Ending, with the producer's mutex held
+
+  /// Stores the outcome of a transaction. No append can follow, even if that fails.
+  private func decide(_ producer: Producer, committing: Bool, raisingEpoch: Bool) async -> CallFailure? {
+    let decided = producer.state.withLock { state in
+      if raisingEpoch { state.raiseEpoch(newProducerID: Self.newProducerID) }
       state.decide(committing: committing, now: time.wall.milliseconds)
-      let decided = state
-      // From here on no append can follow.
-      let before = producer.state.withLock { current in
-        defer { current = decided }
-        return current
-      }
-      if let failure = await store(decided) {
-        // The outcome is open again, but the epoch stays.
-        if !fencing { producer.state.withLock { $0 = before } }
-        return failure
-      }
+      return state
     }
+    return await store(decided)
+  }
+
+  /// Aborts an open transaction so that its producer cannot go on with it, or completes a decided one.
+  private func fence(_ producer: Producer) async -> CallFailure? {
+    if producer.state.withLock({ $0.status == .ongoing }),
+      let failure = await decide(producer, committing: false, raisingEpoch: true)
+    {
+      return failure
+    }
+    return await complete(producer)
+  }
+
+  /// Carries out the outcome of a transaction, if it is decided.
+  private func complete(_ producer: Producer) async -> CallFailure? {
+    var state = producer.state.withLock { $0 }
     guard state.isDecided else { return nil }
     // The outcome holds. If a partition cannot take its marker now, the timer tries again.
     guard await writeMarkers(of: state, producer) else {
@@ -282,10 +328,9 @@ final class TransactionCoordinator: Sendable {
     }
     state.complete(now: time.wall.milliseconds)
     producer.marked.withLock { $0 = [] }
-    let completed = state
-    producer.state.withLock { $0 = completed }
+    publish(state, of: producer)
     // Without this record, a restart writes the markers again, which changes nothing.
-    return await store(completed, durability: .written)
+    return await store(state, durability: .written)
   }
 
   // MARK: Markers
@@ -341,16 +386,16 @@ final class TransactionCoordinator: Sendable {
     let now = time.wall.milliseconds
     for (id, producer) in producers.withLock({ $0 }) {
       let state = producer.state.withLock { $0 }
-      if state.hasExpired(now: now) {
+      if state.hasExpired(now: time.earliest.milliseconds) {
         await forget(id, producer)
       } else if state.hasTimedOut(now: now) || state.isDecided {
         await producer.mutex.lock()
         let current = producer.state.withLock { $0 }
         if current.hasTimedOut(now: now) {
           logger.info("transaction timed out", ["transactional_id": .string(id)])
-          _ = await finish(producer, committing: false, fencing: true)
-        } else if current.isDecided {
-          _ = await finish(producer, committing: current.status == .prepareCommit, fencing: false)
+          _ = await fence(producer)
+        } else {
+          _ = await complete(producer)
         }
         producer.mutex.unlock()
       }
@@ -361,7 +406,7 @@ final class TransactionCoordinator: Sendable {
     await producer.mutex.lock()
     defer { producer.mutex.unlock() }
     let state = producer.state.withLock { $0 }
-    guard state.hasExpired(now: time.wall.milliseconds) else { return }
+    guard state.hasExpired(now: time.earliest.milliseconds) else { return }
     if await append(Record(key: Self.key(of: id), value: nil), .durable) == nil {
       producers.withLock { $0[id] = nil }
       owners.removeTransactional(state.producerID)
@@ -427,7 +472,7 @@ final class TransactionCoordinator: Sendable {
   // MARK: Storage
 
   private static let keyVersion: Int16 = 0
-  private static let valueVersion: Int16 = 0
+  private static let valueVersion: Int16 = 1
 
   private static func key(of id: String) -> ByteBuffer {
     TransactionLogKey { $0.transactionalID = id }.encoded(version: keyVersion)

@@ -1,0 +1,97 @@
+import Core
+import Runtime
+import Synchronization
+
+/// The rule that derives the time of a cluster from the clocks of its nodes, any one of which may be wrong. A state machine without
+/// I/O.
+///
+/// Each time is an offset: the nanoseconds to add to this node's monotonic clock. So the time goes on between two comparisons, and
+/// does not follow a jump of the machine's clock.
+struct ClusterTime: Sendable {
+  /// The response of another node.
+  struct Reading: Sendable {
+    /// The clock of its machine.
+    var clock: Int64
+    var earliest: Int64?
+  }
+
+  /// Clocks that differ by no more than this agree.
+  static let tolerance: Int64 = 5_000_000_000
+
+  /// The best estimate, with which records are stamped.
+  private(set) var wall: Int64
+  /// A time that has certainly passed; nil if none is known.
+  private(set) var earliest: Int64?
+  /// True once enough clocks have confirmed `wall`, which is then also `earliest`.
+  private(set) var isConfirmed = false
+
+  /// - Parameter stored: `earliest` of the node's last run.
+  init(own: Int64, stored: Int64?) { (wall, earliest) = (max(own, stored ?? own), stored) }
+
+  /// - Parameter nodes: the size of the cluster, including the nodes that have not responded.
+  mutating func compare(own: Int64, with others: [Reading], nodes: Int) {
+    let clocks = ([own] + others.map(\.clock)).sorted()
+    if nodes == 1 || clocks.count > 2 || clocks.count == 2 && clocks[1] - clocks[0] <= Self.tolerance {
+      let median = clocks[(clocks.count - 1) / 2]
+      // The two thresholds differ, so that the noise of the network does not move the time back and forth.
+      if abs(own - median) <= Self.tolerance / 2 {
+        wall = own
+      } else if abs(wall - median) > Self.tolerance {
+        wall = median
+      }
+      (earliest, isConfirmed) = (wall, true)
+    } else if !isConfirmed {
+      // A clock before a time that has passed is wrong. The earlier of the remaining clocks errs at most by the nodes' downtime.
+      let passed = ([earliest] + others.map(\.earliest)).compactMap(\.self).max() ?? clocks[0]
+      wall = clocks.first { $0 >= passed - Self.tolerance } ?? passed
+    }
+  }
+}
+
+/// The time of a process: that of its machine, or on a node of a cluster the `ClusterTime`. Everything that stamps or expires data
+/// reads this one clock, so none of it has to know about clusters.
+final class NodeClock: TimeSource {
+  private static let unknown = Int64.min
+
+  private let system = SystemTime()
+  private let isInCluster: Bool
+  private let wallOffset: Atomic<Int64>
+  private let earliestOffset = Atomic(NodeClock.unknown)
+
+  init(isInCluster: Bool) {
+    self.isInCluster = isInCluster
+    wallOffset = Atomic(Self.offsetOfMachine)
+  }
+
+  /// The machine's clock, as an offset of `ClusterTime`.
+  static var offsetOfMachine: Int64 {
+    // A thread that is preempted between the two readings gets too low an offset.
+    (0..<3).reduce(Int64.min) { best, _ in
+      max(best, SystemTime().wall.nanoseconds - Int64(SystemTime().monotonic.nanoseconds))
+    }
+  }
+
+  func set(to time: ClusterTime) {
+    wallOffset.store(time.wall, ordering: .relaxed)
+    earliestOffset.store(min(time.wall, time.earliest ?? Self.unknown), ordering: .relaxed)
+  }
+
+  var monotonic: MonotonicInstant { system.monotonic }
+  var wall: Timestamp { isInCluster ? now(wallOffset.load(ordering: .relaxed)) : system.wall }
+  var earliest: Timestamp { isInCluster ? now(earliestOffset.load(ordering: .relaxed)) : system.wall }
+
+  /// False while `wall` may be ahead.
+  var isConfirmed: Bool {
+    !isInCluster
+      || earliestOffset.load(ordering: .relaxed) >= wallOffset.load(ordering: .relaxed)
+        - ClusterTime.tolerance
+  }
+
+  private func now(_ offset: Int64) -> Timestamp {
+    Timestamp(nanoseconds: max(0, Int64(monotonic.nanoseconds) + offset))
+  }
+
+  func sleep(until deadline: MonotonicInstant) async throws(CancellationError) {
+    try await system.sleep(until: deadline)
+  }
+}
