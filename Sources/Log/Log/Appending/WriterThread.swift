@@ -74,21 +74,29 @@ final class WriterThread: Sendable {
     var timed: [ObjectIdentifier: (partition: Partition, due: MonotonicInstant)] = [:]
     // Partitions with open files, in the order in which they opened them.
     var open: [Partition] = []
+    var backlog = TopicTurns<Partition>()
+    // No deadline is earlier.
+    var nextDue = MonotonicInstant.never
     while true {
       let mustStop = state.withLock { state in
         swap(&state.pending, &pending)
         return state.isStopping && pending.isEmpty
       }
-      if mustStop { return }
-      if !timed.isEmpty {
-        let now = time.monotonic
+      if mustStop && backlog.isEmpty { return }
+      if !timed.isEmpty, case let now = time.monotonic, now >= nextDue {
         for (_, entry) in timed where entry.due <= now { pending.append(entry.partition) }
+        nextDue = timed.values.lazy.map(\.due).filter { $0 > now }.min() ?? .never
+      }
+      if pending.count > TopicTurns<Partition>.share || !backlog.isEmpty {
+        for partition in pending { backlog.add(partition, of: partition.id.topic) }
+        pending = backlog.nextRound()
       }
       for partition in pending {
         steps.wrappingAdd(1, ordering: .relaxed)
         let wasOpen = partition.hasOpenFiles
         let due = partition.serve { pending.count > 1 || hasWork(besides: partition) }
         timed[ObjectIdentifier(partition)] = due.map { (partition, $0) }
+        nextDue = min(nextDue, due ?? .never)
         if partition.hasOpenFiles != wasOpen { update(&open, with: partition) }
         steps.wrappingAdd(1, ordering: .relaxed)
       }
