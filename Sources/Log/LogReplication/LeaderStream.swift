@@ -13,6 +13,7 @@ final class LeaderStream: @unchecked Sendable {
   private static let idleMaximum = Duration.seconds(300)
   /// The period in which the buffers and files of cursors are freed.
   private static let releaseInterval = Duration.seconds(5)
+  private static let partitionsOfTopicMaximum = 16
 
   let node: PeerID
   private let replica: UUID
@@ -160,7 +161,8 @@ final class LeaderStream: @unchecked Sendable {
       || reads.first?.barrier ?? .max <= term.passedBarrier
   }
 
-  /// Returns the message, the ends that it changes, and true if it has all that the leader had when this was called.
+  /// Returns the message, the ends that it changes, and true if it has all that the leader had when this was called. Records
+  /// whose commit waits for this follower may be left out.
   private func nextAppend() async throws -> (AppendMessage, ends: [PartitionKey: Int64], isComplete: Bool) {
     term.replicator.drainInbox()
     // The barrier and the role are noted first, so that the offsets that follow are at least as new.
@@ -176,10 +178,16 @@ final class LeaderStream: @unchecked Sendable {
     isPending = []
     let listEnd = term.log.topicList.progress.highWatermark
     var (bytes, ends, isComplete) = (0, [PartitionKey: Int64](), true)
-    var served: [PartitionKey] = []
+    var (served, shares) = ([PartitionKey](), [UUID: Int]())
+    let isCounted = term.state.counted.contains(replica)
     for key in [.topicList] + keys {
       guard let partition = term.partitions[key] else { continue }
-      let (end, hasTurn) = (partition.progress.end, bytes < ReplicationProtocol.appendBytes)
+      let (progress, position) = (partition.progress, cursors[key]?.position ?? -1)
+      // Commits wait for all syncs of a message, so a topic with many partitions leaves uncommitted records to the next one.
+      let isDeferred =
+        isCounted && position >= progress.highWatermark
+        && shares[key.topic, default: 0] >= Self.partitionsOfTopicMaximum
+      let (end, hasTurn) = (progress.end, bytes < ReplicationProtocol.appendBytes && !isDeferred)
       // The follower must know a topic before it gets its records.
       let isListed = key == .topicList || cursors[.topicList]?.position ?? 0 >= listEnd
       if !isListed && unreadable.contains(.topicList) { unreadable.insert(key) }
@@ -187,11 +195,12 @@ final class LeaderStream: @unchecked Sendable {
         let part = try await nextPart(key, of: partition, withBatches: hasTurn)
       {
         bytes += part.update.batches.count
+        if !part.update.batches.isEmpty { shares[key.topic, default: 0] += 1 }
         ends[key] = try part.end()
         append.updates.append(part.message)
       }
       if !unreadable.contains(key), !isListed || cursors[key]?.position ?? -1 < end {
-        isComplete = false
+        if !isDeferred { isComplete = false }
         // Partitions that had no turn come first next time.
         if hasTurn { served.append(key) } else { noteProgress(of: key) }
       }

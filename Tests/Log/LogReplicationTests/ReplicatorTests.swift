@@ -42,6 +42,18 @@ import Testing
     }
   }
 
+  @Test func aWriteToMorePartitionsThanOneMessageTakesIsCommittedInAll() async throws {
+    try await TestCluster.with(2) { cluster in
+      var settings = TopicSettings()
+      settings.partitions = 50
+      let topic = try await cluster[0].log.createTopic(name, settings)
+      try await withThrowingDiscardingTaskGroup { group in
+        for partition in topic.partitions { group.addTask { try await partition.append(record("x")) } }
+      }
+      try await cluster.waitUntilEqual()
+    }
+  }
+
   @Test func aFollowerReadsEveryAcknowledgedWriteAfterTheBarrier() async throws {
     try await TestCluster.with(3) { cluster in
       let partition = try await cluster[0].log.createTopic(name).partitions[0]

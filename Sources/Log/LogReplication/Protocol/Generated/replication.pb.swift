@@ -332,7 +332,7 @@ public struct Varve_Replication_V1_Append: Protobuf.Message {
   /// The follower echoes it.
   public var barrier: UInt64 = 0
 
-  /// True if the leader is active and had nothing more to send.
+  /// True if the leader is active, and the follower has all committed records after this message.
   public var isCurrent: Bool = false
 
   /// The last read of the follower for which this message has all committed records.
