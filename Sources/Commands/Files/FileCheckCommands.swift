@@ -72,12 +72,25 @@ struct FileRecoverCommand: DataCommand {
     arguments.flag(
       "replace-log", \.consent.replacesLog,
       "Replace the topics of a backup that is older than the limit of history.")
+    arguments.repeatedOption(
+      "disregard", \.consent.disregarded, .string(bytes: 1...255).placeholder("DISK"),
+      "Set aside this disk's copy of the log, if it contradicts the names to keep. Its chunks are still read."
+    )
+    arguments.option(
+      "use-copy", \.consent.chosenCopy, .directory,
+      "Fill an empty data directory from a copy that was set aside, and set aside all others.")
+    arguments.repeatedOption(
+      "merge", \.consent.merged, .directory, "First copy the chunks of this replaced disk to its replacement."
+    )
+    arguments.rule("--disregard and --use-copy exclude each other") {
+      $0.consent.disregarded.isEmpty || $0.consent.chosenCopy == nil
+    }
   }
 
   func execute(_ console: Console) async throws {
     var restored = LogRecovery.Report()
     let report = try await FilesRecovery.with(try configuration.load(console).value, consent) { recovery in
-      for copy in recovery.copiesSetAside {
+      for copy in recovery.copiesSetAside where consent.chosenCopy == nil {
         try console.note(
           "\(copy) was set aside and is not read, but may have events that the log lacks: "
             + "see \"If the log is lost\" in docs/guides/files/overview.md")

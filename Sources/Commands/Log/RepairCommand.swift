@@ -144,7 +144,11 @@ struct RepairCommand: DataCommand {
   private func repairTopicList(of log: LogDirectory, after plan: RepairPlan, _ console: Console) async throws
   {
     let repair = TopicListRepair(log, hasLostRecords: !plan.lost.isEmpty)
+    let wasReplicated = try repair.isReplicated
     let restorations = plan.isExecuted ? try await run(repair) : try repair.plan()
+    if wasReplicated, try !repair.isReplicated {
+      try console.note("the log has left its cluster: run `varve cluster recover` before you start the node")
+    }
     for restoration in restorations {
       let topic = restoration.topic
       guard isJSON else {
@@ -173,9 +177,9 @@ struct RepairCommand: DataCommand {
     guard plan.isExecuted else { return }
     if !isJSON && (!plan.lost.isEmpty || restorations.contains(where: \.isHeld)) {
       try console.print(
-        "settings may be outdated, so retention and compaction are suspended for each topic with a file "
-          + "\(log.path)/TOPIC.hold: commit lost positions of consumers again, see `varve log topic list`, "
-          + "then correct the settings or remove the file")
+        "settings may be outdated, so retention and compaction are suspended: commit lost positions of consumers again, "
+          + "see `varve log topic list`, then change each topic's retention or cleanup with `varve log topic alter`"
+      )
     }
     try log.checkRestoredDirectories()
   }

@@ -1,7 +1,9 @@
 import AdminGateway
 import CommandLine
 import Configuration
+import Disk
 import Node
+import Runtime
 import Volumes
 
 /// The commands under `varve volumes`, which read the volume map. `varve volume` runs a volume server.
@@ -16,7 +18,7 @@ enum VolumesCommands {
       """,
     [
       .command(VolumesListCommand.self), .command(VolumesShowCommand.self),
-      .command(VolumesForgetCommand.self),
+      .command(VolumesForgetCommand.self), .command(VolumesReindexCommand.self),
     ])
 }
 
@@ -98,6 +100,38 @@ struct VolumesShowCommand: DataCommand {
     } else {
       try console.write((copies.map(\.text) + shards.map(\.text)).joined(separator: "\n"))
     }
+  }
+}
+
+struct VolumesReindexCommand: DataCommand {
+  static let about = CommandDescription(
+    "reindex", "Have the index of an unmounted volume rebuilt from its records.",
+    purpose: """
+      The next mount rebuilds the index, and the former one is kept beside it. Empty needles are lost, and deletions without a \
+      tombstone are undone, so use it only if an error asks for it. It needs no volume map.
+      """,
+    examples: [CommandExample("varve volumes reindex /srv/volumes/7.dat", "Rebuild the index of volume 7.")],
+    exitCodes: ExitCodes.projections)
+
+  var volume = ""
+  var indexes: String?
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.option("index-dir", \.indexes, .directory, "The server's -dir.idx, if it has one.")
+    arguments.argument("FILE", \.volume, .path, "The volume's .dat file.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let (files, data) = (LocalFileSystem(), FilePath(volume))
+    guard data.name.hasSuffix(".dat"), try files.exists(data) else {
+      throw CommandFailure(
+        .data, "\(data) is not the data file of a volume",
+        hint: "a volume on a remote tier must be downloaded first")
+    }
+    let index = (indexes.map { FilePath($0) } ?? data.parent) / "\(data.name.dropLast(4)).idx"
+    let aside = index.parent / "\(index.name).aside-\(SystemTime().wall.milliseconds)"
+    try files.renameDurably(index, to: aside)
+    try console.print("the next mount rebuilds the index; the former one is kept in \(aside)")
   }
 }
 

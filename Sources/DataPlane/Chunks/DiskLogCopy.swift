@@ -187,7 +187,7 @@ public struct LogCopyDirectory: Sendable {
   /// Allocated space that becomes the next segment.
   private static let reserveName = "reserve"
   private static let dataDirectoryName = "data-directory"
-  private static let logEndName = "end"
+  public static let logEndName = "end"
   private static let failureMarkName = "log-failed"
   private static let (digits, suffix) = (20, ".log")
   /// A segment exceeds its usual size only if it is a single batch, and no batch is larger than this.

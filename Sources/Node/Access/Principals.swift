@@ -21,7 +21,7 @@ package final class Principals: Sendable {
 
   static let keyFileName = "access.key"
   static let keyAdvice =
-    "restore that file and restart the node, or move it away, restart, revoke them and add them again"
+    "restore that file and restart the node, or revoke them all and add them again"
   private static let retryInterval = Duration.seconds(1)
   /// The interval at which a node of a cluster looks for the topic, which another node may create.
   private static let topicInterval = Duration.milliseconds(100)
@@ -383,8 +383,9 @@ package final class Principals: Sendable {
     guard let bytes = Self.key(inFile: text) else {
       throw CommandFailure(
         .data, "\(keyPath) does not contain \(AccessKey.byteCount) bytes in hexadecimal",
-        hint:
-          "restore it from a backup; or move it away, and add again the principals that use SCRAM or files")
+        hint: features.configuration?.isInCluster == true
+          ? "restart the node, which restores it from its copy"
+          : "restore it from a backup; or revoke all principals, and add them again")
     }
     return adoptKey(bytes)
   }
@@ -404,9 +405,19 @@ package final class Principals: Sendable {
 
   /// The key is durable before the first event that depends on it.
   private func readOrCreateKey() async throws -> AccessKey {
+    // The nodes of a cluster must keep the same key.
+    let isReplaceable = try await refresh().isEmpty && features.configuration?.isInCluster != true
     await mutex.lock()
     defer { mutex.unlock() }
-    if let key = try await readKey() { return key }
+    do {
+      if let key = try await readKey() { return key }
+    } catch is CommandFailure where isReplaceable {
+      let aside = keyPath.parent / "\(Self.keyFileName).damaged"
+      try await features.context.fileSystem.perform(.rename, keyPath) { [keyPath] files throws(FileError) in
+        try files.renameDurably(keyPath, to: aside)
+      }
+      logger.warning("damaged access key set aside", ["path": .describing(aside)])
+    }
     let bytes = SecureRandom.bytes(count: AccessKey.byteCount)
     try await features.context.fileSystem.replace(atomically: keyPath, with: Self.keyFile(of: bytes))
     return adoptKey(bytes)

@@ -73,19 +73,18 @@ package struct ConsoleKey: Sendable {
 
   package init(_ secret: SecretBytes) { self.secret = secret }
 
-  /// Reads the key, and creates it if it is missing. It blocks.
+  /// Reads the key, and creates it if it is missing or damaged. It blocks.
   init(of configuration: NodeConfiguration) throws {
     if configuration.isInCluster {
       secret = try ClusterDirectory(in: configuration.dataPath).sharedKey(for: "console")
       return
     }
     let (files, path) = (LocalFileSystem(), configuration.dataPath / Self.fileName)
-    if try !files.exists(path) {
-      try files.replace(atomically: path, with: SecureRandom.bytes(count: Self.byteCount))
-    }
-    let bytes = try files.contents(of: path, bytesMaximum: Self.byteCount)
-    guard bytes.count == Self.byteCount, [UInt8](bytes).contains(where: { $0 != 0 }) else {
-      throw CommandFailure(.data, "\(path) is damaged; delete it, and restart the node")
+    let isWhole = try files.exists(path) && files.status(of: path).bytes == Self.byteCount
+    var bytes = isWhole ? try files.contents(of: path, bytesMaximum: Self.byteCount) : ByteBuffer()
+    if [UInt8](bytes).allSatisfy({ $0 == 0 }) {
+      bytes = SecureRandom.bytes(count: Self.byteCount)
+      try files.replace(atomically: path, with: bytes)
     }
     secret = SecretBytes(copying: bytes.readable)
   }

@@ -40,6 +40,9 @@ package struct FilesRecovery {
     try await FileDisks.checkOutsideCluster(paths)
     return try await Features.with(configuration) { features in
       try await FileDisks.checkUnused(paths)
+      for disk in try consent.merged.map({ try ReturnedDisk(at: FilePath($0), among: paths) }) {
+        try disk.merge()
+      }
       let copies = try FileLogCopies(
         on: paths, time: features.context.time, logger: features.context.logger("files"))
       return try await body(
@@ -54,6 +57,7 @@ package struct FilesRecovery {
   package func recoverLog() async throws -> LogRecovery.Report {
     let context = features.context
     let path = LogDirectories(anyEngineIn: try FilePath(absolute: context.data.string)).log
+    try await copies.choose(forLogAt: path, consent)
     try await copies.replaceDamagedPartitions(ofLogAt: path, consent)
     let log = try await features.running(LogFeature.self)
     let report = try await copies.recover(log, at: path, isForced: consent.isForced)

@@ -68,7 +68,7 @@ struct FollowerMarker: Sendable {
     guard try LocalFileSystem().exists(path) else { return }
     throw CommandFailure(
       .configuration, "this node follows another: the events are in the log of the node that \(path) names",
-      hint: "\(hint); if this node no longer follows it, delete that file")
+      hint: "\(hint); if this node no longer follows it, start it once without follow.node")
   }
 }
 

@@ -224,7 +224,7 @@ package struct FileDisks {
   /// Refuses a retired disk where the log expects chunks. It has no copy of the log that would show an outdated data directory.
   private func requireInService(_ name: String, at path: FilePath, among known: [ClusterDisk]) async throws {
     guard let label = try await DiskLabel.read(on: path), label.isRetired else { return }
-    let lastResort = "to use the disk as it is, delete \(DiskLabel.path(on: path))"
+    let lastResort = "to use the disk as it is, run `varve files recover --disregard \(name)`"
     guard let record = known.first(where: { $0.id == label.record && $0.state == .retired }) else {
       throw CommandFailure(
         .configuration, "the disk \(name) was retired after the last change that the data directory has",

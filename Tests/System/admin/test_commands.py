@@ -33,6 +33,7 @@ LOCAL = {
     "is only for the node's owner": ["backup create"],
     "calls a probe, which needs no token": ["health"],
     "needs the node stopped": ["log repair", "log migrate", "files recover"],
+    "works on the files of an unmounted volume": ["volumes reindex"],
 }
 # The operations that no token may use, by the reason.
 OWNERS_ONLY = {

@@ -46,8 +46,11 @@ def test_kafka_consumers_see_transactions_as_they_were_and_notice_lost_records(f
         node.run("log", "append", "jobs", "lost")
         assert ahead.poll(PATIENCE).value() == b"lost"
         lose_and_restore(node, folder / "backups")
+        epoch = (node.data / "log/epoch").read_bytes()
+        (node.data / "log/epoch").write_bytes(epoch[:-1])
         for value in ("in its place", "next"):
             node.run("log", "append", "jobs", value)
+        assert (node.data / "log/epoch").read_bytes() == epoch
         node.start()
         error = ahead.poll(PATIENCE).error()
         assert "log truncation detected" in error.str(), error
@@ -79,7 +82,7 @@ def test_a_follower_that_was_ahead_stops_although_the_log_has_grown_past_it(fold
     follower.stop()
     follower.launch().wait_for_lines("is not the one that the tables were computed from")
     follower.stop()
-    shutil.rmtree(follower.data / "projections")
+    follower.run("replay", "--accept-loss", "--projection=cluster", *follower.arguments())
     follower.start()
     wait("the new events", lambda: "/second" in policies())
     assert "/lost" not in policies()
@@ -197,6 +200,11 @@ def test_volumes_are_copied_beside_their_server_and_stay_writable(folder):
     server.process.kill()
     wait("the master to notice", lambda: not master.lists(server))
     backup(tool, "restore", "backups", "--volumes", folder / "new/volumes")
+    index = folder / f"new/volumes/{last.split(',')[0]}.idx"
+    index.write_bytes(b"wrong" * 17)
+    run([VARVE, "volumes", "reindex", index], code=65)
+    run([VARVE, "volumes", "reindex", index.with_suffix(".dat")])
+    assert [path.read_bytes() for path in index.parent.glob("*.aside-*")] == [b"wrong" * 17]
     server = VolumeServer(folder / "new", [VARVE, "volume"], master, "-minFreeSpace=0")
     assert all(get(server.port, f"/{fid}") == content for fid, content in files.items())
     store(last)

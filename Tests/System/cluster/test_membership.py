@@ -309,6 +309,8 @@ def test_cluster_of_one_goes_on_beside_a_damaged_topic_and_repairs_it(folder):
     assert "n1: its copy of damaged-0 is damaged" in node.run("cluster", "status").stdout
     node.stop()
     node.run("log", "repair", "damaged", "--yes")
+    shutil.rmtree(node.data / "log/__varve-0")
+    assert "has left its cluster" in node.run("log", "repair", "__varve", "--yes").stderr
     node.run("cluster", "recover", *node.arguments())
     node.launch()
     append(cluster, "two")

@@ -81,6 +81,14 @@ def test_the_printed_address_signs_the_owner_in_and_a_link_signs_a_guest_in(fold
     server.kill()
 
 
+def test_a_damaged_key_is_replaced(folder):
+    node = Node(folder)
+    node.data.mkdir(exist_ok=True)
+    (node.data / "console.key").write_text("short")
+    node.start().run("console", "link")
+    assert (node.data / "console.key").stat().st_size == 32
+
+
 @pytest.mark.needs("root")
 def test_another_user_is_refused_even_with_the_cookie_of_the_owner(node):
     cookie = re.search(r"varve_\w+=[^;]+", curl(url(node, "/access"), *AS_BROWSER)[1])[0]

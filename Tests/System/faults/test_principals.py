@@ -213,8 +213,12 @@ def test_secrets_are_in_no_file_and_need_the_key(folder):
     assert node.produces("anna", "PLAIN") and not node.produces("anna", "SCRAM-SHA-512")
     assert node.status("anna", "GET", "/letter") == 401
     node.stop()
+    key.write_text("damaged")
+    assert "revoke all principals" in access(node, "add", "ben", code=65)
     access(node, "revoke", "anna")
+    node.add("ben", "--right=append")
     assert not node.start().produces("anna", "PLAIN")
+    assert node.produces("ben", "SCRAM-SHA-512") and (node.data / "access.key.damaged").read_text() == "damaged"
 
 
 def test_follower_has_the_principals_of_its_leader(folder):

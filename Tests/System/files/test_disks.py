@@ -195,6 +195,8 @@ def test_a_retired_disk_is_not_taken_for_its_successor(folder, has_labels):
     if has_labels:
         swap(folder, "d0", "new")
         assert "is a retired disk" in node.files("list", code=BAD_CONFIGURATION)
+        node.files("recover", "--disregard=d0")
+        assert node.retrieve("/file") == b"x" * STRIPE
 
 
 def test_the_paths_of_moved_disks_are_recorded(folder):
@@ -435,9 +437,8 @@ def test_replaced_disks_that_return_are_merged_with_their_replacements(folder):
         files["new"] = read(write(folder / "mnt/new", randbytes(STRIPE)))
         assert "If a replaced disk returns" in node.files("repair", code=DATA_LOST)
         node.stop()
-        for disk in ("d0", "d1"):
-            away = folder / f"away-{disk}"
-            run(["cp", "-an", *away.glob("[0-9]*"), *away.glob("packs"), folder / disk])
+        assert "is not a former disk" in node.files("recover", "--merge=data", code=BAD_CONFIGURATION)
+        node.files("recover", "--merge=away-d0", "--merge=away-d1")
         node.start().files("repair")
         compare(node, files)
 

@@ -204,8 +204,26 @@ def test_a_copy_with_other_events_is_kept(folder, mount):
         node.stop()
         [aside] = folder.glob("d0/log-copy/files.aside-*")
         assert str(aside) in node.start().files("health-check", code=ISSUES_FOUND)
-        shutil.rmtree(aside)
+        aside.rename(folder / "kept")
         node.wait_until("the health", lambda: node.command("files", "health-check", code=None).returncode == 0)
+        (mount / "only in the log").mkdir()
+        node.verify_and_stop()
+
+        (folder / "kept").rename(aside)
+        copies = copied_bytes(folder)
+        assert "needs an empty data directory" in node.files("recover", "--use-copy", aside, code=BAD_CONFIGURATION)
+        lose(folder, "data")
+        assert "is not a copy" in node.files("recover", "--use-copy", aside.parent / "files", code=BAD_CONFIGURATION)
+        assert copied_bytes(folder) == copies
+        node.files("recover", "--use-copy", aside)
+        node.start()
+        assert os.listdir(mount) == ["only in the copy"]
+        node.verify_and_stop()
+
+        lose(folder, "data")
+        node.files("recover", "--use-copy", *folder.glob("d1/log-copy/files.disregarded-*"))
+        node.start()
+        assert os.listdir(mount) == ["only in the log"]
         node.verify_and_stop()
 
 
@@ -384,12 +402,12 @@ def test_recover_does_not_ignore_current_copies_that_return(folder, mount):
         move(folder, "away-{}", "{}", "d1")
         copies = copied_bytes(folder)
         errors = node.files("recover", code=BAD_CONFIGURATION)
-        assert "copies on the disks d1" in errors and "rename log-copy on d0, d2 and run this again" in errors
+        assert "copies on the disks d1" in errors and "directory and --disregard d0 --disregard d2;" in errors
         lose(folder, "data")
         assert "the disks d0, d2 and the disks d1 have different events" in node.files("recover", code=BAD_CONFIGURATION)
+        assert "has no disk d9" in node.files("recover", "--disregard=d0", "--disregard=d9", code=BAD_CONFIGURATION)
         assert copied_bytes(folder) == copies
-        move(folder, "{}/log-copy", "{}/renamed", "d0", "d2")
-        node.files("recover")
+        node.files("recover", "--disregard=d0", "--disregard=d2")
         node.start()
         assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == {
             "new": b"content",
@@ -416,10 +434,9 @@ def test_recover_takes_no_disk_over_while_those_with_the_copies_are_away(folder,
         node.stop()
         assert not (folder / "d0").exists()
         move(folder, "away-{}", "{}", "d0", "d1")
-        assert "move the data directory away, rename log-copy on d2 and" in node.files("recover", code=BAD_CONFIGURATION)
+        assert "an empty data directory and --disregard d2;" in node.files("recover", code=BAD_CONFIGURATION)
         lose(folder, "data")
-        move(folder, "{}/log-copy", "{}/renamed", "d2")
-        node.files("recover")
+        node.files("recover", "--disregard=d2")
         node.start()
         assert tree(mount) == before
         node.verify_and_stop()

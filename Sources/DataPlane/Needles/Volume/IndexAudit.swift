@@ -133,7 +133,7 @@ struct IndexAudit {
   // MARK: Advice
 
   private static let rebuild =
-    "rebuild the index: unmount the volume, remove the .idx and mount it (empty needles are lost)"
+    "rebuild the index: unmount the volume, run `varve volumes reindex` and mount it (empty needles are lost)"
 
   /// Only the owner of the files can tell which of two IDs is the damaged one.
   private func dispute(at offset: Int, _ indexed: NeedleID, _ recorded: NeedleID) -> NeedleError {

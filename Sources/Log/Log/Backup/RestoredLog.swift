@@ -16,19 +16,28 @@ public struct RestoredLog: Sendable {
     directories = TopicDirectories(path: path, files: files)
     epochFile = EpochFile(in: path, files: files)
     try files.createDirectories(path)
-    try files.replace(
-      atomically: path / Self.epochName, with: ChecksummedOffset.encode(Int64(epoch), magic: Self.epochMagic))
+    try Self.store(epoch, in: path, files: files)
   }
 
-  /// The leader epoch of a log outside a cluster, which is 0 unless the log was restored.
+  private static func store(_ epoch: Int32, in log: FilePath, files: any FileSystem) throws(FileError) {
+    try files.replace(
+      atomically: log / epochName, with: ChecksummedOffset.encode(Int64(epoch), magic: epochMagic))
+  }
+
+  /// The leader epoch of a log outside a cluster, which is 0 unless the log was restored. A damaged file is written again.
   public static func epoch(of log: FilePath, files: any FileSystem) throws(LogError) -> Int32 {
     let content = try LogError.wrapFileErrors { () throws(FileError) in
       try ChecksummedOffset.load(log / epochName, magic: epochMagic, from: files)
     }
     if case .missing = content { return 0 }
     if case .offset(let number) = content, let epoch = Int32(exactly: number) { return epoch }
-    throw .malformedFile(
-      path: log / epochName, reason: "is damaged. Remove it, and restart the Kafka clients of this node")
+    // The restore has written to the topic list, so that ends with a batch of its epoch.
+    var reader = try LogDirectory(path: log, files: files).partition(PartitionID(.metadata, 0))
+      .reader(from: .beginning)
+    var epoch: Int32 = 0
+    while let batch = try reader.next() { epoch = max(epoch, batch.header.leaderEpoch) }
+    try LogError.wrapFileErrors { () throws(FileError) in try store(epoch, in: log, files: files) }
+    return epoch
   }
 
   /// The topics of the list, which is restored first.

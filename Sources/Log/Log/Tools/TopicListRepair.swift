@@ -33,9 +33,24 @@ public struct TopicListRepair: Sendable {
     self.hasLostRecords = hasLostRecords
   }
 
+  public var isReplicated: Bool {
+    get throws(LogError) { try ReplicaRecord.read(in: log.path, files: log.files) != nil }
+  }
+
+  private var isComplete: Bool {
+    get throws(LogError) {
+      if hasLostRecords { return false }
+      do throws(LogError) { return try log.survey(log.catalogue()).unknown.isEmpty } catch {
+        // The list ends before the records that the node has applied.
+        guard case .offsetOutOfRange = error else { throw error }
+        return false
+      }
+    }
+  }
+
   /// Plans the repair without changing anything. The internal topic may still be damaged.
   public func plan() throws(LogError) -> [Restoration] {
-    if try ReplicaRecord.read(in: log.path, files: log.files) != nil { return [] }
+    if try isReplicated, try isComplete { return [] }
     var catalogue = EventLogCatalogue()
     for segment in try log.partition(PartitionID(.metadata, 0)).segmentFiles() {
       var iterator = try LogError.wrapFileErrors { () throws(FileError) in
@@ -52,15 +67,15 @@ public struct TopicListRepair: Sendable {
   }
 
   /// Appends the missing records. The partition of the internal topic must have been repaired before.
+  ///
+  /// A replicated log leaves its cluster for that, so the caller must know that no other node has a copy.
   public func run(pool: BlockingPool) async throws(LogError) -> [Restoration] {
-    if try ReplicaRecord.read(in: log.path, files: log.files) != nil {
-      if !hasLostRecords, try log.survey(log.catalogue()).unknown.isEmpty { return [] }
-      throw .malformedFile(
-        path: log.path / PartitionID(.metadata, 0).directoryName,
-        reason:
-          "belongs to a cluster, so one node cannot rebuild it. If another node has the log, start "
-          + "this node, which copies it again. Otherwise remove \(log.path / ReplicaRecord.fileName), which takes the log out "
-          + "of its cluster, and repeat the repair")
+    if try isReplicated {
+      if try isComplete { return [] }
+      try LogError.wrapFileErrors { () throws(FileError) in
+        try log.files.renameDurably(
+          log.path / ReplicaRecord.fileName, to: log.path / "\(ReplicaRecord.fileName).aside")
+      }
     }
     var configuration = EventLog.Configuration(path: log.path)
     configuration.opensTopics = false

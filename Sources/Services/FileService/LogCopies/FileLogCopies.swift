@@ -14,6 +14,12 @@ package struct RecoveryConsent: Sendable {
   package var isForced = false
   /// Replaces topics that end before their copies begin.
   package var replacesLog = false
+  /// The disks whose records of the log are set aside.
+  package var disregarded: [String] = []
+  /// The directory of a copy that was set aside, and is to replace all others.
+  package var chosenCopy: String?
+  /// The directories of replaced disks whose chunks are copied to their replacements.
+  package var merged: [String] = []
 
   package init() {}
 }
@@ -44,8 +50,8 @@ package struct FileLogCopies {
         .configuration,
         "the disks \(disks) have other and later changes of the file system than the data directory",
         hint:
-          "they were used with another data directory since: name that with --data, or if it is lost, move this one away "
-          + "and run `varve files recover`; to give up the later changes, rename \(DiskLogCopy.directoryName) on \(disks)"
+          "they were used with another data directory since: name that with --data, or if it is lost, run `varve files recover` "
+          + "with an empty one; to give up the later changes, run `varve files recover \(Self.disregard(diverged))`"
       )
     }
     if ahead.isEmpty { return }
@@ -71,9 +77,13 @@ package struct FileLogCopies {
     "the disks \(first.joined(separator: ", ")) and the disks \(second.joined(separator: ", "))"
   }
 
+  private static func disregard(_ disks: [String]) -> String {
+    disks.map { "--disregard \($0)" }.joined(separator: " ")
+  }
+
   private static let choice =
-    "each group has been used without the other, and the names of only one can be kept. Rename \(DiskLogCopy.directoryName) on "
-    + "the disks of the other group and run this again: its files are then added from their chunks, but its renames, links "
+    "each group has been used without the other, and the names of only one can be kept. Run this again with --disregard for "
+    + "each disk of the other group: its files are then added from their chunks, but its renames, links "
     + "and attributes are given up"
   private static let allDisks =
     "mount all disks and list them in files.disks, also those that `varve files disk add` has added"
@@ -92,6 +102,37 @@ package struct FileLogCopies {
   /// True if a recovery of the log in a directory was interrupted while it replaced a partition.
   package static func isReplacingPartitions(in log: FilePath, time: any TimeSource) throws -> Bool {
     try CopiedTopic.allCases.contains { try DamagedPartition($0, in: log, time: time).isBeingReplaced }
+  }
+
+  /// Sets aside the copies that the operator has decided against.
+  ///
+  /// - Parameter log: the absolute path of the log in its data directory.
+  package func choose(forLogAt log: FilePath, _ consent: RecoveryConsent) async throws {
+    if consent.disregarded.isEmpty && consent.chosenCopy == nil { return }
+    if let name = consent.disregarded.first(where: { paths[$0] == nil }) {
+      throw CommandFailure(.configuration, "files.disks has no disk \(name)", hint: Self.allDisks)
+    }
+    // A mistyped --data must not cost a file system its copies. The recovery reports a disk that cannot be read.
+    let names = consent.chosenCopy == nil ? consent.disregarded : paths.keys.sorted()
+    let choice = CopyChoice(now: time.wall.milliseconds)
+    let hasLog = try choice.files.exists(log / "\(NamespaceDomain.topicText)-0")
+    for name in names {
+      try requireNoOtherLog(in: try? await copies[name]?.dataDirectory(), of: name, than: log)
+    }
+    if let chosen = consent.chosenCopy {
+      if hasLog {
+        throw CommandFailure(
+          .configuration, "--use-copy needs an empty data directory, but \(log.parent) has a log",
+          hint: "keep that directory under another name; to continue an earlier run, leave --use-copy out")
+      }
+      try choice.use(FilePath(chosen), on: paths.values.sorted())
+    }
+    for disk in consent.disregarded.compactMap({ paths[$0] }) {
+      try choice.disregard(disk)
+      if try await DiskLabel.read(on: disk)?.isRetired == true {
+        try choice.setAside(DiskLabel.path(on: disk))
+      }
+    }
   }
 
   /// Replaces partitions that have lost events by empty ones, for `recover` to fill. The log must not be open.
@@ -192,16 +233,13 @@ package struct FileLogCopies {
       switch error {
       case .log(let cause): throw cause
       case .otherLog(let disks, let agreeing):
-        let rename =
-          agreeing.isEmpty
-          ? "" : ", rename \(DiskLogCopy.directoryName) on \(agreeing.joined(separator: ", "))"
+        let options = agreeing.isEmpty ? "" : " and \(Self.disregard(agreeing))"
         throw CommandFailure(
           .configuration,
           "the log in \(data) has other events than its copies on the disks \(disks.joined(separator: ", "))",
           hint:
-            "for the names in these copies, as after a recovery without their disks, move the data directory away\(rename) "
-            + "and run this again; for those in the data directory, rename \(DiskLogCopy.directoryName) on "
-            + disks.joined(separator: ", "))
+            "for the names in these copies, as after a recovery without their disks, run this again with an empty data "
+            + "directory\(options); for those in the data directory, run it with \(Self.disregard(disks))")
       case .differentLogs(let first, let others, let offset):
         let disks = Self.groups(first, others)
         throw CommandFailure(
@@ -232,10 +270,7 @@ package struct FileLogCopies {
         logger.warning("reading a log copy failed", ["disk": .string(name), "cause": .error(error)])
         continue
       }
-      guard let owner, isOtherLog(in: owner, than: log) else { continue }
-      throw CommandFailure(
-        .configuration, "files.disks.\(name) belongs to the data directory \(owner), which still has its log",
-        hint: "name that directory with --data; if it is beyond repair, move it away first")
+      try requireNoOtherLog(in: owner, of: name, than: log)
     }
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) where hasCopy || !isForced {
       let marker: DiskMarker
@@ -269,6 +304,13 @@ package struct FileLogCopies {
       hint:
         "list all disks in files.disks, also those that `varve files disk add` has added; if they are lost, --force recovers "
         + "from the chunks alone")
+  }
+
+  private func requireNoOtherLog(in owner: FilePath?, of disk: String, than log: FilePath) throws {
+    guard let owner, isOtherLog(in: owner, than: log) else { return }
+    throw CommandFailure(
+      .configuration, "files.disks.\(disk) belongs to the data directory \(owner), which still has its log",
+      hint: "name that directory with --data; if it is beyond repair, move it away first")
   }
 
   private func isOtherLog(in owner: FilePath, than log: FilePath) -> Bool {

@@ -125,8 +125,7 @@ enum ClusterPage {
   private static func warning(about member: ClusterState.Member) -> Markup? {
     if let partition = member.peer?.damagedPartition {
       return """
-        The copy of \(partition) on \(member.name) is damaged. While another node leads, stop \(member.name), delete \
-        <code>log/replica</code> in its data directory, and start it. It then copies the log again.
+        The copy of \(partition) on \(member.name) is damaged. The node fetches it again from one that has an intact copy.
         """
     }
     if let outage = member.peer?.outage { return "\(member.name) cannot serve: \(prose: outage)." }

@@ -99,9 +99,6 @@ struct ReplicaToolsTests {
         try leader.files.flipBit(6, in: ReplicaNode.path / LogEpochs.fileName, at: 0)
         let plan = try PartitionRepair(leader.directory.partition(Self.events)).run()
         #expect(plan.lost.count == 1 && plan.doubts.contains { $0.contains("fetches the damaged records") })
-        await #expect(throws: LogError.self) {
-          try await TopicListRepair(leader.directory, hasLostRecords: true).run(pool: leader.pool)
-        }
       }
       #expect(leader.log.replica?.replica != id)
       #expect(try leader.events.status == .open && leader.events.progress == before)
