@@ -51,7 +51,7 @@ struct NodeRun {
     let configuration = started.value
     try DataDirectory.requireAccess(to: configuration.dataPath)
     guard try enterCluster(console) else { return }
-    let data = try openDataDirectory(configuration)
+    guard let data = try openDataDirectory(configuration, console) else { return }
     let features = try Features(of: configuration)
     try features.context.adopt(started)
     if let pages = Varve.consolePages.withLock({ $0 }) { features.context.provide(pages) }
@@ -100,13 +100,21 @@ struct NodeRun {
     }
   }
 
-  private func openDataDirectory(_ configuration: NodeConfiguration) throws -> DataDirectory {
-    // A node of a cluster restarts by itself, and a command may take the lock in that moment.
-    for _ in 0..<(configuration.isInCluster ? 100 : 0) {
-      if let data = try? DataDirectory(LocalFileSystem(), at: configuration.dataPath, time: SystemTime()) {
-        return data
+  /// Returns nil if the process was stopped while it waited for the disk.
+  private func openDataDirectory(_ configuration: NodeConfiguration, _ console: Console) throws
+    -> DataDirectory?
+  {
+    // A node of a cluster restarts by itself. A command may take the lock in that moment, or the disk may still be failing.
+    var attempts = configuration.isInCluster ? 100 : 0
+    while attempts > 0 {
+      do throws(FileError) {
+        return try DataDirectory(LocalFileSystem(), at: configuration.dataPath, time: SystemTime())
+      } catch {
+        let isFailing = error.number == .inputOutput
+        if isFailing { try console.note("varve: waiting for the disk: \(error)") } else { attempts -= 1 }
+        usleep(isFailing ? 1_000_000 : 20_000)
       }
-      usleep(20_000)
+      if ClusterBootstrap.isAskedToStop { return nil }
     }
     do {
       return try DataDirectory(LocalFileSystem(), at: FilePath(configuration.data), time: SystemTime())

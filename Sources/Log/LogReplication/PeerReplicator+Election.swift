@@ -94,7 +94,7 @@ extension PeerReplicator {
 
   // MARK: Probes
 
-  /// Tells all connected nodes of the newest `Leadership`, and returns the opinions of those that respond in time.
+  /// Sends the newest `Leadership` to all connected nodes, and returns the opinions of those that respond in time.
   func probe(asCandidate: Bool) async -> [Election.Opinion] {
     var request = probeMessage(withHighWatermarks: false)
     request.isCandidate = asCandidate

@@ -171,7 +171,7 @@ package struct ClusterBootstrap: Sendable {
   }
 
   /// The signals are blocked until the node reads them. Unblocking them would not help process 1, which has no default actions.
-  static var isAskedToStop: Bool {
+  package static var isAskedToStop: Bool {
     var pending = sigset_t()
     sigpending(&pending)
     return sigismember(&pending, SIGTERM) == 1 || sigismember(&pending, SIGINT) == 1

@@ -7,7 +7,7 @@ import SimulatedDisk
 import TestKit
 import Testing
 
-/// What a disk does to a file or a directory.
+/// The harm that a disk does to a file or a directory.
 enum Harm: CaseIterable {
   case flip, truncate, delete, age
 

@@ -303,7 +303,8 @@ def test_trimmed_copies_do_not_replace_a_log_that_has_gone_on_without_them(folde
     node = FilesNode.with_disks(folder, 4, CODING | {"files.data_chunks": 1, "files.disk_check_interval": "1s"} | QUICK)
     node.store("/file", "content")
     shutil.copytree(node.data, folder / "backup", symlinks=True)
-    node.settings |= FILES
+    # With the history of `cluster` limited too, either topic could be the first to disagree.
+    node.settings |= {key: value for key, value in FILES.items() if key != "history.cluster"}
     node.start()
     move("{}", "away-{}", "d2", "d3")
     node.wait_for_lines("disk offline", 2)

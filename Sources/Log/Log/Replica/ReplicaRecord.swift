@@ -139,7 +139,7 @@ public struct ReplicaRecord: Hashable, Sendable {
   }
 }
 
-/// What a node knows about the completeness of its log. A disk can lose synced records without leaving a trace.
+/// A node's knowledge of whether its log is complete. A disk can lose synced records without leaving a trace.
 public enum LogStanding: Hashable, Sendable {
   /// The node has not stopped cleanly, or has found a loss. Only another node can tell whether the log is complete.
   case claim

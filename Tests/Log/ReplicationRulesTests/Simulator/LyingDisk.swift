@@ -1,7 +1,7 @@
 import Log
 import LogReplication
 
-/// What a disk does to synced bytes while its node is off.
+/// The harm that a disk does to synced bytes while its node is off.
 enum DiskLie: CaseIterable {
   /// A batch fails its checksum, or has the bytes of another one.
   case changedBatch, misplacedBatch
