@@ -43,9 +43,12 @@ extension PeerReplicator {
       try UUID(field: request.generation) == log?.replica?.generation,
       let partition = log?.partition(try PartitionKey(request.partition))
     else { return }
-    let copy = try await partition.copy(of: try request.range())
-    var response = copy.message
-    if copy.isAuthoritative, let term, term.isLeading { response.leaderEpoch = term.state.leadership.epoch }
+    // A leader may need this very node in order to become active, so its word counts as soon as it has compared its log.
+    let epoch = term?.state.leadership.epoch
+    var response = try await partition.copy(of: try request.range()).message
+    if let epoch, term?.isLeading == true, partition.status == .open, partition.damage == nil {
+      response.leaderEpoch = epoch
+    }
     try await stream.send(response, until: now.advanced(by: timing.blockage * 2))
   }
 

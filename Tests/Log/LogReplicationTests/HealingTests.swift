@@ -138,7 +138,6 @@ enum Harm: CaseIterable {
       for (files, numbers) in zip(cluster.disks, [[1, 3, 17, 19], [1, 5, 17, 21], [3, 5, 19, 21]]) {
         for number in numbers { try damage(number, on: files) }
       }
-      try await cluster.settle()
       try await waitUntil {
         try await cluster.settle()
         return (0..<3).allSatisfy { cluster[$0].log.standing == .confirmed }

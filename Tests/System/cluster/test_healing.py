@@ -1,4 +1,4 @@
-"""One file of one node is damaged, and that node is made the leader. Nothing is lost, and nobody has to do anything.
+"""Files of one node are damaged, and that node is made the leader. Nothing is lost, and nobody has to do anything.
 
 `HealingTests` does this to every file of the log, within one process. These tests cover the whole data directory.
 """
@@ -7,6 +7,7 @@ import itertools
 import random
 import signal
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -119,11 +120,16 @@ def test_every_kind_of_file(folder, harm, stop):
             sweep.write()
             stop(sweep)
             kinds = kinds_of_files(sweep.victim.data)
-            if kind := min(kinds.keys() - done, default=None):
+            # A round takes one file from each part of the data directory.
+            chosen = {
+                Path(kind).parent.parts[: 2 if kind.startswith(("log/", "projections/")) else 1]: kind
+                for kind in sorted(kinds.keys() - done)
+            }
+            for kind in chosen.values():
                 sweep.harm(harm, kinds[kind])
                 done.add(kind)
             sweep.check()
-            if not kind:
+            if not chosen:
                 break
         assert len(done) > 30
         sweep.verify_logs()

@@ -27,7 +27,7 @@ extension EventLog {
 
 /// A replicated partition heals from its other copies, whether recovery, a reader or the scrubber has found the damage.
 ///
-/// A sealed segment is replaced while the partition goes on. Records that no copy has are given up only if the active leader does
+/// A sealed segment is replaced while the partition goes on. Records that no copy has are given up only if the leader does
 /// without them, and even then their files are kept.
 extension Partition {
   private static let sealTimeout = Duration.seconds(5)

@@ -11,7 +11,7 @@ public struct PartitionCopy: Sendable {
   /// Set if a segment begins with these batches.
   public var segmentBase: Int64?
   public var gaps = KnownGaps.none
-  /// True for the undamaged partition of the active leader, which has every record that is still needed.
+  /// True for the undamaged partition of the leader, which has every record that is still needed.
   public var isAuthoritative = false
 
   public init(progress: ReplicaProgress) { self.progress = progress }
@@ -30,7 +30,6 @@ extension Partition {
       var copy = PartitionCopy(progress: progress)
       // A request to delete records may have put the first offset in the middle of a batch, where no copy can begin.
       copy.progress.first = table.segment(of: copy.progress.first)?.base ?? copy.progress.first
-      copy.isAuthoritative = leaderEpoch != nil && status == .open && damage == nil
       copy.gaps = try LogError.wrapFileErrors { () throws(FileError) in try KnownGaps.load(directory).gaps }
       guard let batches, let first = BatchDetector.header(batches) else { return copy }
       copy.batches = batches

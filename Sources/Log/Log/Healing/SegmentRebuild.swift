@@ -13,7 +13,7 @@ final class SegmentRebuild: @unchecked Sendable {
   /// The first offset that the new file lacks.
   private(set) var next: Int64
   private(set) var fetchedBytes = 0
-  /// The partition of the active leader, if the leader could not continue the new file.
+  /// The partition of the leader, if the leader could not continue the new file.
   private(set) var authority: ReplicaProgress?
 
   private let partition: Partition

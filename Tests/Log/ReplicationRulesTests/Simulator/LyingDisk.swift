@@ -59,7 +59,7 @@ extension SimulatedProcess {
         log.records[hole] = copy.records[hole]
         log.holes.remove(hole)
       } else if reachable.contains(where: {
-        $0.term?.isServing == true && $0.term?.epoch ?? 0 >= max(known.epoch, node.storedEpoch)
+        $0.term?.epoch ?? 0 >= max(known.epoch, node.storedEpoch)
       }) {
         if hole >= log.highWatermark {
           log.lose(from: hole)
@@ -80,7 +80,8 @@ extension SimulatedProcess {
       log.reset(
         PartitionReset(start: Int64(source.first), purgedEnd: Int64(source.purgedEnd), epochs: source.epochs))
     }
-    log.records += source.records[log.end..<max(log.end, Int(tail.end))]
+    let end = source.holes.filter { $0 >= log.end }.reduce(Int(tail.end), min)
+    log.records += source.records[log.end..<max(log.end, end)]
     (log.epochs, log.commitLimit) = (source.epochs, max(log.commitLimit, Int(tail.highWatermark)))
     log.sync()
     simulation.advance(log, on: node)

@@ -235,10 +235,10 @@ final class SimulatedProcess {
     case .stepDown(let reason): return simulation.restart(node, because: reason)
     case .stop: simulation.history.require(false, .durability, "no node has the committed records")
     case .take(let tails, let id):
-      if let other = reachable.first(where: { $0.node.id == id }), other.states == reported[id],
-        !other.isDamaged
-      {
+      if let other = reachable.first(where: { $0.node.id == id }), other.states == reported[id] {
         take(tails[0], from: other.node)
+        comparison?.exhausted(
+          id, tails[0].partition, at: Int64(node.partitions[tails[0].partition.index].end))
       } else {
         comparison?.forget(id)
       }
@@ -252,7 +252,13 @@ final class SimulatedProcess {
     after(10) { self.completeLog(value, absent: absent) }
   }
 
-  private var states: [FollowerPartition] { node.partitions.map { FollowerPartition($0.progress) } }
+  private var states: [FollowerPartition] {
+    node.partitions.map { log in
+      var state = FollowerPartition(log.progress)
+      state.isStopped = !log.holes.isEmpty
+      return state
+    }
+  }
 
   /// Takes a follower's `Follow`.
   private func serve(
@@ -273,7 +279,7 @@ final class SimulatedProcess {
   // MARK: Following
 
   private func follow() {
-    guard stream == nil, !hasWon, !isStoring, !isDamaged, known.leader.node != node.id,
+    guard stream == nil, !hasWon, !isStoring, known.leader.node != node.id,
       let leader = simulation.node(known.leader.node).process, accepts(leader.node)
     else { return }
     if bug == .truncateToHighWatermark {

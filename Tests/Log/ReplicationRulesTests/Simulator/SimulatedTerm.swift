@@ -217,7 +217,9 @@ final class SimulatedTerm {
       old.stream?.close(by: process)
       remove(old)
     }
-    guard process.isAlive, process.accepts(stream.follower.node), epoch <= self.epoch else {
+    guard process.isAlive, process.accepts(stream.follower.node), epoch <= self.epoch,
+      !states.contains(where: \.isStopped)
+    else {
       return stream.close(by: process)
     }
     if zip(states, node.partitions).contains(where: { $0.relation(to: $1.progress) == .contradicts }) {

@@ -543,7 +543,7 @@ public struct Varve_Replication_V1_Copy: Protobuf.Message {
 
   public var purgedEnd: Int64 = 0
 
-  /// Set if the node is the active leader, and knows of no damage in the partition.
+  /// Set if the node leads, has compared its log with the others, and knows of no damage in the partition.
   public var leaderEpoch: Int32 {
     get { self._leaderEpoch ?? 0 }
     set { self._leaderEpoch = newValue }
