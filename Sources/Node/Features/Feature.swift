@@ -125,7 +125,8 @@ package final class FeatureScope: Sendable {
     state.withLock { $0.requirements.append(obstacle) }
   }
 
-  var obstacle: String? { state.withLock { $0.requirements }.lazy.compactMap { $0() }.first }
+  /// A lazy search would ask twice, and end the process if the reason has just gone.
+  var obstacle: String? { state.withLock { $0.requirements }.compactMap { $0() }.first }
 
   // MARK: Leadership
 

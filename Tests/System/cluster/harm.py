@@ -3,10 +3,23 @@
 import contextlib
 import re
 import shutil
+import signal
 import subprocess
 from pathlib import Path
 
 from ..harness import wait
+from ..harness.cluster import signal_with_etcd
+from ..harness.disks import cut_power
+
+
+def cut_power_of_all(cluster):
+    """Each node must have a `disk`."""
+    for node in cluster.nodes:
+        signal_with_etcd(node, signal.SIGKILL)
+    cut_power([node.disk for node in cluster.nodes], cluster.nodes)
+    for node in cluster.nodes:
+        # The disk is busy until etcd has ended.
+        wait("the disk", lambda node=node: node.disk.remount() or True, ignoring=AssertionError)
 
 
 def middle(content):

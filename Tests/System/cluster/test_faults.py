@@ -1,6 +1,7 @@
 """Nodes in network namespaces are killed, paused, cut off, filled and replaced, while clients use all of them."""
 
 import contextlib
+import functools
 import itertools
 import json
 import math
@@ -14,11 +15,12 @@ import time
 import pytest
 
 from ..harness import PATIENCE, wait
+from ..harness.clock import WrongClock
 from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
-from ..harness.disks import LoopDisk, cut_power
+from ..harness.disks import LoopDisk
 from ..harness.network import Network
 from .applications import Applications
-from .harm import changed_syncs, flip, truncate
+from .harm import changed_syncs, cut_power_of_all, flip, truncate
 from .history import TOPIC, History
 from .pipeline import TOPICS, Pipeline, java_copier
 
@@ -50,6 +52,10 @@ class Hosts(Cluster):
         node.settings |= {"topics": {TOPIC: {"segment_bytes": "16KiB"}, **TOPICS}}
         node.settings |= {"kafka.listen": f"0.0.0.0:{KAFKA_PORT}"}
         return node
+
+    @functools.cached_property
+    def clock(self):
+        return WrongClock(self.folder)
 
     def wait_for_copies(self):
         """Waits while the nodes outside the in-sync set gain on the leader. Late in a long run, a copy takes minutes."""
@@ -90,11 +96,7 @@ def kill_all(cluster, history, leader, followers):
 
 
 def cut_power_and_lose_records(cluster, history, leader, followers):
-    for node in cluster.nodes:
-        signal_with_etcd(node, signal.SIGKILL)
-    cut_power([node.disk for node in cluster.nodes], cluster.nodes)
-    for node in cluster.nodes:
-        wait("the disk", lambda node=node: node.disk.remount() or True, ignoring=AssertionError)
+    cut_power_of_all(cluster)
     for partition, harm in zip(sorted(followers[0].data.glob("log/*-0")), itertools.cycle([flip, truncate])):
         harm(max(partition.glob("*.log")), None)
     # The node that starts first campaigns first.
@@ -119,6 +121,16 @@ def fail_syncs_of_follower(cluster, history, leader, followers):
 def slow_down_follower(cluster, history, leader, followers):
     with changed_syncs(followers[0], "delay_exit=200ms"):
         wait("its removal", lambda: followers[0].name not in cluster.status(cluster.leader()).get("in_sync", [followers[0].name]))
+
+
+def set_clock_of_follower(cluster, history, leader, followers):
+    clock, node = cluster.clock, followers[0]
+    node.kill()
+    clock.set(400 * 86_400)
+    node.launch(env=clock.environment).wait_for_lines("clock differs")
+    history.wait_for_writes()
+    # Later rounds must find this clock on no other node.
+    node.kill()
 
 
 def pause_leader(cluster, history, leader, followers):
@@ -215,7 +227,7 @@ def transfer(cluster, history, leader, followers):
 FAULTS = [pause_leader, cut_off_leader, empty_leader, kill_all]
 FAULTS += [kill_leader, kill_follower, cut_off_follower, lose_packets_to_leader, transfer]
 FAULTS += [fill_leader, fill_follower, pause_etcd, replace_follower, restart_leader]
-FAULTS += [cut_power_and_lose_records, fail_syncs_of_leader, fail_syncs_of_follower, slow_down_follower]
+FAULTS += [cut_power_and_lose_records, fail_syncs_of_leader, fail_syncs_of_follower, slow_down_follower, set_clock_of_follower]
 
 
 def inflict(fault, cluster, history, leader, followers):

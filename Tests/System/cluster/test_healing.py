@@ -5,17 +5,15 @@
 
 import itertools
 import random
-import signal
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from ..harness import wait
-from ..harness.cluster import signal_with_etcd
-from ..harness.disks import LoopDisk, cut_power
+from ..harness.disks import LoopDisk
 from .files import FilesCluster
-from .harm import age, delete, flip, kinds_of_files, truncate
+from .harm import age, cut_power_of_all, delete, flip, kinds_of_files, truncate
 
 pytestmark = pytest.mark.needs("root", "loop")
 
@@ -51,11 +49,7 @@ class Sweep(FilesCluster):
         self.victim.stop()
 
     def cut_power(self):
-        for node in self.nodes:
-            signal_with_etcd(node, signal.SIGKILL)
-        cut_power([node.disk for node in self.nodes], self.nodes)
-        for node in self.nodes:
-            wait("the disk", lambda node=node: node.disk.remount() or True, ignoring=AssertionError)
+        cut_power_of_all(self)
 
     def harm(self, harm, path):
         print(harm.__name__, path)
