@@ -166,7 +166,7 @@ extension ReplicationAPI.Status {
     for node in nodes {
       if let partition = node.damagedPartition {
         warnings.append(
-          "\(node.name): its copy of \(partition) is damaged; see \"A damaged or lost log\" in docs/operating/replication.md"
+          "\(node.name): its copy of \(partition) is damaged; see \"A damaged log\" in docs/operating/replication.md"
         )
       } else if let obstacle = node.obstacle {
         warnings.append("\(node.name): \(obstacle)")

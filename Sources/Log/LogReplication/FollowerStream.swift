@@ -69,6 +69,11 @@ extension PeerReplicator {
       election.own = Leadership.Member(replica: replica, node: id)
       try await log.updateReplica { $0.replica = replica }
     }
+    for key in try start.contradictions.map(PartitionKey.init) {
+      if let partition = partitions[key] {
+        try await correctEpochs(of: partition, key, in: log, from: connection.peer)
+      }
+    }
     guard start.refusal.isEmpty, !start.needsNewID else {
       throw ReplicationError(String(start.refusal.prefix(1000)) + (log.defect().map { "; \($0)" } ?? ""))
     }

@@ -28,6 +28,8 @@ final class LeaderStream: @unchecked Sendable {
   /// The partitions whose next records are damaged. They are tried again at a heartbeat.
   private var unreadable: Set<PartitionKey> = []
   private var nextRetry = MonotonicInstant(nanoseconds: 0)
+  /// The follower's ends of the partitions that the leader leaves out.
+  var leftOutEnds: [PartitionKey: Int64] = [:]
   private let changed: AsyncCondition
   /// For each message that has no response yet, the ends that the follower has after it. The first is `Start`.
   private var unacknowledged: [[PartitionKey: Int64]] = [[:]]
@@ -95,6 +97,7 @@ final class LeaderStream: @unchecked Sendable {
   }
 
   func forget(_ key: PartitionKey) {
+    if term.leftOut[key] != nil { leftOutEnds[key] = cursors[key]?.position }
     cursors[key] = nil
     resets.remove(key)
     unreadable.remove(key)
@@ -134,7 +137,7 @@ final class LeaderStream: @unchecked Sendable {
       }
       heartbeat = term.now.advanced(by: term.replicator.timing.heartbeat)
       unacknowledged.append(ends)
-      term.state.sent(to: replica, isComplete: isComplete, now: term.now)
+      term.state.sent(to: replica, isComplete: isComplete && mayJoin, now: term.now)
       try await connection.send(append)
       if !isComplete { try await limitRate(after: append) }
       if term.now < release { continue }
@@ -154,6 +157,14 @@ final class LeaderStream: @unchecked Sendable {
 
   private func isLeaderOrFollows(_ replica: UUID) -> Bool {
     replica == term.state.leadership.leader.replica || term.streams[replica] != nil
+  }
+
+  /// A member without the records of a partition that is left out could later lead, and give their offsets to others.
+  private var mayJoin: Bool {
+    term.leftOut.allSatisfy { key, partition in
+      leftOutEnds[key] ?? 0
+        >= (term.firstMembers.contains(replica) ? partition.progress.highWatermark : partition.progress.end)
+    }
   }
 
   private var hasWork: Bool {

@@ -15,6 +15,8 @@ final class LeaderTerm: @unchecked Sendable {
   private(set) var partitions: [PartitionKey: Partition] = [:]
   /// The partitions that take no records. They are neither sent nor committed, and the followers keep their copies as they are.
   private(set) var leftOut: [PartitionKey: Partition] = [:]
+  /// The in-sync set at the election.
+  let firstMembers: Set<UUID>
   private(set) var passedBarrier: UInt64 = 0
   /// By their replicas.
   var streams: [UUID: LeaderStream] = [:]
@@ -34,6 +36,7 @@ final class LeaderTerm: @unchecked Sendable {
   init(_ state: LeaderState, log: EventLog, of replicator: PeerReplicator) {
     (self.state, self.log, self.replicator, doubts) = (state, log, replicator, log.doubts)
     (requested, committed) = (AsyncCondition(replicator.loop), AsyncCondition(replicator.loop))
+    firstMembers = state.counted
     listPartitions()
   }
 

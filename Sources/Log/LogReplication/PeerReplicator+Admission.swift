@@ -82,7 +82,8 @@ extension PeerReplicator {
     case .ahead, .contradicts:
       return
         "its \(partition.id) differs from this node's in records that were committed. Nothing was changed. "
-        + "Save this node's records with `varve log export`, and replace the node with `varve cluster join --replace`"
+        + "Compare the records of both with `varve log export`. If the leader's are right, replace this node with "
+        + "`varve cluster join --replace`; otherwise recover the cluster on this node"
     }
   }
 
@@ -92,7 +93,12 @@ extension PeerReplicator {
   ) -> LeaderStream? {
     drainInbox()
     let (leadership, states) = (term.state.leadership, reported.filter { term.leftOut[$0.key] == nil })
-    for (key, state) in states {
+    let contradicting = states.filter { key, state in
+      !state.isStopped && term.partitions[key].map { state.relation(to: $0.progress) } == .contradicts
+    }
+    response.contradictions = contradicting.keys.map(\.message)
+    // The word of such a node about its other partitions does not count.
+    for (key, state) in contradicting.isEmpty ? states : contradicting {
       guard let partition = term.partitions[key],
         let reason = objection(to: state, of: member.node, partition)
       else { continue }
@@ -113,7 +119,10 @@ extension PeerReplicator {
     switch term.state.admit(member, start: ends, now: now) {
     case .accepted:
       (response.epoch, response.truncations) = (leadership.epoch, truncations.positions)
-      return LeaderStream(connection, to: member, starts: starts, in: term)
+      if term.state.isActive && leadership.inSync.contains(member) { term.state.renewVersion() }
+      let stream = LeaderStream(connection, to: member, starts: starts, in: term)
+      stream.leftOutEnds = reported.filter { states[$0.key] == nil }.mapValues(\.end)
+      return stream
     case .needsNewID:
       response.refusal =
         "this node lacks records that it had acknowledged, so it leaves the in-sync set and catches up"

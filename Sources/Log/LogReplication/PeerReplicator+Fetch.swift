@@ -52,6 +52,27 @@ extension PeerReplicator {
     try await stream.send(response, until: now.advanced(by: timing.blockage * 2))
   }
 
+  /// Takes the leader's epochs if the last committed batch is the leader's too. The stored epochs are then outdated, not the records.
+  func correctEpochs(of partition: Partition, _ key: PartitionKey, in log: EventLog, from leader: PeerID)
+    async throws
+  {
+    let committed = partition.progress.highWatermark
+    let last = max(0, committed - 1)..<committed
+    let own = try await partition.copy(of: last)
+    let other = try await fetch(last, of: key, from: leader)
+    if own.batches.isEmpty || other.batches.isEmpty { return }
+    var (mine, theirs) = (
+      try RecordBatchHeader(parsing: own.batches.readable),
+      try RecordBatchHeader(parsing: other.batches.readable)
+    )
+    mine.leaderEpoch = theirs.leaderEpoch
+    guard mine == theirs, other.progress.lastEpoch > partition.progress.lastEpoch else { return }
+    logger.warning("outdated leader epochs replaced", ["partition": .describing(partition.id)])
+    log.setStanding(.claim, asOf: log.doubts)
+    try await partition.truncate(to: committed)
+    try await log.record([(partition, other.progress.epochs)])
+  }
+
   // MARK: After an election
 
   /// Performs the steps of `comparison`, and returns when the node may lead. The log must not change before the term begins.

@@ -148,6 +148,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
       for task in tasks { task.cancel() }
       for task in tasks { await task.value }
       await peers.stop()
+      await log?.keepStanding(version: election.known.version)
     }
     log?.setDelegate(nil)
     published.finish()
@@ -159,11 +160,11 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
     if exchange(&hasRestarted, with: true) || isStopping { return }
     logger.warning(hasWon ? "stepping down as leader" : "restarting", ["cause": .string(reason)])
     // A disk that hangs must not delay the restart. The next start then takes the log for a claim.
-    let (isKept, log) = (LockedValue(false), log)
+    let isKept = LockedValue(false)
     let deadline = now.advanced(by: min(timing.request, timing.poll))
     tasks += [
-      loop.spawn {
-        await log?.keepStanding()
+      loop.spawn { [self] in
+        await log?.keepStanding(version: election.known.version)
         isKept.withLock { $0 = true }
       },
       loop.spawn { [self] in

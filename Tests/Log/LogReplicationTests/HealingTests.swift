@@ -127,6 +127,77 @@ enum Harm: CaseIterable {
     }
   }
 
+  /// All these files have valid checksums.
+  @Test(arguments: [
+    "0.log", "8.log", "16.log", "log-start", "snapshot", "no manifest", "old epochs", "not compacted",
+  ])
+  func aFileThatIsValidButWrongChangesNothing(fault: String) async throws {
+    try await TestCluster.with(3) { cluster in
+      _ = try await create(on: cluster, records: 12)
+      try await cluster.stopAll(isClean: true)
+      let older = cluster.disks[1].afterCrash(.everything)
+      try await cluster.settle()
+      let log = cluster[try await cluster.leader()].log
+      try await fill(log.partition(events), 2..<10)
+      let foreign = try await log.createTopic(other.topic, log.topic(events.topic).settings).partitions[0]
+      try await foreign.append(
+        foreign.admit(
+          RecordBatch(
+            transactional: [record(String(repeating: ".", count: 400))], producerID: 7, producerEpoch: 0,
+            timestamp: 1)))
+      try await fill(foreign, 100..<119)
+      try await log.deleteRecords(in: other, before: 5)
+      if fault == "not compacted" {
+        try await log.alterTopic(events.topic) { $0.cleanup = .compact }
+        try await cluster.waitUntilEqual()
+        for index in 0..<3 { try await cluster[index].log.compact(events.topic) }
+      }
+      let expected = try await contents(of: log)
+      try await cluster.waitUntilEqual()
+      try await cluster.stopAll(isClean: true)
+
+      let (files, first) = (cluster.disks[1], directory / SegmentFileName.name(0, .log))
+      let outdated = [
+        "old epochs": [TestCluster.path / "replica", TestCluster.path / "leader-epochs"],
+        "not compacted": [first],
+      ]
+      for path in outdated[fault] ?? [] { try Harm.age.apply(to: path, on: files, older: older) }
+      for path in fault == "no manifest" ? [first, directory / "manifest"] : [] { try files.remove(path) }
+      for entry in try files.list(foreign.directory.path) where entry.name.hasSuffix(fault) {
+        try files.replace(
+          atomically: directory / entry.name,
+          with: files.contents(of: foreign.directory.path / entry.name, bytesMaximum: 1 << 20))
+      }
+      cluster.favour(fault == "old epochs" ? 0 : 1)
+      try await expectHealed(cluster, expected)
+      #expect(try cluster[1].log.partition(events).producers.isEmpty)
+    }
+  }
+
+  @Test func aNodeWithoutTheRecordsOfAStoppedPartitionStaysOutsideTheSet() async throws {
+    try await TestCluster.with(3) { cluster in
+      _ = try await create(on: cluster, records: 6)
+      try await cluster.stopAll(isClean: false)
+      for files in cluster.disks { try damage(2, on: files) }
+      try await cluster.settle()
+      let leader = try await cluster.leader()
+      let new = (leader + 1) % 3
+      try await cluster.kill(new)
+      try await cluster.waitUntilInSync(2)
+      cluster.disks[new] = SimulatedFileSystem()
+      try await cluster.start(new)
+      // Each round lasts until the nodes have read etcd again, so together they outlast the delay of a join.
+      for number in 0..<4 {
+        let end = try await cluster[leader].log.topic(other.topic, creating: TopicSettings()).partitions[0]
+          .append(record("\(number)")).next
+        try await waitUntil { (try? cluster[new].log.partition(other))?.extent().end == end }
+        let reads = cluster.store.reads.withLock { $0 }
+        try await waitUntil { cluster.store.reads.withLock { $0 } > reads + 3 }
+      }
+      #expect(cluster.store.value.withLock { $0.inSync.count } == 2)
+    }
+  }
+
   /// Nil stands for nodes that keep running.
   @Test(arguments: [true, false, nil]) func damageOnAllNodesHealsIfEachBatchHasOneGoodCopy(isClean: Bool?)
     async throws

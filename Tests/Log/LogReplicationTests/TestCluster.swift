@@ -13,11 +13,13 @@ import Testing
 final class MemoryStore: LeadershipStore {
   let value: LockedValue<Leadership>
   let hasQuorum = LockedValue(true)
+  let reads = LockedValue(0)
 
   init(_ value: Leadership) { self.value = LockedValue(value) }
 
   func read(timeout: Duration) async throws -> Leadership {
     guard hasQuorum.withLock({ $0 }) else { throw ReplicationError("no quorum") }
+    reads.withLock { $0 += 1 }
     return try Leadership(encoded: value.withLock { $0 }.encoded())
   }
 

@@ -22,7 +22,7 @@ import Testing
     exhausted: Bool = false, time: Int = 0
   ) -> String {
     var comparison = LogComparison(
-      Leadership(nodes: 4, inSync: [0, 1, 2]), standing: standing,
+      Leadership(nodes: 4, inSync: [0, 1, 2]).changed(), standing: standing,
       absent: Set(peers).subtracting(responding.map { peers[$0] }),
       timing: ReplicationTiming(), now: at(0))
     for (node, text) in others.sorted(by: { $0.key < $1.key }) {
@@ -46,14 +46,15 @@ import Testing
     #expect(step(.claim, "|112", [1: "1|111"]) == "lead")
     #expect(step(.claim, "|11", [1: "|11", 3: "111|1"]) == "take 2 to 3 from D")
     #expect(step(.claim, "|11", [1: "|11", 3: "11|11"]) == "lead")
-    #expect(step(.closedCleanly, "11|", [1: "111|"]) == "take 2 to 3 from B")
+    #expect(step(.closedCleanly(version: 1), "11|", [1: "111|"]) == "take 2 to 3 from B")
     #expect(step(.confirmed, "|11", [1: "|1111"]) == "lead")
   }
 
   @Test func aClaimWaitsForAnotherMemberAndAnyStartForTheNodesThatResponded() {
     #expect(step(.claim, "|1", [3: "|1"], time: 1_000_000) == "wait")
-    #expect(step(.closedCleanly, "1|", [:]) == "lead")
-    #expect(step(.closedCleanly, "1|", [:], responding: [1], time: 3999) == "wait")
+    #expect(step(.closedCleanly(version: 1), "1|", [:]) == "lead")
+    #expect(step(.closedCleanly(version: 0), "1|", [:], time: 1_000_000) == "wait")
+    #expect(step(.closedCleanly(version: 1), "1|", [:], responding: [1], time: 3999) == "wait")
     #expect(step(.claim, "|1", [1: "|1"], responding: [1, 2], time: 3999) == "wait")
     #expect(step(.claim, "|1", [1: "|1"], responding: [1, 2], time: 4000) == "lead")
   }

@@ -336,6 +336,9 @@ final class PartitionWriter {
     if highWatermark == end { return }
     // Readers act on everything before the high watermark, and recovery may truncate everything after it.
     precondition(highWatermark < end, "the high watermark never moves back")
+    if isReplicated, let base = segment?.base, (highWatermark..<end).contains(base) {
+      try Fingerprints.add(segment: base, isSealed: false, to: directory)
+    }
     highWatermark = end
     try openDurableEndFile()
     try durableEndFile?.write(end)
@@ -410,6 +413,7 @@ final class PartitionWriter {
     try table.storeAbortedTransactions(since: old.base)
     try ProducerSnapshots(directory: directory).write(producers, at: writtenEnd)
     let new = try SegmentWriter.begin(directory, base: base, preallocated: preallocator.take())
+    if isReplicated { try Fingerprints.seal(old, in: directory) }
     segment = new
     (segmentSince, isRollDue) = (nil, false)
     table.recordRoll(to: new.index, sealedBytes: old.bytes)

@@ -104,11 +104,11 @@ extension Partition {
       try SegmentRebuild(segment: base, of: self, from: sources)
     }
     if let missing = try await rebuild.run() {
-      guard rebuild.authority != nil, missing.lowerBound >= progress.highWatermark else {
+      guard rebuild.isRefusedByLeader, missing.lowerBound >= progress.highWatermark else {
         try await onPool { [directory] () throws(FileError) in
           try directory.files.remove(directory.cleaned(base))
         }
-        if rebuild.authority == nil { return report(damage, inSegment: base, missing: missing) }
+        if !rebuild.isRefusedByLeader { return report(damage, inSegment: base, missing: missing) }
         return try await startOver(because: damage.description)
       }
       // The leader has not committed the rest, so the segment ends here.

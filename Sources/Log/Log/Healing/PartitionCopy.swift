@@ -67,6 +67,7 @@ struct IntactBatches: Sendable {
     var offsets: Range<Int64>
     var positions: Range<Int>
     /// False after damage whose end is a guess. Such a batch may be a part of a record, whose bytes a client has chosen.
+    /// Also false in a file that may be from before a compaction.
     let isCertain: Bool
   }
 
@@ -78,6 +79,7 @@ struct IntactBatches: Sendable {
   private(set) var runs: [Run] = []
   /// Nil if the segment is missing.
   let file: File?
+  let verdict: Fingerprints.Verdict
 
   init(inSegment base: Int64, of partition: Partition) throws(FileError) {
     let (directory, progress) = (partition.directory, partition.progress)
@@ -86,7 +88,9 @@ struct IntactBatches: Sendable {
     file = try FileError.nilIfNotFound { () throws(FileError) in
       try directory.files.open(directory.log(base), .read)
     }
-    guard let file else { return }
+    // The disk may fail to read the first batch.
+    verdict = (try? Fingerprints(of: directory).verdict(onSegment: base, in: directory)) ?? .matches
+    guard let file, verdict != .foreign else { return }
     let compactedEnd = try PartitionManifest.read(directory)?.compactedEnd ?? .max
     let scope = SegmentIterator.Scope(
       base: base, bound: offsets.upperBound, isContiguous: base >= compactedEnd, acceptedGaps: gaps,
@@ -116,7 +120,7 @@ struct IntactBatches: Sendable {
       runs.append(
         Run(
           offsets: start.offset..<header.nextOffset, positions: start.position..<iterator.position,
-          isCertain: iterator.uncertain.isEmpty))
+          isCertain: iterator.uncertain.isEmpty && (scope.isContiguous || verdict == .matches)))
     }
   }
 

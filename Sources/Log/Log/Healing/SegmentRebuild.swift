@@ -13,8 +13,8 @@ final class SegmentRebuild: @unchecked Sendable {
   /// The first offset that the new file lacks.
   private(set) var next: Int64
   private(set) var fetchedBytes = 0
-  /// The partition of the leader, if the leader could not continue the new file.
-  private(set) var authority: ReplicaProgress?
+  /// True if the leader is undamaged, and yet could not continue the new file.
+  private(set) var isRefusedByLeader = false
 
   private let partition: Partition
   private var sources: [CopySource?]
@@ -56,7 +56,7 @@ final class SegmentRebuild: @unchecked Sendable {
 
   /// Appends the first batches of a range from the first source that has them.
   private func fetch(_ range: Range<Int64>) async throws(LogError) {
-    authority = nil
+    isRefusedByLeader = false
     for index in sources.indices where next == range.lowerBound {
       guard let source = sources[index] else { continue }
       let copy: PartitionCopy
@@ -69,7 +69,11 @@ final class SegmentRebuild: @unchecked Sendable {
       try await partition.onPool { [self] () throws(FileError) in try append(copy.batches, before: limit) }
       fetchedBytes += copy.batches.count
       if next == range.lowerBound {
-        if copy.isAuthoritative { authority = copy.progress }
+        // No word of a leader outweighs committed batches that lie beyond its end.
+        let intactEnd = max(own.runs.last?.offsets.upperBound ?? 0, partition.table.segments.last?.base ?? 0)
+        if copy.isAuthoritative && copy.progress.end >= min(intactEnd, partition.progress.highWatermark) {
+          isRefusedByLeader = true
+        }
       } else if gaps.ranges.count + copy.gaps.ranges.count <= KnownGaps.rangesMaximum {
         gaps = gaps.union(copy.gaps.ranges)
       }
@@ -109,8 +113,17 @@ final class SegmentRebuild: @unchecked Sendable {
       for path in [directory.index(base), directory.timeIndex(base)] where try directory.files.exists(path) {
         try directory.files.remove(path)
       }
+      if own.verdict == .foreign, let file = own.file {
+        _ = try directory.setAside(0..<(try file.status().bytes), of: file)
+        // After a crash the foreign file must not be left without the entry that exposes it.
+        try directory.files.open(directory.log(base), [.write, .truncate]).sync()
+      }
+      try Fingerprints.withdraw(segment: base, from: directory)
       try directory.files.renameDurably(directory.cleaned(base), to: directory.log(base))
       partition.table.recordRebuilt(base, bytes: output.bytes)
+      if partition.table.segment(after: base) != nil {
+        try Fingerprints.add(segment: base, isSealed: true, to: directory)
+      }
       try IndexFiles.replace(directory, with: output.index)
     }
   }

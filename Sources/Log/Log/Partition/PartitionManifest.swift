@@ -57,6 +57,12 @@ public struct PartitionManifest: Hashable, Sendable {
 
   /// The offsets that are missing before the segment at `base`, if that is the first one; nil if none are.
   func missing(before base: Int64, logStart: OffsetFileContent) -> Range<Int64>? {
+    Self.missing(from: firstSegment, before: base, logStart: logStart)
+  }
+
+  static func missing(from firstSegment: Int64, before base: Int64, logStart: OffsetFileContent) -> Range<
+    Int64
+  >? {
     var first = firstSegment
     if case .offset(let start) = logStart { first = max(first, start) }
     return first < base ? first..<base : nil
@@ -122,6 +128,7 @@ extension SegmentTable {
 
   /// Allows the segments before `base` to be missing.
   func announceDeletion(before base: Int64) throws(FileError) {
+    try Fingerprints.add(to: directory) { Fingerprints.Entry(kind: .firstSegment, offset: base) }
     try manifestLock.withLock { _ throws(FileError) in
       do throws(FileError) {
         try updateManifest { manifest throws(FileError) in

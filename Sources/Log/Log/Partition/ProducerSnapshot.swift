@@ -177,8 +177,9 @@ struct ProducerSnapshots {
 
   /// Writes a snapshot of the producers before `offset` and removes outdated ones.
   func write(_ table: ProducerTable, at offset: Int64) throws(FileError) {
-    try directory.files.replace(
-      atomically: directory.snapshot(offset), with: ProducerSnapshot(entries: table.snapshot).encoded())
+    let bytes = ProducerSnapshot(entries: table.snapshot).encoded()
+    try Fingerprints.add(to: directory) { Fingerprints.entry(ofSnapshot: bytes, at: offset) }
+    try directory.files.replace(atomically: directory.snapshot(offset), with: bytes)
     let older = try offsets().filter { $0 != offset }
     for stale in older.dropLast(Self.keptCount - 1) { try directory.files.remove(directory.snapshot(stale)) }
   }

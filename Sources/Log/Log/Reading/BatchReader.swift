@@ -203,6 +203,10 @@ public struct BatchReader: Sendable {
         throw .offsetOutOfRange(
           source.directory.partition, requested: nextOffset, first: extent.first, end: extent.end)
       }
+      // The batches of a foreign file would pass all other checks.
+      if source.isReplicated, let damage = source.damage(inSegment: found.base), damage.position == 0 {
+        throw .damaged(damage)
+      }
       do throws(FileError) {
         entry = try openFile(of: found)
         break

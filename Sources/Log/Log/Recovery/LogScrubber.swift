@@ -140,7 +140,12 @@ public struct LogScrubber: Sendable {
       return
     }
     let damage = try LogError.wrapFileErrors { () throws(FileError) in
-      try SealedSegmentCheck(
+      if section.partition.table.isReplicated,
+        let damage = try Fingerprints(of: directory).damage(ofSegment: section.base, in: directory)
+      {
+        return Optional(damage)
+      }
+      return try SealedSegmentCheck(
         directory: directory, segment: segments[index],
         acceptedGaps: try KnownGaps.load(directory).gaps
       ).run(nextBase: segments[index + 1].base)

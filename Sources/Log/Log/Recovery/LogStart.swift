@@ -11,6 +11,7 @@ enum LogStart {
   }
 
   static func replace(with offset: Int64, in directory: SegmentDirectory) throws(FileError) {
+    try Fingerprints.add(to: directory) { Fingerprints.Entry(kind: .logStart, offset: offset) }
     try directory.files.replace(
       atomically: directory.logStart, with: ChecksummedOffset.encode(offset, magic: magic))
   }

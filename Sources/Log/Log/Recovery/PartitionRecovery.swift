@@ -3,39 +3,6 @@ import Disk
 import Observability
 import Runtime
 
-/// The state of a partition after recovery.
-struct RecoveredPartition {
-  var segments: ContiguousArray<SegmentInfo>
-  /// Nil if the partition is read-only.
-  var writer: SegmentWriter?
-  var first: Int64
-  var end: Int64
-  var producers: ProducerTable
-  var aborted = AbortedTransactions()
-  /// True if the aborted transactions were read from the segments, and their files may say otherwise.
-  var hasReplayed = false
-  var damage: Corruption?
-  /// True if the marker of a clean shutdown exists, which the first write removes.
-  var hasMarker: Bool
-  /// The error that ended the recovery. Nothing is known about the records then.
-  var failure: LogError?
-  /// Set if the records from this offset on are not known to be committed.
-  var committedEnd: Int64?
-  /// The ends of transactions from the high watermark on.
-  var uncommittedEnds: [TransactionEnd] = []
-  var history = ReplicaHistory()
-
-  var highWatermark: Int64 { committedEnd ?? end }
-  var firstOpenTransaction: Int64? { producers.firstOpenTransaction(despite: uncommittedEnds) }
-}
-
-/// The facts about a partition's past that a follower cannot learn from its batches.
-struct ReplicaHistory {
-  var epochs = LeaderEpochCheckpoint()
-  var deletedBefore: Int64 = 0
-  var purgedEnd: Int64 = 0
-}
-
 /// Opens a partition's directory for writing.
 ///
 /// After a clean shutdown the records are not read. After a crash temporary files are removed, an incomplete
@@ -84,7 +51,10 @@ struct PartitionRecovery {
     let segments = try listSegments()
     // Read after the listing, because retention may still be running when a partition is reopened.
     let manifest = try PartitionManifest.read(directory)
-    var recovered = try open(segments, manifest)
+    // Outside a cluster, no other copy could replace a file that the fingerprints reject.
+    if committed == nil { try Fingerprints.remove(from: directory) }
+    let fingerprints = committed == nil ? nil : try Fingerprints(of: directory)
+    var recovered = try open(segments, manifest, fingerprints)
     if recovered.end > LogOffset.maximum.value {
       recovered.failure = .malformedFile(
         path: directory.path,
@@ -107,7 +77,10 @@ struct PartitionRecovery {
     // From the first append on, other processes read up to the published high watermark.
     try HighWatermark.publish(recovered.highWatermark, directory)
     try writer.closeFile()
-    do throws(FileError) { try storeDerivedFiles(of: recovered, manifest) } catch {
+    do throws(FileError) {
+      try storeDerivedFiles(of: recovered, manifest)
+      try fingerprints?.complete(for: recovered, in: directory)
+    } catch {
       // The next start finds them as wrong as this one did.
       guard error.isOutOfSpace else { throw error }
       logger.warning("storing the manifest failed", ["partition": name, "cause": .error(error)])
@@ -188,28 +161,43 @@ struct PartitionRecovery {
   }
 
   private func open(
-    _ segments: ContiguousArray<SegmentInfo>, _ manifest: PartitionManifest?
+    _ segments: ContiguousArray<SegmentInfo>, _ manifest: PartitionManifest?, _ fingerprints: Fingerprints?
   ) throws(FileError) -> RecoveredPartition {
-    let lostStart = try lostStart(segments, manifest)
+    for path in try fingerprints?.foreignSideFiles(in: directory) ?? [] {
+      logger.warning("removing a file that the partition has not written", ["path": .string(path.string)])
+      try files.removeDurably(path)
+    }
+    for segment in segments.reversed() {
+      guard let damage = try fingerprints?.damage(ofSegment: segment.base, in: directory) else { continue }
+      guard segment == segments.last else {
+        return try openByScanning(segments, manifest, knownDamage: damage)
+      }
+      return try openDamaged(
+        segments, damage, validEnd: segment.base, durableEnd: try HighWatermark.examine(directory).offset ?? 0
+      )
+    }
+    let first = manifest?.firstSegment ?? fingerprints?.firstSegment
+    let lostStart = try lostStart(segments, from: first)
     if cutAt == nil, lostStart == nil, let clean = try CleanShutdown.read(directory),
       isCredible(clean, segments)
     {
       if let recovered = try openClean(clean, segments) { return recovered }
     }
-    var recovered = try openByScanning(segments, manifest, lostStart: lostStart)
+    var recovered = try openByScanning(segments, manifest, knownDamage: lostStart)
     // Readers from the beginning must meet the damage, and not take the loss for retention.
-    if lostStart != nil, let manifest { recovered.first = manifest.firstSegment }
+    if lostStart != nil, let first { recovered.first = first }
     return recovered
   }
 
   private func lostStart(
-    _ segments: ContiguousArray<SegmentInfo>, _ manifest: PartitionManifest?
+    _ segments: ContiguousArray<SegmentInfo>, from expected: Int64?
   ) throws(FileError) -> Corruption? {
-    guard let manifest, let first = segments.first,
-      let missing = manifest.missing(before: first.base, logStart: try LogStart.load(directory))
+    guard let expected, let first = segments.first,
+      let missing = PartitionManifest.missing(
+        from: expected, before: first.base, logStart: try LogStart.load(directory))
     else { return nil }
     return Corruption(
-      partition: directory.partition, segment: directory.log(manifest.firstSegment), position: 0,
+      partition: directory.partition, segment: directory.log(expected), position: 0,
       expected: "records from offset \(missing.lowerBound) on, which retention has not deleted",
       found: "no segment before offset \(first.base)")
   }
@@ -290,7 +278,7 @@ struct PartitionRecovery {
   // MARK: After a crash
 
   private func openByScanning(
-    _ found: ContiguousArray<SegmentInfo>, _ manifest: PartitionManifest?, lostStart: Corruption?
+    _ found: ContiguousArray<SegmentInfo>, _ manifest: PartitionManifest?, knownDamage: Corruption?
   ) throws(FileError) -> RecoveredPartition {
     var segments = found
     // The marker is invalid and must not be used later either.
@@ -308,7 +296,7 @@ struct PartitionRecovery {
     let scanner = SegmentScanner(
       isContiguous: isContiguous, acceptedGaps: gaps, durableEnd: durableEnd,
       epochs: committed == nil ? nil : epochFile?[directory.partition])
-    var earlier = lostStart
+    var earlier = knownDamage
     if earlier == nil { earlier = try damageBefore(active, in: segments, gaps) }
     if let damage = earlier {
       let valid = try scanner.run(try files.open(directory.log(active.base), .read), offset: active.base) {

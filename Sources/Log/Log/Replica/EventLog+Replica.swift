@@ -114,11 +114,10 @@ extension EventLog {
   }
 
   /// Keeps the standing for the next start. Call it only when the process is about to end.
-  public func keepStanding() async {
-    guard shared.replica != nil else { return }
+  public func keepStanding(version: UInt64) async {
     do throws(LogError) {
       try await changeDirectories { [self] _ throws(FileError) in
-        try standing.leave(in: path, files: shared.files)
+        try standing.leave(in: path, files: shared.files, version: version)
       }
     } catch {
       shared.logger.warning("marking the log as closed cleanly failed", ["cause": .error(error)])

@@ -143,25 +143,28 @@ public struct ReplicaRecord: Hashable, Sendable {
 public enum LogStanding: Hashable, Sendable {
   /// The node has not stopped cleanly, or has found a loss. Only another node can tell whether the log is complete.
   case claim
-  /// The log was complete when the node stopped, and nothing shows a loss since.
-  case closedCleanly
+  /// The log was complete when the node stopped, and the value in etcd had this version. That counts only for as long as the version
+  /// stays the same, since the whole directory may be an old copy.
+  case closedCleanly(version: UInt64)
   /// This process has seen the log have all that an active leader had.
   case confirmed
 
-  /// An empty file, which exists only while the log is closed.
+  private static let magic: UInt32 = 0x5643_5331
+  /// The file exists only while the log is closed.
   private static let markerName = SegmentDirectory.cleanShutdownName
 
   /// The standing at a start.
   static func take(from log: FilePath, files: any FileSystem) throws(FileError) -> LogStanding {
-    guard try files.exists(log / markerName) else { return .claim }
-    try files.removeDurably(log / markerName)
-    return .closedCleanly
+    let content = try ChecksummedOffset.load(log / markerName, magic: magic, from: files)
+    if content != .missing { try files.removeDurably(log / markerName) }
+    guard case .offset(let version) = content else { return .claim }
+    return .closedCleanly(version: UInt64(version))
   }
 
   /// Keeps the standing for the next start.
-  func leave(in log: FilePath, files: any FileSystem) throws(FileError) {
-    if self == .claim { return }
-    try files.open(log / Self.markerName, [.write, .create]).close()
-    try files.syncDirectory(log)
+  func leave(in log: FilePath, files: any FileSystem, version: UInt64) throws(FileError) {
+    guard self == .confirmed || self == .closedCleanly(version: version) else { return }
+    try files.replace(
+      atomically: log / Self.markerName, with: ChecksummedOffset.encode(Int64(version), magic: Self.magic))
   }
 }

@@ -43,6 +43,7 @@ struct SegmentReplacement {
     let directory = table.directory
     if stage == .cleaned {
       if purgedEnd > table.progress.purgedEnd { try PurgedEnd.replace(with: purgedEnd, in: directory) }
+      try Fingerprints.withdraw(segment: range.lowerBound, from: directory)
       try commit(directory)
       stage = .swap
     }
@@ -61,6 +62,7 @@ struct SegmentReplacement {
       try install(table)
       stage = .installed
     }
+    try Fingerprints.add(segment: range.lowerBound, isSealed: true, to: directory)
     try IndexFiles.replace(directory, with: index)
   }
 

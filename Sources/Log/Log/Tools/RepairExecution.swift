@@ -44,6 +44,7 @@ struct RepairExecution {
 
   private func run(_ insertions: [Int64: [Insertion]]) throws(FileError) -> FilePath? {
     try removeMarker()
+    try Fingerprints.remove(from: directory)
     let end = plan.extent.end.value
     var limit = Int64.max
     if try files.exists(directory.path.parent / ReplicaRecord.fileName) {

@@ -239,7 +239,6 @@ public final class EventLog: Sendable {
       if !isFirst { return }
       let partitions = try await self.shared.pool.perform { [self] () throws(LogError) in stopWriting() }
       var failure = await self.close(partitions, by: deadline)
-      if failure == nil { await self.keepStanding() }
       do throws(LogError) { try self.releaseLock() } catch { failure = failure ?? error }
       if let failure { throw failure }
     }

@@ -216,6 +216,7 @@ struct TopicDirectories {
     let ownNames = [
       SegmentDirectory.metadataName, SegmentDirectory.topicName,
       SegmentDirectory.cleanShutdownName, SegmentDirectory.durableEndName, SegmentDirectory.manifestName,
+      Fingerprints.fileName,
     ]
     var content = Content.unused
     for entry in try files.list(directory) {

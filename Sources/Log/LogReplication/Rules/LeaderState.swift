@@ -77,6 +77,8 @@ public struct LeaderState: Sendable {
   /// A counted replica that enters the set when it has reached the leader's ends of the moment when it was first counted.
   private var joiner: (member: Leadership.Member, ends: [PartitionKey: Int64])?
   private var removals: [PeerID: (count: Int, last: MonotonicInstant)] = [:]
+  /// The version of the value in etcd has to exceed this one.
+  private var outdatedVersion: UInt64 = 0
   private var request: LeadershipSwap?
   private var lastStoreContact: MonotonicInstant
   private var reasonToStepDown: String?
@@ -204,6 +206,9 @@ public struct LeaderState: Sendable {
     }
   }
 
+  /// Has the version raised, which voids the marks of all earlier clean stops.
+  public mutating func renewVersion() { outdatedVersion = leadership.version }
+
   /// Records that etcd has a quorum.
   public mutating func reachedStore(now: MonotonicInstant) { lastStoreContact = now }
 
@@ -299,7 +304,9 @@ public struct LeaderState: Sendable {
     }
     // Only a successful request releases a replica that is counted although it is neither a member nor joining.
     let expected = Set(members.map(\.replica) + [joiner?.member.replica].compactMap(\.self))
-    guard members == leadership.inSync && counted == expected && roster == leadership.roster else {
+    guard members == leadership.inSync && counted == expected && roster == leadership.roster,
+      leadership.version > outdatedVersion
+    else {
       return LeadershipSwap(leadership) { ($0.inSync, $0.roster) = (members, roster) }
     }
     failures = 0

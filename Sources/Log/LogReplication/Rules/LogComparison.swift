@@ -47,10 +47,15 @@ public struct LogComparison: Sendable {
     _ leadership: Leadership, standing: LogStanding, absent: Set<PeerID>, timing: ReplicationTiming,
     now: MonotonicInstant
   ) {
-    (self.leadership, self.standing) = (leadership, standing)
+    self.leadership = leadership
+    // The election itself has raised the version by one.
+    self.standing =
+      [.confirmed, .closedCleanly(version: leadership.version - 1)].contains(standing) ? standing : .claim
     members = leadership.inSync.filter {
       $0.node != leadership.leader.node && leadership.roster[$0.node] != nil
     }
+    // A sole member campaigns before the others can connect.
+    let absent = members.isEmpty && self.standing == .claim ? [] : absent
     for node in leadership.roster.dataNodes.map(\.id)
     where node != leadership.leader.node && !absent.contains(node) {
       deadlines[node] = now.advanced(by: isMember(node) ? timing.blockage : timing.acknowledgement)

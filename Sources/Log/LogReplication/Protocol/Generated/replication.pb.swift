@@ -312,6 +312,9 @@ public struct Varve_Replication_V1_Start: Protobuf.Message {
   /// The partitions that the follower has to shorten before its first `Acknowledge`.
   public var truncations: [Varve_Replication_V1_Position] = []
 
+  /// With a refusal: the partitions whose epochs say that their committed records differ from the leader's.
+  public var contradictions: [Varve_Replication_V1_PartitionKey] = []
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.replication.v1.Start", [
@@ -319,6 +322,7 @@ public struct Varve_Replication_V1_Start: Protobuf.Message {
     .plain(2, .bool, MemoryLayout<Self>.offset(of: \.needsNewID)),
     .plain(3, .int32, MemoryLayout<Self>.offset(of: \.epoch)),
     .repeated(4, Varve_Replication_V1_Position.self, MemoryLayout<Self>.offset(of: \.truncations)),
+    .repeated(5, Varve_Replication_V1_PartitionKey.self, MemoryLayout<Self>.offset(of: \.contradictions)),
   ])
 }
 
