@@ -1,4 +1,5 @@
 import Core
+import Disk
 import Etcd
 import LogReplication
 import Runtime
@@ -26,7 +27,7 @@ struct EtcdView: Equatable, Sendable {
 /// Decides whether a node's own member of etcd has to be replaced, from checks that are made while etcd works. It does no I/O.
 struct EtcdDiagnosis {
   enum Finding {
-    case agrees, differs, hasEnded, isSilent
+    case agrees, differs, hasEnded, isSilent, hasLostEntries
   }
 
   private static let strikesMaximum = 15
@@ -40,7 +41,60 @@ struct EtcdDiagnosis {
     case .agrees: strikes = 0
     case .differs, .hasEnded: strikes += Self.strikesMaximum / 3
     case .isSilent: strikes += 1
+    case .hasLostEntries: strikes = Self.strikesMaximum
     }
+  }
+}
+
+/// The part of a member's write-ahead log that is known to be durable. All calls block.
+///
+/// etcd takes a log that has lost its end for a complete one. Such a member must not start: it would vote for a member that lacks
+/// committed entries, and the two would overwrite those entries on the third.
+struct EtcdLogMark: Equatable, Sendable {
+  private static let blockBytes = 16 << 10
+
+  let member: EtcdMember.ID
+  private var file = ""
+  private var bytes = 0
+  private var checksum = CRC32C()
+
+  init(member: EtcdMember.ID) { self.member = member }
+
+  var text: String { "\(member) \(file) \(bytes) \(checksum.value)\n" }
+
+  init?(_ text: String) {
+    let words = text.split(whereSeparator: \.isWhitespace)
+    guard words.count == 4, let member = EtcdMember.ID(words[0]), let bytes = Int(words[2]),
+      let checksum = UInt32(words[3])
+    else { return nil }
+    (self.member, file, self.bytes) = (member, String(words[1]), bytes)
+    self.checksum.value = checksum
+  }
+
+  /// Moves to the end of the newest file, before its preallocated zeros.
+  mutating func advance(in directory: FilePath, upTo limit: Int = .max) throws {
+    let (files, folder) = (LocalFileSystem(), directory / "member" / "wal")
+    guard let newest = try files.list(folder).map(\.name).filter({ $0.hasSuffix(".wal") }).max() else {
+      return
+    }
+    if newest > file { (file, bytes, checksum) = (newest, 0, CRC32C()) }
+    let (opened, before) = (try files.open(folder / file, .read), bytes)
+    while bytes < limit {
+      var block = ByteBuffer()
+      try opened.read(into: &block, count: min(Self.blockBytes, limit - bytes), at: bytes)
+      guard let last = block.withReadableBytes({ $0.lastIndex { $0 != 0 } }) else { break }
+      let used = block.split(last + 1)
+      checksum.update(used.readable)
+      bytes += used.count
+    }
+    if bytes > before { try opened.syncData() }
+  }
+
+  /// True if the log still has the marked part, or has gone on to a later file.
+  func isReached(in directory: FilePath) throws -> Bool {
+    var found = EtcdLogMark(member: member)
+    try found.advance(in: directory, upTo: bytes)
+    return found == self || found.file > file
   }
 }
 

@@ -23,6 +23,7 @@ final class EtcdKeeper: Sendable {
   private let recorded = LockedValue<[UInt8]?>(nil)
   /// With the number of the server's failures at the last check.
   private let checked = LockedValue((diagnosis: EtcdDiagnosis(), failures: 0))
+  private let logMark = LockedValue<EtcdLogMark?>(nil)
   /// The node that is being removed.
   private let leaving = LockedValue<String?>(nil)
   private let files = LocalFileSystem()
@@ -33,11 +34,18 @@ final class EtcdKeeper: Sendable {
 
   private var client: EtcdClient { store.client }
   private var idFile: MirroredFile { MirroredFile(settings.directory / "member-id") }
+  /// It is outside the member's directory, so that it does not go back in time with that directory.
+  private var markFile: MirroredFile {
+    MirroredFile(settings.directory.parent / ClusterDirectory.name / "etcd-mark")
+  }
   private var isDamaged: Bool { checked.withLock { $0.diagnosis.isDamaged } }
 
   /// The reason why the member does not run although it should.
   var failure: String? {
-    if isDamaged { return "this node's member of etcd does not work, and is being replaced" }
+    if isDamaged {
+      return
+        "this node's member of etcd does not work, and is replaced when the other members have a majority"
+    }
     guard let status = server.withLock({ $0 })?.status, status.processID == nil else { return nil }
     return status.lastFailure.map {
       "\($0); a damaged member is replaced when the other members have a majority"
@@ -62,7 +70,31 @@ final class EtcdKeeper: Sendable {
       return text.flatMap { EtcdMember.ID($0.filter { !$0.isNewline }, radix: 16) }
     }
     memberID.withLock { $0 = id }
-    try await launch(in: nil)
+    // A mark that cannot be read proves nothing, and etcd itself reports a log that cannot be read.
+    let hasLostEntries = try? await loop.pool.perform { [self] () -> Bool in
+      let mark = try markFile.read().flatMap { String(validating: $0) }.flatMap { EtcdLogMark($0) }
+      guard let mark, mark.member == id else { return false }
+      return try !mark.isReached(in: settings.directory)
+    }
+    guard hasLostEntries == true else { return try await launch(in: nil) }
+    logger.warning("etcd member damaged, replacing it", ["cause": "its write-ahead log has lost entries"])
+    checked.withLock { $0.diagnosis.note(.hasLostEntries) }
+  }
+
+  /// Records how far the member's write-ahead log has come.
+  private func markLog(of member: EtcdMember.ID) async {
+    do {
+      try await loop.pool.perform { [self] in
+        let old = logMark.withLock { $0?.member == member ? $0 : nil }
+        var mark = old ?? EtcdLogMark(member: member)
+        try mark.advance(in: settings.directory)
+        if mark != old { try markFile.write(ByteBuffer(mark.text)) }
+        logMark.withLock { [mark] in $0 = mark }
+      }
+    } catch {
+      // The earlier mark stays true.
+      logger.debug("marking the log of etcd failed", ["cause": .error(error)])
+    }
   }
 
   /// Starts a new etcd with this member alone.
@@ -88,6 +120,7 @@ final class EtcdKeeper: Sendable {
     let own = members.first { $0.peerURL == settings.peerURL }
     if let running = server.withLock({ $0 }) {
       let known = memberID.withLock { $0 }
+      if let known, members.count > 2 { await markLog(of: known) }
       if let own, known == nil { try await remember(own.id) }
       if let own, known == nil || known == own.id { return members }
       // The word of a single voter is not enough to delete data. A member that was really removed also ends by itself.

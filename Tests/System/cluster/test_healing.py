@@ -76,9 +76,11 @@ class Sweep(FilesCluster):
         assert {path: self.retrieve(path) for path in self.files} == self.files
         assert self.running == self.nodes
 
-    def verify_logs(self):
+    def verify_tables(self):
         for node in self.nodes:
-            node.run("replay", "--verify")
+            result = node.run("replay", "--verify", code=None)
+            # The node rebuilds tables only when it reads a damaged page, which it may never need.
+            assert result.returncode == 0 or (node is self.victim and "a page does not match" in result.stderr), result.stderr
 
 
 SAMPLE = [
@@ -99,7 +101,7 @@ def test_a_sample_of_damaged_files(folder):
                 if not (sweep.brokers and pattern.startswith("etcd")):
                     sweep.harm(harm, max(sweep.victim.data.glob(pattern)))
             sweep.check()
-        sweep.verify_logs()
+        sweep.verify_tables()
 
 
 @pytest.mark.long
@@ -126,4 +128,4 @@ def test_every_kind_of_file(folder, harm, stop):
             if not chosen:
                 break
         assert len(done) > 30
-        sweep.verify_logs()
+        sweep.verify_tables()

@@ -46,6 +46,7 @@ def test_a_node_repairs_its_own_files_and_its_member_of_etcd(folder):
             (change_value, os.unlink),
             (break_log, lambda path: os.truncate(path, 9)),
         ]
+        wait("the mark", (node.data / "cluster/etcd-mark").exists)
         for damage_member, damage_file in rounds:
             node.stop()
             member = (node.data / "etcd/member-id").read_bytes()
@@ -55,6 +56,9 @@ def test_a_node_repairs_its_own_files_and_its_member_of_etcd(folder):
             node.launch()
             wait("a new member", lambda old=member: (node.data / "etcd/member-id").read_bytes() != old, ignoring=OSError)
             cluster.settle()
+            if damage_member is cut_log:
+                # With such a log the member must not have voted.
+                assert node.lines("etcd member damaged", cause="has lost entries")
             assert {name: (node.data / name).read_bytes() for name in names} == intact
         transfer(cluster.leader(), node)
         append(cluster, "one")
