@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import shutil
 
 import pytest
 
@@ -98,6 +99,10 @@ def test_with_all_disks_full_an_operator_can_delete_and_writes_resume(folder):
         for node in cluster.nodes:
             wait("a full disk", lambda node=node: fill(node))
             node.launch()
+        cluster.leader()
+        for node in cluster.nodes:
+            # A start may free preallocated files, such as those of etcd.
+            wait("a full disk", lambda node=node: shutil.disk_usage(node.data).free < 20 << 20 or fill(node))
 
         expect_refusal(cluster, "the leader cannot serve", "cluster", "status")
         expect_refusal(cluster, "No space left", "log", "append", "jobs", "refused")

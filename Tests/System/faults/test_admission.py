@@ -173,6 +173,8 @@ def test_an_idle_consumer_keeps_nothing_of_a_deleted_topic(node, client):
         assert not client.produce(b"old")
     assert b"old" in client.fetch(0, max_bytes=1)
     client.ask("DeleteTopics", 1)
+    # The thread that has read the file may still hold it for a moment.
+    node.settle()
     for descriptor in Path(f"/proc/{node.process.pid}/fd").iterdir():
         with suppress(FileNotFoundError):
             assert not os.readlink(descriptor).endswith(".log (deleted)")
