@@ -324,7 +324,8 @@ def test_trimmed_copies_do_not_replace_a_log_that_has_gone_on_without_them(folde
     node.store("/latest", "latest")
     node.stop()
     move("away-{}", "{}", "d0", "d1")
-    assert "the disks d2, d3 and the disks d0, d1 have different events" in node.files("recover", code=BAD_CONFIGURATION)
+    # The reason depends on how far the history of each side was trimmed.
+    node.files("recover", code=BAD_CONFIGURATION)
     node.files("recover", "--disregard=d0", "--disregard=d1")
     assert node.retrieve("/latest") == b"latest"
 

@@ -10,7 +10,7 @@ public struct Fingerprints {
   enum Kind: UInt32 {
     /// The size and the checksum of the first batch. The size of the active segment is 0.
     case segment = 1
-    case withdrawnSegment, snapshot, logStart
+    case withdrawnSegment, snapshot, purgedEnd
     /// Retention has deleted the segments before the offset.
     case firstSegment
   }
@@ -39,6 +39,8 @@ public struct Fingerprints {
     isWhole = rest.count.isMultiple(of: Self.entryBytes)
     while rest.count >= Self.entryBytes {
       let stored = rest.split(Self.entryBytes)
+      // A power cut leaves zeros in place of an entry that was not synced.
+      if stored.withReadableBytes({ BatchScanner.leadingZeros($0) }) == Self.entryBytes { continue }
       let entry = stored.withReadableBytes { memory -> Entry? in
         guard let start = memory.baseAddress, let kind = Kind(rawValue: start.bigEndian(at: 0)) else {
           return nil
@@ -55,7 +57,7 @@ public struct Fingerprints {
       switch entry.kind {
       case .segment: segments[entry.offset] = entry
       case .withdrawnSegment: segments[entry.offset] = nil
-      case .snapshot, .logStart, .firstSegment: others.insert(entry)
+      case .snapshot, .purgedEnd, .firstSegment: others.insert(entry)
       }
     }
   }
@@ -64,7 +66,7 @@ public struct Fingerprints {
     self.init(parsing: try directory.contentsIfAny(Self.fileName), owner: try Self.owner(of: directory))
   }
 
-  private static func owner(of directory: SegmentDirectory) throws(FileError) -> UInt32 {
+  static func owner(of directory: SegmentDirectory) throws(FileError) -> UInt32 {
     var identity = try directory.contentsIfAny(SegmentDirectory.metadataName) ?? ByteBuffer()
     identity.append(bigEndian: Int64(directory.partition.index))
     return CRC32C.checksum(of: identity.readable)
@@ -162,8 +164,10 @@ public struct Fingerprints {
     entry: Entry, path: FilePath
   )] {
     var found: [(entry: Entry, path: FilePath)] = []
-    if case .offset(let start) = try LogStart.load(directory) {
-      found.append((Entry(kind: .logStart, offset: start), directory.logStart))
+    if case .offset(let end) = try ChecksummedOffset.load(
+      directory.purgedEnd, magic: PurgedEnd.magic, from: directory.files)
+    {
+      found.append((Entry(kind: .purgedEnd, offset: end), directory.purgedEnd))
     }
     for offset in try ProducerSnapshots(directory: directory).offsets() {
       let path = directory.snapshot(offset)
@@ -218,7 +222,7 @@ public struct Fingerprints {
       expected: "the segment that this node has written", found: "another one, or another version")
   }
 
-  /// The producer snapshots and the log start, if this partition has not written them. It can do without both.
+  /// The producer snapshots and the file `purged-end`, if they do not belong to these segments.
   func foreignSideFiles(in directory: SegmentDirectory) throws(FileError) -> [FilePath] {
     isWhole ? try Self.sideFiles(of: directory).filter { !others.contains($0.entry) }.map(\.path) : []
   }

@@ -196,6 +196,7 @@ public struct BatchReader: Sendable {
     var candidate = candidate
     var attempts = 0
     var entry: OffsetIndexEntry?
+    var foreign: Corruption?
     while true {
       guard let found = candidate else {
         if let damage = source.damage(inSegment: 0) { throw .damaged(damage) }
@@ -208,7 +209,7 @@ public struct BatchReader: Sendable {
         throw .damaged(damage)
       }
       do throws(FileError) {
-        entry = try openFile(of: found)
+        (entry, foreign) = try openFile(of: found)
         break
       } catch {
         if source.isRetired { break }
@@ -230,13 +231,22 @@ public struct BatchReader: Sendable {
       segment = nil
       throw .unknownTopic(source.directory.partition.topic)
     }
+    if let foreign {
+      segment = nil
+      throw report(foreign)
+    }
     if let entry { try seek(to: entry) }
   }
 
-  /// Opens a segment at its beginning, and returns the entry of its index for the next offset.
-  private mutating func openFile(of found: ReadableSegment) throws(FileError) -> OffsetIndexEntry? {
+  /// Opens a segment at its beginning, and returns the entry of its index for the next offset, or else its damage.
+  private mutating func openFile(of found: ReadableSegment) throws(FileError) -> (
+    OffsetIndexEntry?, Corruption?
+  ) {
     let file = try source.directory.files.open(found.path(in: source.directory), .read)
     let status = try file.status()
+    if found.bytes != nil, !found.isSwap, let damage = try source.verify(sealed: found.base, status) {
+      return (nil, damage)
+    }
     // A sealed segment is as long as its file, which may have been replaced since the lookup.
     let info = ReadableSegment(
       base: found.base, bytes: found.bytes == nil ? nil : status.bytes, activeIndex: found.activeIndex,
@@ -244,7 +254,7 @@ public struct BatchReader: Sendable {
     let entry = try lookup(in: info)?.confirmed(in: file)
     segment = OpenSegment(info: info, file: ReaderFile(file, in: source.readerFiles), inode: status.inode)
     (block, position, expected) = (ByteBuffer(), 0, info.base)
-    return entry
+    return (entry, nil)
   }
 
   private func lookup(in found: ReadableSegment) throws(FileError) -> IndexLookup? {

@@ -40,6 +40,8 @@ protocol BatchSource: Sendable {
   var isReplicated: Bool { get }
   /// True if each segment is known to end where the next one begins, apart from accepted gaps.
   var hasAdjacentSegments: Bool { get }
+  /// Returns the damage if the file of a sealed segment is not the one that was written.
+  func verify(sealed base: Int64, _ status: FileStatus) throws(FileError) -> Corruption?
   /// The epoch in which a record was appended; nil if only its batch can tell.
   func leaderEpoch(at offset: Int64) -> Int32?
 }
@@ -52,6 +54,8 @@ extension BatchSource {
   var hasAdjacentSegments: Bool { false }
 
   func leaderEpoch(at offset: Int64) -> Int32? { nil }
+
+  func verify(sealed base: Int64, _ status: FileStatus) throws(FileError) -> Corruption? { nil }
 
   func activeBytes(of base: Int64) -> Int? { nil }
 

@@ -205,6 +205,9 @@ struct PartitionRecovery {
   private func hideDeletedRecords(in recovered: inout RecoveredPartition) throws(FileError) {
     switch try LogStart.load(directory) {
     case .missing: return
+    case .malformed where committed != nil:
+      logger.warning("log start unreadable, taking that of the other nodes", ["partition": name])
+      try files.removeDurably(directory.logStart)
     case .malformed: logger.error("log start unreadable, showing deleted records", ["partition": name])
     case .offset(let start):
       // A repair has truncated the partition before its log start, so that these offsets are assigned again.

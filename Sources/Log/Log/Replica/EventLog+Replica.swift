@@ -37,7 +37,7 @@ final class ReplicaState: Sendable {
   let record: LockedValue<ReplicaRecord>
   /// Held while the file is replaced, so that `record` can be read meanwhile.
   private let storing = LockedValue(())
-  let standing: LockedValue<(value: LogStanding, doubts: Int)>
+  let standing = LockedValue((value: LogStanding.claim, doubts: 0))
   /// The syncs of segments since the leader last asked for them.
   let syncs = LockedValue((count: 0, time: Duration.zero))
   let catalogue: LockedValue<Catalogue>
@@ -48,8 +48,7 @@ final class ReplicaState: Sendable {
   let shortage = LockedValue<SpaceShortage?>(nil)
   let delegate = LockedValue<(any ReplicationDelegate)?>(nil)
 
-  init(_ record: ReplicaRecord, standing: LogStanding) {
-    self.standing = LockedValue((standing, 0))
+  init(_ record: ReplicaRecord) {
     self.record = LockedValue(record)
     catalogue = LockedValue(Catalogue(appliedEnd: record.applied))
   }
@@ -117,7 +116,7 @@ extension EventLog {
   public func keepStanding(version: UInt64) async {
     do throws(LogError) {
       try await changeDirectories { [self] _ throws(FileError) in
-        try standing.leave(in: path, files: shared.files, version: version)
+        try standing.leave(in: path, files: shared.files, version: version, partitions)
       }
     } catch {
       shared.logger.warning("marking the log as closed cleanly failed", ["cause": .error(error)])

@@ -18,6 +18,7 @@ enum PurgedEnd {
   }
 
   static func replace(with offset: Int64, in directory: SegmentDirectory) throws(FileError) {
+    try Fingerprints.add(to: directory) { Fingerprints.Entry(kind: .purgedEnd, offset: offset) }
     try directory.files.replace(
       atomically: directory.purgedEnd, with: ChecksummedOffset.encode(offset, magic: magic))
   }

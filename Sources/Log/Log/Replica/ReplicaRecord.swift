@@ -52,7 +52,9 @@ public struct ReplicaRecord: Hashable, Sendable {
   public static func replaceLost(
     in log: FilePath, cluster: UUID, generation: UUID, replica: UUID, epoch: Int32, files: any FileSystem
   ) throws(LogError) {
-    _ = try LogError.wrapFileErrors { () throws(FileError) in try LogStanding.take(from: log, files: files) }
+    _ = try LogError.wrapFileErrors { () throws(FileError) in
+      try LogStanding.take(from: log, files: files, [])
+    }
     try ReplicaRecord(cluster: cluster, generation: generation, replica: replica, epoch: epoch).store(
       in: log, files: files)
   }
@@ -153,18 +155,34 @@ public enum LogStanding: Hashable, Sendable {
   /// The file exists only while the log is closed.
   private static let markerName = SegmentDirectory.cleanShutdownName
 
+  /// A number that falls if one of the partitions goes back in time. Imported offsets may be too large to be added up whole.
+  private static func total(of partitions: [Partition]) -> Int64 {
+    partitions.reduce(0) { $0 + $1.progress.end % (1 << 40) }
+  }
+
   /// The standing at a start.
-  static func take(from log: FilePath, files: any FileSystem) throws(FileError) -> LogStanding {
-    let content = try ChecksummedOffset.load(log / markerName, magic: magic, from: files)
-    if content != .missing { try files.removeDurably(log / markerName) }
-    guard case .offset(let version) = content else { return .claim }
+  static func take(from log: FilePath, files: any FileSystem, _ partitions: [Partition]) throws(FileError)
+    -> LogStanding
+  {
+    guard try files.exists(log / markerName) else { return .claim }
+    // A file that cannot be read promises nothing.
+    var bytes =
+      (try? files.contents(of: log / markerName, bytesMaximum: 2 * ChecksummedOffset.byteCount))
+      ?? ByteBuffer()
+    try files.removeDurably(log / markerName)
+    guard let version = ChecksummedOffset.parse(bytes.split(bytes.count / 2), magic: magic),
+      let stored = ChecksummedOffset.parse(bytes, magic: magic), total(of: partitions) >= stored
+    else { return .claim }
     return .closedCleanly(version: UInt64(version))
   }
 
   /// Keeps the standing for the next start.
-  func leave(in log: FilePath, files: any FileSystem, version: UInt64) throws(FileError) {
+  func leave(in log: FilePath, files: any FileSystem, version: UInt64, _ partitions: [Partition])
+    throws(FileError)
+  {
     guard self == .confirmed || self == .closedCleanly(version: version) else { return }
-    try files.replace(
-      atomically: log / Self.markerName, with: ChecksummedOffset.encode(Int64(version), magic: Self.magic))
+    var bytes = ChecksummedOffset.encode(Int64(version), magic: Self.magic)
+    bytes.append(ChecksummedOffset.encode(Self.total(of: partitions), magic: Self.magic))
+    try files.replace(atomically: log / Self.markerName, with: bytes)
   }
 }

@@ -9,6 +9,8 @@ final class SegmentTable: BatchSource {
   /// Orders the changes of the manifest by the writer and by maintenance.
   let manifestLock = LockedValue(())
   private let state: LockedValue<State>
+  /// The files of sealed segments that match their fingerprints, by their bases.
+  private let verified = LockedValue<[Int64: (inode: UInt64, modified: Timestamp)]>([:])
   let isReplicated: Bool
   private let onDamage: @Sendable (Corruption) -> Void
 
@@ -177,6 +179,22 @@ final class SegmentTable: BatchSource {
     // Records before the first segment are only asked for if their segment is lost.
     let isLost = state.withLock { base < $0.segments.first?.base ?? .max }
     return isLost || damage.segment == directory.log(base) ? damage : nil
+  }
+
+  func verify(sealed base: Int64, _ status: FileStatus) throws(FileError) -> Corruption? {
+    let file = (inode: status.inode, modified: status.modified)
+    guard isReplicated, verified.withLock({ $0[base].map { $0 != file } ?? true }) else { return nil }
+    func damage() throws(FileError) -> Corruption? {
+      try Fingerprints(of: directory).damage(ofSegment: base, in: directory)
+    }
+    // A compaction may have replaced the segment during the first check.
+    if try damage() != nil { return try damage() }
+    let count = state.withLock { $0.segments.count }
+    verified.withLock { verified in
+      if verified.count > 2 * count { verified = [:] }
+      verified[base] = file
+    }
+    return nil
   }
 
   private static func readable(_ index: Int, in state: State) -> ReadableSegment {

@@ -143,6 +143,11 @@ public final class EventLog: Sendable {
         interrupted.append(entry)
       }
       opener.attempt("storing the leader epochs") { try opener.shared.epochs.store() }
+      let opened = [metadata] + initial.topics.values.flatMap(\.partitions)
+      let standing = try LogError.wrapFileErrors { () throws(FileError) in
+        try LogStanding.take(from: configuration.path, files: files, opened)
+      }
+      shared.replica?.standing.withLock { if $0.doubts == 0 { $0.value = standing } }
       interruptedChanges = interrupted
       state = LockedValue(initial)
     } catch {

@@ -186,8 +186,7 @@ extension EventLog {
   ) throws(LogError) -> EventLogDependencies {
     let epoch = record == nil ? try RestoredLog.epoch(of: configuration.path, files: files) : 0
     let (replica, epochs) = try LogError.wrapFileErrors { () throws(FileError) in
-      let standing = try LogStanding.take(from: configuration.path, files: files)
-      let replica = record.map { ReplicaState($0, standing: standing) }
+      let replica = record.map(ReplicaState.init)
       let epochs = EpochFile(in: configuration.path, files: files, replica: replica)
       if record == nil && epoch == 0 { try epochs.remove() } else { try epochs.load(logger: logger) }
       return (replica, epochs)

@@ -92,6 +92,41 @@ import Testing
     }
   }
 
+  @Test func aCleanStopVouchesForNoPartitionThatHasGoneBackInTime() async throws {
+    try await withReplicas { leader, _ in
+      try await leader.fill(2)
+      let (older, path) = (leader.files.afterCrash(.everything), try leader.events.directory.path)
+      try await leader.fill(2)
+      leader.log.setStanding(.confirmed, asOf: leader.log.doubts)
+      await leader.log.keepStanding(version: 5)
+      try await leader.restart()
+      #expect(leader.log.standing == .closedCleanly(version: 5))
+      await leader.log.keepStanding(version: 5)
+      try await leader.restart {
+        for entry in try leader.files.list(path) { try leader.files.remove(path / entry.name) }
+        for entry in try older.list(path) {
+          try leader.files.replace(
+            atomically: path / entry.name, with: older.contents(of: path / entry.name, bytesMaximum: 1 << 20))
+        }
+      }
+      #expect(try leader.events.damage == nil && leader.log.standing == .claim)
+    }
+  }
+
+  @Test func aReaderRefusesAForeignSegmentEvenAfterAPowerCutHasLeftZerosInTheFingerprints() async throws {
+    try await withReplicas { leader, _ in
+      let other = try await leader.log.createTopic(.test("other"), smallSegments()).partitions[0]
+      try await other.append(Record("foreign"))
+      try await leader.fill(40)
+      let directory = try leader.events.directory
+      let file = try leader.files.open(directory.path / Fingerprints.fileName, .write)
+      try file.truncate(to: file.status().bytes + 32)
+      try leader.files.replace(atomically: directory.log(0), with: other.batches()[0])
+      var reader = try leader.events.reader(from: .beginning)
+      #expect(throws: LogError.self) { try reader.next() }
+    }
+  }
+
   @Test func healingOneBitFetchesOneBatch() async throws {
     try await withReplicas { leader, follower in
       try await leader.fill(40)
