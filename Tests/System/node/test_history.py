@@ -325,7 +325,9 @@ def test_trimmed_copies_do_not_replace_a_log_that_has_gone_on_without_them(folde
     node.stop()
     move("away-{}", "{}", "d0", "d1")
     # The reason depends on how far the history of each side was trimmed.
-    node.files("recover", code=BAD_CONFIGURATION)
+    reasons = "the disks d2, d3 and the disks d0, d1 have different events", "has other events than its copies"
+    refusal = node.files("recover", code=BAD_CONFIGURATION)
+    assert any(reason in refusal for reason in reasons), refusal
     node.files("recover", "--disregard=d0", "--disregard=d1")
     assert node.retrieve("/latest") == b"latest"
 
