@@ -98,6 +98,14 @@ import Testing
     #expect(ranges(reader) == [0..<1, 1..<4] && reader.batches.last?.batch.header.recordCount == 0)
   }
 
+  @Test func recordsThatTheLeaderDeletesDuringTheReadAreNotCalledLost() throws {
+    var (records, bounds) = try export([try batch(0..<3), try batch(3..<5)])
+    let start = try PartitionImport.start(id, from: local(end: 0), to: bounds, isOutdated: false)
+    guard case .read(var reader) = start else { throw ReplicationError("not readable") }
+    (bounds.first, bounds.kafkaFirst) = (3, records[3].offset)
+    #expect(throws: PartitionImport.Overtaken.self) { try reader.take(records[3], bounds) }
+  }
+
   @Test(arguments: [0, 2, 4]) func aRecordThatKafkaHasLostIsNeverSkipped(lost: Int) throws {
     var (records, bounds) = try export([try batch(0..<3), try batch(3..<5)])
     records.remove(at: lost)

@@ -22,6 +22,13 @@ struct PartitionImport {
     let gap: Range<Int64>?
   }
 
+  /// The leader has deleted the next records while the node was reading. The node starts again, behind those records.
+  struct Overtaken: Error, CustomStringConvertible {
+    let partition: PartitionID
+
+    var description: String { "the leader has deleted the next records of \(partition)" }
+  }
+
   let partition: PartitionID
   let topicID: UUID
   /// The Kafka offset of the next record.
@@ -152,6 +159,7 @@ struct PartitionImport {
 
   private func requireSparse(before offset: Int64, _ bounds: PartitionBounds) throws {
     if offset <= bounds.sparseEnd { return }
+    if next < bounds.first { throw Overtaken(partition: partition) }
     throw ReplicationError(
       "the Kafka cluster has lost the records of \(partition) from offset \(next) to \(offset - 1)")
   }

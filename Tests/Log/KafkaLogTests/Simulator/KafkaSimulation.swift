@@ -111,6 +111,8 @@ final class KafkaSimulation {
       }
     } catch is SimulatedKafka.Fenced {
       restart(node, losesPower: false)
+    } catch is PartitionImport.Overtaken {
+      node.process = Memory()
     }
   }
 
@@ -144,12 +146,14 @@ final class KafkaSimulation {
     }
   }
 
-  /// Tombstones go only after hours, which the nodes notice.
+  /// Tombstones go only after hours, which the nodes notice. By then the markers and the high watermarks are stored.
   private func compact() {
     let removesTombstones = number(below: 2) == 0
+    if removesTombstones { kafka.writeMarkers() }
     kafka.compact(Self.compacted, removesTombstones: removesTombstones)
     for node in nodes where removesTombstones {
       node.isOutdated = bug != .ignorePurgedTombstones
+      node.copies[Self.compacted].storedHighWatermark = node.copies[Self.compacted].progress.highWatermark
       if !isLeader(node) { node.process = Memory() }
     }
   }
