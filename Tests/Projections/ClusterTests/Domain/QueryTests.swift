@@ -152,6 +152,8 @@ import Testing
         headers: [RecordHeader(key: "ce_type", value: .init("varve.cluster.NodeDraining.v1"))])
       try await log.topic(try ClusterDomain().topic).partitions[0].append([record])
       await #expect(throws: CommandError<ClusterError>.self) { try await cluster.submit(.join(.test(1))) }
+      // The processor answers the command before it stops.
+      try await waitUntil { cluster.refusal != nil }
       guard case .stopped(let failure)? = cluster.refusal else {
         Issue.record("the domain goes on")
         return
