@@ -103,7 +103,7 @@ final class FitnessMonitor: Sendable {
   /// A follower is held to a higher standard, so that it does not have to give way soon after it has taken over.
   private func handicap(_ status: ReplicationStatus) -> UInt32 {
     let (leads, known) = (status.role == .leader, state.withLock { $0 })
-    // Shared tables are in the same state for every node that reaches them.
+    // A failure of shared tables affects all nodes alike, so another leader would not help.
     let hasStorage =
       leads
       ? !isFull && (sharesTables || tablesFailure == nil)
