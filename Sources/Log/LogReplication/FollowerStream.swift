@@ -160,7 +160,7 @@ final class FollowerStream: @unchecked Sendable {
         throw ReplicationError("it does not read the acknowledgements")
       }
       noteLeader()
-      if append.isPartial { log.setStanding(.claim, asOf: doubts) }
+      if append.isPartial { log.withdrawStanding() }
       isBusy = true
       var acknowledgement = AcknowledgeMessage()
       acknowledgement.ends = try await store(try append.updates.map(AppendPart.init)).positions

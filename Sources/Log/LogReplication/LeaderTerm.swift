@@ -110,7 +110,7 @@ final class LeaderTerm: @unchecked Sendable {
   private func listPartitions() {
     let all = log.partitionsByKey
     leftOut = all.filter { leftOut[$0] != nil || $1.isStoppedByDamage }
-    if !leftOut.isEmpty { log.setStanding(.claim, asOf: log.doubts) }
+    if !leftOut.isEmpty { log.withdrawStanding() }
     if let error = leftOut[.topicList]?.status.error { stepDown("\(error)") }
     let before = exchange(&partitions, with: all.filter { leftOut[$0.key] == nil })
     keys = Dictionary(all.map { ($1.id, $0) }) { _, last in last }

@@ -74,7 +74,7 @@ extension PeerReplicator {
     case .ahead(let shared) where shared >= state.highWatermark: return nil
     case .ahead where comparison?.hasHeard(node) != true:
       // The next leader compares its log with that of the node.
-      log?.setStanding(.claim, asOf: log?.doubts ?? 0)
+      log?.withdrawStanding()
       term?.stepDown(
         "\(election.known.roster.name(of: node)) has committed records of \(partition.id) that this node lacks"
       )

@@ -68,7 +68,7 @@ extension PeerReplicator {
     mine.leaderEpoch = theirs.leaderEpoch
     guard mine == theirs, other.progress.lastEpoch > partition.progress.lastEpoch else { return }
     logger.warning("outdated leader epochs replaced", ["partition": .describing(partition.id)])
-    log.setStanding(.claim, asOf: log.doubts)
+    log.withdrawStanding()
     try await partition.truncate(to: committed)
     try await log.record([(partition, other.progress.epochs)])
   }

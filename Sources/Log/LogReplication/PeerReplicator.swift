@@ -117,6 +117,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
     try await loop.run { [self] in
       let address = try peers.start(listeningAt: configuration.address)
       log?.setDelegate(self)
+      log?.noteLeadership(version: election.known.version)
       updatePeers()
       tasks = [
         loop.spawn { await self.readStore() }, loop.spawn { await self.sendHeartbeats() },
@@ -148,7 +149,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
       for task in tasks { task.cancel() }
       for task in tasks { await task.value }
       await peers.stop()
-      await log?.keepStanding(version: election.known.version)
+      await log?.keepStanding()
     }
     log?.setDelegate(nil)
     published.finish()
@@ -159,17 +160,17 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
   func stepDown(_ reason: String) {
     if exchange(&hasRestarted, with: true) || isStopping { return }
     logger.warning(hasWon ? "stepping down as leader" : "restarting", ["cause": .string(reason)])
-    // A disk that hangs must not delay the restart. The next start then takes the log for a claim.
-    let isKept = LockedValue(false)
+    // A disk that hangs must not delay the restart.
+    let kept = AsyncCondition(loop)
     let deadline = now.advanced(by: min(timing.request, timing.poll))
     tasks += [
       loop.spawn { [self] in
-        await log?.keepStanding(version: election.known.version)
-        isKept.withLock { $0 = true }
+        _ = await kept.wait(until: deadline)
+        restart(reason)
       },
       loop.spawn { [self] in
-        while !isKept.withLock({ $0 }), now < deadline, await pause(.milliseconds(1)) {}
-        restart(reason)
+        await log?.keepStanding()
+        kept.wake()
       },
     ]
   }
@@ -278,6 +279,7 @@ public final class PeerReplicator: Replicator, @unchecked Sendable {
   /// Acts on what `election` has learned.
   func noteChange(since before: Leadership) {
     let known = election.known
+    log?.noteLeadership(version: known.version)
     if known.epoch != before.epoch {
       logger.info(
         "leader elected",

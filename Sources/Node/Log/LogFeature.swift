@@ -44,6 +44,9 @@ package struct LogFeature: NodeFeature {
       }
       try await scope.loops.pool.perform { try cluster.prepareLog(logger: logger) }
       configuration.isReplicated = true
+      configuration.memory = try await scope.loops.pool.perform {
+        try cluster.isOnKafka ? nil : MachineMemory.directory(for: cluster.data, logger: logger)
+      }
       configuration.isOnlyCopy = try await scope.loops.pool.perform { try !cluster.hasOtherCopy() }
     }
     // Only a serving node replaces this state later.

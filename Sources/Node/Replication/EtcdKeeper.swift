@@ -24,27 +24,31 @@ final class EtcdKeeper: Sendable {
   /// With the number of the server's failures at the last check.
   private let checked = LockedValue((diagnosis: EtcdDiagnosis(), failures: 0))
   private let logMark = LockedValue<EtcdLogMark?>(nil)
+  /// They are outside the member's directory, so that they do not go back in time with that directory.
+  private let markFiles: [MirroredFile]
   /// The node that is being removed.
   private let leaving = LockedValue<String?>(nil)
   private let files = LocalFileSystem()
 
-  init(_ settings: EtcdServerSettings, store: EtcdLeadershipStore, on loop: EventLoop, logger: Logger) {
+  /// - Parameter markDirectories: the places for the `EtcdLogMark`.
+  init(
+    _ settings: EtcdServerSettings, store: EtcdLeadershipStore, markDirectories: [FilePath] = [],
+    on loop: EventLoop, logger: Logger
+  ) {
     (self.settings, self.store, self.loop, self.logger) = (settings, store, loop, logger)
+    markFiles = markDirectories.map { MirroredFile($0 / "etcd-mark") }
   }
 
   private var client: EtcdClient { store.client }
   private var idFile: MirroredFile { MirroredFile(settings.directory / "member-id") }
-  /// It is outside the member's directory, so that it does not go back in time with that directory.
-  private var markFile: MirroredFile {
-    MirroredFile(settings.directory.parent / ClusterDirectory.name / "etcd-mark")
-  }
   private var isDamaged: Bool { checked.withLock { $0.diagnosis.isDamaged } }
 
   /// The reason why the member does not run although it should.
   var failure: String? {
     if isDamaged {
       return
-        "this node's member of etcd does not work, and is replaced when the other members have a majority"
+        "this node's member of etcd does not work, and is replaced when the other members have a majority; "
+        + "if they cannot have one, see \"After a disaster\" in the guide to replication"
     }
     guard let status = server.withLock({ $0 })?.status, status.processID == nil else { return nil }
     return status.lastFailure.map {
@@ -72,9 +76,11 @@ final class EtcdKeeper: Sendable {
     memberID.withLock { $0 = id }
     // A mark that cannot be read proves nothing, and etcd itself reports a log that cannot be read.
     let hasLostEntries = try? await loop.pool.perform { [self] () -> Bool in
-      let mark = try markFile.read().flatMap { String(validating: $0) }.flatMap { EtcdLogMark($0) }
-      guard let mark, mark.member == id else { return false }
-      return try !mark.isReached(in: settings.directory)
+      try markFiles.contains { file in
+        let mark = (try? file.read()).flatMap { String(validating: $0) }.flatMap { EtcdLogMark($0) }
+        guard let mark, mark.member == id else { return false }
+        return try !mark.isReached(in: settings.directory)
+      }
     }
     guard hasLostEntries == true else { return try await launch(in: nil) }
     logger.warning("etcd member damaged, replacing it", ["cause": "its write-ahead log has lost entries"])
@@ -88,7 +94,7 @@ final class EtcdKeeper: Sendable {
         let old = logMark.withLock { $0?.member == member ? $0 : nil }
         var mark = old ?? EtcdLogMark(member: member)
         try mark.advance(in: settings.directory)
-        if mark != old { try markFile.write(ByteBuffer(mark.text)) }
+        for file in markFiles where mark != old { try file.write(ByteBuffer(mark.text)) }
         logMark.withLock { [mark] in $0 = mark }
       }
     } catch {

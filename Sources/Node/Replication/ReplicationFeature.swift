@@ -60,9 +60,7 @@ package struct ReplicationFeature: NodeFeature {
         logger: scope.logger)
 
     let settings = EtcdServerSettings(own, listenAddress: address, configuration.etcd, directory: directory)
-    let etcd = store.flatMap {
-      configuration.etcd.isSupervised ? EtcdKeeper(settings, store: $0, on: loop, logger: scope.logger) : nil
-    }
+    let etcd = try await etcdKeeper(settings, store: store, on: loop, scope.logger)
     if let etcd {
       restart.keep(etcd)
       scope.onStop { _ in if restart.successor == nil { await etcd.stop() } }
@@ -151,6 +149,17 @@ package struct ReplicationFeature: NodeFeature {
         "address": .describing(own.address),
       ])
     return Replication(replicator: replicator, key: key, node: own, listenAddress: address, control: control)
+  }
+
+  /// Returns nil unless the nodes run etcd themselves.
+  private func etcdKeeper(
+    _ settings: EtcdServerSettings, store: EtcdLeadershipStore?, on loop: EventLoop, _ logger: Logger
+  ) async throws -> EtcdKeeper? {
+    guard let store, store.isSupervised else { return nil }
+    let places = try await loop.pool.perform { [directory] in
+      [directory.path, MachineMemory.directory(for: directory.data, logger: logger)].compactMap(\.self)
+    }
+    return EtcdKeeper(settings, store: store, markDirectories: places, on: loop, logger: logger)
   }
 
   private func kafkaReplicator(

@@ -67,6 +67,7 @@ private func withRightChecksum(_ content: ByteBuffer) -> ByteBuffer {
 
 private func checkReplica(_ content: ByteBuffer) {
   _ = Fingerprints(parsing: content, owner: 0)
+  _ = StandingMark(parsing: content, withChecksum: true)
   if let epochs = LogEpochs(parsing: content) {
     law(ByteBuffer(epochs.text) == content, "the epochs were written otherwise")
   }

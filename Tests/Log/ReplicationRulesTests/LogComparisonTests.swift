@@ -46,15 +46,15 @@ import Testing
     #expect(step(.claim, "|112", [1: "1|111"]) == "lead")
     #expect(step(.claim, "|11", [1: "|11", 3: "111|1"]) == "take 2 to 3 from D")
     #expect(step(.claim, "|11", [1: "|11", 3: "11|11"]) == "lead")
-    #expect(step(.closedCleanly(version: 1), "11|", [1: "111|"]) == "take 2 to 3 from B")
+    #expect(step(.remembered(version: 1), "11|", [1: "111|"]) == "take 2 to 3 from B")
     #expect(step(.confirmed, "|11", [1: "|1111"]) == "lead")
   }
 
   @Test func aClaimWaitsForAnotherMemberAndAnyStartForTheNodesThatResponded() {
     #expect(step(.claim, "|1", [3: "|1"], time: 1_000_000) == "wait")
-    #expect(step(.closedCleanly(version: 1), "1|", [:]) == "lead")
-    #expect(step(.closedCleanly(version: 0), "1|", [:], time: 1_000_000) == "wait")
-    #expect(step(.closedCleanly(version: 1), "1|", [:], responding: [1], time: 3999) == "wait")
+    #expect(step(.remembered(version: 1), "1|", [:]) == "lead")
+    #expect(step(.remembered(version: 0), "1|", [:], time: 1_000_000) == "wait")
+    #expect(step(.remembered(version: 1), "1|", [:], responding: [1], time: 3999) == "wait")
     #expect(step(.claim, "|1", [1: "|1"], responding: [1, 2], time: 3999) == "wait")
     #expect(step(.claim, "|1", [1: "|1"], responding: [1, 2], time: 4000) == "lead")
   }

@@ -18,6 +18,7 @@ def cut_power_of_all(cluster):
         signal_with_etcd(node, signal.SIGKILL)
     cut_power([node.disk for node in cluster.nodes], cluster.nodes)
     for node in cluster.nodes:
+        node.clear_memory()
         # The disk is busy until etcd has ended.
         wait("the disk", lambda node=node: node.disk.remount() or True, ignoring=AssertionError)
 

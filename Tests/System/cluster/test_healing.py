@@ -5,12 +5,14 @@
 
 import itertools
 import random
+import signal
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from ..harness import wait
+from ..harness import Cluster, wait
+from ..harness.cluster import signal_with_etcd
 from ..harness.disks import LoopDisk
 from .files import FilesCluster
 from .harm import age, cut_power_of_all, delete, flip, kinds_of_files, truncate
@@ -102,6 +104,46 @@ def test_a_sample_of_damaged_files(folder):
                     sweep.harm(harm, max(sweep.victim.data.glob(pattern)))
             sweep.check()
         sweep.verify_tables()
+
+
+def test_a_killed_node_vouches_for_its_log_unless_its_data_directory_has_gone_back_in_time(folder):
+    def kill(*nodes):
+        for node in nodes:
+            signal_with_etcd(node, signal.SIGKILL)
+            node.kill()
+
+    def leave_behind(node):
+        node.stop()
+        wait("a smaller set", lambda: node.name not in cluster.status(cluster.leader()).get("in_sync", [node.name]))
+
+    def append(value):
+        wait("the record", lambda: cluster.leader().run("log", "append", "orders", input=value), ignoring=AssertionError)
+
+    with Cluster(folder, settings={"topics": {"orders": {}}}, fails_over=True) as cluster:
+        third = cluster.start().followers()[-1]
+        leave_behind(third)
+        append("one")
+        first, (second,) = cluster.leader(), cluster.followers()
+        kill(first, second)
+        first.launch()
+        third.launch()
+        cluster.settle()
+
+        # The copy and the node that is off would be a majority that knows nothing of the second record.
+        third.stop()
+        subprocess.run(["cp", "--archive", "--sparse=always", third.data, folder / "older"], check=True)
+        mark = third.memory / "etcd-mark"
+        mark.unlink(missing_ok=True)
+        third.launch()
+        append("two")
+        wait("the mark", mark.exists)
+        kill(first, third)
+        age(third.data, folder / "older")
+        second.launch()
+        third.launch().wait_for_lines("etcd member damaged")
+        first.launch()
+        cluster.settle()
+        assert set(cluster.leader().run("log", "cat", "orders", "--value-only").stdout.split()) == {"one", "two"}
 
 
 @pytest.mark.long

@@ -1,5 +1,6 @@
 """Several nodes that replicate one log."""
 
+import atexit
 import contextlib
 import json
 import os
@@ -83,6 +84,7 @@ class Cluster:
         node.address = f"{node.host}:{free_ports(PORTS_OF_A_NODE)}"
         node.settings |= self.settings(node) if callable(self.settings) else self.settings
         self.nodes.append(node)
+        atexit.register(node.clear_memory)
         return node
 
     def start(self, witnesses=0):

@@ -1,7 +1,9 @@
 """The node under test."""
 
+import hashlib
 import json
 import re
+import shutil
 import sqlite3
 import time
 from pathlib import Path
@@ -72,6 +74,15 @@ class Node:
     def kill(self):
         if self.process:
             self.process.kill()
+
+    @property
+    def memory(self):
+        """The directory in which a node of a cluster leaves its marks for the next process."""
+        return Path("/dev/shm") / f"varve-{hashlib.sha256(bytes(self.data)).hexdigest()[:16]}"
+
+    def clear_memory(self):
+        """Does to a stopped node what a reboot would do."""
+        shutil.rmtree(self.memory, ignore_errors=True)
 
     def wait_until(self, what, condition, seconds=PATIENCE, ignoring=()):
         return self.process.wait_until(what, condition, seconds, ignoring)

@@ -30,7 +30,9 @@ final class PartitionWriter {
   /// True if the marker of a clean shutdown exists.
   private var hasMarker: Bool
   private(set) var writtenEnd: Int64
-  private var syncedEnd: Int64
+  private var syncedEnd: Int64 {
+    didSet { if syncedEnd != oldValue { shared.replica?.note(end: syncedEnd, of: partition) } }
+  }
   private(set) var highWatermark: Int64
   let isReplicated: Bool
   /// The offset up to which the other nodes allow commits; unlimited outside a cluster.
@@ -72,6 +74,7 @@ final class PartitionWriter {
     uncommittedEnds = recovered.uncommittedEnds
     isReplicated = shared.replica != nil
     commitLimit = isReplicated ? highWatermark : .max
+    shared.replica?.note(end: syncedEnd, of: partition)
   }
 
   /// Runs one write cycle. Returns the next deadline, or nil to sleep until notified.
@@ -84,6 +87,7 @@ final class PartitionWriter {
       segment = nil
       durableEndFile = nil
       hasClosed = true
+      shared.replica?.note(end: 0, of: partition)
       failUncommitted(with: .unknownTopic(partition.topic))
       waiter.resume()
     }

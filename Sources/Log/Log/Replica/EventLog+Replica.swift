@@ -37,7 +37,7 @@ final class ReplicaState: Sendable {
   let record: LockedValue<ReplicaRecord>
   /// Held while the file is replaced, so that `record` can be read meanwhile.
   private let storing = LockedValue(())
-  let standing = LockedValue((value: LogStanding.claim, doubts: 0))
+  let standing = LockedValue(StandingKeeper())
   /// The syncs of segments since the leader last asked for them.
   let syncs = LockedValue((count: 0, time: Duration.zero))
   let catalogue: LockedValue<Catalogue>
@@ -54,7 +54,9 @@ final class ReplicaState: Sendable {
   }
 
   /// Call this before the records of a partition change in a way that the leader has not asked for.
-  func doubt() { standing.withLock { $0 = (.claim, $0.doubts + 1) } }
+  func doubt() { standing.withLock { $0.doubt() } }
+
+  func note(end: Int64, of partition: PartitionID) { standing.withLock { $0.note(end: end, of: partition) } }
 
   /// Changes the file `replica` durably. It blocks.
   func update(in log: FilePath, files: any FileSystem, _ change: (inout ReplicaRecord) -> Void)
@@ -65,6 +67,7 @@ final class ReplicaState: Sendable {
       change(&changed)
       try files.replace(atomically: log / ReplicaRecord.fileName, with: ByteBuffer(changed.text))
       record.withLock { $0 = changed }
+      standing.withLock { $0.note(changed) }
     }
   }
 
@@ -102,21 +105,28 @@ extension EventLog {
     }
   }
 
-  public var standing: LogStanding { replicaState.standing.withLock { $0.value } }
+  public var standing: LogStanding { replicaState.standing.withLock { $0.standing } }
 
   /// A number that changes whenever the log may no longer be what it has told its leader.
   public var doubts: Int { replicaState.standing.withLock { $0.doubts } }
 
   /// Sets the standing, unless `doubts` has changed.
   public func setStanding(_ standing: LogStanding, asOf doubts: Int) {
-    replicaState.standing.withLock { if $0.doubts == doubts { $0.value = standing } }
+    replicaState.standing.withLock { $0.set(standing, asOf: doubts) }
   }
 
-  /// Keeps the standing for the next start. Call it only when the process is about to end.
-  public func keepStanding(version: UInt64) async {
+  /// Makes the log a claim, although it is still what it has told its leader.
+  public func withdrawStanding() { replicaState.standing.withLock { $0.set(.claim, asOf: $0.doubts) } }
+
+  /// Takes the version of the newest value of etcd's that the node knows.
+  public func noteLeadership(version: UInt64) { replicaState.standing.withLock { $0.note(version: version) } }
+
+  /// Keeps the standing for a start after a reboot. Call it only when the process is about to end.
+  public func keepStanding() async {
     do throws(LogError) {
       try await changeDirectories { [self] _ throws(FileError) in
-        try standing.leave(in: path, files: shared.files, version: version, partitions)
+        guard let mark = replicaState.standing.withLock({ $0.markForDisk }) else { return }
+        try shared.files.replace(atomically: path / SegmentDirectory.cleanShutdownName, with: mark)
       }
     } catch {
       shared.logger.warning("marking the log as closed cleanly failed", ["cause": .error(error)])

@@ -48,13 +48,10 @@ public struct ReplicaRecord: Hashable, Sendable {
     }
   }
 
-  /// The record that replaces a lost or damaged one. The topic list is applied again, and the log is a claim at its next start.
+  /// The record that replaces a lost or damaged one. The topic list is applied again.
   public static func replaceLost(
     in log: FilePath, cluster: UUID, generation: UUID, replica: UUID, epoch: Int32, files: any FileSystem
   ) throws(LogError) {
-    _ = try LogError.wrapFileErrors { () throws(FileError) in
-      try LogStanding.take(from: log, files: files, [])
-    }
     try ReplicaRecord(cluster: cluster, generation: generation, replica: replica, epoch: epoch).store(
       in: log, files: files)
   }
@@ -138,51 +135,5 @@ public struct ReplicaRecord: Hashable, Sendable {
     }
     // The format is unique, so this also verifies the checksum.
     if self.text != text { return nil }
-  }
-}
-
-/// A node's knowledge of whether its log is complete. A disk can lose synced records without leaving a trace.
-public enum LogStanding: Hashable, Sendable {
-  /// The node has not stopped cleanly, or has found a loss. Only another node can tell whether the log is complete.
-  case claim
-  /// The log was complete when the node stopped, and the value in etcd had this version. That counts only for as long as the version
-  /// stays the same, since the whole directory may be an old copy.
-  case closedCleanly(version: UInt64)
-  /// This process has seen the log have all that an active leader had.
-  case confirmed
-
-  private static let magic: UInt32 = 0x5643_5331
-  /// The file exists only while the log is closed.
-  private static let markerName = SegmentDirectory.cleanShutdownName
-
-  /// A number that falls if one of the partitions goes back in time. Imported offsets may be too large to be added up whole.
-  private static func total(of partitions: [Partition]) -> Int64 {
-    partitions.reduce(0) { $0 + $1.progress.end % (1 << 40) }
-  }
-
-  /// The standing at a start.
-  static func take(from log: FilePath, files: any FileSystem, _ partitions: [Partition]) throws(FileError)
-    -> LogStanding
-  {
-    guard try files.exists(log / markerName) else { return .claim }
-    // A file that cannot be read promises nothing.
-    var bytes =
-      (try? files.contents(of: log / markerName, bytesMaximum: 2 * ChecksummedOffset.byteCount))
-      ?? ByteBuffer()
-    try files.removeDurably(log / markerName)
-    guard let version = ChecksummedOffset.parse(bytes.split(bytes.count / 2), magic: magic),
-      let stored = ChecksummedOffset.parse(bytes, magic: magic), total(of: partitions) >= stored
-    else { return .claim }
-    return .closedCleanly(version: UInt64(version))
-  }
-
-  /// Keeps the standing for the next start.
-  func leave(in log: FilePath, files: any FileSystem, version: UInt64, _ partitions: [Partition])
-    throws(FileError)
-  {
-    guard self == .confirmed || self == .closedCleanly(version: version) else { return }
-    var bytes = ChecksummedOffset.encode(Int64(version), magic: Self.magic)
-    bytes.append(ChecksummedOffset.encode(Self.total(of: partitions), magic: Self.magic))
-    try files.replace(atomically: log / Self.markerName, with: bytes)
   }
 }

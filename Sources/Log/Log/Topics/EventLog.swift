@@ -31,6 +31,8 @@ public final class EventLog: Sendable {
     public var isReplicated = false
     /// True if no other node of the cluster was in sync. What the log has lost then keeps it from opening, as on a single node.
     public var isOnlyCopy = false
+    /// A directory in the machine's memory, through which a replicated log passes its `standing` to the next process.
+    public var memory: FilePath?
     /// Called before each partition is opened and recovered, with its number from 1 and the total.
     public var onOpening: @Sendable (_ number: Int, _ total: Int) -> Void = { _, _ in }
     /// False opens only the internal topic, in order to repair it.
@@ -143,11 +145,14 @@ public final class EventLog: Sendable {
         interrupted.append(entry)
       }
       opener.attempt("storing the leader epochs") { try opener.shared.epochs.store() }
-      let opened = [metadata] + initial.topics.values.flatMap(\.partitions)
-      let standing = try LogError.wrapFileErrors { () throws(FileError) in
-        try LogStanding.take(from: configuration.path, files: files, opened)
+      if let replica {
+        try LogError.wrapFileErrors { () throws(FileError) in
+          try opener.shared.replica?.standing.withLock { keeper throws(FileError) in
+            try keeper.resume(
+              replica, in: configuration.path, memory: configuration.memory, files: files, logger: logger)
+          }
+        }
       }
-      shared.replica?.standing.withLock { if $0.doubts == 0 { $0.value = standing } }
       interruptedChanges = interrupted
       state = LockedValue(initial)
     } catch {

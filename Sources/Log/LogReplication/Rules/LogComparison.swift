@@ -50,7 +50,7 @@ public struct LogComparison: Sendable {
     self.leadership = leadership
     // The election itself has raised the version by one.
     self.standing =
-      [.confirmed, .closedCleanly(version: leadership.version - 1)].contains(standing) ? standing : .claim
+      [.confirmed, .remembered(version: leadership.version - 1)].contains(standing) ? standing : .claim
     members = leadership.inSync.filter {
       $0.node != leadership.leader.node && leadership.roster[$0.node] != nil
     }

@@ -92,16 +92,26 @@ import Testing
     }
   }
 
-  @Test func aCleanStopVouchesForNoPartitionThatHasGoneBackInTime() async throws {
+  @Test(arguments: [false, true])
+  func theLastProcessVouchesForNoPartitionThatHasGoneBackInTime(isKilled: Bool) async throws {
     try await withReplicas { leader, _ in
+      if isKilled {
+        try await leader.restart { try leader.files.createDirectories(ReplicaNode.memory) }
+        try await leader.lead(epoch: 2)
+      }
+      leader.log.setStanding(.confirmed, asOf: leader.log.doubts)
+      leader.log.noteLeadership(version: 5)
+      try await leader.log.createTopic(.test("deleted")).partitions[0].append(Record("gone"))
+      try await leader.log.deleteTopic(.test("deleted"))
       try await leader.fill(2)
       let (older, path) = (leader.files.afterCrash(.everything), try leader.events.directory.path)
       try await leader.fill(2)
-      leader.log.setStanding(.confirmed, asOf: leader.log.doubts)
-      await leader.log.keepStanding(version: 5)
-      try await leader.restart()
-      #expect(leader.log.standing == .closedCleanly(version: 5))
-      await leader.log.keepStanding(version: 5)
+      for _ in 1...2 {
+        if !isKilled { await leader.log.keepStanding() }
+        try await leader.restart()
+        #expect(leader.log.standing == .remembered(version: 5))
+      }
+      if !isKilled { await leader.log.keepStanding() }
       try await leader.restart {
         for entry in try leader.files.list(path) { try leader.files.remove(path / entry.name) }
         for entry in try older.list(path) {

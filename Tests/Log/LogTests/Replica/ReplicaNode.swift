@@ -10,6 +10,8 @@ import Testing
 /// A replicated log on a simulated disk. Tests connect such nodes by hand, in place of the replicator.
 final class ReplicaNode {
   static let path: FilePath = "/log"
+  /// The machine's memory, which the log uses if a test has created this directory.
+  static let memory: FilePath = "/memory"
   static let events = PartitionID(.test("events"), 0)
 
   private(set) var files: SimulatedFileSystem
@@ -38,6 +40,7 @@ final class ReplicaNode {
   {
     var configuration = EventLog.Configuration(path: path)
     (configuration.isReplicated, configuration.compactionKeysMaximum) = (true, 1000)
+    if try files.exists(memory) { configuration.memory = memory }
     return try await EventLog.open(configuration, files: files, pool: pool, time: time)
   }
 

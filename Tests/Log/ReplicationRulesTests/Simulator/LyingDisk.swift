@@ -24,14 +24,20 @@ extension Simulation {
       log.records[offset] = lie == .changedBatch ? nil : log.records[number(0...log.end - 1)]
       log.holes.insert(offset)
       node.standing = .claim
-    case .lostTail: log.lose(from: offset)
+    case .lostTail:
+      // The mark of the last process has the synced ends.
+      if offset < log.synced { node.standing = .claim }
+      log.lose(from: offset)
     case .lostPartition: (node.partitions[partition], node.standing) = (SimulatedPartition(partition), .claim)
     case .changedEpoch where bug == .epochsWithoutChecksum:
       log.epochs.entries[log.epochs.entries.count - 1].epoch ^= 4
     case .changedEpoch:
+      let lastEpoch = log.progress.lastEpoch
       log.epochs = log.records.compactMap(\.self).reduce(LeaderEpochCheckpoint()) {
         $0.adding($1.epoch, at: Int64($1.offset))
       }
+      // Compaction keeps the last batch of a segment, with its epoch.
+      if log.end > log.first { log.epochs = log.epochs.adding(lastEpoch, at: Int64(log.end - 1)) }
     case .changedLeadership where bug == .probeTrusted: node.cached.version ^= 64
     case .changedLeadership: node.cached = values[max(0, Int(node.cached.version) - 2)]
     }

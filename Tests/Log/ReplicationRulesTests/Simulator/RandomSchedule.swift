@@ -119,7 +119,10 @@ final class RandomSchedule {
       later { _ in node.syncDelay = 0 }
     case .lyingDisk:
       guard mayLose(node) else { return }
-      (simulation.chance(50) ? simulation.nodes : [node]).forEach(powerOff)
+      let ending = simulation.number(0...99)
+      for node in ending < 50 ? simulation.nodes : [node] {
+        if ending % 3 == 0 { simulation.restart(node, because: "it was killed") } else { powerOff(node) }
+      }
       let lie = DiskLie.allCases[simulation.number(0...DiskLie.allCases.count - 1)]
       simulation.lie(lie, on: node, partition: simulation.number(0...SimulatedPartition.count - 1))
     case .emptiedDisk:

@@ -26,7 +26,7 @@ final class SimulatedNode {
   /// The value with which its next process starts.
   var cached: Leadership
   var process: SimulatedProcess? { didSet { oldValue?.dispose() } }
-  var standing = LogStanding.closedCleanly(version: 1) {
+  var standing = LogStanding.remembered(version: 1) {
     didSet { if standing == .confirmed { hasLied = false } }
   }
   /// True from a lie of its disk until its log is confirmed again.
@@ -268,7 +268,7 @@ final class Simulation {
   /// Ends a node's process, whose streams the kernel closes, and starts the next one.
   func restart(_ node: SimulatedNode, because reason: String) {
     guard let process = node.process.take() else { return }
-    if node.standing == .confirmed { node.standing = .closedCleanly(version: process.known.version) }
+    if node.standing == .confirmed { node.standing = .remembered(version: process.known.version) }
     note("\(node.name) restarts: \(reason)")
     for stream in streams { stream.close(by: process) }
     after(number(20...300)) { [unowned self] in start(node) }
