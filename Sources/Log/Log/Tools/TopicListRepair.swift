@@ -103,8 +103,8 @@ public struct TopicListRepair: Sendable {
 
   private func plan(_ catalogue: EventLogCatalogue) throws(LogError) -> [Restoration] {
     let survey = try LogError.wrapFileErrors { () throws(FileError) in try log.directories.survey(catalogue) }
-    let unknown = Dictionary(grouping: survey.unknown.filter { !$0.isSetAside }, by: \.partition.topic)
-    let unused = Dictionary(grouping: survey.unused.filter { !$0.isSetAside }, by: \.partition.topic)
+    let unknown = Dictionary(grouping: survey.unknown, by: \.partition.topic)
+    let unused = Dictionary(grouping: survey.unused, by: \.partition.topic)
     // A directory without records may be all that is left of a topic, but it does not bring a deleted one back.
     let withoutRecords = unused.filter { name, found in
       !found.contains { catalogue.isDeleted(name, id: $0.topicID) }
@@ -140,7 +140,6 @@ public struct TopicListRepair: Sendable {
     let count = listed.settings.partitions
     let absent =
       survey.missing.count { $0.topic == listed.name } + unknown.count { $0.partition.index < count }
-      + survey.deleted.count { $0.partition.topic == listed.name && !$0.isSetAside }
     // No directory has the listed id, so the topic was deleted and created again.
     if absent == count && !unknown.isEmpty { return restore(listed.name, from: unknown) }
     var entry = listed

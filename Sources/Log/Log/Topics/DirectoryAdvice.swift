@@ -42,7 +42,6 @@ extension TopicDirectories {
   func requireRestored(_ survey: Survey, _ catalogue: EventLogCatalogue) throws(LogError) {
     try requireOwnNames(survey)
     guard let found = survey.unknown.first else { return }
-    if found.isSetAside { throw error(forUnknown: found, catalogue) }
     let topic = found.partition.topic
     throw .malformedFile(
       path: found.path,
@@ -54,7 +53,7 @@ extension TopicDirectories {
 
   func error(forUnknown found: Found, _ catalogue: EventLogCatalogue) -> LogError {
     let repair = "`varve log repair \(TopicName.metadata)`"
-    let (topic, name) = (found.partition.topic, found.partition.directoryName)
+    let topic = found.partition.topic
     if catalogue.isDeleted(topic, id: found.topicID) {
       let reason =
         catalogue.topic(topic) == nil
@@ -68,10 +67,7 @@ extension TopicDirectories {
     }
     let id = found.topicID.map { "the topic id \($0)" } ?? "no readable topic id"
     let advice =
-      found.isSetAside
-      ? "An earlier version meant to remove it. To do without its records, move it out of \(path). To get them "
-        + "back, move \(name) out of \(path), give this directory that name, and run \(repair)"
-      : "If the list was damaged or lost, \(repair) rebuilds it from the partitions. If the directory does not "
+      "If the list was damaged or lost, \(repair) rebuilds it from the partitions. If the directory does not "
         + "belong to this log, move it out of \(path)"
     return .malformedFile(
       path: found.path,

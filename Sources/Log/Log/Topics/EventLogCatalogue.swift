@@ -57,8 +57,6 @@ struct EventLogCatalogue: Sendable {
   private var topicsByName: [TopicName: Versioned<TopicEntry>] = [:]
   /// The ids of the deleted topics of each name, as far as their tombstones still exist.
   private var deletedIDs: [TopicName: Set<UUID>] = [:]
-  /// Those of them whose tombstones have no id.
-  private var deletedByEarlierVersion: Set<UUID> = []
   private var positions: [ConsumerKey: Versioned<ConsumerPosition>] = [:]
 
   struct ConsumerKey: Hashable, Sendable {
@@ -69,8 +67,7 @@ struct EventLogCatalogue: Sendable {
   /// A change recorded in the internal topic.
   enum Change: Hashable, Sendable {
     case topicSet(TopicEntry)
-    /// The tombstones of earlier versions have no id.
-    case topicDeleted(TopicName, id: UUID?)
+    case topicDeleted(TopicName, id: UUID)
     case consumerSet(ConsumerPosition)
     case consumerDeleted(ConsumerKey)
   }
@@ -79,11 +76,9 @@ struct EventLogCatalogue: Sendable {
     switch change {
     case .topicSet(let entry):
       deletedIDs[entry.name]?.remove(entry.id)
-      deletedByEarlierVersion.remove(entry.id)
       set(entry, for: entry.name, at: offset)
     case .topicDeleted(let name, let id):
-      if id == nil, let entry = topic(name) { deletedByEarlierVersion.insert(entry.id) }
-      if let id = id ?? topic(name)?.id { deletedIDs[name, default: []].insert(id) }
+      deletedIDs[name, default: []].insert(id)
       set(nil, for: name, at: offset)
     case .consumerSet(let position):
       set(position, for: ConsumerKey(name: position.name, partition: position.partition), at: offset)
@@ -107,8 +102,6 @@ struct EventLogCatalogue: Sendable {
   func isDeleted(_ name: TopicName, id: UUID?) -> Bool {
     id.flatMap { deletedIDs[name]?.contains($0) } ?? false
   }
-
-  func isDeletedByEarlierVersion(id: UUID?) -> Bool { id.map(deletedByEarlierVersion.contains) ?? false }
 
   func topic(_ name: TopicName) -> TopicEntry? { topicsByName[name]?.value }
 
@@ -194,9 +187,7 @@ extension EventLogCatalogue.Change {
       return record
     case .topicDeleted(let name, let id):
       var record = Self.tombstone(Self.key(name))
-      if let id {
-        record.headers = [RecordHeader(key: Self.topicIDHeader, value: ByteBuffer(id.description))]
-      }
+      record.headers = [RecordHeader(key: Self.topicIDHeader, value: ByteBuffer(id.description))]
       return record
     case .consumerSet(let position):
       var event = Varve_Log_V1_ConsumerSet()
@@ -280,7 +271,7 @@ extension EventLogCatalogue.Change {
   }
 
   private static func deletion(of key: String, topicID: UUID?) throws(LogError) -> EventLogCatalogue.Change? {
-    if key.hasPrefix(topicPrefix) {
+    if key.hasPrefix(topicPrefix), let topicID {
       return .topicDeleted(try TopicName(String(key.dropFirst(topicPrefix.count))), id: topicID)
     }
     guard key.hasPrefix(consumerPrefix) else { return nil }

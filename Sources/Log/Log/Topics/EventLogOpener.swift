@@ -59,7 +59,6 @@ struct EventLogOpener {
     -> [(entry: TopicEntry, topic: Topic)]
   {
     cleanUp(survey)
-    let replaced = Set(survey.deleted.filter { !$0.isSetAside }.map(\.partition))
     var topics: [(entry: TopicEntry, topic: Topic)] = []
     var number = 0
     let total = survey.topics.reduce(0) { $0 + $1.settings.partitions }
@@ -68,7 +67,6 @@ struct EventLogOpener {
       for id in entry.partitions {
         number += 1
         onOpening(number, total)
-        if replaced.contains(id) { try directories.create(id, topicID: entry.id, catalogue) }
         partitions.append(try open(id, settings: entry.settings, isRequired: false))
       }
       topics.append((entry, Topic(entry, partitions: partitions)))
@@ -89,13 +87,8 @@ struct EventLogOpener {
     return topics
   }
 
-  /// Finishes deletions, undoes creations that were not committed, and rewrites damaged topic ids.
+  /// Removes stale marks, undoes creations that were not committed, and rewrites damaged topic ids.
   private func cleanUp(_ survey: TopicDirectories.Survey) {
-    for found in survey.deleted {
-      shared.logger.warning(
-        "removing partition of a deleted topic", ["directory": .string(found.path.description)])
-    }
-    attempt("removing deleted topics") { try directories.remove(deleted: survey.deleted) }
     for mark in survey.staleMarks {
       attempt("removing a mark that no longer applies") { try shared.files.removeDurably(mark) }
     }

@@ -14,13 +14,8 @@ struct TopicDirectories {
   private static let deletingSuffix = ".deleting"
   /// Suffix of the file that suspends the retention and compaction of a topic.
   private static let holdSuffix = ".hold"
-  /// Suffix of directories while they are removed without such a mark.
-  private static let deletedSuffix = ".deleted"
-  /// Earlier versions gave this suffix to every directory whose topic id the list did not have, deleted or not.
-  private static let setAsideSuffix = "-delete"
   /// Above the size of any valid file with a topic's id or record.
   private static let bytesMaximum = 64 << 10
-  private static let nameBytesMaximum = 255
 
   /// A directory with the name of a partition.
   struct Found {
@@ -28,9 +23,6 @@ struct TopicDirectories {
     let partition: PartitionID
     /// Nil if `partition.metadata` is missing or malformed.
     let topicID: UUID?
-
-    /// True if an earlier version renamed the directory in order to remove it.
-    var isSetAside: Bool { path.name != partition.directoryName }
   }
 
   /// The differences between the topic list and the directories.
@@ -45,8 +37,6 @@ struct TopicDirectories {
     var held: Set<TopicName> = []
     /// Marks of deletions and holds that no longer apply.
     var staleMarks: [FilePath] = []
-    /// Directories of deleted topics that have no records, or that an earlier version failed to remove.
-    var deleted: [Found] = []
     /// Directories that belong to another partition of the list, with that partition.
     var misplaced: [(found: Found, owner: PartitionID)] = []
     /// Directories that the list does not have and that never had a record, as an interrupted creation leaves them.
@@ -98,7 +88,7 @@ struct TopicDirectories {
         if entry.name.hasSuffix(Self.deletingSuffix) || entry.name.hasSuffix(Self.holdSuffix) {
           survey.staleMarks.append(path / entry.name)
         }
-      } else if let partition = Self.partition(ofDirectory: entry.name) {
+      } else if let partition = PartitionID(directoryName: entry.name) {
         try classify(unexpected: try find(partition, at: path / entry.name), catalogue, into: &survey)
       }
     }
@@ -119,15 +109,7 @@ struct TopicDirectories {
         return
       }
       if id == entry.id { return }
-      if catalogue.isDeleted(entry.name, id: id) {
-        // An earlier version may have failed to remove this directory before it created the topic again. But old
-        // files may also have been copied over the records of the new topic.
-        if try content(of: found.path) == .records {
-          survey.unknown.append(found)
-        } else {
-          survey.deleted.append(found)
-        }
-      } else if PartitionMetadata(topicID: id).isDamagedCopy(of: entry.id) {
+      if PartitionMetadata(topicID: id).isDamagedCopy(of: entry.id) {
         survey.withoutID.insert(partition)
       } else if let owner = catalogue.owner(of: found) {
         survey.misplaced.append((found, owner))
@@ -144,14 +126,6 @@ struct TopicDirectories {
   private func classify(unexpected found: Found, _ catalogue: EventLogCatalogue, into survey: inout Survey)
     throws(FileError)
   {
-    let topic = found.partition.topic
-    // Earlier versions wrote the tombstone first, and then had to lengthen the name, which failed for long ones.
-    let wasNotRemovable =
-      found.path.name.utf8.count + ".0-0\(Self.setAsideSuffix)".utf8.count > Self.nameBytesMaximum
-      && catalogue.isDeletedByEarlierVersion(id: found.topicID)
-    if catalogue.isDeleted(topic, id: found.topicID) && (found.isSetAside || wasNotRemovable) {
-      return survey.deleted.append(found)
-    }
     switch try content(of: found.path) {
     case .records:
       if let owner = catalogue.owner(of: found) {
@@ -168,14 +142,6 @@ struct TopicDirectories {
   private func firstPartitionUnderOtherNumber(of entry: TopicEntry) -> Found? {
     entry.partitions.dropFirst().first { copy(in: $0)?.id == entry.id }
       .map { Found(path: directory(of: $0).path, partition: $0, topicID: entry.id) }
-  }
-
-  /// Parses `<topic>-<partition>` and `<topic>-<partition>.<unique>-delete`.
-  private static func partition(ofDirectory name: String) -> PartitionID? {
-    guard name.hasSuffix(setAsideSuffix), let dot = name.lastIndex(of: ".") else {
-      return PartitionID(directoryName: name)
-    }
-    return PartitionID(directoryName: String(name[..<dot]))
   }
 
   private func find(_ partition: PartitionID, at directory: FilePath) throws(FileError) -> Found {
@@ -385,27 +351,6 @@ struct TopicDirectories {
   /// Removes the directory of a partition whose creation was not committed, unless it has records or other files.
   func removeUnused(_ directory: FilePath) throws(FileError) {
     if try files.exists(directory), try content(of: directory) == .unused { try files.removeTree(directory) }
-  }
-
-  /// Removes the directories that a survey has found deleted, and those whose removal was interrupted earlier.
-  ///
-  /// They are renamed first, because a directory that is half removed may no longer have its topic id. The new
-  /// name does not contain the topic's, which may be as long as a name can be.
-  func remove(deleted: [Found]) throws(FileError) {
-    for found in deleted {
-      let target = path / "\(found.topicID ?? .zero)-\(found.partition.index)\(Self.deletedSuffix)"
-      if try files.exists(target) { try files.removeTree(target) }
-      try files.rename(found.path, to: target)
-    }
-    let renamed = try files.list(path).map(\.name).filter(Self.isNameOfDeleted)
-    if renamed.isEmpty { return }
-    try files.syncDirectory(path)
-    for name in renamed { try files.removeTree(path / name) }
-  }
-
-  private static func isNameOfDeleted(_ name: String) -> Bool {
-    guard name.hasSuffix(deletedSuffix), let dash = name.lastIndex(of: "-") else { return false }
-    return UUID(String(name[..<dash])) != nil
   }
 }
 

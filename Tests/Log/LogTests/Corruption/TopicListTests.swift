@@ -104,7 +104,6 @@ struct TopicListTests {
     try await expectIntact(entry)
   }
 
-  /// Earlier versions kept no copy of the settings.
   @Test(arguments: [false, true])
   func topicWithUnknownSettingsKeepsAllRecords(isListLost: Bool) async throws {
     let entry = try await fill(orders)
@@ -222,24 +221,6 @@ struct TopicListTests {
     #expect(ends == [0, 0])
   }
 
-  @Test func directoryThatAnEarlierVersionSetAsideCanBeBroughtBack() async throws {
-    let entry = try await fill(orders)
-    for index in 0..<2 {
-      try files.rename(fixture.path / "orders-\(index)", to: FilePath("/old-\(index)"))
-    }
-    try files.removeTree("/log/__varve-0")
-    try await fixture.withLog { try await $0.createTopic(orders) }
-    try files.rename("/old-1", to: "/log/orders-1.77-1-delete")
-    #expect(try await refusal().contains("An earlier version meant to remove it"))
-    #expect(try await repairList().isEmpty)
-    // As the message advises.
-    try files.rename("/log/orders-0", to: "/new-0")
-    try files.rename("/old-0", to: "/log/orders-0")
-    try files.rename("/log/orders-1.77-1-delete", to: "/log/orders-1")
-    try await repairList()
-    try await expectIntact(entry)
-  }
-
   @Test func copyOfAnotherTopicIsNeitherRemovedNorRestored() async throws {
     let entry = try await fill(orders)
     try files.createDirectory("/log/backup-1")
@@ -331,27 +312,6 @@ struct TopicListTests {
     try await fill(name)
     try await fixture.withLog { try await $0.deleteTopic(name) }
     #expect(try names().isEmpty)
-  }
-
-  /// An earlier version wrote a tombstone without an id, failed to rename the directories, and perhaps committed a
-  /// new topic of the same name.
-  @Test(arguments: [false, true])
-  func finishesDeletionOfAnEarlierVersion(isCreatedAgain: Bool) async throws {
-    let name = try TopicName(String(repeating: "t", count: TopicName.bytesMaximum))
-    try await fill(name)
-    try await fill(orders)
-    try await fixture.withLog { log in
-      for topic in [name, orders] { try await log.commit(.topicDeleted(topic, id: nil)) }
-      if isCreatedAgain {
-        try await log.commit(
-          .topicSet(TopicEntry(name: name, id: UUID(high: 1, low: 2), settings: TopicSettings())))
-      }
-    }
-    try files.rename("/log/orders-1", to: "/log/orders-1.77-1-delete")
-    // The place of the new topic is that of the first partition, which has no records.
-    let ends = try await fixture.withLog { $0.topics.flatMap(\.partitions).map { $0.extent().end } }
-    #expect(ends == (isCreatedAgain ? [0] : []))
-    #expect(try names().count == ends.count)
   }
 
   @Test func idOfDeletedTopicRemovesNothingOfItsSuccessor() async throws {
