@@ -108,7 +108,8 @@ struct VolumesReindexCommand: DataCommand {
     "reindex", "Have the index of an unmounted volume rebuilt from its records.",
     purpose: """
       The next mount rebuilds the index, and the former one is kept beside it. Empty needles are lost, and deletions without a \
-      tombstone are undone, so use it only if an error asks for it. It needs no volume map.
+      tombstone are undone, so use it only if an error asks for it. It needs no volume map. It refuses while a process has \
+      the volume open. Run it on the server's machine, as the owner of the files or as root.
       """,
     examples: [CommandExample("varve volumes reindex /srv/volumes/7.dat", "Rebuild the index of volume 7.")],
     exitCodes: ExitCodes.projections)
@@ -130,7 +131,16 @@ struct VolumesReindexCommand: DataCommand {
     }
     let index = (indexes.map { FilePath($0) } ?? data.parent) / "\(data.name.dropLast(4)).idx"
     let aside = index.parent / "\(index.name).aside-\(SystemTime().wall.milliseconds)"
-    try files.renameDurably(index, to: aside)
+    do {
+      // A mount opens the data file first, and so waits for the rename. A volume on a remote tier has only its index open.
+      try files.withLease(on: data) {
+        try files.withLease(on: index) { try files.renameDurably(index, to: aside) }
+      }
+    } catch let error as FileError where error.number == .wouldBlock {
+      throw CommandFailure(
+        .data, "\(data) is in use, so its index stays as it is",
+        hint: "unmount the volume with volume.unmount, or stop its server")
+    }
     try console.print("the next mount rebuilds the index; the former one is kept in \(aside)")
   }
 }

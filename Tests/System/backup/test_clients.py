@@ -197,6 +197,9 @@ def test_volumes_are_copied_beside_their_server_and_stay_writable(folder):
     assert 200_000 < create(tool, "backups", "--volumes", server.disk)["copied_bytes"] < 210_000
     backup(tool, "verify", "backups")
     backup(tool, "restore", "backups", "--volumes", server.disk, code=NOT_EMPTY)
+    mounted = server.disk / f"{last.split(',')[0]}.dat"
+    assert "is in use" in run([VARVE, "volumes", "reindex", mounted], code=65).stderr
+    assert mounted.with_suffix(".idx").exists()
     server.process.kill()
     wait("the master to notice", lambda: not master.lists(server))
     backup(tool, "restore", "backups", "--volumes", folder / "new/volumes")

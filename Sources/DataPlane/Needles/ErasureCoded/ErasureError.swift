@@ -57,9 +57,11 @@ extension ErasureError: CustomStringConvertible {
         + "it if necessary, and run ec.encode to replace the shards"
     case .supersededShards(let id, let directory):
       "ec volume \(id): the shards in \(directory) are of an earlier encoding than another directory's .vif: "
-        + "delete them once the later encoding is complete"
+        + "once the later encoding is complete, VolumeEcShardsDelete with full_teardown and the encode_ts_ns of that "
+        + "encoding deletes only the earlier shards"
     case .unusableChecksums(let id, let reason):
-      "ec volume \(id): the checksums of its shards cannot be used: \(reason); remove the .ecsum file to go without"
+      "ec volume \(id): the checksums of its shards cannot be used: \(reason); ec.decode and then ec.encode "
+        + "write new ones, and VolumeEcShardsRebuild with unsafe_ignore_sidecar rebuilds shards without them"
     case .staleChecksums(let id, let shards):
       "ec volume \(id): shards \(shards) differ from their checksums, more than can be lost: suspect stale sidecar"
     case .inconsistentShards(let id, let offset):

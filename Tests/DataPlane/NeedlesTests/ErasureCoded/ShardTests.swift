@@ -209,6 +209,14 @@ import Testing
     #expect(try await volume.read(100).data == needle(100, 5).data)
   }
 
+  @Test func decodingDoesWithoutDamagedChecksums() async throws {
+    let fixture = try ErasureFixture()
+    try await fixture.createShards(Self.lengths, Self.small)
+    try fixture.files.replace(atomically: fixture.paths.shardChecksumsPath, with: ByteBuffer("ECSUM"))
+    try fixture.files.remove(fixture.paths.shardPath(1))
+    #expect(try await VolumeDecoder(fixture.parts).run(fixture.paths).needles == Self.lengths.count)
+  }
+
   @Test func decodingRequiresLiveNeedle() async throws {
     let fixture = try ErasureFixture()
     try await fixture.createShards([10], Self.small)

@@ -54,7 +54,12 @@ public struct VolumeDecoder: Sendable {
           rows: SortedIndexFile(parts.files.open(indexed.path(.shardIndex), .read), width: parts.offsetWidth),
           deleted: ShardJournal.open(parts.files, at: indexed.path(.shardJournal)).1.union(deleted))
       }
-      return (info, shards, try ShardChecksums.load(paths, counts, parts.files), needles)
+      var checksums: ShardChecksums?
+      do throws(ErasureError) { checksums = try ShardChecksums.load(paths, counts, parts.files) } catch {
+        // Each live needle is verified against its own checksum below.
+        guard case .unusableChecksums = error else { throw error }
+      }
+      return (info, shards, checksums, needles)
     }
     let layout = try ShardLayout(info, shards.counts, paths.id, shardBytes: shards.majorityBytes)
     let version = NeedleVersion(rawValue: UInt8(clamping: info.version)) ?? .three
