@@ -91,7 +91,7 @@ public struct Scrubber: Sendable {
     await job.run(logger: service.logger) {
       let arrivals = service.chunks.diskArrivals
       guard arrivals != collected, try await !hasLostStripes() else { return }
-      try await collectOrphans()
+      try await collectOrphans(removes: true)
       collected = arrivals
     }
   }
@@ -125,7 +125,7 @@ public struct Scrubber: Sendable {
     for issue in try await service.logCopies?.check(reads: true, repairs: true) ?? [] where issue.isRepaired {
       service.logger.warning("log copy repaired", ["damage": .string(issue.description)])
     }
-    try await collectOrphans()
+    try await collectOrphans(removes: !hasLostStripes())
     cursor.last = .start
     _ = try await service.submit(.recordScrub(cursor))
     service.scrub.endPass()
@@ -138,9 +138,9 @@ public struct Scrubber: Sendable {
     return monitor.lostStripes > 0
   }
 
-  private func collectOrphans() async throws(FileOperationError) {
+  private func collectOrphans(removes: Bool) async throws(FileOperationError) {
     var (removed, kept) = (0, 0)
-    try await service.findOrphans(removing: hasLostStripes() ? .none : .superseded) {
+    try await service.findOrphans(removing: removes ? .superseded : .none) {
       issue in
       if issue.isRepaired { removed += 1 } else { kept += 1 }
     } pace: { count in
