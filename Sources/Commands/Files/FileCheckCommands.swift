@@ -73,8 +73,9 @@ struct FileRecoverCommand: DataCommand {
       "replace-log", \.consent.replacesLog,
       "Replace the topics of a backup that is older than the limit of history.")
     arguments.repeatedOption(
-      "disregard", \.consent.disregarded, .string(bytes: 1...255).placeholder("DISK"),
-      "Set aside this disk's copy of the log, if it contradicts the names to keep. Its chunks are still read."
+      "disregard", \.consent.disregarded, .string(bytes: 1...4096).placeholder("DISK"),
+      "Set aside this disk's copy of the log, if it contradicts the names to keep. Its chunks are still read. "
+        + "With the path of a copy that the node has set aside, give up only that copy."
     )
     arguments.option(
       "use-copy", \.consent.chosenCopy, .directory,

@@ -54,18 +54,33 @@ struct CopyChoice {
     return one.device == other.device && one.inode == other.inode
   }
 
-  /// Makes a copy of `files` that was set aside the only one, with the copies of other topics that were set aside with it.
-  func use(_ path: FilePath, on disks: [FilePath]) throws {
+  /// A copy of `files` that was set aside, its disk, and the copies of other topics that were set aside with it.
+  private func find(_ path: FilePath, on disks: [FilePath]) throws -> (Kept, FilePath, [Kept]) {
     guard let chosen = Kept(path), chosen.topic == .files, try files.exists(path),
       let disk = disks.first(where: { isSame($0 / DiskLogCopy.directoryName, path.parent) })
     else {
       throw CommandFailure(
         .configuration, "\(path) is not a copy of files that was set aside on a disk of files.disks",
-        hint: "if an earlier run has taken it back, leave --use-copy out")
+        hint: "if an earlier run has renamed the copy, leave the option out")
     }
     let kept = try files.list(path.parent).compactMap { Kept(path.parent / $0.name) }
     let others = CopiedTopic.allCases.filter { $0 != .files }.compactMap { chosen.nearest($0, in: kept) }
       .filter { $0.nearest(.files, in: kept)?.path.name == path.name }
+    return (chosen, disk, others)
+  }
+
+  /// Decides against a copy that a node has set aside, so that the node no longer reports the copy.
+  func disregard(copy path: FilePath, on disks: [FilePath]) throws {
+    let (chosen, _, others) = try find(path, on: disks)
+    for copy in others + [chosen] where !copy.isDisregarded {
+      try files.renameDurably(
+        copy.path, to: path.parent / "\(copy.topic.rawValue)\(Self.suffix)-\(copy.time)")
+    }
+  }
+
+  /// Makes a copy of `files` that was set aside the only one, with the copies of other topics that were set aside with it.
+  func use(_ path: FilePath, on disks: [FilePath]) throws {
+    let (chosen, disk, others) = try find(path, on: disks)
     for other in disks where other != disk { try disregard(other) }
     // `files` goes last and returns last, so a repeated run leaves alone what has returned. A copy of `cluster` that has never
     // differed stays, since it names the disks.

@@ -14,7 +14,7 @@ package struct RecoveryConsent: Sendable {
   package var isForced = false
   /// Replaces topics that end before their copies begin.
   package var replacesLog = false
-  /// The disks whose records of the log are set aside.
+  /// The disks whose records of the log are set aside, and the paths of copies that a node has set aside and that are given up.
   package var disregarded: [String] = []
   /// The directory of a copy that was set aside, and is to replace all others.
   package var chosenCopy: String?
@@ -109,11 +109,12 @@ package struct FileLogCopies {
   /// - Parameter log: the absolute path of the log in its data directory.
   package func choose(forLogAt log: FilePath, _ consent: RecoveryConsent) async throws {
     if consent.disregarded.isEmpty && consent.chosenCopy == nil { return }
-    if let name = consent.disregarded.first(where: { paths[$0] == nil }) {
+    let givenUp = consent.disregarded.filter { paths[$0] == nil }
+    if let name = givenUp.first(where: { !$0.contains("/") }) {
       throw CommandFailure(.configuration, "files.disks has no disk \(name)", hint: Self.allDisks)
     }
     // A mistyped --data must not cost a file system its copies. The recovery reports a disk that cannot be read.
-    let names = consent.chosenCopy == nil ? consent.disregarded : paths.keys.sorted()
+    let names = consent.chosenCopy == nil && givenUp.isEmpty ? consent.disregarded : paths.keys.sorted()
     let choice = CopyChoice(now: time.wall.milliseconds)
     let hasLog = try choice.files.exists(log / "\(NamespaceDomain.topicText)-0")
     for name in names {
@@ -127,6 +128,7 @@ package struct FileLogCopies {
       }
       try choice.use(FilePath(chosen), on: paths.values.sorted())
     }
+    for copy in givenUp { try choice.disregard(copy: FilePath(copy), on: paths.values.sorted()) }
     for disk in consent.disregarded.compactMap({ paths[$0] }) {
       try choice.disregard(disk)
       if try await DiskLabel.read(on: disk)?.isRetired == true {
@@ -310,7 +312,8 @@ package struct FileLogCopies {
     guard let owner, isOtherLog(in: owner, than: log) else { return }
     throw CommandFailure(
       .configuration, "files.disks.\(disk) belongs to the data directory \(owner), which still has its log",
-      hint: "name that directory with --data; if it is beyond repair, move it away first")
+      hint:
+        "name that directory with --data; if it is beyond repair, move the whole data directory away first")
   }
 
   private func isOtherLog(in owner: FilePath, than log: FilePath) -> Bool {
