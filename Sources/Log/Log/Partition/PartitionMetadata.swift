@@ -115,6 +115,11 @@ struct TextLines {
     remaining = Substring(text)
   }
 
+  /// The line that protects the other lines of a file.
+  static func checksumLine(of body: String) -> String {
+    "crc32c \(ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) })\n"
+  }
+
   mutating func next() throws(RecordError) -> Substring {
     lineNumber += 1
     if remaining.isEmpty { throw malformed("line \(lineNumber) is missing") }

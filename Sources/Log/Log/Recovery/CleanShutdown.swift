@@ -28,7 +28,7 @@ public struct CleanShutdown: Hashable, Sendable {
       active_bytes \(activeBytes)
 
       """
-    return body + "crc32c \(Self.checksum(body))\n"
+    return body + TextLines.checksumLine(of: body)
   }
 
   init(firstOffset: Int64, nextOffset: Int64, segments: Int, activeBase: Int64, activeBytes: Int) {
@@ -82,9 +82,5 @@ public struct CleanShutdown: Hashable, Sendable {
       if !error.isNotFound { throw error }
     }
     try directory.files.syncDirectory(directory.path)
-  }
-
-  private static func checksum(_ body: String) -> UInt32 {
-    ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) }
   }
 }

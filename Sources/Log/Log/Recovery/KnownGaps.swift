@@ -86,7 +86,7 @@ public struct KnownGaps: Hashable, Sendable {
   var text: String {
     var body = Self.title + "\n"
     for range in ranges { body += "gap \(range.lowerBound) \(range.upperBound)\n" }
-    return body + "crc32c \(ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) })\n"
+    return body + TextLines.checksumLine(of: body)
   }
 
   /// Parses the format of `text`; nil for anything else.

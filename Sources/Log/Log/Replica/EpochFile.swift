@@ -17,7 +17,7 @@ public struct LogEpochs: Hashable, Sendable {
     for (id, epochs) in partitions.sorted(by: { $0.key < $1.key }) {
       body += "\(id)" + epochs.entries.map { " \($0.epoch):\($0.startOffset)" }.joined() + "\n"
     }
-    return body + "crc32c \(ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) })\n"
+    return body + TextLines.checksumLine(of: body)
   }
 }
 

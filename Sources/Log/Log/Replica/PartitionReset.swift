@@ -48,7 +48,7 @@ public struct PartitionReset: Hashable, Sendable {
   /// Lines with a checksum of the rest and with the two offsets, followed by the epochs.
   public var text: String {
     let body = "\(start)\n\(purgedEnd)\n\(epochs.text)"
-    return "crc32c \(ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) })\n" + body
+    return TextLines.checksumLine(of: body) + body
   }
 
   /// Parses the format of `text`; nil for anything else.
