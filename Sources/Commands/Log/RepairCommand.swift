@@ -11,7 +11,8 @@ struct RepairCommand: DataCommand {
       Keeps every intact batch at its offset, rebuilds indexes and removes leftover files. If records are lost or uncertain, \
       the command shows their offsets and changes nothing until it is repeated with --yes. The original of each \
       changed segment stays in the directory `aside` of the partition. A missing partition is created without \
-      records. The repair of __varve also rebuilds the topic list from the partitions, \
+      records. The repair of __varve also gives each directory the name that its files state, sets aside a directory \
+      whose name is not free, and rebuilds the topic list from the partitions, \
       including a deleted topic whose directories were restored. Records of the topics files and cluster have \
       copies on the disks of a file system, and `varve files recover` repairs them. The node must be stopped.
       """,
@@ -59,6 +60,7 @@ struct RepairCommand: DataCommand {
     }
     if topic == .metadata && !isDryRun { try createMissingTopicList(console) }
     let log = try topic.map { _ in try selection.location.directories(console).openForReading() }
+    if let log, topic == .metadata, try !repairDirectories(of: log, console) { return }
     if let log, let topic, try !createMissing(of: topic, in: log, console) {
       return try requireConfirmation()
     }
@@ -120,6 +122,40 @@ struct RepairCommand: DataCommand {
       return
     }
     try console.note("the topic list was missing, so the positions of consumers are lost")
+  }
+
+  /// Returns false if a dry run cannot go on, because the remaining steps depend on the new names.
+  private func repairDirectories(of log: LogDirectory, _ console: Console) throws -> Bool {
+    let repair = DirectoryRepair(log)
+    let (moves, isDone) =
+      try isDryRun ? (moves: repair.plan(), isExecuted: false) : repair.run(allowsLoss: allowsLoss)
+    if moves.isEmpty { return true }
+    for move in moves {
+      guard isJSON else {
+        let place = move.aside.map { " as \($0)" } ?? ""
+        let action = move.to.map { "renamed to \($0)" } ?? "set aside\(place), since it has no free place"
+        try console.print(
+          "\(move.from): \(isDone ? "" : "would be ")\(action)\(move.isLoss ? "; its records leave the log" : "")"
+        )
+        continue
+      }
+      try console.printJSON(
+        RepairReport.Moved(
+          directory: move.from.directoryName, renamedTo: move.to?.directoryName, aside: move.aside?.string,
+          losesRecords: move.isLoss, done: isDone))
+    }
+    if isDryRun {
+      try console.note("the topic list is checked once the directories have their names")
+      return false
+    }
+    guard isDone else {
+      throw CommandFailure(
+        .data, "records would leave the log, so the repair has not been made",
+        hint: "repeat the command with --yes to set these directories aside; nothing is deleted")
+    }
+    // Another partition may have had the name of the list.
+    try createMissingTopicList(console)
+    return true
   }
 
   /// Returns false if some partitions remain missing.
@@ -237,6 +273,12 @@ private enum RepairReport {
     let partition: Int
     let missing = true
     let done: Bool
+  }
+
+  struct Moved: Encodable {
+    let directory: String
+    let renamedTo, aside: String?
+    let losesRecords, done: Bool
   }
 
   struct Restored: Encodable {

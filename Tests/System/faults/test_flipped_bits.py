@@ -335,7 +335,7 @@ def test_damage_stops_only_what_needs_it(node):
 def test_a_lost_topic_list_and_a_lost_partition_stop_the_start(node):
     shutil.rmtree(node.data / "log/__varve-0")
     shutil.rmtree(node.data / "log/orders-1")
-    assert "`varve log repair __varve` rebuilds it" in node.complaint()
+    assert "run `varve log repair __varve`" in node.complaint()
     assert "topic orders: restored with its settings" in node.run("log", "repair", "__varve").stdout
     assert "orders-1 is missing" in node.complaint()
     assert "orders-1 is missing" in node.run("log", "verify", code=BAD_DATA).stderr

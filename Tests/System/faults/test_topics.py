@@ -21,20 +21,30 @@ def test_a_deleted_topic_comes_back_from_a_backup(folder):
         shutil.copytree(node.data / "log/orders-0", folder / "backup")
         node.run("log", "topic", "delete", "orders", "--yes")
         shutil.copytree(folder / "backup", node.data / "log/orders-0")
-        assert "To get the topic back, run `varve log repair __varve`" in node.run("log", "verify", code=BAD_DATA).stderr
+        assert "run `varve log repair __varve`" in node.run("log", "verify", code=BAD_DATA).stderr
         assert "retention and compaction are suspended" in node.run("log", "repair", "__varve").stdout
         assert node.start().lines("retention and compaction suspended after a repair", topic="orders")
         assert "suspended the retention and compaction of 1 topic" in node.run("status", code=None).stdout
         assert "precious" in node.run("log", "cat", "orders").stdout
 
 
-def test_the_repairs_name_a_renamed_directory(folder):
+def test_the_repair_renames_a_directory_and_sets_its_copy_aside(folder):
     with Node(folder) as node:
         node.run("log", "topic", "create", "orders")
         node.run("log", "append", "orders", input="precious\n")
         (node.data / "log/orders-0").rename(node.data / "log/other-0")
-        for command in (["verify"], ["repair", "__varve"], ["repair", "orders", "--yes"]):
-            assert "Rename it to orders-0" in node.run("log", *command, code=BAD_DATA).stderr
+        shutil.copytree(node.data / "log/other-0", node.data / "log/spare-0")
+        for command in (["verify"], ["repair", "orders", "--yes"]):
+            assert "`varve log repair __varve`" in node.run("log", *command, code=BAD_DATA).stderr
+        plan = node.run("log", "repair", "__varve", "--dry-run").stdout
+        assert "other-0: would be renamed to orders-0" in plan and "spare-0: would be set aside" in plan
+        assert node.run("log", "repair", "__varve", code=BAD_DATA).stdout == plan
+        report = node.run("log", "repair", "__varve", "--yes").stdout
+        [aside] = node.data.glob("log/*.unlisted")
+        assert aside.name in report
+        assert "precious" in node.run("log", "cat", "--partition-dir", aside).stdout
+        node.run("log", "verify")
+        assert "precious" in node.run("log", "cat", "orders").stdout
 
 
 def fill_disk(path):

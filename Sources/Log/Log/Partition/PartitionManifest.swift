@@ -30,7 +30,7 @@ public struct PartitionManifest: Hashable, Sendable {
       aborted_crc32c \(abortedChecksum)
 
       """
-    return body + "crc32c \(ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) })\n"
+    return body + TextLines.checksumLine(of: body)
   }
 
   /// Nil if the file is missing or invalid.
@@ -71,13 +71,9 @@ public struct PartitionManifest: Hashable, Sendable {
   /// Throws if the directory has the name of another partition.
   func requirePlace(_ directory: SegmentDirectory) throws(LogError) {
     if partition == directory.partition.index { return }
-    let owner = PartitionID(directory.partition.topic, partition)
     throw .malformedFile(
       path: directory.path,
-      reason:
-        "has the records of partition \(partition), so it is left as it is. With the node stopped, give it the "
-        + "name \(owner.directoryName) again and put the right directory in its place. If it was moved here on "
-        + "purpose, remove its file \(SegmentDirectory.manifestName), which the next start writes again")
+      reason: "has the records of partition \(partition). \(TopicDirectories.renamingAdvice)")
   }
 }
 

@@ -32,12 +32,13 @@ extension EventLogOpener {
       if found.topicID == topicID { return replica.doubt() }
       try moveAway(found)
     }
+    let unlisted = directories.unlistedPath(of: id, topicID)
     let isBack = try LogError.wrapFileErrors { () throws(FileError) in
-      guard try shared.files.exists(place(of: id, topicID)) else { return false }
+      guard try shared.files.exists(unlisted) else { return false }
       // The stored history may be that of another topic of this name.
       shared.epochs[id] = nil
       try shared.epochs.store()
-      try shared.files.renameDurably(place(of: id, topicID), to: directories.directory(of: id).path)
+      try shared.files.renameDurably(unlisted, to: directories.directory(of: id).path)
       return true
     }
     if isBack { replica.doubt() } else { try directories.create(id, topicID: topicID, catalogue) }
@@ -45,17 +46,10 @@ extension EventLogOpener {
 
   /// Frees the name of a directory for another partition.
   private func moveAway(_ found: TopicDirectories.Found) throws(LogError) {
-    try LogError.wrapFileErrors { () throws(FileError) in
-      let target = try shared.files.unusedPath(place(of: found.partition, found.topicID ?? .zero))
-      try shared.files.renameDurably(found.path, to: target)
-      shared.logger.warning(
-        "directory of another partition moved",
-        ["from": .string(found.path.string), "to": .string(target.string)])
-    }
-  }
-
-  private func place(of id: PartitionID, _ topicID: UUID) -> FilePath {
-    path / "\(topicID)-\(id.index).unlisted"
+    let target = try directories.setAside(found.partition, topicID: found.topicID)
+    shared.logger.warning(
+      "directory of another partition moved",
+      ["from": .string(found.path.string), "to": .string(target.string)])
   }
 
   /// Replays the applied part of the topic list, as far as that part can be read. The rest is applied again once the list has healed.

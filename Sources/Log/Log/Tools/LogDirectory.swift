@@ -30,7 +30,7 @@ public struct LogDirectory: Sendable {
     throw .malformedFile(
       path: path,
       reason:
-        "has partitions, but its topic list \(metadata) is missing: restore that from a backup, or rebuild it "
+        "has partitions, but its topic list \(metadata) is missing: rebuild the list "
         + "without the positions of consumers with `varve log repair \(TopicName.metadata)`")
   }
 
@@ -106,6 +106,23 @@ public struct LogDirectory: Sendable {
     return catalogue
   }
 
+  /// Replays the intact batches of an internal topic that may be damaged.
+  func salvagedCatalogue() throws(LogError) -> EventLogCatalogue {
+    var catalogue = EventLogCatalogue()
+    for segment in try partition(PartitionID(.metadata, 0)).segmentFiles() {
+      var iterator = try LogError.wrapFileErrors { () throws(FileError) in
+        let file = try files.open(segment.path, .read)
+        return SegmentIterator(
+          file, fileBytes: try file.status().bytes,
+          SegmentIterator.Scope(base: segment.base, isContiguous: false))
+      }
+      while let step = try LogError.wrapFileErrors({ () throws(FileError) in try iterator.next() }) {
+        if case .batch(let batch, _) = step { try catalogue.apply(batch) }
+      }
+    }
+    return catalogue
+  }
+
   // MARK: Partitions
 
   /// The internal topic has a partition too.
@@ -148,7 +165,7 @@ public struct LogDirectory: Sendable {
   /// Throws for a directory with records that the repair of the topic list could not add to it.
   public func checkRestoredDirectories() throws(LogError) {
     let catalogue = try catalogue()
-    try directories.requireRestored(try survey(catalogue), catalogue)
+    try directories.requireListed(try survey(catalogue), catalogue)
   }
 
   /// The partitions of a topic that have no directory. Throws if a directory of the topic has a wrong name.

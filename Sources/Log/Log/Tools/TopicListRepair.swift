@@ -3,7 +3,7 @@ import Disk
 public import Runtime
 
 /// Rebuilds the topic list from the partitions, after records of the internal topic were lost or a deleted topic was
-/// restored from a backup.
+/// restored from a backup. The directories must have their own names: see `DirectoryRepair`.
 ///
 /// The directories may be older than the lost records, and their settings may keep less. Each restored topic
 /// therefore gets a hold, which suspends its retention and compaction until an operator has looked at them.
@@ -51,19 +51,7 @@ public struct TopicListRepair: Sendable {
   /// Plans the repair without changing anything. The internal topic may still be damaged.
   public func plan() throws(LogError) -> [Restoration] {
     if try isReplicated, try isComplete { return [] }
-    var catalogue = EventLogCatalogue()
-    for segment in try log.partition(PartitionID(.metadata, 0)).segmentFiles() {
-      var iterator = try LogError.wrapFileErrors { () throws(FileError) in
-        let file = try log.files.open(segment.path, .read)
-        return SegmentIterator(
-          file, fileBytes: try file.status().bytes,
-          SegmentIterator.Scope(base: segment.base, isContiguous: false))
-      }
-      while let step = try LogError.wrapFileErrors({ () throws(FileError) in try iterator.next() }) {
-        if case .batch(let batch, _) = step { try catalogue.apply(batch) }
-      }
-    }
-    return try plan(catalogue)
+    return try plan(log.salvagedCatalogue())
   }
 
   /// Appends the missing records. The partition of the internal topic must have been repaired before.
@@ -125,12 +113,7 @@ public struct TopicListRepair: Sendable {
         replacesAnother || $0.partition.index >= entry.settings.partitions
       }
     }
-    // No two topics have the same id: an operator has copied or renamed the directories of the second.
-    var names = Dictionary(survey.topics.map { ($0.id, $0.name) }) { first, _ in first }
-    return restorations.filter { new in
-      if names[new.entry.id] == nil { names[new.entry.id] = new.entry.name }
-      return names[new.entry.id] == new.entry.name
-    }.sorted { $0.entry.name < $1.entry.name }
+    return restorations.sorted { $0.entry.name < $1.entry.name }
   }
 
   /// Corrects a topic that the list has.
@@ -143,7 +126,11 @@ public struct TopicListRepair: Sendable {
     // No directory has the listed id, so the topic was deleted and created again.
     if absent == count && !unknown.isEmpty { return restore(listed.name, from: unknown) }
     var entry = listed
-    for found in unknown where found.topicID ?? listed.id == listed.id {
+    for found in unknown {
+      if let id = found.topicID, id != listed.id, !PartitionMetadata(topicID: id).isDamagedCopy(of: listed.id)
+      {
+        continue
+      }
       entry.settings.partitions = max(entry.settings.partitions, found.partition.index + 1)
     }
     // A lost record may have raised the retention.

@@ -140,8 +140,24 @@ struct TopicDirectories {
 
   /// The directory with the copy of the topic's record, if the first partition lacks it and another one has it.
   private func firstPartitionUnderOtherNumber(of entry: TopicEntry) -> Found? {
-    entry.partitions.dropFirst().first { copy(in: $0)?.id == entry.id }
+    entry.partitions.dropFirst().first { copy(in: $0)?.id == entry.id && claim(of: $0).index == 0 }
       .map { Found(path: directory(of: $0).path, partition: $0, topicID: entry.id) }
+  }
+
+  /// Reads the identity of a directory from its files.
+  func claim(of name: PartitionID) -> DirectoryPlaces.Claim {
+    let directory = directory(of: name)
+    do throws(FileError) {
+      let copy = try contents(of: directory.topic).flatMap { TopicEntry(copy: $0) }
+      return DirectoryPlaces.Claim(
+        name: name, topicID: try find(name, at: directory.path).topicID,
+        index: try PartitionManifest.read(directory)?.partition ?? (copy == nil ? nil : 0),
+        copy: copy.map { ($0.name, $0.id) }, hasRecords: try content(of: directory.path) == .records,
+        hasSegments: try hasSegments(directory.path))
+    } catch {
+      // An unreadable directory keeps its name. Its partition reports the error when it is opened.
+      return DirectoryPlaces.Claim(name: name)
+    }
   }
 
   private func find(_ partition: PartitionID, at directory: FilePath) throws(FileError) -> Found {
@@ -298,6 +314,21 @@ struct TopicDirectories {
   /// Removes the mark, once the list has the tombstone.
   func endDeletion(of entry: TopicEntry) throws(FileError) {
     try files.removeDurably(deletionMark(of: entry))
+  }
+
+  // MARK: Setting aside
+
+  func unlistedPath(of partition: PartitionID, _ topicID: UUID) -> FilePath {
+    path / "\(topicID)-\(partition.index).unlisted"
+  }
+
+  /// Frees the name of a directory, and returns its new path.
+  func setAside(_ name: PartitionID, topicID: UUID?) throws(LogError) -> FilePath {
+    try LogError.wrapFileErrors { () throws(FileError) in
+      let target = try files.unusedPath(unlistedPath(of: name, topicID ?? .zero))
+      try files.renameDurably(directory(of: name).path, to: target)
+      return target
+    }
   }
 
   // MARK: Creating and removing

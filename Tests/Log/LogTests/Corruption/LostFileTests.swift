@@ -119,7 +119,7 @@ struct LostFileTests {
     #expect(error?.description.contains("has the records of partition 2") == true)
     let inspector = try LogDirectory(path: fixture.path, files: fixture.files).partition(id)
     #expect(throws: LogError.self) { try PartitionVerification(inspector).run() }
-    try swap()
+    _ = try DirectoryRepair(LogDirectory(path: fixture.path, files: fixture.files)).run(allowsLoss: false)
     try await fixture.withLog { _ = try $0.partition(id) }
   }
 

@@ -44,6 +44,7 @@ struct TopicListTests {
   @discardableResult
   private func repairList() async throws -> [TopicListRepair.Restoration] {
     let directory = try LogDirectory(path: fixture.path, files: files)
+    _ = try DirectoryRepair(directory).run(allowsLoss: true)
     let partition = PartitionRepair(try directory.partition(list), time: ManualTime())
     let repair = TopicListRepair(directory, hasLostRecords: try !partition.plan().lost.isEmpty)
     let planned = try repair.plan()
@@ -167,29 +168,70 @@ struct TopicListTests {
 
   // MARK: Directories
 
+  /// A directory is its name, the number of its topic id, the index in its manifest, and `empty` if it has no records. The list has
+  /// the topic `a` with the id 1.
   @Test(arguments: [
-    (["orders-1", "other-1"], "other-1 belongs to orders-1, so it is left as it is. Rename it to orders-1"),
-    (["orders-1", "x", "users-1", "orders-1", "x", "users-1"], "rename this one to users-1"),
-    (
-      ["orders-1", "x", "orders-0", "orders-1", "x", "orders-0"],
-      "Exchange the names of this directory and orders-0"
-    ),
+    (["a-0 1 0", "a-1 ? ?", "b-0 2 0"], [String]()),
+    (["a-0 1 1", "a-1 ? 0"], ["a-0 a-1", "a-1 a-0"]),
+    (["b-3 1 ?"], ["b-3 a-3"]),
+    (["a-0 1 1", "a-1 1 1"], ["a-0 aside"]),
+    (["a-0 1 0 empty", "b-0 1 0"], ["a-0 aside", "b-0 a-0"]),
+    (["a-0 2 0", "a-1 1 1 empty"], ["a-0 aside"]),
+    (["a-0 2 0", "a-1 2 1"], []),
+    (["b-0 2 0 empty", "b-1 3 1"], ["b-0 aside"]),
+    (["b-1 2 1", "c-0 2 0", "c-1 2 1"], ["b-1 aside"]),
+    (["__varve-0 1 1"], ["__varve-0 a-1"]),
+    (["__varve-0 1 0", "__varve-1 ? 1"], ["__varve-1 aside"]),
   ])
-  func renamedDirectoryIsToldItsName(renames: [String], advice: String) async throws {
-    let entries = [try await fill(orders), try await fill(TopicName("users"))]
-    let steps = stride(from: 0, to: renames.count, by: 2).map {
-      (fixture.path / renames[$0], fixture.path / renames[$0 + 1])
+  func eachDirectoryGetsOnePlaceOrNone(directories: [String], moves: [String]) throws {
+    let claims = try directories.map { line in
+      let words = line.split(separator: " ")
+      return DirectoryPlaces.Claim(
+        name: try #require(PartitionID(directoryName: String(words[0]))),
+        topicID: UInt64(words[1]).map { UUID(high: $0, low: $0) }, index: Int(words[2]),
+        hasRecords: words.count == 3)
     }
-    for (old, new) in steps { try files.rename(old, to: new) }
-    let message = try await refusal()
-    #expect(message.contains(advice) && !message.contains("repair"), "\(message)")
-    // Both repairs say the same.
-    #expect(try await repairList().isEmpty)
+    let places = DirectoryPlaces(claims, listed: [try TopicName("a"): UUID(high: 1, low: 1)])
+    let planned = places.moves.map { "\($0.from) \($0.to?.description ?? "aside")" }
+    #expect(planned == moves)
+  }
+
+  @Test(
+    arguments: [
+      ["orders-1", "other-1"], ["orders-1", "x", "users-1", "orders-1", "x", "users-1"],
+      ["orders-1", "x", "orders-0", "orders-1", "x", "orders-0"],
+    ], [false, true])
+  func renamedDirectoriesGetTheirNamesDespiteACrash(renames: [String], isListLost: Bool) async throws {
+    let entries = [try await fill(orders), try await fill(TopicName("users"))]
     let directory = try LogDirectory(path: fixture.path, files: files)
-    let ofList = #expect(throws: LogError.self) { try directory.checkRestoredDirectories() }
-    let ofTopic = #expect(throws: LogError.self) { try directory.missingPartitions(of: orders) }
-    #expect(ofList?.description == message && ofTopic?.description == message)
-    for (old, new) in steps.reversed() { try files.rename(new, to: old) }
+    for step in stride(from: 0, to: renames.count, by: 2) {
+      try files.renameDurably(fixture.path / renames[step], to: fixture.path / renames[step + 1])
+    }
+    if isListLost { try files.removeTree("/log/__varve-0") }
+    #expect(try await refusal().contains("`varve log repair __varve`"))
+    let uninterrupted = files.copy()
+    let repair = DirectoryRepair(try LogDirectory(path: fixture.path, files: uninterrupted))
+    let start = uninterrupted.faults.calls
+    _ = try repair.run(allowsLoss: false)
+    // The renames are among the last calls.
+    for call in (1...(uninterrupted.faults.calls - start)).suffix(16) {
+      let disk = files.copy()
+      let failing = DirectoryRepair(try LogDirectory(path: fixture.path, files: disk))
+      disk.faults.add(FaultRule(.fail(.noSpace), at: .call(call)))
+      _ = try? failing.run(allowsLoss: false)
+      disk.faults.removeAll()
+      for survival in [Survival.everything, .nothing] {
+        let log = try LogDirectory(path: fixture.path, files: disk.afterCrash(survival))
+        _ = try DirectoryRepair(log).run(allowsLoss: false)
+        for entry in entries {
+          let claims = entry.partitions.map(log.directories.claim)
+          #expect(
+            claims.map(\.topicID) == [entry.id, entry.id] && claims.map(\.index) == [0, 1], "call \(call)")
+        }
+      }
+    }
+    #expect(try await repairList().count == (isListLost ? 2 : 0))
+    try directory.checkDirectories()
     for entry in entries { try await expectIntact(entry) }
   }
 
@@ -228,8 +270,7 @@ struct TopicListTests {
       try files.link(FilePath("/log/orders-1") / file.name, to: FilePath("/log/backup-1") / file.name)
     }
     #expect(try await repairList().isEmpty)
-    #expect(try await refusal().contains("move it out of /log"))
-    try files.rename("/log/backup-1", to: "/backup-1")
+    #expect(try names().contains("\(entry.id)-1.unlisted"))
     try await expectIntact(entry)
   }
 
@@ -316,15 +357,17 @@ struct TopicListTests {
 
   @Test func idOfDeletedTopicRemovesNothingOfItsSuccessor() async throws {
     let path: FilePath = "/log/orders-1/partition.metadata"
-    try await fill(orders)
+    let deleted = try await fill(orders)
     let old = try files.contents(of: path, bytesMaximum: 4096)
     try await fixture.withLog { try await $0.deleteTopic(orders) }
-    let entry = try await fill(orders)
+    try await fill(orders)
     try files.replace(atomically: path, with: old)
-    #expect(try await refusal().contains("remove its partition.metadata"))
+    #expect(try await refusal().contains("belongs to the deleted topic"))
     #expect(try await repairList().isEmpty)
-    try files.remove(path)
-    try await expectIntact(entry)
+    #expect(
+      try files.batchPositions(in: fixture.path / "\(deleted.id)-1.unlisted" / listSegment.name).isEmpty
+        == false)
+    #expect(try await refusal().contains("`varve log repair orders`"))
   }
 
   @Test func tombstoneOfAnotherIDRemovesNothing() async throws {
