@@ -49,7 +49,7 @@ struct SubscribedServer {
     let frame = ByteBuffer.notification(Self.notice(bytes))
     loop.post { _ in
       do throws(WebSocketError) {
-        let message = try PreparedMessage(.binary(frame))
+        let message = PreparedMessage(.binary(frame))
         for socket in bare.withLock({ $0 }) { socket.offer(message) }
       } catch {
         preconditionFailure("a frame cannot be made: \(error)")

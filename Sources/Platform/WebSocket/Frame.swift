@@ -8,23 +8,20 @@ public struct FrameHeader: Hashable, Sendable {
   public static let controlBytesMaximum = 125
 
   public var isFinal: Bool
-  /// RSV1: the message that starts with this frame is compressed (RFC 7692).
-  public var isCompressed: Bool
   public var opcode: Opcode
   public var payloadCount: Int
   /// nil for an unmasked payload.
   public var maskKey: MaskKey?
 
   public init(
-    isFinal: Bool = true, isCompressed: Bool = false, opcode: Opcode, payloadCount: Int,
+    isFinal: Bool = true, opcode: Opcode, payloadCount: Int,
     maskKey: MaskKey? = nil
   ) {
     precondition(payloadCount >= 0, "the payload size must not be negative")
     precondition(
-      !opcode.isControl || (isFinal && payloadCount <= Self.controlBytesMaximum && !isCompressed),
+      !opcode.isControl || (isFinal && payloadCount <= Self.controlBytesMaximum),
       "a control frame must be short and unfragmented")
     self.isFinal = isFinal
-    self.isCompressed = isCompressed
     self.opcode = opcode
     self.payloadCount = payloadCount
     self.maskKey = maskKey
@@ -34,22 +31,16 @@ public struct FrameHeader: Hashable, Sendable {
 
   /// Parses the header at the beginning of `bytes`; nil when more bytes are needed.
   ///
-  /// - Parameters:
-  ///   - sender: clients must mask their frames, servers must not.
-  ///   - allowsCompression: RSV1 is allowed.
+  /// - Parameter sender: clients must mask their frames, servers must not.
   /// - Returns: the header and its length.
   public static func parse(
-    _ bytes: UnsafeRawBufferPointer, from sender: WebSocketRole, allowsCompression: Bool
+    _ bytes: UnsafeRawBufferPointer, from sender: WebSocketRole
   ) throws(WebSocketError) -> (header: FrameHeader, count: Int)? {
     guard let first = bytes.first else { return nil }
     let isFinal = first & 0x80 != 0
-    let isCompressed = first & 0x40 != 0
     // Invalid regardless of further bytes.
     guard let opcode = Opcode(rawValue: first & 0x0f) else { throw .violation(.reservedOpcode) }
-    if first & 0x30 != 0 { throw .violation(.reservedBit) }
-    if isCompressed && !(allowsCompression && (opcode == .text || opcode == .binary)) {
-      throw .violation(.reservedBit)
-    }
+    if first & 0x70 != 0 { throw .violation(.reservedBit) }
     if opcode.isControl && !isFinal { throw .violation(.fragmentedControl) }
     guard bytes.count >= 2 else { return nil }
     let second = bytes[1]
@@ -64,7 +55,7 @@ public struct FrameHeader: Hashable, Sendable {
     var key: MaskKey?
     if isMasked { key = MaskKey(wire: bytes.loadUnaligned(fromByteOffset: 2 + lengthCount, as: UInt32.self)) }
     let header = FrameHeader(
-      isFinal: isFinal, isCompressed: isCompressed, opcode: opcode, payloadCount: payloadCount, maskKey: key)
+      isFinal: isFinal, opcode: opcode, payloadCount: payloadCount, maskKey: key)
     return (header, count)
   }
 
@@ -96,7 +87,7 @@ public struct FrameHeader: Hashable, Sendable {
 
   public func write(to buffer: inout ByteBuffer) {
     buffer.reserve(Self.bytesMaximum)
-    buffer.append((isFinal ? 0x80 : 0) | (isCompressed ? 0x40 : 0) | opcode.rawValue)
+    buffer.append((isFinal ? 0x80 : 0) | opcode.rawValue)
     let mask: UInt8 = maskKey == nil ? 0 : 0x80
     if payloadCount < 126 {
       buffer.append(mask | UInt8(payloadCount))
@@ -177,12 +168,12 @@ public struct FrameEncoder: Sendable {
   }
 
   public mutating func append(
-    _ opcode: Opcode, _ payload: UnsafeRawBufferPointer, isFinal: Bool = true, isCompressed: Bool = false,
+    _ opcode: Opcode, _ payload: UnsafeRawBufferPointer, isFinal: Bool = true,
     to buffer: inout ByteBuffer
   ) {
     let key = nextKey()
     let header = FrameHeader(
-      isFinal: isFinal, isCompressed: isCompressed, opcode: opcode, payloadCount: payload.count, maskKey: key)
+      isFinal: isFinal, opcode: opcode, payloadCount: payload.count, maskKey: key)
     buffer.reserve(FrameHeader.bytesMaximum + payload.count)
     header.write(to: &buffer)
     let start = buffer.count
@@ -195,11 +186,11 @@ public struct FrameEncoder: Sendable {
   }
 
   public mutating func append(
-    _ opcode: Opcode, _ payload: ByteBuffer, isFinal: Bool = true, isCompressed: Bool = false,
+    _ opcode: Opcode, _ payload: ByteBuffer, isFinal: Bool = true,
     to buffer: inout ByteBuffer
   ) {
     payload.withReadableBytes {
-      append(opcode, $0, isFinal: isFinal, isCompressed: isCompressed, to: &buffer)
+      append(opcode, $0, isFinal: isFinal, to: &buffer)
     }
   }
 

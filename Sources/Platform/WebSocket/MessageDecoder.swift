@@ -2,7 +2,7 @@ public import Core
 
 /// An incremental decoder for messages and control frames.
 ///
-/// Payloads are unmasked, decompressed and validated as they arrive. Invalid text fails at its first invalid
+/// Payloads are unmasked and validated as they arrive. Invalid text fails at its first invalid
 /// byte, and the memory of a frame grows with its received bytes, not with its declared length.
 public struct MessageDecoder: ~Copyable {
   /// Larger buffers are released after each message.
@@ -11,7 +11,6 @@ public struct MessageDecoder: ~Copyable {
   private let sender: WebSocketRole
   /// A change applies to the frames that begin afterwards.
   public var limits: WebSocketLimits
-  private let compression: DeflateParameters?
 
   /// The frame being received, and its received payload bytes.
   private var frame: FrameHeader?
@@ -19,30 +18,22 @@ public struct MessageDecoder: ~Copyable {
 
   /// The message being received; nil between messages.
   private var kind: WebSocketMessage.Kind?
-  private var isCompressed = false
   private var message = ByteBuffer()
   private var sentBytes = 0
   private var fragments = 0
   private var validator = UTF8Validator()
 
   private var control = ByteBuffer()
-  private var inflater: MessageInflater?
   private var hasEnded = false
 
-  /// - Parameters:
-  ///   - sender: the endpoint that the input comes from.
-  ///   - compression: the negotiated parameters; nil without compression.
-  public init(from sender: WebSocketRole, limits: WebSocketLimits, compression: DeflateParameters? = nil) {
+  /// - Parameter sender: the endpoint that the input comes from.
+  public init(from sender: WebSocketRole, limits: WebSocketLimits) {
     self.sender = sender
     self.limits = limits
-    self.compression = compression
   }
 
   /// The memory that the message being received may need.
-  var neededBytes: Int {
-    if kind == nil { return 0 }
-    return isCompressed ? limits.messageBytesMaximum : sentBytes
-  }
+  var neededBytes: Int { kind == nil ? 0 : sentBytes }
 
   /// Consumes input up to the next event; nil when more bytes are needed.
   ///
@@ -80,9 +71,9 @@ public struct MessageDecoder: ~Copyable {
 
   /// Parses a frame header and checks it against the current message.
   private mutating func begin(_ input: inout ByteBuffer) throws(WebSocketError) {
-    let (sender, allowsCompression) = (sender, compression != nil)
+    let sender = sender
     let parsed = try input.withReadableBytes { bytes throws(WebSocketError) in
-      try FrameHeader.parse(bytes, from: sender, allowsCompression: allowsCompression)
+      try FrameHeader.parse(bytes, from: sender)
     }
     guard let (header, count) = parsed else { return }
     input.consume(count)
@@ -102,7 +93,6 @@ public struct MessageDecoder: ~Copyable {
     case (_, .some): throw .violation(.messageInMessage)
     default:
       kind = header.opcode == .text ? .text : .binary
-      isCompressed = header.isCompressed
       message.clear()
       validator = UTF8Validator()
       (sentBytes, fragments) = (0, 0)
@@ -154,42 +144,12 @@ public struct MessageDecoder: ~Copyable {
   // MARK: Messages
 
   private mutating func add(_ part: UnsafeRawBufferPointer) throws(WebSocketError) {
-    if isCompressed { return try inflate(part) }
     if kind == .text && !validator.accept(part) { throw .invalidText }
     message.append(part)
   }
 
-  private mutating func inflate(_ part: UnsafeRawBufferPointer) throws(WebSocketError) {
-    guard let compression else { preconditionFailure("compressed frames need a negotiated extension") }
-    if inflater == nil { inflater = try MessageInflater(compression.inflating(from: sender)) }
-    let before = message.count
-    do throws(WebSocketError) {
-      try inflater?.inflate(part, into: &message, bytesMaximum: limits.messageBytesMaximum)
-    } catch {
-      // Validate the output before the error, so that the result does not depend on how the input was split.
-      try checkText(from: before)
-      throw error
-    }
-    try checkText(from: before)
-  }
-
-  private mutating func checkText(from start: Int) throws(WebSocketError) {
-    guard kind == .text else { return }
-    let isText = message.withReadableBytes { bytes in
-      validator.accept(UnsafeRawBufferPointer(rebasing: bytes[start...]))
-    }
-    if !isText { throw .invalidText }
-  }
-
   private mutating func finishMessage() throws(WebSocketError) -> WebSocketMessage {
     guard let kind else { preconditionFailure("the message has not begun") }
-    if isCompressed {
-      // An empty payload has not reached the inflater yet.
-      try inflate(UnsafeRawBufferPointer(start: nil, count: 0))
-      let before = message.count
-      try inflater?.finishMessage(into: &message, bytesMaximum: limits.messageBytesMaximum)
-      try checkText(from: before)
-    }
     if kind == .text && !validator.isComplete { throw .invalidText }
     self.kind = nil
     let result = WebSocketMessage(kind, message)

@@ -83,30 +83,16 @@ final class SendQueue: Sendable {
 /// The unsent frames of a connection and the state of its close handshake, without I/O. The writer takes
 /// frames in batches.
 ///
-/// Short frames are collected in one buffer. Long payloads, and messages to be compressed, are separate
-/// pieces: they are not copied, and dropping them does not affect the compression context.
+/// Short frames are collected in one buffer. Long payloads are separate pieces, which are not copied.
 struct SendQueueState {
   /// Limit on queued pongs. Beyond it only the latest is sent (RFC 6455 section 5.5.3).
   static let controlBytesMaximum = 16 << 10
   /// Larger buffers are released when they are empty.
   static let keptBytesMaximum = 1 << 10
 
-  struct Piece {
-    enum Processing {
-      /// Complete frames.
-      case none
-      /// A frame compressed outside the connection's context: later messages must not refer to earlier ones.
-      case resetsContext
-      /// A message to compress and frame.
-      case compress(Opcode)
-    }
-    var bytes: ByteBuffer
-    var processing: Processing
-  }
-
   /// The output that the writer takes at once.
   struct Batch {
-    var pieces: ContiguousArray<Piece> = []
+    var pieces: ContiguousArray<ByteBuffer> = []
     /// Frames after the pieces.
     var staged = ByteBuffer()
   }
@@ -140,7 +126,6 @@ struct SendQueueState {
   let limits: SendQueueLimits
   /// Separate limits for offered messages.
   let offerLimits: SendQueueLimits?
-  let compression: DeflateParameters?
   private var encoder: FrameEncoder
   private var pending = Batch()
   private var latestPong: ByteBuffer?
@@ -169,10 +154,7 @@ struct SendQueueState {
     }
     self.limits = limits
     offerLimits = offers
-    // zlib cannot compress with a window of 8 bits. Uncompressed messages are always allowed.
-    let role = negotiated.role
-    compression = negotiated.compression.flatMap { $0.deflating(by: role).windowBits >= 9 ? $0 : nil }
-    encoder = FrameEncoder(role: role, random: random)
+    encoder = FrameEncoder(role: negotiated.role, random: random)
   }
 
   var role: WebSocketRole { encoder.role }
@@ -205,11 +187,9 @@ struct SendQueueState {
     guard isOpen else { return .closed }
     let payload = message.payload
     guard admits(payload.count, isOffer: isOffer) else { return .full }
-    if let compression, payload.count >= compression.options.messageBytesMinimum {
-      push(Piece(bytes: payload, processing: .compress(message.kind.opcode)))
-    } else if role == .server && payload.count >= ConnectionWriter.spliceBytesMinimum {
+    if role == .server && payload.count >= ConnectionWriter.spliceBytesMinimum {
       FrameHeader(opcode: message.kind.opcode, payloadCount: payload.count).write(to: &pending.staged)
-      push(Piece(bytes: payload, processing: .none))
+      push(payload)
     } else {
       encoder.append(message.kind.opcode, payload, to: &pending.staged)
     }
@@ -223,12 +203,8 @@ struct SendQueueState {
     if role == .client { return add(prepared.message, isOffer: true) }
     guard isOpen else { return .closed }
     guard admits(prepared.message.payload.count, isOffer: true) else { return .full }
-    if let compression, let compressed = prepared.compressedFrame,
-      prepared.windowBits <= compression.server.windowBits
-    {
-      push(Piece(bytes: compressed, processing: .resetsContext))
-    } else if prepared.frame.count >= ConnectionWriter.spliceBytesMinimum {
-      push(Piece(bytes: prepared.frame, processing: .none))
+    if prepared.frame.count >= ConnectionWriter.spliceBytesMinimum {
+      push(prepared.frame)
     } else {
       pending.staged.append(prepared.frame)
     }
@@ -243,9 +219,9 @@ struct SendQueueState {
     memory?.resize(to: bytes)
   }
 
-  private mutating func push(_ piece: Piece) {
+  private mutating func push(_ piece: ByteBuffer) {
     if !pending.staged.isEmpty {
-      pending.pieces.append(Piece(bytes: pending.staged, processing: .none))
+      pending.pieces.append(pending.staged)
       pending.staged = ByteBuffer()
     }
     pending.pieces.append(piece)
@@ -333,19 +309,15 @@ struct SendQueueState {
   }
 }
 
-/// The task that sends the queue of a connection, compressing messages where negotiated.
+/// The task that sends the queue of a connection.
 struct SendQueueWriter: ~Copyable {
   private var transport: TransportWriter
   private let socket: WebSocket
-  private var encoder: FrameEncoder
-  private var deflater: MessageDeflater?
   private var batch = SendQueueState.Batch()
-  private var scratch = ByteBuffer()
 
   init(_ transport: consuming TransportWriter, _ socket: WebSocket) {
     self.transport = transport
     self.socket = socket
-    encoder = FrameEncoder(role: socket.negotiated.role, random: socket.configuration.random)
   }
 
   /// Sends until the queue is finished or aborted. Returns the error that ended it early.
@@ -356,7 +328,7 @@ struct SendQueueWriter: ~Copyable {
       while true {
         switch await socket.sendQueue.nextAction(&batch) {
         case .write:
-          try encode()
+          writeBatch()
           try await flush()
           socket.sendQueue.change { $0.sent() }
         case .finish:
@@ -385,41 +357,11 @@ struct SendQueueWriter: ~Copyable {
   }
 
   /// Moves the batch to the output.
-  private mutating func encode() throws(WebSocketError) {
-    for piece in batch.pieces {
-      switch piece.processing {
-      case .none:
-        transport.write(piece.bytes)
-      case .resetsContext:
-        deflater?.resetContext()
-        transport.write(piece.bytes)
-      case .compress(let opcode):
-        try compress(piece.bytes, opcode)
-      }
-    }
+  private mutating func writeBatch() {
+    for piece in batch.pieces { transport.write(piece) }
     batch.pieces.removeAll(keepingCapacity: batch.pieces.count <= 16)
     transport.write(batch.staged)
     batch.staged.clear()
     if batch.staged.capacity > SendQueueState.keptBytesMaximum { batch.staged = ByteBuffer() }
   }
-
-  private mutating func compress(_ message: ByteBuffer, _ opcode: Opcode) throws(WebSocketError) {
-    guard let compression = socket.negotiated.compression else {
-      preconditionFailure("compression was not negotiated")
-    }
-    if deflater == nil {
-      deflater = try MessageDeflater(
-        compression.deflating(by: socket.negotiated.role), compression.options)
-    }
-    deflater?.deflate(message, into: &scratch)
-    // The output is append-only, so a frame that is masked in place needs a buffer of its own.
-    var frame = ByteBuffer(capacity: FrameHeader.bytesMaximum + scratch.count)
-    encoder.append(opcode, scratch, isCompressed: true, to: &frame)
-    transport.write(frame)
-    scratch.clear()
-    if scratch.capacity > Self.scratchBytesMaximum { scratch = ByteBuffer() }
-  }
-
-  /// A larger buffer is released after each message.
-  private static let scratchBytesMaximum = 16 << 10
 }

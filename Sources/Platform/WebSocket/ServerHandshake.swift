@@ -62,8 +62,6 @@ public struct ServerHandshake: Sendable {
   /// Supported subprotocols in order of preference.
   public var subprotocols: [String] = []
   public var requiresSubprotocol = false
-  /// The accepted compression; nil for none.
-  public var compression: DeflateOptions?
   /// Decides on the value of Origin, which is nil for most clients other than browsers.
   public var allowsOrigin: @Sendable (String?) -> Bool = { _ in true }
 
@@ -111,18 +109,11 @@ public struct ServerHandshake: Sendable {
     ]
     negotiated.subprotocol = try chooseSubprotocol(values("Sec-WebSocket-Protocol"))
     if let chosen = negotiated.subprotocol { fields.append(("Sec-WebSocket-Protocol", chosen)) }
-    guard let offers = ExtensionOffer.parse(values("Sec-WebSocket-Extensions")) else {
-      throw .handshake(.malformed("Sec-WebSocket-Extensions"))
-    }
-    if let compression, let (parameters, response) = DeflateParameters.accept(offers, compression) {
-      negotiated.compression = parameters
-      fields.append(("Sec-WebSocket-Extensions", response))
-    }
     return Acceptance(negotiated: negotiated, fields: fields)
   }
 
   private func chooseSubprotocol(_ values: [String]) throws(WebSocketError) -> String? {
-    guard let offered = HeaderScanner.tokens(values), Set(offered).count == offered.count else {
+    guard let offered = Self.tokens(values), Set(offered).count == offered.count else {
       throw .handshake(.malformed("Sec-WebSocket-Protocol"))
     }
     let chosen = subprotocols.first { offered.contains($0) }
@@ -132,7 +123,23 @@ public struct ServerHandshake: Sendable {
 
   /// Searches comma-separated lists for a token in lowercase, ignoring case.
   static func contains(_ token: String, _ values: [String]) -> Bool {
-    HeaderScanner.tokens(values)?.contains { $0.lowercased() == token } ?? false
+    Self.tokens(values)?.contains { $0.lowercased() == token } ?? false
+  }
+
+  /// The tokens of the comma-separated lists in `values`; nil when a list is malformed.
+  private static func tokens(_ values: [String]) -> [String]? {
+    var tokens: [String] = []
+    for value in values {
+      var scanner = FieldScanner(value)
+      repeat {
+        scanner.skipBlanks()
+        // Empty list elements are allowed (RFC 9110 section 5.6.1).
+        if let token = scanner.token() { tokens.append(token) }
+        scanner.skipBlanks()
+      } while scanner.take(",")
+      guard scanner.isAtEnd else { return nil }
+    }
+    return tokens
   }
 }
 
@@ -140,13 +147,10 @@ public struct ServerHandshake: Sendable {
 public struct NegotiatedOptions: Hashable, Sendable {
   public var role: WebSocketRole
   public var subprotocol: String?
-  /// nil without compression.
-  public var compression: DeflateParameters?
 
-  public init(role: WebSocketRole, subprotocol: String? = nil, compression: DeflateParameters? = nil) {
+  public init(role: WebSocketRole, subprotocol: String? = nil) {
     self.role = role
     self.subprotocol = subprotocol
-    self.compression = compression
   }
 }
 

@@ -153,37 +153,18 @@ public struct WebSocketMessage: Hashable, Sendable {
   public var text: String? { kind == .text ? String(validating: payload) : nil }
 }
 
-/// A message that is framed and compressed once for many connections.
+/// A message that is framed once for many connections.
 public struct PreparedMessage: Sendable {
   public let message: WebSocketMessage
   /// An unmasked frame, as servers send it.
   let frame: ByteBuffer
-  /// The compressed frame, without references to earlier messages; `windowBits` is the window size that it
-  /// needs.
-  let compressedFrame: ByteBuffer?
-  let windowBits: Int
 
-  /// - Parameter compression: the options for connections with compression; nil sends the message
-  ///   uncompressed to all.
-  public init(_ message: WebSocketMessage, compression: DeflateOptions? = nil) throws(WebSocketError) {
+  public init(_ message: WebSocketMessage) {
     self.message = message
     var encoder = FrameEncoder(role: .server)
     var frame = ByteBuffer(capacity: FrameHeader.bytesMaximum + message.payload.count)
     encoder.append(message.kind.opcode, message.payload, to: &frame)
     self.frame = frame
-    windowBits = compression?.ownWindowBits ?? 0
-    guard let compression, message.payload.count >= compression.messageBytesMinimum else {
-      compressedFrame = nil
-      return
-    }
-    compression.check()
-    var direction = DeflateParameters.Direction()
-    direction.windowBits = compression.ownWindowBits
-    var payload = ByteBuffer()
-    try MessageDeflater(direction, compression).deflate(message.payload, into: &payload)
-    var compressed = ByteBuffer(capacity: FrameHeader.bytesMaximum + payload.count)
-    encoder.append(message.kind.opcode, payload, isCompressed: true, to: &compressed)
-    compressedFrame = compressed
   }
 }
 
@@ -234,7 +215,6 @@ public struct WebSocketTimeouts: Hashable, Sendable {
 /// Limits on received messages.
 public struct WebSocketLimits: Hashable, Sendable {
   public var frameBytesMaximum = 1 << 20
-  /// The payload of a message, both as received and decompressed.
   public var messageBytesMaximum = 1 << 20
   public var fragmentsMaximum = 1024
 

@@ -79,8 +79,6 @@ public struct ClientHandshake: Sendable {
     public var target: String
     /// Supported subprotocols in order of preference.
     public var subprotocols: [String] = []
-    /// The compression to offer; nil for none.
-    public var compression: DeflateOptions?
     /// Additional fields, such as Origin and Authorization.
     public var fields: [(name: String, value: String)] = []
 
@@ -127,9 +125,6 @@ public struct ClientHandshake: Sendable {
     if !request.subprotocols.isEmpty {
       fields.append(("Sec-WebSocket-Protocol", request.subprotocols.joined(separator: ", ")))
     }
-    if let compression = request.compression {
-      fields.append(("Sec-WebSocket-Extensions", DeflateParameters.offer(compression)))
-    }
     buffer.append("GET " as StaticString)
     buffer.append(request.target)
     buffer.append(" HTTP/1.1\r\n" as StaticString)
@@ -161,14 +156,8 @@ public struct ClientHandshake: Sendable {
       }
       negotiated.subprotocol = chosen
     }
-    guard let extensions = ExtensionOffer.parse(values("Sec-WebSocket-Extensions")), extensions.count <= 1
-    else { throw .handshake(.unexpectedExtension) }
-    if let response = extensions.first {
-      guard let options = request.compression, let parameters = DeflateParameters.conclude(response, options)
-      else {
-        throw .handshake(.unexpectedExtension)
-      }
-      negotiated.compression = parameters
+    guard values("Sec-WebSocket-Extensions").allSatisfy(\.isEmpty) else {
+      throw .handshake(.unexpectedExtension)
     }
     return negotiated
   }

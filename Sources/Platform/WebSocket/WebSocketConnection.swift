@@ -50,9 +50,7 @@ public struct WebSocketConnection: ~Copyable {
   init(_ transport: consuming TransportReader, _ socket: WebSocket) {
     self.transport = transport
     self.socket = socket
-    decoder = MessageDecoder(
-      from: socket.negotiated.role.peer, limits: socket.configuration.limits,
-      compression: socket.negotiated.compression)
+    decoder = MessageDecoder(from: socket.negotiated.role.peer, limits: socket.configuration.limits)
   }
 
   /// The limits on received messages. A change applies to the frames that begin afterwards.

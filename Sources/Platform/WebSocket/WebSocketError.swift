@@ -5,12 +5,8 @@ public enum WebSocketError: Error, Hashable, Sendable {
   /// A text message or close reason is not UTF-8.
   case invalidText
   case frameTooLarge(bytesMaximum: Int)
-  /// Applies to messages as received and decompressed.
   case messageTooLarge(bytesMaximum: Int)
   case tooManyFragments(maximum: Int)
-  case undecodable
-  /// Out of memory.
-  case compressorUnavailable
   /// A close frame was sent, or the connection has ended.
   case closed
   /// No response to a ping or close frame.
@@ -23,10 +19,9 @@ public enum WebSocketError: Error, Hashable, Sendable {
   public var closeCode: CloseCode? {
     switch self {
     case .violation: .protocolError
-    case .invalidText, .undecodable: .invalidPayload
+    case .invalidText: .invalidPayload
     case .frameTooLarge, .messageTooLarge: .messageTooBig
     case .tooManyFragments: .policyViolation
-    case .compressorUnavailable: .internalError
     case .closed, .unresponsive, .network, .handshake: nil
     }
   }
@@ -46,8 +41,6 @@ extension WebSocketError: CustomStringConvertible {
     case .frameTooLarge(let maximum): "a frame exceeds the limit of \(maximum) bytes"
     case .messageTooLarge(let maximum): "a message exceeds the limit of \(maximum) bytes"
     case .tooManyFragments(let maximum): "a message has more than \(maximum) fragments"
-    case .undecodable: "a message cannot be decompressed"
-    case .compressorUnavailable: "there is not enough memory for compression"
     case .closed: "the connection is closed"
     case .unresponsive: "the peer does not respond"
     case .network(let error): error.description
@@ -58,7 +51,6 @@ extension WebSocketError: CustomStringConvertible {
 
 /// A violation of the framing rules of RFC 6455. The raw value is the reason in the close frame.
 public enum WebSocketProtocolError: String, Hashable, Sendable {
-  /// RSV2 or RSV3 is set, or RSV1 without a negotiated extension.
   case reservedBit = "a reserved bit is set"
   case reservedOpcode = "the opcode is reserved"
   case fragmentedControl = "a control frame is fragmented"

@@ -75,7 +75,6 @@ let allTargets: [FuzzTarget] = [
   needleVolumeFuzz,
   notationFuzz,
   peerAddressFuzz,
-  permessageDeflateFuzz,
   phpValueFuzz,
   protobufDynamicFuzz,
   protobufFuzz,

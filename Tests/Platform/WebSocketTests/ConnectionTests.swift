@@ -8,19 +8,12 @@ import Testing
 @testable import websocket_probe
 
 @Suite("WebSocket connection") struct ConnectionTests {
-  @Test(arguments: [nil, DeflateOptions()], [false, true])
-  func echoes(_ compression: DeflateOptions?, isSecure: Bool) async throws {
+  @Test(arguments: [false, true]) func echoes(isSecure: Bool) async throws {
     let certificate = isSecure ? try TestCertificate() : nil
     let (server, client) = (certificate?.server, certificate?.client)
-    try await withServer({
-      $0.handshake.compression = compression
-      $0.tls = server
-    }) { loop, address, _, closeStatuses in
-      let closeStatus = try await connect(
-        to: address, on: loop, tls: client, { $0.compression = compression }
-      ) {
+    try await withServer({ $0.tls = server }) { loop, address, _, closeStatuses in
+      let closeStatus = try await connect(to: address, on: loop, tls: client) {
         connection throws(WebSocketError) in
-        #expect((connection.negotiated.compression != nil) == (compression != nil))
         for size in [0, 1, 125, 126, 2047, 2048, 65_535, 65_536, 300_000] {
           let text = String(repeating: "x", count: size)
           try await connection.send(.text(text))
@@ -97,7 +90,7 @@ import Testing
   }
 
   @Test func failingHandlerClosesWithInternalError() async throws {
-    try await withServer(handler: { _ throws(WebSocketError) in throw .compressorUnavailable }) {
+    try await withServer(handler: { _ throws(WebSocketError) in throw .handshake(.key) }) {
       loop, address, _, _ in
       var peer = try await RawPeer(to: address, on: loop)
       #expect(try await peer.next() == .close(CloseFrame(.internalError)))

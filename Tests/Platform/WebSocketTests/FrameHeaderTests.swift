@@ -9,7 +9,6 @@ import Testing
     var name: String
     var bytes: [UInt8]
     var sender = WebSocketRole.client
-    var allowsCompression = false
     var violation: WebSocketProtocolError
     var testDescription: String { name }
   }
@@ -20,11 +19,9 @@ import Testing
       Malformed(name: "RSV2", bytes: [0xa1], violation: .reservedBit),
       Malformed(name: "RSV3", bytes: [0x91], violation: .reservedBit),
       Malformed(
-        name: "RSV2 beside compression", bytes: [0xe1], allowsCompression: true, violation: .reservedBit),
-      Malformed(
-        name: "RSV1 on a continuation", bytes: [0xc0], allowsCompression: true, violation: .reservedBit),
-      Malformed(name: "RSV1 on a ping", bytes: [0xc9], allowsCompression: true, violation: .reservedBit),
-      Malformed(name: "RSV1 on a close", bytes: [0xc8], allowsCompression: true, violation: .reservedBit),
+        name: "RSV1 on a continuation", bytes: [0xc0], violation: .reservedBit),
+      Malformed(name: "RSV1 on a ping", bytes: [0xc9], violation: .reservedBit),
+      Malformed(name: "RSV1 on a close", bytes: [0xc8], violation: .reservedBit),
       Malformed(name: "fragmented close", bytes: [0x08], violation: .fragmentedControl),
       Malformed(name: "fragmented ping", bytes: [0x09], violation: .fragmentedControl),
       Malformed(name: "fragmented pong", bytes: [0x0a], violation: .fragmentedControl),
@@ -61,7 +58,7 @@ import Testing
     for bytes in [malformed.bytes, malformed.bytes + [1, 2, 3, 4]] {
       #expect(throws: WebSocketError.violation(malformed.violation)) {
         try bytes.withUnsafeBytes {
-          try FrameHeader.parse($0, from: malformed.sender, allowsCompression: malformed.allowsCompression)
+          try FrameHeader.parse($0, from: malformed.sender)
         }
       }
     }
@@ -71,7 +68,7 @@ import Testing
   func headersRoundTrip(count: Int, sender: WebSocketRole) throws {
     for opcode in Opcode.allCases where !opcode.isControl || count <= 125 {
       let header = FrameHeader(
-        isFinal: true, isCompressed: opcode == .text, opcode: opcode, payloadCount: count,
+        isFinal: true, opcode: opcode, payloadCount: count,
         maskKey: sender == .client ? MaskKey(littleEndian: 0x0403_0201) : nil)
       var buffer = ByteBuffer()
       header.write(to: &buffer)
@@ -79,12 +76,12 @@ import Testing
       let bytes = [UInt8](buffer)
       for cut in 0..<bytes.count {
         let early = try bytes[..<cut].withUnsafeBytes {
-          try FrameHeader.parse($0, from: sender, allowsCompression: true)
+          try FrameHeader.parse($0, from: sender)
         }
         #expect(early == nil, "\(cut) bytes are no header")
       }
       let found = try bytes.withUnsafeBytes {
-        try FrameHeader.parse($0, from: sender, allowsCompression: true)
+        try FrameHeader.parse($0, from: sender)
       }
       #expect(found?.header == header)
       #expect(found?.count == bytes.count)

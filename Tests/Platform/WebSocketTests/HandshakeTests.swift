@@ -50,7 +50,6 @@ import Testing
     ("+Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ==", .key, 400),
     ("+Sec-WebSocket-Protocol", "a b", .malformed("Sec-WebSocket-Protocol"), 400),
     ("+Sec-WebSocket-Protocol", "a, a", .malformed("Sec-WebSocket-Protocol"), 400),
-    ("+Sec-WebSocket-Extensions", "a;", .malformed("Sec-WebSocket-Extensions"), 400),
   ]
 
   @Test(arguments: refused.indices) func refusesInvalidRequests(_ index: Int) {
@@ -127,7 +126,6 @@ import Testing
   @Test func writesClientRequest() {
     var buffer = ByteBuffer()
     Self.client {
-      $0.compression = DeflateOptions()
       $0.fields = [("Origin", "https://example.org")]
     }.write(to: &buffer)
     #expect(
@@ -139,7 +137,6 @@ import Testing
         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r
         Sec-WebSocket-Version: 13\r
         Sec-WebSocket-Protocol: a, b\r
-        Sec-WebSocket-Extensions: permessage-deflate; client_max_window_bits=12\r
         Origin: https://example.org\r
         \r\n
         """)
@@ -241,7 +238,6 @@ import Testing
     ("GET", upgrade + key, 426, ["Sec-WebSocket-Version: 13"]),
     ("GET", upgrade + version, 400, []),
     ("GET", upgrade + version + key + "Origin: https://other.example\r\n", 403, []),
-    ("GET", upgrade + version + key + "Sec-WebSocket-Extensions: ;\r\n", 400, []),
     ("POST", upgrade + version + key + "Content-Length: 2\r\n\r\nhi", 405, ["Allow: GET"]),
     ("GET", upgrade + version + key + "Content-Length: 2\r\n\r\nhi", 400, []),
   ]

@@ -9,13 +9,6 @@ import Testing
 @testable import websocket_probe
 
 @Suite("Interop with Python's websockets") struct PythonInteropTests {
-  static let options: DeflateOptions = {
-    var options = DeflateOptions()
-    options.ownWindowBits = 15
-    options.messageBytesMinimum = 0
-    return options
-  }()
-
   static let client = """
     import asyncio, ssl, sys, websockets
     from websockets.asyncio.client import connect
@@ -25,12 +18,11 @@ import Testing
         scheme, context = "ws", None
         if authority:
             scheme, context = "wss", ssl.create_default_context(cafile=authority)
-        for extensions in ([], [Deflate()], [Deflate(True, True)], [Deflate(False, False, 9, 9)],
-                           [Deflate(True, False, 15, 10)]):
+        for extensions in ([], [Deflate()]):
             async with connect(scheme + "://127.0.0.1:" + port, ssl=context, extensions=extensions,
                                compression=None, subprotocols=["b", "a"], max_size=None) as ws:
                 assert ws.subprotocol == "a", ws.subprotocol
-                assert bool(ws.protocol.extensions) == bool(extensions), ws.protocol.extensions
+                assert not ws.protocol.extensions, ws.protocol.extensions
                 for size in (0, 1, 125, 126, 1000, 65535, 65536, 500000):
                     text = ("wörds of %d " % size * size)[:size]
                     for message in (text, text.encode(), b"\\0" * size):
@@ -56,7 +48,6 @@ import Testing
     try await withServer(
       loops: 1,
       {
-        $0.handshake.compression = Self.options
         $0.handshake.subprotocols = ["a", "b"]
         $0.tls = context
       }
@@ -66,7 +57,7 @@ import Testing
         try InteropProgram.python(script, [port, authority], input: "")
       }
       #expect(printed == "ok\n")
-      let all = try await closeStatuses.wait(for: 5)
+      let all = try await closeStatuses.wait(for: 2)
       #expect(all.allSatisfy { $0.isClean && $0.code.rawValue == 4000 && $0.reason == "done" }, "\(all)")
     }
     // Keeps the certificate's file for Python.
@@ -129,31 +120,25 @@ import Testing
   private static func exchangeMessages(
     to port: UInt16, on loop: EventLoop, _ tls: TLSClientContext?
   ) async throws {
-    for compression in [nil, Self.options, DeflateOptions()] {
-      let closeStatus = try await connect(
-        to: .ip(.loopbackV4, port: port), on: loop, tls: tls,
-        {
-          $0.compression = compression
-          $0.subprotocols = ["y", "x"]
-        }
-      ) { connection throws(WebSocketError) in
-        #expect(connection.negotiated.subprotocol == "x")
-        #expect((connection.negotiated.compression != nil) == (compression != nil))
-        for size in [0, 1, 125, 126, 65_535, 65_536, 500_000] {
-          let text = String(repeating: "ä", count: size / 2) + String(repeating: "b", count: size % 2)
-          try await connection.send(.text(text))
-          #expect(try await connection.next() == .text(text))
-          let bytes = ByteBuffer((0..<size).map { UInt8(truncatingIfNeeded: $0 % 251) })
-          try await connection.send(.binary(bytes))
-          #expect(try await connection.next() == .binary(bytes))
-        }
-        #expect(connection.socket.ping(ByteBuffer("there?")))
-        try await connection.send(.text("leave"))
-        #expect(try await connection.next() == nil)
+    let closeStatus = try await connect(
+      to: .ip(.loopbackV4, port: port), on: loop, tls: tls,
+      { $0.subprotocols = ["y", "x"] }
+    ) { connection throws(WebSocketError) in
+      #expect(connection.negotiated.subprotocol == "x")
+      for size in [0, 1, 125, 126, 65_535, 65_536, 500_000] {
+        let text = String(repeating: "ä", count: size / 2) + String(repeating: "b", count: size % 2)
+        try await connection.send(.text(text))
+        #expect(try await connection.next() == .text(text))
+        let bytes = ByteBuffer((0..<size).map { UInt8(truncatingIfNeeded: $0 % 251) })
+        try await connection.send(.binary(bytes))
+        #expect(try await connection.next() == .binary(bytes))
       }
-      #expect(
-        closeStatus == WebSocketCloseStatus(code: .goingAway, reason: "leaving", isClean: true, error: nil))
+      #expect(connection.socket.ping(ByteBuffer("there?")))
+      try await connection.send(.text("leave"))
+      #expect(try await connection.next() == nil)
     }
+    #expect(
+      closeStatus == WebSocketCloseStatus(code: .goingAway, reason: "leaving", isClean: true, error: nil))
   }
 
 }

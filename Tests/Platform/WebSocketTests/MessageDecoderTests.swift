@@ -7,9 +7,9 @@ import Testing
   /// The events of `bytes`, received in pieces of `piece` bytes.
   static func events(
     _ bytes: ByteBuffer, piece: Int, from sender: WebSocketRole = .client,
-    limits: WebSocketLimits = WebSocketLimits(), compression: DeflateParameters? = nil
+    limits: WebSocketLimits = WebSocketLimits()
   ) -> Result<[WebSocketEvent], WebSocketError> {
-    var decoder = MessageDecoder(from: sender, limits: limits, compression: compression)
+    var decoder = MessageDecoder(from: sender, limits: limits)
     var input = ByteBuffer()
     var rest = bytes
     var events: [WebSocketEvent] = []

@@ -6,13 +6,12 @@ import Testing
 
 @Suite struct SendQueueStateTests {
   static func state(
-    _ role: WebSocketRole = .server, messages: Int = 4, bytes: Int = 1 << 20,
-    compression: DeflateParameters? = nil
+    _ role: WebSocketRole = .server, messages: Int = 4, bytes: Int = 1 << 20
   ) -> SendQueueState {
     var limits = SendQueueLimits()
     (limits.messagesMaximum, limits.bytesMaximum) = (messages, bytes)
     return SendQueueState(
-      NegotiatedOptions(role: role, compression: compression), limits, random: SystemRandom())
+      NegotiatedOptions(role: role), limits, random: SystemRandom())
   }
 
   /// The events that a peer decodes from the writer's next batch.
@@ -20,7 +19,7 @@ import Testing
     var batch = SendQueueState.Batch()
     state.take(&batch)
     var bytes = ByteBuffer()
-    for piece in batch.pieces { bytes.append(piece.bytes) }
+    for piece in batch.pieces { bytes.append(piece) }
     bytes.append(batch.staged)
     state.sent()
     var limits = WebSocketLimits()
@@ -40,8 +39,8 @@ import Testing
   @Test(arguments: [WebSocketRole.server, .client]) func sendsInOrder(_ role: WebSocketRole) throws {
     var state = Self.state(role, messages: 100)
     let long = WebSocketMessage.binary(ByteBuffer(repeatElement(5, count: 100_000)))
-    let prepared = try PreparedMessage(.text("for all"))
-    let longPrepared = try PreparedMessage(long)
+    let prepared = PreparedMessage(.text("for all"))
+    let longPrepared = PreparedMessage(long)
     #expect(state.add(.text("one")) == .accepted)
     #expect(state.add(long) == .accepted)
     #expect(state.add(prepared) == .accepted)
@@ -61,13 +60,13 @@ import Testing
   }
 
   @Test func preparedMessagesAreShared() throws {
-    let prepared = try PreparedMessage(.binary(ByteBuffer(repeatElement(5, count: 100_000))))
+    let prepared = PreparedMessage(.binary(ByteBuffer(repeatElement(5, count: 100_000))))
     for _ in 0..<2 {
       var state = Self.state()
       #expect(state.add(prepared) == .accepted)
       var batch = SendQueueState.Batch()
       state.take(&batch)
-      let address = batch.pieces[0].bytes.withReadableBytes { $0.baseAddress }
+      let address = batch.pieces[0].withReadableBytes { $0.baseAddress }
       #expect(address == prepared.frame.withReadableBytes { $0.baseAddress })
     }
   }
@@ -95,7 +94,7 @@ import Testing
     (limits.messagesMaximum, offers.messagesMaximum) = (1, 2)
     var state = SendQueueState(
       NegotiatedOptions(role: .server), limits, offers: offers, random: SystemRandom())
-    let prepared = try PreparedMessage(.text("for all"))
+    let prepared = PreparedMessage(.text("for all"))
     #expect(state.add(.text("waits")) == .accepted)
     #expect(state.isFull && state.add(.text("waits")) == .full)
     #expect(state.add(prepared) == .accepted && state.add(.text("offered"), isOffer: true) == .accepted)
@@ -149,29 +148,6 @@ import Testing
     #expect(first.close(CloseFrame(.goingAway)) == true)
     first.received(CloseFrame(.normal))
     #expect(Self.events(&first) == [.close(CloseFrame(.goingAway))])
-  }
-
-  @Test func leavesShortMessagesUncompressed() {
-    var state = Self.state(compression: DeflateParameters())
-    #expect(state.add(.text("short")) == .accepted)
-    #expect(state.add(.text(String(repeating: "long ", count: 100))) == .accepted)
-    #expect(state.add(.text("short")) == .accepted)
-    var batch = SendQueueState.Batch()
-    state.take(&batch)
-    #expect(batch.pieces.count == 2 && !batch.staged.isEmpty)
-    guard case .compress(.text) = batch.pieces[1].processing else {
-      Issue.record("the long message is compressed")
-      return
-    }
-  }
-
-  @Test func doesNotCompressWithUnsupportedWindow() {
-    var agreement = DeflateParameters()
-    agreement.server.windowBits = 8
-    var state = Self.state(compression: agreement)
-    let long = String(repeating: "long ", count: 100)
-    #expect(state.add(.text(long)) == .accepted)
-    #expect(Self.events(&state) == [Self.text(long)])
   }
 
   @Test func truncatesCloseReasonAtCharacter() {

@@ -86,16 +86,13 @@ import Testing
     }
   }
 
-  @Test(arguments: [nil, DeflateOptions()]) func broadcastsFromAnyThread(_ compression: DeflateOptions?)
-    async throws
-  {
+  @Test func broadcastsFromAnyThread() async throws {
     let sockets = ValueCollector<WebSocket>()
     let line = String(repeating: "to whom it may concern ", count: 200)
-    let prepared = try PreparedMessage(.text(line), compression: compression)
+    let prepared = PreparedMessage(.text(line))
     try await withServer(
-      loops: 2, { $0.handshake.compression = compression },
+      loops: 2,
       handler: { connection throws(WebSocketError) in
-        // Fills the compressor's context first.
         try await connection.send(.text(line))
         sockets.put(connection.socket)
         while try await connection.next() != nil {}
@@ -105,7 +102,7 @@ import Testing
       let clients = (0..<20).map { _ in
         loop.spawn {
           do throws(WebSocketError) {
-            _ = try await connect(to: address, on: loop, { $0.compression = compression }) {
+            _ = try await connect(to: address, on: loop) {
               connection throws(WebSocketError) in
               var count = 0
               while let message = try await connection.next() {

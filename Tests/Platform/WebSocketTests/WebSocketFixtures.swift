@@ -30,11 +30,9 @@ struct RawPeer: ~Copyable {
   private var encoder = FrameEncoder(role: .client)
 
   /// Connects and upgrades.
-  init(to address: SocketAddress, on loop: EventLoop, compression: DeflateOptions? = nil) async throws {
+  init(to address: SocketAddress, on loop: EventLoop) async throws {
     var connection = try await loop.connect(to: address)
-    var request = ClientHandshake.Request(authority: "test")
-    request.compression = compression
-    let handshake = ClientHandshake(request)
+    let handshake = ClientHandshake(ClientHandshake.Request(authority: "test"))
     handshake.write(to: &connection.output)
     try await connection.flush()
     var searched = 0
@@ -44,8 +42,8 @@ struct RawPeer: ~Copyable {
       if response == nil, try await connection.receive() == 0 { throw NetworkError.closed }
     }
     let found = response!
-    let agreement = try handshake.conclude(status: found.status, values: found.values)
-    decoder = MessageDecoder(from: .server, limits: WebSocketLimits(), compression: agreement.compression)
+    _ = try handshake.conclude(status: found.status, values: found.values)
+    decoder = MessageDecoder(from: .server, limits: WebSocketLimits())
     self.connection = connection
   }
 

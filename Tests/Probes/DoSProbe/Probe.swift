@@ -141,8 +141,7 @@ struct DoSTargetPages: HTTPHandler {
       let piece = ByteBuffer(repeatElement(0x61, count: 16 << 10))
       while true { try await exchange.write(piece) }
     case "/socket":
-      var handshake = ServerHandshake()
-      handshake.compression = DeflateOptions()
+      let handshake = ServerHandshake()
       try await exchange.upgradeToWebSocket(handshake) { connection throws(WebSocketError) in
         while let message = try await connection.next() { try await connection.send(message) }
       }

@@ -36,16 +36,8 @@ enum Probe {
     return configuration
   }
 
-  static var compression: DeflateOptions {
-    var options = DeflateOptions()
-    options.ownWindowBits = 15
-    options.messageBytesMinimum = 0
-    return options
-  }
-
   private static func serve(_ port: UInt16, on group: EventLoopGroup) async throws {
-    var server = UpgradeServer(configuration: configuration, handler: UpgradeServer.echo)
-    server.handshake.compression = compression
+    let server = UpgradeServer(configuration: configuration, handler: UpgradeServer.echo)
     let listening = try server.listen(at: .ip(.loopbackV4, port: port), on: group)
     print("listening on \(listening.address)")
     fflush(nil)
@@ -61,8 +53,7 @@ enum Probe {
     @Sendable func open(
       _ target: String, _ handler: @escaping WebSocketConnection.Handler
     ) async throws(WebSocketError) {
-      var request = ClientHandshake.Request(authority: "127.0.0.1:\(port)", target: target)
-      request.compression = compression
+      let request = ClientHandshake.Request(authority: "127.0.0.1:\(port)", target: target)
       _ = try await WebSocketClient.connect(
         toHost: "127.0.0.1", port: port, request, on: loop, configuration: configuration, handler: handler)
     }

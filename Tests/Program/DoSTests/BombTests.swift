@@ -41,36 +41,6 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(10))) func webSocketMessagesEndConnection() async throws {
-    // permessage-deflate omits zlib's header and checksum.
-    let bomb = Array(try Self.bomb(.deflate).dropFirst(2).dropLast(4))
-    try await DoSTargetServer.with { server in
-      let before = try server.residentBytes()
-      let clients = try (0..<Self.atOnce).map { _ in try BlockingClient(server.port, from: 2) }
-      for client in clients {
-        client.send(
-          "GET /socket HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
-            + "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
-            + "Sec-WebSocket-Extensions: permessage-deflate\r\n\r\n")
-        let isShort = bomb.count <= Int(UInt16.max)
-        let length = (0..<(isShort ? 2 : 8)).reversed().map {
-          UInt8(truncatingIfNeeded: bomb.count >> (8 * $0))
-        }
-        // A final binary frame, compressed, masked by zeros.
-        client.send([0xc2, isShort ? 0xfe : 0xff] + length + [0, 0, 0, 0] + bomb)
-      }
-      for client in clients {
-        let response = try client.receiveToEnd()
-        #expect(String(decoding: response, as: UTF8.self).hasPrefix("HTTP/1.1 101 "))
-        // A close frame with code 1009 (message too big).
-        let end = try #require(response.lastIndex(of: 0x88))
-        #expect(response[end...].dropFirst(2).prefix(2).elementsEqual([0x03, 0xf1]))
-      }
-      try server.expectGrowth(since: before, atMost: Self.growthMaximum)
-      try server.expectService()
-    }
-  }
-
   @Test(.timeLimit(.minutes(10))) func grpcMessagesAreRefused() async throws {
     let bomb = try Self.bomb(.gzip)
     try await DoSTargetServer.with { server in

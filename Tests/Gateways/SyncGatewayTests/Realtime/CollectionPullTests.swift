@@ -18,7 +18,7 @@ import WebSocket
       ($0.space, $0.previous, $0.cursor) = ("\(SpaceID(.zero))", SpaceCursor(cursor - 1), SpaceCursor(cursor))
     }
     let broadcast = Broadcast(
-      space: SpaceID(.zero), message: PreparedMessage(frame: .notification(change)), except: nil,
+      space: SpaceID(.zero), message: PreparedMessage(.binary(.notification(change))), except: nil,
       revoked: nil,
       cursor: SpaceCursor(cursor))
     return pulls.message(for: broadcast, at: SpaceCursor(cursor), now: Self.at(seconds))?.message.payload

@@ -58,6 +58,6 @@ struct CollectionPulls {
     rounds[broadcast.space]?.isAnnounced = true
     let unknown = SpaceCursor(max(cursor.value, round.cursor.value) + 1)
     return PreparedMessage(
-      frame: .notification(RecordsNotification(missedIn: broadcast.space, upTo: unknown)))
+      .binary(.notification(RecordsNotification(missedIn: broadcast.space, upTo: unknown))))
   }
 }

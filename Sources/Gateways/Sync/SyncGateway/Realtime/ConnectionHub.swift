@@ -37,8 +37,8 @@ public final class ConnectionHub: Sendable {
     var isSweeping = false
   }
 
-  static let keepalive = PreparedMessage(frame: .keepaliveFrame)
-  static let invitation = PreparedMessage(frame: .notification(InvitationNotification()))
+  static let keepalive = PreparedMessage(.binary(.keepaliveFrame))
+  static let invitation = PreparedMessage(.binary(.notification(InvitationNotification())))
 
   let limits: ConnectionLimits
   let webSocket: WebSocketConfiguration

@@ -93,23 +93,12 @@ final class NotificationBroker: Sendable {
     let mask = loopMask(of: space)
     if mask == 0 { return }
     let broadcast = Broadcast(
-      space: space, message: PreparedMessage(frame: frame()), except: connection, revoked: token,
+      space: space, message: PreparedMessage(.binary(frame())), except: connection, revoked: token,
       cursor: cursor)
     EventLoop.coalescingWakeups {
       for (index, loop) in loops.enumerated() where mask >> UInt64(index & 63) & 1 == 1 {
         loop.enqueue(broadcast)
       }
-    }
-  }
-}
-
-extension PreparedMessage {
-  /// A frame for many connections. It is not compressed, because its contents are encrypted.
-  init(frame: ByteBuffer) {
-    do {
-      try self.init(.binary(frame))
-    } catch {
-      preconditionFailure("only compression can fail: \(error)")
     }
   }
 }
