@@ -183,7 +183,7 @@ extension GRPCStatus {
       case .cannotConnect, .connectionLost, .connectionClosing, .tooManyStreams, .shutDown: .unavailable
       case .timedOut: .deadlineExceeded
       case .reset(let code): GRPCCode(reset: code)
-      case .respondedEarly, .malformedResponse, .bodyFailed, .malformedURL, .redirectRefused: .internal
+      case .respondedEarly, .malformedResponse, .bodyFailed, .malformedURL: .internal
       case .limitExceeded: .resourceExhausted
       case .cancelled: .cancelled
       }

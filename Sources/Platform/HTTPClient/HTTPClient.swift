@@ -95,7 +95,7 @@ extension HTTPClient {
     public var tls: TLSClientContext?
     public var version = Version.negotiated
     public var connections = Limits()
-    /// Size limits of responses. `bodyBytesMaximum` applies to decoded content.
+    /// Size limits of responses.
     public var limits: HTTP1Limits
     /// Limits of HTTP/2 connections; the sizes of fields come from `limits`.
     public var http2 = HTTP2Limits()
@@ -103,9 +103,6 @@ extension HTTPClient {
     public var http2Keepalive: Duration? = .seconds(30)
     public var timeouts = HTTPClientTimeouts()
     public var retries = HTTPRetryPolicy()
-    public var redirects = HTTPRedirectPolicy.none
-    /// Requests compressed responses and decodes them.
-    public var decodesContent = false
     /// Filters the addresses that the client connects to. A host with any address that is not admitted is
     /// refused. The check uses the addresses of the connection attempt itself, which prevents DNS rebinding.
     public var admits: (@Sendable (IPAddress) -> Bool)?
@@ -137,7 +134,7 @@ public struct HTTPClientTimeouts: Hashable, Sendable {
   public var body = Duration.seconds(30)
   /// Waiting for the server to accept a piece of the request body.
   public var sending = Duration.seconds(30)
-  /// The total time with retries and redirects, up to the end of the response.
+  /// The total time with retries, up to the end of the response.
   public var request: Duration?
 
   public init() {}
@@ -202,7 +199,7 @@ extension HTTPClientError {
     case .limitExceeded(.waitingRequests, _): "too_many_waiting"
     case .limitExceeded: "limit"
     case .bodyFailed, .respondedEarly: "body"
-    case .malformedURL, .redirectRefused: "url"
+    case .malformedURL: "url"
     case .shutDown: "shut_down"
     case .cancelled: "cancelled"
     }

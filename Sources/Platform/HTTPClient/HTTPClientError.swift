@@ -31,7 +31,6 @@ public enum HTTPClientError: Error, Sendable {
     case requestFields
     /// Requests waiting for a connection.
     case waitingRequests
-    case redirects
   }
 
   /// The reason for the end of a connection.
@@ -65,8 +64,6 @@ public enum HTTPClientError: Error, Sendable {
   /// The body producer failed, or wrote a different length than announced.
   case bodyFailed(any Error)
   case malformedURL(String)
-  /// A redirect from https to http.
-  case redirectRefused(to: String)
   case shutDown
   /// The task was cancelled, or its event loop is stopping.
   case cancelled
@@ -81,7 +78,7 @@ public enum HTTPClientError: Error, Sendable {
     // Includes the streams above the last one in GOAWAY (RFC 9113 section 8.7).
     case .reset(let code): code == .refusedStream
     case .limitExceeded(let limit, _): limit == .waitingRequests || limit == .requestFields
-    case .respondedEarly, .malformedResponse, .bodyFailed, .malformedURL, .redirectRefused, .shutDown,
+    case .respondedEarly, .malformedResponse, .bodyFailed, .malformedURL, .shutDown,
       .cancelled:
       false
     }
@@ -102,7 +99,6 @@ extension HTTPClientError: CustomStringConvertible {
     case .limitExceeded(let limit, let value): "over the limit of \(value): \(limit)"
     case .bodyFailed(let cause): "sending the request body failed: \(cause)"
     case .malformedURL(let text): "malformed URL: \(text)"
-    case .redirectRefused(let target): "redirect refused: \(target)"
     case .shutDown: "the client was shut down"
     case .cancelled: "cancelled"
     }
@@ -118,7 +114,6 @@ extension HTTPClientError.Limit: CustomStringConvertible {
     case .responseBody: "body of the response"
     case .requestFields: "header fields of the request"
     case .waitingRequests: "requests that wait for a connection"
-    case .redirects: "redirects"
     }
   }
 }

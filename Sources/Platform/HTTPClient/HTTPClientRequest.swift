@@ -63,9 +63,6 @@ extension HTTPClientRequest {
     if let agent = configuration.userAgent, !fields.contains("user-agent") {
       fields.append("User-Agent", agent)
     }
-    if configuration.decodesContent && !fields.contains("accept-encoding") {
-      fields.append("Accept-Encoding", "gzip, deflate, zstd")
-    }
     if version == .http2, case .exactly(let count) = bodyLength {
       fields.append("Content-Length", "\(count)")
     }

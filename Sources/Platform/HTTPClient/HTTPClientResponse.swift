@@ -8,10 +8,7 @@ import Runtime
 /// `@unchecked Sendable`: used by one task at a time; its stream is confined to the event loop of the
 /// connection.
 public final class HTTPClientResponse: @unchecked Sendable {
-  /// Content-Encoding and Content-Length are removed when the content is decoded here.
   public let head: HTTPResponseHead
-  /// The URL after redirects.
-  public let url: HTTPClientURL
   public let version: HTTPVersion
   /// The body length stated by the server; 0 for HEAD, whose fields describe the response to GET.
   public let contentLength: Int?
@@ -21,9 +18,6 @@ public final class HTTPClientResponse: @unchecked Sendable {
   private let limits: Limits
   /// Retained so that the request body continues to be sent while the response is read.
   private let sending: BodySender?
-  private let decoder: ContentDecoder?
-  private var coded = ByteBuffer()
-  private var hasMore = false
   private var hasEnded = false
   private var count = 0
 
@@ -33,46 +27,18 @@ public final class HTTPClientResponse: @unchecked Sendable {
     var deadline: MonotonicInstant
   }
 
-  /// - Parameters:
-  ///   - hasBody: the method and status allow a body.
-  ///   - isDecoded: decodes the content coding.
-  /// - Throws: `.malformedResponse` when out of memory.
+  /// - Parameter hasBody: the method and status allow a body.
   init(
-    _ head: HTTPResponseHead, from url: HTTPClientURL, _ stream: any ClientStream, on loop: EventLoop,
-    sending: BodySender?, hasBody: Bool, isDecoded: Bool, limits: Limits
-  ) throws(HTTPClientError) {
-    self.url = url
+    _ head: HTTPResponseHead, _ stream: any ClientStream, on loop: EventLoop, sending: BodySender?,
+    hasBody: Bool, limits: Limits
+  ) {
     version = stream.version
     self.stream = stream
     self.loop = loop
     self.sending = sending
     self.limits = limits
-    var head = head
-    var decoder: ContentDecoder?
-    if isDecoded && hasBody { decoder = try Self.decoder(for: &head, limit: limits.bodyBytesMaximum) }
-    contentLength = hasBody ? decoder == nil ? stream.contentLength : nil : 0
+    contentLength = hasBody ? stream.contentLength : 0
     self.head = head
-    self.decoder = decoder
-  }
-
-  private static func decoder(
-    for head: inout HTTPResponseHead, limit: Int
-  ) throws(HTTPClientError) -> ContentDecoder? {
-    let coding: ContentCoding
-    do throws(HTTPError) {
-      coding = try ContentCoding.ofBody(head.fields)
-    } catch {
-      // The caller must handle a coding that was not requested.
-      return nil
-    }
-    if coding == .identity { return nil }
-    head.fields.remove("content-encoding")
-    head.fields.remove("content-length")
-    do throws(HTTPError) {
-      return try ContentDecoder(coding, bytesMaximum: limit)
-    } catch {
-      throw .malformedResponse(error.explanation)
-    }
   }
 
   public var status: HTTPStatus { head.status }
@@ -121,33 +87,6 @@ public final class HTTPClientResponse: @unchecked Sendable {
   }
 
   private func pull() async throws(HTTPClientError) -> ByteBuffer? {
-    guard let decoder else { return try await receive() }
-    while true {
-      if hasMore || !coded.isEmpty {
-        var output = ByteBuffer()
-        try decode { () throws(HTTPError) in hasMore = try decoder.decode(&coded, into: &output) }
-        if !output.isEmpty { return output }
-        if hasMore { continue }
-      }
-      guard let piece = try await receive() else {
-        try decode { () throws(HTTPError) in try decoder.finish() }
-        return nil
-      }
-      if coded.isEmpty { coded = piece } else { coded.append(piece) }
-    }
-  }
-
-  private func decode(_ body: () throws(HTTPError) -> Void) throws(HTTPClientError) {
-    do throws(HTTPError) {
-      try body()
-    } catch {
-      stream.cancel()
-      if error.status == 413 { throw .limitExceeded(.responseBody, limit: limits.bodyBytesMaximum) }
-      throw .malformedResponse(error.explanation)
-    }
-  }
-
-  private func receive() async throws(HTTPClientError) -> ByteBuffer? {
     if hasEnded { return nil }
     let deadline = loop.deadline(in: limits.timeout)
     let piece: ByteBuffer?
@@ -182,7 +121,7 @@ public final class HTTPClientResponse: @unchecked Sendable {
     var left = Self.discardedBytesMaximum
     if let length = stream.contentLength, length > left { return stream.cancel() }
     do throws(HTTPClientError) {
-      while let piece = try await receive() {
+      while let piece = try await pull() {
         left -= piece.count
         if left < 0 { return stream.cancel() }
       }

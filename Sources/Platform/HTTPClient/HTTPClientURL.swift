@@ -58,55 +58,6 @@ public struct HTTPClientURL: Hashable, Sendable {
     let name = host.contains(":") ? "[\(host)]" : host
     return port == (scheme == .http ? 80 : 443) ? name : "\(name):\(port)"
   }
-
-  /// Compares scheme, host and port.
-  public func hasSameOrigin(as other: HTTPClientURL) -> Bool {
-    scheme == other.scheme && host == other.host && port == other.port
-  }
-
-  // MARK: References
-
-  /// Resolves a reference such as the value of Location (RFC 3986 section 5.2).
-  ///
-  /// - Throws: `.malformedURL`.
-  public func resolving(_ reference: String) throws(HTTPClientError) -> HTTPClientURL {
-    if reference.hasPrefix("//") { return try HTTPClientURL("\(scheme.rawValue):\(reference)") }
-    let head = reference.prefix { $0 != "/" && $0 != "?" && $0 != "#" }
-    if head.contains(":") { return try HTTPClientURL(reference) }
-    let plain = reference.prefix { $0 != "#" }
-    let query = plain.firstIndex(of: "?").map { plain[$0...] }
-    let path = plain.prefix { $0 != "?" }
-    let basePath = target.prefix { $0 != "?" }
-    let target: String
-    if path.isEmpty {
-      target = query.map { String(basePath + $0) } ?? self.target
-    } else {
-      let directory =
-        path.hasPrefix("/") ? "" : basePath[...(basePath.lastIndex(of: "/") ?? basePath.startIndex)]
-      target = Self.removingDotSegments(directory + path) + (query ?? "")
-    }
-    guard reference.utf8.count <= Self.bytesMaximum,
-      let url = HTTPClientURL(scheme, host, port, target)
-    else { throw .malformedURL(reference) }
-    return url
-  }
-
-  /// Removes dot segments (section 5.2.4).
-  private static func removingDotSegments(_ path: Substring) -> String {
-    var kept: [Substring] = []
-    let segments = path.dropFirst().split(separator: "/", omittingEmptySubsequences: false)
-    for (index, segment) in segments.enumerated() {
-      let isLast = index == segments.count - 1
-      switch segment {
-      case ".": if isLast { kept.append("") }
-      case "..":
-        if !kept.isEmpty { kept.removeLast() }
-        if isLast { kept.append("") }
-      default: kept.append(segment)
-      }
-    }
-    return "/" + kept.joined(separator: "/")
-  }
 }
 
 extension HTTPClientURL: CustomStringConvertible {

@@ -3,7 +3,7 @@ import HTTP
 import Observability
 import Runtime
 
-/// One call of `HTTPClient.execute`, with its retries and redirects. Confined to one event loop.
+/// One call of `HTTPClient.execute`, with its retries. Confined to one event loop.
 struct RequestExecution {
   private let pools: PerLoopPool
   private let loop: EventLoop
@@ -32,30 +32,13 @@ struct RequestExecution {
   ) async throws(HTTPClientError) -> HTTPClientResponse {
     var execution = RequestExecution(request, on: pools)
     do throws(HTTPClientError) {
-      let response = try await execution.follow()
+      let response = try await execution.retry()
       let took = pools.loop.now.since(execution.began).wholeNanoseconds
       pools.settings.metrics?.recordResponse(response.status, in: took)
       return response
     } catch {
       pools.settings.metrics?.recordFailure(error)
       throw error
-    }
-  }
-
-  private mutating func follow() async throws(HTTPClientError) -> HTTPClientResponse {
-    var redirects = 0
-    while true {
-      let response = try await retry()
-      guard
-        let next = try configuration.redirects.next(
-          request, response: response.head, canSendBody: canSendBody)
-      else { return response }
-      redirects += 1
-      guard redirects <= configuration.redirects.maximum else {
-        throw .limitExceeded(.redirects, limit: configuration.redirects.maximum)
-      }
-      await response.discard()
-      request = next
     }
   }
 
@@ -103,10 +86,9 @@ struct RequestExecution {
       let limits = HTTPClientResponse.Limits(
         bodyBytesMaximum: configuration.limits.bodyBytesMaximum, timeout: configuration.timeouts.body,
         deadline: deadline)
-      return try HTTPClientResponse(
-        head, from: request.url, stream, on: loop, sending: sending,
-        hasBody: request.method != .head && !head.status.forbidsBody,
-        isDecoded: configuration.decodesContent, limits: limits)
+      return HTTPClientResponse(
+        head, stream, on: loop, sending: sending,
+        hasBody: request.method != .head && !head.status.forbidsBody, limits: limits)
     } catch {
       stream.cancel()
       throw sending?.failure ?? error

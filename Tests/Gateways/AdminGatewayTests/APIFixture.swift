@@ -177,7 +177,8 @@ struct APIFixture {
     fields.append("Authorization", "Bearer manager")
     if body != nil && !fields.contains("content-type") { fields.append("Content-Type", "application/json") }
     let request = HTTPClientRequest(
-      method, try url.resolving(target), fields: fields, body: body.map { .bytes(ByteBuffer($0)) } ?? .none)
+      method, try HTTPClientURL("http://\(url.authority)\(target)"), fields: fields,
+      body: body.map { .bytes(ByteBuffer($0)) } ?? .none)
     let client = HTTPClient(HTTPClient.Configuration(name: "test"), on: group)
     let response = try await client.execute(request)
     let bytes = try await response.collect(limit: 1 << 20)

@@ -41,14 +41,6 @@ enum ProtocolVariant: String, CaseIterable, CustomStringConvertible {
       try await exchange.respond(HTTPResponse(text: text))
     case "/to":
       try await exchange.respond(HTTPResponse(302, fields: ["Location": exchange.request.query ?? ""]))
-    case "/loop": try await exchange.respond(HTTPResponse(307, fields: ["Location": "/loop"]))
-    case "/gzip":
-      var body = ByteBuffer()
-      let encoder = try ContentEncoder(.gzip)
-      try encoder.encode(ByteBuffer([UInt8](repeating: 120, count: 500_000)), into: &body)
-      try encoder.finish(into: &body)
-      try await exchange.respond(
-        HTTPResponse(200, fields: ["Content-Encoding": "gzip"], body: .bytes(body)))
     case "/early": try await exchange.respond(HTTPResponse(413))
     case "/fail-late":
       try await exchange.start(HTTPResponseHead())
@@ -283,33 +275,6 @@ enum ProtocolVariant: String, CaseIterable, CustomStringConvertible {
 
   // MARK: Limits
 
-  @Test(arguments: [ProtocolVariant.http11, .http2]) func limitsDecodedSize(_ variant: ProtocolVariant)
-    async throws
-  {
-    try await with(variant, configure: { $0.decodesContent = true }) { client, base async throws in
-      let response = try await client.execute(HTTPClientRequest(.get, base + "/gzip"))
-      #expect(!response.fields.contains("content-encoding") && !response.fields.contains("content-length"))
-      #expect(
-        try await response.collect(limit: 500_000) == ByteBuffer([UInt8](repeating: 120, count: 500_000)))
-      let fields = try await text(client.execute(HTTPClientRequest(.get, base + "/fields")))
-      #expect(fields.contains("accept-encoding: gzip, deflate, zstd"))
-    }
-    try await with(
-      variant,
-      configure: {
-        $0.decodesContent = true
-        $0.limits.bodyBytesMaximum = 100_000
-      }
-    ) { client, base async throws in
-      // A few hundred bytes that would decode to half a million.
-      let response = try await client.execute(HTTPClientRequest(.get, base + "/gzip"))
-      let error = await thrown { () throws(HTTPClientError) in _ = try await response.collect(limit: 1 << 20)
-      }
-      expectCase(
-        { if case .limitExceeded(.responseBody, limit: 100_000)? = $0 { true } else { false } }, error)
-    }
-  }
-
   @Test(arguments: [ProtocolVariant.http11, .http2]) func limitsBodySize(_ variant: ProtocolVariant)
     async throws
   {
@@ -329,25 +294,7 @@ enum ProtocolVariant: String, CaseIterable, CustomStringConvertible {
 
   // MARK: Redirects
 
-  @Test func redirectsAreFollowedUpToALimit() async throws {
-    try await with(configure: { $0.redirects = HTTPRedirectPolicy(maximum: 3) }) {
-      client, base async throws in
-      let response = try await client.execute(
-        HTTPClientRequest(
-          .post, base + "/to?/fields", fields: ["Authorization": "s"], body: .bytes(ByteBuffer("x"))))
-      #expect(response.url.target == "/fields")
-      let seen = try await text(response)
-      #expect(seen.contains("authorization: s") && !seen.contains("content-length"))
-      // Another host name is another origin.
-      let other = base.replacing("127.0.0.1", with: "localhost")
-      let redirected = try await client.execute(
-        HTTPClientRequest(.get, base + "/to?\(other)/fields", fields: ["Authorization": "s"]))
-      #expect(try await !text(redirected).contains("authorization"))
-      let error = await thrown { () throws(HTTPClientError) in
-        _ = try await client.execute(HTTPClientRequest(.get, base + "/loop"))
-      }
-      expectCase({ if case .limitExceeded(.redirects, limit: 3)? = $0 { true } else { false } }, error)
-    }
+  @Test func redirectsAreReturnedToTheCaller() async throws {
     try await with { client, base async throws in
       #expect(try await client.execute(HTTPClientRequest(.get, base + "/to?/fields")).status == 302)
     }
@@ -434,38 +381,5 @@ enum ProtocolVariant: String, CaseIterable, CustomStringConvertible {
     "http://[v1.x]/", "http://a:80:80/", "http://" + String(repeating: "a", count: 9000),
   ]) func refusesInvalidURLs(_ text: String) {
     #expect(throws: HTTPClientError.self) { try HTTPClientURL(text) }
-  }
-
-  /// RFC 3986, section 5.4, with a base that HTTPClientURL supports.
-  @Test(arguments: [
-    ("g", "http://a/b/c/g"), ("./g", "http://a/b/c/g"), ("g/", "http://a/b/c/g/"), ("/g", "http://a/g"),
-    ("//g", "http://g/"), ("?y", "http://a/b/c/d;p?y"), ("g?y", "http://a/b/c/g?y"),
-    ("#s", "http://a/b/c/d;p?q"),
-    ("g#s", "http://a/b/c/g"), ("g?y#s", "http://a/b/c/g?y"), (";x", "http://a/b/c/;x"),
-    ("", "http://a/b/c/d;p?q"),
-    (".", "http://a/b/c/"), ("./", "http://a/b/c/"), ("..", "http://a/b/"), ("../g", "http://a/b/g"),
-    ("../..", "http://a/"), ("../../g", "http://a/g"), ("../../../g", "http://a/g"), ("/./g", "http://a/g"),
-    ("/../g", "http://a/g"), ("g.", "http://a/b/c/g."), ("..g", "http://a/b/c/..g"),
-    ("./../g", "http://a/b/g"),
-    ("g;x=1/../y", "http://a/b/c/y"), ("g?y/../x", "http://a/b/c/g?y/../x"), ("https://h/x", "https://h/x"),
-    ("//h:81/x?y", "http://h:81/x?y"),
-  ]) func resolvesReferences(_ reference: String, _ expected: String) throws {
-    #expect(try HTTPClientURL("http://a/b/c/d;p?q").resolving(reference).description == expected)
-  }
-
-  @Test(arguments: [
-    "mailto:x@y", "javascript:alert(1)", "ftp://a/", "g:h", "x y", "/\r\nSet-Cookie: a", "//u@h/",
-  ])
-  func refusesInvalidReferences(_ reference: String) throws {
-    let base = try HTTPClientURL("http://a/b/c/d;p?q")
-    #expect(throws: HTTPClientError.self) { try base.resolving(reference) }
-  }
-
-  @Test func sameOriginIsSchemeHostAndPort() throws {
-    let url = try HTTPClientURL("http://a/x")
-    #expect(try url.hasSameOrigin(as: HTTPClientURL("http://A:80/y")))
-    for other in ["https://a/x", "http://b/x", "http://a:81/x"] {
-      #expect(try !url.hasSameOrigin(as: HTTPClientURL(other)))
-    }
   }
 }

@@ -6,7 +6,7 @@ import Testing
 
 @testable import HTTPClient
 
-@Suite("Retry and redirect policies") struct PolicyTests {
+@Suite("Retry policy") struct PolicyTests {
   // MARK: Retries
 
   static let lost = HTTPClientError.connectionLost(.network(.closed), mayHaveBeenProcessed: true)
@@ -87,67 +87,6 @@ import Testing
     #expect(policy.pause(response: head, method, attempt: 1, canSendBody: false, now: now) == nil)
     let silent = HTTPResponseHead(HTTPStatus(status))
     #expect(policy.pause(response: silent, method, attempt: 1, canSendBody: true, now: now) == nil)
-  }
-
-  // MARK: Redirects
-
-  static let redirects: [(status: Int, method: HTTPMethod, next: HTTPMethod?, keepsBody: Bool)] = [
-    (301, .get, .get, true), (302, .get, .get, true), (303, .get, .get, true), (307, .get, .get, true),
-    (308, .get, .get, true), (301, .head, .head, true), (303, .head, .head, true), (301, .post, .get, false),
-    (302, .post, .get, false), (303, .post, .get, false), (307, .post, .post, true),
-    (308, .post, .post, true),
-    (301, .put, .put, true), (302, .delete, .delete, true), (303, .put, .get, false),
-    (303, .delete, .get, false),
-    (300, .get, nil, false), (304, .get, nil, false), (305, .get, nil, false), (200, .get, nil, false),
-    (201, .post, nil, false),
-  ]
-
-  @Test(arguments: redirects.indices) func redirectsByStatusAndMethod(_ index: Int) throws {
-    let (status, method, expected, keepsBody) = Self.redirects[index]
-    var request = try HTTPClientRequest(method, "http://a/x/y", fields: ["Content-Type": "t", "X": "1"])
-    if method != .get && method != .head { request.body = .bytes(ByteBuffer("body")) }
-    let head = HTTPResponseHead(HTTPStatus(status), fields: ["Location": "../z"])
-    let policy = HTTPRedirectPolicy(maximum: 3)
-    let next = try policy.next(request, response: head, canSendBody: true)
-    #expect(next?.method == expected)
-    guard let next else { return }
-    #expect(next.url.description == "http://a/z")
-    #expect(next.fields["x"] == "1")
-    #expect(next.fields.contains("content-type") == keepsBody)
-    if !keepsBody { #expect(!next.hasBody) } else { #expect(next.hasBody == request.hasBody) }
-    #expect(try HTTPRedirectPolicy.none.next(request, response: head, canSendBody: true) == nil)
-    let nowhere = HTTPResponseHead(HTTPStatus(status))
-    #expect(try policy.next(request, response: nowhere, canSendBody: true) == nil)
-    // A consumed body cannot be sent again.
-    if request.hasBody {
-      #expect(try (policy.next(request, response: head, canSendBody: false) == nil) == keepsBody)
-    }
-  }
-
-  @Test(arguments: [
-    ("http://a/1", true), ("http://A:80/1", true), ("http://a:81/1", false), ("https://a/1", false),
-    ("http://b/1", false), ("/1", true),
-  ]) func credentialsAreNotSentToOtherOrigins(_ location: String, _ stay: Bool) throws {
-    let request = try HTTPClientRequest(
-      .get, "http://a/x", fields: ["Authorization": "s", "Cookie": "s", "Proxy-Authorization": "s", "X": "1"])
-    let head = HTTPResponseHead(302, fields: ["Location": location])
-    let next = try #require(
-      try HTTPRedirectPolicy(maximum: 1).next(request, response: head, canSendBody: true))
-    for name in ["authorization", "cookie", "proxy-authorization"] as [StaticString] {
-      #expect(next.fields.contains(name) == stay, "\(location)")
-    }
-    #expect(next.fields.contains("x"))
-  }
-
-  @Test func downgradeToHTTPMustBeAllowed() throws {
-    let request = try HTTPClientRequest(.get, "https://a/x")
-    let head = HTTPResponseHead(301, fields: ["Location": "http://a/x"])
-    var policy = HTTPRedirectPolicy(maximum: 1)
-    #expect(throws: HTTPClientError.self) {
-      try policy.next(request, response: head, canSendBody: true)
-    }
-    policy.allowsDowngrade = true
-    #expect(try policy.next(request, response: head, canSendBody: true)?.url.scheme == .http)
   }
 
   // MARK: Heads

@@ -42,7 +42,6 @@ import Testing
       events { worker_connections 64; }
       http {
         types { text/plain txt; } default_type text/plain; access_log off;
-        gzip on; gzip_min_length 1; gzip_types text/plain;
         client_body_temp_path a; proxy_temp_path b; fastcgi_temp_path c; uwsgi_temp_path d; scgi_temp_path e;
         keepalive_requests 5;
         server {
@@ -60,20 +59,14 @@ import Testing
       return try ConfiguredNginx(port: port, text: text, big: big)
     }
     let base = "http://127.0.0.1:\(shared.port)"
-    try await withClient(configure: {
-      $0.redirects = HTTPRedirectPolicy(maximum: 3); $0.decodesContent = true
-    }) {
-      client async throws in
+    try await withClient { client async throws in
       // More requests than nginx allows per connection.
       for _ in 0..<12 {
         let (response, body) = try await self.get(client, base + "/small.txt")
         #expect(response.status == 200 && body == ByteBuffer("small small small small small small"))
-        // nginx compresses the response, and the client decodes it.
-        #expect(!response.fields.contains("content-encoding") && response.contentLength == nil)
       }
       #expect(try await self.get(client, base + "/big").1 == ByteBuffer(big))
-      let (moved, body) = try await self.get(client, base + "/moved")
-      #expect(moved.url.target == "/small.txt" && body.count == 35)
+      #expect(try await self.get(client, base + "/moved").0.fields.contains("location"))
       #expect(try await self.get(client, base + "/busy").0.status == 503)
       #expect(try await self.get(client, base + "/none").0.status == 404)
       let head = try await client.execute(HTTPClientRequest(.head, base + "/big"))
