@@ -22,7 +22,6 @@ struct ConfigShowCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("format", \.format, .choice, "Output format.")
-    arguments.formerName("-f", of: "--format")
   }
 
   func execute(_ console: Console) async throws {
@@ -78,7 +77,6 @@ struct ConfigSchemaCommand: Command {
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.option("format", \.format, .choice, "Output format.")
-    arguments.formerName("-f", of: "--format")
   }
 
   func run(_ console: Console) async throws {

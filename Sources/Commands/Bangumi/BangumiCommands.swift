@@ -14,7 +14,7 @@ enum BangumiCommands {
       .command(BangumiServeCommand.self), workers,
       .command(CatalogueImportCommand.self), .command(CatalogueExportCommand.self),
     ]
-  ).formerly("catalogue")
+  )
 
   /// The same commands under the names that the original programs have.
   static let originalNames: [CommandNode] = [.command(BangumiServerCommand.self), workers]

@@ -34,7 +34,6 @@ struct NodeJoinCommand: DataCommand {
     arguments.option("id", \.id, .clusterID, "Id of the node; default: a new one.")
     arguments.repeatedOption(
       "address", \.addresses, .address, "Address, the preferred one first.")
-    arguments.formerName("-a", of: "--address")
     arguments.option("failure-domain", \.failureDomain, .failureDomain, "Failure domain, for example a rack.")
     arguments.option("release", \.release, .release, "Software release of the node.")
     arguments.repeatedOption("disk", \.disks, .newDisk, "Name and directory of a disk.")
@@ -122,7 +121,6 @@ struct NodeUpdateCommand: DataCommand {
     arguments.group(\.options)
     arguments.option("name", \.name, .clusterName, "New name.")
     arguments.repeatedOption("address", \.addresses, .address, "New address.")
-    arguments.formerName("-a", of: "--address")
     arguments.option(
       "failure-domain", \.failureDomain, .failureDomain,
       "New failure domain, for example a rack; empty: none.")

@@ -16,8 +16,6 @@ struct CodingOptions: ArgumentGroup {
     arguments.option(
       "parity-chunks", \.parityShards, .integer(1...maximum - 1),
       "Number of parity chunks per stripe: the number of chunks that may be lost.")
-    for former in ["--data-shards", "-k"] { arguments.formerName(former, of: "--data-chunks") }
-    for former in ["--parity-shards", "-m"] { arguments.formerName(former, of: "--parity-chunks") }
     arguments.option(
       "stripe", \.stripe,
       .byteSize(

@@ -32,7 +32,6 @@ struct FileRestoreCommand: DataCommand {
     arguments.group(\.options)
     arguments.option(
       "path", \.destination, .string(bytes: 1...4095), "Path to restore to; default: the last one.")
-    arguments.formerName("-p", of: "--path")
     arguments.option(
       "as-of", \.asOf, .pastTime, "Restore what existed at this time and was deleted since.")
     arguments.argument(

@@ -24,11 +24,9 @@ struct FileStoreCommand: DataCommand {
     arguments.group(\.options)
     arguments.argument("SOURCE", \.source.argument, .path, "Local file to store.")
     arguments.argument("PATH", \.path.argument, .string(bytes: 1...4095), "Path in the file system.")
-    arguments.option("source", \.source.option, .path, "SOURCE as an option.")
-    arguments.option("path", \.path.option, .string(bytes: 1...4095), "PATH as an option.")
-    arguments.formerName("-f", of: "--source")
-    arguments.formerName("--file", of: "--source")
-    arguments.formerName("-p", of: "--path")
+    arguments.option("file", short: "f", \.source.option, .path, "SOURCE as an option, as in WormFS.")
+    arguments.option(
+      "path", short: "p", \.path.option, .string(bytes: 1...4095), "PATH as an option, as in WormFS.")
     arguments.flag(
       "replace", \.replaces, "Replace a file that has the path, and keep its owner and permissions.")
     arguments.flag("reject-empty", \.rejectsEmpty, "Refuse an empty file, as WormFS does.")
@@ -107,7 +105,7 @@ struct FileRetrieveCommand: DataCommand {
     arguments.group(\.options)
     arguments.group(\.file)
     arguments.argument("FILE", \.output.argument, .path, "Local file to write; default: standard output.")
-    arguments.option("output", short: "o", \.output.option, .path, "FILE as an option.")
+    arguments.option("output", short: "o", \.output.option, .path, "FILE as an option, as in WormFS.")
     arguments.rule("FILE excludes --output") { $0.output.count <= 1 }
   }
 
@@ -129,7 +127,7 @@ struct FileRetrieveCommand: DataCommand {
     }
     try await options.transfer(console, about: file.value) { transfer in
       let stored = try await transfer.attributes(of: file.value)
-      let mode = old?.mode.rawValue ?? stored.mode ?? FileMode.userFile.rawValue
+      let mode = old?.mode.rawValue ?? stored.mode
       let bytes = Int(clamping: stored.size)
       let progress = ProgressReporter(
         ProgressState("retrieving", unit: .bytes, total: bytes), console: console)
@@ -213,9 +211,8 @@ struct StoredFileName: ArgumentGroup {
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.argument("PATH", \.name.argument, .string(bytes: 1...4095), "Path or id of the file.")
-    arguments.option("file", \.name.option, .string(bytes: 1...4095), "PATH as an option.")
-    arguments.formerName("-f", of: "--file")
-    arguments.formerName("--file-id", of: "--file")
+    arguments.option(
+      "file-id", short: "f", \.name.option, .string(bytes: 1...4095), "PATH as an option, as in WormFS.")
     arguments.rule("PATH must be given once") { $0.name.count == 1 }
   }
 }

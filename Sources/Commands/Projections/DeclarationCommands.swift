@@ -34,7 +34,6 @@ struct ProjectionNewCommand: DataCommand {
     arguments.requiredOption(
       "topic", \.source, .string(bytes: 1...2000).placeholder("TOPIC"),
       "Topic to read. Its format is guessed unless it follows as in @from: 'orders typed by field kind'.")
-    arguments.formerName("--from", of: "--topic")
   }
 
   func execute(_ console: Console) async throws {
@@ -94,7 +93,7 @@ struct ProjectionCheckCommand: DataCommand {
   func execute(_ console: Console) async throws {
     try await options.with(console) { session, schemas in
       let hasLog =
-        try options.namesNode || LocalFileSystem().exists(LogDirectories(anyEngineIn: session.dataPath()).log)
+        try options.namesNode || LocalFileSystem().exists(LogDirectories(data: session.dataPath()).log)
       var failures: [String] = []
       for file in try DeclarationFile.all(paths) {
         do {

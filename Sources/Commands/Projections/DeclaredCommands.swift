@@ -96,7 +96,6 @@ struct ProjectionRejectsCommand: DataCommand {
     arguments.option(
       "topic", \.topic, .string(bytes: 1...249).placeholder("TOPIC"),
       "Copy them to this topic, unless it has them.")
-    arguments.formerName("--to", of: "--topic")
     arguments.option(
       "limit", short: "l", \.limit, .integer(1...1_000_000), "Maximum number of events to list.")
   }

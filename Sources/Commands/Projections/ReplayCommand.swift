@@ -46,7 +46,6 @@ struct ReplayCommand: DataCommand {
       "accept-loss", \.acceptsLoss, "Rebuild although the log has lost events, and give up their effects.")
     arguments.option(
       "as-of", \.end, .readBound, "Build the read model up to this position or time, into --output.")
-    arguments.formerName("--to", of: "--as-of")
     arguments.option(
       "output", short: "o", \.output, .path.placeholder("FILE"), "New SQLite file for --as-of.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per projection or table.")

@@ -26,7 +26,6 @@ struct SyncImportCommand: DataCommand {
     arguments.requiredOption(
       "from-database", \.source, .string(bytes: 1...4096).placeholder("URL"),
       "Database: postgres://user:password@host/name")
-    arguments.formerName("--from", of: "--from-database")
   }
 
   func execute(_ console: Console) async throws {
@@ -62,7 +61,6 @@ struct SyncExportCommand: DataCommand {
     arguments.requiredOption(
       "to-database", \.target, .string(bytes: 1...4096).placeholder("URL"),
       "Database: postgres://user:password@host/name")
-    arguments.formerName("--to", of: "--to-database")
   }
 
   func execute(_ console: Console) async throws {

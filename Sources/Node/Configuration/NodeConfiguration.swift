@@ -217,7 +217,7 @@ package struct ConfigurationOptions: ArgumentGroup {
       "Set a configuration key; `varve config schema` lists them.")
   }
 
-  /// Loads the configuration, and prints a warning for each deprecated or ignored key.
+  /// Loads the configuration, and prints a warning for each ignored key.
   package func load(_ console: Console) throws -> LoadedConfiguration<NodeConfiguration> {
     try loadWithSources(console).loaded
   }

@@ -71,9 +71,6 @@ extension HTTPTimeouts: ConfigurationSection {
     section.key(
       "bytes_per_second_minimum", \.bytesPerSecondMinimum, .bytes(1...1 << 30),
       "Minimum transfer rate of bodies, per second.")
-    section.formerName("answer", of: \.response)
-    section.formerName("silence", of: \.keepaliveInterval)
-    section.formerName("sign_of_life", of: \.keepaliveTimeout)
   }
 }
 

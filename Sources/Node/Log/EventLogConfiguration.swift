@@ -31,7 +31,6 @@ package struct EventLogConfiguration: ConfigurationSection {
     section.key(
       "maintenance_interval", \.maintenanceInterval, .duration(.seconds(1) ... .seconds(86_400)),
       "Interval of segment rolling, retention and compaction.")
-    section.formerName("upkeep_interval", of: \.maintenanceInterval)
     section.section(
       "scrub", \.scrub, "Reading all segments in the background, in order to find damage early.")
   }

@@ -67,7 +67,6 @@ package struct SyncFederationConfiguration: ConfigurationSection {
       "ca_file", \.caFile, .path,
       "CA certificates (PEM) for the certificates of other servers; default: the system's."
     )
-    section.formerName("seal_file", of: \.keyEncryptionKeyFile)
     section.constraint("keys must belong to trusted servers", \.servers, \.keys) { federation in
       let hosts = Set(federation.trusted.map(\.domain.host))
       return federation.keys.allSatisfy { key in key.id.domain.map { hosts.contains($0) } ?? false }

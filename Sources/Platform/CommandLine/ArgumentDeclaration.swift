@@ -83,18 +83,6 @@ public struct ArgumentDeclaration<Group: ArgumentGroup> {
       ))
   }
 
-  /// Keeps an earlier name of a declared option working, with a warning. Help and completions do not show it.
-  ///
-  ///     arguments.formerName("--as-of", of: "--to")
-  ///     arguments.formerName("-f", of: "--format")
-  public mutating func formerName(_ former: String, of spelling: String) {
-    guard let index = options.firstIndex(where: { $0.description.spelling == spelling }) else {
-      preconditionFailure("\(spelling) is not declared")
-    }
-    precondition(former.hasPrefix("-"), "a former name is written with its dashes: \(former)")
-    options[index].description.formerSpellings.append(former)
-  }
-
   // MARK: Positionals
 
   /// Declares a required positional argument.
@@ -217,8 +205,6 @@ public struct OptionDescription: Hashable, Sendable {
   public let isRequired: Bool
   /// True when `--no-name` exists.
   public let isNegatable: Bool
-  /// The names of earlier versions, with their dashes.
-  var formerSpellings: [String] = []
 
   public var isFlag: Bool { placeholder == nil }
 

@@ -15,8 +15,6 @@ struct ParsedCommandLine: Sendable {
   let names: [String]
   let request: Request
   let color: ColorChoice
-  /// A message for each former name in the line.
-  let warnings: [String]
 }
 
 /// The parser of a command line's syntax. It uses descriptions only; `CommandNode` converts the values.
@@ -25,14 +23,12 @@ struct ParsedCommandLine: Sendable {
 ///     --no-name (where declared)    -- (only positionals follow)    - and -5 are values, not options
 struct ArgumentParser {
   private let arguments: [String]
-  private let root: CommandNode
   private var index = 0
   private var node: CommandNode
   private var names: [String]
   private var parsed: ParsedArguments
   private var color = ColorChoice.automatic
   private var isColorGiven = false
-  private var warnings: [String] = []
 
   static func parse(_ arguments: [String], by root: CommandNode) throws(CommandLineError) -> ParsedCommandLine
   {
@@ -57,7 +53,6 @@ struct ArgumentParser {
 
   private init(_ arguments: [String], _ root: CommandNode) {
     self.arguments = arguments
-    self.root = root
     node = root
     names = [root.about.name]
     parsed = ParsedArguments(path: root.about.name)
@@ -66,7 +61,7 @@ struct ArgumentParser {
   private var path: String { names.joined(separator: " ") }
 
   private func result(_ request: ParsedCommandLine.Request) -> ParsedCommandLine {
-    ParsedCommandLine(node: node, names: names, request: request, color: color, warnings: warnings)
+    ParsedCommandLine(node: node, names: names, request: request, color: color)
   }
 
   private mutating func line() throws(CommandLineError) -> ParsedCommandLine {
@@ -108,7 +103,6 @@ struct ArgumentParser {
       return
     }
     guard let child = node.children.first(where: { $0.about.name == text }) else {
-      if followFormerName() { return }
       let nearest = NameSuggestions.nearest(to: text, among: node.children.map(\.about.name))
       throw .unknownCommand(text, path: path, nearest: nearest)
     }
@@ -117,31 +111,7 @@ struct ArgumentParser {
     parsed = ParsedArguments(path: path)
   }
 
-  /// Goes on with the command whose former name the last word and those after it complete; false if there is none.
-  private mutating func followFormerName() -> Bool {
-    let known = names.count - 1
-    let words = Array(names.dropFirst()) + arguments[(index - 1)...]
-    let matches = root.renamings.filter { $0.former.count > known && words.starts(with: $0.former) }
-    guard let match = matches.max(by: { $0.former.count < $1.former.count }) else { return false }
-    index += match.former.count - known - 1
-    node = match.node
-    names = [root.about.name] + match.names
-    parsed = ParsedArguments(path: path)
-    warnings.append("`\(root.about.name) \(match.former.joined(separator: " "))` is now `\(path)`")
-    return true
-  }
-
   // MARK: Options
-
-  /// The index of the option with this former name, which is noted as a warning.
-  private mutating func option(formerly spelling: String) -> Int? {
-    guard let index = node.options.firstIndex(where: { $0.formerSpellings.contains(spelling) }) else {
-      return nil
-    }
-    let warning = "\(spelling) is now \(node.options[index].spelling)"
-    if !warnings.contains(warning) { warnings.append(warning) }
-    return index
-  }
 
   private mutating func long(_ argument: String) throws(CommandLineError) -> ParsedCommandLine.Request? {
     let body = argument.dropFirst(2)
@@ -157,8 +127,7 @@ struct ArgumentParser {
       return nil
     default: break
     }
-    if let optionIndex = node.options.firstIndex(where: { $0.name == name }) ?? option(formerly: "--\(name)")
-    {
+    if let optionIndex = node.options.firstIndex(where: { $0.name == name }) {
       try take(optionIndex, "--\(name)", attached)
     } else if name.hasPrefix("no-"),
       let optionIndex = node.options.firstIndex(where: { $0.isNegatable && $0.name == name.dropFirst(3) })
@@ -178,7 +147,6 @@ struct ArgumentParser {
       if letter == "h" { return true }
       guard
         let optionIndex = node.options.firstIndex(where: { $0.short == letter })
-          ?? option(formerly: "-\(letter)")
       else {
         throw unknown("-\(letter)")
       }

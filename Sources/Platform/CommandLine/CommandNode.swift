@@ -8,8 +8,6 @@ public struct CommandNode: Sendable {
   public let children: [CommandNode]
   /// The heading under which its group's help lists it.
   private(set) var heading = "Commands"
-  /// The names under which earlier versions had it, each from the first word after the program's name.
-  private var formerNames: [[String]] = []
   public var options: [OptionDescription] { arguments.options }
   public var positionals: [PositionalDescription] { arguments.positionals }
 
@@ -80,24 +78,7 @@ public struct CommandNode: Sendable {
     return node
   }
 
-  /// Keeps an earlier name of the command or group working, with a warning. Help and completions do not show it.
-  ///
-  /// - Parameter name: all words after the program's name, such as `catalogue import`.
-  public func formerly(_ name: String) -> CommandNode {
-    var node = self
-    node.formerNames.append(name.split(separator: " ").map(String.init))
-    return node
-  }
-
   var isGroup: Bool { !children.isEmpty }
-
-  /// The former names of all commands below this one, with their present names.
-  var renamings: [(former: [String], names: [String], node: CommandNode)] {
-    children.flatMap { child in
-      child.formerNames.map { ($0, [child.about.name], child) }
-        + child.renamings.map { ($0.former, [child.about.name] + $0.names, $0.node) }
-    }
-  }
 }
 
 /// The arguments of a command, assigned to options and positionals but not converted.

@@ -12,8 +12,6 @@ public struct Invocation: Sendable {
 
   public let action: Action
   public let color: ColorChoice
-  /// A message for each former name of a command or option in the line.
-  public var warnings: [String] = []
 }
 
 /// A program with a tree of commands. Parsing has no side effects; only `run` prints, and only to its
@@ -60,7 +58,7 @@ public struct Program: Sendable {
       if let completions = command as? CompletionsCommand {
         return Invocation(action: .completions(completionScript(for: completions.shell)), color: line.color)
       }
-      return Invocation(action: .command(command), color: line.color, warnings: line.warnings)
+      return Invocation(action: .command(command), color: line.color)
     }
   }
 
@@ -112,7 +110,6 @@ public struct Program: Sendable {
     }
     let console = console(invocation.color)
     do {
-      for warning in invocation.warnings { try console.note("\(name): warning: \(warning)") }
       switch invocation.action {
       case .help(let page):
         try console.write(

@@ -15,8 +15,6 @@ public struct ConfigurationIssue: Hashable, Sendable, CustomStringConvertible {
     case missing
     /// Two valid values contradict each other.
     case conflict
-    /// A deprecated name of a key: a warning, the value is used.
-    case formerName
   }
 
   public let kind: Kind

@@ -20,7 +20,6 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
     let index: Int
     let name: String
     let isSecretFile: Bool
-    let isFormer: Bool
   }
 
   /// Creates the schema of `Root` and its nested sections.
@@ -39,8 +38,8 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
       "a reserved variable without the prefix")
     var byEnvironment: [String: Target] = [:]
     var byName: [String: Target] = [:]
-    for (name, index, isSecretFile, isFormer) in schema.settable {
-      let target = Target(index: index, name: name, isSecretFile: isSecretFile, isFormer: isFormer)
+    for (name, index, isSecretFile) in schema.settable {
+      let target = Target(index: index, name: name, isSecretFile: isSecretFile)
       let variable = Self.variable(for: name, environmentPrefix)
       precondition(byEnvironment[variable] == nil, "two keys share the variable \(variable)")
       precondition(
@@ -76,11 +75,6 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
       }
     }
     return prefix + String(decoding: bytes, as: UTF8.self)
-  }
-
-  /// The names for suggestions, without former ones.
-  private static func names(in targets: [String: Target]) -> [String] {
-    targets.filter { !$0.value.isFormer }.keys.sorted()
   }
 
   /// The full name of the key that is bound to a field, for flags that set it.
@@ -144,11 +138,10 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
       let source = ConfigurationSource.environment(name: ConfigurationText.key(name))
       if let target = byEnvironment[name] {
         let node = ConfigurationNode(content: .scalar(text, .outside), source: source)
-        schema.set(
-          target.index, node, target.name, target.isSecretFile, target.isFormer, &settings, &context)
+        schema.set(target.index, node, target.name, target.isSecretFile, &settings, &context)
       } else {
         // Compare without the prefix, which would make all names similar.
-        let names = (Self.names(in: byEnvironment) + reservedEnvironment.sorted()).map {
+        let names = (byEnvironment.keys.sorted() + reservedEnvironment.sorted()).map {
           String($0.dropFirst(environmentPrefix.count))
         }
         let nearest = NameSuggestions.nearest(
@@ -172,7 +165,7 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
         context.issues.append(
           ConfigurationIssue(
             .unknownKey, at: source, isSection ? "is a section: set one of its keys" : "no such key",
-            suggestion: isSection ? nil : NameSuggestions.nearest(to: flag.key, among: Self.names(in: byName))
+            suggestion: isSection ? nil : NameSuggestions.nearest(to: flag.key, among: byName.keys.sorted())
           ))
         continue
       }
@@ -184,8 +177,7 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
         continue
       }
       let node = ConfigurationNode(content: .scalar(text, .outside), source: source)
-      schema.set(
-        target.index, node, target.name, target.isSecretFile, target.isFormer, &settings, &context)
+      schema.set(target.index, node, target.name, target.isSecretFile, &settings, &context)
     }
     return settings
   }

@@ -13,7 +13,7 @@ public struct LoadedConfiguration<Root: ConfigurationSection>: Sendable {
   public let value: Root
   /// In the order of declaration.
   public let entries: [Entry]
-  /// Deprecated and ignored keys that are set.
+  /// Ignored keys that are set.
   public let warnings: [ConfigurationIssue]
 
   /// One line per key, with aligned sources: `server.port = 9000  # file varve.yaml:12:9`.

@@ -9,7 +9,6 @@ public struct SectionDeclaration<Section: ConfigurationSection> {
   var constraints: [DeclaredConstraint<Section>] = []
   /// The index of the key for each key path.
   var indices: [AnyKeyPath: Int] = [:]
-  var formerNames: [(name: String, index: Int)] = []
   /// The section with its defaults.
   private let defaults: Section
 
@@ -134,7 +133,6 @@ public struct SectionDeclaration<Section: ConfigurationSection> {
     let offset = keys.count
     keys += inner.keys.map { $0.lifted(through: path, prefix: prefix) }
     constraints += inner.constraints.map { $0.lifted(through: path, offset: offset) }
-    formerNames += inner.formerNames.map { (prefix + $0.name, offset + $0.index) }
     sections += inner.sections.map { SectionDescription(name: prefix + $0.name, meaning: $0.meaning) }
     for (innerPath, index) in inner.indices {
       if let whole = (path as AnyKeyPath).appending(path: innerPath) { indices[whole] = offset + index }
@@ -197,17 +195,6 @@ public struct SectionDeclaration<Section: ConfigurationSection> {
     } render: {
       render($0)
     }
-  }
-
-  // MARK: Former names
-
-  /// Declares an earlier name of a key of this section. It still sets the key, with a warning.
-  public mutating func formerName(_ name: String, of path: PartialKeyPath<Section>) {
-    checkName(name)
-    guard let index = indices[path] else {
-      preconditionFailure("a former name of an undeclared field: \(path)")
-    }
-    formerNames.append((name, index))
   }
 
   // MARK: Constraints

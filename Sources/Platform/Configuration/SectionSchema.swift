@@ -2,7 +2,7 @@ internal import Core
 
 /// The names of a section's keys, by their parts. It is not nested in the generic schema, whose code cannot be specialized.
 private enum Tree: Sendable {
-  case key(Int, isSecretFile: Bool, isFormer: Bool)
+  case key(Int, isSecretFile: Bool)
   case section([String: Tree])
 }
 
@@ -24,7 +24,6 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
   let keys: [DeclaredKey<Section>]
   let sections: [SectionDescription]
   let constraints: [DeclaredConstraint<Section>]
-  private let formerNames: [(name: String, index: Int)]
   private var root: [String: Tree] = [:]
 
   init() {
@@ -33,9 +32,8 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
     keys = declaration.keys
     sections = declaration.sections
     constraints = declaration.constraints
-    formerNames = declaration.formerNames
-    for (name, index, isSecretFile, isFormer) in settable {
-      let leaf = Tree.key(index, isSecretFile: isSecretFile, isFormer: isFormer)
+    for (name, index, isSecretFile) in settable {
+      let leaf = Tree.key(index, isSecretFile: isSecretFile)
       let parts = name.utf8.split(separator: UInt8(ascii: ".")).map { String(Substring($0)) }
       Self.insert(leaf, at: parts[...], into: &root)
     }
@@ -59,22 +57,13 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
   }
 
   /// Every name that can be set, secret files included, with the key's place in the list.
-  var settable: [(name: String, index: Int, isSecretFile: Bool, isFormer: Bool)] {
-    var names: [(name: String, index: Int, isSecretFile: Bool, isFormer: Bool)] = []
-    func add(_ name: String, _ index: Int, isFormer: Bool) {
-      names.append((name, index, false, isFormer))
-      if keys[index].description.isSecret {
-        names.append((name + Self.secretFileSuffix, index, true, isFormer))
-      }
+  var settable: [(name: String, index: Int, isSecretFile: Bool)] {
+    var names: [(name: String, index: Int, isSecretFile: Bool)] = []
+    for (index, key) in keys.enumerated() {
+      names.append((key.description.key, index, false))
+      if key.description.isSecret { names.append((key.description.key + Self.secretFileSuffix, index, true)) }
     }
-    for (index, key) in keys.enumerated() { add(key.description.key, index, isFormer: false) }
-    for (name, index) in formerNames { add(name, index, isFormer: true) }
     return names
-  }
-
-  /// The names in a section for messages, without former ones.
-  private static func names(in tree: [String: Tree]) -> [String] {
-    tree.filter { if case .key(_, _, let isFormer) = $0.value { !isFormer } else { true } }.keys.sorted()
   }
 
   // MARK: Reading
@@ -93,7 +82,7 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
     guard case .mapping(let entries) = node.content else {
       if case .refused = node.content { return }
       if node.isNull { return }  // "server:" with everything commented out
-      let names = Self.names(in: tree).joined(separator: ", ")
+      let names = tree.keys.sorted().joined(separator: ", ")
       context.report(
         node, prefix.isEmpty ? "the document" : String(prefix.dropLast()), nil,
         "is \(node.shape), not a section",
@@ -104,8 +93,8 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
       let name = prefix + entry.key
       switch tree[entry.key] {
       case .section(let inner): gather(entry.value, inner, name + ".", &settings, &context)
-      case .key(let index, let isSecretFile, let isFormer):
-        set(index, entry.value, name, isSecretFile, isFormer, &settings, &context)
+      case .key(let index, let isSecretFile):
+        set(index, entry.value, name, isSecretFile, &settings, &context)
       case nil: reportUnknown(entry, name, tree, prefix, &context)
       }
     }
@@ -116,9 +105,9 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
     _ context: inout ReadingContext
   ) {
     let isDotted = settable.contains { prefix.isEmpty && $0.name == entry.key }
-    let similar = NameSuggestions.nearest(to: entry.key, among: Self.names(in: tree)).map { prefix + $0 }
+    let similar = NameSuggestions.nearest(to: entry.key, among: tree.keys.sorted()).map { prefix + $0 }
     let inOtherSection = settable.first { existing in
-      !existing.isFormer && existing.name.split(separator: ".").last.map(String.init) == entry.key
+      existing.name.split(separator: ".").last.map(String.init) == entry.key
     }
     context.issues.append(
       ConfigurationIssue(
@@ -129,19 +118,10 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
 
   /// Records a setting, or reports a duplicate in the same source.
   func set(
-    _ index: Int, _ node: ConfigurationNode, _ name: String, _ isSecretFile: Bool, _ isFormer: Bool,
+    _ index: Int, _ node: ConfigurationNode, _ name: String, _ isSecretFile: Bool,
     _ settings: inout [Int: Setting], _ context: inout ReadingContext
   ) {
-    if isFormer {
-      let current = keys[index].description.key + (isSecretFile ? Self.secretFileSuffix : "")
-      context.warnings.append(
-        ConfigurationIssue(.formerName, at: node.source, key: name, "is deprecated: use \(current)"))
-    }
     if let first = settings[index] {
-      // A file that serves an older release as well has both names.
-      if first.name != name, first.isSecretFile == isSecretFile, first.node.hasSameContent(as: node) {
-        return
-      }
       context.issues.append(
         ConfigurationIssue(
           .duplicateKey, at: node.source, key: name,
@@ -219,20 +199,5 @@ struct SectionSchema<Section: ConfigurationSection>: Sendable {
   /// The section as a mapping for printing.
   func rendered(_ section: Section) -> RenderedValue {
     RenderedValue.nested(keys.map { ($0.description.key.split(separator: ".")[...], $0.render(section)) })
-  }
-}
-
-extension ConfigurationNode {
-  /// Compares the texts and their structure, not where they are from.
-  fileprivate func hasSameContent(as other: ConfigurationNode) -> Bool {
-    switch (content, other.content) {
-    case (.scalar(let text, _), .scalar(let otherText, _)): text == otherText
-    case (.sequence(let elements), .sequence(let others)):
-      elements.count == others.count && zip(elements, others).allSatisfy { $0.hasSameContent(as: $1) }
-    case (.mapping(let entries), .mapping(let others)):
-      entries.count == others.count
-        && zip(entries, others).allSatisfy { $0.key == $1.key && $0.value.hasSameContent(as: $1.value) }
-    default: false
-    }
   }
 }

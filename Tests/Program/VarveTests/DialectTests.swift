@@ -26,6 +26,12 @@ import Testing
       for option in command.options {
         // mount(8) passes its options to the program as -o.
         guard let letter = option.short, (name, letter) != ("mount", "o") else { continue }
+        // These commands take the options of WormFS.
+        if ["file", "file-id", "path"].contains(option.name),
+          ["files store", "files retrieve", "files delete"].contains(name)
+        {
+          continue
+        }
         #expect(meanings[letter] == option.name, "-\(letter) in \(name)")
       }
     }

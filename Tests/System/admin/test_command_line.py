@@ -73,34 +73,6 @@ def test_later_sources_override_earlier_ones_and_are_named(varve, folder):
     assert re.search(r"runtime\.blocking_threads = 9 +# .*--set", shown)
 
 
-def test_deprecated_keys_work_with_a_warning(varve, folder):
-    (folder / "varve.yaml").write_text(
-        "event_log: {upkeep_interval: 7s}\n"
-        "admin: {timeouts: {answer: 7s, sign_of_life: 8s}}\n"
-        "sync: {federation: {seal_file: /kek}}\n"
-    )
-    shown = varve.enter("config show -c varve.yaml --set admin.timeouts.silence=9s", env={"VARVE_GRPC_TIMEOUTS_ANSWER": "10s"})
-    expected = {
-        "event_log.maintenance_interval": "7s",
-        "admin.timeouts.response": "7s",
-        "admin.timeouts.keepalive_timeout": "8s",
-        "admin.timeouts.keepalive_interval": "9s",
-        "grpc.timeouts.response": "10s",
-        "sync.federation.key_encryption_key_file": "/kek",
-    }
-    for key, value in expected.items():
-        assert f"{key} = {value} " in shown.stdout
-    assert sorted(line.partition(": is deprecated: use ")[2] for line in shown.stderr.splitlines()) == sorted(expected)
-
-
-def test_a_command_warns_once_of_a_deprecated_key(varve):
-    varve.enter("cluster init lake")
-    key = "event_log.upkeep_interval"
-    warning = f"varve: warning: flag --set {key}: {key}: is deprecated: use event_log.maintenance_interval\n"
-    for command in ("log topic list", "cluster status", "projections list"):
-        assert varve.errors(f"{command} --set {key}=9s", 0) == warning
-
-
 def test_the_documented_keys_are_those_of_the_schema(varve):
     line, page = "config schema --format markdown", "docs/reference/configuration-keys.md"
     assert varve.output(line) == (ROOT / page).read_text(), f"run: varve {line} > {page}"

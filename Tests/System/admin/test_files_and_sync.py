@@ -30,10 +30,10 @@ def test_files_commands_find_the_node_and_print_the_same_on_every_way(folder):
         node.run("files", "store", "source", "/a/file")
         assert node.run("files", "retrieve", "/a/file").stdout == "content"
         assert "/nope: No such file" in node.run("files", "retrieve", "/nope", code=BAD_DATA).stderr
-        assert "-f is now" in node.run("files", "store", "-f", "source", "-p", "/former").stderr
-        node.run("files", "retrieve", "-f", "/former", "-o", "copy")
+        node.run("files", "store", "-f", "source", "-p", "/wormfs")
+        node.run("files", "retrieve", "-f", "/wormfs", "-o", "copy")
         assert read(folder / "copy") == b"content"
-        node.run("files", "delete", "/former")
+        node.run("files", "delete", "/wormfs")
         assert "stop the node" in node.command("files", "recover", code=TRY_LATER).stderr
 
         ways = [
@@ -48,8 +48,8 @@ def test_files_commands_find_the_node_and_print_the_same_on_every_way(folder):
             assert objects(way("files", "stats", "--json"))[0]["files"] == 1
             assert len(objects(way("files", "disk", "list", "--json"))) == 5
 
-        afar(node, "files", "restore", "/former", code=NO_PERMISSION)
-        assert "1 restored" in afar(node, "files", "restore", "/former", name="peer").stdout
+        afar(node, "files", "restore", "/wormfs", code=NO_PERMISSION)
+        assert "1 restored" in afar(node, "files", "restore", "/wormfs", name="peer").stdout
         assert "retired" in afar(node, "files", "disk", "retire", "d3").stdout
         ended = {entry["operation"] for entry in objects(node.run("audit", "--json")) if entry["outcome"] == "succeeded"}
         assert ended == {"files restore", "files disk retire"}

@@ -203,9 +203,3 @@ def test_an_export_has_the_events_that_the_tables_lack(folder):
     shutil.copytree(older, tables)
     export = node.run("bangumi", "export")
     assert "behind the log" in export.stderr and "'new'" in export.stdout and "'old'" not in export.stdout
-
-
-def test_the_former_name_of_the_commands_works_with_a_warning(folder):
-    node = BangumiNode(folder)
-    assert "is now `varve bangumi`" in node.run("catalogue", "import", "-", input=TABLE + rows("old")).stderr
-    assert "'old'" in node.run("catalogue", "export").stdout

@@ -422,7 +422,7 @@ def test_owners_modes_links_and_policies_from_a_mount_are_respected(node, client
     mount = f"{folder}/mount"
     os.mkdir(mount)
     node.stop()
-    node.run("cluster", "policy", "set", "/shared", "-k", "1", "-m", "1", "--stripe", "64KiB")
+    node.run("cluster", "policy", "set", "/shared", "--data-chunks=1", "--parity-chunks=1", "--stripe", "64KiB")
     node.settings["files.mounts"] = [mount]
     node.start()
 
