@@ -178,7 +178,7 @@ let platform: [Target] = [
   library("HTTPServer", in: "Platform", .speed, ["Core", "HTTP", "JSON", "Observability", "Runtime", "TLS"]),
   library("HTTPClient", in: "Platform", .size, ["Core", "HTTP", "Observability", "Runtime", "TLS"]),
   library(
-    "WebSocket", in: "Platform", .speed, ["Core", "Crypto", "CZlib", "HTTP", "HTTPServer", "Runtime", "TLS"]),
+    "WebSocket", in: "Platform", .speed, ["Core", "Crypto", "HTTP", "HTTPServer", "Runtime", "TLS"]),
   library(
     "GRPC", in: "Platform", .speed,
     ["Core", "HTTP", "HTTPClient", "HTTPServer", "Observability", "Protobuf", "Runtime", "TLS"]),
@@ -418,9 +418,9 @@ let programs: [Target] = [
     [
       "AdminGateway", "Backup", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto",
       "Database",
-      "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "EventFields", "FileService",
+      "Declarations", "DeclaredProjections", "Disk", "EventFields", "FileService",
       "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "JSON",
-      "KafkaBridge", "Log", "LogClient", "Mount", "Namespace", "Node", "Observability", "Projections",
+      "KafkaBridge", "Log", "Mount", "Namespace", "Node", "Observability", "Projections",
       "Protobuf", "Publishing", "RecordStreams", "Runtime", "TLS", "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.

@@ -2,12 +2,8 @@ import CommandLine
 import Configuration
 import Core
 import Disk
-import DomainLogs
-import GRPC
 import Log
-import LogClient
 import Node
-import Observability
 import Runtime
 
 /// The directory of a log: that of a node (`--config`, `--data`, `--set`) or a separate one (`--log`).
@@ -23,7 +19,7 @@ struct LogLocationOptions: ArgumentGroup {
   }
 
   func directories(_ console: Console) throws -> LogDirectories {
-    if let log { return LogDirectories(log: FilePath(log)) }
+    if let log { return try LogDirectories(log: FilePath(log)) }
     return try configuration.load(console).value.segmentDirectories()
   }
 }
@@ -42,22 +38,16 @@ struct LogTargetOptions: ArgumentGroup {
 
   var node = NodeOptions()
   var log: String?
-  var isEncrypted = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.node)
     arguments.option(
       "log", \.log, .directory, "Directory of a log that does not belong to a node, instead of --data.")
-    arguments.flag("tls", \.isEncrypted, "Use TLS with the former --node HOST:PORT, which names a gRPC port.")
     arguments.rule("--log excludes --data and --node") {
       $0.log == nil || ($0.node.configuration.data == nil && $0.node.url == nil)
     }
     arguments.rule("--node excludes --data") { $0.node.url == nil || $0.node.configuration.data == nil }
-    arguments.rule("--tls is for --node HOST:PORT") { !$0.isEncrypted || $0.grpcAddress != nil }
   }
-
-  /// The value of `--node`, if it has the form in which earlier versions took the gRPC port.
-  var grpcAddress: HostPort? { node.url.flatMap { try? ValueFormat.hostPort.read($0) } }
 
   /// Runs `body` with the way to the operations on the log.
   func with<Result: Sendable>(_ use: Use, _ console: Console, _ body: (NodeSession) async throws -> Result)
@@ -68,8 +58,7 @@ struct LogTargetOptions: ArgumentGroup {
         try await session.stayLocal(on: log)
         return try await body(session)
       }
-      if let result = try await withGRPC(console, { try await run(on: .remote($0)) }) { return result }
-      if let directories = log.map({ LogDirectories(log: FilePath($0)) }) {
+      if let directories = try log.map({ try LogDirectories(log: FilePath($0)) }) {
         guard case .change(let mayCreate) = use else {
           return try await run(on: .files(directories.openForReading()))
         }
@@ -85,27 +74,6 @@ struct LogTargetOptions: ArgumentGroup {
     _ operation: NodeOperation<Request, Response>, _ request: Request, _ use: Use, _ console: Console
   ) async throws -> Response {
     try await with(use, console) { try await $0.call(operation, request) }
-  }
-
-  /// Connects to the gRPC port and runs `body`; returns nil if `--node` does not name one.
-  func withGRPC<Result: Sendable>(_ console: Console, _ body: (RemoteLog) async throws -> Result) async throws
-    -> Result?
-  {
-    guard let grpcAddress else { return nil }
-    try console.note(
-      "varve: warning: --node now takes the URL of the admin port; \(grpcAddress) is used as a gRPC port")
-    let address = NodeAddress(
-      at: grpcAddress, token: try node.token(console).map(Secret.init),
-      isEncrypted: isEncrypted || node.authoritiesFile != nil,
-      authoritiesFile: node.authoritiesFile)
-    return try await TemporaryEventLoop.with { loop in
-      let channel = try address.channel(on: loop, logger: .disabled)
-      return try await withCleanup {
-        try await body(RemoteLog(channel))
-      } cleanup: {
-        await channel.close(within: .seconds(1))
-      }
-    }
   }
 }
 
@@ -170,7 +138,7 @@ extension LogSelection where Location == LogTargetOptions {
   /// The files of the partitions, for commands that read them without an operation.
   func inspectors(_ console: Console) async throws -> [PartitionInspector] {
     try await inspectors {
-      if let log = location.log { return LogDirectories(log: FilePath(log)) }
+      if let log = location.log { return try LogDirectories(log: FilePath(log)) }
       return try await location.node.with(console) {
         try await $0.configurationForSegments().segmentDirectories()
       }

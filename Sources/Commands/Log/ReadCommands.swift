@@ -3,7 +3,6 @@ import CommandLine
 import Configuration
 import Core
 import Log
-import LogClient
 import Node
 import RecordStreams
 import Runtime
@@ -87,15 +86,10 @@ struct LogReader {
   ///
   /// - Parameter last: without `--from`, the number of records before the end of each partition to begin at.
   static func run(_ options: ReadOptions, last: Int?, _ console: Console) async throws {
-    let target = options.selection.location
-    if target.node.url == nil { return try await LogReader(options, console).run(last: last) }
-    if target.grpcAddress == nil { return try await receive(options, last: last, console) }
-    // The gRPC port does not tell which offsets have records.
-    @Sendable func start(in extent: OffsetRange) -> ReadBound {
-      options.from ?? last.map { .offset(max(extent.first.value, extent.end.value - Int64($0))) }
-        ?? .beginning
+    guard options.selection.location.node.url == nil else {
+      return try await receive(options, last: last, console)
     }
-    try await target.withGRPC(console) { try await RemoteLogReader(options, $0, console).run(from: start) }
+    try await LogReader(options, console).run(last: last)
   }
 
   /// Prints records from the admin API. They are filtered and decoded here, where `--descriptors` is.
@@ -171,85 +165,5 @@ struct LogReader {
       if let failure = failure.withLock({ $0 }) { throw failure }
       if isLimitReached.withLock({ $0 }) { return }
     }
-  }
-}
-
-/// Prints records from the gRPC port of a node.
-struct RemoteLogReader {
-  /// The number of consecutive lost connections before an error, without --follow.
-  private static let lossesMaximum = 3
-
-  private let options: ReadOptions
-  private let log: RemoteLog
-  private let output: RecordOutput
-
-  init(_ options: ReadOptions, _ log: RemoteLog, _ console: Console) throws {
-    self.options = options
-    self.log = log
-    output = try options.output(console)
-  }
-
-  func run(from: @Sendable (OffsetRange) -> ReadBound) async throws {
-    guard let text = options.selection.topic else {
-      throw CommandFailure(.usage, "the argument TOPIC is required")
-    }
-    let topic = try await log.topic(TopicName(readable: text))
-    var indices = Array(topic.partitions.indices)
-    if let partition = options.selection.partition {
-      guard indices.contains(partition) else {
-        throw LogError.unknownPartition(PartitionID(topic.name, partition))
-      }
-      indices = [partition]
-    }
-    let partitions = indices.map { (PartitionID(topic.name, $0), topic.partitions[$0].extent) }
-    if options.isFollowing && partitions.count > 1 {
-      try await withThrowingTaskGroup { group in
-        for (partition, extent) in partitions {
-          let start = from(extent)
-          group.addTask { try await read(partition, extent, from: start) }
-        }
-        // The first task to end has reached the limit.
-        for try await needsMore in group where !needsMore { group.cancelAll() }
-      }
-    } else {
-      for (partition, extent) in partitions where try await !read(partition, extent, from: from(extent)) {
-        break
-      }
-    }
-    try output.flush()
-  }
-
-  /// - Returns: false when the limit is reached.
-  private func read(_ partition: PartitionID, _ extent: OffsetRange, from bound: ReadBound) async throws
-    -> Bool
-  {
-    let start = try await log.offset(of: bound, in: partition)
-    var end = LogOffset(.max)
-    if let to = options.to?.readEnd(now: SystemTime().wall) {
-      switch to {
-      case .offset(let offset): end = offset
-      case .time(let time): end = try await log.offset(notBefore: time, in: partition)
-      }
-    }
-    if !options.isFollowing { end = min(end, extent.end) }
-    if start < extent.first || start > extent.end {
-      throw LogError.offsetOutOfRange(partition, requested: start, first: extent.first, end: extent.end)
-    }
-    if start >= end { return true }
-    var batches = try await log.subscribe(
-      to: partition, from: start, lossesMaximum: options.isFollowing ? nil : Self.lossesMaximum)
-    while batches.nextOffset < end {
-      let batch = try await batches.next()
-      do {
-        var records = try RecordCursor(batch)
-        while let record = try records.next(), record.offset < end.value {
-          if record.offset >= start.value, try !output.take(record, partition) { return false }
-        }
-      } catch let error as RecordError {
-        throw LogError.record(partition, LogOffset(batch.header.baseOffset), error)
-      }
-      try output.flush()
-    }
-    return true
   }
 }

@@ -3,7 +3,6 @@ import Capture
 import CommandLine
 import Core
 import Database
-import DomainLogs
 import HTTP
 import Log
 import Projections
@@ -121,9 +120,7 @@ package enum CaptureOperations {
     -> CapturedTables
   {
     let source: any EventSource =
-      if case .remote(let log) = node.separateLog {
-        RemoteEventSource(log, lossesMaximum: 3)
-      } else if case .open(let log) = node.separateLog {
+      if case .open(let log) = node.separateLog {
         log.events
       } else {
         DirectoryEventSource(try node.segmentFiles(), pool: node.loop.pool)

@@ -2,7 +2,6 @@ import CommandLine
 package import Disk
 import KafkaGateway
 package import Log
-package import LogClient
 import Runtime
 
 /// A log that a command has opened itself, and that its operations use instead of the node's.
@@ -12,14 +11,12 @@ package enum SeparateLog: Sendable {
   case files(LogDirectory)
   /// The directory of a single partition.
   case partition(FilePath)
-  /// The log behind a gRPC port.
-  case remote(RemoteLog)
 }
 
 extension NodeConfiguration {
   /// The directories of the node's log. Throws if its events are in another place, since its own segments would mislead.
   package func segmentDirectories() throws -> LogDirectories {
-    let directories = try logDirectories
+    let directories = logDirectories
     try requireOwnEvents(
       hint: "run this command there; --log \(directories.log) names this node's unused log")
     return directories
@@ -32,20 +29,18 @@ extension OperatedNode {
   /// - Parameter mayCreate: creates a missing log; otherwise that is an error.
   func segments(mayCreate: Bool = false) async throws -> EventLog {
     if case .open(let log) = separateLog { return log }
-    guard separateLog == nil else { throw Self.needsAdminPort }
+    guard separateLog == nil else { throw Self.needsWholeLog }
     let directories = try configuration.segmentDirectories()
     if !mayCreate { try directories.requireLog() }
     return try await log(mayCreate: true)
   }
 
-  func logWriter(mayCreate: Bool = false) async throws -> any LogWriter {
-    if case .remote(let log) = separateLog { return log }
-    return LocalLog(log: try await segments(mayCreate: mayCreate), broker: nil)
+  func logWriter(mayCreate: Bool = false) async throws -> LocalLog {
+    LocalLog(log: try await segments(mayCreate: mayCreate), broker: nil)
   }
 
   /// Returns the topics and consumers. Without a running node that takes no lock.
   func logCatalog() async throws -> any LogCatalog {
-    if case .remote(let log) = separateLog { return log }
     if serving == nil { return try segmentFiles() }
     return LocalLog(log: try await segments(), broker: broker)
   }
@@ -65,14 +60,12 @@ extension OperatedNode {
   func segmentFiles() throws -> LogDirectory {
     if case .files(let directory) = separateLog { return directory }
     if case .open(let log) = separateLog { return LogDirectory(of: log) }
-    guard separateLog == nil else { throw Self.needsAdminPort }
+    guard separateLog == nil else { throw Self.needsWholeLog }
     return try configuration.segmentDirectories().openForReading(beside: startedLog)
   }
 
-  private static var needsAdminPort: CommandFailure {
-    CommandFailure(
-      .usage, "the gRPC port does not offer this",
-      hint: "--node takes the URL of the admin port, such as http://127.0.0.1:7070")
+  private static var needsWholeLog: CommandFailure {
+    CommandFailure(.usage, "this command needs the directory of a whole log, or a node")
   }
 }
 
@@ -100,34 +93,12 @@ extension PartitionID {
 
 // MARK: Writing
 
-/// The changes to a log in this process, or to one behind a gRPC port.
-protocol LogWriter: Sendable {
-  func topicDefaults() async throws -> TopicSettings
-  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws
-  func alterTopic(_ name: TopicName, applying change: @escaping @Sendable (inout TopicSettings) -> Void)
-    async throws
-  func deleteTopic(_ name: TopicName) async throws
-  func partitionCount(of topic: TopicName) async throws -> Int
-  func append(
-    _ records: [Record], to partition: PartitionID, _ options: AppendOptions
-  ) async throws -> AppendReceipt
-  /// Makes all appended records durable.
-  func sync(_ partition: PartitionID) async throws
-  func offset(of bound: ReadBound, in partition: PartitionID) async throws -> LogOffset
-  func commit(
-    _ consumer: ConsumerName, _ partition: PartitionID, position: LogOffset, kind: ConsumerKind
-  ) async throws
-  /// Returns the number of removed positions.
-  func removeConsumer(
-    _ consumer: ConsumerName, topic: TopicName?, partition: Int?
-  ) async throws -> Int
-}
-
-struct LocalLog: LogWriter {
+/// A log that this process has open.
+struct LocalLog: Sendable {
   let log: EventLog
   let broker: KafkaBroker?
 
-  func topicDefaults() -> TopicSettings { log.topicDefaults }
+  var topicDefaults: TopicSettings { log.topicDefaults }
 
   func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws {
     try await log.createTopic(name, settings)
@@ -177,34 +148,6 @@ struct LocalLog: LogWriter {
   }
 }
 
-extension RemoteLog: LogWriter {
-  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws {
-    let _: Topic = try await createTopic(name, settings)
-  }
-
-  func alterTopic(_ name: TopicName, applying change: @escaping @Sendable (inout TopicSettings) -> Void)
-    async throws
-  {
-    let _: Topic = try await alterTopic(name, change)
-  }
-
-  func partitionCount(of topic: TopicName) async throws -> Int {
-    try await self.topic(topic).partitions.count
-  }
-
-  /// A no-op: the node syncs appended records by itself.
-  func sync(_ partition: PartitionID) async throws {}
-
-  package func offset(of bound: ReadBound, in partition: PartitionID) async throws -> LogOffset {
-    switch bound.start(now: SystemTime().wall) {
-    case .beginning: try await extent(of: partition).first
-    case .end: try await extent(of: partition).end
-    case .offset(let offset): offset
-    case .time(let time): try await offset(notBefore: time, in: partition)
-    }
-  }
-}
-
 // MARK: Reading
 
 /// The topics and consumers of a log, wherever it is.
@@ -247,22 +190,4 @@ extension LogDirectory: LogCatalog {
   }
 
   func consumerStates() async throws -> [ConsumerState] { try ConsumerList.read(self) }
-}
-
-extension RemoteLog: LogCatalog {
-  func topicDescriptions() async throws -> [TopicDescription] {
-    try await topics().map(\.description)
-  }
-
-  func topicState(_ name: TopicName) async throws -> TopicState {
-    let topic = try await topic(name)
-    let extents = topic.partitions.enumerated().map {
-      (id: PartitionID(name, $0.offset), extent: $0.element.extent)
-    }
-    return TopicState(topic: topic.description, extents: extents)
-  }
-
-  func consumerStates() async throws -> [ConsumerState] {
-    try await consumers().map { ConsumerState($0.position, lag: $0.lag) }
-  }
 }

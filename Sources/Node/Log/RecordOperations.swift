@@ -52,11 +52,9 @@ package enum RecordOperations {
 
   /// Returns the log and the number of the topic's partitions. Throws if clients may not append to it.
   static func writer(of name: TopicName, partition: Int?, _ call: NodeCall) async throws -> (
-    any LogWriter, Int
+    LocalLog, Int
   ) {
-    if case .remote = call.node.separateLog {
-      // The other node checks this itself.
-    } else if call.node.configuration.reservedNames.isWrittenByNode(name) {
+    if call.node.configuration.reservedNames.isWrittenByNode(name) {
       throw CommandFailure(
         .usage, "only the node writes the topic \(name): a record that is not one of its events would stop it"
       )

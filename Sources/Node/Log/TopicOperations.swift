@@ -40,7 +40,7 @@ package enum TopicOperations {
       throw CommandFailure(.usage, "a new topic has nothing that If-Match could match")
     }
     let log = try await call.node.logWriter(mayCreate: true)
-    var settings = try await log.topicDefaults()
+    var settings = log.topicDefaults
     if call.node.separateLog == nil {
       settings = call.node.configuration.reservedNames.settings(ofNew: name, defaults: settings)
     }

@@ -57,10 +57,7 @@ struct UnfinishedImport {
 
   /// Warns of the imports into a topic, or into all that the caller may see.
   static func warn(of topic: String?, _ call: NodeCall) async throws {
-    switch call.node.separateLog {
-    case .partition, .remote: return
-    case .open, .files, nil: break
-    }
+    if case .partition = call.node.separateLog { return }
     // The topic list must stay readable for a check of its own damage.
     if topic == TopicName.metadata.text { return }
     let positions = try await call.node.blocking { [node = call.node] in try node.segmentFiles().consumers() }

@@ -508,13 +508,12 @@ def test_a_worker_that_fails_is_reported_until_it_works_again(folder, database):
 def test_a_deleted_timeline_is_created_again(folder, database):
     site = Site(folder, database)
     node = site.node
-    node.settings |= {"bangumi.timeline": True, "grpc.listen": f"127.0.0.1:{site.grpc_port}", "access.anonymous": "manage"}
+    node.settings["bangumi.timeline"] = True
     node.start_streaming()
     produce(site, post("first"))
     node.wait_until("the first post", lambda: node.metrics()["varve_timeline_worker_actions_total"] == 1)
-    remote = ["--node", f"127.0.0.1:{site.grpc_port}"]
-    node.run("log", "topic", "delete", "timeline", "--yes", *remote)
-    node.wait_until("the topic", lambda: "timeline" in node.run("log", "topic", "list", *remote).stdout.split())
+    node.run("log", "topic", "delete", "timeline", "--yes")
+    node.wait_until("the topic", lambda: "timeline" in node.run("log", "topic", "list").stdout.split())
     produce(site, post("second"))
     node.wait_until("the second post", lambda: posts(site) == ["first", "second"])
     node.stop()

@@ -6,9 +6,11 @@ from contextlib import closing
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
+from grpc import RpcError
 
 from ..files.files_node import BAD_DATA
 from ..harness import PATIENCE, Node, free_port, run
+from .sweep_grpc import Log
 from .test_flipped_bits import Client
 
 INVALID_PARTITIONS, THROTTLING_QUOTA_EXCEEDED = 37, 89
@@ -77,9 +79,9 @@ def test_one_request_changes_a_limited_number_of_partitions(folder):
         assert results["narrow"].result() is None
         assert results["wide"].exception().args[0].code() == THROTTLING_QUOTA_EXCEEDED
         assert client.errors("CreatePartitions", 0, name="narrow", count=503, assignments=None) == [INVALID_PARTITIONS]
-        for command, name in [("create", "wide"), ("alter", "narrow")]:
-            result = node.run("log", "topic", command, name, "--partitions=503", f"--node=127.0.0.1:{grpc}", code=None)
-            assert "one request adds at most 500 partitions" in result.stderr
+        for method, name in [("CreateTopic", "wide"), ("AlterTopic", "narrow")]:
+            with closing(Log(grpc)) as log, pytest.raises(RpcError, match="one request adds at most 500 partitions"):
+                log.call(method, name=name, settings={"partitions": 503})
         assert sorted(path.name for path in node.data.glob("log/[nw]*")) == ["narrow-0", "narrow-1"]
 
 

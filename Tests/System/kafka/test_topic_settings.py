@@ -5,6 +5,7 @@ import time
 import pytest
 from confluent_kafka import KafkaError
 
+from ..faults.sweep_grpc import Log
 from ..harness import Node, free_port
 from .broker import Broker
 
@@ -89,14 +90,14 @@ def test_timestamps_beyond_the_limits_are_refused(folder):
 
 
 def test_defaults_apply_to_new_topics_of_users_only(folder):
-    grpc = f"127.0.0.1:{free_port()}"
-    broker = Broker(folder, {"grpc.listen": grpc, "access.anonymous": "manage"})
+    grpc = free_port()
+    broker = Broker(folder, {"grpc.listen": f"127.0.0.1:{grpc}", "access.anonymous": "manage"})
     broker.run("log", "topic", "create", "earlier")
     defaults = {"topic_defaults.retention_age": "7d", "topic_defaults.partitions": 3}
     broker.settings |= defaults | {"topics": {"configured": {"compression": "lz4"}, "cluster": {"compression": "lz4"}}}
     broker.run("log", "topic", "create", "offline", *broker.arguments())
     broker.start()
-    broker.run("log", "topic", "create", "remote", "--node", grpc)
+    Log(grpc).call("CreateTopic", name="remote")
     broker.create("created", {})
     broker.create("forever", {"retention.ms": "-1"})
     assert broker.produce("automatic", "key", "value") is None
