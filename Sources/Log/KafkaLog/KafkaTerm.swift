@@ -360,8 +360,7 @@ extension KafkaLog {
     async throws -> Int64
   {
     if offset >= bounds.end { return bounds.kafkaEnd }
-    if offset <= bounds.unstampedEnd { return offset }
-    var low = max(bounds.kafkaFirst, bounds.unstampedEnd, try await extent(of: partition).first)
+    var low = max(bounds.kafkaFirst, try await extent(of: partition).first)
     var high = bounds.kafkaEnd
     let consumer = try consumer(prefetches: false)
     return try await withCleanup {

@@ -48,67 +48,19 @@ package struct KafkaTransfer {
   // MARK: A new log
 
   /// Begins a log in one transaction, so that of several nodes that start together only one does.
-  ///
-  /// - Parameter unstamped: the topics in which earlier releases have kept events. Those that exist become part of the log, with the
-  ///   offsets that they have in Kafka.
-  package func found(_ installation: Installation, adopting unstamped: [(TopicName, TopicSettings)])
-    async throws -> Installation
-  {
-    var (installation, random) = (installation, SystemRandomNumberGenerator())
-    var (adopted, creations): ([PartitionID: PartitionBounds], [Record]) = ([:], [])
-    for (topic, settings) in unstamped where try await kafka.hasTopic(of: topic) {
-      // This ends the last transaction of the earlier release.
-      try await kafka.fence(kafka.name(of: topic)).close()
-      let (partition, id) = (PartitionID(topic, 0), UUID(version4: &random))
-      let (first, end) = try await kafka.extent(of: partition)
-      if first == end { continue }
-      try await requireEvents(in: partition, first..<end)
-      adopted[partition] = PartitionBounds(
-        topicID: id, first: first, end: end, kafkaFirst: first, kafkaEnd: end, sparseEnd: end,
-        unstampedEnd: end)
-      creations.append(try Topic.creation(of: topic, id: id, settings))
-    }
-    installation.hasUnstampedTopics = !adopted.isEmpty
+  package func found(_ installation: Installation) async throws {
     let list = PartitionID(.metadata, 0)
     var settings = TopicSettings()
     settings.cleanup = .compact
     try await writer.prepare(list.topic, id: PartitionKey.topicList.topic, settings)
-    guard let bounds = writer.bounds[list], bounds.end == 0 else { throw Self.lostLeaderTopic(kafka) }
-    var export = PartitionExport(bounds)
-    let now = SystemTime().wall.milliseconds
-    for (offset, record) in zip(Int64(0)..., creations) {
-      var record = record
-      record.timestamp = now
-      let batch = try RecordBatch(
-        read: [StoredRecord(offset: offset, timestamp: now, record: record)], before: offset + 1)
-      try export.add(batch, epoch: 0, startsSegment: false, isHidden: false, now: now)
+    guard let bounds = writer.bounds[list], bounds.end == 0 else {
+      throw ReplicationError(
+        "\(kafka.leaderTopic) lacks its first record, although the Kafka cluster has a log")
     }
     try await writer.commit { transaction in
-      transaction.bounds = adopted.mapValues { $0 }
-      (transaction.bounds[list], transaction.records[list]) = (export.bounds, export.records)
+      transaction.bounds[list] = bounds
       transaction.changes = [.installation(installation)]
       return true
-    }
-    return installation
-  }
-
-  private static func lostLeaderTopic(_ kafka: KafkaLog) -> ReplicationError {
-    ReplicationError("\(kafka.leaderTopic) lacks its first record, although the Kafka cluster has a log")
-  }
-
-  /// Throws unless a partition begins with an event of an earlier release.
-  private func requireEvents(in partition: PartitionID, _ offsets: Range<Int64>) async throws {
-    let consumer = try kafka.consumer(prefetches: false)
-    try await withCleanup {
-      try await kafka.read(partition, offsets, with: consumer) { stored in
-        if RecordStamp(of: stored.record) != nil { throw Self.lostLeaderTopic(kafka) }
-        if stored.record.headers.contains(where: { $0.key == "ce_type" }) { return false }
-        throw ReplicationError(
-          "the Kafka cluster's topic \(kafka.name(of: partition.topic)) has records of another program; "
-            + "event_log.kafka.topic_prefix keeps the names apart")
-      }
-    } cleanup: {
-      await consumer.close()
     }
   }
 

@@ -10,8 +10,6 @@ package import Runtime
 /// The location of the read models: a directory of SQLite files, or schemas in a PostgreSQL database.
 package enum ReadModelStorage: Sendable {
   package static let directoryName = "projections"
-  /// Earlier releases have added it to the names of tables that they computed from a Kafka cluster.
-  static let formerKafkaSuffix = "_kafka"
 
   case directory(FilePath)
   case schemas(PostgresSettings)
@@ -23,11 +21,9 @@ package enum ReadModelStorage: Sendable {
       self = .directory(FilePath(configuration.data) / Self.directoryName)
       return
     }
-    // Other services read these tables by their names.
-    let suffix = try ClusterDirectory(in: configuration.dataPath).beganUnstamped ? Self.formerKafkaSuffix : ""
     do {
       var settings = try projections.postgres.settings(for: connection)
-      settings.schema = projections.postgres.schema + suffix
+      settings.schema = projections.postgres.schema
       self = .schemas(settings)
     } catch {
       throw CommandFailure(

@@ -25,7 +25,6 @@ struct ClusterDirectory: Sendable {
     case certificateKey = "etcd.key"
     case existingEtcd = "existing-etcd"
     case kafka
-    case unstamped = "kafka-unstamped"
 
     /// The entries that are also files of their own, for etcd and OpenSSL.
     static let exported: [File] = [.authority, .certificate, .certificateKey]
@@ -192,11 +191,7 @@ struct ClusterDirectory: Sendable {
   /// True if the cluster's log is in a Kafka cluster.
   var isOnKafka: Bool { get throws { try has(.kafka) } }
 
-  /// True if an earlier release has begun that log.
-  var beganUnstamped: Bool { get throws { try has(.unstamped) } }
-
   func moveToKafka(_ installation: Installation) throws {
-    if installation.hasUnstampedTopics { try store(ByteBuffer(), as: .unstamped) }
     try store(installation.leadership)
     try store(ByteBuffer(), as: .kafka)
   }

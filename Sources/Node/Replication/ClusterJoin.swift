@@ -56,7 +56,7 @@ struct ClusterJoin: Sendable {
         throw response.refusal.failure
       }
       let leadership = try Leadership(encoded: response.leadership)
-      // A node on a Kafka cluster may have keys from an earlier release.
+      // A first start on a Kafka cluster that was interrupted may have created keys.
       if configuration.isOnKafka,
         try JoinFiles.shared.contains(where: { try files.exists(current.data / $0) })
       {

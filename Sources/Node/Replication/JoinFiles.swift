@@ -13,7 +13,7 @@ struct JoinFiles {
   private static let keys = [Principals.keyFileName, KEKFile.name]
   static let identities = "identities"
   private static let given: [ClusterDirectory.File] = [
-    .authority, .authorityKey, .secret, .certificate, .certificateKey, .existingEtcd, .kafka, .unstamped,
+    .authority, .authorityKey, .secret, .certificate, .certificateKey, .existingEtcd, .kafka,
   ]
   private static let fileBytesMaximum = 32 << 20
 
@@ -51,7 +51,6 @@ struct JoinFiles {
       isOnKafka ? [.secret] : node.isWitness ? [.authority] : [.authority, .authorityKey, .secret]
     for file in copied { own[file] = try directory.contents(of: file) }
     if try directory.usesExistingEtcd && !isOnKafka { own[.existingEtcd] = ByteBuffer() }
-    if try directory.beganUnstamped { own[.unstamped] = ByteBuffer() }
     var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
     if !node.isWitness { contents += try sharedFiles() }
     return contents.map { JoinResponse.File($0, $1) }

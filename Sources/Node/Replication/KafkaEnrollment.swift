@@ -27,7 +27,6 @@ package struct KafkaEnrollment: Sendable {
 
   private let configuration: NodeConfiguration
   private let current, unfinished: ClusterDirectory
-  private let marker: KafkaEngineMarker
   private let files = LocalFileSystem()
   private let time = SystemTime()
 
@@ -37,8 +36,7 @@ package struct KafkaEnrollment: Sendable {
     (current, unfinished) = (
       ClusterDirectory(in: configuration.dataPath), ClusterDirectory(unfinishedIn: configuration.dataPath)
     )
-    marker = KafkaEngineMarker(data: configuration.dataPath)
-    guard configuration.isOnKafka, try !current.isOnKafka || marker.exists else { return nil }
+    guard configuration.isOnKafka, try !current.isOnKafka else { return nil }
   }
 
   /// Returns false if a signal has asked the process to stop. It blocks the main thread, as `ClusterBootstrap.run` does.
@@ -46,40 +44,14 @@ package struct KafkaEnrollment: Sendable {
     try configuration.checkForStart()
     return try ClusterBootstrap.block {
       try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
-      let unmoved = try topicsOutsideKafka()
-      let hasEntered = try await configuration.withKafka { kafka in
+      return try await configuration.withKafka { kafka in
         try await TemporaryEventLoop.with { loop in try await repeatSteps(kafka, on: loop, report) }
       }
-      guard hasEntered else { return false }
-      if !unmoved.isEmpty {
-        try report(
-          "warning: the earlier release has not moved \(unmoved.map(\.text).joined(separator: ", ")) to Kafka; the only copy is in "
-            + "\(current.data)/aside-*, from where `varve log export` and `varve log import` bring a topic back"
-        )
-      }
-      try marker.remove()
-      return true
-    }
-  }
-
-  /// The topics in which earlier releases have kept events in Kafka.
-  private static func formerTopics() throws -> [(TopicName, TopicSettings)] {
-    let domains: [any Projection] = [
-      try ClusterDomain(), try AccessDomain(), try SyncDomain(), try VolumesDomain(),
-    ]
-    return domains.map { ($0.topic, $0.topicSettings) } + [(OperatorDecision.topic, TopicSettings())]
-  }
-
-  private func topicsOutsideKafka() throws -> [TopicName] {
-    guard try marker.exists, try !current.exists, try current.hasPartitions() else { return [] }
-    let moved = try Self.formerTopics().map(\.0)
-    return try LogDirectory(path: current.log, files: files).topics().map(\.name).filter {
-      !moved.contains($0)
     }
   }
 
   private func requireNoOwnEvents() throws {
-    guard try !current.exists, try !marker.exists, try current.hasPartitions() else { return }
+    guard try !current.exists, try current.hasPartitions() else { return }
     let log = try LogDirectory(path: current.log, files: files)
     for topic in try log.topics() {
       for id in topic.partitions where try log.partition(id, of: topic).extent().end > .zero {
@@ -121,11 +93,6 @@ package struct KafkaEnrollment: Sendable {
   {
     if try await !kafka.hasTopic(kafka.leaderTopic) {
       if try current.exists { throw Self.notMigrated(Self.otherCluster) }
-      if try marker.exists, try await !kafka.hasTopic(of: ClusterDomain().topic) {
-        throw CommandFailure(
-          .configuration, "the Kafka cluster lacks the events of this data directory",
-          hint: "\(marker.path) names the brokers and the prefix that it has used")
-      }
       try await kafka.createLeaderTopic()
     }
     return try await kafka.withLeaderTopic { follower in
@@ -189,7 +156,7 @@ package struct KafkaEnrollment: Sendable {
       cluster: installation.cluster, key: invitation,
       expires: Timestamp(nanoseconds: time.wall.nanoseconds + 600_000_000_000),
       nodes: value.roster.nodes.filter { $0.id == value.leader.node })
-    try await DataDirectory.withLock(of: current.data) { try moveFormerLogAside() }
+    try await DataDirectory.withLock(of: current.data) { try moveEmptyLogAside() }
     let request = ReplicationAPI.Joining(
       token: try token.text(), advertise: node.address.description, name: node.name,
       replace: configuration.cluster.nodeName != nil)
@@ -206,9 +173,15 @@ package struct KafkaEnrollment: Sendable {
       let value = Leadership(
         founder: Leadership.Member(replica: .zero, node: node.id), generation: ClusterFounding.randomID(),
         roster: Roster(name: configuration.files.cluster, nodes: [node]))
-      return try await transfer.found(
-        Installation(cluster: ClusterFounding.randomID(), phase: .open, leadership: value, began: time.wall),
-        adopting: try Self.formerTopics())
+      let installation = Installation(
+        cluster: ClusterFounding.randomID(), phase: .open, leadership: value, began: time.wall)
+      // The operator can still choose another prefix, since the data directory does not belong to this log yet.
+      try await transfer.requireUnused([
+        ClusterDomain().topic, AccessDomain().topic, SyncDomain().topic, VolumesDomain().topic,
+        OperatorDecision.topic,
+      ])
+      try await transfer.found(installation)
+      return installation
     }
   }
 
@@ -247,7 +220,7 @@ package struct KafkaEnrollment: Sendable {
       return try await KafkaTransfer.with(kafka) { transfer in
         guard transfer.installation == expected else { return false }
         let installation = try await commit(node, transfer)
-        try moveFormerLogAside()
+        try moveEmptyLogAside()
         try JoinFiles(current).createKeys(for: configuration)
         try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
         try unfinished.store(node, of: installation.cluster)
@@ -258,11 +231,9 @@ package struct KafkaEnrollment: Sendable {
     }
   }
 
-  /// It is empty, or is from the time before an earlier release moved to Kafka.
-  private func moveFormerLogAside() throws {
-    let tables = ReadModelStorage.directoryName
-    let names = [current.log.name, tables, tables + ReadModelStorage.formerKafkaSuffix]
-    let found = try names.filter(current.hasContent)
+  /// A command may have created a log without events before the first start.
+  private func moveEmptyLogAside() throws {
+    let found = try [current.log.name, ReadModelStorage.directoryName].filter(current.hasContent)
     if !found.isEmpty { _ = try current.moveAside(found) }
   }
 }
@@ -342,27 +313,5 @@ extension NodeConfiguration {
       if let found { return found }
     }
     return nil
-  }
-}
-
-/// The file `kafka-engine`, with which earlier releases have marked a data directory whose events are in a Kafka cluster. Its
-/// segment files are out of date. The first start of this release replaces them, and removes the file.
-struct KafkaEngineMarker: Sendable {
-  let path: FilePath
-
-  init(data: FilePath) { path = data / "kafka-engine" }
-
-  var exists: Bool { get throws { try LocalFileSystem().exists(path) } }
-
-  func remove() throws {
-    if try exists { try LocalFileSystem().removeDurably(path) }
-  }
-
-  func requireAbsent() throws {
-    guard try exists else { return }
-    throw CommandFailure(
-      .configuration,
-      "the events of this node are in a Kafka cluster, and its log in \(path.parent) is out of date",
-      hint: "set event_log.engine to kafka and start the node; \(path) names the cluster")
   }
 }

@@ -40,7 +40,6 @@ package struct KafkaMigration {
   private func run<Output: Sendable>(_ body: (KafkaLog, Installation?, EventLoop) async throws -> Output)
     async throws -> Output
   {
-    try KafkaEngineMarker(data: directory.data).requireAbsent()
     // A running node is reported before the cluster is contacted.
     try await DataDirectory.withLock(of: directory.data) {}
     return try await TemporaryEventLoop.with { loop in
@@ -186,7 +185,7 @@ package struct KafkaMigration {
 
   /// Returns true if the node is the first of a cluster afterwards, and false if it is a single node.
   package func fromKafka() async throws -> Bool {
-    guard try directory.isOnKafka || KafkaEngineMarker(data: directory.data).exists else {
+    guard try directory.isOnKafka else {
       throw CommandFailure(
         .data, "\(directory.data) is not that of a node on a Kafka cluster, so there is nothing to move",
         hint: "a new node copies the log when it is started with event_log.engine: kafka")

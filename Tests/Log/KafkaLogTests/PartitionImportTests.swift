@@ -147,16 +147,6 @@ import Testing
     #expect(ranges(reader) == [0..<2] && reader.foreignRecords == 1)
   }
 
-  @Test func recordsOfAnEarlierReleaseKeepTheirOffsets() throws {
-    let records = [0, 1, 3].map {
-      StoredRecord(offset: $0, timestamp: 1, record: Record(value: ByteBuffer("event")))
-    }
-    let bounds = PartitionBounds(topicID: Self.topic, end: 5, kafkaEnd: 5, sparseEnd: 5, unstampedEnd: 5)
-    let reader = try read(records, bounds)
-    #expect(ranges(reader) == [0..<2, 2..<4, 4..<5])
-    #expect(try reader.batches.dropLast().flatMap { try $0.batch.records().map(\.offset) } == [0, 1, 3])
-  }
-
   @Test func theStartDependsOnWhatKafkaStillHas() throws {
     let rows: [(end: Int64, sparseEnd: Int64, purgedEnd: Int64, isOutdated: Bool, start: String)] = [
       (21, 0, 0, false, "wait"), (20, 0, 0, false, "read"), (10, 0, 0, false, "read"),

@@ -1,7 +1,6 @@
 """Nodes with `event_log.engine: kafka`. The Kafka port of another node is the cluster; a proxy gives it Apache Kafka's habits."""
 
 import asyncio
-import base64
 import contextlib
 import json
 import shutil
@@ -167,38 +166,6 @@ def test_a_cluster_moves_to_kafka_and_back(folder, kafka):
         cluster.settle()
         for node in cluster.nodes:
             wait("the policies", lambda node=node: succeed(node, "cluster", "policy", "list").stdout.count("/on-") == 2)
-
-
-def test_events_of_an_earlier_release_are_adopted(folder, kafka):
-    def message(event):
-        headers = [(header["name"], header["value"]) for header in event["headers"]]
-        return {"key": event["key"], "value": base64.b64decode(event["value_base64"]), "headers": headers}
-
-    source = Node(folder / "source")
-    for words in (["init", "home"], ["policy", "set", "/early"], ["policy", "set", "/late"]):
-        source.run("cluster", *words)
-    events = [json.loads(line) for line in source.run("log", "export", "cluster").stdout.splitlines()]
-    first, early, late = [[message(event)] for event in events if "offset" in event]
-    write_transactions(kafka.address, "lake.cluster", [(first, True), (late, False), (early, True), (late, True)])
-
-    node = node_of(kafka.address, folder, prefix="wrong.")
-    node.run("cluster", "init", "outdated")
-    node.run("log", "topic", "create", "mine")
-    node.run("log", "append", "mine", "only copy")
-    (node.data / "kafka-engine").touch()
-    assert "set event_log.engine to kafka" in command(node, "serve", code=CONFIGURATION_ERROR)
-    assert "lacks the events" in command(node, "serve", "--set=event_log.engine=kafka", code=CONFIGURATION_ERROR)
-    node.settings["event_log.kafka.topic_prefix"] = "lake."
-    start(node).run("cluster", "policy", "set", "/new")
-    assert "has not moved mine, varve.audit to Kafka" in node.process.output()
-    node.run("log", "import", "--create", input=source.run("log", "export", "mine", f"--log={node.data}/aside-1/log").stdout)
-    assert records(node, "mine") == [(0, None, "only copy")]
-    assert [offset for offset, _, _ in records(node, "cluster")][:4] == [0, 4, 6, 8]
-    other = start(node_of(kafka.address, folder, "other"))
-    for path in ("/early", "/late", "/new"):
-        wait(path, lambda path=path: path in succeed(other, "cluster", "policy", "list").stdout)
-    other.run("log", "verify")
-    other.run("replay", "--verify")
 
 
 # Nodes and topics

@@ -16,8 +16,6 @@ package struct Installation: Hashable, Sendable {
   package var leadership: Leadership
   /// The time at which the log came to the Kafka cluster.
   package let began: Timestamp
-  /// True if it began with topics whose records have no stamps.
-  package var hasUnstampedTopics = false
 
   /// The time is kept in whole seconds.
   package init(cluster: UUID, phase: Phase, leadership: Leadership, began: Timestamp) {
@@ -37,7 +35,6 @@ struct PartitionBounds: Hashable, Sendable {
   var deletedBefore: Int64 = 0
   var sparseEnd: Int64 = 0
   var purgedEnd: Int64 = 0
-  var unstampedEnd: Int64 = 0
   var endsInGap = false
 
   /// True if Kafka compacts the topic, or once did.
@@ -130,14 +127,13 @@ extension Installation {
     self.init(
       cluster: try UUID(field: message.cluster), phase: phase,
       leadership: try Leadership(encoded: message.leadership), began: began)
-    hasUnstampedTopics = message.hasUnstampedTopics
   }
 
   fileprivate func message() throws -> Varve_KafkaLog_V1_Installation {
     var message = Varve_KafkaLog_V1_Installation()
     message.phase = phase == .open ? .open : phase == .importing ? .importing : .closed
     (message.cluster, message.leadership) = (cluster.field, try leadership.encoded())
-    (message.began, message.hasUnstampedTopics) = (began.seconds, hasUnstampedTopics)
+    message.began = began.seconds
     return message
   }
 }
@@ -148,9 +144,9 @@ extension PartitionBounds {
       topicID: try UUID(field: message.topicID), first: message.first, end: message.end,
       kafkaFirst: message.kafkaFirst, kafkaEnd: message.kafkaEnd, epoch: message.epoch,
       deletedBefore: message.deletedBefore, sparseEnd: message.sparseEnd, purgedEnd: message.purgedEnd,
-      unstampedEnd: message.unstampedEnd, endsInGap: message.endsInGap)
+      endsInGap: message.endsInGap)
     guard
-      [first, end, kafkaFirst, kafkaEnd, deletedBefore, purgedEnd, unstampedEnd].allSatisfy(
+      [first, end, kafkaFirst, kafkaEnd, deletedBefore, purgedEnd].allSatisfy(
         LeaderRecord.offsets.contains), first <= end, kafkaFirst <= kafkaEnd, epoch >= 0, sparseEnd >= 0
     else { throw LeaderRecord.malformed("bounds") }
   }
@@ -159,7 +155,7 @@ extension PartitionBounds {
     var message = Varve_KafkaLog_V1_Bounds()
     (message.topicID, message.first, message.end, message.epoch) = (topicID.field, first, end, epoch)
     (message.kafkaFirst, message.kafkaEnd, message.deletedBefore) = (kafkaFirst, kafkaEnd, deletedBefore)
-    (message.sparseEnd, message.purgedEnd, message.unstampedEnd) = (sparseEnd, purgedEnd, unstampedEnd)
+    (message.sparseEnd, message.purgedEnd) = (sparseEnd, purgedEnd)
     message.endsInGap = endsInGap
     return message
   }

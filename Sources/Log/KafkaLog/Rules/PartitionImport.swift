@@ -93,16 +93,10 @@ struct PartitionImport {
   mutating func take(_ stored: StoredRecord, _ bounds: PartitionBounds) throws {
     if needsSeek || stored.offset < position { return }
     position = stored.offset + 1
-    var (record, stamp) = (
-      stored.record,
-      RecordStamp(topicID: topicID, offset: stored.offset, epoch: 0, timestamp: stored.timestamp)
-    )
-    if stored.offset >= bounds.unstampedEnd {
-      guard let found = RecordStamp(of: record) else { return foreignRecords += 1 }
-      // It belongs to a later topic of the same name.
-      guard found.topicID == topicID else { return }
-      (stamp, record) = (found, found.original(of: record))
-    }
+    guard let stamp = RecordStamp(of: stored.record) else { return foreignRecords += 1 }
+    // It belongs to a later topic of the same name.
+    guard stamp.topicID == topicID else { return }
+    var record = stamp.original(of: stored.record)
     if stamp.offset < next {
       guess = nil
       return try compare(offset: stamp.offset, epoch: stamp.epoch)

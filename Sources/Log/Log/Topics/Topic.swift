@@ -14,13 +14,6 @@ public struct Topic: Sendable {
   public func partition(forKey key: ByteBuffer) -> Partition {
     partitions[KeyPartitioning.index(of: key, partitions: partitions.count)]
   }
-
-  /// The record of the internal topic that creates a topic.
-  package static func creation(of name: TopicName, id: UUID, _ settings: TopicSettings) throws(LogError)
-    -> Record
-  {
-    try EventLogCatalogue.Change.topicSet(TopicEntry(name: name, id: id, settings: settings)).record()
-  }
 }
 
 /// Assigns keys to partitions as Kafka's default partitioner does, so that keys of bridged topics keep their

@@ -26,9 +26,6 @@ struct Varve_KafkaLog_V1_Installation: Protobuf.Message {
   /// The time at which the log came to the Kafka cluster, in seconds since 1970.
   var began: Int64 = 0
 
-  /// True if it began with topics whose records have no stamps.
-  var hasUnstampedTopics: Bool = false
-
   private var _cluster: ByteBuffer?
   private var _leadership: ByteBuffer?
 
@@ -72,7 +69,6 @@ struct Varve_KafkaLog_V1_Installation: Protobuf.Message {
     .plain(2, Varve_KafkaLog_V1_Installation.Phase.self, MemoryLayout<Self>.offset(of: \.phase)),
     .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._leadership)),
     .plain(4, .int64, MemoryLayout<Self>.offset(of: \.began)),
-    .plain(5, .bool, MemoryLayout<Self>.offset(of: \.hasUnstampedTopics)),
   ])
 }
 
@@ -121,9 +117,6 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
   /// Compaction had removed tombstones before this offset when the log came to Kafka.
   var purgedEnd: Int64 = 0
 
-  /// Records before this offset have no stamps, and the same offsets in both logs.
-  var unstampedEnd: Int64 = 0
-
   /// True if a repair has given up records between the last one and `end`.
   var endsInGap: Bool = false
 
@@ -141,7 +134,6 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
     .plain(7, .int64, MemoryLayout<Self>.offset(of: \.deletedBefore)),
     .plain(8, .int64, MemoryLayout<Self>.offset(of: \.sparseEnd)),
     .plain(9, .int64, MemoryLayout<Self>.offset(of: \.purgedEnd)),
-    .plain(10, .int64, MemoryLayout<Self>.offset(of: \.unstampedEnd)),
     .plain(11, .bool, MemoryLayout<Self>.offset(of: \.endsInGap)),
   ])
 }
