@@ -278,8 +278,6 @@ def variants(file, length):
     runs = {"": ["--long"]}
     if "mark.any_engine" in file.read_text():
         runs[" on Kafka"] = ["--long", "--engine=kafka"]
-    if file.parent.name == "files" or name_of(file) == "cluster/test_files":
-        runs[" without packs"] = ["--no-packs"]
     return runs
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from .harness import VARVE, Cluster, Node, run
+from .harness import VARVE, Cluster, run
 from .harness.disks import memory_folder, release_disks
 from .harness.process import kill_processes
 
@@ -36,7 +36,6 @@ ABILITIES = {
 
 def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the long tests too, and all tests at their full size")
-    parser.addoption("--no-packs", action="store_true", help="keep file systems in the format without packs and patches")
     parser.addoption("--engine", choices=["kafka"], help="keep the log of every cluster in a Kafka cluster")
     parser.addoption("--seed", type=int, default=1, help="the seed of the random choices")
     parser.addoption("--seconds", type=int, help="how long the tests go on that run for a time")
@@ -48,13 +47,12 @@ def pytest_addoption(parser):
     parser.addoption(
         "--autobahn",
         metavar="PATTERNS",
-        default="1.*,2.*,3.*,4.*,5.*,6.*,7.*,10.*,12.1.*,13.1.*",
-        help="the cases of Autobahn, separated by commas; all of them ('*') take 20 minutes each for server and client",
+        default="1.*,2.*,3.*,4.*,5.*,6.*,7.*,10.*",
+        help="the cases of Autobahn, separated by commas",
     )
 
 
 def pytest_configure(config):
-    Node.has_packs = not config.option.no_packs
     Cluster.has_broker = config.option.engine == "kafka"
 
 

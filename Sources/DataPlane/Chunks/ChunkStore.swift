@@ -12,7 +12,7 @@ public struct ChunkStoreConfiguration: Sendable {
   public var placement = PlacementPolicy()
   /// The most threads with which a disk reads, and the most with which it writes.
   public var threadsPerDisk = 4
-  /// False gives every new chunk a file of its own. Existing packs are still used.
+  /// Tests turn it off, so that their small chunks are stored like large ones, in files of their own.
   public var packsChunks = true
   var generation: UUID?
 

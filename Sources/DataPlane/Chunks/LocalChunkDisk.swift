@@ -31,7 +31,6 @@ final class LocalChunkDisk: ChunkDisk {
   /// False if new chunks always get files of their own.
   let packsChunks: Bool
   let minFreeBytes: UInt64
-  let conversion = LockedValue(Conversion())
   let number: DiskNumber
   private let marker: DiskMarker
   /// In a cluster a write returns only when its chunk is durable. Otherwise that takes a `sync`.

@@ -34,7 +34,6 @@ package struct FilesConfiguration: ConfigurationSection {
   package var http = ListenerConfiguration.files
   package var uploadsKept = Duration.seconds(86_400)
   package var threads = 8
-  package var packs = true
   package var mergeDelay = Duration.seconds(600)
   package var snapshots: [EntryName: SnapshotScheduleConfiguration] = [:]
   package var checkpointInterval = Duration.seconds(5)
@@ -112,10 +111,6 @@ package struct FilesConfiguration: ConfigurationSection {
       "threads", \.threads, .integer(1...256),
       "Threads that encode stripes. Each disk has up to as many for reads, and as many for writes.")
     section.key(
-      "packs", \.packs, .bool,
-      "Keep chunks of up to 64 KiB in pack files, store small overwrites as patches, and let copies share stripes. Releases without snapshots cannot read a file system on which this was ever on."
-    )
-    section.key(
       "merge_delay", \.mergeDelay, .duration(.seconds(1) ... .seconds(31_536_000)),
       "Time without a change of a file after which its patches are merged into their stripes.")
     section.sections(
@@ -188,7 +183,7 @@ package struct FilesConfiguration: ConfigurationSection {
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
     service.recordsAccessTimes = recordsAccessTimes
-    (service.usesNewFormat, service.mergeDelay) = (packs, mergeDelay)
+    service.mergeDelay = mergeDelay
     service.snapshotSchedules = snapshots.sorted { $0.key.text < $1.key.text }.map {
       SnapshotSchedule(name: $0.key.text, every: $0.value.interval, keep: $0.value.keep)
     }

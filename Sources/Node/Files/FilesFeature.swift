@@ -195,7 +195,7 @@ package struct FilesFeature: NodeFeature {
     settings.placement.allowsDegraded = configuration.allowsFewerDisks
     settings.placement.parityChunksMinimum = configuration.parityChunksMinimum
     settings.placement.awaitsNodes = configuration.awaitsNodes
-    (settings.threadsPerDisk, settings.packsChunks) = (configuration.threads, configuration.packs)
+    settings.threadsPerDisk = configuration.threads
     settings.monitoring.checkInterval = configuration.diskCheckInterval
     settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
     return try ChunkStore(settings, pool: pool, time: scope.time, log: scope.logger)

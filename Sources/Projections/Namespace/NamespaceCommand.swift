@@ -40,8 +40,6 @@ public enum NamespaceCommand: Hashable, Sendable {
   case recordSync(SyncRecord)
   case recordScrub(ScrubCursor)
   case recordLockHolder(UUID, isPresent: Bool)
-  /// Changes nothing if the format is that high already.
-  case raiseFormat(to: Int)
   /// The caller has made the chunks of all earlier events durable.
   case createSnapshot(String, schedule: String = "", openInodes: Set<InodeNumber> = [])
   case deleteSnapshot(String)
@@ -52,7 +50,7 @@ public enum NamespaceCommand: Hashable, Sendable {
   var subject: InodeNumber {
     switch self {
     case .createRoot, .removeDeleted, .expireNames, .numberDisk, .skipNumbers, .recordSync, .recordScrub,
-      .recordLockHolder, .moveStripe, .raiseFormat, .createSnapshot, .deleteSnapshot, .pruneSnapshots:
+      .recordLockHolder, .moveStripe, .createSnapshot, .deleteSnapshot, .pruneSnapshots:
       .root
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
       .removeDirectory(_, let directory, _), .restore(_, _, let directory, _, _):

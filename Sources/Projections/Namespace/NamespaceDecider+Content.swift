@@ -246,13 +246,4 @@ extension NamespaceDecider {
     event.beganMs = cursor.began
     return accepted(.scrubbed(event), key: EventKey.disks)
   }
-
-  func raiseFormat(to format: Int) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    if try await read({ queries throws(DatabaseError) in try await queries.format() }) >= format {
-      return .accepted([], reply: Reply())
-    }
-    var event = Varve_Files_V1_FormatRaised()
-    event.format = UInt32(format)
-    return accepted(.formatRaised(event), key: EventKey.disks)
-  }
 }

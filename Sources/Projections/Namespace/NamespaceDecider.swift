@@ -50,7 +50,6 @@ struct NamespaceDecider {
     case .recordSync(let record): recordSync(record)
     case .recordScrub(let cursor): recordScrub(cursor)
     case .recordLockHolder(let client, let isPresent): recordLockHolder(client, isPresent)
-    case .raiseFormat(let format): try await raiseFormat(to: format)
     case .createSnapshot(let name, let schedule, let open):
       try await createSnapshot(name, schedule: schedule, openInodes: open)
     case .deleteSnapshot(let name): try await deleteSnapshot(name)

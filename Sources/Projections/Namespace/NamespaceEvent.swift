@@ -23,7 +23,6 @@ public enum NamespaceEvent: DomainEvent {
   case chunksSynced(Varve_Files_V1_ChunksSynced)
   case scrubbed(Varve_Files_V1_Scrubbed)
   case lockHolderChanged(Varve_Files_V1_LockHolderChanged)
-  case formatRaised(Varve_Files_V1_FormatRaised)
   case snapshotCreated(Varve_Files_V1_SnapshotCreated)
   case snapshotDeleted(Varve_Files_V1_SnapshotDeleted)
   case snapshotsPruned(Varve_Files_V1_SnapshotsPruned)
@@ -49,7 +48,6 @@ public enum NamespaceEvent: DomainEvent {
     .init(Varve_Files_V1_ChunksSynced.self) { NamespaceEvent.chunksSynced($0) },
     .init(Varve_Files_V1_Scrubbed.self) { NamespaceEvent.scrubbed($0) },
     .init(Varve_Files_V1_LockHolderChanged.self) { NamespaceEvent.lockHolderChanged($0) },
-    .init(Varve_Files_V1_FormatRaised.self) { NamespaceEvent.formatRaised($0) },
     .init(Varve_Files_V1_SnapshotCreated.self) { NamespaceEvent.snapshotCreated($0) },
     .init(Varve_Files_V1_SnapshotDeleted.self) { NamespaceEvent.snapshotDeleted($0) },
     .init(Varve_Files_V1_SnapshotsPruned.self) { NamespaceEvent.snapshotsPruned($0) })
@@ -75,7 +73,6 @@ public enum NamespaceEvent: DomainEvent {
     case .chunksSynced(let message): message
     case .scrubbed(let message): message
     case .lockHolderChanged(let message): message
-    case .formatRaised(let message): message
     case .snapshotCreated(let message): message
     case .snapshotDeleted(let message): message
     case .snapshotsPruned(let message): message

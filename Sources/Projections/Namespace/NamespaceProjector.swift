@@ -9,9 +9,7 @@ extension NamespaceDomain {
   public func apply(
     _ event: NamespaceEvent, at position: EventPosition, to tables: TableWriter
   ) throws(DatabaseError) {
-    let time = event.time
-    let projector = NamespaceProjector(
-      tables: tables, nanoseconds: time ?? position.time * 1_000_000, hasOwnTime: time != nil)
+    let projector = NamespaceProjector(tables: tables, nanoseconds: event.time ?? position.time * 1_000_000)
     switch event {
     case .created(let event): try projector.create(event)
     case .attributesSet(let event): try projector.setAttributes(event)
@@ -52,8 +50,6 @@ extension NamespaceDomain {
       try tables.write(
         "UPDATE file_system SET scrub_inode = ?1, scrub_stripe = ?2, scrub_began_ms = ?3 WHERE single = 1",
         InodeNumber(event.inode), Int64(clamping: event.stripe), event.beganMs)
-    case .formatRaised(let event):
-      try tables.write("UPDATE file_system SET format = ?1 WHERE single = 1", event.format)
     case .snapshotCreated(let event): try projector.createSnapshot(event, at: position.offset)
     case .snapshotDeleted(let event): try projector.deleteSnapshot(event.number)
     case .snapshotsPruned(let event): for inode in event.inodes { try projector.prune(InodeNumber(inode)) }
@@ -77,7 +73,7 @@ extension NamespaceEvent {
     case .attributesSet(let event): return [event.inode]
     case .written(let event): return [event.inode]
     case .accessed, .stripesMoved, .namesExpired, .numbersSkipped, .chunksSynced, .scrubbed,
-      .lockHolderChanged, .diskNumbered, .formatRaised, .snapshotCreated, .snapshotDeleted, .snapshotsPruned:
+      .lockHolderChanged, .diskNumbered, .snapshotCreated, .snapshotDeleted, .snapshotsPruned:
       return []
     case .linked(let event): return [event.inode, event.directory]
     case .unlinked(let event): return [event.inode, event.directory]
@@ -109,9 +105,6 @@ struct NamespaceProjector {
   let tables: TableWriter
   /// The time of the event.
   let nanoseconds: Int64
-  /// False for the events that were written before the table `deleted_names` existed. They must leave the rows in it that its
-  /// migration derives from `deleted_files`.
-  let hasOwnTime: Bool
 
   func create(_ event: Varve_Files_V1_InodeCreated) throws(DatabaseError) {
     let isDirectory = event.kind == .directory
@@ -189,7 +182,7 @@ struct NamespaceProjector {
     for stripe in event.stripes { try put(FileStripe(stored: stripe), of: inode) }
   }
 
-  /// The first events of this type did not list the stripes that they replaced.
+  /// The row exists if the log has lost the event that removed it.
   private func put(_ stripe: FileStripe, of inode: InodeNumber) throws(DatabaseError) {
     try tables.write(
       """
@@ -307,16 +300,13 @@ struct NamespaceProjector {
   ) throws(DatabaseError) {
     try countLinks(isDirectory ? -2 : -1, of: inode)
     if isDirectory { try countSubdirectories(-1, of: directory) }
-    if isLast || hasOwnTime {
-      try tables.write(
-        """
-        INSERT INTO deleted_names (directory, name, inode, deleted_ns, directory_modified_ns, is_restored)
-        VALUES (?1, ?2, ?3, ?4, (SELECT modified_ns FROM inodes WHERE inode = ?5), 0)
-        ON CONFLICT (directory, name, inode) DO UPDATE
-        SET deleted_ns = excluded.deleted_ns, directory_modified_ns = excluded.directory_modified_ns, is_restored = 0
-        """, InodeNumber(directory), name, InodeNumber(inode), nanoseconds,
-        hasOwnTime ? InodeNumber(directory) : nil)
-    }
+    try tables.write(
+      """
+      INSERT INTO deleted_names (directory, name, inode, deleted_ns, directory_modified_ns, is_restored)
+      VALUES (?1, ?2, ?3, ?4, (SELECT modified_ns FROM inodes WHERE inode = ?1), 0)
+      ON CONFLICT (directory, name, inode) DO UPDATE
+      SET deleted_ns = excluded.deleted_ns, directory_modified_ns = excluded.directory_modified_ns, is_restored = 0
+      """, InodeNumber(directory), name, InodeNumber(inode), nanoseconds)
     if !isLast { return }
     try tables.write(
       "INSERT INTO deleted_files (inode, directory, name, deleted_ms) VALUES (?1, ?2, ?3, ?4)",

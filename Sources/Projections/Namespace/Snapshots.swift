@@ -180,13 +180,6 @@ extension NamespaceQueries {
     ) { row throws(DatabaseError) in try FileStripe(&row) }
   }
 
-  /// The version of the format that the file system may use.
-  public func format() async throws(DatabaseError) -> Int {
-    try await tables.first("SELECT format FROM file_system WHERE single = 1") { row throws(DatabaseError) in
-      try row.take()
-    } ?? 1
-  }
-
   // MARK: The directory of snapshots
 
   /// It belongs to the owner of the root, and everyone may enter it. Each snapshot has the permissions that its root had.
@@ -229,17 +222,11 @@ extension NamespaceDecider {
     -> Decision<NamespaceDomain>
   {
     try check { () throws(FileOperationError) in try FileSnapshot.checkName(name) }
-    let (snapshots, last, isShadowed) = try await read { queries throws(DatabaseError) in
+    let (snapshots, last) = try await read { queries throws(DatabaseError) in
       let last = try await queries.tables.first("SELECT last_snapshot FROM file_system WHERE single = 1") {
         row throws(DatabaseError) in UInt64(try row.take(Int64.self))
       }
-      return (
-        try await queries.snapshots(), last ?? 0,
-        try await queries.cookie(of: FileName.snapshots, in: .root) != nil
-      )
-    }
-    if isShadowed {
-      throw refuse(.exists, "snapshots need the name /.snapshots, which a file has: rename that")
+      return (try await queries.snapshots(), last ?? 0)
     }
     if snapshots.contains(where: { $0.name == name }) { throw refuse(.exists, "the snapshot \(name) exists") }
     // A file that is still open in a deleted snapshot must not turn into one of the new snapshot.

@@ -385,7 +385,7 @@ extension NamespaceCommand {
       .write,
       .setExtendedAttribute, .removeExtendedAttribute, .restore, .createSnapshot, .deleteSnapshot:
       true
-    case .createRoot, .access, .moveStripe, .raiseFormat, .pruneSnapshots, .removeDeleted, .expireNames,
+    case .createRoot, .access, .moveStripe, .pruneSnapshots, .removeDeleted, .expireNames,
       .numberDisk,
       .skipNumbers, .recordSync, .recordScrub, .recordLockHolder:
       false

@@ -14,7 +14,7 @@ extension FileService {
     -> Bool
   {
     // A folder of its own is for a file that other programs can read from its chunks.
-    guard configuration.usesNewFormat, FolderHash.isPrefix(file.folder) else { return false }
+    guard FolderHash.isPrefix(file.folder) else { return false }
     let stripeBytes = file.withBuffer { $0.stripeBytes }
     let (index, start) = (offset / stripeBytes, Int(offset % stripeBytes))
     guard try await resolve(index, of: file, { $0.takesPatches(for: start..<start + bytes.count, of: index) })

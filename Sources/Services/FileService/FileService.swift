@@ -40,8 +40,6 @@ public final class FileService: Sendable {
     public var scrub = ScrubPolicy()
     /// The time for which a disk must have failed before its chunks are rebuilt on the others.
     public var rebuildDelay = Duration.seconds(1800)
-    /// False keeps the file system readable for releases without packs: it gets no patches, and copies share no stripes.
-    public var usesNewFormat = true
     /// The time without a change of a file after which its patches are merged.
     public var mergeDelay = Duration.seconds(600)
     public var snapshotSchedules: [SnapshotSchedule] = []
@@ -85,7 +83,6 @@ public final class FileService: Sendable {
     var activity = CommandActivity()
   }
 
-  private static let newFormat = 2
   private static let closedMaximum = 1024
   private static let commandsMaximum = 512
 
@@ -186,12 +183,6 @@ public final class FileService: Sendable {
   }
 
   func beginServing() async throws(FileOperationError) {
-    if configuration.usesNewFormat,
-      try await read({ queries throws(DatabaseError) in try await queries.format() }) < Self.newFormat
-    {
-      _ = try await submit(.raiseFormat(to: Self.newFormat))
-      try await checkpointer.syncLog()
-    }
     let end = checkpointer.end
     state.withLock { ($0.started, $0.startOffset) = (time.wall, end) }
     gracePeriod.begin(

@@ -454,8 +454,7 @@ public final class LocalFileOperations: FileOperations {
     async throws(FileOperationError) -> Int
   {
     let (original, found) = (try await beginReading(source), try writable(handle))
-    guard service.configuration.usesNewFormat, original.attributes.size >= FileSharing.bytesMinimum,
-      count > 0,
+    guard original.attributes.size >= FileSharing.bytesMinimum, count > 0,
       offset < original.attributes.size, !found.mode.contains(.append)
     else { return 0 }
     try await service.dropPrivileges(of: found.file, byRoot: found.isRoot)

@@ -95,31 +95,6 @@ import Testing
     }
   }
 
-  @Test("A power cut while files move into a pack leaves each chunk in one of them")
-  func powerCutInConversion() throws {
-    let start = try Self.disk()
-    let torn = try Self.chunk(3).slice(from: 0, count: 1000)
-    let chunks = try (0..<3).map { try Self.chunk($0) } + [torn, try Self.chunk(4, bytes: 100_000)]
-    let names = chunks.indices.map(Self.name)
-    for (name, chunk) in zip(names, chunks) {
-      try start.replace(atomically: Self.root / name.path, with: chunk)
-    }
-    for run in CrashExplorer(of: start) {
-      try run.attempt { try Self.open(run.files).adopt(names) }
-      for survivor in run.survivors() {
-        let packs = Self.open(survivor.files)
-        try packs.adopt(names)
-        #expect(
-          try names.map { try packs.read($0)?.bytes } == [chunks[0], chunks[1], chunks[2], nil, nil],
-          "\(survivor)")
-        #expect(
-          try names.map { try survivor.files.exists(Self.root / $0.path) } == [
-            false, false, false, true, true,
-          ])
-      }
-    }
-  }
-
   @Test("A flipped bit costs at most one chunk", arguments: [".pack", ".index", ".removed"], [false, true])
   func flippedBit(suffix: String, losesIndex: Bool) throws {
     let (start, chunks) = (try Self.disk(), try (0..<5).map { try Self.chunk($0, bytes: 10) })
@@ -273,9 +248,7 @@ import Testing
     #expect(try files.list(Self.root / "packs").map(\.name) == ["reserve"])
   }
 
-  @Test("A store reads, repairs and scans packed chunks, and moves earlier ones into packs") func store()
-    async throws
-  {
+  @Test("A store reads, repairs and scans packed chunks") func store() async throws {
     let files = SimulatedFileSystem()
     let coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 6000)
     func write(_ number: UInt64, to store: ChunkStore) async throws -> StoredStripe {
@@ -284,12 +257,8 @@ import Testing
         fileID: file, folder: FolderHash.prefix(for: file), index: 0, offset: 0, coding: coding)
       return try await store.write([content(6000, seed: number)], of: stripe)
     }
-    let earlier = try await StoreFixture(disks: 3, files: files) { $0.packsChunks = false }
-    var stripes = [try await write(0, to: earlier.store)]
-    #expect(try files.exists(earlier.path(0, of: stripes[0])))
-    let fixture = try await StoreFixture(disks: 3, files: files, isNew: false)
-    stripes.append(try await write(1, to: fixture.store))
-    for _ in 0..<50 { try await fixture.store.maintainPacks() }
+    let fixture = try await StoreFixture(disks: 3, files: files)
+    let stripes = [try await write(0, to: fixture.store), try await write(1, to: fixture.store)]
     #expect(try stripes.allSatisfy { try !files.exists(fixture.path(0, of: $0)) })
 
     try files.removeTree("/disks/1/packs")

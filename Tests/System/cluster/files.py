@@ -36,7 +36,6 @@ class FilesCluster(Cluster):
             "files.listen": node.api,
             "files.http.listen": node.dav,
             "files.stripe": STRIPE,
-            "files.packs": node.has_packs,
             "files.checkpoint_interval": "1s",
             "files.scrub.quick_interval": "3s",
         } | node.settings

@@ -275,7 +275,7 @@ def test_node_is_removed_only_if_no_file_depends_on_it(cluster):
     assert cluster.retrieve("/file") == content
 
     # A policy holds from the moment at which its command returns.
-    cluster.command("cluster", "policy", "set", "/", "--data-shards=1", "--parity-shards=1")
+    cluster.command("cluster", "policy", "set", "/", "--data-chunks=1", "--parity-chunks=1")
     cluster.store("/mirrored", content[:STRIPE])
     assert cluster.objects("list", "--prefix=/mirrored")[0]["chunks"] == 2
     cluster.verify()
@@ -314,7 +314,7 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
 
 @with_mounts
 def test_a_recovered_cluster_finds_a_merge_that_its_log_lacks(folder):
-    content, settings = bytearray(os.urandom(STRIPE)), {"files.packs": True, "files.merge_delay": "1h"}
+    content, settings = bytearray(os.urandom(STRIPE)), {"files.merge_delay": "1h"}
     with FilesCluster(folder, settings=settings, fails_over=True) as cluster:
         cluster.start().wait_for_disks()
         (first, *others), mount = cluster.nodes, cluster.mount("one", cluster.nodes)
@@ -508,11 +508,11 @@ def test_damage_counts_for_a_removal_and_after_a_failover_and_a_dead_node_is_reb
         wait(texts[0], lambda: all(text in cluster.command("cluster", "status") for text in texts))
 
     # Listed stripes are repaired at the interval of the checkpoints.
-    settings = {"files.packs": False, "files.checkpoint_interval": "1h", "files.rebuild_delay": "1s"}
+    settings = {"files.checkpoint_interval": "1h", "files.rebuild_delay": "1s"}
     with FilesCluster(folder, settings=settings | {"files.disk_check_interval": "1s"}, fails_over=True) as cluster:
         cluster.start().wait_for_disks()
         cluster.command("scrub", "set", "files", "--pause")
-        cluster.store("/small", os.urandom(1000))
+        cluster.store("/small", os.urandom(STRIPE))
         old, (new, third) = cluster.leader(), cluster.followers()
         chunks = [chunk for node in (old, new, third) for chunk in cluster.chunks(node)]
         for chunk in chunks[:2]:

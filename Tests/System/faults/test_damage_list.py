@@ -5,6 +5,7 @@ from random import randbytes
 import pytest
 
 from ..files.files_node import ISSUES_FOUND, FilesNode, read, write
+from ..files.packs import UNPACKED
 from ..files.test_disks import start
 from ..harness import Node
 from .test_flipped_bits import RECORD, flip, health, segment
@@ -17,8 +18,8 @@ def wait_for_health(node):
 
 
 def test_a_corrupt_chunk_is_reported_after_a_restart_and_repaired_without_an_operator(folder):
-    with FilesNode.with_disks(folder, 3, CODING | {"files.packs": False}) as node:
-        node.store("/file", randbytes(100_000))
+    with FilesNode.with_disks(folder, 3, CODING) as node:
+        node.store("/file", randbytes(UNPACKED))
         flip(node.chunks("d1")[0], 10_000)
         node.files("verify", "--deep", code=ISSUES_FOUND)
         assert "1 stripe lacks chunks" in node.files("health-check", code=ISSUES_FOUND)
@@ -31,7 +32,7 @@ def test_a_corrupt_chunk_is_reported_after_a_restart_and_repaired_without_an_ope
 
 @pytest.mark.needs("root", "fuse")
 def test_damaged_markers_packs_and_indexes_heal(folder):
-    with start(folder, 3, CODING | {"files.packs": True}) as node:
+    with start(folder, 3, CODING) as node:
         # Each run has a pack of its own.
         for number in range(3):
             write(folder / f"mnt/{number}", randbytes(60_000))

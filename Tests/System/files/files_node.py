@@ -36,8 +36,7 @@ class FilesNode(Node):
 
     def __init__(self, folder, settings=None, options=()):
         self.address = f"127.0.0.1:{free_port()}"
-        packs = {} if self.has_packs else {"files.packs": False}
-        super().__init__(folder, {"files.listen": self.address} | packs | (settings or {}), options)
+        super().__init__(folder, {"files.listen": self.address} | (settings or {}), options)
 
     @classmethod
     def with_disks(cls, folder, count, settings=None):

@@ -7,6 +7,10 @@ import os
 import struct
 from pathlib import Path
 
+# At 2+1, the chunks of a stripe of this size are too large for packs, so each chunk is a file.
+UNPACKED = 160 << 10
+LARGE_STRIPES = {"files.stripe": UNPACKED}
+
 HEADER = struct.Struct("<4s16sQIHBIqII")
 Record = collections.namedtuple("Record", "pack offset chunk")
 

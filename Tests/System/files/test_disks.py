@@ -11,7 +11,7 @@ import pytest
 
 from ..harness import PATIENCE, run, wait
 from .files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, ISSUES_FOUND, TRY_LATER, FilesNode, delete_disk, read, write
-from .packs import read_chunk, tear_chunk
+from .packs import LARGE_STRIPES, UNPACKED, read_chunk, tear_chunk
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -32,9 +32,8 @@ def start(folder, disks, settings=None):
     return FilesNode.with_disks(folder, disks, SETTINGS | (settings or {})).start()
 
 
-def fill(node):
-    """Writes files of various sizes into three directories, and returns their content by name."""
-    sizes = [5000, 1, STRIPE, 3 * STRIPE + 7] * 3
+def fill(node, sizes=(5000, 1, STRIPE, 3 * STRIPE + 7) * 3):
+    """Writes files of these sizes into three directories, and returns their content by name."""
     files = {f"d{number % 3}/f{number}": randbytes(size) for number, size in enumerate(sizes)}
     for name, content in files.items():
         write(f"{node.folder}/mnt/{name}", content)
@@ -350,25 +349,25 @@ def corrupt(path):
 
 def test_scrubbing_repairs_damage_and_finds_orphans(folder):
     """Damage that no read meets is repaired. Superseded orphans are removed, those of unknown files only by a command."""
-    settings = {"files.keep_deleted": "0s", "files.lease": "1s", "files.checkpoint_interval": "200ms", "files.packs": False}
+    settings = {"files.keep_deleted": "0s", "files.lease": "1s", "files.checkpoint_interval": "200ms"} | LARGE_STRIPES
     with start(folder, 4, settings) as node:
-        write(f"{folder}/mnt/rewritten", b"first")
-        write(f"{folder}/mnt/deleted", b"deleted")
+        write(f"{folder}/mnt/rewritten", randbytes(UNPACKED))
+        write(f"{folder}/mnt/deleted", randbytes(UNPACKED))
         orphans = {path: read(path) for path in node.chunks()}
-        write(f"{folder}/mnt/rewritten", b"second")
+        write(f"{folder}/mnt/rewritten", second := randbytes(UNPACKED))
         os.unlink(f"{folder}/mnt/deleted")
         wait("the removal of chunks", lambda: not any(map(os.path.exists, orphans)))
-        files = fill(node) | {"rewritten": b"second"}
+        files = fill(node, [UNPACKED] * 8) | {"rewritten": second}
         node.stop()
         for number, path in enumerate(node.chunks("d0")):
             (corrupt if number % 2 else os.unlink)(path)
     for path, content in orphans.items():
         os.utime(write(path, content), (1, 1))
-    with start(folder, 4, FAST_CHECKS | {"files.scrub.interval": "1s", "files.packs": False}) as node:
+    with start(folder, 4, FAST_CHECKS | {"files.scrub.interval": "1s"} | LARGE_STRIPES) as node:
         wait("the scrub", lambda: node.lines("chunks found that the log does not know"))
-        assert sum(map(os.path.exists, orphans)) == 2
+        assert sum(map(os.path.exists, orphans)) == 3
         assert "no issues" in node.files("verify")
-        assert node.files("verify", "--deep", code=None).count("OrphanedChunk") == 2
+        assert node.files("verify", "--deep", code=None).count("OrphanedChunk") == 3
         node.files("repair", "--orphans")
         finish(node, files)
 
@@ -566,8 +565,8 @@ def test_a_new_disk_overlaps_with_no_other(folder):
 
 
 def test_chunks_of_a_nested_disk_are_no_orphans(folder):
-    with start(folder, 3, {"files.packs": False}) as node:
-        write(f"{folder}/mnt/file", randbytes(2 * STRIPE))
+    with start(folder, 3, LARGE_STRIPES) as node:
+        write(f"{folder}/mnt/file", randbytes(2 * UNPACKED))
         node.stop()
         shutil.copytree(folder / "d1", folder / "d0/1000", dirs_exist_ok=True)
         nested = set((folder / "d0/1000").glob("[0-9][0-9][0-9]*/*.dat"))

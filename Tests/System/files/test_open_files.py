@@ -229,7 +229,7 @@ def test_commit_is_repeated_after_a_failure_that_left_its_event_in_the_log(folde
         wait("fsync to succeed", lambda: os.fsync(file.fileno()) is None, ignoring=(OSError,))
     node.stop()
     # A patch has two chunks.
-    assert len(node.chunks()) == 3 + 2 * node.has_packs
+    assert len(node.chunks()) == 5
     assert node.retrieve("/file") == NEW + OLD[len(NEW) :]
 
 

@@ -1,4 +1,4 @@
-"""Small chunks share pack files. The other tests of the file system use them too, unless pytest has `--no-packs`."""
+"""Small chunks share pack files."""
 
 import os
 from random import randbytes
@@ -19,23 +19,11 @@ def pack_bytes(folder):
     return sum(path.stat().st_size for path in folder.glob("d*/packs/*.pack"))
 
 
-def test_earlier_chunks_move_into_packs_while_files_change_and_deleted_ones_free_their_space(folder):
+def test_deleted_chunks_free_their_space(folder):
     settings = {"files.keep_deleted": "0s", "files.lease": "1s", "files.checkpoint_interval": "200ms"}
-    with start(folder, 3, settings | {"files.packs": False}) as node:
+    with start(folder, 3, settings) as node:
         files = {number: read(write(folder / f"mnt/{number}", randbytes(6000))) for number in range(600)}
-        node.stop()
-        assert not list(folder.glob("d*/packs"))
-
-        node.settings["files.packs"] = True
-        node.start()
-
-        def is_converted():
-            number = len(files) + 1000
-            files[number] = read(write(folder / f"mnt/{number}", randbytes(6000)))
-            assert all(read(folder / f"mnt/{number}") == files[number] for number in range(0, 600, 60))
-            return not list(folder.glob("d*/[0-9]*/*.dat"))
-
-        node.wait_until("the conversion", is_converted)
+        assert not list(folder.glob("d*/[0-9]*/*.dat"))
         # The files that are written from now on have another pack.
         node.kill()
         node.start()
@@ -53,7 +41,7 @@ def flip_header(record):
 
 
 def test_a_check_mends_the_headers_of_records_that_the_next_start_would_skip(folder):
-    with start(folder, 3, {"files.packs": True}) as node:
+    with start(folder, 3) as node:
         content = read(write(folder / "mnt/file", randbytes(6000)))
         for record in packed_chunks(folder / "d*").values():
             flip_header(record)
@@ -66,7 +54,7 @@ def test_a_check_mends_the_headers_of_records_that_the_next_start_would_skip(fol
 
 @pytest.mark.needs("loop")
 def test_a_record_that_cannot_be_mended_does_not_pass_for_repaired(folder):
-    machine = Machine(folder, {"files.packs": True})
+    machine = Machine(folder)
     with machine.node.start() as node:
         write(machine.mount / "file", randbytes(6000))
         [record] = packed_chunks(folder / "d0/chunks").values()
@@ -77,7 +65,7 @@ def test_a_record_that_cannot_be_mended_does_not_pass_for_repaired(folder):
 
 
 def test_a_flipped_bit_costs_one_chunk_and_the_packs_alone_have_the_files(folder):
-    with start(folder, 3, {"files.packs": True}) as node:
+    with start(folder, 3) as node:
         files = {str(number): read(write(folder / f"mnt/{number}", randbytes(6000))) for number in range(20)}
         node.stop()
         flip_header(list(packed_chunks(folder / "d0").values())[5])

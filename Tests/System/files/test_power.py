@@ -19,7 +19,7 @@ from ..harness.disks import LoopDisk, cut_power
 from ..mount.unsynced import UnsyncedTree
 from . import watchdog
 from .files_node import ISSUES_FOUND, FilesNode, read, write
-from .packs import packed_chunks, read_chunk, tear_chunk
+from .packs import LARGE_STRIPES, UNPACKED, packed_chunks, read_chunk, tear_chunk
 from .test_http_clients import KEYS, Client
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -333,8 +333,8 @@ def test_a_rollback_does_not_bring_back_a_name_with_the_permissions_of_another_d
 
 @pytest.mark.needs("loop")
 def test_a_chunk_with_a_damaged_inode_stops_neither_checks_nor_recovery(folder):
-    machine = Machine(folder, settings={"files.packs": False})
-    node, disk, content = machine.node.start(), machine.disks[0], randbytes(STRIPE)
+    machine = Machine(folder, settings=LARGE_STRIPES)
+    node, disk, content = machine.node.start(), machine.disks[0], randbytes(UNPACKED)
     with_fsync(machine.mount / "file", content)
     node.stop()
     (chunk,) = node.chunks("d0/chunks")
@@ -442,15 +442,15 @@ def lose_chunk(disk, chunk):
 
 
 @pytest.mark.needs("loop")
-@pytest.mark.parametrize("packs", [False, True])
-def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder, packs):
-    machine = Machine(folder, settings={"files.packs": packs})
-    node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * STRIPE)
+@pytest.mark.parametrize("stripe", [UNPACKED, STRIPE])
+def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder, stripe):
+    machine = Machine(folder, settings={"files.stripe": stripe})
+    node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * stripe)
     with_fsync(path, old)
     # The new chunks then have a pack of their own.
     node.stop()
     durable = set(node.start().chunks("d*/chunks"))
-    in_place(path, randbytes(2 * STRIPE))
+    in_place(path, randbytes(2 * stripe))
     node.kill()
     watchdog.abort_mounts(machine.mount)
     for disk in machine.disks[:2]:

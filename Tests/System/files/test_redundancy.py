@@ -199,9 +199,9 @@ def test_directories_of_one_file_system_are_counted_once(folder):
 
 
 def test_df_shows_inodes_and_a_disk_without_them_is_full(folder):
-    with start(folder, ["size=8m,nr_inodes=1060"] * 3, {"files.packs": False}) as node:
+    with start(folder, ["size=32m,nr_inodes=1060"] * 3) as node:
         offered = os.statvfs(folder / "mnt").f_favail
-        files = fill(node, 100)
+        files = fill(node, STRIPE)
         # The copies of the log take some inodes too.
         assert 0 < offered < 90 and offered / 2 < len(files) <= offered
         wait("df", lambda: os.statvfs(folder / "mnt").f_favail <= 1 and stats(node)["free_bytes"] == 0)
@@ -209,15 +209,13 @@ def test_df_shows_inodes_and_a_disk_without_them_is_full(folder):
 
 
 def test_chunks_leave_inodes_for_the_copies_of_the_log(folder):
-    # With packs the disks would run out of bytes first.
-    settings = {"files.disk_check_interval": "1h", "files.packs": False}
-    with start(folder, ["size=16m,nr_inodes=1300"] * 3, settings) as node:
+    with start(folder, ["size=64m,nr_inodes=1300"] * 3, {"files.disk_check_interval": "1h"}) as node:
         # Many segments of the log, which no check of the disks counts.
         for _ in range(40):
             os.setxattr(folder / "mnt", "user.filler", randbytes(15_000))
         # Otherwise a fast machine fills the disks before a checkpoint copies them.
         run(["sync", folder / "mnt"])
-        fill(node, 100)
+        fill(node, STRIPE)
         assert min(os.statvfs(folder / f"d{number}").f_favail for number in range(3)) > 0
         node.verify_and_stop()
 
@@ -361,22 +359,16 @@ def test_a_file_is_not_emptied_while_too_few_disks_are_online_to_write_it(folder
 
 def test_deleted_files_do_not_give_way_to_an_upload_that_cannot_fit(folder):
     address = f"127.0.0.1:{free_port()}"
-    # A copy that shared its stripes would fit.
-    with start(folder, ["size=4m"] * 3, {"files.http.listen": address, "files.packs": False}) as node:
+    with start(folder, ["size=4m"] * 3, {"files.http.listen": address}) as node:
         files, large = store(node, 1), bytes(12 * MIB)
         os.unlink(folder / "mnt/f0")
-        os.truncate(write(folder / "mnt/sparse", b""), len(large))
-        curl = ["curl", "-s", "-o", os.devnull, "-w", "%{http_code}", "-u", f"local:{node.key('local')}", f"{address}/sparse"]
+        curl = ["curl", "-s", "-o", os.devnull, "-w", "%{http_code}", "-u", f"local:{node.key('local')}", f"{address}/large"]
         for request in (
             ["-T", node.source(large), "--expect100-timeout", "60"],
-            ["-X", "COPY", "-H", "Destination: /copy"],
             ["-X", "POST", "-H", "Tus-Resumable: 1.0.0", "-H", f"Upload-Length: {len(large)}"],
         ):
             assert run(curl + request).stdout == "507"
             assert "/f0" in node.files("restore")
-        write(folder / "mnt/tree/kept", b"kept")
-        assert run([*curl, "-X", "COPY", "-H", "Destination: /tree"]).stdout == "507"
-        assert node.retrieve("/tree/kept") == b"kept"
         node.store("/large", large, code=TRY_LATER)
         node.files("restore", "/f0")
         assert unreadable(node, files) == []

@@ -22,7 +22,7 @@ from .test_users import remote_mount
 pytestmark = pytest.mark.needs("root", "fuse")
 
 # A node removes nothing during its first lease.
-AT_ONCE = {"files.keep_deleted": "0s", "files.lease": "1s", "files.checkpoint_interval": "200ms", "files.packs": True}
+AT_ONCE = {"files.keep_deleted": "0s", "files.lease": "1s", "files.checkpoint_interval": "200ms"}
 LISTING = ["find", ".", "-printf", r"%p %y %m %U:%G %T@ %l\n", "-type", "f", "-printf", r"%p %n %s\n"]
 
 

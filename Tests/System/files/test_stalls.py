@@ -12,6 +12,7 @@ from ..harness import PATIENCE
 from ..harness.disks import LoopDisk
 from ..harness.web import get
 from .files_node import ISSUES_FOUND, FilesNode, read, write
+from .packs import LARGE_STRIPES, UNPACKED
 from .test_disks import FAST_CHECKS, SETTINGS, STRIPE, compare, fill, finish, is_clean, start, states
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -111,8 +112,8 @@ def hanging(paths):
 
 
 def test_a_disk_whose_reads_hang_is_read_around_also_at_the_start(folder):
-    node = start(folder, 3, FAST_CHECKS | {"files.packs": False})
-    files = fill(node)
+    node = start(folder, 3, FAST_CHECKS | LARGE_STRIPES)
+    files = fill(node, [UNPACKED] * 12)
     with hanging(node.chunks("d1")):
         completes("reads", lambda: compare(node, files))
         completes("further reads", lambda: compare(node, files))

@@ -24,9 +24,6 @@ class Node:
     between starts. As a context, it kills the process at the end.
     """
 
-    # `pytest --no-packs` clears it, for the nodes that store files.
-    has_packs = True
-
     def __init__(self, folder, settings=None, options=(), program=VARVE):
         self.folder = Path(folder).absolute()
         self.folder.mkdir(parents=True, exist_ok=True)

@@ -144,35 +144,4 @@ extension ChunkPacks {
       if !error.isOutOfSpace { throw error }
     }
   }
-
-  // MARK: Chunks in files of their own
-
-  /// Moves those of the files into a pack that are small and intact. One that is being written is not intact.
-  func adopt(_ names: [ChunkFileName]) throws(FileError) {
-    try withWriter { _ throws(FileError) in
-      var (chunks, paths) = ([PackedChunk](), [FilePath]())
-      for name in names {
-        let path = root / name.path
-        guard let packed = PackedName(name),
-          let status = try unlessUnreadable({ () throws(FileError) in try files.status(of: path) }),
-          status.bytes <= Pack.chunkBytesMaximum,
-          let bytes = try unlessUnreadable({ () throws(FileError) in
-            try files.contents(of: path, bytesMaximum: Pack.chunkBytesMaximum)
-          }),
-          case let chunk = PackedChunk(name: packed, bytes: bytes, modified: status.modified), chunk.isIntact
-        else { continue }
-        if let (_, pack, entry) = state.withLock({ $0.table.find(packed) }),
-          try read(entry, of: pack, in: files.open(directory / pack.fileName, .read)).isIntact
-        {
-          // A crash has come between the copy and the removal.
-          try sync(pack)
-        } else {
-          chunks.append(chunk)
-        }
-        paths.append(path)
-      }
-      if !chunks.isEmpty { try append(chunks, syncs: true).close() }
-      for path in paths { try remove(file: path) }
-    }
-  }
 }

@@ -4,18 +4,9 @@ import Observability
 import Runtime
 
 extension LocalChunkDisk {
-  /// The progress of moving small chunks from files of their own into packs. It begins again with every start.
-  struct Conversion {
-    var nextDirectory = 1
-    var names: ArraySlice<ChunkFileName> = []
-  }
-
   /// The steps of one round. A disk that others wait for takes only the first few.
   private static let stepsMaximum = 1024
   private static let busyStepsMaximum = 64
-  /// The top directories of one round. Most have nothing to convert.
-  private static let listingsMaximum = 100
-  private static let conversionBatch = 64
 
   /// Runs one round of the background work on the packs of some disks. Call it about every second, from one task.
   static func maintainPacks(of disks: [LocalChunkDisk]) async throws(ChunkError) {
@@ -34,29 +25,12 @@ extension LocalChunkDisk {
   }
 
   private func maintainPacks() async throws(ChunkError) {
-    var listings = 0
     for step in 0..<Self.stepsMaximum {
       if Task.isCancelled || device == nil || isBusy && step >= Self.busyStepsMaximum { return }
-      let (directory, names) = conversion.withLock {
-        ($0.nextDirectory, Array($0.names.prefix(Self.conversionBatch)))
-      }
-      if packs.needsMaintenance {
-        try await whileInPlace(.change) { [self] () throws(FileError) in
-          try packs.maintain(isShortOfSpace: try isShortOfSpace())
-        }
-      } else if !names.isEmpty {
-        // After an error these stay files until the next start.
-        conversion.withLock { $0.names = $0.names.dropFirst(names.count) }
-        try await whileInPlace(.change) { [self] () throws(FileError) in try packs.adopt(names) }
-      } else if packsChunks && directory <= FolderHash.topDirectories && listings < Self.listingsMaximum {
-        listings += 1
-        conversion.withLock { $0.nextDirectory += 1 }
-        try await whileInPlace(.read) { [self] () throws(FileError) in
-          let found = try files.chunkNames(in: FolderHash.directoryName(directory), root).names
-          conversion.withLock { $0.names = found[...] }
-        }
-      } else {
-        return
+      guard packs.needsMaintenance else { return }
+      try await run(.change) { [self] _ throws(FileError) in
+        // If another disk is mounted at the path, the next check reports that.
+        if isInPlace { try packs.maintain(isShortOfSpace: try isShortOfSpace()) }
       }
     }
   }
@@ -79,12 +53,5 @@ extension LocalChunkDisk {
       // The chunks are removed even so.
       log.warning("reclaiming space failed", ["disk": .string(name), "cause": .error(error)])
     }
-  }
-
-  /// Skips the work if another disk is mounted at the path, which the next check reports.
-  private func whileInPlace(
-    _ lane: DiskQueue.Schedule.Lane, _ body: @escaping @Sendable () throws(FileError) -> Void
-  ) async throws(ChunkError) {
-    try await run(lane) { [self] _ throws(FileError) in if isInPlace { try body() } }
   }
 }

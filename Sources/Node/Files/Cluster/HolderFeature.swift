@@ -76,7 +76,7 @@ struct HolderFeature: Feature {
     return try await scope.loops.pool.perform {
       try ChunkHolder(
         disks, epochFile: ClusterDirectory(in: scope.data).chunkEpoch,
-        threadsPerDisk: configuration.threads, packsChunks: configuration.packs,
+        threadsPerDisk: configuration.threads,
         pool: scope.loops.pool, time: scope.time, log: scope.logger
       ) { try await places.checkPlace(of: $0) }
     }

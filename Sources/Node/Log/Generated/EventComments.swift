@@ -170,7 +170,7 @@ enum EventComments {
     varve.files.v1.ContentWritten.modified_ns When the content was written, in nanoseconds since 1970.
     varve.files.v1.ContentWritten.mode The permission bits, if writing has cleared some.
     varve.files.v1.ContentWritten.replaced The former versions of `stripes`, and the former size: for the case that a power failure tears the new chunks.
-    varve.files.v1.ContentWritten.former The rest of what the event has changed. Without it the event cannot be undone: it is from an earlier release, or has removed too many stripes to list them.
+    varve.files.v1.ContentWritten.former The rest of what the event has changed. An event that has removed too many stripes to list them lacks it, and cannot be undone.
     varve.files.v1.ContentWritten.is_rollback The event undoes torn writes, so its stripes may have lower versions than those that they replace.
     varve.files.v1.ContentWritten.unpatched Stripes that were written or removed, and have lost all their former patches by that.
     varve.files.v1.ContentWritten.is_merge Patches were merged into their stripe. The content, the times and the generation of the file are the same.
@@ -205,8 +205,6 @@ enum EventComments {
     varve.files.v1.DiskNumbered.disk_id 16 bytes: the disk's id in the cluster.
     varve.files.v1.LockHolderChanged A client on another machine has begun to use locks, or has gone. After a restart the node waits for such clients to reclaim their locks before it grants others.
     varve.files.v1.LockHolderChanged.client 16 bytes.
-    varve.files.v1.FormatRaised The file system may use a newer format from now on. A release that does not know this event stops at it, and so cannot misread that.
-    varve.files.v1.FormatRaised.format 2: packs, patches, and copies that share stripes.
     varve.files.v1.SnapshotCreated The state of the file system after all earlier events is kept. Their chunks are durable.
     varve.files.v1.SnapshotCreated.number Never used again.
     varve.files.v1.SnapshotCreated.schedule The schedule that has created it; empty if a user has.

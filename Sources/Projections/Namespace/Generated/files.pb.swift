@@ -301,8 +301,7 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
 
   public var formerSize: UInt64 = 0
 
-  /// The rest of what the event has changed. Without it the event cannot be undone: it is from an earlier release, or has removed
-  /// too many stripes to list them.
+  /// The rest of what the event has changed. An event that has removed too many stripes to list them lacks it, and cannot be undone.
   public var former: Varve_Files_V1_FormerContent {
     get { self._former ?? Varve_Files_V1_FormerContent() }
     set { self._former = newValue }
@@ -812,20 +811,6 @@ public struct Varve_Files_V1_LockHolderChanged: Protobuf.Message {
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.LockHolderChanged", [
     .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._client)),
     .plain(2, .bool, MemoryLayout<Self>.offset(of: \.isPresent)),
-  ])
-}
-
-/// The file system may use a newer format from now on. A release that does not know this event stops at it, and so cannot misread that.
-public struct Varve_Files_V1_FormatRaised: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  /// 2: packs, patches, and copies that share stripes.
-  public var format: UInt32 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.FormatRaised", [
-    .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.format)),
   ])
 }
 
