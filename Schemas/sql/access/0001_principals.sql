@@ -1,8 +1,10 @@
--- The principals that were added and not revoked. Rights: 0 none, 1 read, 2 append, 3 manage, 4 node.
+-- The principals that were added and not revoked. Rights: 0 none, 1 read, 2 append, 3 manage, 4 node, 5 observe.
 -- Lists are JSON arrays. uid, gid and gids count only if files_right is not 0.
+-- vouched_topics: those of `topics` that may open reserved topics, as a JSON array.
+-- projections: the rights on projections, as a JSON object: {"orders": "tables"}.
 CREATE TABLE principals (
   name TEXT NOT NULL,
-  log_right INTEGER NOT NULL CHECK (log_right BETWEEN 0 AND 4),
+  log_right INTEGER NOT NULL CHECK (log_right BETWEEN 0 AND 5),
   topics TEXT NOT NULL,
   consumer_groups TEXT NOT NULL,
   transactional_ids TEXT NOT NULL,
@@ -16,5 +18,7 @@ CREATE TABLE principals (
   salt BLOB NOT NULL,
   added_by TEXT NOT NULL,
   added_ms INTEGER NOT NULL,
+  vouched_topics TEXT NOT NULL DEFAULT '[]',
+  projections TEXT NOT NULL DEFAULT '{}',
   PRIMARY KEY (name)
 ) STRICT, WITHOUT ROWID;

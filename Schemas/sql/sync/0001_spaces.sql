@@ -1,5 +1,6 @@
 -- Every space. root_public_key: null in a user's own space. rewrap_epoch: null unless keys are being wrapped anew.
 -- home_server: null unless another server has the space, and this one only knows of it.
+-- renewed_cursor: where the changes of the space began again after the log was restored from an older copy; 0: never.
 CREATE TABLE spaces (
   space_id BLOB NOT NULL,
   client_id TEXT NOT NULL,
@@ -11,6 +12,7 @@ CREATE TABLE spaces (
   members INTEGER NOT NULL,
   home_server TEXT,
   created_ms INTEGER NOT NULL,
+  renewed_cursor INTEGER NOT NULL DEFAULT 0,
   PRIMARY KEY (space_id)
 ) STRICT, WITHOUT ROWID;
 

@@ -93,7 +93,7 @@ extension AccessDomain {
       let lists = [event.topics, event.groups, event.transactionalIds, event.vouchedTopics].map {
         JSONValue.array($0.map { .string($0) }).text()
       }
-      let (files, observes) = (event.files, event.right.permission == .observe)
+      let files = event.files
       var projections = JSONObject()
       for grant in event.projections { projections[grant.name] = .string(grant.right) }
       // A name is used again only after its revocation, even if a repair has lost that.
@@ -103,13 +103,13 @@ extension AccessDomain {
         INSERT INTO principals (name, log_right, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids,
           certificate, subject, digest, salt, added_by, added_ms, vouched_topics)
         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16)
-        """, event.name, observes ? 0 : event.right.number, lists[0], lists[1], lists[2], files.right.number,
+        """, event.name, event.right.number, lists[0], lists[1], lists[2], files.right.number,
         files.uid,
         files.gid, JSONValue.array(files.gids.map { .integer($0) }).text(), event.certificate, event.subject,
         event.digest, event.salt, event.actor, position.time, lists[3])
       try tables.write(
-        "UPDATE principals SET projections = ?2, observes = ?3 WHERE name = ?1", event.name,
-        JSONValue.object(projections).text(), observes ? 1 : 0)
+        "UPDATE principals SET projections = ?2 WHERE name = ?1", event.name,
+        JSONValue.object(projections).text())
     case .revoked(let event): try tables.write("DELETE FROM principals WHERE name = ?1", event.name)
     }
   }
@@ -136,7 +136,7 @@ public struct StoredPrincipal: Equatable, Sendable {
 
 extension StoredPrincipal {
   private static let columns = [
-    "name", "log_right", "observes", "topics", "consumer_groups", "transactional_ids", "files_right", "uid",
+    "name", "log_right", "topics", "consumer_groups", "transactional_ids", "files_right", "uid",
     "gid", "gids", "certificate", "subject", "digest", "salt", "added_by", "added_ms", "vouched_topics",
     "projections",
   ]
@@ -157,8 +157,8 @@ extension StoredPrincipal {
 
   private static func read(_ values: [SQLValue]) throws(DatabaseError) -> StoredPrincipal {
     var row = SQLRow(values, of: "principals")
-    let (name, right, observes): (String, Int, Int) = (try row.take(), try row.take(), try row.take())
-    var principal = Principal(observes == 1 ? .observe : Varve_Access_V1_Right.permissions[right], name: name)
+    let (name, right): (String, Int) = (try row.take(), try row.take())
+    var principal = Principal(Varve_Access_V1_Right.permissions[right], name: name)
     principal.source = .log
     principal.topics = try list(row.take(), \.string)
     principal.groups = try list(row.take(), \.string)
@@ -175,8 +175,7 @@ extension StoredPrincipal {
     let (salt, addedBy, addedAt): (ByteBuffer, String, Int64) = (
       try row.take(), try row.take(), try row.take()
     )
-    // The events of earlier releases vouch for nothing, but the owner has always been able to grant everything.
-    let vouched = try list(row.take(), \.string) ?? (addedBy == Grantor.ownerName ? principal.topics : nil)
+    let vouched = try list(row.take(), \.string)
     let projections: String = try row.take()
     guard let grants = (try? JSONValue(parsing: projections))?.object else {
       throw .inconsistent(reason: "the column projections of the table principals is malformed")

@@ -11,11 +11,13 @@ enum AccessMigrations {
     Migration(
       1, "principals",
       #"""
-        -- The principals that were added and not revoked. Rights: 0 none, 1 read, 2 append, 3 manage, 4 node.
+        -- The principals that were added and not revoked. Rights: 0 none, 1 read, 2 append, 3 manage, 4 node, 5 observe.
         -- Lists are JSON arrays. uid, gid and gids count only if files_right is not 0.
+        -- vouched_topics: those of `topics` that may open reserved topics, as a JSON array.
+        -- projections: the rights on projections, as a JSON object: {"orders": "tables"}.
         CREATE TABLE principals (
           name TEXT NOT NULL,
-          log_right INTEGER NOT NULL CHECK (log_right BETWEEN 0 AND 4),
+          log_right INTEGER NOT NULL CHECK (log_right BETWEEN 0 AND 5),
           topics TEXT NOT NULL,
           consumer_groups TEXT NOT NULL,
           transactional_ids TEXT NOT NULL,
@@ -29,26 +31,10 @@ enum AccessMigrations {
           salt BLOB NOT NULL,
           added_by TEXT NOT NULL,
           added_ms INTEGER NOT NULL,
+          vouched_topics TEXT NOT NULL DEFAULT '[]',
+          projections TEXT NOT NULL DEFAULT '{}',
           PRIMARY KEY (name)
         ) STRICT, WITHOUT ROWID;
-        """#),
-    Migration(
-      2, "vouched_topics",
-      #"""
-        -- Those of `topics` that may open reserved topics, as a JSON array.
-        ALTER TABLE principals ADD COLUMN vouched_topics TEXT NOT NULL DEFAULT '[]';
-        """#),
-    Migration(
-      3, "projections",
-      #"""
-        -- The rights on projections, as a JSON object: {"orders": "tables"}.
-        ALTER TABLE principals ADD COLUMN projections TEXT NOT NULL DEFAULT '{}';
-        """#),
-    Migration(
-      4, "observers",
-      #"""
-        -- 1 for the right observe, for which the check of log_right has no number. log_right is then 0.
-        ALTER TABLE principals ADD COLUMN observes INTEGER NOT NULL DEFAULT 0;
         """#),
   ]
 }

@@ -13,6 +13,7 @@ enum NamespaceMigrations {
       #"""
         -- One row. next_number: that of the next inode, and of the next name in any directory. inodes: how many there are.
         -- synced_offset: of the last event ChunksSynced. scrub_...: of the last event Scrubbed.
+        -- last_snapshot: the number of the last snapshot that was created, even if it is deleted.
         CREATE TABLE file_system (
           single INTEGER NOT NULL CHECK (single = 1),
           next_number INTEGER NOT NULL,
@@ -21,6 +22,8 @@ enum NamespaceMigrations {
           scrub_inode INTEGER NOT NULL,
           scrub_stripe INTEGER NOT NULL,
           scrub_began_ms INTEGER NOT NULL,
+          last_snapshot INTEGER NOT NULL DEFAULT 0,
+          snapshots_changed_ns INTEGER NOT NULL DEFAULT 0,
           PRIMARY KEY (single)
         ) STRICT, WITHOUT ROWID;
 
@@ -29,6 +32,9 @@ enum NamespaceMigrations {
 
         -- kind: 1 file, 2 directory, 3 symbolic link, 4 pipe, 5 socket, 6 character device, 7 block device.
         -- Inodes without links are deleted files, which are kept for a while.
+        -- access_acl, default_acl: the values of the extended attributes system.posix_acl_access and system.posix_acl_default, or NULL.
+        -- has_capabilities: 1 if extended_attributes has security.capability, which each write has to remove.
+        -- since: last_snapshot when the row was written. All snapshots with higher numbers have the row.
         CREATE TABLE inodes (
           inode INTEGER NOT NULL,
           file_id BLOB NOT NULL,
@@ -48,6 +54,10 @@ enum NamespaceMigrations {
           target BLOB NOT NULL,
           folder TEXT NOT NULL,
           stripe_bytes INTEGER NOT NULL,
+          access_acl BLOB,
+          default_acl BLOB,
+          has_capabilities INTEGER NOT NULL DEFAULT 0,
+          since INTEGER NOT NULL DEFAULT 0,
           PRIMARY KEY (inode)
         ) STRICT, WITHOUT ROWID;
 
@@ -57,6 +67,7 @@ enum NamespaceMigrations {
           name BLOB NOT NULL,
           inode INTEGER NOT NULL,
           cookie INTEGER NOT NULL,
+          since INTEGER NOT NULL DEFAULT 0,
           PRIMARY KEY (directory, name)
         ) STRICT, WITHOUT ROWID;
 
@@ -67,10 +78,13 @@ enum NamespaceMigrations {
           inode INTEGER NOT NULL,
           name BLOB NOT NULL,
           value BLOB NOT NULL,
+          since INTEGER NOT NULL DEFAULT 0,
           PRIMARY KEY (inode, name)
         ) STRICT, WITHOUT ROWID;
 
         -- disks: the numbers of the chunks' disks, in the order of the chunks, separated by commas; 0 is a lost chunk.
+        -- policy_data_chunks: the data chunks that the policy of a stripe has, if the disks allowed only fewer when it was written. Otherwise 0.
+        -- origin, origin_folder: the file_id and folder of the file that has written the chunks of a shared stripe; NULL for a file's own stripes.
         CREATE TABLE stripes (
           inode INTEGER NOT NULL,
           stripe INTEGER NOT NULL,
@@ -82,6 +96,10 @@ enum NamespaceMigrations {
           checksum INTEGER NOT NULL,
           disks TEXT NOT NULL,
           format INTEGER NOT NULL,
+          policy_data_chunks INTEGER NOT NULL DEFAULT 0,
+          since INTEGER NOT NULL DEFAULT 0,
+          origin BLOB,
+          origin_folder TEXT,
           PRIMARY KEY (inode, stripe)
         ) STRICT, WITHOUT ROWID;
 
@@ -104,19 +122,10 @@ enum NamespaceMigrations {
           client BLOB NOT NULL,
           PRIMARY KEY (client)
         ) STRICT, WITHOUT ROWID;
-        """#),
-    Migration(
-      2, "narrow_stripes",
-      #"""
-        -- The data chunks that the policy of a stripe has, if the disks allowed only fewer when it was written. Otherwise 0.
-        ALTER TABLE stripes ADD COLUMN policy_data_chunks INTEGER NOT NULL DEFAULT 0;
-        """#),
-    Migration(
-      3, "deleted_names",
-      #"""
+
         -- Names that were removed and have not expired, also those of files that have other names. A row stays when its name is
         -- restored, so that a restoration that is run again finds the same deletion.
-        -- directory_modified_ns: the directory's time before the removal; NULL for events without time_ns.
+        -- directory_modified_ns: the directory's time before the removal.
         CREATE TABLE deleted_names (
           directory INTEGER NOT NULL,
           name BLOB NOT NULL,
@@ -129,36 +138,12 @@ enum NamespaceMigrations {
 
         CREATE INDEX deleted_names_by_time ON deleted_names (deleted_ns);
 
-        -- Events without time_ns leave a row for each row of deleted_files, and no others.
-        INSERT INTO deleted_names (directory, name, inode, deleted_ns, is_restored)
-        SELECT directory, name, inode, deleted_ms * 1000000, 0 FROM deleted_files;
-
         -- Directories from which names have expired, with the newest of these deletions.
         CREATE TABLE expired_names (
           directory INTEGER NOT NULL,
           deleted_ns INTEGER NOT NULL,
           PRIMARY KEY (directory)
         ) STRICT, WITHOUT ROWID;
-        """#),
-    Migration(
-      4, "access_control_lists",
-      #"""
-        -- access_acl, default_acl: the values of the extended attributes system.posix_acl_access and system.posix_acl_default, or NULL.
-        -- has_capabilities: 1 if extended_attributes has security.capability, which each write has to remove.
-        ALTER TABLE inodes ADD COLUMN access_acl BLOB;
-        ALTER TABLE inodes ADD COLUMN default_acl BLOB;
-        ALTER TABLE inodes ADD COLUMN has_capabilities INTEGER NOT NULL DEFAULT 0;
-
-        UPDATE inodes SET has_capabilities = 1
-        WHERE inode IN (SELECT inode FROM extended_attributes WHERE name = x'73656375726974792e6361706162696c697479');
-        """#),
-    Migration(
-      5, "snapshots",
-      #"""
-        -- format: of the last event FormatRaised. last_snapshot: the number of the last snapshot that was created, even if it is deleted.
-        ALTER TABLE file_system ADD COLUMN format INTEGER NOT NULL DEFAULT 1;
-        ALTER TABLE file_system ADD COLUMN last_snapshot INTEGER NOT NULL DEFAULT 0;
-        ALTER TABLE file_system ADD COLUMN snapshots_changed_ns INTEGER NOT NULL DEFAULT 0;
 
         -- slot: the upper bits of the inode numbers under which clients see its files. log_offset: that of its event.
         CREATE TABLE snapshots (
@@ -172,16 +157,6 @@ enum NamespaceMigrations {
         ) STRICT, WITHOUT ROWID;
 
         CREATE UNIQUE INDEX snapshots_by_slot ON snapshots (slot);
-
-        -- since: last_snapshot when the row was written. All snapshots with higher numbers have the row.
-        ALTER TABLE inodes ADD COLUMN since INTEGER NOT NULL DEFAULT 0;
-        ALTER TABLE entries ADD COLUMN since INTEGER NOT NULL DEFAULT 0;
-        ALTER TABLE extended_attributes ADD COLUMN since INTEGER NOT NULL DEFAULT 0;
-        ALTER TABLE stripes ADD COLUMN since INTEGER NOT NULL DEFAULT 0;
-
-        -- The file_id and folder of the file that has written the chunks of a shared stripe; NULL for a file's own stripes.
-        ALTER TABLE stripes ADD COLUMN origin BLOB;
-        ALTER TABLE stripes ADD COLUMN origin_folder TEXT;
 
         CREATE INDEX stripes_by_origin ON stripes (origin, stripe) WHERE origin IS NOT NULL;
 

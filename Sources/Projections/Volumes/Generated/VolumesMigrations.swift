@@ -13,6 +13,7 @@ enum VolumesMigrations {
       #"""
         -- Which server has which volume, as of the last event about it. A volume that is gone from a server has no row there.
         -- seals: a bit for each reason, by the numbers of SealReason; 0: it takes writes.
+        -- faults: how many faults the last scrub found in a volume; -1: nobody has looked since it came.
         CREATE TABLE volumes (
           server TEXT NOT NULL,
           volume_id INTEGER NOT NULL,
@@ -32,12 +33,10 @@ enum VolumesMigrations {
           source TEXT NOT NULL,
           came_ms INTEGER NOT NULL,
           changed_ms INTEGER NOT NULL,
+          faults INTEGER NOT NULL DEFAULT -1,
           PRIMARY KEY (server, volume_id)
         ) STRICT, WITHOUT ROWID;
-        """#),
-    Migration(
-      2, "shards",
-      #"""
+
         -- Which server has which shards of erasure-coded volumes, as of the last event about them. Where none is left there is no row.
         -- mounted, unmounted: a bit for each shard, by its number.
         CREATE TABLE shards (
@@ -56,12 +55,6 @@ enum VolumesMigrations {
           changed_ms INTEGER NOT NULL,
           PRIMARY KEY (server, volume_id, directory)
         ) STRICT, WITHOUT ROWID;
-        """#),
-    Migration(
-      3, "scrubs",
-      #"""
-        -- How many faults the last scrub found in a volume; -1: nobody has looked since it came.
-        ALTER TABLE volumes ADD COLUMN faults INTEGER NOT NULL DEFAULT -1;
         """#),
   ]
 
