@@ -8,7 +8,7 @@ import Runtime
 extension Logger {
   /// Warns if every user of the machine can read something in a directory of stored data.
   ///
-  /// New files are private, but those of other programs and earlier versions may not be. The directory is not
+  /// New files are private, but those of other programs may not be. The directory is not
   /// changed, because it may be a mount point with other content, or be read by a backup under another user.
   func warnIfExposed(_ directory: FilePath, in files: any FileSystem = LocalFileSystem()) {
     do {

@@ -9,7 +9,7 @@ enum FileTransfer {
   case grpc(FilesOptions.Client)
   case operations(NodeSession)
 
-  func attributes(of file: String) async throws -> (size: UInt64, mode: UInt32?) {
+  func attributes(of file: String) async throws -> (size: UInt64, mode: UInt32) {
     var request = Wormfs_GetAttrRequest()
     request.ref = try Wormfs_Ref(naming: file)
     switch self {

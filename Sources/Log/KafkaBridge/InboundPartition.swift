@@ -37,19 +37,9 @@ struct InboundPartition: Sendable {
     self.partition = partition
     self.offsets = offsets
     var position = position
-    position.producer =
-      position.producer.flatMap { Self.keeps($0, in: partition) ? $0 : nil } ?? Self.newProducer()
+    position.producer = position.producer ?? Self.newProducer()
     batches = InboundBatches(
       key, localID: clusters.localID, sourceID: clusters.remoteID, from: position)
-  }
-
-  /// False for the producer of an earlier version, whose ID clients can use too, unless its sequence has to recognize records that were
-  /// appended after the position.
-  private static func keeps(_ producer: ProducerSequence, in partition: Partition) -> Bool {
-    ReservedNames.producerIDs.contains(producer.id)
-      || partition.producers.contains {
-        $0.producerID == producer.id && ($0.lastSequence &+ 1) & .max != producer.sequence
-      }
   }
 
   private static func newProducer() -> ProducerSequence {

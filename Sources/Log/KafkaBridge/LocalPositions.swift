@@ -45,9 +45,8 @@ struct LocalPositions: Sendable {
     var latest = stored
     var subscription = try await partition.subscribe(from: .offset(start))
     while let batch = try await subscription.nextIfAny() {
-      // Any client can send the header, but not with a reserved ID. Earlier versions have stored IDs that are not reserved.
-      let producer = batch.header.producerID
-      guard ReservedNames.producerIDs.contains(producer) || producer == latest?.producer?.id,
+      // Any client can send the header, but not with a reserved ID.
+      guard ReservedNames.producerIDs.contains(batch.header.producerID),
         let last = try batch.records(of: partition.id).last
       else { continue }
       let header = last.record.headers.last { $0.key.hasSameBytes(as: BridgeNames.position) }?.value

@@ -192,8 +192,8 @@ package final class ConsoleGate: AdminConsole {
     if let name = grant.principal {
       entry = try await principal(named: name)
       guard let entry, await key().fingerprint(of: entry.principal) == grant.fingerprint else { return nil }
-      let issuedAtMs = grant.issuedAtMs ?? session.startedAt * 1000
-      guard issuedAtMs >= withdrawnTokens.validSinceMs(entry.principal) else { return nil }
+      guard let issuedAtMs = grant.issuedAtMs, issuedAtMs >= withdrawnTokens.validSinceMs(entry.principal)
+      else { return nil }
     }
     let active = ActiveSession(session: session, store: sessions, principal: entry)
     if let right = grant.right {

@@ -22,7 +22,7 @@ package struct SessionGrant: Codable, Equatable, Sendable {
   var principal: String?
   /// Changes with the token or the permission of that principal.
   var fingerprint: String?
-  /// When that principal gave the grant. Earlier releases leave it out.
+  /// When that principal gave the grant.
   var issuedAtMs: Int64?
 
   static let local = SessionGrant(method: .local, actor: OperationRight.owner.rawValue, right: .node)

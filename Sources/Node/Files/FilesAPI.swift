@@ -50,8 +50,8 @@ package enum FilesAPI {
 
   package struct FileSize: Codable, Sendable {
     package let size: UInt64
-    /// The permissions. Older nodes do not send them.
-    package let mode: UInt32?
+    /// The permissions.
+    package let mode: UInt32
   }
 
   package struct NewFile: Codable, Sendable {

@@ -82,8 +82,8 @@ package enum ConsumerOperations {
     package let summary: Summary
     package let members: [GroupMember]
     package let positions: [Position]
-    /// Of the selected positions. Earlier releases leave it out.
-    let etag: String?
+    /// Of the selected positions.
+    let etag: String
   }
 
   package static let describe = NodeOperation(

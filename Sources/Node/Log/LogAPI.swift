@@ -79,8 +79,8 @@ package enum LogAPI {
     package let settings: JSONValue
     package let partitions: [Partition]
     package let consumers: [Consumer]
-    /// Of the settings. Earlier releases leave it out.
-    let etag: String?
+    /// Of the settings.
+    let etag: String
 
     init(_ state: TopicState, _ consumers: [Consumer]) {
       let summary = Topic(state.topic)

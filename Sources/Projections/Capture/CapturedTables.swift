@@ -238,15 +238,6 @@ public struct CapturedTables: Sendable {
     return event
   }
 
-  /// The other tables whose mirrors have a name that a store may take for that of this table's mirror. Only logs of earlier versions
-  /// have such names.
-  public func tables(sharingMirrorWith name: Name) -> [Name] {
-    guard let mirror = tables[name]?.mirror, !mirror.isEmpty else { return [] }
-    let identity = MirrorLayout.identity(ofTable: mirror)
-    return tables.filter { $0.key != name && MirrorLayout.identity(ofTable: $0.value.mirror) == identity }
-      .keys.sorted()
-  }
-
   /// Counts events that the caller has appended itself.
   public mutating func advance(to next: LogOffset) { self.next = next }
 }

@@ -137,7 +137,7 @@ public struct NamespaceQueries {
     var files: [FileAttributes] = []
     for (name, number) in entries {
       guard let file = try await inode(number)?.attributes else { continue }
-      // Earlier versions let users give that name to a directory, or to a link to another user's file.
+      // These files get deleted, so the name alone is not trusted.
       if name == FileName.upload(of: file.fileID) && file.kind == .file && file.links == 1 {
         files.append(file)
       }

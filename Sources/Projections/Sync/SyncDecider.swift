@@ -26,9 +26,6 @@ struct SyncDecider {
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
     if let space = try await queries.space(id) {
       guard adoptsOrphan, space.isOrphaned else { return .refused(.spaceExists(id)) }
-    } else if !adoptsOrphan, try await queries.remains(of: id).cursor > 0 {
-      // In tables that an earlier release has built, an orphaned space has entries but no row.
-      return .refused(.spaceExists(id))
     }
     var event = Varve_Sync_V1_SpaceCreated()
     event.spaceID = id.uuid.bytes

@@ -43,7 +43,7 @@ struct DiskLabel: Sendable {
   {
     guard let retirement = retired.map(\.updated).max(), root != FilePath(disk.path) else { return true }
     if let label = try await read(on: root) { return label.record == disk.id }
-    // There is no label on a disk that was away or read-only at the time, nor from earlier releases.
+    // There is no label on a disk that was away or read-only at the time.
     if let emptyAt = try await DiskMarker.read(on: root)?.emptyAt, emptyAt > retirement {
       return true
     }

@@ -43,7 +43,7 @@ extension CaptureSession {
       } else if let known, wasExcluded.contains(known.table) {
         requestSnapshot(of: name)
       } else if known?.keepsRows(with: table.columns.map { Varve_Canal_V1_Column($0) }) == true {
-        // The configuration, or an earlier version of this program, may have given the mirror another layout.
+        // The configuration may have given the mirror another layout.
         try describe(table)
       }
     }
@@ -206,10 +206,6 @@ extension CaptureSession {
         name, columns: columns, indexes: indexes, mirror: configuration.mirror(name))
     else { return known?.table ?? 0 }
     let hasRows = known.map { !$0.mirror.isEmpty && $0.mirrorFailure.isEmpty } ?? false
-    if let known, !known.mirrorFailure.isEmpty {
-      // The failed mirror is dropped, and with it one that has its name.
-      for other in captured.tables(sharingMirrorWith: name) { requestSnapshot(of: other) }
-    }
     if hasRows && event.mirror.isEmpty {
       logger.warning("mirror dropped", ["table": .describing(name), "cause": "canal.mirror is false"])
     }
@@ -279,8 +275,7 @@ extension Varve_Canal_V1_Column {
 }
 
 extension Varve_Canal_V1_TableDescribed {
-  /// True if the rows are the same with these columns. Another length alone changes none, and older logs have descriptions without
-  /// lengths.
+  /// True if the rows are the same with these columns. Another length alone changes no row.
   fileprivate func keepsRows(with others: [Varve_Canal_V1_Column]) -> Bool {
     columns.elementsEqual(others) { column, other in
       var column = column

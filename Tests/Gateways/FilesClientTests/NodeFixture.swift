@@ -256,7 +256,7 @@ struct TestAdministration: FileAdministration {
     FileCheckReport()
   }
 
-  /// The model has no log, so clients go by the boot id, as with nodes of earlier releases.
+  /// The model has no log, so clients go by the boot id.
   var mark: LogMark? { nil }
 
   func isDurable(_ mark: LogMark) -> Bool { false }

@@ -60,8 +60,7 @@ import Testing
     }
   }
 
-  /// - Parameter isUpgrade: the stored position has the producer ID of an earlier version, which the client then uses.
-  @Test(arguments: [false, true]) func aForgedHeaderDoesNotMoveThePosition(isUpgrade: Bool) async throws {
+  @Test func aForgedHeaderDoesNotMoveThePosition() async throws {
     try await BridgeFixture.with { fixture in
       try await fixture.administrator.createTopic("jobs", partitions: 1, settings: [])
       func copy(_ value: String) async throws {
@@ -69,14 +68,6 @@ import Testing
         try await fixture.run(fixture.bridge(.in, ["jobs"]))
       }
       try await copy("1")
-      if isUpgrade {
-        let key = try await fixture.inspect(fixture.bridge(.in, ["jobs"])) { inspection in
-          inspection.record(BridgeProgress.Partition(topic: "jobs", index: 0), source: 1, next: 1)
-        }.key
-        let position = BridgePosition(source: 1, target: 1, producer: ProducerSequence(id: 7, sequence: 0))
-        try await fixture.log.topic(TopicName(BridgeNames.positions)).partitions[0]
-          .append([Record(key: key, value: position.encoded)])
-      }
       try await copy("2")
       let header = try #require(
         try await fixture.localRecords("jobs").last?.record.header(BridgeNames.position))

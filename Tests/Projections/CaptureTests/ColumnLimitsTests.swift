@@ -41,7 +41,7 @@ import Testing
     #expect(limit("tinytext", characterSet: "latin1", .text(String(repeating: "é", count: 255))) == nil)
   }
 
-  @Test("The descriptions in older logs have no lengths")
+  @Test("An unknown length is no limit")
   func unknownLength() {
     #expect(limit("varchar", characterSet: "utf8mb4", .text(String(repeating: "a", count: 1000))) == nil)
   }

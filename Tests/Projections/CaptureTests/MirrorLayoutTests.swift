@@ -65,7 +65,7 @@ import Testing
     #expect(try describe("Good", [Self.column("other")], in: &captured).mirror == "Good_2")
   }
 
-  @Test(arguments: [false, true]) func namesOfAnEarlierVersionStayUnlessTheMirrorHasFailed(_ hasFailed: Bool)
+  @Test(arguments: [false, true]) func namesStayUnlessTheMirrorHasFailed(_ hasFailed: Bool)
     throws
   {
     var old = Varve_Canal_V1_TableDescribed()

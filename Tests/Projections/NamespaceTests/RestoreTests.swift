@@ -158,50 +158,6 @@ import Testing
       #expect(try await tree.read { queries throws(DatabaseError) in try await queries.inodeCount() } == 4)
     }
   }
-
-  @Test("Events without a time leave the deleted names that the migration derives") func earlierEvents()
-    async throws
-  {
-    var events: [NamespaceEvent] = []
-    for inode in 1...5 as ClosedRange<UInt64> {
-      var created = Varve_Files_V1_InodeCreated()
-      (created.inode, created.directory, created.name) = (inode, inode == 1 ? 0 : 1, ByteBuffer("\(inode)"))
-      (created.kind, created.fileID) = (
-        inode == 1 ? .directory : .file, ByteBuffer(String(repeating: "\(inode)", count: 16))
-      )
-      var unlinked = Varve_Files_V1_Unlinked()
-      (unlinked.inode, unlinked.directory, unlinked.name, unlinked.isLast) = (
-        inode, 1, created.name, inode != 5
-      )
-      events += inode == 1 ? [.created(created)] : [.created(created), .unlinked(unlinked)]
-    }
-    var (restored, removed) = (Varve_Files_V1_Restored(), Varve_Files_V1_InodesRemoved())
-    (restored.inode, restored.directory, restored.name, restored.cookie) = (2, 1, ByteBuffer("back"), 6)
-    removed.inodes = [3]
-    let (domain, folder) = (try NamespaceDomain(), try TemporaryFolder())
-    let all = events + [.restored(restored), .removed(removed)]
-    let rows = try await withLoops { group in
-      let store = try await Store.openSQLite(folder.path("files.sqlite"), on: group.next())
-      try await store.loop.run {
-        try await store.migrate([domain.schema])
-        try await store.write { tables throws(DatabaseError) in
-          for event in all {
-            try domain.apply(event, at: EventPosition(partition: 0, offset: 0, time: 7), to: tables.writer)
-          }
-        }
-      }
-      let rows = try await store.read { tables throws(DatabaseError) in
-        try await tables.rows(
-          "SELECT inode, deleted_ns, coalesce(directory_modified_ns, -1), is_restored FROM deleted_names"
-        ) { row throws(DatabaseError) -> [Int] in
-          [try row.take(), try row.take(), try row.take(), try row.take()]
-        }
-      }
-      try await store.close()
-      return rows
-    }
-    #expect(rows == [[4, 7_000_000, -1, 0]])
-  }
 }
 
 extension NamespaceFixture {

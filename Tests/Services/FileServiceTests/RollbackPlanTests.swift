@@ -280,7 +280,8 @@ private struct RandomHistory {
     Case("one stripe has only its new version", [.write("f", [0, 1])], torn: [1, 2, 4], ["f": [3, 2]]),
     Case("a kept write cannot be read", [.write("f", [2]), .keep(from: 0)], torn: [3], ["f": [1, 2, 3]]),
     Case(
-      "an event of an earlier release", [.unlisted, .write("f", [0, 1, 2])], torn: [4, 5], ["f": [3, 2]]),
+      "an event that lists no former content", [.unlisted, .write("f", [0, 1, 2])], torn: [4, 5],
+      ["f": [3, 2]]),
   ]
 
   private static let names: [Case] = [

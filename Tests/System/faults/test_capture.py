@@ -41,12 +41,9 @@ class Shop:
         self.server, self.postgres, self.marker = server, postgres, 0
         server.sql("DROP DATABASE IF EXISTS shop", "CREATE DATABASE shop CHARACTER SET utf8mb4")
         self.sql("CREATE TABLE good (id int PRIMARY KEY)")
-        self.grpc = f"127.0.0.1:{free_port()}"
         settings = {
             "canal.mysql.user": "varve",
             "canal.debezium_prefix": "dbz",
-            "grpc.listen": self.grpc,
-            "access.anonymous": "node",
         }
         if postgres:
             self.schema = f"s{free_port()}"
@@ -90,9 +87,6 @@ class Shop:
 
     def command(self, *arguments, **options):
         return self.node.run(*arguments, *self.node.arguments(), **options)
-
-    def remote(self, *arguments, **options):
-        return self.node.run(*arguments, "--node", self.grpc, **options)
 
     def failures(self):
         status = json.loads(self.command("canal", "status", "--json").stdout)
@@ -454,7 +448,7 @@ def test_a_binlog_that_was_reset_is_not_taken_for_the_old_one(shop, seconds, cau
     shop.sql(*(f"INSERT INTO good VALUES ({-number})" for number in range(1, 5)))
     shop.node.start()
     shop.node.wait_for_lines("capturing changes failed", cause=cause)
-    shop.remote("canal", "snapshot", "--yes")
+    shop.node.run("canal", "snapshot", "--yes")
     shop.expect("SELECT count(*) FROM good", "6")
 
 
@@ -472,11 +466,11 @@ def test_a_row_that_is_too_large_fails_alone(shop):
     shop.node.start_streaming()
     shop.sql("INSERT INTO large VALUES (1, repeat('x', 70000000)), (2, 'x')")
     shop.expect_failure("shop.large", "source", "more than")
-    shop.remote("canal", "snapshot", "shop.large")
+    shop.node.run("canal", "snapshot", "shop.large")
     shop.node.wait_until("the snapshot", lambda: len(shop.node.lines("reading tables")) == 2)
     shop.expect_failure("shop.large", "source", "more than")
     shop.sql("DELETE FROM large WHERE id = 1")
-    shop.remote("canal", "snapshot", "shop.large")
+    shop.node.run("canal", "snapshot", "shop.large")
     shop.expect("SELECT id FROM large", "2")
     shop.expect_recovery()
 
@@ -504,7 +498,7 @@ def test_a_row_that_postgres_refuses_fails_alone_until_its_table_is_read_again(s
     shop.node.start()
     shop.expect_failure("shop.pages", "mirror", "index row")
     shop.sql("DELETE FROM pages WHERE length(url) > 9")
-    shop.remote("canal", "snapshot", "shop.pages")
+    shop.node.run("canal", "snapshot", "shop.pages")
     shop.expect("SELECT url FROM pages ORDER BY url", "after\nbefore")
     shop.expect_recovery()
     shop.verify()
@@ -513,14 +507,14 @@ def test_a_row_that_postgres_refuses_fails_alone_until_its_table_is_read_again(s
 def test_a_debezium_topic_that_refuses_messages_fails_alone_and_loses_none(shop):
     shop.sql("CREATE TABLE notes (id int PRIMARY KEY, note text)")
     shop.node.start_streaming()
-    shop.remote("log", "topic", "create", "dbz.shop.notes", "--record-bytes-maximum", "2KiB")
+    shop.node.run("log", "topic", "create", "dbz.shop.notes", "--record-bytes-maximum", "2KiB")
     for number, length in enumerate([1, 5000, 2]):
         shop.sql(f"INSERT INTO notes VALUES ({number}, repeat('x', {length}))")
     shop.expect_failure("shop.notes", "debezium", "dbz.shop.notes")
     shop.node.kill()
     shop.node.start()
     shop.expect_failure("shop.notes", "debezium", "dbz.shop.notes")
-    shop.remote("log", "topic", "alter", "dbz.shop.notes", "--record-bytes-maximum", "1MiB")
+    shop.node.run("log", "topic", "alter", "dbz.shop.notes", "--record-bytes-maximum", "1MiB")
     shop.expect_recovery()
     shop.catch_up()
     assert [len(row["note"]) for row in shop.messages("dbz.shop.notes")] == [1, 5000, 2]
@@ -537,7 +531,7 @@ def test_debezium_topics_miss_no_change_after_canal_is_restored_from_an_older_co
     shop.catch_up()
     # The events of a snapshot are not captured again, so that new changes get their offsets.
     shop.sql("INSERT INTO good VALUES " + ", ".join(f"({-number})" for number in range(1, 50)))
-    shop.remote("canal", "snapshot", "shop.good")
+    shop.node.run("canal", "snapshot", "shop.good")
     node.wait_until("the snapshot", lambda: shop.messages("dbz.shop.good").count({"id": -1}) == 2)
     shop.catch_up()
     node.stop()
@@ -580,7 +574,7 @@ def test_imported_tables_are_dropped_only_with_the_operators_word(shop):
     node.start_streaming()
     node.wait_for_lines("table dropped", table="bangumi.chii_subjects")
     shop.catch_up()
-    assert "shop.good" in shop.remote("canal", "snapshot", code=64).stderr
+    assert "shop.good" in shop.node.run("canal", "snapshot", code=64).stderr
 
 
 @pytest.mark.parametrize("setting", [{"retention_age": "7d"}, {"retention_bytes": "1GiB"}, {"cleanup": "compact"}], ids=str)
@@ -593,7 +587,7 @@ def test_settings_that_lose_events_of_a_domain_are_not_stored(folder, setting):
     node.start().stop()
     alter = ["log", "topic", "alter", "cluster", f"--{key.replace('_', '-')}", value]
     assert "keeps all events" in node.run(*alter, code=64).stderr
-    # A log that is not named as a node's accepts the setting, as earlier versions did.
+    # A log that is not named as a node's accepts the setting.
     node.run(*alter, "--log", node.data / "log")
     node.start()
     assert node.lines("stored settings removed", topic="cluster", settings=key)

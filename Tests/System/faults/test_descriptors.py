@@ -211,7 +211,6 @@ def test_stored_files_are_private_and_exposed_ones_are_reported(folder):
             assert not node.start().lines("directory readable by all users")
             node.stop()
 
-            # Earlier versions created them so.
             for path in (folder / "d0").iterdir():
                 path.chmod(0o755)
             [warning] = node.start().lines("directory readable by all users")

@@ -53,7 +53,7 @@ def test_a_revocation_holds_while_its_tables_are_on_a_full_disk(folder):
 
 
 def give_foreign_events(node, write):
-    """Fills the topic `cluster` with what a Kafka client writes to `jobs`, as earlier releases let it do directly."""
+    """Fills the topic `cluster` with what a Kafka client writes to `jobs`."""
     address = f"127.0.0.1:{free_port()}"
     with Node(node.folder, {"kafka.listen": address, "access.anonymous": "manage"}) as broker:
         broker.run("log", "topic", "create", "jobs")

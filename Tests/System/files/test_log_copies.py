@@ -264,7 +264,7 @@ def test_an_outdated_copy_does_not_vouch_for_a_backup(folder, mount):
         move(folder, "backup", "data", "")
         move(folder, "away-{}", "{}", "d0")
         move(folder, "{}", "away-{}", "d1", "d2")
-        # As on disks that an earlier release has written.
+        # These disks lose their record of the end of the log.
         lose(folder, "d3/log-copy", "d4/log-copy")
         chunks = node.chunks()
         node.start()
@@ -550,7 +550,6 @@ def test_copies_follow_the_disks_and_the_policies(folder, mount):
     with start(folder, 5, {"files.disk_check_interval": "100ms"}) as node:
         write(mount / "file", b"content")
         node.stop()
-        # As in a data directory of an earlier version.
         node.remove_log_copies()
         wait_for_copies(node.start(), "d0", "d1")
         os.rename(folder / "d0", folder / "away")

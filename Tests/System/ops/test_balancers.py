@@ -219,8 +219,7 @@ def test_no_request_fails_or_is_done_twice_while_the_nodes_are_upgraded_in_turn(
     with FilesCluster(folder, 3, lambda _: all_gateways(issuer)) as cluster, ThreadPoolExecutor(8) as pool:
         for node in cluster.nodes:
             node.program = earlier.absolute() if earlier else VARVE
-            # An earlier release may lack the key.
-            node.settings |= {} if earlier else {"shutdown.drain_delay": "5s"}
+            node.settings["shutdown.drain_delay"] = "5s"
         import_catalogue(cluster.nodes[0])
         cluster.start().wait_for_disks()
         items = Items(cluster.leader(), "stock", put("a"))

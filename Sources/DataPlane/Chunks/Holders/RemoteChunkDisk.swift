@@ -41,16 +41,6 @@ final class RemoteChunkDisk: ChunkDisk {
     }
   }
 
-  /// Returns nil if the holder refuses the request, as one of an older release does with those that it does not know.
-  private func callIfKnown(_ request: ChunkRequest, _ patience: Patience = .untilStalled)
-    async throws(ChunkError) -> ChunkReply?
-  {
-    do { return try await call(request, patience) } catch {
-      guard case .holder = error else { throw error }
-      return nil
-    }
-  }
-
   // MARK: Checks
 
   func initialize() async throws(ChunkError) { _ = try await call(ChunkRequest(.initialize, on: marker)) }
@@ -138,7 +128,7 @@ final class RemoteChunkDisk: ChunkDisk {
     (request.offset, request.length) = (UInt32(clamping: range.lowerBound), UInt32(clamping: range.count))
     request.fileBytesMaximum = UInt32(clamping: range.count + ChunkHeader.bytesMaximum)
     request.dataBytes = UInt32(clamping: dataBytes)
-    return try await callIfKnown(request, .untilLate)?.content ?? ByteBuffer()
+    return try await call(request, .untilLate).content
   }
 
   /// The holder reads the chunk. Only a damaged one travels, to find out what is wrong with it.
@@ -147,7 +137,7 @@ final class RemoteChunkDisk: ChunkDisk {
   ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
     var request = ChunkRequest(.verify, on: marker, [name])
     request.fileBytesMaximum = UInt32(clamping: dataBytes)
-    if let found = try await callIfKnown(request, patience)?.response.headers.first,
+    if let found = try await call(request, patience).response.headers.first,
       case .success(let header) = try FoundChunk(found, on: number).header
     {
       return .success(header)
@@ -156,7 +146,7 @@ final class RemoteChunkDisk: ChunkDisk {
   }
 
   func dropCache(of names: [ChunkFileName]) async throws(ChunkError) {
-    _ = try await callIfKnown(ChunkRequest(.dropCache, on: marker, names))
+    _ = try await call(ChunkRequest(.dropCache, on: marker, names))
   }
 
   func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer {

@@ -276,12 +276,7 @@ extension RemoteFileSystem {
       try self.unsynced.reportIncomplete(file.inode)
       // The call has no number, so the session would execute it again too.
       try await attempt.doubts.checkNotExecuted(witness: file.inode, in: attempt.session)
-      let response: Wormfs_ShareResponse
-      do throws(CallError) { response = try await attempt.session.call(Methods.share, request) } catch {
-        // A node of an older release does not know the call.
-        guard case .failed(let cause) = error, cause.number == .notImplemented else { throw error }
-        return 0
-      }
+      let response = try await attempt.session.call(Methods.share, request)
       if response.size == 0 { return 0 }
       // The node has committed the earlier changes too. Repeating a truncation would undo the copy.
       file.drop { writes.contains($0) }

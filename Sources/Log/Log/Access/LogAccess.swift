@@ -104,7 +104,7 @@ public struct ReservedNames: Sendable {
   /// Topics with the positions of bridges, also of those that other nodes run. Appending needs `manage`, or the full name in `topics`.
   public var positionTopics: Set<String> = []
 
-  /// The IDs of the node's own producers. The range is so small that the random IDs of earlier versions are not in it.
+  /// The IDs of the node's own producers.
   public static let producerIDs: Range<Int64> = 0x7a00_0000_0000_0000..<0x7a00_0100_0000_0000
 
   public init() {}

@@ -70,7 +70,7 @@ extension EventLog {
     var settings = partition.settings
     if !expires { (settings.retentionAge, settings.retentionBytes) = (nil, nil) }
     if isComplete(partition) {
-      // Only a limit of history deletes its records. An earlier version may have stored a retention limit for it.
+      // Only a limit of history deletes its records. A command with `--log` may have stored a retention limit for it.
       if partition.extent().first == .zero { return nil }
       (settings.retentionAge, settings.retentionBytes) = (nil, nil)
     }

@@ -16,7 +16,7 @@ public struct IndexBuilder: Sendable {
   /// Bytes of batches between two entries.
   static let intervalBytes = 4096
   /// The largest distance from the base that the index files can store. Segments are rolled before it is exceeded.
-  /// Earlier versions did not do that, so later batches are tolerated and found from the last entry.
+  /// In a segment of another program, later batches are found from the last entry.
   static let relativeOffsetMaximum = Int64(Int32.max)
 
   public init(base: Int64) { self.base = base }

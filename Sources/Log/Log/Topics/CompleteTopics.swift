@@ -51,7 +51,7 @@ extension EventLog {
     }
   }
 
-  /// Takes back retention and compaction that an earlier version has stored for a complete topic.
+  /// Takes back retention and compaction that a command with `--log` has stored for a complete topic.
   public func restoreCompleteTopics() async throws(LogError) {
     for topic in topics where configuration.completeTopics.contains(topic.name.text) {
       let keys = topic.settings.obstaclesToReplay.map(\.key).filter { $0 != "partitions" }

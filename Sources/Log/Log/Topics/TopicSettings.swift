@@ -137,8 +137,7 @@ public struct TopicSettings: Hashable, Sendable {
 }
 
 extension TopicSettings {
-  /// Converts and validates the settings of an event. Settings that an older version did not write have their
-  /// defaults.
+  /// Converts and validates the settings of an event or a request. Missing settings have their defaults.
   public init(_ event: Varve_Log_V1_TopicSettings, topic: String) throws(LogError) {
     self.init()
     func number(_ value: UInt64, _ fallback: Int) -> Int { value == 0 ? fallback : Int(clamping: value) }

@@ -33,7 +33,7 @@ struct ClusterReads: Sendable {
   /// The encoding of a `ReadPart`.
   enum Part: Codable, Sendable {
     case content(ByteBuffer)
-    case stripe(inode: UInt64, location: ByteBuffer, start: UInt32, count: UInt32)
+    case stripe(location: ByteBuffer, start: UInt32, count: UInt32)
   }
 
   private static let countMaximum = 32 << 20
@@ -60,7 +60,7 @@ struct ClusterReads: Sendable {
     let parts = try await locate(request)
     do {
       let content = try await reader.content(of: parts)
-      for case .stripe(_, _, let range) in parts { directBytes.increment(by: UInt64(range.count)) }
+      for case .stripe(_, let range) in parts { directBytes.increment(by: UInt64(range.count)) }
       return content
     } catch {
       logger.debug("direct read failed", ["cause": .error(error)])
@@ -102,9 +102,9 @@ extension ClusterReads.Part {
   fileprivate init(_ part: ReadPart) throws {
     switch part {
     case .content(let content): self = .content(content)
-    case .stripe(let inode, let location, let range):
+    case .stripe(let location, let range):
       self = .stripe(
-        inode: inode.rawValue, location: try location.serializedBytes(), start: UInt32(range.lowerBound),
+        location: try location.serializedBytes(), start: UInt32(range.lowerBound),
         count: UInt32(range.count))
     }
   }
@@ -112,10 +112,8 @@ extension ClusterReads.Part {
   func decoded() throws -> ReadPart {
     switch self {
     case .content(let content): .content(content)
-    case .stripe(let inode, let location, let start, let count):
-      .stripe(
-        of: InodeNumber(inode), try StripeLocation(serializedBytes: location),
-        Int(start)..<Int(start) + Int(count))
+    case .stripe(let location, let start, let count):
+      .stripe(try StripeLocation(serializedBytes: location), Int(start)..<Int(start) + Int(count))
     }
   }
 }

@@ -271,8 +271,8 @@ extension ProjectionEngine {
     return try snapshot(of: projection.name, version: projection.version, reaching: ends)
   }
 
-  /// The offset after the last gap of each partition that has one. In a cluster, a start that the retention of an earlier
-  /// release has removed counts as a gap, since new nodes need a snapshot for that too.
+  /// The offset after the last gap of each partition that has one. In a cluster, a start that is missing without a baseline
+  /// counts as a gap, since new nodes need a snapshot for that too.
   func gapEnds(in partitions: [PartitionID]) async throws(LogError) -> [PartitionID: LogOffset] {
     guard log.segments != nil else { return [:] }
     var ends: [PartitionID: LogOffset] = [:]

@@ -10,7 +10,7 @@ import Runtime
 public enum ReadPart: Sendable {
   case content(ByteBuffer)
   /// A range of the content of a stripe, which the node reads from the holders of its chunks.
-  case stripe(of: InodeNumber, StripeLocation, Range<Int>)
+  case stripe(StripeLocation, Range<Int>)
 }
 
 extension LocalFileOperations {
@@ -31,7 +31,7 @@ extension LocalFileOperations {
         stripe.contentBytes <= DirectReader.stripeBytesMaximum,
         let location = service.chunks.locate(file.location(of: stripe))
       {
-        parts.append(.stripe(of: file.inode, location, start..<start + length))
+        parts.append(.stripe(location, start..<start + length))
       } else {
         let content = try await service.read(file, at: position, count: length)
         parts.append(.content(content))
@@ -75,8 +75,8 @@ public final class DirectReader: Sendable {
   private func content(of part: ReadPart) async throws -> ByteBuffer {
     switch part {
     case .content(let content): return content
-    case .stripe(let inode, let location, let range):
-      let content = try await load(location, of: inode)
+    case .stripe(let location, let range):
+      let content = try await load(location)
       guard range.lowerBound >= 0, range.upperBound <= content.count else {
         throw FileOperationError(.outOfRange)
       }
@@ -84,9 +84,10 @@ public final class DirectReader: Sendable {
     }
   }
 
-  private func load(_ location: StripeLocation, of inode: InodeNumber) async throws -> ByteBuffer {
-    guard let name = location.chunks.first?.request.names.first else { throw FileOperationError(.invalid) }
-    let origin = UUID(location.fileID) ?? UUID(high: 0, low: inode.rawValue)
+  private func load(_ location: StripeLocation) async throws -> ByteBuffer {
+    guard let name = location.chunks.first?.request.names.first, let origin = UUID(location.fileID) else {
+      throw FileOperationError(.invalid)
+    }
     let key = ContentCache.Key(stripe: name.stripe, version: name.version, origin: origin)
     await loading.lock(key)
     defer { loading.unlock(key) }

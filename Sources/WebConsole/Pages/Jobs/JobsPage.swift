@@ -277,7 +277,7 @@ extension NodeChoice {
     return (
       latestFirst.filter {
         !showsAll
-          || seen.insert([$0.item.requestID ?? $0.item.id, $0.item.operation, $0.item.subject]).inserted
+          || seen.insert([$0.item.requestID, $0.item.operation, $0.item.subject]).inserted
       }, missing
     )
   }

@@ -59,20 +59,6 @@ import Testing
     }
   }
 
-  @Test func aStoredGroupKeepsASpellingThatIsNotNormalized() async throws {
-    let (folder, stored, other) = (try TemporaryFolder(onDisk: true), "o\u{308}l", "u\u{308}l")
-    try await KafkaNode.with(in: folder) { node in
-      let key = OffsetCommitKey { ($0.group, $0.topic) = (stored, "t") }
-      let record = Record(key: key.encoded(version: 1), value: OffsetCommitValue().encoded(version: 3))
-      _ = try await node.log.topic(TopicName("__consumer_offsets")).partitions[0].append(record)
-    }
-    try await KafkaNode.with(in: folder) { node in
-      let request = DeleteGroupsRequest { $0.groupIDs = [stored, other] }
-      let response = try await node.connect { try await $0.call(request, 1) }
-      #expect(response.groups.map(\.errorCode) == [.none, .invalidGroupID])
-    }
-  }
-
   @Test func deletedGroupsStayDeleted() async throws {
     let folder = try TemporaryFolder(onDisk: true)
     let commit = OffsetCommitRequest {

@@ -105,7 +105,7 @@ import Testing
     }
   }
 
-  /// Earlier versions accepted a false count, and went on in the same segment.
+  /// Another program may have accepted a false count, and gone on in the same segment.
   @Test(arguments: [0, 3]) func aSegmentIsRolledAtTheLimitOfItsIndex(recordsAfter: Int) async throws {
     let files = SimulatedFileSystem()
     var settings = TopicSettings()

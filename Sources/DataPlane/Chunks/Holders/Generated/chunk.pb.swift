@@ -380,7 +380,7 @@ public struct Varve_Chunk_V1_StripeLocation: Protobuf.Message {
   /// The CRC-32 of the content.
   public var checksum: UInt32 = 0
 
-  /// The file that has written the stripe. A leader of an older release leaves it out, and has no files that share stripes.
+  /// The file that has written the stripe.
   public var fileID: String = ""
 
   public init() {}

@@ -23,8 +23,8 @@ public struct Job: Codable, Sendable {
   public let operation: String
   public let subject: String
   public let actor: String
-  /// A follower that has passed a job to the leader shows it too, with the same request ID. Earlier releases leave it out.
-  public let requestID: String?
+  /// A follower that has passed a job to the leader shows it too, with the same request ID.
+  public let requestID: String
   public fileprivate(set) var state = State.running
   public let startedAt: Timestamp
   public fileprivate(set) var endedAt: Timestamp?
@@ -71,7 +71,7 @@ public struct JobRecord: Codable, Sendable {
   let topic: String?
   /// The digest of the identity of the caller who started it.
   let starter: String
-  /// The principal whose share of the history it takes, which for a link is its maker. Nil for the owner and in earlier releases.
+  /// The principal whose share of the history it takes, which for a link is its maker. Nil for the owner.
   let account: String?
 
   /// The record as it is kept for long.

@@ -113,7 +113,7 @@ extension KafkaBroker {
   /// The error for a group that the client may not use, or that is unavailable.
   func refusal(_ group: String, _ context: CallContext) -> KafkaError? {
     if let coordinatorAbsence { return coordinatorAbsence }
-    if group.isEmpty || !group.isNormalized && !groups.has(spelling: group) { return .invalidGroupID }
+    if group.isEmpty || !group.isNormalized { return .invalidGroupID }
     return loggedDenial(.group(group), context) ?? groups.failure.map { _ in .coordinatorNotAvailable }
   }
 
@@ -125,7 +125,7 @@ extension KafkaBroker {
   /// The error for a transactional ID that the client may not use, or that is unavailable.
   func refusal(transactionalID id: String, _ context: CallContext) -> KafkaError? {
     if let coordinatorAbsence { return coordinatorAbsence }
-    if !id.isNormalized && !transactions.has(spelling: id) { return .invalidRequest }
+    if !id.isNormalized { return .invalidRequest }
     return loggedDenial(.transactionalID(id), context)
       ?? transactions.failure.map { _ in .coordinatorNotAvailable }
   }
@@ -180,17 +180,10 @@ extension KafkaBroker {
 
 extension String {
   /// True for Unicode's normalization form C. Swift takes all spellings of a text for the same key, while clients and the compaction of
-  /// the log compare bytes. So names that are keys are accepted in this one spelling, or in the one that an earlier version has stored.
+  /// the log compare bytes. So names that are keys are accepted in this one spelling.
   var isNormalized: Bool {
     var span = utf8Span
     return span.checkForNFC(quickCheck: false)
-  }
-}
-
-extension Dictionary where Key == String {
-  /// True if a key has exactly these bytes.
-  func has(spelling key: String) -> Bool {
-    index(forKey: key).map { self[$0].key.utf8.elementsEqual(key.utf8) } ?? false
   }
 }
 

@@ -14,7 +14,7 @@ struct CommittedOffsets: Sendable {
     let offset: Int64
     let leaderEpoch: Int32
     let metadata: String
-    /// Nil for offsets that an earlier version has stored.
+    /// Nil if the record lacks it, which Kafka's format allows.
     let topicID: UUID?
     /// In milliseconds since 1970.
     let committedAt: Int64

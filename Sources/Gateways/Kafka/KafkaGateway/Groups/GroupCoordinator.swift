@@ -450,10 +450,6 @@ final class GroupCoordinator: Sendable {
 
   // MARK: Descriptions
 
-  func has(spelling id: String) -> Bool {
-    state.withLock { $0.groups.has(spelling: id) || $0.consumerGroups.has(spelling: id) }
-  }
-
   func offsets(of id: String) -> [TopicPartition: CommittedOffsets.Entry] {
     state.withLock { $0.offsets.groups[id] ?? [:] }
   }

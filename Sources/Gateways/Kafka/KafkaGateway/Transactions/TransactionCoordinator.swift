@@ -514,8 +514,6 @@ final class TransactionCoordinator: Sendable {
 
   // MARK: Descriptions
 
-  func has(spelling id: String) -> Bool { producers.withLock { $0.has(spelling: id) } }
-
   /// The topics of the open transaction of a transactional id.
   func topics(of id: String) -> Set<String> {
     producer(id)?.state.withLock { Set($0.partitions.map(\.topic)) } ?? []

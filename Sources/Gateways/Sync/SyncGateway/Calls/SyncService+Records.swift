@@ -44,8 +44,7 @@ extension SyncService {
     } catch {
       throw RPCError(pushing: error, logger)
     }
-    // The replies that earlier releases have stored have no digest.
-    guard reply.pushDigest.isEmpty || reply.pushDigest == digest else {
+    guard digest == nil || reply.pushDigest == digest else {
       throw RPCError(.badRequest, "the op_id was used for a push with other changes")
     }
     return SpaceCursor(reply.cursor)
