@@ -50,6 +50,7 @@ struct NodeRun {
   func run(_ console: Console) throws {
     let configuration = started.value
     try DataDirectory.requireAccess(to: configuration.dataPath)
+    try configuration.logDirectories.requireOwnFormat()
     guard try enterCluster(console) else { return }
     guard let data = try openDataDirectory(configuration, console) else { return }
     let features = try Features(of: configuration)

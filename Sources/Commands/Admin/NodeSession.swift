@@ -205,6 +205,7 @@ final class NodeSession {
   ) {
     if case .local(let api, let node) = way { return (api, node) }
     let node = OperatedNode(try configuration ?? ownConfiguration(), on: group.loops[0], separateLog: log)
+    if log == nil { try node.configuration.logDirectories.requireOwnFormat() }
     let api = AdminAPI(for: node, logger: .disabled)
     api.open()
     way = .local(api, node)

@@ -44,7 +44,7 @@ struct BridgeRunCommand: DataCommand {
       sink: DescriptorSink.standardError(), format: .logfmt, levels: configuration.log.level)
     let logger = logs.logger("bridge")
     let bridges = try configuration.bridges(named: names.map(\.text), logger: logger)
-    let directories = LogDirectories(anyEngineIn: FilePath(configuration.data))
+    let directories = LogDirectories(data: FilePath(configuration.data))
     let states = try await WritableLog.with(directories, mayCreate: true, logger: logs.logger("log")) { log in
       try await run(bridges.map { KafkaBridge($0, log: log, logger: logger, time: SystemTime()) }, console)
     }

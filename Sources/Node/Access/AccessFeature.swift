@@ -147,7 +147,7 @@ extension NodeConfiguration {
     var rules = try access.access()
     rules.anonymous = anonymous
     guard rules.isClosed, !isInCluster,
-      try !LocalFileSystem().exists(LogDirectories(anyEngineIn: dataPath).log / topic)
+      try !LocalFileSystem().exists(LogDirectories(data: dataPath).log / topic)
     else { return }
     throw CommandFailure(
       .configuration, "\(port).listen is set, but no client has access",

@@ -68,7 +68,7 @@ package final class OperatedNode: Sendable {
   package func log(mayCreate: Bool = false) async throws -> EventLog {
     if let log = openLog.withLock({ $0 }) { return log }
     if serving == nil {
-      let directories = try configuration.logDirectories
+      let directories = configuration.logDirectories
       if !mayCreate && configuration.logPlace == .ownLog && !configuration.isOnKafka {
         try directories.requireLog()
       }

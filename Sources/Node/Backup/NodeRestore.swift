@@ -140,7 +140,7 @@ package struct NodeRestore {
     let topics = try await log.restore(domains: domains, where: isNeeded)
     for topic in topics where source.losses > 0 && domains.contains(topic.name) {
       let problem = try await TemporaryEventLoop.with { loop in
-        let directory = try LogDirectories(anyEngineIn: data).openForReading()
+        let directory = try LogDirectories(data: data).openForReading()
         return try await directory.baselineProblem(
           of: topic.name, reading: DirectoryEventSource(directory, pool: loop.pool), on: loop.pool)
       }

@@ -78,6 +78,7 @@ extension NodeConfiguration {
   /// The checks of a start that open nothing, and so can be made beside a running node.
   package func checkForStart() throws {
     try checkCombinations(inCluster: cluster.bootstrap.secret != nil)
+    try logDirectories.requireOwnFormat()
     try requireEngineOfCluster()
     _ = try defaultTopicSettings()
   }

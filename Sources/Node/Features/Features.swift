@@ -32,6 +32,7 @@ package final class Features: Sendable {
   /// Locks the data directory for a command, until `close`. Only warnings are logged.
   init(lockingForCommand configuration: NodeConfiguration, isRestoring: Bool = false) throws {
     if !isRestoring { try RestoreTarget.requireFinished(configuration.dataPath) }
+    try configuration.logDirectories.requireOwnFormat()
     try configuration.checkCombinations()
     var configuration = configuration
     configuration.log.level = LogLevels(.warning)

@@ -56,7 +56,7 @@ package struct FilesRecovery {
   /// Continues the log from its copies on the disks, before any table is open.
   package func recoverLog() async throws -> LogRecovery.Report {
     let context = features.context
-    let path = LogDirectories(anyEngineIn: try FilePath(absolute: context.data.string)).log
+    let path = LogDirectories(data: try FilePath(absolute: context.data.string)).log
     try await copies.choose(forLogAt: path, consent)
     try await copies.replaceDamagedPartitions(ofLogAt: path, consent)
     let log = try await features.running(LogFeature.self)
@@ -82,7 +82,7 @@ package struct FilesRecovery {
   static func isInterrupted(in context: NodeContext) throws -> Bool {
     try LocalFileSystem().exists(marker(in: context))
       || FileLogCopies.isReplacingPartitions(
-        in: LogDirectories(anyEngineIn: context.data).log, time: context.time)
+        in: LogDirectories(data: context.data).log, time: context.time)
   }
 
   private static func marker(in context: NodeContext) -> FilePath { context.data / "files-recovery" }

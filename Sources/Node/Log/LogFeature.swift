@@ -21,7 +21,7 @@ package struct LogFeature: NodeFeature {
   private let cluster: ClusterDirectory?
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
-    configuration = EventLog.Configuration(path: try node.logDirectories.log)
+    configuration = EventLog.Configuration(path: node.logDirectories.log)
     configuration.completeTopics = Features.completeTopics
     configuration.partitionedTopics = Features.partitionedTopics
     configuration.writerThreads = node.eventLog.writerThreads

@@ -30,7 +30,7 @@ extension NodeConfiguration {
   /// The setting that selects the place of the log, or its engine.
   var logSetting: String { isOnKafka ? "event_log.engine: kafka" : logPlace.setting }
 
-  var logDirectories: LogDirectories { get throws { try LogDirectories(data: dataPath) } }
+  package var logDirectories: LogDirectories { LogDirectories(data: dataPath) }
 
   /// Returns the log of the domains if it is outside this node. It need not be available yet.
   func connectToLog(on loop: EventLoop, logger: Logger) throws -> (any DomainLog)? {

@@ -35,6 +35,7 @@ package struct DataDirectory: ~Copyable, Sendable {
   {
     guard let path else { return try await body() }
     try RestoreTarget.requireFinished(path)
+    try LogDirectories(data: path).requireOwnFormat()
     let lock = HeldLock(try DataDirectory(LocalFileSystem(), at: path, time: SystemTime()))
     return try await withCleanup(body) { try lock.release() }
   }
@@ -57,22 +58,30 @@ package struct LogDirectories: Sendable {
   package let log: FilePath
   package let data: FilePath?
 
-  /// The log of a node. Throws if it is out of date, because an earlier release has moved its events to a Kafka cluster.
-  package init(data: FilePath) throws {
-    try KafkaEngineMarker(data: data).requireAbsent()
-    self.init(anyEngineIn: data)
-  }
-
-  /// The same for callers that do not rely on its events.
-  package init(anyEngineIn data: FilePath) {
+  /// The log of a node.
+  package init(data: FilePath) {
     log = data / DataDirectory.logDirectoryName
     self.data = data
   }
 
-  /// A log that belongs to no node.
-  package init(log: FilePath) {
+  /// A log that belongs to no node. Throws if the log has another format.
+  package init(log: FilePath) throws {
     self.log = log
     data = nil
+    try requireOwnFormat()
+  }
+
+  /// Throws if a program with another format has written the directory. Call it before anything is written, even a lock.
+  package func requireOwnFormat() throws {
+    let own = PartitionManifest.version
+    guard let found = PartitionManifest.version(ofLog: log, files: LocalFileSystem()), found != own else {
+      return
+    }
+    throw CommandFailure(
+      .data,
+      "\(data ?? log) was written by \(found < own ? "an older" : "a newer") version of Varve: it has format \(found), "
+        + "and this program reads format \(own)",
+      hint: "nothing was changed; use the program that wrote the directory, or name another directory")
   }
 
   package static let creationHint =
@@ -92,6 +101,7 @@ package struct LogDirectories: Sendable {
   {
     if let open { return LogDirectory(of: open) }
     try requireLog(hint: hint)
+    try requireOwnFormat()
     return try LogDirectory(path: log, files: LocalFileSystem())
   }
 }

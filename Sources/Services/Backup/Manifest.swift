@@ -108,7 +108,7 @@ package struct Manifest: Hashable, Sendable {
   static let bytesMaximum = 2 << 30
   /// The epochs that follow must not overflow.
   private static let epochMaximum = Int64(Int32.max / 2)
-  private static let magic = ByteBuffer("varve backup 2\n")
+  private static let magic = ByteBuffer("varve backup 3\n")
 
   package let id: BackupID
   package var source: Source
@@ -179,7 +179,7 @@ package struct Manifest: Hashable, Sendable {
     guard bytes.endsWithChecksum else { throw FormatError("its checksum is wrong") }
     var fields = Fields(rest: bytes.slice(from: 0, count: bytes.count - 4))
     guard fields.rest.count >= Self.magic.count, fields.rest.split(Self.magic.count) == Self.magic else {
-      throw FormatError("its format is unknown, and may be that of a newer release")
+      throw FormatError("its format is unknown: another version of Varve has written it")
     }
     (id, source) = (try fields.backup(), try fields.code())
     time = try fields.number(upTo: BackupID.millisecondsMaximum)

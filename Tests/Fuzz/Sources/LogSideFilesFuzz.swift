@@ -20,7 +20,9 @@ let logSideFilesFuzz = FuzzTarget(name: "log-side-files") { bytes in
     case 4: try checkSnapshot(withRightChecksum(content))
     case 5: try checkControlRecord(content)
     case 7:
+      let version = PartitionManifest.version(in: content)
       guard let manifest = PartitionManifest(parsing: content) else { return }
+      precondition(version == PartitionManifest.version)
       law(ByteBuffer(manifest.text) == content, "the manifest was written otherwise")
     case 8: checkReplica(content)
     case 9: checkReplica(withChecksumLine(content))

@@ -1,18 +1,53 @@
 """The parts of an unattended start or upgrade that need no package."""
 
-from ..harness import Node, run
-from . import releases
+import shlex
+
+import pytest
+
+from ..harness import Node
+
+BAD_DATA = 65
+# The intact manifests of a new log in other formats.
+MANIFEST = "varve partition manifest {}\npartition 0\nfirst_segment 0\ncompacted_end 0\naborted_crc32c 0\ncrc32c {}\n"
+OLDER, NEWER = MANIFEST.format(1, 2380619502), MANIFEST.format(3, 2177133717)
 
 
-def test_data_of_earlier_releases_opens(folder):
-    archives = list(releases.ARCHIVES.iterdir())
-    assert archives
-    for archive in archives:
-        node = Node(folder / archive.name, releases.SETTINGS)
-        run(["tar", "--extract", "--file", archive], cwd=node.folder)
-        node.start().wait_until("readiness", node.is_ready)
-        releases.check(node)
-        node.stop()
+def state(directory):
+    return {path: (path.stat().st_mtime_ns, path.is_file() and path.read_bytes()) for path in [directory, *directory.rglob("*")]}
+
+
+@pytest.mark.parametrize("age", ["an older", "a newer"])
+def test_a_data_directory_of_another_format_is_refused_and_left_untouched(folder, age):
+    node = Node(folder)
+    node.run("cluster", "init", "lake")
+    for manifest in node.data.glob("log/*/manifest"):
+        manifest.write_text(OLDER if age == "an older" else NEWER)
+    if age == "a newer":
+        (node.data / "log/__varve-0/manifest").unlink()
+    before = state(node.data)
+    for line in (
+        "serve",
+        "config check",
+        "log cat cluster",
+        "log topic create jobs",
+        "log topic create jobs --log data/log",
+        "log repair cluster",
+        "replay",
+        "backup create backups",
+        "files recover --set 'files.disks={a: {path: a}}'",
+    ):
+        assert f"was written by {age} version of Varve" in node.run(*shlex.split(line), code=BAD_DATA).stderr, line
+        assert state(node.data) == before, line
+
+
+def test_a_damaged_version_is_not_taken_for_another_format(folder):
+    node = Node(folder)
+    node.run("log", "topic", "create", "jobs")
+    manifest = node.data / "log/__varve-0/manifest"
+    intact = manifest.read_text()
+    manifest.write_text(intact.replace("manifest 2", "manifest 3"))
+    node.run("log", "append", "jobs", "first")
+    assert manifest.read_text() == intact
 
 
 def test_config_check_refuses_what_a_start_refuses_and_writes_nothing(folder):

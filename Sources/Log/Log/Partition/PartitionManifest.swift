@@ -1,5 +1,5 @@
 public import Core
-import Disk
+public import Disk
 import Runtime
 
 /// The file `manifest`: what a partition's directory must contain, as far as its other files cannot show that they
@@ -17,20 +17,50 @@ public struct PartitionManifest: Hashable, Sendable {
   /// The checksum of the aborted transactions in the `.txnindex` files, from `firstSegment` on.
   var abortedChecksum: UInt32
 
-  private static let title = "varve partition manifest 1"
+  /// The format of the whole log, including its events and the tables that are built from them.
+  public static let version = 2
+
+  private static let title = "varve partition manifest "
   /// Above the size of any valid file.
   private static let bytesMaximum = 1024
 
   public var text: String {
     let body = """
-      \(Self.title)
+      \(Self.title)\(Self.version)
       partition \(partition)
       first_segment \(firstSegment)
       compacted_end \(compactedEnd)
       aborted_crc32c \(abortedChecksum)
 
       """
-    return body + TextLines.checksumLine(of: body)
+    return Self.sealed(body)
+  }
+
+  private static func sealed(_ body: String) -> String {
+    body + TextLines.checksumLine(of: body)
+  }
+
+  /// The version in the first intact manifest of a log; nil if there is none.
+  ///
+  /// A file that is missing, unreadable or damaged says nothing about the format. Opening the log repairs or reports such a file.
+  public static func version(ofLog log: FilePath, files: any FileSystem) -> Int? {
+    func read(_ id: PartitionID) -> Int? {
+      let path = log / id.directoryName / SegmentDirectory.manifestName
+      return (try? files.contents(of: path, bytesMaximum: bytesMaximum)).flatMap { version(in: $0) }
+    }
+    if let found = read(PartitionID(.metadata, 0)) { return found }
+    for entry in (try? files.list(log)) ?? [] {
+      if let found = PartitionID(directoryName: entry.name).flatMap(read) { return found }
+    }
+    return nil
+  }
+
+  /// All versions have the same first and last line. Nil unless the checksum matches.
+  public static func version(in bytes: ByteBuffer) -> Int? {
+    guard let text = String(validating: bytes), text.hasPrefix(title) else { return nil }
+    let lines = text.split(separator: "\n")
+    guard sealed(lines.dropLast().map { "\($0)\n" }.joined()) == text else { return nil }
+    return Int(lines[0].dropFirst(title.count))
   }
 
   /// Nil if the file is missing or invalid.
