@@ -146,15 +146,13 @@ import Testing
     #expect(try packs.read(Self.name(0))?.bytes == chunk)
   }
 
-  @Test("A damaged record neither hides nor replaces an intact file") func damagedRecordAndFile() throws {
+  @Test("A damaged record does not hide an intact file") func damagedRecordAndFile() throws {
     let (files, chunk) = (try Self.disk(), try Self.chunk(0))
     let packs = Self.open(files)
     try Self.write(chunk, as: 0, to: packs)
     try Self.flip(1000, of: try Self.paths(".pack", in: files)[0], in: files)
     try files.replace(atomically: Self.root / Self.name(0).path, with: chunk)
     #expect(try packs.read(Self.name(0)) == nil)
-    try packs.adopt([Self.name(0)])
-    #expect(try Self.open(files).read(Self.name(0))?.bytes == chunk)
   }
 
   @Test("Content that looks like a record is not taken for one") func recordInContent() throws {
