@@ -288,9 +288,6 @@ let services: [Target] = [
     "Backup", in: "Services", .size,
     ["CommandLine", "Core", "CXXHash", "Disk", "Log", "Needles", "Runtime", "S3"]),
   library("Damage", in: "Services", .size, ["Core", "Disk", "Observability", "Runtime"]),
-  library(
-    "DomainLogs", in: "Services", .size,
-    ["Core", "Log", "LogClient", "Projections"]),
   library("FileInterface", in: "Services", .speed, ["Cluster", "Core", "Disk", "Namespace", "Runtime"]),
   library(
     "FileService", in: "Services", .speed,
@@ -391,7 +388,7 @@ let node: [Target] = [
       "Access", "AdminGateway", "Backup", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers",
       "Capture",
       "CBOR", "Chunks", "Cluster", "CMalloc", "CommandLine", "Configuration", "Core", "Crypto", "Damage",
-      "Database", "Declarations", "DeclaredProjections", "Disk", "DomainLogs", "Etcd", "EventFields",
+      "Database", "Declarations", "DeclaredProjections", "Disk", "Etcd", "EventFields",
       "FileInterface",
       "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol",
       "GRPC",

@@ -28,7 +28,7 @@ extension CommandFailure {
     case DumpImportError.interrupted:
       self.init(
         .temporary, DumpImportError.interrupted.description,
-        hint: "keep the users of the following nodes away, and repeat the import")
+        hint: "repeat the import")
     case DumpImportError.notAppended(let cause, let effect):
       self.init(
         Self.code(of: cause), cause.description, hint: Self.hint(for: effect), reason: Self.reason(for: cause)

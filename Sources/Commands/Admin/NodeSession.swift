@@ -155,10 +155,10 @@ final class NodeSession {
   }
 
   /// A configuration that is only good for reading the segments of the node's log. Loading the real one takes longer than most
-  /// reads, and is not needed if a running node reports that its events are in its own log.
+  /// reads, and is not needed if a node is running in the data directory.
   func configurationForSegments() async throws -> NodeConfiguration {
     guard options.url == nil, !options.configuration.hasSettings(console.environment),
-      try await callIfRunning(NodeOperations.overview, Nothing())?.log == LogPlace.ownLog.setting
+      try await callIfRunning(NodeOperations.overview, Nothing()) != nil
     else { return try await configuration() }
     var configuration = NodeConfiguration()
     configuration.data = try dataPath().string

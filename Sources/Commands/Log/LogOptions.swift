@@ -20,7 +20,7 @@ struct LogLocationOptions: ArgumentGroup {
 
   func directories(_ console: Console) throws -> LogDirectories {
     if let log { return try LogDirectories(log: FilePath(log)) }
-    return try configuration.load(console).value.segmentDirectories()
+    return try configuration.load(console).value.logDirectories
   }
 }
 
@@ -140,7 +140,7 @@ extension LogSelection where Location == LogTargetOptions {
     try await inspectors {
       if let log = location.log { return try LogDirectories(log: FilePath(log)) }
       return try await location.node.with(console) {
-        try await $0.configurationForSegments().segmentDirectories()
+        try await $0.configurationForSegments().logDirectories
       }
     }
   }

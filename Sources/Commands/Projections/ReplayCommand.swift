@@ -146,11 +146,10 @@ struct ReplayCommand: DataCommand {
     defer { progress.stop() }
     func replay(_ projection: some Projection) async throws -> [PartitionID: LogOffset] {
       try await TemporaryEventLoop.with { loop in
-        try await DomainEvents.read(configuration, on: loop) { log in
-          try await Replay(projection, from: log).build(
-            output, to: end.replayEnd(now: SystemTime().wall), on: loop
-          ) { progress.show($0) }
-        }
+        let log = try configuration.storedEvents(on: loop)
+        return try await Replay(projection, from: log).build(
+          output, to: end.replayEnd(now: SystemTime().wall), on: loop
+        ) { progress.show($0) }
       }
     }
     do {

@@ -42,10 +42,9 @@ package struct AccessFeature: NodeFeature {
     }
     var portRules = rules
     portRules.changeSources = { log.changeSources(of: $0) }
-    let principals = Principals(portRules, isFollower: configuration.logPlace == .followedNode, scope)
-    // With a log outside this process only the admin API uses principals, and it asks for them with the first unknown token.
+    let principals = Principals(portRules, scope)
     try await scope.whenLeading {
-      guard configuration.logPlace == .ownLog, log.hasTopic(try AccessDomain().topic) else { return }
+      guard log.hasTopic(try AccessDomain().topic) else { return }
       rules.owners.setRead(.principals, false)
       principals.startFollowing()
       do { try await principals.refresh() } catch {

@@ -106,8 +106,6 @@ package enum AccessOperations {
       throw CommandFailure(
         .data, "the principal \(other.name) already exists, in \(other.origin)", reason: "exists")
     }
-    try call.node.configuration.requireOwnEvents(
-      hint: "this node has the principals of that one; add it there")
     _ = try await call.node.log(mayCreate: true)
     let principals = try await call.node.running(AccessFeature.self)
     let secret = try await principals.add(principal, by: call.grantor(principals))
@@ -119,8 +117,6 @@ package enum AccessOperations {
     "Revoke a principal that has no more rights than the caller, and end its connections.",
     example: Name(name: "reports"), audit: .attempted
   ) { request, call in
-    try call.node.configuration.requireOwnEvents(
-      hint: "this node has the principals of that one; revoke it there")
     let other = try await call.principalsOutsideLog().first { $0.name == request.name }
     let hint = other.map {
       $0.source == .keyFile ? "delete that file" : "remove that entry, and send the node SIGHUP"

@@ -14,7 +14,6 @@ import Runtime
 ///
 /// The domain is opened only once its topic exists, so a node that has never had such a principal pays nothing for it.
 package final class Principals: Sendable {
-  private typealias Reader = @Sendable (TableReader) async throws(DatabaseError) -> [StoredPrincipal]
 
   /// The principals of the log before an offset, and the events from there on if this node has opened the tables.
   private typealias Loaded = (principals: [StoredPrincipal], end: LogOffset, changes: EventFeed<AccessEvent>?)
@@ -29,7 +28,6 @@ package final class Principals: Sendable {
   /// The rules for all ports, with the table.
   package let rules: LogAccess
   private let features: Features
-  private let isFollower: Bool
   /// Nil unless the nodes of a cluster share their tables.
   private let leaderTables: LeaderPrincipals?
   private let logger: Logger
@@ -48,9 +46,8 @@ package final class Principals: Sendable {
   private let loadedThrough = LockedValue<LogOffset?>(nil)
   private let hasCaughtUp = LockedValue(false)
 
-  init(_ rules: LogAccess, isFollower: Bool, _ scope: FeatureScope) {
+  init(_ rules: LogAccess, _ scope: FeatureScope) {
     self.rules = rules
-    self.isFollower = isFollower
     leaderTables = scope.features.configuration.flatMap { LeaderPrincipals($0) }
     (features, logger, health) = (scope.features, scope.logger, scope.health)
   }
@@ -122,7 +119,6 @@ package final class Principals: Sendable {
   }
 
   private func commands() async throws -> DomainService<AccessDomain> {
-    precondition(!isFollower, "a node that follows another takes no commands for principals")
     guard features.isLeading else { throw features.notLeader }
     return try await features.running(ProjectionsFeature.self).open(try AccessDomain())
   }
@@ -147,9 +143,8 @@ package final class Principals: Sendable {
   func rules(for token: String) async -> LogAccess { await rules { $0.rights(ofToken: token) != nil } }
 
   func rules(knowing isKnown: (LogAccess) -> Bool) async -> LogAccess {
-    guard features.configuration?.logPlace != .ownLog || !features.isLeading,
-      !isKnown(rules),
-      // Strangers can send tokens too, and must not keep the connection to the log busy.
+    guard !features.isLeading, !isKnown(rules),
+      // Strangers can send tokens too, and must not keep the tables busy.
       !isLookingUp.withLock({ exchange(&$0, with: true) })
     else { return rules }
     defer { isLookingUp.withLock { $0 = false } }
@@ -297,26 +292,15 @@ package final class Principals: Sendable {
       removeAll()
       revokedThrough.withLock { $0 = nil }
     }
-    let reader: Reader = { tables throws(DatabaseError) in try await StoredPrincipal.all(in: tables) }
-    if isFollower {
-      let replica = try await projections.follow(domain)
-      return try await read(before: end, events: replica.events) {
-        try await replica.read(atLeast: end, reader)
-      }
-    }
-    let service = try await projections.open(domain)
-    return try await read(before: end, events: service.events) {
-      try await service.read(atLeast: end, reader)
-    }
+    return try await read(before: end, from: projections.open(domain))
   }
 
   /// Reads the principals from the tables. Those that the log has revoked since the last call are removed first, because the tables
   /// lack these events while their disk is full.
-  private func read(
-    before end: ConsistencyToken, events: (ConsistencyToken) throws -> EventFeed<AccessEvent>,
-    tables: () async throws -> [StoredPrincipal]
-  ) async throws -> Loaded {
-    var feed = try events(revokedThrough.withLock { $0 } ?? end)
+  private func read(before end: ConsistencyToken, from service: DomainService<AccessDomain>) async throws
+    -> Loaded
+  {
+    var feed = try service.events(from: revokedThrough.withLock { $0 } ?? end)
     var isComplete = false
     defer { if !isComplete && !Task.isCancelled { removeAll() } }
     do {
@@ -329,7 +313,10 @@ package final class Principals: Sendable {
       // A reader passes older batches on its way to an offset. Damage there hides nothing if the tables have all events.
       guard case .log(.damaged) = error else { throw error }
     }
-    let loaded: Loaded = (try await tables(), end.next, try events(end))
+    let stored = try await service.read(atLeast: end) { tables throws(DatabaseError) in
+      try await StoredPrincipal.all(in: tables)
+    }
+    let loaded: Loaded = (stored, end.next, try service.events(from: end))
     revokedThrough.withLock { $0 = end }
     isComplete = true
     return loaded
@@ -348,19 +335,16 @@ package final class Principals: Sendable {
   /// Degraded while principals are locked out for lack of their key.
   var keyHealth: HealthState {
     let names = locked.withLock { $0 }
-    guard needsKey, let first = names.min() else { return .ready }
+    guard let first = names.min() else { return .ready }
     return .degraded(
       reason:
         "the principal \(first) (\(names.count) in all) cannot use SCRAM or files, because \(keyPath) is missing, "
         + "damaged or replaced: \(Self.keyAdvice)")
   }
 
-  /// Only a node with its own log serves the ports that need the key.
-  private var needsKey: Bool { features.configuration?.logPlace == .ownLog }
-
   private func warn(ofLocked names: Set<String>) {
     let new = names.subtracting(locked.withLock { exchange(&$0, with: names) })
-    guard !new.isEmpty, needsKey else { return }
+    guard !new.isEmpty else { return }
     logger.warning(
       "principals cannot use SCRAM or files, because their access key is missing",
       [

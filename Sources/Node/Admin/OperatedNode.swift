@@ -69,7 +69,7 @@ package final class OperatedNode: Sendable {
     if let log = openLog.withLock({ $0 }) { return log }
     if serving == nil {
       let directories = configuration.logDirectories
-      if !mayCreate && configuration.logPlace == .ownLog && !configuration.isOnKafka {
+      if !mayCreate && !configuration.isOnKafka {
         try directories.requireLog()
       }
     }
@@ -174,10 +174,7 @@ package final class OperatedNode: Sendable {
     // server's log gets the audit with the first request that has a token.
     let own = [AuditTopic.text, ClusterDomain.topicText]
     let isRemote = pendingEntries.withLock { $0.contains { $0.right != OperationRight.owner.rawValue } }
-    guard
-      isRemote || configuration.logPlace != .ownLog
-        || log.topics.contains(where: { own.contains($0.name.text) })
-    else { return }
+    guard isRemote || log.topics.contains(where: { own.contains($0.name.text) }) else { return }
     for entry in pendingEntries.withLock({ exchange(&$0, with: []) }) {
       try await AuditTopic.append(entry, to: log)
     }

@@ -237,7 +237,6 @@ package enum BackupOperations {
     "backup create", .post, "/backups", right: .owner, "Back up the log and the content of files.",
     example: Request(), kind: .job, audit: .attempted
   ) { (request, call) -> Summary in
-    try call.node.configuration.requireOwnEvents()
     if let refusal = call.node.notLeader { throw refusal }
     let observer = BackupObserver { step, bytes in
       let progress = call.progress(ProgressState(step, unit: .bytes, total: bytes))

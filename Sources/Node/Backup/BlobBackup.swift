@@ -26,8 +26,7 @@ struct BlobBackup {
 
   init(in features: Features, _ configuration: NodeConfiguration) async throws {
     guard features.isServing && SyncFeature.isEnabled(in: configuration) else {
-      spaces = try await features.running(ProjectionsFeature.self).open(
-        try configuration.sync.domain, isShared: features.isServing)
+      spaces = try await features.running(ProjectionsFeature.self).open(try configuration.sync.domain)
       store = try await configuration.sync.files.open(
         configuration.blobStore, in: features.context, metrics: nil)
       return

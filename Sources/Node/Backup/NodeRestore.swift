@@ -27,7 +27,6 @@ package struct NodeRestore {
         .usage, "\(source.repository.location) has the backups of a volume server",
         hint: "name its directories with --volumes")
     }
-    try configuration.requireOwnEvents()
     (self.source, self.configuration, data) = (
       source, configuration, try FilePath(absolute: configuration.data)
     )
@@ -93,10 +92,9 @@ package struct NodeRestore {
 
   private func replay(_ projection: some Projection) async throws {
     try await TemporaryEventLoop.with { loop in
-      try await DomainEvents.read(configuration, on: loop) { log in
-        _ = try await Replay(projection, from: log).build(
-          data / "\(projection.name).sqlite", to: .newest, on: loop)
-      }
+      let log = try configuration.storedEvents(on: loop)
+      _ = try await Replay(projection, from: log).build(
+        data / "\(projection.name).sqlite", to: .newest, on: loop)
     }
   }
 

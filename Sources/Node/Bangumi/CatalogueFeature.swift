@@ -32,7 +32,7 @@ struct CatalogueTablesFeature: NodeFeature {
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     policy = try configuration.bangumi.policy()
-    isShared = configuration.mayHaveFollowers || configuration.capturesBangumi
+    isShared = configuration.capturesBangumi
     proposals = configuration.servesBangumiOnFollowers ? Proposals(of: "catalogue", context) : nil
   }
 
@@ -90,14 +90,13 @@ struct CatalogueFeature: NodeFeature {
       return
     }
     let domain = try await scope.need(CatalogueTablesFeature.self)
-    // Nil if the events are in the log of another node, which also appends the messages for other topics.
-    let log = try await scope.need(ProjectionsFeature.self).engine.log.segments
+    let log = try await scope.need(LogFeature.self)
     var location = CatalogueStore.Location.log(domain)
     if let database {
       location = .captured(domain, from: try await open(database, log: log, scope))
     } else if isCaptured {
       location = .captured(domain, from: nil)
-    } else if let log {
+    } else {
       let health = scope.context.health.component("catalogue-messages")
       health.state = .ready
       let queue = try QueuedMessages(of: domain, in: log, health: health, logger: logger, time: time)
@@ -108,7 +107,7 @@ struct CatalogueFeature: NodeFeature {
       logger: logger, time: time)
     scope.spawn { await cache.run() }
     guard try await serve(CatalogueStore(location, time: time), cache: cache, scope) else { return }
-    let canImport = log != nil && !isCaptured
+    let canImport = !isCaptured
     scope.health.state = await health(of: domain, canImport: canImport, wasReady: false)
     scope.reportHealth {
       await health(of: domain, canImport: canImport, wasReady: scope.health.state == .ready)

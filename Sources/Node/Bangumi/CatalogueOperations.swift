@@ -81,7 +81,6 @@ package enum CatalogueOperations {
   }
 
   private static func requireImportable(_ node: OperatedNode) throws {
-    try node.configuration.requireOwnEvents()
     if node.serving != nil && node.configuration.capturesBangumi {
       throw CommandFailure(
         .configuration, "this node captures a database into the topic canal, which a dump must not change")
@@ -104,13 +103,10 @@ package enum CatalogueOperations {
     let (tables, output) = (request.tables, SQLOutput(call))
     let others = tables.filter { $0 != TimelineExport.table }
     let hasCatalogue = tables.isEmpty || !others.isEmpty
-    let hasTimeline = tables.isEmpty ? call.node.configuration.follow.node == nil : others != tables
+    let hasTimeline = tables.isEmpty || others != tables
     // A stream carries only the warnings from before its first line.
     if hasCatalogue { try catalogue().warnOfStall(call) }
     if hasTimeline { try timeline().warnOfStall(call) }
-    if tables.isEmpty, let leader = call.node.configuration.follow.node {
-      call.warn("the timeline is left out, because only \(leader) can export it")
-    }
     do {
       if hasCatalogue { try await exportCatalogue(others, to: output, call) }
       if hasTimeline { try await exportTimeline(isRequired: !tables.isEmpty, to: output, call) }
@@ -151,7 +147,6 @@ package enum CatalogueOperations {
   }
 
   private static func exportTimeline(isRequired: Bool, to output: SQLOutput, _ call: NodeCall) async throws {
-    try call.node.configuration.requireOwnEvents()
     do {
       try await timeline().export(call) { reader throws(DatabaseError) in
         try await TimelineExport.run(reading: reader, write: output.write)

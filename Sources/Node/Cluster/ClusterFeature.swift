@@ -21,36 +21,28 @@ struct ClusterFeature: NodeFeature {
   private static let membersInterval = Duration.seconds(1)
 
   private let labels = FailureDomainLabels()
-  private let leader: NodeAddress?
   /// Set on a Kafka cluster, whose nodes begin without `varve cluster init`.
   private let creation: ClusterCommand?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     let files = configuration.files
-    leader = configuration.follow.address
     creation = configuration.isOnKafka ? .create(name: files.cluster, policy: try files.clusterPolicy()) : nil
   }
 
-  /// Returns nil on a node that follows another. It only keeps the tables, and the followed node takes the commands.
-  func start(_ scope: FeatureScope) async throws -> DomainService<ClusterDomain>? {
-    guard let leader else {
-      let domain = try await scope.open(try ClusterDomain())
-      if let creation {
-        try await scope.whenLeading {
-          do { try await domain.submit(creation) } catch CommandError<ClusterError>.refused(.clusterExists) {
-            return
-          }
+  func start(_ scope: FeatureScope) async throws -> DomainService<ClusterDomain> {
+    let domain = try await scope.open(try ClusterDomain())
+    if let creation {
+      try await scope.whenLeading {
+        do { try await domain.submit(creation) } catch CommandError<ClusterError>.refused(.clusterExists) {
+          return
         }
       }
-      if scope.features.isInCluster && scope.isServing {
-        scope.provide(labels)
-        scope.every(Self.membersInterval, "members") { try await recordMembers(in: domain, scope) }
-      }
-      return domain
     }
-    _ = try await scope.follow(try ClusterDomain())
-    scope.logger.info("following node", ["node": .describing(leader.at)])
-    return nil
+    if scope.features.isInCluster && scope.isServing {
+      scope.provide(labels)
+      scope.every(Self.membersInterval, "members") { try await recordMembers(in: domain, scope) }
+    }
+    return domain
   }
 
   private func recordMembers(in domain: DomainService<ClusterDomain>, _ scope: FeatureScope) async throws {

@@ -30,7 +30,6 @@ package struct NodeConfiguration: ConfigurationSection {
   package var bridges: [EntryName: BridgeConfiguration] = [:]
   package var access = AccessConfiguration()
   package var cluster = ClusterConfiguration()
-  package var follow = LeaderNodeConfiguration()
   package var sync = SyncConfiguration()
   package var canal = CaptureConfiguration()
   package var bangumi = BangumiConfiguration()
@@ -80,7 +79,6 @@ package struct NodeConfiguration: ConfigurationSection {
     section.section("access", \.access, "Access to the event log over gRPC and the Kafka protocol.")
     section.section(
       "cluster", \.cluster, "Replication to other nodes, which `varve cluster init` and `join` turn on.")
-    section.section("follow", \.follow, "Another node to follow: its event log replaces this node's own.")
     section.section(
       "sync", \.sync, "The sync server: encrypted records and files, shared between devices and users.")
     section.section(
@@ -99,8 +97,8 @@ package struct NodeConfiguration: ConfigurationSection {
 extension NodeConfiguration {
   package var dataPath: FilePath { FilePath(data) }
 
-  /// True if other nodes can follow this one, and append to the topics of its domains.
-  var mayHaveFollowers: Bool { GRPCFeature.isEnabled(in: self) }
+  /// The setting that selects the engine of the log.
+  var logSetting: String { "event_log.engine: \(isOnKafka ? "kafka" : "segments")" }
 
   /// The settings of `topic_defaults`. Throws if they contradict each other.
   package func defaultTopicSettings() throws -> TopicSettings {

@@ -212,7 +212,7 @@ extension NodeConfiguration {
 
   private var secretsInHeaders: [String: Secret] {
     let tokens = [
-      "alerts.token": alerts.token, "bangumi.search_key": bangumi.searchKey, "follow.token": follow.token,
+      "alerts.token": alerts.token, "bangumi.search_key": bangumi.searchKey,
       "volume_servers.token": volumeServers.token, "backup.access_key": backup.accessKey,
       "bangumi.images.access_key": bangumi.images.accessKey, "sync.files.access_key": sync.files.accessKey,
     ]

@@ -1,4 +1,3 @@
-import Capture
 import CommandLine
 import GRPC
 import HTTPServer
@@ -8,7 +7,6 @@ import LogReplication
 import Observability
 import Projections
 import Runtime
-import Volumes
 
 /// The gRPC port: the event log for other processes, health and reflection.
 struct GRPCFeature: NodeFeature {
@@ -20,13 +18,11 @@ struct GRPCFeature: NodeFeature {
   }
 
   private let http: HTTPServer.Configuration
-  private let isCapturing: Bool
   /// Nil outside a cluster.
   private let calls: Forwarding<ForwardedCall, ForwardedCall.Outcome>?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     http = try context.server(configuration.grpc, key: "grpc", relayedAs: Self.listener)
-    isCapturing = configuration.capturesBangumi
     calls = configuration.isInCluster ? Forwarding("/varve/log-call/1", context) : nil
     try configuration.requireClients(
       of: "grpc", anonymous: configuration.access.anonymous, key: "access.anonymous")
@@ -39,10 +35,6 @@ struct GRPCFeature: NodeFeature {
     var logService = LogRPCService.Configuration()
     logService.access = principals.rules
     logService.leader = calls.map { Leader(calls: $0, log: log, principals: principals, time: scope.time) }
-    if isCapturing {
-      logService.readOnlyForGateways[CaptureProjection.topicText] =
-        "the node with the log captures these tables from another database, so changes must go through that node"
-    }
     let health = GRPCHealth(.serving)
     let service = LogRPCService(logService) { log }.service
     try await calls?.start(scope) { call, loop in await call.perform(by: service, on: loop) }
@@ -59,17 +51,6 @@ struct GRPCFeature: NodeFeature {
       handler: GRPCRouter(services, router, metrics: scope.metrics, logger: scope.logger))
     // Clients that watch the health service switch to another node before the port closes.
     scope.onStop { _ in health.shutDown() }
-    scope.every(.seconds(1), "volume-map") { try await openVolumeMap(in: log, scope) }
-  }
-
-  /// Keeps the tables of the volume servers that report through this port, from the first report on.
-  private func openVolumeMap(in log: EventLog, _ scope: FeatureScope) async throws {
-    guard log.hasTopic(try TopicName(VolumesDomain.topicText)),
-      let projections = scope.features.started(ProjectionsFeature.self)
-    else { return }
-    _ = try await projections.open(try VolumesDomain(), isShared: true)
-    // This ends the job.
-    throw CancellationError()
   }
 }
 

@@ -17,7 +17,6 @@ package struct LogFeature: NodeFeature {
   private let topics: [TopicName: TopicChange]
   private let reserved: ReservedNames
   private let scrub: LogScrubConfiguration
-  private let followerMarker: FollowerMarker
   private let cluster: ClusterDirectory?
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
@@ -29,7 +28,6 @@ package struct LogFeature: NodeFeature {
     configuration.openFilesMaximum = context.loops.descriptors.log
     configuration.topicDefaults = try node.defaultTopicSettings()
     (topics, reserved, scrub) = (node.topics, node.reservedNames, node.eventLog.scrub)
-    followerMarker = FollowerMarker(node)
     cluster = node.isInCluster ? ClusterDirectory(in: node.dataPath) : nil
   }
 
@@ -68,10 +66,6 @@ package struct LogFeature: NodeFeature {
     let damage = await DamageKeeper(beside: log, scope)
     // A command changes nothing but what it was asked to, and its configuration need not be the node's.
     guard scope.isServing else { return log }
-    do { try await scope.loops.pool.perform { [followerMarker] in try followerMarker.update() } } catch {
-      // A full disk must not keep the node from serving reads.
-      logger.warning("recording the followed node failed", ["cause": .error(error)])
-    }
     // A follower's copy may show an import that its leader is still working on, or has finished since.
     try await scope.whenLeading { try UnfinishedImport.requireNone(in: log, reserved: reserved) }
     for found in log.consumers.compactMap(UnfinishedImport.init) {

@@ -14,13 +14,7 @@ package enum SeparateLog: Sendable {
 }
 
 extension NodeConfiguration {
-  /// The directories of the node's log. Throws if its events are in another place, since its own segments would mislead.
-  package func segmentDirectories() throws -> LogDirectories {
-    let directories = logDirectories
-    try requireOwnEvents(
-      hint: "run this command there; --log \(directories.log) names this node's unused log")
-    return directories
-  }
+  package var logDirectories: LogDirectories { LogDirectories(data: dataPath) }
 }
 
 extension OperatedNode {
@@ -30,7 +24,7 @@ extension OperatedNode {
   func segments(mayCreate: Bool = false) async throws -> EventLog {
     if case .open(let log) = separateLog { return log }
     guard separateLog == nil else { throw Self.needsWholeLog }
-    let directories = try configuration.segmentDirectories()
+    let directories = configuration.logDirectories
     if !mayCreate { try directories.requireLog() }
     return try await log(mayCreate: true)
   }
@@ -61,7 +55,7 @@ extension OperatedNode {
     if case .files(let directory) = separateLog { return directory }
     if case .open(let log) = separateLog { return LogDirectory(of: log) }
     guard separateLog == nil else { throw Self.needsWholeLog }
-    return try configuration.segmentDirectories().openForReading(beside: startedLog)
+    return try configuration.logDirectories.openForReading(beside: startedLog)
   }
 
   private static var needsWholeLog: CommandFailure {

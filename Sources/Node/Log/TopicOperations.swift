@@ -256,9 +256,7 @@ extension OperatedNode {
 
   /// The rights on everything that was computed from a change topic depend on its sources.
   fileprivate func passOnSources(of topic: TopicName) async throws {
-    guard topic.text.hasPrefix(TopicName.changesPrefix), DeclaredFeature.isEnabled(in: configuration) else {
-      return
-    }
+    guard topic.text.hasPrefix(TopicName.changesPrefix) else { return }
     let log = try await log()
     if log.changeSources(of: topic.text) == nil { return }
     let history = try await DeclarationHistory(in: log.events)

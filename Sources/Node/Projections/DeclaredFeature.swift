@@ -21,11 +21,6 @@ struct DeclaredFeature: NodeFeature {
   static let name = "declared"
   static let loggingModule = ProjectionsFeature.name
   static var operations: [AnyNodeOperation] { DeclaredOperations.all }
-  static let refusal = "declared projections read and write the topics of the node's own log"
-
-  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
-    configuration.logPlace == .ownLog ? nil : LogPlace.ownLog.setting
-  }
 
   private let configuration: ProjectionsConfiguration
   private var settings = DeclaredSettings()

@@ -332,12 +332,6 @@ extension NodeCall {
   }
 
   fileprivate func declaredCatalogue(forChange: Bool) async throws -> DeclaredCatalogue {
-    guard DeclaredFeature.isEnabled(in: node.configuration) else {
-      throw CommandFailure(
-        .configuration,
-        "a node with \(node.configuration.logPlace.setting) has only the built-in projections",
-        hint: DeclaredFeature.refusal)
-    }
     if forChange || node.configuration.sharesTablesInCluster, let refusal = node.notLeader { throw refusal }
     return try await node.running(DeclaredFeature.self).catalogue
   }
@@ -391,7 +385,6 @@ extension NodeCall {
 extension StoredProjections {
   /// The declared projections. A damaged list of them is a warning, since it must not hide the others.
   func declared(_ call: NodeCall) async -> [Revision] {
-    guard DeclaredFeature.isEnabled(in: call.node.configuration) else { return [] }
     do { return try await DeclarationHistory(in: log).declared } catch {
       call.warn("the declared projections are left out: \(error)")
       return []

@@ -70,21 +70,16 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     let (node, configuration) = (call.node, call.node.configuration)
     if let refusal = node.notLeader { throw refusal }
     if let service = opened(in: node) as? DomainService<Decider> { return service }
-    try configuration.requireOwnEvents()
     if let features = node.serving, let reason = try features.reasonForWaiting(of: domain.name) {
       // Its feature opens the domain with settings of its own, and must find it closed.
       throw CommandFailure(.unavailable, "\(name) are not open: \(reason)", hint: "`varve status` shows more")
     }
     if !mayCreate {
-      let exists = try await DomainEvents.read(
-        configuration, on: node.loop, hint: hint, writer: node.startedLog
-      ) {
-        try await $0.contains(domain.topic)
-      }
-      if !exists { throw missing }
+      let events = try configuration.storedEvents(on: node.loop, hint: hint, writer: node.startedLog)
+      guard try await events.contains(domain.topic) else { throw missing }
     }
     _ = try await node.log(mayCreate: true)
-    // A running node may have followers or a capture that append to the topic, although none of its features needs the tables.
+    // A running node may have a capture or an import that appends to the topic, although none of its features needs the tables.
     return try await node.running(ProjectionsFeature.self).open(domain, isShared: node.serving != nil)
   }
 
@@ -94,7 +89,6 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     _ call: NodeCall, _ query: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws -> Output {
     if opened(in: call.node) == nil, try await open(call.node, { _, warning in warning != nil }) {
-      try call.node.configuration.requireOwnEvents(hint: "start this node, or run the command there")
       call.warn("\(name) were behind the log, and have been updated")
       try await service(call)
     }
@@ -121,17 +115,16 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     let configuration = node.configuration
     let models = try ReadModelStorage(configuration)
     return try await TemporaryEventLoop.with { loop in
-      try await DomainEvents.read(configuration, on: loop, hint: hint, writer: node.startedLog) { source in
-        try await models.with(.reading, on: loop) { models in
-          guard try await models.hasTopic(of: domain, in: source) else { throw missing }
-          guard let model = try await models.openForReading(domain, of: source, on: loop) else {
-            throw CommandFailure(.data, "\(name) do not exist yet", hint: "\(updater) creates them")
-          }
-          return try await withCleanup {
-            try await body(model, warning(lag: lag(of: model, behind: source, in: node)))
-          } cleanup: {
-            try await model.close()
-          }
+      let source = try configuration.storedEvents(on: loop, hint: hint, writer: node.startedLog)
+      return try await models.with(.reading, on: loop) { models in
+        guard try await models.hasTopic(of: domain, in: source) else { throw missing }
+        guard let model = try await models.openForReading(domain, of: source, on: loop) else {
+          throw CommandFailure(.data, "\(name) do not exist yet", hint: "\(updater) creates them")
+        }
+        return try await withCleanup {
+          try await body(model, warning(lag: lag(of: model, behind: source, in: node)))
+        } cleanup: {
+          try await model.close()
         }
       }
     }

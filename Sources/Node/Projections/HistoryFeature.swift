@@ -47,7 +47,7 @@ struct HistoryConfiguration: ConfigurationSection {
 }
 
 /// Deletes the events that are older than `history` allows, and their traces in the tables. It also runs without that setting,
-/// because the node whose log this one follows may have it.
+/// because the leader of its cluster may have it.
 struct HistoryFeature: NodeFeature {
   static let name = "history"
   static let loggingModule = "projections"
@@ -113,13 +113,14 @@ private final class TopicHistory: Sendable {
   }
 
   func maintain(_ open: OpenProjections) async {
-    if let limit, let log = open.engine.log.segments, scope.mayLead, log.hasTopic(topic) {
+    let log = open.engine.log
+    if let limit, scope.mayLead, log.hasTopic(topic) {
       await trim(
         HistoryTrimmer(of: topic, to: limit, in: log, engine: open.engine, projections: projections), open)
     }
-    // The projections report a log that cannot be reached.
+    // The projections report a log that cannot be read.
     guard open.engine.statuses.contains(where: { $0.partition.topic == topic }),
-      let start = try? await open.engine.log.events.boundedStart(of: topic), start != renewed.withLock({ $0 })
+      let start = try? await log.events.boundedStart(of: topic), start != renewed.withLock({ $0 })
     else { return }
     await attempt(.renewal, Backoff(.seconds(1), upTo: .seconds(600))) {
       for projection in try projections() { try await renew(projection, from: start, open) }

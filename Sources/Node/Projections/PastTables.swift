@@ -21,9 +21,8 @@ extension NodeCall {
     _ body: (FilePath, _ offsets: Int64, EventLoop) async throws -> Void
   ) async throws {
     try await withTables(asOf: bound, body) { file, end, loop in
-      try await DomainEvents.read(node.configuration, on: loop, writer: node.startedLog) { log in
-        try await Replay(projection, from: log).build(file, to: end, on: loop)
-      }.values.reduce(0) { $0 + $1.value }
+      let log = try node.configuration.storedEvents(on: loop, writer: node.startedLog)
+      return try await Replay(projection, from: log).build(file, to: end, on: loop).values.reduce(0) { $0 + $1.value }
     }
   }
 

@@ -149,9 +149,8 @@ package enum ProjectionOperations {
     return try await StoredProjections.with(call) { stored in
       var used: [ProjectionAPI.Replayable] = []
       for projection in all {
-        // A topic does not imply the projection if two share it, or if it is another node's.
-        let isImplied =
-          all.count { $0.topic == projection.topic } == 1 && configuration.logPlace != .followedNode
+        // A topic does not imply the projection if two share it.
+        let isImplied = all.count { $0.topic == projection.topic } == 1
         let hasTables = try await !stored.models.generations(of: projection.name).isEmpty
         guard hasTables || isImplied || enabled.contains(projection.name),
           try await stored.models.hasTopic(of: projection, in: stored.log)
@@ -285,7 +284,6 @@ package enum ProjectionOperations {
       projection: "cluster", partition: 0, offset: 4711, reason: "written by a test"),
     subject: ["projection", "offset"]
   ) { request, call in
-    try call.node.configuration.requireOwnEvents()
     try requireRightToGiveUpEvents(of: request.projection, call)
     guard (1...1000).contains(request.reason.utf8.count) else {
       throw CommandFailure(.usage, "reason must have 1 to 1000 bytes")
@@ -388,10 +386,9 @@ struct StoredProjections {
     }
     let (storage, writer) = (available, call.node.startedLog)
     return try await TemporaryEventLoop.with { loop in
-      try await DomainEvents.read(configuration, on: loop, writer: writer) { log in
-        try await storage.with(access, on: loop) {
-          try await body(StoredProjections(log: log, models: $0, loop: loop))
-        }
+      let log = try configuration.storedEvents(on: loop, writer: writer)
+      return try await storage.with(access, on: loop) {
+        try await body(StoredProjections(log: log, models: $0, loop: loop))
       }
     }
   }

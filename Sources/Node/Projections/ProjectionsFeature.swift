@@ -7,7 +7,7 @@ import Observability
 package import Projections
 import Runtime
 
-/// The projection engine, on the place of the log and the store of tables that the configuration names. It opens no projection
+/// The projection engine, on the store of tables that the configuration names. It opens no projection
 /// itself: each feature opens its own.
 package struct ProjectionsFeature: NodeFeature {
   package static let name = "projections"
@@ -32,12 +32,12 @@ package struct ProjectionsFeature: NodeFeature {
   }
 
   package func start(_ scope: FeatureScope) async throws -> OpenProjections {
-    let ownLog = try await scope.need(LogFeature.self)
+    let log = try await scope.need(LogFeature.self)
     // On a follower, every feature that needs tables is then on standby too.
     if configuration.sharesTablesInCluster { try scope.requireLeadership() }
-    guard configuration.spreadsSync else { return try await open(beside: ownLog, scope, nil) }
+    guard configuration.spreadsSync else { return try await open(beside: log, scope, nil) }
     let projections = try await scope.need(PartitionsFeature.self)
-    do { try await storage.takeOver(projections.engine.readModels, asLeaderOf: ownLog) } catch {
+    do { try await storage.takeOver(projections.engine.readModels, asLeaderOf: log) } catch {
       throw Postponement(reason: OpenProjections.describe(unavailability: error), cause: error)
     }
     scope.reportHealth { projections.health }
@@ -47,22 +47,21 @@ package struct ProjectionsFeature: NodeFeature {
   /// Opens the engine for the lifetime of a feature.
   ///
   /// - Parameter forwarder: for an engine that runs on a follower too, and so does not take over the tables.
-  func open(beside ownLog: EventLog, _ scope: FeatureScope, _ forwarder: AppendForwarder?) async throws
+  func open(beside log: EventLog, _ scope: FeatureScope, _ forwarder: AppendForwarder?) async throws
     -> OpenProjections
   {
-    // It runs the connections to the catalogue of read models and to a followed node.
+    // It runs the connections to the catalogue of read models.
     let loop = try EventLoop.start(name: "read-models", pool: scope.loops.pool, time: scope.time)
     scope.onStop { _ in await loop.shutdown() }
     let engine: ProjectionEngine
-    do { engine = try await openEngine(beside: ownLog, on: loop, scope, forwarder) } catch {
+    do { engine = try await openEngine(beside: log, on: loop, scope, forwarder) } catch {
       throw Postponement(
         reason: OpenProjections.describe(unavailability: error), cause: error,
         isPermanent: error is CommandFailure)
     }
     snapshots?.serve(engine)
     scope.onStop { _ in snapshots?.serve(nil) }
-    let projections = OpenProjections(
-      engine, leader: configuration.follow.address, snapshots: snapshots, scope)
+    let projections = OpenProjections(engine, snapshots: snapshots, scope)
     scope.logger.info("projections open", ["location": .string(engine.readModels.location)])
     guard scope.isServing else { return projections }
     // A rebuild may take long, and must not delay the health reports.
@@ -72,20 +71,18 @@ package struct ProjectionsFeature: NodeFeature {
   }
 
   private func openEngine(
-    beside ownLog: EventLog, on loop: EventLoop, _ scope: FeatureScope, _ forwarder: AppendForwarder?
+    beside log: EventLog, on loop: EventLoop, _ scope: FeatureScope, _ forwarder: AppendForwarder?
   ) async throws
     -> ProjectionEngine
   {
     let logger = scope.logger
-    let available = forwarder == nil ? try await storage.takenOver(byLeaderOf: ownLog, on: loop) : storage
+    let available = forwarder == nil ? try await storage.takenOver(byLeaderOf: log, on: loop) : storage
     let models = try await available.open(.full, on: loop)
     scope.onStop { _ in
       do { try await models.close() } catch {
         logger.error("closing read models failed", ["cause": .error(error)])
       }
     }
-    let log = try configuration.connectToLog(on: loop, logger: scope.context.logger("log")) ?? ownLog
-    scope.onStop { _ in await log.disconnect() }
     var options = ProjectionEngine.Configuration(readModels: models)
     options.appendForwarder = forwarder
     let engine = ProjectionEngine(
@@ -113,35 +110,31 @@ struct RecoveryAdvice: Sendable {
 /// The projections that are open in a process. Each is opened once, by whichever feature or operation asks for it first.
 package final class OpenProjections: Sendable {
   package let engine: ProjectionEngine
-  private let leader: NodeAddress?
   let snapshots: SnapshotTransfer?
   private let features: Features
   private let component: HealthComponent
   private let services = LockedValue<[ProjectionName: any Sendable]>([:])
   private let maintenance = AsyncMutex()
   private let openings = KeyedMutex<ProjectionName>()
-  /// The error of the last access to the read models or to a log outside this process.
+  /// The error of the last access to the read models.
   private let unavailability = LockedValue<(any Error)?>(nil)
 
-  fileprivate init(
-    _ engine: ProjectionEngine, leader: NodeAddress?, snapshots: SnapshotTransfer?, _ scope: FeatureScope
-  ) {
+  fileprivate init(_ engine: ProjectionEngine, snapshots: SnapshotTransfer?, _ scope: FeatureScope) {
     self.engine = engine
     self.snapshots = snapshots
-    self.leader = leader
     (features, component) = (scope.features, scope.health)
   }
 
-  /// Opens a domain, wherever its events are.
+  /// Opens a domain.
   ///
-  /// - Parameter isShared: true if following nodes, or a capture, may append to its topic in this node's log.
+  /// - Parameter isShared: true if a capture or an import may append to its topic.
   package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
     -> DomainService<Decider>
   {
     try await service(domain) { try await engine.open(domain, isShared: isShared) }
   }
 
-  /// Opens a projection without commands, wherever its events are.
+  /// Opens a projection without commands.
   package func follow<Followed: Projection>(_ projection: Followed) async throws -> ReplicaService<Followed> {
     try await service(projection) { try await engine.follow(projection) }
   }
@@ -149,7 +142,7 @@ package final class OpenProjections: Sendable {
   /// True if a node of a cluster has the projection's topic, and has had all committed events once. Before that, its tables could be
   /// ahead of its log, which would look like a loss.
   func canOpenAsFollower(_ projection: some Projection) -> Bool {
-    features.clusterStatus?.hasCaughtUp == true && engine.log.segments?.hasTopic(projection.topic) == true
+    features.clusterStatus?.hasCaughtUp == true && engine.log.hasTopic(projection.topic)
   }
 
   /// The `DomainService` or `ReplicaService` of a projection; nil if nobody has opened it.
@@ -165,8 +158,7 @@ package final class OpenProjections: Sendable {
     if let known = services.withLock({ $0[name] }) {
       if let service = known as? Opened { return service }
       throw CommandFailure(
-        .configuration, "this node only reads the tables of \(name), and takes no commands for them",
-        hint: leader.map { "send them to \($0.at)" })
+        .configuration, "this node only reads the tables of \(name), and takes no commands for them")
     }
     if let snapshots, let relay = try await features.running(RelayFeature.self) {
       try await snapshots.fetchIfNeeded(projection, for: engine, through: relay)
@@ -178,14 +170,11 @@ package final class OpenProjections: Sendable {
     return service
   }
 
-  /// Switches to rebuilt tables, and checks that log and read models can be reached.
+  /// Switches to rebuilt tables, and checks that the read models can be reached.
   func maintain() async throws {
     await maintenance.lock()
     defer { maintenance.unlock() }
     do {
-      if let partition = engine.statuses.first?.partition {
-        try await engine.log.checkConnection(to: partition)
-      }
       try await engine.adoptCurrentTables()
       unavailability.withLock { $0 = nil }
     } catch {
@@ -200,8 +189,8 @@ package final class OpenProjections: Sendable {
   fileprivate var health: HealthState {
     var reasons = unavailability.withLock { $0 }.map { [Self.describe(unavailability: $0)] } ?? []
     for status in engine.statuses {
-      if let error = status.lastError, !isOutageOfLeader(status) {
-        reasons.append("\(status.projection), \(status.partition): \(explain(error))")
+      if let error = status.lastError {
+        reasons.append("\(status.projection), \(status.partition): \(error)")
       } else if status.backlog > 0 {
         reasons.append(
           "\(status.projection), \(status.partition): catching up, \(status.backlog.counted("event")) left")
@@ -210,38 +199,26 @@ package final class OpenProjections: Sendable {
     return reasons.isEmpty ? .ready : .notReady(reason: reasons.joined(separator: "; "))
   }
 
-  /// A follower goes on answering queries without its leader, whether or not a command has met the outage.
-  private func isOutageOfLeader(_ status: ProjectionPartitionStatus) -> Bool {
-    guard leader != nil, case .log(.remote) = status.lastError else { return false }
-    return !status.isOutdated
-  }
-
   fileprivate static func describe(unavailability error: any Error) -> String {
     "the log or the read models are unavailable: \(error)"
   }
 
   /// The reason for the health report of a feature that needs a projection.
   fileprivate func describe(_ error: any Error, of name: ProjectionName) -> String {
-    let waiting =
-      "waiting for the tables of \(name)\(leader.map { " from the followed node \($0.at)" } ?? "")"
+    let waiting = "waiting for the tables of \(name)"
     switch error as? EngineError {
     case .lost, .ahead:
       let advice = features.context.provided(RecoveryAdvice.self).filter { $0.projections.contains(name) }
       return ([waiting] + advice.map(\.text) + ["\(error)"]).joined(separator: ": ")
-    default: return "\(waiting): \(explain(error))"
+    default: return "\(waiting): \(error)"
     }
-  }
-
-  private func explain(_ error: any Error) -> String {
-    guard leader != nil, case .log(.notAllowed(let reason)) = error as? EngineError else { return "\(error)" }
-    return "the followed node rejects follow.token, which needs the right node there: \(reason)"
   }
 }
 
 extension FeatureScope {
   /// Opens a domain for this feature. While that fails the feature waits, and the rest of the node runs without it.
   ///
-  /// - Parameter isShared: true if following nodes, or a capture, may append to its topic in this node's log.
+  /// - Parameter isShared: true if a capture or an import may append to its topic.
   package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
     -> DomainService<Decider>
   {

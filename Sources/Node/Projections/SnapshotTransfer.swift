@@ -111,7 +111,7 @@ final class SnapshotTransfer: Sendable {
             try await receive(from: stream, into: path, logger)
           }
           // Tables that are ahead of this node's log would look like a loss of events.
-          try await engine.log.segments?.passBarrier()
+          try await engine.log.passBarrier()
           try await check(path)
         }
         return logger.info("snapshot fetched")

@@ -235,7 +235,7 @@ final class ClusterControl: Sendable {
     let id = try trial.node(named: name).id
     try removal(&trial)
     // A node can be removed while the tables are unavailable.
-    let domain = features.started(ClusterFeature.self) ?? nil
+    let domain = features.started(ClusterFeature.self)
     let members = try? await domain?.read { tables throws(DatabaseError) in
       try await ClusterQueries(tables).nodes(includingRemoved: true)
     }

@@ -84,7 +84,6 @@ package struct KafkaMigration {
     var afterwards = configuration
     afterwards.eventLog.engine = .kafka
     try afterwards.checkCombinations()
-    try configuration.requireOwnEvents()
     try LogDirectories(data: directory.data).requireLog()
     return try await run { kafka, found, loop in
       if let found, found.phase == .open {

@@ -31,7 +31,6 @@ struct SyncFeature: NodeFeature {
 
   private let configuration: SyncConfiguration
   private let http: HTTPServer.Configuration
-  private let isShared: Bool
   private let isSpread: Bool
   /// True if the node has ports for other clients.
   private let hasNeighbors: Bool
@@ -47,7 +46,6 @@ struct SyncFeature: NodeFeature {
       configuration.http, key: "sync.http", name: "sync", reportsHealth: true, relayedAs: Self.listener)
     blobStore = node.blobStore
     blobRequests = node.isInCluster ? Forwarding(ClusterBlobStore.protocolName, context) : nil
-    isShared = node.mayHaveFollowers
     hasNeighbors = Features.all.contains {
       $0.listener != nil && ![Self.name, AdminFeature.name].contains($0.name) && $0.isEnabled(in: node)
     }
@@ -58,7 +56,7 @@ struct SyncFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
-    let spaces = try await scope.open(try configuration.domain, isShared: isShared)
+    let spaces = try await scope.open(try configuration.domain)
     try requirePartitions(of: spaces)
     if cluster == nil { try scope.requireLeadership() }
     // This reads the tables, so it comes before anything that could not be repeated after their failure.

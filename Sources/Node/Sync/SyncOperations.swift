@@ -342,8 +342,6 @@ extension NodeCall {
 
   /// Returns the key for storing signing keys, which is generated at its first use.
   fileprivate func keyEncryptionKey() async throws -> KeyEncryptionKey {
-    // A key that a following node made up would be unknown to the others.
-    try node.configuration.requireOwnEvents()
     let file = kekFile
     return try await node.blocking { try file.loadOrGenerate() }
   }

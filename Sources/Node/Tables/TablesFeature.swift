@@ -16,19 +16,17 @@ struct QueriesFeature: NodeFeature {
   static var operations: [AnyNodeOperation] { QueryOperations.all }
 
   private var limits: QueryService.Limits
-  private let hasDeclarations: Bool
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) {
     limits = configuration.projections.http.limits
     if configuration.projections.store == .postgres {
       limits.connections = configuration.projections.postgres.connectionsMaximum
     }
-    hasDeclarations = DeclaredFeature.isEnabled(in: configuration)
   }
 
   func start(_ scope: FeatureScope) async throws -> QueryService {
     _ = try await scope.need(ViewsFeature.self)
-    if hasDeclarations { _ = try await scope.need(DeclaredFeature.self) }
+    _ = try await scope.need(DeclaredFeature.self)
     // A crash leaves the files of moments behind.
     let directory = scope.data / ".tmp-queries"
     try await scope.context.fileSystem.perform(.remove, directory) { files throws(FileError) in

@@ -82,11 +82,6 @@ package struct VolumeFlag: Sendable {
       "eventLog", "",
       "Data directory for an event log of volume changes and the volume map; default: none."),
     VolumeFlag(
-      "eventNode", "",
-      "gRPC address of a node that keeps the events of all volume servers; -eventLog then has only tables."),
-    VolumeFlag("eventNode.tokenFile", "", "File with an access token for that node, with the right node."),
-    VolumeFlag("eventNode.caFile", "", "CA certificates (PEM) for its certificate; default: no TLS."),
-    VolumeFlag(
       "adminTokenFile", "",
       "File with a token, with which `varve volumes --node URL` reaches the map on -metricsPort; default: none."
     ),

@@ -18,7 +18,6 @@ struct VolumeMapFeature: Feature {
 
   /// A data directory like that of a node.
   let directory: FilePath
-  let eventNode: VolumeEventNode?
   let reporter: VolumeChangeReporter
   let remote: VolumeMapAPI?
 
@@ -40,33 +39,6 @@ struct VolumeMapFeature: Feature {
   }
 }
 
-/// The node to which all volume servers report, so that one table has their volumes.
-struct VolumeEventNode: Sendable {
-  private let address: HostPort
-  private let tokenFile, authoritiesFile: FilePath?
-
-  init?(_ flags: VolumeArguments, directory: FilePath) throws {
-    tokenFile = flags.text("eventNode.tokenFile").map { directory.resolving($0) }
-    authoritiesFile = flags.text("eventNode.caFile").map { directory.resolving($0) }
-    guard let text = flags.text("eventNode") else {
-      if tokenFile == nil && authoritiesFile == nil { return nil }
-      throw CommandFailure(.usage, "-eventNode.tokenFile and -eventNode.caFile need -eventNode")
-    }
-    guard let address = try? HostPort(parsing: text), flags.text("eventLog") != nil else {
-      throw CommandFailure(.usage, "-eventNode takes HOST:PORT, and needs -eventLog for the tables")
-    }
-    self.address = address
-  }
-
-  /// It reads the token, so every attempt to connect uses the current one.
-  func configuration() throws -> LeaderNodeConfiguration {
-    var follow = LeaderNodeConfiguration()
-    (follow.node, follow.authoritiesFile) = (address, authoritiesFile?.string)
-    follow.token = try tokenFile.map { Secret(try VolumeMapAPI.token(in: $0, of: "-eventNode.tokenFile")) }
-    return follow
-  }
-}
-
 private final class VolumeMapRecorder: Sendable {
   /// The interval of full reports, and of retries after an error.
   private static let interval = Duration.seconds(5)
@@ -76,7 +48,6 @@ private final class VolumeMapRecorder: Sendable {
   private static let flushTimeout = Duration.seconds(5)
 
   private let directory: FilePath
-  private let eventNode: VolumeEventNode?
   private let reporter: VolumeChangeReporter
   private let remote: VolumeMapAPI?
   private let scope: FeatureScope
@@ -86,7 +57,6 @@ private final class VolumeMapRecorder: Sendable {
 
   init(_ feature: VolumeMapFeature, _ scope: FeatureScope) {
     (directory, reporter, remote, self.scope) = (feature.directory, feature.reporter, feature.remote, scope)
-    eventNode = feature.eventNode
   }
 
   private var isStopping: Bool { scope.isStopping }
@@ -139,7 +109,6 @@ private final class VolumeMapRecorder: Sendable {
       // The directory is used as a command would use it, for as long as the server runs.
       var configuration = NodeConfiguration()
       configuration.data = directory.string
-      if let eventNode { configuration.follow = try eventNode.configuration() }
       (configuration.runtime.loops, configuration.runtime.blockingThreads) = (1, 2)
       let node = OperatedNode(configuration, on: loop)
       node.localVolumes.withLock { $0 = LocalVolumes(server: server) }

@@ -54,7 +54,7 @@ package struct VolumeNode: Sendable {
     // It stops after the ports, when volumes no longer change, and before the volumes are closed.
     if let directory = options.eventLog, let reporter {
       features.append(
-        VolumeMapFeature(directory: directory, eventNode: options.eventNode, reporter: reporter, remote: api))
+        VolumeMapFeature(directory: directory, reporter: reporter, remote: api))
     }
     if let settings = try disks.diskProbe() { features.append(DiskProbeFeature(settings: settings)) }
 

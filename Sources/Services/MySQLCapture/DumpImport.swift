@@ -245,7 +245,7 @@ public enum DumpImportError: Error, Equatable, Sendable, CustomStringConvertible
     case .notAppended(let cause, _): cause.description
     case .captured(let server):
       "the tables of this log are captured from \(server), which a dump must not change"
-    case .interrupted: "another node has changed the tables during the import"
+    case .interrupted: "another writer has changed the tables during the import"
     }
   }
 }

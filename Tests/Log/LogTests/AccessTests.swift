@@ -23,7 +23,7 @@ import Testing
     add("reader", .read)
     add("writer", .append)
     add("operator", .manage)
-    add("follower", .node)
+    add("root", .node)
     add("narrow", .append, topics: ["public.*"])
     add("patterns", .manage, topics: ["*", "files*"])
     add("auditor", .manage, topics: ["files", "dbz.shop.*"])
@@ -86,7 +86,7 @@ import Testing
         ("auditor", .read, .topic("files"), nil),
         ("auditor", .read, .topic("dbz.shop.members"), nil),
         ("auditor", .read, .topic("dbz.bank.members"), .closedTopic),
-        ("follower", .read, .topic("files"), nil),
+        ("root", .read, .topic("files"), nil),
       ])
   }
 
@@ -105,8 +105,8 @@ import Testing
       ])
   }
 
-  @Test func onlyNodesChangeReservedTopicsAndPositions() throws {
-    var access = Self.access()
+  @Test func noClientChangesReservedTopicsAndPositions() throws {
+    let access = Self.access()
     let position = LogResource.position(consumer: "canal:messages", topic: "timeline")
     try check(
       access,
@@ -119,14 +119,12 @@ import Testing
         ("narrow", .append, .topic("public.positions"), .lacks(.manage)),
         ("bridge", .append, .topic("public.positions"), nil),
         ("operator", .append, .topic("public.positions"), nil),
-        ("follower", .append, .topic("files"), nil),
-        ("follower", .append, position, nil),
-        ("follower", .append, .topic("__varve"), .reserved),
+        ("root", .append, .topic("files"), .reserved),
+        ("root", .append, position, .reserved),
+        ("root", .append, .topic("__varve"), .reserved),
         ("writer", .append, .position(consumer: "c", topic: "__varve"), .lacks(.manage)),
         ("operator", .append, .position(consumer: "c", topic: "__varve"), nil),
       ])
-    access.servesNodes = false
-    try check(access, [("follower", .append, .topic("files"), .reserved)])
   }
 
   @Test func aNameBelongsToItsFirstUser() async throws {

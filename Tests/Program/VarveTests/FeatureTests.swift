@@ -1,5 +1,4 @@
 import CommandLine
-import Foundation
 import Node
 import Observability
 import Runtime
@@ -81,21 +80,5 @@ import Testing
       let failure = await #expect(throws: CommandFailure.self) { try await features.services[0].start() }
       #expect(failure?.messages == ["the feature counting is off"])
     }
-  }
-}
-
-@Suite("Combinations of features and places of the log") struct CombinationTests {
-  @Test func theDocumentedTableIsThatOfTheProgram() throws {
-    let page = try String(
-      contentsOf: Repository.root.appendingPathComponent("docs/operating/log-places.md"), encoding: .utf8)
-    let documented = page.split(separator: "\n").drop { $0 != "## What works where" }.filter {
-      $0.hasPrefix("| `")
-    }
-    let rows = Combination.table.map { row in
-      let refusals = [nil, row.refusals.onFollower, row.refusals.onKafka, row.refusals.inCluster]
-      let cells = refusals.map { $0.map { "no: \($0)" } ?? "yes" }
-      return "| `\(row.key)` | \(cells.joined(separator: " | ")) |"
-    }
-    #expect(documented.map(String.init) == rows)
   }
 }

@@ -14,7 +14,7 @@ from ..harness import PATIENCE, VARVE, Cluster, Node, free_port, get, run, wait
 from ..harness.s3 import S3
 from ..harness.seaweedfs import Master, VolumeServer
 from ..sync.accounts import IdentityProvider
-from .commands import NOT_EMPTY, backup, create, moment, values, verify_node
+from .commands import NOT_EMPTY, backup, create, values, verify_node
 
 
 def lose_and_restore(node, *words):
@@ -57,35 +57,6 @@ def test_kafka_consumers_see_transactions_as_they_were_and_notice_lost_records(f
     with consumer(TopicPartition("jobs", 0, 0)) as new:
         assert [new.poll(PATIENCE).value() for _ in range(3)] == [b"committed", b"in its place", b"next"]
     node.run("log", "verify")
-
-
-def test_a_follower_that_was_ahead_stops_although_the_log_has_grown_past_it(folder):
-    address, token = f"127.0.0.1:{free_port()}", "the-token-of-the-follower"
-    leader = Node(folder / "leader", {"grpc.listen": address, "access.tokens": {"node": {"token": token, "right": "node"}}})
-    leader.run("cluster", "init", "lake")
-    before = moment()
-    leader.start().run("cluster", "policy", "set", "/lost")
-    follower = Node(folder / "follower", {"follow.node": address, "follow.token": token}).start()
-
-    def policies():
-        return follower.run("cluster", "policy", "list", *follower.arguments(), code=None).stdout
-
-    wait("the event", lambda: "/lost" in policies())
-    create(leader, folder / "backups")
-    lose_and_restore(leader, folder / "backups", "--as-of", before)
-    for path in ("/first", "/second"):
-        leader.run("cluster", "policy", "set", path)
-    leader.start()
-    follower.wait_for_lines("restored from a backup")
-    wait("the follower to report it", lambda: not follower.is_ready())
-    assert "/second" not in policies()
-    follower.stop()
-    follower.launch().wait_for_lines("is not the one that the tables were computed from")
-    follower.stop()
-    follower.run("replay", "--accept-loss", "--projection=cluster", *follower.arguments())
-    follower.start()
-    wait("the new events", lambda: "/second" in policies())
-    assert "/lost" not in policies()
 
 
 @pytest.fixture

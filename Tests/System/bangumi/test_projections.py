@@ -13,7 +13,6 @@ from .servers import BangumiNode, Client
 from .test_workers import TABLES, post
 
 COLUMNS = "tml_uid, tml_cat, tml_type, tml_related, tml_memo, tml_batch, tml_source, tml_dateline"
-TOKEN = "a-token-for-this-test"
 
 
 def entries(node):
@@ -107,28 +106,25 @@ def test_actions_in_the_api_become_rows_that_the_export_adds_to_mysql_once(folde
     node.stop()
 
 
-def test_searches_follow_the_changes_on_the_leader_and_on_a_follower(folder, database):
+def test_searches_follow_the_changes(folder, database):
     """Nothing but events makes a node read a row again, so a search that finds a change has got it from one."""
     database.fill()
-    port, address = free_port(), f"127.0.0.1:{free_port()}"
-    settings = {"bangumi.http.listen": f"127.0.0.1:{port}", "bangumi.requests.maximum": 1_000_000, "grpc.listen": address}
-    settings["access.tokens"] = {"gateway": {"token": TOKEN, "right": "node"}}
-    leader = CaptureNode(folder / "leader", database.mysql, ["bangumi.*"], settings).start_streaming()
-    leader.client = Client(port)
-    follower = BangumiNode(folder / "follower", {"follow.node": address, "follow.token": TOKEN}).start()
-    for node in (leader, follower):
-        # During a snapshot the indexes are built in the order in which their tables arrive.
-        for index in ("subjects", "characters", "persons"):
-            node.wait_for_lines("search index built", index=index)
+    port = free_port()
+    settings = {"bangumi.http.listen": f"127.0.0.1:{port}", "bangumi.requests.maximum": 1_000_000}
+    node = CaptureNode(folder / "node", database.mysql, ["bangumi.*"], settings).start_streaming()
+    node.client = Client(port)
+    # During a snapshot the indexes are built in the order in which their tables arrive.
+    for index in ("subjects", "characters", "persons"):
+        node.wait_for_lines("search index built", index=index)
 
     def check(statement, expected, kind="subjects", **body):
-        def found(node):
+        def found():
             page = node.client.status(200, "POST", f"/v0/search/{kind}", body)
             # The total comes from the index alone, whereas rows that are gone are left out of the page.
             return page["total"], [item["id"] for item in page["data"]]
 
         database.sql(statement)
-        wait(statement, lambda: found(leader) == found(follower) == (len(expected), expected))
+        wait(statement, lambda: found() == (len(expected), expected))
 
     check(
         "INSERT INTO chii_subjects (subject_id, subject_type_id, subject_name) VALUES (50, 2, 'Planetes')", [50], keyword="plan"
@@ -138,14 +134,12 @@ def test_searches_follow_the_changes_on_the_leader_and_on_a_follower(folder, dat
     check("UPDATE chii_subjects SET subject_ban = 1 WHERE subject_id = 50", [], keyword="mushi")
     check("UPDATE chii_subject_fields SET field_rate_9 = 7 WHERE field_sid = 8", [8], filter={"rating_count": ["=7"]})
     check("UPDATE chii_characters SET crt_name = 'Ginko' WHERE crt_id = 7", [7], "characters", keyword="ginko")
-    for node in (leader, follower):
-        node.run("replay", "--projection", "catalogue", *node.arguments())
-        node.wait_for_lines("switched to rebuilt read model")
+    node.run("replay", "--projection", "catalogue", *node.arguments())
+    node.wait_for_lines("switched to rebuilt read model")
     check("DELETE FROM chii_characters WHERE crt_id = 7", [], "characters", keyword="ginko")
     check("UPDATE chii_subjects SET subject_ban = 0 WHERE subject_id = 50", [50], keyword="mushi")
     check("TRUNCATE chii_persons", [], "persons")
-    follower.stop()
-    leader.stop()
+    node.stop()
 
 
 def test_a_message_that_cannot_be_appended_shows_in_the_status(folder):

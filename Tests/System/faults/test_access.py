@@ -25,7 +25,7 @@ USERS = {
     "reader": {"right": "read"},
     "neighbour": {"right": "append"},
     "auditor": {"right": "manage", "topics": ["canal", "files", "sync", "cluster", "dbz.shop.members"]},
-    "follower": {"right": "node"},
+    "root": {"right": "node"},
 }
 TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED, UNKNOWN_TOPIC_ID = 29, 30, 31, 53, 100
 BRIDGE_PRODUCER = 0x7A << 56
@@ -269,16 +269,17 @@ def request(port, path, method="GET", body=None, source="127.0.0.1", **headers):
 
 @pytest.mark.parametrize("user", [None, *USERS])
 def test_reserved_topics_are_closed_unless_a_grant_names_them(public_node, user):
-    kafka, log, may_read = KafkaUser(public_node, user), LogUser(public_node, user), user in ("auditor", "follower")
+    kafka, log, may_read = KafkaUser(public_node, user), LogUser(public_node, user), user in ("auditor", "root")
     for topic in USERS["auditor"]["topics"]:
         errors = kafka.attempt("Fetch", 4, name=topic, partition_max_bytes=1000)[1]
         assert errors == ([] if may_read else [TOPIC_DENIED]), topic
         assert log.attempt("Read", {"topic": topic})[0] == ("OK" if may_read else "PERMISSION_DENIED"), topic
         assert kafka.attempt("Produce", 3, transactional_id=None, acks=1, name=topic, records=kafka.batch())[1] == [TOPIC_DENIED]
+        assert log.attempt("Append", {"topic": topic, "records": [{}]})[0] == "PERMISSION_DENIED", topic
     created = kafka.attempt("CreateTopics", 2, name="volumes")[0]["topics"][0]
     assert "topic volumes is reserved for the node" in created["error_message"]
     position = {"consumer": "canal:messages", "topic": "canal", "position": 0}
-    assert log.attempt("CommitPosition", position)[0] == ("OK" if user == "follower" else "PERMISSION_DENIED")
+    assert log.attempt("CommitPosition", position)[0] == "PERMISSION_DENIED"
 
 
 def test_a_forged_position_does_not_make_the_node_drop_messages(folder):

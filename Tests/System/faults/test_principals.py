@@ -221,19 +221,6 @@ def test_secrets_are_in_no_file_and_need_the_key(folder):
     assert node.produces("ben", "SCRAM-SHA-512") and (node.data / "access.key.damaged").read_text() == "damaged"
 
 
-def test_follower_has_the_principals_of_its_leader(folder):
-    address = f"127.0.0.1:{free_port()}"
-    leader = Node(folder / "leader", {"grpc.listen": address})
-    gateway = access(leader, "add", "gateway", "--right=node")
-    leader.start()
-    follower = Node(folder / "follower", {"follow.node": address, "follow.token": gateway}).start()
-    secret = access(leader, "add", "anna", "--right=manage")
-    wait("the token on the follower", lambda: api(follower, secret)[0] == 200)
-    assert "add it there" in access(follower, "add", "ben", code=BAD_CONFIGURATION)
-    access(leader, "revoke", "anna")
-    wait("the revocation on the follower", lambda: api(follower, secret, path="/overview")[0] == 401)
-
-
 def test_nodes_on_a_kafka_cluster_share_their_principals(folder):
     cluster = Broker(folder / "cluster").start()
     settings = {"event_log.engine": "kafka", "event_log.kafka.brokers": cluster.address, "event_log.kafka.topic_prefix": "node."}

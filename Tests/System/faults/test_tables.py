@@ -1,10 +1,8 @@
-"""Tables against logs that have lost events, damaged table files, readiness, followers, and refused combinations."""
+"""Tables against logs that have lost events, damaged table files, readiness, and refused combinations."""
 
 import base64
 import http.client
-import json
 import os
-import re
 import shutil
 import sqlite3
 import struct
@@ -22,7 +20,6 @@ from ..harness.postgres import Postgres
 
 CODING = {"files.data_chunks": 2, "files.parity_chunks": 1}
 CATALOGUE = ROOT / "docs/examples/catalogue.sql"
-TOKEN = "a-token-for-this-test"
 
 
 def request(port, method, path, body=None, headers=None):
@@ -70,13 +67,6 @@ def change_with_checksums(path, statement):
         for end in range(4096, path.stat().st_size + 1, 4096):
             checksum = crc32c(os.pread(file.fileno(), 4096 - 12, end - 4096))
             os.pwrite(file.fileno(), struct.pack("<3I", checksum, -checksum % 2**32, -checksum % 2**32), end - 12)
-
-
-def leader_and_follower():
-    """The settings of both."""
-    address = f"127.0.0.1:{free_port()}"
-    leader = {"grpc.listen": address, "access.tokens": {"gateway": {"token": TOKEN, "right": "node"}}}
-    return leader, {"follow.node": address, "follow.token": TOKEN}
 
 
 # Lost events and damaged tables
@@ -189,125 +179,26 @@ def test_a_catalogue_without_tables_is_not_ready_and_disabled_components_are_not
         assert "no tables" in node.run("bangumi", "export", code=BAD_DATA).stderr
 
 
-def test_a_capturing_node_is_ready_with_all_tables_and_its_follower_cannot_write(folder):
+def test_a_capturing_node_is_ready_with_all_tables(folder):
     mysql = MySQL(folder / "mysql", MARIADB).start()
     database = Database(mysql)
     database.fill()
     # Each of these is locked and read in a round of its own.
     mysql.sql(*(f"CREATE TABLE bangumi.a{number} (a INT) ENGINE=MyISAM" for number in range(5)))
-    client, (as_leader, as_follower) = Client(free_port()), leader_and_follower()
-    settings = as_leader | {"bangumi.http.listen": f"127.0.0.1:{client.port}"}
-    with CaptureNode(folder / "leader", mysql, ["bangumi.*"], settings) as leader:
+    client = Client(free_port())
+    settings = {"bangumi.http.listen": f"127.0.0.1:{client.port}"}
+    with CaptureNode(folder / "node", mysql, ["bangumi.*"], settings) as node:
         with mysql.connect("bangumi") as connection, connection.cursor() as cursor:
             cursor.execute("LOCK TABLES a4 WRITE")
-            leader.start()
-            leader.wait_until("the tables before the locked one", lambda: len(leader.lines("table read")) == 4)
-            assert leader.metrics()["varve_canal_streaming"] == 0 and not leader.is_ready()
-        wait_until_ready(leader)
+            node.start()
+            node.wait_until("the tables before the locked one", lambda: len(node.lines("table read")) == 4)
+            assert node.metrics()["varve_canal_streaming"] == 0 and not node.is_ready()
+        wait_until_ready(node)
         client.status(200, "GET", "/v0/subjects/7")
-
-        with BangumiNode(folder / "follower", as_follower).start() as follower:
-            status = follower.client("POST", "/v0/users/-/collections/7", {"type": 2}, token="token")[0]
-            assert status == 503
-            assert follower.client.status(200, "GET", "/v0/users/ni/collections")["data"] == []
-            client.status(202, "POST", "/v0/users/-/collections/8", {"type": 2}, token="token")
-            follower.wait_until("the change", lambda: follower.client("GET", "/v0/users/ni/collections")[2]["data"])
-            assert follower.is_ready()
     mysql.stop()
 
 
-# Followers
-
-
-def test_a_follower_waits_for_its_leader_and_its_commands_use_the_log_of_that(folder):
-    as_leader, as_follower = leader_and_follower()
-    with BangumiNode(folder / "leader", as_leader) as leader, BangumiNode(folder / "follower", as_follower) as follower:
-        leader.import_dumps(CATALOGUE)
-        leader.run("cluster", "init", "lake")
-        Node.start(follower)
-        wait_until_not_ready(follower, as_follower["follow.node"])
-        leader.start()
-        wait_until_ready(follower)
-        follower.client.status(200, "GET", "/v0/subjects/1")
-
-        def command(*words, code=0):
-            return follower.run(*words, *follower.arguments(), code=code)
-
-        assert "lake" in command("cluster", "status").stdout
-        listed = [json.loads(line) for line in command("projections", "list", "--json").stdout.splitlines()]
-        assert [(line["projection"], line["lag"]) for line in listed] == [("catalogue", 0), ("cluster", 0)]
-        follower.stop()
-        tables = follower.data / "projections/catalogue/1-v1.sqlite"
-        change_with_checksums(tables, "UPDATE chii_subjects SET subject_name = 'changed' WHERE subject_id = 1")
-        follower.start()
-        assert "first difference, in catalogue.chii_subjects" in command("replay", "--verify", code=BAD_DATA).stdout
-        command("replay")
-        assert "catalogue.chii_subjects" in command("replay", "--verify").stdout
-        # Without the running node, nothing says that this directory follows another.
-        follower.stop()
-        for words in (["replay", "--verify"], ["projections", "list"], ["cluster", "status"]):
-            assert "if the node follows another" in follower.run(*words, code=BAD_DATA).stderr
-        for words in (["cluster", "init", "other"], ["log", "verify"], ["bangumi", "import", CATALOGUE]):
-            assert "follow.node is set" in command(*words, code=BAD_CONFIGURATION).stderr
-
-
-@pytest.mark.parametrize("is_running", [True, False])
-def test_a_follower_that_has_seen_a_shorter_log_stays_stopped_when_it_grows(folder, is_running):
-    as_leader, as_follower = leader_and_follower()
-    with Node(folder / "leader", as_leader) as leader, Node(folder / "follower", as_follower) as follower:
-
-        def set_policies(*paths):
-            for path in paths:
-                leader.run("cluster", "policy", "set", path, "--data-chunks", 2, "--parity-chunks", 1)
-
-        def policies():
-            return re.findall(r"^/\w+", follower.run("cluster", "policy", "list", *follower.arguments()).stdout, re.M)
-
-        leader.run("cluster", "init", "lake")
-        replace_folder(leader.data, folder / "backup")
-        set_policies("/lost")
-        leader.start()
-        follower.start()
-        wait_until_ready(follower)
-        follower.wait_until("the policy", lambda: policies() == ["/lost"])
-        if not is_running:
-            follower.stop()
-        leader.stop()
-        replace_folder(folder / "backup", leader.data)
-        leader.start()
-        if not is_running:
-            Node.start(follower)
-        wait_until_not_ready(follower, "has lost events")
-        leader.stop()
-        set_policies("/first", "/second")
-        leader.start()
-        follower.stop()
-        Node.start(follower)
-        wait_until_not_ready(follower, "had lost events")
-        follower.run("replay", "--projection=cluster", "--accept-loss", *follower.arguments())
-        wait_until_ready(follower)
-        assert policies() == ["/first", "/second"]
-        follower.stop()
-        follower.start()
-        wait_until_ready(follower)
-
-
-FOLLOWER = {"follow.node": "127.0.0.1:1"}
-ON_KAFKA = {"event_log.engine": "kafka", "event_log.kafka.brokers": "127.0.0.1:1"}
-DISKS = {"files.disks": {"a": {"path": "a"}}}
-
-
-@pytest.mark.parametrize(
-    ("settings", "message"),
-    [
-        (FOLLOWER | {"kafka.listen": "127.0.0.1:0"}, "kafka.listen cannot be set with follow.node"),
-        (FOLLOWER | {"canal.mysql.address": "127.0.0.1:1", "canal.mysql.user": "a"}, "canal cannot be set with follow.node"),
-        (FOLLOWER | DISKS, "files.disks cannot be set with follow.node"),
-        (ON_KAFKA | {"kafka.listen": "127.0.0.1:0"}, "kafka.listen cannot be set with event_log.engine: kafka"),
-    ],
-)
-def test_combinations_that_do_not_work_are_refused(folder, settings, message):
-    assert message in Node(folder, settings).launch().process.finish(BAD_CONFIGURATION)
+# Refused combinations
 
 
 def test_no_migration_leads_to_a_refused_combination(folder):

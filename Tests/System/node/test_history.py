@@ -4,6 +4,7 @@ import base64
 import contextlib
 import json
 import random
+import re
 import shutil
 import signal
 import sys
@@ -26,7 +27,7 @@ from ..harness.mysql import MARIADB, MySQL
 from ..harness.postgres import Postgres
 from ..kafka.broker import Broker
 from .test_features import CODING, components
-from .test_log_places import EXAMPLES, TOKEN, SyncClient, command
+from .test_log_places import EXAMPLES, SyncClient, command
 
 SECRET = "a-deleted-secret"
 QUICK = {"event_log.maintenance_interval": "1s"}
@@ -99,10 +100,9 @@ class Notes(SyncClient):
 
 
 def test_months_with_an_hour_of_history_leave_the_directory_flat(folder, long):
-    clock, address = Clock(folder), f"127.0.0.1:{free_port()}"
+    clock = Clock(folder)
     clock.control()
-    access = {"grpc.listen": address, "access.tokens": {"node": {"token": TOKEN, "right": "node"}}}
-    node = Node(folder / "node", QUICK | access | {"history.sync": "1h"})
+    node = Node(folder / "node", QUICK | {"history.sync": "1h"})
     notes, sizes = Notes(node), []
     node.start(env=clock.environment)
 
@@ -134,12 +134,6 @@ def test_months_with_an_hour_of_history_leave_the_directory_flat(folder, long):
     past = ["replay", "--projection=sync", f"--output={folder}/past.sqlite"]
     assert "the history of sync is limited" in node.run(*past, "--as-of=1", code=None).stderr
     node.run(*past, f"--as-of={first_segment(node, 'sync')}")
-
-    follower = Node(folder / "follower", {"follow.node": address, "follow.token": TOKEN})
-    Notes(follower)
-    follower.start().wait_until("the follower", follower.is_ready)
-    verify = ["replay", "--verify", "--projection=sync", "--json"]
-    assert command(follower, *verify) == command(node, *verify)
     stop_and_verify(node)
 
 
@@ -403,26 +397,6 @@ def test_principals_outlive_their_events_and_can_be_revoked_on_a_full_disk(folde
         stop_and_verify(node)
 
 
-def test_a_follower_learns_of_a_revocation_whose_event_is_deleted(folder):
-    address = f"127.0.0.1:{free_port()}"
-    settings = {"grpc.listen": address, "access.tokens": {"follower": {"token": TOKEN, "right": "node"}}}
-    with (
-        Node(folder / "leader", QUICK | settings | {"history.access": "2s"}).start() as leader,
-        Node(folder / "follower", {"follow.node": address, "follow.token": TOKEN}).start() as follower,
-    ):
-        anna, ben = (access(leader, "add", name, "--right=manage") for name in ("anna", "ben"))
-        follower.wait_until("the principals", lambda: api(follower, ben, path="/jobs")[0] == 200)
-        follower.process.send_signal(signal.SIGSTOP)
-        # The restart ends the follower's subscription, in which the event would wait otherwise.
-        leader.kill()
-        access(leader.start(), "revoke", "anna")
-        wait_for_trim(leader, "access")
-        follower.process.send_signal(signal.SIGCONT)
-        follower.wait_until(
-            "the revocation", lambda: [api(follower, token, path="/jobs")[0] for token in (anna, ben)] == [401, 200]
-        )
-
-
 def test_the_timeline_keeps_its_entries(folder):
     node = Broker(folder, QUICK | {"bangumi.timeline": True, "history.timeline": "1s"}).start()
     assert node.produce("timeline", "key", post("a teapot")) is None
@@ -486,7 +460,7 @@ def test_captured_tables_and_their_readers_outlive_their_descriptions(folder, st
 
 @pytest.mark.any_engine
 def test_absent_and_new_nodes_of_a_cluster_begin_at_the_baseline(folder):
-    with FilesCluster(folder, 3, FILES, fails_over=True).start() as cluster:
+    with FilesCluster(folder, 3, FILES | {"history.access": "2s"}, fails_over=True).start() as cluster:
         contents = {}
 
         def store_and_trim(name):
@@ -505,13 +479,19 @@ def test_absent_and_new_nodes_of_a_cluster_begin_at_the_baseline(folder):
 
         # This one has its tables open when it learns that the next events are gone.
         frozen = cluster.followers()[0]
+        anna, ben = (cluster.command("access", "add", name).stdout.strip() for name in ("anna", "ben"))
+        wait("the principals", lambda: "ben" in frozen.run("access", "list", code=None).stdout)
         frozen.process.send_signal(signal.SIGSTOP)
         cluster.nodes.remove(frozen)
         for name in ("/third", "/fourth"):
             store_and_trim(name)
+        cluster.command("access", "revoke", "anna")
+        wait_for_trim(cluster.leader(), "access")
         cluster.nodes.append(frozen)
         frozen.process.send_signal(signal.SIGCONT)
         cluster.settle()
+        wait("the revocation", lambda: re.findall("anna|ben", frozen.run("access", "list", code=None).stdout) == ["ben"])
+        assert [api(frozen, token, path="/jobs")[0] for token in (anna, ben)] == [401, 200]
 
         former = cluster.leader()
         cluster.store("/fifth", contents.setdefault("/fifth", b"five"))

@@ -1,12 +1,13 @@
-"""Every cell of the table in docs/operating/log-places.md, with both stores of tables.
+"""Every feature on a node's own log and on Kafka, with both stores of tables, and the refusals of docs/operating/log-places.md.
 
-A cell that says yes is written to, read, and verified by a replay. Any other cell must be refused with its reason.
-`CombinationTests` in Swift compares that table with the one in the program.
+Each feature is written to, read, and verified by a replay.
 """
 
 import base64
 import contextlib
+import itertools
 import json
+import re
 import sys
 import urllib.request
 import uuid
@@ -29,30 +30,13 @@ from ..harness.web import WITHOUT_PROXIES
 from ..kafka.broker import Broker
 
 EXAMPLES = ROOT / "docs/examples"
-TOKEN = "a-token-for-this-test"
-PLACES = ("own", "follower", "kafka", "cluster")
 NOBODY = "127.0.0.1:1"
 HISTORY = {"history.sync": "1s"}
 CHANGES = {"projections.changes": ["cluster.storage_policies"]}
 
 
-def table():
-    """The cells by setting and place: None for yes, or else the reason."""
-    text = (ROOT / "docs/operating/log-places.md").read_text().partition("## What works where")[2]
-    rows = [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| `")]
-    return {
-        (key.strip("`"), place): None if cell == "yes" else cell.removeprefix("no: ")
-        for key, *cells in rows
-        for place, cell in zip(PLACES, cells, strict=True)
-    }
-
-
-def settings_of(place, address):
-    return {
-        "own": {},
-        "follower": {"follow.node": address, "follow.token": TOKEN},
-        "kafka": {"event_log.engine": "kafka", "event_log.kafka.brokers": address, "event_log.kafka.topic_prefix": "node."},
-    }[place]
+def on_kafka(address):
+    return {"event_log.engine": "kafka", "event_log.kafka.brokers": address, "event_log.kafka.topic_prefix": "node."}
 
 
 def command(node, *words):
@@ -63,32 +47,24 @@ class Cell:
     """The servers around the node under test: the one that has the log, and the one that has the tables."""
 
     def __init__(self, folder, place, store, stack):
-        self.folder, self.place, self.stack, self.leader, address = folder, place, stack, None, None
-        if place == "follower":
-            address = f"127.0.0.1:{free_port()}"
-            self.leader = Node(
-                folder / "leader", {"grpc.listen": address, "access.tokens": {"node": {"token": TOKEN, "right": "node"}}}
-            )
-        elif place == "kafka":
-            address = stack.enter_context(Broker(folder / "cluster")).start().address
-        self.settings = settings_of(place, address)
+        self.folder, self.stack, self.settings = folder, stack, {}
+        if place == "kafka":
+            self.settings = on_kafka(stack.enter_context(Broker(folder / "cluster")).start().address)
         if store == "postgres":
             postgres = stack.enter_context(Postgres(folder / "postgres"))
             self.settings |= {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
 
     def prepare(self, node, *commands):
-        """Puts a node into this cell, and runs commands where its log is."""
+        """Puts a node into this cell, and runs commands on its data directory."""
         self.node = self.stack.enter_context(node)
         node.settings |= self.settings
         engine = node.settings.pop("event_log.engine", None)
         for words in commands:
-            command(self.leader or node, *words)
+            command(node, *words)
         if engine:
             node.settings |= {"event_log.engine": engine, "cluster.advertise": f"127.0.0.1:{free_ports(4)}"}
             if commands:
                 command(node, "log", "migrate", "to-kafka")
-        if self.leader:
-            self.stack.enter_context(self.leader).start()
         return node
 
     def mysql(self):
@@ -109,7 +85,7 @@ class Cell:
         assert f"{projection}." in command(self.node, "replay", "--verify", f"--projection={projection}")
 
 
-# The rows
+# The features
 
 
 def check_cluster(cell):
@@ -296,53 +272,36 @@ def check_topics(cell):
     assert "orders" in command(node, "log", "topic", "list")
 
 
-# For each row: its check, and settings that ask for it. PostgreSQL needs no check, since all others run with it.
-POSTGRES = {"projections.store": "postgres", "projections.postgres.connection": f"postgres://{NOBODY}/none"}
-SYNC = {"sync.http.listen": "127.0.0.1:0", "sync.trial_accounts": True}
-ROWS = {
-    "cluster": (check_cluster, {}),
-    "access": (check_access, {}),
-    "sync.http.listen": (check_sync, SYNC | {"sync.files.store": "none"}),
-    "sync.files.store: disk": (check_sync_files, SYNC),
-    "bangumi.http.listen": (check_catalogue, {"bangumi.http.listen": "127.0.0.1:0"}),
-    "bangumi.mysql.address": (check_catalogue_on_mysql, {"bangumi.http.listen": "127.0.0.1:0", "bangumi.mysql.address": NOBODY}),
-    "bangumi.timeline": (check_timeline, {"bangumi.timeline": True}),
-    "canal": (check_capture, {"canal.mysql.address": NOBODY}),
-    "files.disks": (check_files, {"files.disks": {"a": {"path": "a"}}}),
-    "kafka.listen": (check_kafka_port, {"kafka.listen": "127.0.0.1:0"}),
-    "grpc.listen": (check_grpc_port, {"grpc.listen": "127.0.0.1:0"}),
-    "bridges": (check_bridges, {"bridges": {"orders": {"direction": "in", "brokers": [NOBODY], "topics": ["orders"]}}}),
-    "projections.changes": (check_changes, CHANGES),
-    "history": (check_history, HISTORY),
-    "backup.interval": (check_backups, BACKUPS),
-    "topics": (check_topics, {"topics": {"orders": {}}}),
-    "projections.folder": (check_declarations, {"projections.folder": "."}),
-    "projections.store: postgres": (None, POSTGRES),
-}
+def cells():
+    checks = [check for name, check in globals().items() if name.startswith("check_")]
+    for check, place, store in itertools.product(checks, ("own", "kafka"), ("sqlite", "postgres")):
+        # Each feature meets each place and each store. A long run has all three together as well.
+        is_pairing = store == "sqlite" or place == "own" or check is check_sync
+        if (check, place) != (check_kafka_port, "kafka"):
+            yield pytest.param(check, place, store, marks=[] if is_pairing else [pytest.mark.long])
 
 
-def working_cells():
-    for (key, place), reason in table().items():
-        for store in () if reason or place == "cluster" or not ROWS[key][0] else ("sqlite", "postgres"):
-            # Each feature meets each place and each store. A long run has all three together as well.
-            is_pairing = store == "sqlite" or place == "own" or key == "sync.http.listen"
-            yield pytest.param(key, place, store, marks=[] if is_pairing else [pytest.mark.long])
-
-
-def test_the_table_has_every_row():
-    assert list(table()) == [(key, place) for key in ROWS for place in PLACES]
-
-
-@pytest.mark.parametrize(("key", "place", "store"), list(working_cells()))
-def test_cell_works(folder, key, place, store):
+@pytest.mark.parametrize(("check", "place", "store"), list(cells()))
+def test_cell_works(folder, check, place, store):
     with contextlib.ExitStack() as stack:
-        ROWS[key][0](Cell(folder, place, store, stack))
+        check(Cell(folder, place, store, stack))
 
 
-@pytest.mark.parametrize(("key", "place"), [cell for cell, reason in table().items() if reason and cell[1] != "cluster"])
-def test_cell_is_refused_with_its_reason(folder, key, place):
-    setting = {"follower": "follow.node", "kafka": "event_log.engine: kafka"}[place]
-    for store in ({}, POSTGRES):
-        node = Node(folder, settings_of(place, NOBODY) | store | ROWS[key][1])
-        assert f"{key} cannot be set with {setting}: {table()[key, place]}" in node.launch().process.finish(BAD_CONFIGURATION)
-        assert not (node.data / "log").exists()
+def test_the_documented_combinations_are_refused_with_their_reasons(folder):
+    settings = {
+        "kafka.listen": "127.0.0.1:0",
+        "sync.http.listen": "127.0.0.1:0",
+        "sync.files.store": "disk",
+        "sync.partitions": 2,
+        "files.mounts": {"a": {"path": "a"}},
+        "files.allow_fewer_disks": True,
+    }
+    refusals = ""
+    for place in (on_kafka(NOBODY), {"cluster.bootstrap.secret": "s" * 64}):
+        node = Node(folder, settings | HISTORY | place)
+        refusals += node.run("config", "check", *node.arguments(), code=BAD_CONFIGURATION).stderr
+    page = (ROOT / "docs/operating/log-places.md").read_text().partition("## What is refused")[2]
+    documented = re.findall(r"^\| `(.+?)` \| (.+) \| (.+) \|$", page, re.M)
+    assert {f"{key} cannot be set {place.replace('`', '')}: {reason}" for key, place, reason in documented} == set(
+        re.findall(r"\w+\.\w.* cannot be set .*", refusals)
+    )

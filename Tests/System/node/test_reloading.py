@@ -9,7 +9,6 @@ import pytest
 from ..admin.api import PREFIX, principals, send, token
 from ..console.test_access import api_status, sign_in
 from ..harness import Node, free_port, wait
-from ..harness.certificates import self_sign
 from ..harness.cluster import Cluster
 from ..harness.postgres import Postgres
 
@@ -143,26 +142,6 @@ def test_a_reload_that_hangs_fails_and_lets_the_next_one_run(folder):
         assert reload(node)["msg"] == "reloaded"
         (folder / "pipe").write_text(token("stuck"))
         assert admitted(node, "old", "stuck", "new") == ["new"]
-
-
-def test_a_follower_changes_its_token_and_its_authority(folder):
-    def renew(name):
-        self_sign(folder / "pem", folder / "key", name, "IP:127.0.0.1")
-        (folder / "token").write_text(token(name))
-
-    renew("old")
-    address, tokens = f"127.0.0.1:{free_port()}", {"follower": {"token_file": "../token", "right": "node"}}
-    leader = Node(
-        folder / "leader",
-        {"grpc.listen": address, "grpc.tls.certificate_file": "../pem", "grpc.tls.key_file": "../key", "access.tokens": tokens},
-    )
-    follower = Node(folder / "follower", {"follow.node": address, "follow.token_file": "../token", "follow.ca_file": "../pem"})
-    with leader.start(), follower.start():
-        renew("new")
-        reload(follower)
-        leader.stop()
-        leader.start().run("access", "add", "anna", "--right=read")
-        wait("the follower to read the log", lambda: "anna" in follower.run("access", "list", code=None).stdout)
 
 
 def test_new_connections_to_postgres_use_the_new_password(folder):

@@ -9,9 +9,7 @@ import uuid
 import pytest
 from websockets.exceptions import ConnectionClosed
 
-from ..admin.api import principals, token
 from ..clients.sync_client_peer import SCENARIOS, Connection, User, ask, change, compressed, dek
-from ..harness import free_port
 from ..harness.postgres import Postgres
 from .sync_node import STORES, SyncNode
 
@@ -112,53 +110,3 @@ async def test_confirmed_pushes_survive_kills(folder, provider, seed):
             assert records.items() <= (await cursors_of(connection, user)).items()
             await connection.socket.close()
     node.stop_and_verify()
-
-
-@pytest.mark.parametrize("store", STORES)
-async def test_a_push_at_one_gateway_reaches_the_clients_of_all(folder, provider, postgres, alice, store):
-    # Gateways have tables of their own in SQLite, or share those in PostgreSQL.
-    settings = postgres.node_settings() | {"projections.store": store, "sync.files.store": "none"}
-    leading = {"grpc.listen": f"127.0.0.1:{free_port()}", "access.tokens": principals(gateway={"right": "node"})}
-    following = {"follow.node": leading["grpc.listen"], "follow.token": token("gateway")}
-    first = SyncNode(folder / "first", provider, settings | leading).start()
-    others = [SyncNode(folder / name, provider, settings | following).start() for name in ("second", "third")]
-    ports = [node.port for node in (first, *others)]
-    listening = [await Connection.open(port, alice.token()) for port in ports]
-    for connection in listening:
-        subscribed = await connection.call("subscribe", spaces=[{"id": alice.space, "since": 0}])
-        assert subscribed["spaces"], subscribed
-    # One more connection each would be more than a mailbox may have at one server; these have another name there.
-    pushing = [await Connection.open(port, alice.token(mailbox_id="f" * 64)) for port in ports]
-    confirmed = {}
-
-    async def push(connection, count):
-        for _ in range(count):
-            record, name = change(0, os.urandom(100)), os.urandom(16)
-            # Until it is confirmed: the log may be away. By its name it is done once all the same.
-            while not (result := await connection.call("push", space=alice.space, changes=[record], op_id=name))["ok"]:
-                assert result["error"] in ("internal", "rate_limited"), result
-                await asyncio.sleep(0.05)
-            confirmed[record["id"]] = result["cursor"]
-
-    await asyncio.gather(*(push(connection, 30) for connection in pushing))
-    for connection in listening:
-        cursors = [(await connection.hear("sync"))["cursor"] for _ in range(len(confirmed))]
-        assert cursors == list(range(1, len(confirmed) + 1)), cursors
-        assert await cursors_of(connection, alice) == confirmed
-    # The log is away for a while, and nothing that was confirmed is lost.
-    first.kill()
-    first.start()
-    again = await Connection.open(first.port, alice.token(mailbox_id="f" * 64))
-    for connection in [again] + pushing[1:]:
-        await push(connection, 5)
-    for connection in [again] + listening[1:]:
-        while (await connection.call("subscribe", spaces=[{"id": alice.space, "since": 0}]))["spaces"][0]["cursor"] < max(
-            confirmed.values()
-        ):
-            await asyncio.sleep(0.05)
-        assert await cursors_of(connection, alice) == confirmed
-    for connection in [again, *listening, *pushing]:
-        connection.socket.transport.abort()
-    for node in others:
-        await asyncio.to_thread(node.stop)
-    first.stop_and_verify()

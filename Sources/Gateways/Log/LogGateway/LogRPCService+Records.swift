@@ -58,9 +58,6 @@ extension LogRPCService {
       throw GRPCStatus(.invalidArgument, "unknown durability \(number)")
     }
     if request.hasExpectedNext {
-      if let reason = configuration.readOnlyForGateways[request.topic] {
-        throw GRPCStatus(.permissionDenied, "\(request.topic) is read-only for other nodes: \(reason)")
-      }
       options.expectedNext = try LogOffset(request.expectedNext, field: "expected_next")
     }
     if request.hasProducer {
@@ -86,11 +83,7 @@ extension LogRPCService {
     }
     let appendOptions = options
     let receipt = try await mapError { () throws(LogError) in
-      let partition = topic.partitions[index]
-      do throws(LogError) { return try await partition.append(records, appendOptions) } catch {
-        if case .conflict = error { partition.recordLateAppend() }
-        throw error
-      }
+      try await topic.partitions[index].append(records, appendOptions)
     }
     var response = Varve_Log_V1_AppendResponse()
     response.partition = UInt32(index)

@@ -8,8 +8,6 @@ import Runtime
 public struct LogRPCService: Sendable {
   public struct Configuration: Sendable {
     public var access = LogAccess()
-    /// Topics for which no other node may decide commands, with the reason. Such appends have an expected offset.
-    public var readOnlyForGateways: [String: String] = [:]
     /// The interval at which a tail without new records reports its position, and checks for a shutdown.
     public var tailInterval = Duration.seconds(2)
     /// Limit of the batches and unsent responses that all reads and tails hold together.

@@ -13,7 +13,7 @@ public struct LogAccess: Sendable {
     case append
     /// Create, change and delete topics.
     case manage
-    /// Read and write the reserved topics too. Only nodes that follow this one need this.
+    /// Read the reserved topics too, and administer the private data of domains.
     case node
 
     public static func < (left: Self, right: Self) -> Bool { left.rank < right.rank }
@@ -39,8 +39,6 @@ public struct LogAccess: Sendable {
   /// The log's `changeSources(of:)`.
   public var changeSources: @Sendable (_ topic: String) -> [String]? = { _ in nil }
   public var reserved = ReservedNames()
-  /// False on a port that following nodes do not use. There, not even the permission `node` changes a reserved topic.
-  public var servesNodes = true
   /// Shared by all ports of a node.
   public var owners = ResourceOwners()
   /// Shared by all ports of a node.

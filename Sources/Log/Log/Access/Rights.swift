@@ -226,19 +226,18 @@ extension LogAccess {
       _ operation: LogOperation, _ resource: LogResource, _ principal: Principal, _ topics: () -> Set<String>
     ) -> AccessDenial.Reason? {
       let isChange = operation.permission > .read
-      let isNode = principal.permission == .node && access.servesNodes
       var needed = operation.permission
       switch resource {
       case .topic(let name) where access.changeSources(name) != nil:
         return isChange ? .reserved : refusal(operation, topic: name, principal)
       case .topic(let name) where isChange:
         if access.reserved.internalTopics.contains(name) { return .reserved }
-        if access.reserved.contains(topic: name) && !isNode { return .reserved }
+        if access.reserved.contains(topic: name) { return .reserved }
         if access.reserved.positionTopics.contains(name) && principal.topics?.contains(name) != true {
           needed = .manage
         }
       case .position(let consumer, let topic) where isChange:
-        if access.reserved.consumerPrefixes.contains(where: { consumer.hasPrefix($0) }) && !isNode {
+        if access.reserved.consumerPrefixes.contains(where: { consumer.hasPrefix($0) }) {
           return .reserved
         }
         // A position holds back the cleanup of a topic, and all users depend on these.

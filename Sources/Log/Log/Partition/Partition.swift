@@ -13,8 +13,6 @@ public final class Partition: Sendable {
   let shared: EventLogDependencies
   let metrics: PartitionMetrics
   let maintenance = PartitionMaintenance()
-  /// True if an append of another process conflicted.
-  let hasLateAppend = Atomic<Bool>(false)
   /// The damage that the scrubber has found, or in a cluster any reader, by the base offset of the segment.
   let scrubFindings = LockedValue<[Int64: LogError]>([:])
   /// Held while a truncation, a reset or healing replaces files.
@@ -382,18 +380,6 @@ extension Partition {
   private final class CapacityTicket: @unchecked Sendable {
     var ticket: UInt64?
     var isAbandoned = false
-  }
-}
-
-extension Partition {
-  /// Records that an append of another process conflicted, which `yieldAppendTurn` takes into account.
-  public func recordLateAppend() { hasLateAppend.store(true, ordering: .relaxed) }
-
-  /// Lets another process append first after a conflict: waits for a new record, up to `timeout`. Appends of
-  /// the log's own process would otherwise always win.
-  public func yieldAppendTurn(atMost timeout: Duration) async throws(LogError) {
-    guard hasLateAppend.exchange(false, ordering: .relaxed) else { return }
-    _ = try await subscribe(from: .offset(extent().end)).waitForMore(atMost: timeout)
   }
 }
 

@@ -90,7 +90,7 @@ extension CommandProcessor {
     while true {
       attempts += 1
       do throws(EngineError) {
-        if partition.isShared { try await yieldToRemoteWriters() }
+        if partition.isShared { try await applyRemoteEvents() }
         return try await attempt(commands)
       } catch {
         switch error {
@@ -130,7 +130,7 @@ extension CommandProcessor {
           // Nothing was appended, and the events of the other node can still be followed.
           refuse(commands, error)
           return nil
-        case .log(.remote) where replicated != nil:
+        case .log(.remote):
           // If the leader of the cluster has appended the events after all, they arrive like those of any other node.
           refuse(commands, error)
           return nil
@@ -140,13 +140,6 @@ extension CommandProcessor {
         return error
       }
     }
-  }
-
-  /// Lets waiting remote writers append first, and applies their events: otherwise the batch would conflict
-  /// with them.
-  private func yieldToRemoteWriters() async throws(EngineError) {
-    do throws(LogError) { try await partition.yieldAppendTurn() } catch { throw .log(error) }
-    try await applyRemoteEvents()
   }
 
   private func resolveHalves(of commands: [PendingCommand]) async -> EngineError? {
@@ -164,7 +157,7 @@ extension CommandProcessor {
   private func refuse(_ commands: [PendingCommand], _ error: EngineError) {
     let isCertain =
       switch error {
-      // A log that failed to sync may still hold the events after a restart. For a remote log, only the
+      // A log that failed to sync may still hold the events after a restart. After a forwarded append, only the
       // response may be lost.
       case .log(.stopped), .log(.remote): false
       // The other nodes of a cluster may commit what this one has stopped waiting for.

@@ -5,15 +5,13 @@ public protocol PartitionAppender: Sendable {
   var id: PartitionID { get }
   /// The maximum size of an append, in bytes.
   var batchBytesMaximum: Int { get }
-  /// True if other processes append too, so that the processor has to track their events.
+  /// True if other nodes or a capture append too, so that the processor has to track their events.
   var isShared: Bool { get }
   /// Appends events durably as one batch if the next offset is `first`, and throws `LogError.conflict`
   /// otherwise.
   ///
   /// - Returns: the position after the events. It may be behind further offsets without events.
   func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset
-  /// Lets waiting remote writers append.
-  func yieldAppendTurn() async throws(LogError)
   /// Calls `onAppend` with the partition's end whenever it has grown, until the task is cancelled.
   func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError)
 }
@@ -30,19 +28,12 @@ struct LocalPartitionAppender: PartitionAppender {
     try await partition.append(events, AppendOptions(expectedNext: first)).next
   }
 
-  /// A little more than a remote writer needs to receive the last events and to append its own.
-  private static var yieldTimeout: Duration { .milliseconds(10) }
-
   /// Appends, and calls `onWritten` once the events are written to the log's file, before the sync.
   func append(
     _ events: [Record], at first: LogOffset, waitsForSync: Bool, onWritten: @escaping @Sendable () -> Void
   ) async throws(LogError) {
     try await partition.append(
       events, AppendOptions(expectedNext: first), waitsForSync: waitsForSync, onWritten: onWritten)
-  }
-
-  func yieldAppendTurn() async throws(LogError) {
-    if isShared { try await partition.yieldAppendTurn(atMost: Self.yieldTimeout) }
   }
 
   func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError) {
@@ -81,9 +72,6 @@ struct ClusterPartitionAppender: PartitionAppender {
       throw error
     }
   }
-
-  /// A no-op: the lock on the position in the shared tables already makes the nodes take turns.
-  func yieldAppendTurn() {}
 
   func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError) {
     try await local.observeEnd(from: next, onAppend)

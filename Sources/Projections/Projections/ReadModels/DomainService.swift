@@ -181,20 +181,6 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   /// `read` does this itself.
   public func passBarrier() async throws(QueryError) { try await tables.passBarrier() }
 
-  /// Waits until the tables have all events that a followed node has acknowledged, for queries that must not miss a revocation.
-  /// It fails while that node is unreachable, and does nothing on a node that follows none.
-  public func catchUpWithFollowedNode() async throws(QueryError) {
-    guard source.isOtherNode else { return }
-    for partition in tables.partitions {
-      let end: LogOffset
-      do { end = try await source.extent(of: partition).end } catch {
-        throw .outdated(partition, cause: .log(error))
-      }
-      if tables.notifier(partition).next >= end.value { continue }
-      try await read(atLeast: ConsistencyToken(partition, next: end), isBrief: true) { _ in }
-    }
-  }
-
   /// Returns the changes of the read model from `position` on.
   public func changes(from position: ConsistencyToken) throws(QueryError) -> ChangeFeed<Decider> {
     ChangeFeed(domain, try events(from: position))

@@ -8,8 +8,6 @@ public import Log
 public enum EventLoss: Hashable, Sendable {
   /// The log ends before events that were durable and applied.
   case shortened(PartitionID, applied: LogOffset, end: LogOffset)
-  /// Another node's log was seen to end before applied events, and has grown since.
-  case overwritten(PartitionID)
   /// The topic has another id than the one whose events were applied.
   case replaced(TopicName)
   /// A repair has removed these offsets, and the tables would have to be computed without them.
@@ -21,8 +19,6 @@ extension EventLoss: CustomStringConvertible {
     switch self {
     case .shortened(let partition, let applied, let end):
       "\(partition) has lost events: it was applied up to offset \(applied), but now ends at \(end)"
-    case .overwritten(let partition):
-      "\(partition) had lost events that were applied, and may have others in their place now"
     case .replaced(let topic): "the topic \(topic) is not the one that the tables were computed from"
     case .gap(let partition, let offsets):
       "the tables would lack the offsets \(offsets.lowerBound) to \(offsets.upperBound.value - 1) of \(partition), which a repair has removed"
@@ -54,11 +50,9 @@ public struct AppliedRange: Hashable, Sendable {
   var end: Int64
   /// The offsets whose loss an operator has accepted.
   var acceptedGaps: KnownGaps
-  /// The log was seen to end before `end`.
-  var isLost = false
 
-  /// `VAR1` and `LOST`.
-  private static let (magic, magicOfLoss): (UInt32, UInt32) = (0x5641_5231, 0x4C4F_5354)
+  /// `VAR1`.
+  private static let magic: UInt32 = 0x5641_5231
   private static let bytesMinimum = 40
   static let bytesMaximum = bytesMinimum + 16 * KnownGaps.rangesMaximum
 
@@ -73,7 +67,7 @@ public struct AppliedRange: Hashable, Sendable {
   /// The format of docs/reference/formats/read-models.md.
   public var bytes: [UInt8] {
     var bytes = ByteBuffer(capacity: Self.bytesMinimum)
-    bytes.append(bigEndian: isLost ? Self.magicOfLoss : Self.magic)
+    bytes.append(bigEndian: Self.magic)
     topicID.append(to: &bytes)
     bytes.append(bigEndian: end)
     let gaps = acceptedGaps.ranges
@@ -99,7 +93,6 @@ public struct AppliedRange: Hashable, Sendable {
     self.init(
       topicID: UUID(high: number(at: 4), low: number(at: 12)), end: offset(at: 20),
       acceptedGaps: KnownGaps(gaps.map { LogOffset($0)..<LogOffset($1) }))
-    isLost = number(at: 0) >> 32 == Self.magicOfLoss
     // The format is unique, so this also verifies the magic number and the checksum.
     if bytes != found { return nil }
   }
@@ -134,7 +127,7 @@ extension ReadModelDirectory {
     let content = ByteBuffer(range.bytes)
     try EngineError.wrapFileErrors { () throws(FileError) in
       guard let before, before.topicID == range.topicID, before.acceptedGaps == range.acceptedGaps,
-        before.end < range.end, !range.isLost
+        before.end < range.end
       else { return try files.replace(atomically: path, with: content) }
       // An earlier end is still true after a power failure, so this frequent case needs neither a sync nor free space.
       let file = try files.open(path, .write)
@@ -206,7 +199,6 @@ struct LossCheck {
       guard let applied = part.applied, applied.end > 0 else { continue }
       if applied.topicID != topicID { throw .lost(projection, .replaced(partition.topic)) }
       try await requireEvents(before: [partition: applied.end])
-      if applied.isLost { throw .lost(projection, .overwritten(partition)) }
     }
   }
 
@@ -248,9 +240,7 @@ extension ReadModels {
     do {
       try await source.awaitEnds(positions.mapValues(\.value))
     } catch .ahead(let partition, let tables, let log) {
-      if !source.isOtherNode, let applied = try appliedRange(of: projection, in: partition),
-        applied.end <= log.value
-      {
+      if let applied = try appliedRange(of: projection, in: partition), applied.end <= log.value {
         throw .unsynced(partition, tables: tables, log: log)
       }
       throw .ahead(partition, tables: tables, log: log)

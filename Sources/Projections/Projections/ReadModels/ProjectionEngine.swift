@@ -22,7 +22,7 @@ public final class ProjectionEngine: Sendable {
 
   let configuration: Configuration
   public var readModels: any ReadModels { configuration.readModels }
-  public let log: any DomainLog
+  public let log: EventLog
   let pool: BlockingPool
   let time: any TimeSource
   let random: any RandomSource
@@ -46,7 +46,7 @@ public final class ProjectionEngine: Sendable {
   ///   - log: the log with the projections' events.
   ///   - pool: the pool for blocking work.
   public init(
-    _ configuration: Configuration, log: any DomainLog, pool: BlockingPool,
+    _ configuration: Configuration, log: EventLog, pool: BlockingPool,
     time: any TimeSource = SystemTime(),
     random: any RandomSource = SystemRandom(), logger: Logger = .disabled,
     registry: MetricRegistry = MetricRegistry()
@@ -60,14 +60,14 @@ public final class ProjectionEngine: Sendable {
     metrics = ProjectionMetrics(registry)
     running = LockedValue([])
     ProjectionStatusMetrics.register(in: registry) { [running, declared] in
-      running.withLock { $0 }.flatMap { $0.statuses(in: log.segments) } + declared.withLock { $0 }.read()
+      running.withLock { $0 }.flatMap { $0.statuses(in: log) } + declared.withLock { $0 }.read()
     }
   }
 
   /// Opens a domain, and creates its topic if that is missing. On return its tables have caught up with the log, and it accepts
   /// commands. On a follower in a cluster the topic must exist, and commands are refused until the node leads.
   ///
-  /// - Parameter isShared: true if other processes append events of the domain to this node's log.
+  /// - Parameter isShared: true if another writer, such as a capture, appends to the topic of the domain.
   public func open<Decider: Domain>(
     _ domain: Decider, isShared: Bool = false
   ) async throws(EngineError) -> DomainService<Decider> {
@@ -75,12 +75,12 @@ public final class ProjectionEngine: Sendable {
     let appenders: [any PartitionAppender]
     // To the tables of a follower, the leader is one more process that appends.
     let isShared = isShared || log.replicated != nil
-    do { appenders = try await log.appenders(of: domain.topic, isShared: isShared) } catch {
+    do { appenders = try log.appenders(of: domain.topic, isShared: isShared) } catch {
       throw .log(error)
     }
-    let tables = try await openTables(of: domain, from: log.events)
+    let tables = try await openTables(of: domain)
     let service = await domain.start(
-      OpenTables(engine: self, model: tables, source: log.events), appendingTo: appenders)
+      OpenTables(engine: self, model: tables), appendingTo: appenders)
     await register(service)
     return service
   }
@@ -90,9 +90,8 @@ public final class ProjectionEngine: Sendable {
     _ projection: Followed
   ) async throws(EngineError) -> ReplicaService<Followed> {
     try await log.prepareTopic(of: projection)
-    let events = log.reconnectingEvents
-    let tables = try await openTables(of: projection, from: events)
-    let service = await projection.start(OpenTables(engine: self, model: tables, source: events))
+    let tables = try await openTables(of: projection)
+    let service = await projection.start(OpenTables(engine: self, model: tables))
     await register(service)
     return service
   }
@@ -144,7 +143,7 @@ public final class ProjectionEngine: Sendable {
     to domain: Decider, _ decide: (Baseline?, [Decider.Event]) async throws -> NewEvent<Decider.Event>
   ) async throws {
     precondition(domain.needsCompleteTopic && !domain.allowsPartitions, "the first partition has all events")
-    let partition = try await log.appenders(of: domain.topic, isShared: false)[0]
+    let partition = try log.appenders(of: domain.topic, isShared: false)[0]
     var reader = EventBatchReader<Decider.Event>(partition.id, of: log.events, gaps: .passAll)
     let baseline = try await Baseline.current(of: domain.topic, in: log.events)
     var past = EventBatch<Decider.Event>(from: baseline?.offset.value ?? 0)
@@ -202,9 +201,8 @@ public final class ProjectionEngine: Sendable {
 
   /// Opens the current generation of a projection's tables, or creates the first. Tables are rebuilt if they are
   /// damaged, or if they contain events that the log had not synced at a power failure.
-  private func openTables(
-    of projection: some Projection, from source: any EventSource
-  ) async throws(EngineError) -> ActiveReadModel {
+  private func openTables(of projection: some Projection) async throws(EngineError) -> ActiveReadModel {
+    let source = log.events
     let loop: EventLoop
     do {
       loop = try EventLoop.start(name: "tables-\(projection.name)", pool: pool, time: time)
@@ -221,7 +219,6 @@ public final class ProjectionEngine: Sendable {
         return try await currentTables(of: projection, check, from: source, on: loop)
       }
     } catch {
-      if source.isOtherNode { recordLoss(error) }
       await loop.shutdown()
       throw error
     }
@@ -274,14 +271,14 @@ public final class ProjectionEngine: Sendable {
         throw EngineError.behind(partition, tables: LogOffset(position), log: start)
       }
       // Tables ahead of the log must be detected before new events take the same offsets.
-      if log.segments != nil && check.hasAppliedRanges {
+      if check.hasAppliedRanges {
         // The log has all that it is known to have synced, so a power failure explains the difference.
         try await source.requireEnds(positions)
       } else if check.topicID != nil {
         try await check.requireEvents(before: positions)
       }
       try check.requireEvents(after: positions)
-      let skips = try await SkippedEvents.load(of: projection.name, from: log.reconnectingEvents)
+      let skips = try await SkippedEvents.load(of: projection.name, from: log.events)
       return ActiveReadModel(
         ActiveReadModel.Storage(generation: generation, store: store), positions: positions,
         initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
@@ -349,7 +346,7 @@ public final class ProjectionEngine: Sendable {
 
   /// The status of every partition of every projection, in the order of opening.
   public var statuses: [ProjectionPartitionStatus] {
-    running.withLock { $0 }.flatMap { $0.statuses(in: log.segments) }
+    running.withLock { $0 }.flatMap { $0.statuses(in: log) }
   }
 
   /// Returns the error that keeps an open projection from working; nil if it works.
@@ -357,7 +354,7 @@ public final class ProjectionEngine: Sendable {
     let statuses = statuses.filter { $0.projection == projection }
     if let error = statuses.compactMap(\.lastError).first { return error }
     // A domain learns of a failed partition only with its next command.
-    for partition in log.segments?.partitions ?? []
+    for partition in log.partitions
     where statuses.contains(where: { $0.partition == partition.id }) {
       switch partition.status {
       case .open: continue
@@ -452,37 +449,19 @@ public final class ProjectionEngine: Sendable {
     guard let topicID = service.tables.topicID else { return }
     do {
       for (partition, position) in service.tables.positions {
-        // Another node's log serves durable events only.
-        guard let durable = log.segments == nil ? position : log.segments?.durableEnd(of: partition) else {
-          continue
-        }
+        guard let durable = log.durableEnd(of: partition) else { continue }
         var range = AppliedRange(topicID: topicID, end: min(position, durable).value)
         if let before = try readModels.appliedRange(of: service.name, in: partition),
           before.topicID == topicID
         {
           // Earlier tables may have been further than these.
           (range.end, range.acceptedGaps) = (max(range.end, before.end), before.acceptedGaps)
-          range.isLost = before.isLost
         }
         try readModels.record(range, of: service.name, in: partition)
       }
     } catch {
       logger.warning(
         "recording applied range failed", ["projection": .string(service.name.text), "cause": .error(error)])
-    }
-    if log.segments == nil { service.lastErrors.values.forEach(recordLoss) }
-  }
-
-  /// Remembers that another node's log was too short, which cannot be seen any more once it has grown.
-  private func recordLoss(_ cause: EngineError) {
-    guard case .lost(let name, .shortened(let partition, _, _)) = cause else { return }
-    do {
-      guard var range = try readModels.appliedRange(of: name, in: partition) else { return }
-      range.isLost = true
-      try readModels.record(range, of: name, in: partition)
-    } catch {
-      logger.warning(
-        "recording lost events failed", ["projection": .string(name.text), "cause": .error(error)])
     }
   }
 
@@ -511,7 +490,7 @@ public final class ProjectionEngine: Sendable {
 public struct OpenTables: Sendable {
   fileprivate let engine: ProjectionEngine
   fileprivate let model: ActiveReadModel
-  fileprivate let source: any EventSource
+  fileprivate var source: any EventSource { engine.log.events }
 }
 
 extension Projection {

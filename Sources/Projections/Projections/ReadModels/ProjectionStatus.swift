@@ -91,7 +91,7 @@ public struct ProjectionPartitionStatus: Equatable, Sendable {
   public let partition: PartitionID
   /// The offset of the next event to apply.
   public let position: LogOffset
-  /// nil if the projection follows another node's log.
+  /// Nil if the log lacks the partition.
   public let lag: Lag?
   /// The error that stops the projection; nil if it is running.
   public let lastError: EngineError?
@@ -133,15 +133,13 @@ protocol RunningProjection: Sendable {
 
 extension RunningProjection {
   /// Returns the status of each partition, in order.
-  ///
-  /// - Parameter log: nil if the events are outside this process.
-  func statuses(in log: EventLog?) -> [ProjectionPartitionStatus] {
+  func statuses(in log: EventLog) -> [ProjectionPartitionStatus] {
     let (lastErrors, damage) = (lastErrors, tables.damage.withLock { $0 })
     return tables.partitions.map { partition in
       let position = LogOffset(tables.notifier(partition).next)
       return ProjectionPartitionStatus(
         projection: name, partition: partition, position: position,
-        lag: log?.durableEnd(of: partition).map { end in
+        lag: log.durableEnd(of: partition).map { end in
           ProjectionPartitionStatus.Lag(
             events: max(0, end.value - position.value), time: tables.lag(of: partition, behind: end))
         }, lastError: damage ?? lastErrors[partition],

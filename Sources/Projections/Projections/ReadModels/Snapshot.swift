@@ -199,7 +199,7 @@ extension ProjectionEngine {
     }
     do {
       for (partition, position) in positions {
-        try await log.segments?.commit(try snapshot.consumer, partition, position: position, kind: .snapshot)
+        try await log.commit(try snapshot.consumer, partition, position: position, kind: .snapshot)
       }
     } catch {
       throw .log(error)
@@ -213,8 +213,8 @@ extension ProjectionEngine {
 
   /// Makes what domains appended without waiting for a sync durable.
   func syncLog(_ partitions: some Sequence<PartitionID>) async throws(EngineError) {
-    // A log in another place has only durable events, and so has one in a cluster.
-    guard log.replicated == nil, let log = log.segments else { return }
+    // The log of a cluster has only durable events.
+    guard log.replicated == nil else { return }
     do {
       for id in partitions {
         guard let topic = log.topics.first(where: { $0.name == id.topic }) else { continue }
@@ -227,7 +227,6 @@ extension ProjectionEngine {
 
   /// Removes the consumers of deleted snapshots.
   func removeConsumers(of projection: ProjectionName, except kept: [Snapshot]) async throws(LogError) {
-    guard let log = log.segments else { return }
     var names: Set<ConsumerName> = []
     for snapshot in kept { names.insert(try snapshot.consumer) }
     let gone = Set(
@@ -274,7 +273,6 @@ extension ProjectionEngine {
   /// The offset after the last gap of each partition that has one. In a cluster, a start that is missing without a baseline
   /// counts as a gap, since new nodes need a snapshot for that too.
   func gapEnds(in partitions: [PartitionID]) async throws(LogError) -> [PartitionID: LogOffset] {
-    guard log.segments != nil else { return [:] }
     var ends: [PartitionID: LogOffset] = [:]
     for partition in partitions {
       var end = try await log.events.history(of: partition)?.gaps.last?.upperBound ?? .zero
@@ -292,7 +290,7 @@ extension ProjectionEngine {
     try readModels.snapshotStore?.snapshotList(of: projection).last { snapshot in
       let consumer = try snapshot.consumer
       return snapshot.version == version
-        && ends.allSatisfy { log.segments?.position(of: consumer, in: $0.key)?.position ?? .zero >= $0.value }
+        && ends.allSatisfy { log.position(of: consumer, in: $0.key)?.position ?? .zero >= $0.value }
     }
   }
 

@@ -1,9 +1,9 @@
-public import Core
+import Core
 import Disk
 public import Log
 import Runtime
 
-/// A log to follow: that of this process, of another node, or a directory. It returns whole batches as
+/// A log to follow: that of this process, or a directory. It returns whole batches as
 /// stored.
 public protocol EventSource: Sendable {
   /// Returns the range of readable offsets.
@@ -19,9 +19,6 @@ public protocol EventSource: Sendable {
     -> any EventSubscription
   /// Returns the identity and the known losses of a partition; nil if the log cannot tell.
   func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory?
-  /// True for the log of another node. That node does not know how far this one has read, so after a loss it gives the same offsets
-  /// to new events.
-  var isOtherNode: Bool { get }
   /// Makes a partition's written events durable, and thereby readable, if this process writes them.
   func sync(_ partition: PartitionID) async throws(LogError)
   /// On a follower in a cluster, waits for the events that the leader has committed. Tables that the nodes share may have them first.
@@ -44,8 +41,6 @@ public struct PartitionHistory: Sendable {
   /// The error of a partition that is known to be damaged.
   var damage: LogError?
 
-  public init(topicID: UUID) { self.topicID = topicID }
-
   /// Reads the gaps after a partition's first offset from its directory.
   init(topicID: UUID, _ directory: SegmentDirectory, first: () throws(LogError) -> LogOffset) throws(LogError)
   {
@@ -58,7 +53,6 @@ public struct PartitionHistory: Sendable {
 }
 
 extension EventSource {
-  public var isOtherNode: Bool { false }
   public func sync(_ partition: PartitionID) async throws(LogError) {}
   public func awaitLeader() async throws(LogError) {}
 

@@ -59,7 +59,7 @@ final class PartitionFollower<Applied: Projection> {
       do {
         try await reader.read(into: &batch, through: end, maximum: eventsPerTransaction)
       } catch {
-        throw cause(reading: error)
+        throw EngineError(reading: error)
       }
       try await applyRead(batch)
     }
@@ -71,7 +71,7 @@ final class PartitionFollower<Applied: Projection> {
     do {
       try await reader.read(into: &batch, maximum: eventsPerTransaction, waiting: waiting)
     } catch {
-      throw cause(reading: error)
+      throw EngineError(reading: error)
     }
     try await applyRead(batch)
     if batch.isEmpty { notifier.recordCaughtUp() }
@@ -85,13 +85,6 @@ final class PartitionFollower<Applied: Projection> {
     guard case .log = failure else { return !failure.isAheadOfLog }
     let extent = try? await source.extent(of: partition)
     return extent.map { $0.end.value > next } ?? false
-  }
-
-  private func cause(reading error: LogError) -> EngineError {
-    let cause = EngineError(reading: error)
-    // Another attempt would succeed once new events have taken the offsets, and would mix two histories.
-    guard source.isOtherNode, case .ahead(_, let applied, let end) = cause else { return cause }
-    return .lost(applier.projection.name, .shortened(partition, applied: applied, end: end))
   }
 
   /// Applies events read by `reader`. After a failure the reader is ahead of the tables, and has to start
@@ -323,7 +316,7 @@ struct RetryState {
     case .log, .file, .event, .thread: return true
     // The log of a node with shared tables may catch up.
     case .ahead, .unsynced: return true
-    // The followed node may get its complete log back.
+    // Another node that shares the tables may apply the missing events.
     case .lost(_, .gap): return true
     case .lost, .behind, .unsuitableTopic, .otherVersion, .damagedCatalogue, .noSnapshots,
       .momentGone, .baseline, .baselineVersion, .unknown, .inUse, .migration, .closed:

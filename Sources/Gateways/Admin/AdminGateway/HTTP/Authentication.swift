@@ -61,7 +61,6 @@ extension LogAccess {
     var access = self
     access.anonymous = .none
     access.anonymousProjections = ProjectionGrants()
-    access.servesNodes = false
     return access
   }
 }

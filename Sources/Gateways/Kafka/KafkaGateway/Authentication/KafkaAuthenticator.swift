@@ -46,7 +46,6 @@ public final class KafkaAuthenticator: Sendable {
   /// - Parameter verifyToken: nil if there is no identity provider.
   public init(_ access: LogAccess, verifyToken: TokenVerifier? = nil) {
     var access = access
-    access.servesNodes = false
     access.reserved.internalTopics.formUnion(KafkaBroker.internalTopics)
     self.access = access
     self.verifyToken = verifyToken

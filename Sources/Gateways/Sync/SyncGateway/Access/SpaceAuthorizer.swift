@@ -158,7 +158,6 @@ struct SpaceAuthorizer: Sendable {
     let tokens = Self.tokens(in: ucan)
     let found: (space: StoredSpace?, isRevoked: Bool)
     do {
-      if !tokens.isEmpty { try await spaces.catchUpWithFollowedNode() }
       found = try await spaces.read { tables throws(DatabaseError) in
         let view = SyncQueries(tables)
         let space = try await view.space(id)

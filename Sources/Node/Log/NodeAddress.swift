@@ -1,46 +1,9 @@
 import CommandLine
-package import Configuration
+package import Core
 package import GRPC
 package import Observability
 package import Runtime
 import TLS
-
-/// The node whose event log this node follows instead of its own.
-package struct LeaderNodeConfiguration: ConfigurationSection {
-  package var node: HostPort?
-  package var token: Secret?
-  package var isEncrypted = false
-  package var authoritiesFile: String?
-  package var serverName: String?
-
-  package init() {}
-
-  package static func declare(_ section: inout SectionDeclaration<Self>) {
-    section.key(
-      "node", \.node, .hostPort,
-      "gRPC address of the node to follow. This node then builds the cluster's read models from that node's log and accepts no commands for them; its sync server stores spaces there."
-    )
-    section.key(
-      "token", \.token, .secret(bytes: 1...4096),
-      "Access token for that node, with the right node.")
-    section.key("tls", \.isEncrypted, .bool, "Connect with TLS.")
-    section.key(
-      "ca_file", \.authoritiesFile, .path,
-      "CA certificates (PEM) for its certificate; default: the system's. Implies TLS.")
-    section.key(
-      "server_name", \.serverName, .string(bytes: 1...253),
-      "Name in its certificate, when that is not the host name.")
-  }
-
-  /// nil when no node is followed.
-  package var address: NodeAddress? {
-    node.map {
-      NodeAddress(
-        at: $0, token: token, isEncrypted: isEncrypted || authoritiesFile != nil,
-        authoritiesFile: authoritiesFile, serverName: serverName)
-    }
-  }
-}
 
 /// The gRPC address of another node, with its credentials.
 package struct NodeAddress: Sendable {

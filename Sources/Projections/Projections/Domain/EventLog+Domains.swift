@@ -1,0 +1,59 @@
+public import Log
+
+extension EventLog {
+  public var events: any EventSource { LocalEventSource(self) }
+
+  /// The log itself if it is one of the copies in a cluster. Its events may then come from another node, and are all committed.
+  var replicated: EventLog? { replica == nil ? nil : self }
+
+  /// Creates a topic, unless it exists.
+  public func addTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError) {
+    _ = try await topic(name, creating: settings)
+  }
+
+  /// Creates the topic of a projection, or checks the existing one and raises its limits. The engine calls it when it opens a
+  /// projection. In a cluster it does nothing until the node leads.
+  public func prepareTopic(of projection: some Projection) async throws(EngineError) {
+    if replicated?.acceptsAppends == false { return }
+    let (name, needed) = (projection.topic, projection.topicSettings)
+    let current: TopicSettings
+    do {
+      guard hasTopic(name) else { return try await addTopic(name, needed) }
+      current = try topic(name).settings
+    } catch {
+      throw .log(error)
+    }
+    let obstacles = current.obstaclesToReplay.filter {
+      $0.key != "partitions" || !projection.allowsPartitions
+    }
+    if projection.needsCompleteTopic && !obstacles.isEmpty {
+      throw .unsuitableTopic(name, obstacles: obstacles.map(\.reason))
+    }
+    if current.raisingLimits(to: needed) == current { return }
+    do { try await alterTopic(name) { $0 = $0.raisingLimits(to: needed) } } catch { throw .log(error) }
+  }
+
+  /// Stores an operator's decision as an event. A running projection learns of it only through `ProjectionEngine.skip`.
+  public func record(_ decision: OperatorDecision) async throws(LogError) {
+    try await topic(OperatorDecision.topic, creating: TopicSettings()).partitions[0].append([decision.record])
+  }
+
+  /// Returns the partitions of a topic, in order, for conditional appends.
+  func appenders(of name: TopicName, isShared: Bool) throws(LogError) -> [any PartitionAppender] {
+    try topic(name).partitions.map { LocalPartitionAppender(partition: $0, isShared: isShared) }
+  }
+}
+
+extension TopicSettings {
+  fileprivate func raisingLimits(to needed: TopicSettings) -> TopicSettings {
+    var raised = self
+    let limits: [WritableKeyPath<TopicSettings, Int>] = [
+      \.recordBytesMaximum, \.batchBytesMaximum, \.queueBytesMaximum,
+    ]
+    // A domain that is content with the defaults also accepts the lower limits of an operator.
+    for limit in limits where needed[keyPath: limit] > TopicSettings()[keyPath: limit] {
+      raised[keyPath: limit] = max(self[keyPath: limit], needed[keyPath: limit])
+    }
+    return raised
+  }
+}
