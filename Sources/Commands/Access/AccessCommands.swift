@@ -123,7 +123,8 @@ private struct AccessListCommand: DataCommand {
         .text("PROJECTIONS"))
       for entry in entries {
         let topics =
-          entry.right == .none ? "-" : entry.topics.isEmpty ? "*" : entry.topics.joined(separator: ",")
+          [.none, .report].contains(entry.right)
+          ? "-" : entry.topics.isEmpty ? "*" : entry.topics.joined(separator: ",")
         table.append(
           entry.name, entry.right.rawValue, topics,
           entry.files.map { "\($0.right.rawValue) as \($0.uid):\($0.gid ?? $0.uid)" } ?? "none",

@@ -16,7 +16,7 @@ package enum AccessOperations {
 
   /// A right as requests and responses write it.
   package enum Right: String, Codable, CaseIterable, Sendable {
-    case none, observe, read, append, manage, node
+    case none, report, observe, read, append, manage, node
 
     init(_ permission: LogAccess.Permission) { self = Self(rawValue: permission.rawValue) ?? .none }
 

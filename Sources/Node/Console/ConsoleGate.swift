@@ -323,6 +323,9 @@ package final class ConsoleGate: AdminConsole {
     let caller = try await tokens.caller(with: secret, from: address) { [features] in
       try await features.running(AccessFeature.self).rules(for: $0)
     }
+    if caller.rights?.principal?.permission == .report {
+      throw Self.refusal("this token may only report volumes")
+    }
     return await grant(of: caller)
   }
 

@@ -22,7 +22,8 @@ extension NodeCall {
   ) async throws {
     try await withTables(asOf: bound, body) { file, end, loop in
       let log = try node.configuration.storedEvents(on: loop, writer: node.startedLog)
-      return try await Replay(projection, from: log).build(file, to: end, on: loop).values.reduce(0) { $0 + $1.value }
+      let ends = try await Replay(projection, from: log).build(file, to: end, on: loop)
+      return ends.values.reduce(0) { $0 + $1.value }
     }
   }
 

@@ -12,7 +12,7 @@ import Runtime
 package struct ProjectionsFeature: NodeFeature {
   package static let name = "projections"
   package static var operations: [AnyNodeOperation] {
-    ProjectionOperations.all + HistoryOperations.all + VolumeOperations.all
+    ProjectionOperations.all + HistoryOperations.all + VolumeOperations.all + [VolumeReports.report]
   }
   private static let maintenanceInterval = Duration.seconds(1)
 
@@ -35,6 +35,11 @@ package struct ProjectionsFeature: NodeFeature {
     let log = try await scope.need(LogFeature.self)
     // On a follower, every feature that needs tables is then on standby too.
     if configuration.sharesTablesInCluster { try scope.requireLeadership() }
+    if scope.isServing {
+      scope.every(Self.maintenanceInterval, "volume-map") {
+        try await VolumeReports.openMap(in: scope.features)
+      }
+    }
     guard configuration.spreadsSync else { return try await open(beside: log, scope, nil) }
     let projections = try await scope.need(PartitionsFeature.self)
     do { try await storage.takeOver(projections.engine.readModels, asLeaderOf: log) } catch {

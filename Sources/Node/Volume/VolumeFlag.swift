@@ -81,6 +81,9 @@ package struct VolumeFlag: Sendable {
     VolumeFlag(
       "eventLog", "",
       "Data directory for an event log of volume changes and the volume map; default: none."),
+    VolumeFlag("eventNode", "", "URL of the admin port of a node that keeps one map of all volume servers."),
+    VolumeFlag("eventNode.tokenFile", "", "File with an access token for that node, with the right report."),
+    VolumeFlag("eventNode.caFile", "", "CA certificates (PEM) for an https URL; default: the system's."),
     VolumeFlag(
       "adminTokenFile", "",
       "File with a token, with which `varve volumes --node URL` reaches the map on -metricsPort; default: none."

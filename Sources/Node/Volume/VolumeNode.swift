@@ -42,20 +42,27 @@ package struct VolumeNode: Sendable {
     let master = MasterClient(
       options.identity, seeds: options.masters, channels: channels, metrics: context.metrics,
       logger: context.logger("master"))
-    let reporter =
-      options.eventLog == nil ? nil : VolumeChangeReporter(of: options.identity.id, metrics: context.metrics)
+    let api = try options.adminTokenFile.map { try VolumeMapAPI(tokenFile: $0, context) }
+    self.api = api
+    let ownMap = options.eventLog.map {
+      VolumeMapFeature(directory: $0, reporter: VolumeChangeReporter(of: options.identity.id), remote: api)
+    }
+    let nodeMap = options.eventNode.map {
+      EventNodeFeature(node: $0, reporter: VolumeChangeReporter(of: options.identity.id))
+    }
+    let reporters = [ownMap?.reporter, nodeMap?.reporter].compactMap { $0 }
+    context.metrics.gauge(
+      "varve_volume_map_waiting_seconds", help: "Time since the first volume change that was not reported."
+    ) { Double(reporters.compactMap(\.waiting).max()?.wholeNanoseconds ?? 0) / 1e9 }
     var features: [any Feature] = [
       VolumesFeature(
         options: options, access: try Self.access(options, security, context.logger("volume")), files: files,
-        master: master, reporter: reporter,
+        master: master, reporters: reporters,
         credentials: StorageCredentials(environment: environment, files: files))
     ]
-    api = try options.adminTokenFile.map { try VolumeMapAPI(tokenFile: $0, context) }
-    // It stops after the ports, when volumes no longer change, and before the volumes are closed.
-    if let directory = options.eventLog, let reporter {
-      features.append(
-        VolumeMapFeature(directory: directory, reporter: reporter, remote: api))
-    }
+    // They stop after the ports, when volumes no longer change, and before the volumes are closed.
+    if let nodeMap { features.append(nodeMap) }
+    if let ownMap { features.append(ownMap) }
     if let settings = try disks.diskProbe() { features.append(DiskProbeFeature(settings: settings)) }
 
     let (grpcTLS, httpTLS, peerTLS) = (

@@ -5,7 +5,7 @@ import HTTP
 import Projections
 import Volumes
 
-/// The operations on a volume map: that in the directory of a volume server, one that was imported into a node, or those of `VolumeServers`.
+/// The operations on a volume map: that in the directory of a volume server, that of a node, or those of `VolumeServers`.
 package enum VolumeOperations {
   static let all: [AnyNodeOperation] = [listVolumes, listShards, listCoded, forget] + VolumeMaintenance.all
 
@@ -179,7 +179,7 @@ package enum VolumeOperations {
     "\(server) \(10_000_000_000 + Int(volume)) \(directory)"
   }
 
-  private static func map() throws -> DomainAccess<VolumesDomain> {
+  static func map() throws -> DomainAccess<VolumesDomain> {
     let creation = "`varve volume -eventLog=DIRECTORY` creates a volume map in it"
     return DomainAccess(
       domain: try VolumesDomain(), name: "the read models of the volume map", creation: creation,

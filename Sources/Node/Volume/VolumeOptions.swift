@@ -38,6 +38,7 @@ package struct VolumeOptions: Sendable {
   package let verbosity: Int
   /// The data directory of the volume map; nil: none.
   package let eventLog: FilePath?
+  let eventNode: VolumeEventNode?
   /// The file with the token for the admin API; nil: no API.
   let adminTokenFile: FilePath?
 
@@ -69,6 +70,7 @@ package struct VolumeOptions: Sendable {
     securityFile = flags.text("securityFile")
     verbosity = try flags.number("v", 0...4)
     eventLog = flags.text("eventLog").map { directory.resolving($0) }
+    eventNode = try VolumeEventNode(flags, directory: directory)
     adminTokenFile = flags.text("adminTokenFile").map { directory.resolving($0) }
     if adminTokenFile != nil && (eventLog == nil || metrics == nil) {
       throw CommandFailure(.usage, "-adminTokenFile needs -eventLog and -metricsPort")

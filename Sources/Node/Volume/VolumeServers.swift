@@ -164,7 +164,7 @@ struct VolumeServers: Sendable {
     }
   }
 
-  private static func within<Output: Sendable>(
+  static func within<Output: Sendable>(
     _ timeout: Duration, _ time: any TimeSource, _ body: @escaping @Sendable () async throws -> Output
   ) async throws -> Output {
     try await withThrowingTaskGroup(of: Output.self) { group in

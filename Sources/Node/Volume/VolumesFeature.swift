@@ -14,8 +14,8 @@ struct VolumesFeature: Feature {
   let access: VolumeServerAccess
   let files: any FileSystem
   let master: MasterClient
-  /// Records changes of volumes in the event log, if there is one.
-  let reporter: VolumeChangeReporter?
+  /// One for each volume map that records the changes of volumes.
+  let reporters: [VolumeChangeReporter]
   let credentials: StorageCredentials
 
   func start(_ scope: FeatureScope) async throws -> VolumeServer {
@@ -106,11 +106,12 @@ struct VolumesFeature: Feature {
   ) async throws(NeedleError) -> VolumeServer {
     var volumes = VolumeStore.Configuration(
       locations: options.locations, indexDirectory: options.indexDirectory)
-    if let reporter { volumes.onChange = { reporter.note($0) } }
+    volumes.onChange = { [reporters] in for reporter in reporters { reporter.note($0) } }
     var parts = parts
     parts.offsetWidth = width
     return try await VolumeServer.open(
-      options.server, access: access, volumes: volumes, onShardChange: { [reporter] in reporter?.note($0) },
+      options.server, access: access, volumes: volumes,
+      onShardChange: { [reporters] in for reporter in reporters { reporter.note($0) } },
       parts: parts, lowPriorityPool: lowPriorityPool, master: master, logger: logger)
   }
 }

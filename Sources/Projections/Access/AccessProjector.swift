@@ -71,7 +71,7 @@ extension Principal {
 extension Varve_Access_V1_Right {
   /// The permissions by their numbers in events and tables.
   fileprivate static let permissions: [LogAccess.Permission] = [
-    .none, .read, .append, .manage, .node, .observe,
+    .none, .read, .append, .manage, .node, .observe, .report,
   ]
 
   fileprivate var permission: LogAccess.Permission? {

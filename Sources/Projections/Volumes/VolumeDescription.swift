@@ -149,6 +149,12 @@ public struct VolumeReadOnlyReasons: OptionSet, Hashable, Sendable {
   /// Short texts for each reason.
   public var words: [String] { Self.all.filter { contains(VolumeReadOnlyReasons($0.reason)) }.map(\.word) }
 
+  /// The reason with this text; nil if there is none.
+  public init?(word: String) {
+    guard let found = Self.all.first(where: { $0.word == word }) else { return nil }
+    self.init(found.reason)
+  }
+
   // MARK: Event messages
 
   init(stored reasons: [Varve_Volumes_V1_SealReason]) throws(DatabaseError) {

@@ -33,6 +33,16 @@ public struct VolumeReport: Hashable, Sendable {
     self.unmounted = unmounted
     self.shards = shards
   }
+
+  /// The report without the sizes and counts that every write changes, and that cause no event.
+  public var withoutStatistics: VolumeReport {
+    var report = self
+    for (index, volume) in volumes.enumerated() {
+      report.volumes[index].condition = VolumeCondition(
+        seals: volume.condition.seals, vacuums: volume.condition.vacuums)
+    }
+    return report
+  }
 }
 
 /// A volume as reported by its server.
@@ -96,6 +106,7 @@ public struct ReportedShards: Hashable, Sendable {
 public enum VolumesError: Error, Hashable, Sendable {
   case unnamedServer
   case tooLong(what: String, bytes: Int, maximum: Int)
+  case zeroByte(what: String)
   /// The report contains a volume twice.
   case repeated(VolumeNumber)
   /// The report contains the shards of a volume in one directory twice.
@@ -110,6 +121,7 @@ extension VolumesError: CustomStringConvertible {
     case .unnamedServer: "the server name is missing"
     case .tooLong(let what, let bytes, let maximum):
       "the \(what) has \(bytes) bytes, more than the maximum of \(maximum)"
+    case .zeroByte(let what): "the \(what) contains a zero byte"
     case .repeated(let id): "the report names volume \(id) twice"
     case .repeatedShards(let id, let directory):
       "the report names the shards of volume \(id) in \(directory) twice"
@@ -161,6 +173,7 @@ extension VolumesCommand {
   ) throws(VolumesError) {
     let bytes = text.utf8.count
     if bytes > maximum { throw .tooLong(what: what, bytes: bytes, maximum: maximum) }
+    if text.utf8.contains(0) { throw .zeroByte(what: what) }
   }
 }
 

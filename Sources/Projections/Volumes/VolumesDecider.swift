@@ -58,9 +58,10 @@ struct VolumesDecider {
   ) -> [ShardDifference] {
     struct DirectoryKey: Hashable {
       let id: VolumeNumber
-      let directory: String
+      /// The tables compare bytes, so they can have two directories that are equal as strings.
+      let directory: [UInt8]
 
-      init(_ shards: ShardDescription) { (id, directory) = (shards.id, shards.directory) }
+      init(_ shards: ShardDescription) { (id, directory) = (shards.id, Array(shards.directory.utf8)) }
     }
     var missing = Dictionary(uniqueKeysWithValues: known.map { (DirectoryKey($0), $0) })
     let server = report.server

@@ -7,7 +7,7 @@ from ..harness import PATIENCE, Node, free_port
 from ..harness.certificates import Authority
 from .api import principals, token
 
-TOKENS = principals(ops={"right": "manage"}, reader={"right": "read"})
+TOKENS = principals(ops={"right": "manage"}, reader={"right": "read"}, root={"right": "node"})
 
 
 class GRPCNode(Node):

@@ -479,7 +479,7 @@ def test_absent_and_new_nodes_of_a_cluster_begin_at_the_baseline(folder):
 
         # This one has its tables open when it learns that the next events are gone.
         frozen = cluster.followers()[0]
-        anna, ben = (cluster.command("access", "add", name).stdout.strip() for name in ("anna", "ben"))
+        anna, ben = (cluster.command("access", "add", name).strip() for name in ("anna", "ben"))
         wait("the principals", lambda: "ben" in frozen.run("access", "list", code=None).stdout)
         frozen.process.send_signal(signal.SIGSTOP)
         cluster.nodes.remove(frozen)

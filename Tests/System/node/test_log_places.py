@@ -293,15 +293,18 @@ def test_the_documented_combinations_are_refused_with_their_reasons(folder):
         "sync.http.listen": "127.0.0.1:0",
         "sync.files.store": "disk",
         "sync.partitions": 2,
-        "files.mounts": {"a": {"path": "a"}},
+        "sync.trial_accounts": True,
+        "files.disks": {"a": {"path": "a"}},
+        "files.mounts": ["."],
         "files.allow_fewer_disks": True,
     }
+    bootstrap = {"secret": "s" * 32, "node": "n1", "nodes": {"n1": "127.0.0.1", "n2": "127.0.0.2"}}
     refusals = ""
-    for place in (on_kafka(NOBODY), {"cluster.bootstrap.secret": "s" * 64}):
+    for place in (on_kafka(NOBODY), {f"cluster.bootstrap.{key}": value for key, value in bootstrap.items()}):
         node = Node(folder, settings | HISTORY | place)
         refusals += node.run("config", "check", *node.arguments(), code=BAD_CONFIGURATION).stderr
     page = (ROOT / "docs/operating/log-places.md").read_text().partition("## What is refused")[2]
     documented = re.findall(r"^\| `(.+?)` \| (.+) \| (.+) \|$", page, re.M)
     assert {f"{key} cannot be set {place.replace('`', '')}: {reason}" for key, place, reason in documented} == set(
         re.findall(r"\w+\.\w.* cannot be set .*", refusals)
-    )
+    ), refusals

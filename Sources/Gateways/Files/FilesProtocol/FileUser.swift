@@ -20,7 +20,7 @@ public struct FileUser: Equatable, Sendable {
       case .manage, .node: self = .admin
       case .append: self = .user
       case .read: self = .readonly
-      case .none, .observe: return nil
+      case .none, .report, .observe: return nil
       }
     }
 

@@ -1,9 +1,19 @@
 import Disk
 public import Needles
-public import Observability
 public import Projections
 public import Runtime
 public import Volumes
+
+/// The volumes domain, in this process or on a node.
+public protocol VolumeMap: Sendable {
+  func record(_ report: VolumeReport) async throws -> VolumesDomain.Reply
+}
+
+extension DomainService: VolumeMap where Decider == VolumesDomain {
+  public func record(_ report: VolumeReport) async throws -> VolumesDomain.Reply {
+    try await submit(.report(report)).reply
+  }
+}
 
 /// A reporter of a volume server's state to the volumes domain, whenever something has changed.
 ///
@@ -47,13 +57,10 @@ public final class VolumeChangeReporter: Sendable {
   private let lastShards = LockedValue<[ShardInventory]?>(nil)
 
   /// - Parameter server: the name of the server in its cluster.
-  public init(of server: String, metrics: MetricRegistry, time: any TimeSource = SystemTime()) {
+  public init(of server: String, time: any TimeSource = SystemTime()) {
     self.server = server
     self.time = time
     (turns, continuation) = AsyncStream.makeStream(bufferingPolicy: .bufferingNewest(1))
-    metrics.gauge(
-      "varve_volume_map_waiting_seconds", help: "Time since the first volume change that was not reported."
-    ) { [weak self] in Double(self?.waiting?.wholeNanoseconds ?? 0) / 1e9 }
   }
 
   /// The time since the first change that was not reported; nil when there is none.
@@ -98,7 +105,7 @@ public final class VolumeChangeReporter: Sendable {
   /// - Returns: the number of events.
   @discardableResult
   public func report(
-    _ store: VolumeStore, _ shards: ErasureStore? = nil, to map: DomainService<VolumesDomain>
+    _ store: VolumeStore, _ shards: ErasureStore? = nil, to map: some VolumeMap
   ) async throws -> Int {
     let start = time.monotonic
     let count = pending.withLock { pending in
@@ -129,7 +136,7 @@ public final class VolumeChangeReporter: Sendable {
     var events = 0
     do {
       while true {
-        let reply = try await map.submit(.report(report)).reply
+        let reply = try await map.record(report)
         events += Int(reply.events)
         if !reply.isPartial { break }
       }

@@ -5,6 +5,8 @@ public struct LogAccess: Sendable {
   /// acting as any user and administering it.
   public enum Permission: String, CaseIterable, Comparable, Sendable {
     case none
+    /// Report the volumes of a volume server, and nothing else. As an exception, only `manage` and `node` include it.
+    case report
     /// See the names, settings and numbers of topics, groups and the node, but no records.
     case observe
     /// Read topics, records and positions, and consume in groups.
@@ -18,14 +20,19 @@ public struct LogAccess: Sendable {
 
     public static func < (left: Self, right: Self) -> Bool { left.rank < right.rank }
 
+    public func includes(_ other: Self) -> Bool {
+      self == other || self >= (other == .report ? .manage : other)
+    }
+
     private var rank: Int {
       switch self {
       case .none: 0
-      case .observe: 1
-      case .read: 2
-      case .append: 3
-      case .manage: 4
-      case .node: 5
+      case .report: 1
+      case .observe: 2
+      case .read: 3
+      case .append: 4
+      case .manage: 5
+      case .node: 6
       }
     }
   }
@@ -48,7 +55,7 @@ public struct LogAccess: Sendable {
   public init() {}
 
   /// True if all calls are denied at present.
-  public var isClosed: Bool { anonymous == .none && !principals.hasClients }
+  public var isClosed: Bool { anonymous < .observe && !principals.hasClients }
 
   /// Adds a principal as if the configuration had it.
   public mutating func add(_ principal: Principal) {

@@ -16,6 +16,8 @@ public enum Varve_Access_V1_Right: Protobuf.Enum, CaseIterable {
   case node // = 4
   /// Between none and read.
   case observe // = 5
+  /// Only the reports of volume servers.
+  case report // = 6
   case UNRECOGNIZED(Int)
 
   public init() { self = .none }
@@ -28,6 +30,7 @@ public enum Varve_Access_V1_Right: Protobuf.Enum, CaseIterable {
     case 3: self = .manage
     case 4: self = .node
     case 5: self = .observe
+    case 6: self = .report
     default: self = .UNRECOGNIZED(Int(number))
     }
   }
@@ -40,11 +43,12 @@ public enum Varve_Access_V1_Right: Protobuf.Enum, CaseIterable {
     case .manage: 3
     case .node: 4
     case .observe: 5
+    case .report: 6
     case .UNRECOGNIZED(let number): Int32(truncatingIfNeeded: number)
     }
   }
 
-  public static var allCases: [Self] { [.none, .read, .append, .manage, .node, .observe] }
+  public static var allCases: [Self] { [.none, .read, .append, .manage, .node, .observe, .report] }
 }
 
 /// A principal as a user of the file system.

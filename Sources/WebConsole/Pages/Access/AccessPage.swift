@@ -46,7 +46,7 @@ enum AccessPage {
       ("topics", entry.topics), ("groups", entry.groups), ("transactional IDs", entry.transactionalIds),
       ("projections", projections),
     ]
-    var parts = entry.right != .none && entry.topics.isEmpty ? ["all topics"] : []
+    var parts = ![.none, .report].contains(entry.right) && entry.topics.isEmpty ? ["all topics"] : []
     for (kind, names) in lists where !names.isEmpty {
       let rest = names.count > 8 ? " and \(names.count - 8) more" : ""
       parts.append("\(kind) \(names.prefix(8).joined(separator: ", "))\(rest)")
@@ -92,7 +92,7 @@ enum AccessPage {
   private static let add = Action("add-principal", "Add principal", AccessOperations.add) { request, form in
     form.fields = [
       .text("name", "Name", help: "Letters, digits, dashes and underscores.", isRequired: true),
-      .choice("right", "Right", rights(request), value: "read"),
+      .choice("right", "Right", rights(request) + [("report", "report: only report volumes")], value: "read"),
       .text(
         "topics", "Only these topics",
         help: "A topic, or a pattern such as `shop.*`. `varve access add` takes several.",

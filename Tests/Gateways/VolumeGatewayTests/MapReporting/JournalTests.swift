@@ -4,7 +4,6 @@ import Disk
 import DomainTestKit
 import Log
 import Needles
-import Observability
 import Projections
 import Runtime
 import SimulatedDisk
@@ -23,7 +22,7 @@ import Volumes
 
     /// Opens the volumes and a reporter for their changes.
     func open() async throws -> (VolumeStore, VolumeChangeReporter) {
-      let journal = VolumeChangeReporter(of: "a:1", metrics: MetricRegistry())
+      let journal = VolumeChangeReporter(of: "a:1")
       let locations = ["/a", "/b"].map { DiskLocationSettings(path: $0) }
       let store = try await VolumeStore.open(
         VolumeStore.Configuration(locations: locations) { journal.note($0) },
@@ -215,7 +214,7 @@ import Volumes
   }
 
   @Test func coalescesChangesIntoOneReport() async throws {
-    let journal = VolumeChangeReporter(of: "a:1", metrics: MetricRegistry())
+    let journal = VolumeChangeReporter(of: "a:1")
     for id in 0..<10_000 { journal.note(.changed(VolumeID(rawValue: UInt32(id)))) }
     var turns = journal.turns.makeAsyncIterator()
     #expect(await turns.next() != nil)

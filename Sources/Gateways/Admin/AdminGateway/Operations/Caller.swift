@@ -9,6 +9,8 @@ public enum OperationRight: String, Sendable {
   /// Read records.
   case read
   case append
+  /// Report the volumes of a volume server.
+  case report
   case manage
   /// Read or replace the private data of a domain, as the reserved topics have it.
   case node
@@ -16,7 +18,9 @@ public enum OperationRight: String, Sendable {
   case owner
 
   /// Nil if no permission is enough.
-  var permission: LogAccess.Permission? { self == .node ? .node : logOperation?.permission }
+  var permission: LogAccess.Permission? {
+    logOperation?.permission ?? LogAccess.Permission(rawValue: rawValue)
+  }
 
   fileprivate var logOperation: LogOperation? {
     switch self {
@@ -24,7 +28,7 @@ public enum OperationRight: String, Sendable {
     case .read: .read
     case .append: .append
     case .manage: .manage
-    case .node, .owner: nil
+    case .report, .node, .owner: nil
     }
   }
 }
@@ -121,7 +125,8 @@ public struct Caller: Sendable {
         return try require(operation, on: .topic(topic))
       }
     }
-    guard let principal = rights.principal?.onLog, !rights.isRevoked, principal.permission >= needed else {
+    guard let principal = rights.principal?.onLog, !rights.isRevoked, principal.permission.includes(needed)
+    else {
       throw CommandFailure(.permission, "\(name) lacks the permission \(needed.rawValue) for \(route.name)")
     }
     guard route.scope == .checkedByWork || principal.topics?.contains("*") ?? true else {
