@@ -44,42 +44,41 @@ package enum Varve {
     environmentPrefix: NodeConfiguration.environmentPrefix,
     commands: commands)
 
-  static let commands: [CommandNode] =
-    [
-      .command(ServeCommand.self),
-      .command(StatusCommand.self),
-      .command(HealthCommand.self),
-      .command(VolumeCommand.self),
-      LogCommands.node,
-      BridgeCommands.node,
-      CaptureCommands.node,
-      BangumiCommands.node,
-      .command(QueryCommand.self),
-      .command(ReplayCommand.self),
-      ProjectionCommands.node,
-      ClusterCommands.node,
-      VolumesCommands.node,
-      FilesCommands.node,
-      .command(MountCommand.self),
-      SyncCommands.node,
-      AccessCommands.node,
-      ConsoleCommands.node,
-      BackupCommands.node,
-      JobCommands.node,
-      ScrubCommands.node,
-      MonitoringCommands.connections,
-      MonitoringCommands.logging,
-      MonitoringCommands.alerts,
-      .command(AuditCommand.self),
-      .group(
-        "config", "Show the configuration and its keys.",
-        [
-          .command(ConfigShowCommand.self), .command(ConfigSchemaCommand.self),
-          .command(ConfigCheckCommand.self),
-        ]),
-      .command(ManCommand.self),
-    ]
-    + BangumiCommands.originalNames.map {
-      $0.listed(under: "Under the names of the programs that Varve replaces")
-    }
+  static let commands: [CommandNode] = headings.flatMap { heading in
+    heading.commands.map { $0.listed(under: heading.title) }
+  }
+
+  /// The first heading has what a newcomer needs, and at most 15 commands.
+  private static let headings: [(title: String, commands: [CommandNode])] = [
+    (
+      "Commands",
+      [
+        .command(ServeCommand.self), .command(StatusCommand.self), LogCommands.node, ProjectionCommands.node,
+        .command(QueryCommand.self), FilesCommands.node, .command(MountCommand.self), ClusterCommands.node,
+        BackupCommands.node, AccessCommands.node, ConsoleCommands.node, config,
+      ]
+    ),
+    (
+      "Other services",
+      [
+        SyncCommands.node, .command(VolumeCommand.self), VolumesCommands.node, BridgeCommands.node,
+        CaptureCommands.node, BangumiCommands.node,
+      ]
+    ),
+    (
+      "Monitoring and maintenance",
+      [
+        .command(HealthCommand.self), JobCommands.node, MonitoringCommands.connections,
+        MonitoringCommands.logging, MonitoringCommands.alerts, .command(AuditCommand.self),
+        ScrubCommands.node,
+        .command(ReplayCommand.self),
+      ]
+    ),
+    ("Under the names of the programs that Varve replaces", BangumiCommands.originalNames),
+    ("Help in the shell", [.command(ManCommand.self)]),
+  ]
+
+  private static let config = CommandNode.group(
+    "config", "Show the configuration and its keys.",
+    [.command(ConfigShowCommand.self), .command(ConfigSchemaCommand.self), .command(ConfigCheckCommand.self)])
 }

@@ -26,7 +26,7 @@ public struct Program: Sendable {
   let environment: [EnvironmentDescription]
   let root: CommandNode
 
-  /// Creates a program and adds the command `completions`.
+  /// Creates a program and adds the command `completions`, under the heading of the last command.
   ///
   /// - Parameters:
   ///   - summary: the program's purpose in a sentence.
@@ -42,7 +42,9 @@ public struct Program: Sendable {
     self.environmentPrefix = environmentPrefix
     self.environment =
       environment + [EnvironmentDescription("NO_COLOR", "If not empty, colour is off unless --color always.")]
-    root = .group(name, summary, purpose: purpose, commands + [CompletionsCommand.node(of: name)])
+    let completions = CompletionsCommand.node(of: name)
+    let last = commands.last.map { completions.listed(under: $0.heading) } ?? completions
+    root = .group(name, summary, purpose: purpose, commands + [last])
   }
 
   public func parse(
