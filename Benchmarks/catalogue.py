@@ -200,8 +200,6 @@ def start_varve(options, data, scratch, cores=()):
             f"bangumi.http.listen=127.0.0.1:{port}",
             "--set",
             "bangumi.requests.maximum=1000000000",
-            "--set",
-            "bangumi.http.requests_per_connection_maximum=1000000000",
         ],
         port,
         "/openapi.json",

@@ -65,7 +65,9 @@ def main():
             return [float(word) for word in subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.split()]
 
         # As bench-log measures it.
-        topics = ", ".join(f"produce-{size}-{count}: {{preallocation: segment}}" for size in (100, 1024) for count in (1, 64))
+        for topic in (f"produce-{size}-{count}" for size in (100, 1024) for count in (1, 64)):
+            create = [options.varve, "log", "topic", "create", topic, "--preallocation=segment", f"--data={folder}/varve"]
+            subprocess.run(create, stdout=subprocess.DEVNULL, check=True)
         varve = Broker(
             "varve",
             folder,
@@ -80,9 +82,7 @@ def main():
                 "--set",
                 f"admin.listen=unix:{folder}/admin.sock",
                 "--set",
-                "kafka.connections.per_address_maximum=16000",
-                "--set",
-                f"topics={{{topics}}}",
+                "listeners.connections_per_address_maximum=16000",
             ],
         )
         package = os.path.dirname(noida_db.__file__)

@@ -66,8 +66,8 @@ class Benchmark:
             "access.anonymous_projections": {"*": "tables"},
             "projections.http.listen": f"127.0.0.1:{self.port}",
         }
-        for limit in ("streams_maximum", "connections.maximum", "connections.per_address_maximum"):
-            node.settings[f"projections.http.{limit}"] = 2 * options.streams + 1000
+        for limit in ("connections_maximum", "connections_per_address_maximum"):
+            node.settings[f"listeners.{limit}"] = 3 * options.streams + 1000
         node.start().run("log", "topic", "create", "orders")
         self.produce("orders", range(self.events))
         began = time.monotonic()

@@ -27,19 +27,19 @@ services:
   n1:
     <<: *node
     hostname: n1
-    environment: {<<: *environment, VARVE_CLUSTER_BOOTSTRAP_NODE: n1, VARVE_KAFKA_ADVERTISE: "127.0.0.1:9091"}
+    environment: {<<: *environment, VARVE_CLUSTER_NODE: n1, VARVE_KAFKA_ADVERTISE: "127.0.0.1:9091"}
     volumes: ["n1:/var/lib/varve"]
     ports: ["127.0.0.1:7071:7070", "127.0.0.1:7481:7480", "127.0.0.1:9091:9092"]
   n2:
     <<: *node
     hostname: n2
-    environment: {<<: *environment, VARVE_CLUSTER_BOOTSTRAP_NODE: n2, VARVE_KAFKA_ADVERTISE: "127.0.0.1:9092"}
+    environment: {<<: *environment, VARVE_CLUSTER_NODE: n2, VARVE_KAFKA_ADVERTISE: "127.0.0.1:9092"}
     volumes: ["n2:/var/lib/varve"]
     ports: ["127.0.0.1:7072:7070", "127.0.0.1:7482:7480", "127.0.0.1:9092:9092"]
   n3:
     <<: *node
     hostname: n3
-    environment: {<<: *environment, VARVE_CLUSTER_BOOTSTRAP_NODE: n3, VARVE_KAFKA_ADVERTISE: "127.0.0.1:9093"}
+    environment: {<<: *environment, VARVE_CLUSTER_NODE: n3, VARVE_KAFKA_ADVERTISE: "127.0.0.1:9093"}
     volumes: ["n3:/var/lib/varve"]
     ports: ["127.0.0.1:7073:7070", "127.0.0.1:7483:7480", "127.0.0.1:9093:9092"]
   prometheus:

@@ -76,13 +76,13 @@ struct HealthCommand: DataCommand {
     let socket = CommandSocket(
       in: FilePath(node?.data ?? configuration.data ?? NodeConfiguration.defaultData))
     defer { withExtendedLifetime(socket) {} }
-    guard let admin = node?.admin, let first = admin.addresses.first, access(socket.path.string, W_OK) != 0
+    guard let node, let first = node.admin.addresses.first, access(socket.path.string, W_OK) != 0
     else {
       return try await check(Target(socket: socket.address))
     }
     // Linux takes 0.0.0.0 and :: for this machine.
     let port = try SocketAddress(resolving: first, key: "admin.listen")
-    try await check(Target(url: "\(admin.tls.isEnabled ? "https" : "http")://localhost", socket: port))
+    try await check(Target(url: "\(node.hasTLS(on: .admin) ? "https" : "http")://localhost", socket: port))
   }
 
   private func check(_ target: Target) async throws {

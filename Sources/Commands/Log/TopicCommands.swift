@@ -9,7 +9,7 @@ struct TopicCreateCommand: DataCommand {
   static let about = CommandDescription(
     "create", "Create a topic.",
     purpose: """
-      Settings that are not given come from topic_defaults. Creates the log if it is missing. A node creates the topics of its configuration (section \
+      Settings that are not given come from the entry "*" under topics. Creates the log if it is missing. A node creates the topics of its configuration (section \
       `topics`) at start.
       """,
     examples: [

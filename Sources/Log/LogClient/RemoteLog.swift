@@ -47,7 +47,7 @@ public struct RemoteLog: Sendable {
     }
     // Nodes of earlier versions have no such defaults.
     return response.hasDefaults
-      ? try TopicSettings(response.defaults, topic: "topic_defaults") : TopicSettings()
+      ? try TopicSettings(response.defaults, topic: "*") : TopicSettings()
   }
 
   /// Throws `LogError.unknownTopic` if there is none.

@@ -160,9 +160,9 @@ extension NodeConfiguration {
     let ports = [
       (kafka.anonymousPermission(access) >= .manage, kafka.addresses, anonymous, "kafka.anonymous"),
       (access.anonymous >= .manage, grpc.addresses, anonymous, "access.anonymous"),
-      (hasTokens && !grpc.tls.isEnabled, grpc.addresses, plain, "grpc.tls"),
-      (hasTokens && !tables.tls.isEnabled, tables.addresses, plain, "projections.http.tls"),
-      (!files.http.tls.isEnabled, files.http.addresses, plain, "files.http.tls"),
+      (hasTokens && !hasTLS(on: .grpc), grpc.addresses, plain, "tls, for the port grpc"),
+      (hasTokens && !hasTLS(on: .tables), tables.addresses, plain, "tls, for the port tables"),
+      (!hasTLS(on: .webdav), files.http.addresses, plain, "tls, for the port webdav"),
     ]
     return ports.compactMap { isExposed, addresses, message, setting in
       guard isExposed, let address = addresses.first(where: \.isOnNetwork) else { return nil }

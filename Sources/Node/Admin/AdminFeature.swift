@@ -22,7 +22,7 @@ struct AdminFeature: NodeFeature {
       )
     }
     try configuration.console.check(proxies: configuration.admin.proxies)
-    http = try context.server(configuration.admin, key: "admin")
+    http = try context.server(of: .admin, in: configuration)
   }
 
   /// The admin port of a process that is not a node.

@@ -181,7 +181,7 @@ package struct NodeOverview: Codable, Sendable {
     for (index, certificate) in certificates.enumerated() {
       let subject =
         "certificate \(certificates[...index].count { $0.listener == certificate.listener }) of \(certificate.listener)"
-      let remedy = "replace the files under \(certificate.listener).tls, and send the node SIGHUP"
+      let remedy = "replace the files that the key tls names, and send the node SIGHUP"
       let left = certificate.notAfter.seconds - now.seconds
       if left < Self.certificateNotice {
         add(

@@ -15,6 +15,8 @@ package struct BangumiConfiguration: ConfigurationSection {
   static let timelineTopic = "timeline"
   static let canalDeadLetterTopic = "canal.dead-letters"
   static let timelineDeadLetterTopic = "timeline.dead-letters"
+  /// Memory for responses with the details of subjects, characters and persons.
+  static let cacheBytesMaximum = 64 << 20
   private static let codesBytesMaximum = 4 << 20
 
   package var hasCanalWorker = false
@@ -32,8 +34,6 @@ package struct BangumiConfiguration: ConfigurationSection {
   package var http = ListenerConfiguration()
   package var requests = BangumiRequestsConfiguration()
   package var disabledWords: String?
-  package var cacheBytesMaximum = 64 << 20
-  package var isRequired = true
 
   package init() {}
 
@@ -41,13 +41,7 @@ package struct BangumiConfiguration: ConfigurationSection {
     section.section(
       "http", \.http,
       "The port of Bangumi's API. Disabled unless an address is set.")
-    section.key(
-      "required", \.isRequired, .bool,
-      "Whether the node stops if the API's address is in use; otherwise it runs without the API.")
     section.section("requests", \.requests, "The limit on the requests of each user or address.")
-    section.key(
-      "cache", \.cacheBytesMaximum, .bytes(0...1 << 40),
-      "Memory for responses with the details of subjects, characters and persons.")
     section.key(
       "disabled_words", \.disabledWords, .string(bytes: 1...65_536),
       "A regular expression. A collection with such words in its comment or a tag is hidden from other users."

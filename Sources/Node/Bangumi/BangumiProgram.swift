@@ -58,7 +58,7 @@ package enum BangumiProgram: Sendable {
       }
     if !configuration.admin.addresses.isEmpty {
       // It opens first and closes last, so that probes get a response during a slow start or stop.
-      features.insert(AdminFeature(try context.server(configuration.admin, key: "admin")), at: 0)
+      features.insert(AdminFeature(try context.server(of: .admin, in: configuration)), at: 0)
     }
     try context.node(Features(features, in: context).services, shutdown: configuration.shutdown)
       .runAndExit()

@@ -70,7 +70,7 @@ struct CatalogueFeature: NodeFeature {
     policy = try configuration.policy()
     redis = try configuration.redisServer()
     http = try context.server(
-      configuration.http, key: "bangumi.http", name: "catalogue", reportsHealth: true,
+      of: .bangumi, in: node, name: "catalogue", reportsHealth: true,
       relayedAs: Self.listener)
     codes = try configuration.codeTables() ?? CodeTables()
     if configuration.codes == nil {
@@ -86,7 +86,7 @@ struct CatalogueFeature: NodeFeature {
     if !hasTables, let database {
       let log = scope.features.configuration == nil ? nil : try await scope.need(LogFeature.self)
       let server = try await open(database, log: log, scope)
-      _ = try await serve(CatalogueStore(.mysql(server), time: time), cache: nil, scope)
+      try await serve(CatalogueStore(.mysql(server), time: time), cache: nil, scope)
       return
     }
     let domain = try await scope.need(CatalogueTablesFeature.self)
@@ -103,10 +103,10 @@ struct CatalogueFeature: NodeFeature {
       try await scope.whenLeading { scope.spawn { await queue.run() } }
     }
     let cache = ResponseCache(
-      of: domain, bytesMaximum: configuration.cacheBytesMaximum, isInCluster: isServedOnFollowers,
+      of: domain, bytesMaximum: BangumiConfiguration.cacheBytesMaximum, isInCluster: isServedOnFollowers,
       logger: logger, time: time)
     scope.spawn { await cache.run() }
-    guard try await serve(CatalogueStore(location, time: time), cache: cache, scope) else { return }
+    try await serve(CatalogueStore(location, time: time), cache: cache, scope)
     let canImport = !isCaptured
     scope.health.state = await health(of: domain, canImport: canImport, wasReady: false)
     scope.reportHealth {
@@ -145,11 +145,9 @@ struct CatalogueFeature: NodeFeature {
     return search
   }
 
-  /// Opens the port. Returns false if its address is in use, and the node runs without the API.
-  private func serve(_ store: CatalogueStore, cache: ResponseCache?, _ scope: FeatureScope) async throws
-    -> Bool
-  {
-    let (logger, time) = (scope.logger, scope.time)
+  /// Opens the port.
+  private func serve(_ store: CatalogueStore, cache: ResponseCache?, _ scope: FeatureScope) async throws {
+    let time = scope.time
     var limits = RateLimiter.Limits()
     limits.requestsMaximum = configuration.requests.maximum
     limits.windowSeconds = Int(configuration.requests.window.components.seconds)
@@ -160,18 +158,7 @@ struct CatalogueFeature: NodeFeature {
         time: time),
       limiter: RateLimiter(limits, on: scope.loops, time: time, client: redis.map { redis in redis.client }),
       version: VarveVersion.text, metrics: scope.metrics)
-    do {
-      try await scope.listen(http, as: Self.listener, share: 0.9, handler: api)
-      return true
-    } catch NetworkError.addressInUse(let address) where !configuration.isRequired {
-      // Without the API, its cache and its search index are of no use.
-      await scope.stop(deadline: time.monotonic)
-      scope.health.state = .degraded(reason: "running without the API: \(address) is in use")
-      logger.warning(
-        "address in use, running without Bangumi's API",
-        ["address": .describing(address), "setting": .string("bangumi.http.listen")])
-      return false
-    }
+    try await scope.listen(http, as: Self.listener, share: 0.9, handler: api)
   }
 
   /// Not ready until all tables of the API exist and have their rows.

@@ -127,7 +127,7 @@ struct TimelineRPCFeature: Feature {
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     database = try configuration.workerDatabase()
-    http = try context.server(configuration.grpc, key: "grpc")
+    http = try context.server(of: .grpc, in: configuration)
   }
 
   func start(_ scope: FeatureScope) async throws {

@@ -22,6 +22,9 @@ package struct CaptureConfiguration: ConfigurationSection {
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.section("mysql", \.mysql, "The server. Changes are captured if its address is set.")
+    section.key(
+      "statement_timeout", \.mysql.timeout, .duration(.milliseconds(100) ... .seconds(86_400)),
+      "Time for the server's response to a statement, and for each row of a table that is read.")
     section.section(
       "debezium", \.debezium,
       "Topics of a Debezium installation. If its brokers are set, changes come from there instead of the server's binlog."
@@ -135,9 +138,6 @@ package struct MySQLConfiguration: ConfigurationSection {
     section.key(
       "ca_file", \.authoritiesFile, .path,
       "CA certificates (PEM) for the server's certificate; default: the system's. Implies TLS.")
-    section.key(
-      "timeout", \.timeout, .duration(.milliseconds(100) ... .seconds(86_400)),
-      "Time for the response to a statement, and for each row of a table that is read.")
   }
 
   func settings() throws -> MySQLSettings? {

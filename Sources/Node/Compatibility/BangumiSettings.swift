@@ -26,7 +26,7 @@ struct BangumiSettings {
     "RATE_LIMIT_COUNT rate-limit.count": "bangumi.requests.maximum",
     "RATE_LIMIT_WINDOW rate-limit.window": "bangumi.requests.window",
     "RATE_LIMIT_LONG_TIME rate-limit.long-time": "bangumi.requests.refusal",
-    "TRUSTED_PROXIES_FIELD": "bangumi.http.proxies.field",
+    "TRUSTED_PROXIES_FIELD": "listeners.proxies.field",
     "disable-words": "bangumi.disabled_words",
     "RUST_LOG": "log.level",
   ]
@@ -50,14 +50,14 @@ struct BangumiSettings {
     translate("RUST_KAFKA_BROKERS KAFKA_BROKER kafka.broker", to: "bangumi.kafka.brokers") { brokers in
       ConfigurationFlag.list(Self.words(brokers).map(Self.broker))
     }
-    translate("RUST_TRUSTED_PROXIES", to: "bangumi.http.proxies.trusted") { networks in
+    translate("RUST_TRUSTED_PROXIES", to: "listeners.proxies.trusted") { networks in
       // The original accepts any address of a network before the slash.
       ConfigurationFlag.list(Self.words(networks).map { NetworkPrefix(around: $0[...])?.description ?? $0 })
     }
-    defaults["bangumi.http.proxies.field"] = "x-forwarded"
+    defaults["listeners.proxies.field"] = "x-forwarded"
     if value(of: "RUST_TRUSTED_PROXIES") != nil {
       // All connections may come from one proxy.
-      defaults["bangumi.http.connections.per_address_maximum"] = "\(SocketServer.Limits().connectionsMaximum)"
+      defaults["listeners.connections_per_address_maximum"] = "\(SocketServer.Limits().connectionsMaximum)"
     }
     try translateDatabase()
     translatePorts(of: program)

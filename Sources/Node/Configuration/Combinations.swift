@@ -8,6 +8,7 @@ extension NodeConfiguration {
     try logDirectories.requireOwnFormat()
     try requireEngineOfCluster()
     _ = try defaultTopicSettings()
+    for port in ClientPort.allCases { _ = try tlsEntry(of: port) }
   }
 
   /// Throws if settings exclude each other, and names each with its reason. docs/operating/log-places.md lists them.

@@ -17,15 +17,16 @@ package struct NodeConfiguration: ConfigurationSection {
 
   package var data = defaultData
   package var log = LoggingConfiguration()
-  package var topics: [TopicName: TopicChange] = [:]
-  package var topicDefaults = TopicChange()
+  var topicEntries: [ConfiguredTopic: TopicChange] = [:]
   package var eventLog = EventLogConfiguration()
   package var projections = ProjectionsConfiguration()
   var history = HistoryConfiguration()
   package var runtime = RuntimeConfiguration()
-  package var admin = ListenerConfiguration.admin
+  package var listeners = ListenersConfiguration()
+  package var tls: [ListenerTLSConfiguration] = []
+  package var admin = AdminPortConfiguration()
   package var console = ConsoleConfiguration()
-  package var grpc = ListenerConfiguration.grpc
+  package var grpc = ListenerConfiguration()
   package var kafka = KafkaConfiguration()
   package var bridges: [EntryName: BridgeConfiguration] = [:]
   package var access = AccessConfiguration()
@@ -47,12 +48,8 @@ package struct NodeConfiguration: ConfigurationSection {
       "Data directory. It is created if missing, and locked while the node runs.")
     section.section("log", \.log, "Logging.")
     section.sections(
-      "topics", \.topics, by: .topicName, placeholder: "<topic>", count: 0...topicsMaximum,
-      "Topics by name. At start, missing topics are created and existing ones get these settings. Other topics are neither changed nor deleted."
-    )
-    section.section(
-      "topic_defaults", \.topicDefaults,
-      "Default settings of new topics, whichever client or command creates them. Existing topics and the node's own topics are not affected."
+      "topics", \.topicEntries, by: .configuredTopic, placeholder: "<topic>", count: 0...topicsMaximum,
+      "Topics by name. At start, missing topics are created and existing ones get these settings. Other topics are neither changed nor deleted. The entry \"*\" has the defaults of new topics, whichever client or command creates them, apart from the node's own topics."
     )
     section.section("event_log", \.eventLog, "The event log.")
     section.section("projections", \.projections, "Storage of the read models.")
@@ -60,7 +57,13 @@ package struct NodeConfiguration: ConfigurationSection {
       "history", \.history,
       "Time for which each domain keeps its events. Older ones are replaced by the rows that they have led to, and cannot be brought back."
     )
-    section.section("runtime", \.runtime, "Threads and queues.")
+    section.section("runtime", \.runtime, "Threads.")
+    section.section(
+      "listeners", \.listeners,
+      "Settings that the ports for clients share. The section of each service has the addresses of its port.")
+    section.sections(
+      "tls", \.tls, count: 0...ClientPort.allCases.count,
+      "Certificates of the ports for clients. A port to which no entry applies has no TLS.")
     section.section(
       "admin", \.admin,
       "The admin port: the admin API, which needs a token, and health, metrics and version, which do not. Keep it on a private address."
@@ -100,12 +103,21 @@ extension NodeConfiguration {
   /// The setting that selects the engine of the log.
   var logSetting: String { "event_log.engine: \(isOnKafka ? "kafka" : "segments")" }
 
-  /// The settings of `topic_defaults`. Throws if they contradict each other.
+  package var topics: [TopicName: TopicChange] {
+    var topics: [TopicName: TopicChange] = [:]
+    for (entry, change) in topicEntries {
+      if case .topic(let name) = entry { topics[name] = change }
+    }
+    return topics
+  }
+
+  /// The settings of new topics. Throws if they contradict each other.
   package func defaultTopicSettings() throws -> TopicSettings {
     var settings = TopicSettings()
-    topicDefaults.apply(to: &settings)
-    do { try settings.validate(topic: "topic_defaults") } catch {
-      throw CommandFailure(.configuration, error.description, hint: "see the section topic_defaults")
+    topicEntries[.defaults]?.apply(to: &settings)
+    do { try settings.validate(topic: "*") } catch {
+      throw CommandFailure(
+        .configuration, error.description, hint: "see the entry \"*\" of the section topics")
     }
     return settings
   }
@@ -113,21 +125,17 @@ extension NodeConfiguration {
 
 /// Threads and queues.
 package struct RuntimeConfiguration: ConfigurationSection {
+  static let blockingQueue = 1024
+
   /// 0: one per core.
   package var loops = 0
-  package var blockingThreads = 4
-  package var blockingQueue = 1024
+  /// For file reads that miss the page cache, and for name lookups. Only a volume server changes the number.
+  var blockingThreads = 4
 
   package init() {}
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key("loops", \.loops, .integer(0...1024), "Number of event loops; 0: one per core.")
-    section.key(
-      "blocking_threads", \.blockingThreads, .integer(1...256),
-      "Threads for blocking operations: file reads that miss the page cache, name lookups.")
-    section.key(
-      "blocking_queue", \.blockingQueue, .integer(1...1_000_000),
-      "Maximum number of queued blocking operations. Beyond it, callers wait or get an error.")
   }
 }
 
@@ -169,6 +177,18 @@ package struct LoggingConfiguration: ConfigurationSection {
     section.key("format", \.format, .choice, "logfmt for people and grep, json for log collectors.")
     section.key(
       "file", \.file, .path, "Log file instead of standard error; reopened on SIGHUP after rotation.")
+  }
+}
+
+extension ValueFormat where Value == Int {
+  /// A size that is stored as a number of bytes.
+  package static func bytes(_ range: ClosedRange<Int>) -> ValueFormat {
+    let sizes = ValueFormat<ByteSize>.byteSize(.bytes(range.lowerBound) ... .bytes(range.upperBound))
+    let (read, write) = (sizes.read, sizes.write)
+    return ValueFormat(
+      name: sizes.name, accepted: sizes.accepted, placeholder: sizes.placeholder, role: sizes.role,
+      read: { text throws(ValueFormatError) in try read(text).bytes },
+      write: { write(ByteSize(bytes: $0)) })
   }
 }
 

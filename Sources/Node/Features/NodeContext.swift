@@ -42,7 +42,7 @@ package struct NodeContext: Sendable {
     var loops = EventLoopGroup.Configuration.server
     if configuration.runtime.loops > 0 { loops.loops = configuration.runtime.loops }
     loops.poolThreads = configuration.runtime.blockingThreads
-    loops.poolQueueLimit = configuration.runtime.blockingQueue
+    loops.poolQueueLimit = RuntimeConfiguration.blockingQueue
     try self.init(
       logging: configuration.log, loops: loops, data: FilePath(configuration.data),
       isInCluster: configuration.isInCluster)

@@ -23,17 +23,15 @@ package struct FilesConfiguration: ConfigurationSection {
   package var stripeBytes = 1 << 20
   package var allowsFewerDisks = false
   package var fileBytesMaximum = 100 << 30
-  package var bufferedBytesMaximum = 64 << 20
   package var cachedBytesMaximum = 64 << 20
   package var deletedFilesKept = Duration.seconds(3600)
-  package var recordsAccessTimes = true
   package var mounts: [String] = []
   package var addresses: [ListenAddress] = [.local]
   package var identities: String?
   package var api = FilesRPCService.Configuration()
-  package var http = ListenerConfiguration.files
-  package var uploadsKept = Duration.seconds(86_400)
-  package var threads = 8
+  package var http = ListenerConfiguration()
+  /// Threads that encode stripes. Each disk has up to as many for reads, and as many for writes.
+  let threads = 8
   package var mergeDelay = Duration.seconds(600)
   package var snapshots: [EntryName: SnapshotScheduleConfiguration] = [:]
   package var checkpointInterval = Duration.seconds(5)
@@ -78,16 +76,10 @@ package struct FilesConfiguration: ConfigurationSection {
       "Put several chunks of a stripe on one disk if there are fewer disks than chunks. Losing a disk may then lose files."
     )
     section.key("file_size_maximum", \.fileBytesMaximum, .bytes(1...1 << 50), "Maximum size of a file.")
-    section.key(
-      "write_buffer", \.bufferedBytesMaximum, .bytes(1 << 20...1 << 40),
-      "Written content in memory, before its chunks are on the disks.")
     section.key("read_cache", \.cachedBytesMaximum, .bytes(0...1 << 40), "Content in memory that was read.")
     section.key(
       "keep_deleted", \.deletedFilesKept, .duration(.zero ... .seconds(31_536_000)),
       "Time for which deleted files can be restored, unless their space is needed.")
-    section.key(
-      "access_times", \.recordsAccessTimes, .bool,
-      "Record the first read of a file after a change and in a day, as the mount option relatime does.")
     section.list(
       "mounts", \.mounts, of: .directory, count: 0...16,
       "Directories in which this node mounts the file system.")
@@ -104,12 +96,6 @@ package struct FilesConfiguration: ConfigurationSection {
       "sessions_maximum", \.api.sessionsMaximum, .integer(1...1_000_000),
       "Sessions of a user of the API. A connection that opens none counts as one.")
     section.section("http", \.http, "The files over HTTP and WebDAV, for the users of the API.")
-    section.key(
-      "keep_uploads", \.uploadsKept, .duration(.seconds(1) ... .seconds(31_536_000)),
-      "Time for which an interrupted upload over HTTP can be resumed.")
-    section.key(
-      "threads", \.threads, .integer(1...256),
-      "Threads that encode stripes. Each disk has up to as many for reads, and as many for writes.")
     section.key(
       "merge_delay", \.mergeDelay, .duration(.seconds(1) ... .seconds(31_536_000)),
       "Time without a change of a file after which its patches are merged into their stripes.")
@@ -179,10 +165,8 @@ package struct FilesConfiguration: ConfigurationSection {
   func service() throws -> FileService.Configuration {
     var service = FileService.Configuration(coding: try coding())
     service.fileBytesMaximum = UInt64(fileBytesMaximum)
-    service.bufferedBytesMaximum = bufferedBytesMaximum
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
-    service.recordsAccessTimes = recordsAccessTimes
     service.mergeDelay = mergeDelay
     service.snapshotSchedules = snapshots.sorted { $0.key.text < $1.key.text }.map {
       SnapshotSchedule(name: $0.key.text, every: $0.value.interval, keep: $0.value.keep)

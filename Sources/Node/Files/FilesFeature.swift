@@ -126,7 +126,7 @@ package struct FilesFeature: NodeFeature {
       logger: scope.logger)
     // Otherwise the HTTP port has this job.
     if scope.isServing && configuration.http.addresses.isEmpty {
-      scope.every(configuration.uploadExpiryInterval, "upload-expiry") { await uploads.removeExpired() }
+      scope.every(FilesConfiguration.uploadExpiryInterval, "upload-expiry") { await uploads.removeExpired() }
     }
     return uploads
   }

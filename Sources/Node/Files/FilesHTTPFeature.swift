@@ -28,7 +28,7 @@ struct FilesHTTPFeature: NodeFeature {
     }
     configuration = node.files
     http = try context.server(
-      configuration.http, key: "files.http", reportsHealth: true, relayedAs: Self.listener)
+      of: .webdav, in: node, reportsHealth: true, relayedAs: Self.listener)
   }
 
   func start(_ scope: FeatureScope) async throws {
@@ -42,7 +42,7 @@ struct FilesHTTPFeature: NodeFeature {
     ) {
       principals.user($0)
     }
-    scope.every(configuration.uploadExpiryInterval, "upload-expiry", after: .zero) {
+    scope.every(FilesConfiguration.uploadExpiryInterval, "upload-expiry", after: .zero) {
       await handler.removeExpiredUploads()
     }
     // The file system needs the rest of the time to store what was written.
@@ -51,21 +51,11 @@ struct FilesHTTPFeature: NodeFeature {
 }
 
 extension FilesConfiguration {
+  /// The time for which an interrupted upload can be resumed.
+  private static let uploadsKept = Duration.seconds(86_400)
+  static let uploadExpiryInterval = Duration.seconds(600)
+
   var uploads: FilesHTTPHandler.Configuration {
-    FilesHTTPHandler.Configuration(fileBytesMaximum: UInt64(fileBytesMaximum), uploadsKept: uploadsKept)
-  }
-
-  var uploadExpiryInterval: Duration { min(uploadsKept, .seconds(600)) }
-}
-
-extension ListenerConfiguration {
-  /// The defaults of the file system's HTTP port: without an address it is disabled.
-  package static var files: ListenerConfiguration {
-    var listener = ListenerConfiguration()
-    listener.connections.connectionsMaximum = 1000
-    listener.connections.connectionsPerAddressMaximum = 1000
-    // The handler applies files.file_size_maximum.
-    listener.limits.bodyBytesMaximum = 1 << 40
-    return listener
+    FilesHTTPHandler.Configuration(fileBytesMaximum: UInt64(fileBytesMaximum), uploadsKept: Self.uploadsKept)
   }
 }

@@ -20,14 +20,12 @@ struct KafkaFeature: NodeFeature {
 
   init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     (configuration, anonymous) = (node.kafka, node.kafka.anonymousPermission(node.access))
-    server = try configuration.server(
-      tls: try context.tls(configuration.tls, key: "kafka", applicationProtocols: []))
+    server = try node.kafkaServer(tls: try context.tls(of: .kafka, in: node, applicationProtocols: []))
     try node.requireClients(of: "kafka", anonymous: anonymous, key: "kafka.anonymous")
     peers = KafkaPeers(context)
   }
 
-  /// Returns nil if the port is optional and its address is in use.
-  func start(_ scope: FeatureScope) async throws -> KafkaBroker? {
+  func start(_ scope: FeatureScope) async throws -> KafkaBroker {
     let log = try await scope.need(LogFeature.self)
     let relay = try await scope.need(RelayFeature.self)
     let principals = try await scope.need(AccessFeature.self)
@@ -36,23 +34,13 @@ struct KafkaFeature: NodeFeature {
     let tokens = configuration.issuers.isEmpty ? nil : try await KafkaTokens(configuration, scope)
     var settings = KafkaBroker.Configuration()
     settings.createsTopics = configuration.createsTopics
-    settings.defaultPartitions = configuration.defaultPartitions
-    settings.coordinatorMemoryMaximum = configuration.coordinatorMemoryMaximum
+    settings.coordinatorMemoryMaximum = configuration.requestMemoryMaximum / 2
     let broker = KafkaBroker(
       settings, log: log, cluster: relay.map { peers.cluster($0, principals) },
       authenticator: KafkaAuthenticator(rules, verifyToken: tokens?.verify),
       on: scope.loops, time: scope.time, logger: scope.logger)
     try await scope.whenLeading { try await broker.loadCoordinators() }
-    let port: KafkaServer
-    do {
-      port = try KafkaServer(server, broker, on: scope.loops, metrics: scope.metrics, logger: scope.logger)
-    } catch {
-      guard case .addressInUse(let address) = error, !configuration.isRequired else { throw error }
-      scope.logger.warning(
-        "address in use, running without the Kafka port",
-        ["address": .describing(address), "setting": .string("kafka.listen")])
-      return nil
-    }
+    let port = try KafkaServer(server, broker, on: scope.loops, metrics: scope.metrics, logger: scope.logger)
     scope.onStop { _ in broker.stop() }
     scope.opened(Self.listener, at: port.addresses, isEncrypted: server.tls != nil) {
       await port.drain(within: $0)

@@ -1,12 +1,73 @@
 import CommandLine
 package import Configuration
 package import HTTP
-package import HTTPServer
-package import Observability
+import HTTPServer
+import Observability
 package import Runtime
 
-/// An HTTP listener. Each listener of the node is a section of this type with its own defaults.
+/// A port for clients. The section of its service has its addresses, and `listeners` and `tls` describe the rest.
+package enum ClientPort: String, CaseIterable, Sendable {
+  case admin, grpc, kafka, sync, tables, webdav, bangumi
+
+  /// The section with the key `listen`.
+  var section: String {
+    switch self {
+    case .admin, .grpc, .kafka: rawValue
+    case .sync: "sync.http"
+    case .tables: "projections.http"
+    case .webdav: "files.http"
+    case .bangumi: "bangumi.http"
+    }
+  }
+
+  fileprivate var defaultConnections: (total: Int, perAddress: Int) {
+    switch self {
+    case .admin: (256, 256)
+    case .grpc: (10_000, 1000)
+    case .kafka, .bangumi: (16_384, 4096)
+    case .sync: (100_000, 10_000)
+    case .tables: (25_000, 25_000)
+    case .webdav: (1000, 1000)
+    }
+  }
+
+  /// True if the port takes files or imports. Its routes then limit bodies themselves, and tell clients the reason.
+  fileprivate var takesUploads: Bool { self == .admin || self == .sync || self == .webdav }
+}
+
+/// The addresses of an HTTP port.
 package struct ListenerConfiguration: ConfigurationSection {
+  package var addresses: [ListenAddress] = []
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) { section.listen(\.addresses) }
+}
+
+/// The admin port trusts only proxies of its own, because these proxies may sign users in.
+package struct AdminPortConfiguration: ConfigurationSection {
+  package var addresses: [ListenAddress] = [.tcp(HostPort(host: "127.0.0.1", port: 7070))]
+  package var proxies = ProxyConfiguration()
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.listen(\.addresses)
+    section.section("proxies", \.proxies, "Trusted proxies in front of the admin port.")
+  }
+}
+
+extension SectionDeclaration {
+  fileprivate mutating func listen(_ addresses: FieldPath<Section, [ListenAddress]>) {
+    list(
+      "listen", addresses, of: .listenAddress, count: 0...16,
+      "Addresses to listen on. A host is an IP address of this machine, 0.0.0.0 or [::] for all, or localhost; port 0 picks a free port."
+    )
+  }
+}
+
+/// The settings that the ports for clients share. The other limits of HTTP are the defaults of `HTTPServer.Configuration`.
+package struct ListenersConfiguration: ConfigurationSection {
   /// The log level of requests.
   package enum AccessLog: String, CaseIterable, Sendable {
     case none, trace, debug, info
@@ -21,83 +82,82 @@ package struct ListenerConfiguration: ConfigurationSection {
     }
   }
 
-  package var addresses: [ListenAddress] = []
-  package var accessLog = AccessLog.debug
-  package var requestsPerConnectionMaximum = 100_000
-  package var unreadBodyBytesMaximum = 64 << 10
-  package var tls = ListenerTLSConfiguration()
-  package var http2 = HTTP2Configuration()
-  package var limits = HTTP1Limits()
-  package var timeouts = HTTPTimeouts()
-  package var connections = SocketServer.Limits()
+  var accessLog = AccessLog.debug
+  var bodyBytesMaximum = HTTP1Limits().bodyBytesMaximum
+  var idleTimeout = HTTPTimeouts().idle
+  var transferTimeout = HTTPTimeouts().body
+  var connectionsMaximum: Int?
+  var connectionsPerAddressMaximum: Int?
   package var proxies = ProxyConfiguration()
 
   package init() {}
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
-    section.list(
-      "listen", \.addresses, of: .listenAddress, count: 0...16,
-      "Addresses to listen on. A host is an IP address of this machine, 0.0.0.0 or [::] for all, or localhost; port 0 picks a free port."
-    )
+    func defaults(_ limit: (ClientPort) -> Int) -> String {
+      ClientPort.allCases.map { "\($0.rawValue) \(limit($0))" }.joined(separator: ", ")
+    }
     section.key(
       "access_log", \.accessLog, .choice,
-      "Log level of requests; log.level decides which levels are written.")
+      "Log level of HTTP requests; log.level decides which levels are written.")
     section.key(
-      "requests_per_connection_maximum", \.requestsPerConnectionMaximum, .integer(1...1_000_000_000),
-      "Close a connection after this many requests, so that clients spread over threads and nodes again.")
+      "body_bytes_maximum", \.bodyBytesMaximum, .bytes(0...1 << 60),
+      "Maximum size of a request body on the ports grpc, tables and bangumi. The ports that take files and imports have a limit for each route."
+    )
     section.key(
-      "unread_body_bytes_maximum", \.unreadBodyBytesMaximum, .bytes(0...1 << 30),
-      "Maximum size of an unread body that is discarded to keep the connection open.")
-    section.section("tls", \.tls, "TLS. Enabled when a certificate or a file of pre-shared keys is set.")
-    section.section("http2", \.http2, "HTTP/2 and its limits for each connection.")
-    section.section("limits", \.limits, "Size limits of requests.")
-    section.section("timeouts", \.timeouts, "Timeouts.")
-    section.section("connections", \.connections, "Limits on concurrent connections.")
-    section.section("proxies", \.proxies, "Trusted proxies that forward the client's address.")
+      "idle_timeout", \.idleTimeout, .duration(.milliseconds(100) ... .seconds(86_400)),
+      "Close an HTTP connection that is idle for this time between two requests, or before the first.")
+    section.key(
+      "transfer_timeout", \.transferTimeout, .duration(.milliseconds(100) ... .seconds(3600)),
+      "Time for an HTTP client to send the head of a request, to send the body, or to receive the response. Bodies get one more second for each \(HTTPTimeouts().bytesPerSecondMinimum) bytes."
+    )
+    section.key(
+      "connections_maximum", \.connectionsMaximum, .integer(1...1_000_000),
+      "Maximum number of connections to each port. Further connections wait. Default: \(defaults { $0.defaultConnections.total })."
+    )
+    section.key(
+      "connections_per_address_maximum", \.connectionsPerAddressMaximum, .integer(1...1_000_000),
+      "Maximum number of connections to each port from one address, which may be a proxy's. Further connections are closed. Default: \(defaults { $0.defaultConnections.perAddress })."
+    )
+    section.section(
+      "proxies", \.proxies, "Trusted proxies in front of the HTTP ports, apart from the admin port.")
+  }
+
+  func connections(of port: ClientPort) -> SocketServer.Limits {
+    var limits = SocketServer.Limits()
+    limits.connectionsMaximum = connectionsMaximum ?? port.defaultConnections.total
+    limits.connectionsPerAddressMaximum = connectionsPerAddressMaximum ?? port.defaultConnections.perAddress
+    return limits
   }
 }
 
-extension ListenerConfiguration {
-  /// The defaults of the admin port.
-  package static var admin: ListenerConfiguration {
-    var listener = ListenerConfiguration()
-    listener.addresses = [.tcp(HostPort(host: "127.0.0.1", port: 7070))]
-    listener.connections.connectionsMaximum = 256
-    listener.connections.connectionsPerAddressMaximum = 256
-    // Each route has a limit of its own, and only imports come near this one.
-    listener.limits.bodyBytesMaximum = 1 << 40
-    return listener
+extension NodeConfiguration {
+  func socketAddresses(of port: ClientPort) throws -> [SocketAddress] {
+    let addresses =
+      switch port {
+      case .admin: admin.addresses
+      case .grpc: grpc.addresses
+      case .kafka: kafka.addresses
+      case .sync: sync.http.addresses
+      case .tables: projections.http.listener.addresses
+      case .webdav: files.http.addresses
+      case .bangumi: bangumi.http.addresses
+      }
+    return try addresses.map { try SocketAddress(resolving: $0, key: "\(port.section).listen") }
   }
 
-  /// The defaults of the gRPC port: without an address it is disabled.
-  package static var grpc: ListenerConfiguration {
-    var listener = ListenerConfiguration()
-    listener.connections.connectionsMaximum = 10_000
-    listener.connections.connectionsPerAddressMaximum = 1000
-    return listener
-  }
-
-  /// The configuration of the HTTP server.
+  /// The HTTP server of a port, still without TLS.
   ///
-  /// - Parameters:
-  ///   - name: the server's name in metrics and logs.
-  ///   - health: for the health routes of a public port.
-  package func server(name: String, tls: ListenerTLS?, health: Health? = nil) throws
-    -> HTTPServer.Configuration
-  {
-    var resolved: [SocketAddress] = []
-    for address in addresses { resolved.append(try SocketAddress(resolving: address, key: "\(name).listen")) }
-    var server = HTTPServer.Configuration(name: name, addresses: resolved)
-    server.tls = tls?.context
-    server.limits = limits
-    server.http2 = http2.isEnabled ? http2.limits : nil
-    server.timeouts = timeouts
-    server.connections = connections
-    server.requestsPerConnectionMaximum = requestsPerConnectionMaximum
-    server.unreadBodyBytesMaximum = unreadBodyBytesMaximum
-    server.accessLogLevel = accessLog.level
-    server.proxies = proxies.trust
-    server.health = health
+  /// - Parameter name: the server's name in metrics and logs.
+  func httpServer(of port: ClientPort, name: String) throws -> HTTPServer.Configuration {
+    var server = HTTPServer.Configuration(name: name, addresses: try socketAddresses(of: port))
+    server.limits.bodyBytesMaximum = port.takesUploads ? 1 << 40 : listeners.bodyBytesMaximum
+    server.timeouts.idle = listeners.idleTimeout
+    server.timeouts.head = listeners.transferTimeout
+    server.timeouts.body = listeners.transferTimeout
+    server.timeouts.response = listeners.transferTimeout
+    server.connections = listeners.connections(of: port)
+    server.accessLogLevel = listeners.accessLog.level
+    server.proxies = (port == .admin ? admin.proxies : listeners.proxies).trust
     return server
   }
 }

@@ -39,34 +39,32 @@ package struct ListenerStatus: Sendable {
 
 extension NodeContext {
   /// Loads the certificates of a listener, which SIGHUP reloads from then on; nil without TLS.
-  ///
-  /// - Parameter key: the listener's section of the configuration.
-  func tls(_ configuration: ListenerTLSConfiguration, key: String, applicationProtocols: [String]) throws
+  func tls(of port: ClientPort, in node: NodeConfiguration, applicationProtocols: [String]) throws
     -> ListenerTLS?
   {
+    guard let index = try node.tlsEntry(of: port) else { return nil }
     let tls = try ListenerTLS(
-      key, configuration, applicationProtocols: applicationProtocols, logger: logger("tls"), metrics: metrics,
-      time: time)
-    if let tls { provide(tls) }
+      port.section, node.tls[index], entry: "tls[\(index)]", applicationProtocols: applicationProtocols,
+      logger: logger("tls"), metrics: metrics, time: time)
+    provide(tls)
     return tls
   }
 
-  /// Prepares an HTTP server from its section of the configuration.
+  /// Prepares the HTTP server of a port.
   ///
   /// - Parameters:
-  ///   - name: the server's name in metrics, if that is not the key.
+  ///   - name: the server's name in metrics, if that is not the name of the port's section.
   ///   - reportsHealth: true for a public port, whose load balancer asks it for the node's health.
   ///   - relayed: set for a port that the followers of a cluster relay to their leader.
   func server(
-    _ listener: ListenerConfiguration, key: String, name: String? = nil, reportsHealth: Bool = false,
+    of port: ClientPort, in node: NodeConfiguration, name: String? = nil, reportsHealth: Bool = false,
     relayedAs relayed: ListenerStatus? = nil
   )
     throws -> HTTPServer.Configuration
   {
-    let protocols = listener.http2.isEnabled ? ["h2", "http/1.1"] : ["http/1.1"]
-    let server = try listener.server(
-      name: name ?? key, tls: try tls(listener.tls, key: key, applicationProtocols: protocols),
-      health: reportsHealth ? health : nil)
+    var server = try node.httpServer(of: port, name: name ?? port.section)
+    server.tls = try tls(of: port, in: node, applicationProtocols: ["h2", "http/1.1"])?.context
+    server.health = reportsHealth ? health : nil
     if let relayed { provide(RelayedPort(listener: relayed, server: server)) }
     return server
   }

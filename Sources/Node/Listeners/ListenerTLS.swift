@@ -6,6 +6,8 @@ package import TLS
 
 /// The TLS context of a listener. Certificates are reloaded on SIGHUP; metrics and logs warn before they expire.
 package final class ListenerTLS: Sendable {
+  private static let expiryWarning = Duration.seconds(14 * 86_400)
+
   package let name: String
   package let context: TLSServerContext
 
@@ -17,14 +19,15 @@ package final class ListenerTLS: Sendable {
   /// The error of the last reload; nil if it succeeded.
   private let failure = LockedValue<TLSError?>(nil)
 
-  /// Loads the certificates and keys; nil when TLS is disabled.
+  /// Loads the certificates and keys.
   ///
-  /// - Parameter name: the listener's section of the configuration.
-  package init?(
-    _ name: String, _ configuration: ListenerTLSConfiguration, applicationProtocols: [String],
+  /// - Parameters:
+  ///   - name: the listener's section of the configuration.
+  ///   - entry: the key of `configuration`, for errors.
+  package init(
+    _ name: String, _ configuration: ListenerTLSConfiguration, entry: String, applicationProtocols: [String],
     logger: Logger, metrics: MetricRegistry, time: some TimeSource
   ) throws {
-    guard configuration.isEnabled else { return nil }
     do {
       var keys: TLSPreSharedKeyFile?
       if let path = configuration.preSharedKeysFile { keys = try TLSPreSharedKeyFile(path) }
@@ -33,8 +36,8 @@ package final class ListenerTLS: Sendable {
         configuration.server(applicationProtocols: applicationProtocols, preSharedKeys: lookup), time: time)
       preSharedKeys = keys
     } catch {
-      let key = configuration.key(of: error).map { "\(name).tls.\($0)" } ?? "\(name).tls"
-      throw CommandFailure(.configuration, "\(key): \(error)", hint: "see the keys of \(name).tls")
+      let key = configuration.key(of: error).map { "\(entry).\($0)" } ?? entry
+      throw CommandFailure(.configuration, "\(key): \(error)", hint: "see the keys of \(entry)")
     }
     self.name = name
     self.configuration = configuration
@@ -90,7 +93,7 @@ package final class ListenerTLS: Sendable {
         logger.error("certificate expired", fields)
       } else if certificate.notBefore > now {
         logger.error("certificate not valid yet", fields)
-      } else if remaining < configuration.expiryWarning {
+      } else if remaining < Self.expiryWarning {
         logger.warning("certificate expires soon", fields)
       } else {
         logger.info("certificate in use", fields)

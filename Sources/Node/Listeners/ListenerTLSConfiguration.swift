@@ -1,7 +1,8 @@
+import CommandLine
 package import Configuration
 package import TLS
 
-/// TLS settings of a listener.
+/// An entry of `tls`: the certificate and the TLS settings of some ports, or of all.
 package struct ListenerTLSConfiguration: ConfigurationSection {
   package enum ClientCertificates: String, CaseIterable, Sendable {
     case none, optional, required
@@ -12,23 +13,21 @@ package struct ListenerTLSConfiguration: ConfigurationSection {
     case v1_3 = "1.3"
   }
 
+  /// Empty for all ports that no other entry names.
+  package var ports: [ClientPort] = []
   package var certificateFile: String?
   package var keyFile: String?
   package var clientCertificates = ClientCertificates.none
   package var clientCAFile: String?
   package var preSharedKeysFile: String?
   package var minimumVersion = Version.v1_2
-  package var resumesSessions = true
-  package var sessionLifetime = Duration.seconds(2 * 3600)
-  package var handshakeTimeout = Duration.seconds(10)
-  package var handshakeBytesMaximum = 64 << 10
-  package var expiryWarning = Duration.seconds(14 * 86_400)
-
-  package var isEnabled: Bool { certificateFile != nil || preSharedKeysFile != nil }
 
   package init() {}
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.list(
+      "ports", \.ports, of: .choice, count: 0...ClientPort.allCases.count,
+      "Ports that use this entry. Default: all ports that no other entry names.")
     section.key(
       "certificate_file", \.certificateFile, .path,
       "Certificate chain (PEM), the server's certificate first; reloaded on SIGHUP.")
@@ -48,20 +47,9 @@ package struct ListenerTLSConfiguration: ConfigurationSection {
     section.key(
       "minimum_version", \.minimumVersion, .choice,
       "Minimum TLS version; always 1.3 with pre-shared keys only.")
-    section.key(
-      "resumes_sessions", \.resumesSessions, .bool, "Allow session resumption with tickets.")
-    section.key(
-      "session_lifetime", \.sessionLifetime, .duration(.seconds(60) ... .seconds(7 * 86_400)),
-      "Lifetime of sessions for resumption.")
-    section.key(
-      "handshake_timeout", \.handshakeTimeout, .duration(.milliseconds(100) ... .seconds(300)),
-      "Timeout for the handshake.")
-    section.key(
-      "handshake_bytes_maximum", \.handshakeBytesMaximum, .bytes(4 << 10...16 << 20),
-      "Maximum number of bytes from a client during the handshake.")
-    section.key(
-      "expiry_warning", \.expiryWarning, .duration(.zero ... .seconds(365 * 86_400)),
-      "Log a warning at start and on SIGHUP when the certificate expires within this time.")
+    section.constraint("TLS needs a certificate or pre-shared keys", \.certificateFile, \.preSharedKeysFile) {
+      $0.certificateFile != nil || $0.preSharedKeysFile != nil
+    }
     section.constraint("a certificate and its key must be set together", \.certificateFile, \.keyFile) {
       ($0.certificateFile == nil) == ($0.keyFile == nil)
     }
@@ -72,6 +60,27 @@ package struct ListenerTLSConfiguration: ConfigurationSection {
     section.constraint(
       "client certificates require a server certificate", \.clientCertificates, \.certificateFile
     ) { $0.clientCertificates == .none || $0.certificateFile != nil }
+  }
+}
+
+extension NodeConfiguration {
+  package func hasTLS(on port: ClientPort) -> Bool { !tlsEntries(of: port).isEmpty }
+
+  /// The index of the port's entry in `tls`; nil for a port without TLS.
+  func tlsEntry(of port: ClientPort) throws -> Int? {
+    let entries = tlsEntries(of: port)
+    // Choosing one of them could silently drop a demand for client certificates.
+    guard entries.count <= 1 else {
+      throw CommandFailure(
+        .configuration, "tls[\(entries[0])] and tls[\(entries[1])] both apply to the port \(port.rawValue)",
+        hint: "name each port in one entry, and leave out `ports` in at most one entry")
+    }
+    return entries.first
+  }
+
+  private func tlsEntries(of port: ClientPort) -> [Int] {
+    let naming = tls.indices.filter { tls[$0].ports.contains(port) }
+    return naming.isEmpty ? tls.indices.filter { tls[$0].ports.isEmpty } : naming
   }
 }
 
@@ -94,10 +103,6 @@ extension ListenerTLSConfiguration {
     }
     server.preSharedKeys = preSharedKeys
     server.minimumVersion = minimumVersion == .v1_3 ? .v1_3 : .v1_2
-    server.resumesSessions = resumesSessions
-    server.sessionLifetime = sessionLifetime
-    server.handshakeTimeout = handshakeTimeout
-    server.handshakeBytesMaximum = handshakeBytesMaximum
     return server
   }
 

@@ -10,7 +10,6 @@ package struct EventLogConfiguration: ConfigurationSection {
 
   package var engine = Engine.segments
   package var kafka = KafkaLogConfiguration()
-  package var writerThreads = 1
   package var maintenanceInterval = Duration.seconds(30)
   package var scrub = LogScrubConfiguration()
 
@@ -26,9 +25,6 @@ package struct EventLogConfiguration: ConfigurationSection {
       $0.engine == .segments || !$0.kafka.cluster.brokers.isEmpty
     }
     section.key(
-      "writer_threads", \.writerThreads, .integer(1...64),
-      "Threads that write partitions. More than one only helps with several disks.")
-    section.key(
       "maintenance_interval", \.maintenanceInterval, .duration(.seconds(1) ... .seconds(86_400)),
       "Interval of segment rolling, retention and compaction.")
     section.section(
@@ -39,15 +35,13 @@ package struct EventLogConfiguration: ConfigurationSection {
 package struct LogScrubConfiguration: ConfigurationSection {
   /// In bytes per second.
   package var rate = 8 << 20
-  package var interval = Duration.seconds(7 * 86_400)
+  /// From the beginning of one pass to the beginning of the next.
+  let interval = Duration.seconds(7 * 86_400)
 
   package init() {}
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key("rate", \.rate, .bytes(0...1 << 40), "Bytes that are read per second; 0 turns scrubbing off.")
-    section.key(
-      "interval", \.interval, .duration(.seconds(1) ... .seconds(365 * 86_400)),
-      "Time from the beginning of one pass to that of the next.")
   }
 }
 

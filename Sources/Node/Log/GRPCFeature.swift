@@ -22,7 +22,7 @@ struct GRPCFeature: NodeFeature {
   private let calls: Forwarding<ForwardedCall, ForwardedCall.Outcome>?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    http = try context.server(configuration.grpc, key: "grpc", relayedAs: Self.listener)
+    http = try context.server(of: .grpc, in: configuration, relayedAs: Self.listener)
     calls = configuration.isInCluster ? Forwarding("/varve/log-call/1", context) : nil
     try configuration.requireClients(
       of: "grpc", anonymous: configuration.access.anonymous, key: "access.anonymous")

@@ -23,7 +23,6 @@ package struct LogFeature: NodeFeature {
     configuration = EventLog.Configuration(path: node.logDirectories.log)
     configuration.completeTopics = Features.completeTopics
     configuration.partitionedTopics = Features.partitionedTopics
-    configuration.writerThreads = node.eventLog.writerThreads
     configuration.maintenanceInterval = node.eventLog.maintenanceInterval
     configuration.openFilesMaximum = context.loops.descriptors.log
     configuration.topicDefaults = try node.defaultTopicSettings()
@@ -140,10 +139,8 @@ package struct LogFeature: NodeFeature {
         settings.recordBytesMaximum = stored.recordBytesMaximum
         settings.batchBytesMaximum = stored.batchBytesMaximum
         settings.queueBytesMaximum = stored.queueBytesMaximum
-        settings.compactionLag = stored.compactionLag
-        settings.compactionLagMaximum = stored.compactionLagMaximum
         logger.warning(
-          "topic keeps its size limits and compaction lags, because the configured settings do not fit",
+          "topic keeps its size limits, because the configured settings do not fit",
           ["topic": .string(name.text), "cause": .error(error), "hint": "varve log topic alter"])
       }
     }

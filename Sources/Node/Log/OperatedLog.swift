@@ -39,7 +39,7 @@ extension OperatedNode {
     return LocalLog(log: try await segments(), broker: broker)
   }
 
-  var broker: KafkaBroker? { serving?.started(KafkaFeature.self) ?? nil }
+  var broker: KafkaBroker? { serving?.started(KafkaFeature.self) }
 
   /// Returns the files of one or all partitions of a topic, or without a topic those of the whole log.
   func inspectors(of topic: String?, partition: Int?) async throws -> [PartitionInspector] {

@@ -12,8 +12,8 @@ package enum Limit<Amount: Hashable & Sendable>: Hashable, Sendable {
   }
 }
 
-/// A change of topic settings; nil leaves a setting as it is. Declared once for the sections `topics` and
-/// `topic_defaults` of the configuration and the options of `varve log topic create` and `alter`.
+/// A change of topic settings; nil leaves a setting as it is. Declared once for the section `topics`
+/// of the configuration and the options of `varve log topic create` and `alter`.
 package struct TopicChange: Hashable, Sendable {
   package var partitions: Int?
   package var segmentBytes: ByteSize?
@@ -98,7 +98,10 @@ package struct TopicChange: Hashable, Sendable {
     if let flushInterval { settings.flushInterval = flushInterval }
     if let flushBytes { settings.flushBytes = flushBytes.bytes }
     if let recordBytesMaximum { settings.recordBytesMaximum = recordBytesMaximum.bytes }
-    if let batchBytesMaximum { settings.batchBytesMaximum = batchBytesMaximum.bytes }
+    if let batchBytesMaximum {
+      settings.batchBytesMaximum = batchBytesMaximum.bytes
+      settings.queueBytesMaximum = max(settings.queueBytesMaximum, batchBytesMaximum.bytes)
+    }
     if let queueBytesMaximum { settings.queueBytesMaximum = queueBytesMaximum.bytes }
     if let preallocation { settings.preallocation = preallocation }
     if let keysMaximum { settings.keysMaximum = keysMaximum }
@@ -185,6 +188,12 @@ extension TopicChange {
 }
 
 extension TopicChange: ConfigurationSection {
+  /// The settings that the configuration has. Commands and clients can change all settings.
+  private static let configured: Set<String> = [
+    "partitions", "cleanup", "retention_age", "retention_bytes", "compression", "segment_bytes",
+    "record_bytes_maximum", "batch_bytes_maximum",
+  ]
+
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     struct Visitor: TopicSettingVisitor {
       var section: SectionDeclaration<TopicChange>
@@ -193,7 +202,7 @@ extension TopicChange: ConfigurationSection {
         _ name: String, _ field: FieldPath<TopicChange, Value?>, _ format: ValueFormat<Value>,
         _ meaning: String
       ) {
-        section.key(name, field, format, meaning)
+        if TopicChange.configured.contains(name) { section.key(name, field, format, meaning) }
       }
     }
     var visitor = Visitor(section: section)
@@ -312,5 +321,24 @@ extension ValueFormat where Value == TopicName {
         }
       },
       write: \.text)
+  }
+}
+
+/// The name of an entry in the section `topics`.
+enum ConfiguredTopic: Hashable, Sendable {
+  case topic(TopicName)
+  case defaults
+}
+
+extension ValueFormat where Value == ConfiguredTopic {
+  static var configuredTopic: ValueFormat {
+    let names = ValueFormat<TopicName>.topicName
+    return ValueFormat(
+      name: names.name, accepted: "\(names.accepted), or *", placeholder: names.placeholder,
+      read: { text throws(ValueFormatError) in text == "*" ? .defaults : .topic(try names.read(text)) },
+      write: { entry in
+        guard case .topic(let name) = entry else { return "*" }
+        return name.text
+      })
   }
 }

@@ -178,7 +178,7 @@ final class Monitor: Sendable {
   private func largestLags() -> [(consumer: ConsumerState, partition: PartitionID, lag: Int)] {
     guard let log = node.startedLog else { return [] }
     var all: [(consumer: ConsumerState, partition: PartitionID, lag: Int)] = []
-    for consumer in ConsumerList.inMemory(log, broker: features.started(KafkaFeature.self) ?? nil) {
+    for consumer in ConsumerList.inMemory(log, broker: features.started(KafkaFeature.self)) {
       if let partition = consumer.partition, let lag = consumer.lag { all.append((consumer, partition, lag)) }
     }
     return Array(all.sorted { $0.lag > $1.lag }.prefix(MetricLimits.seriesMaximum))

@@ -29,8 +29,6 @@ struct DeclaredFeature: NodeFeature {
     configuration = node.projections
     settings.limits.statementTimeout = configuration.statementTimeout
     settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
-    (settings.cacheBytes, settings.heldFor) = (configuration.cacheBytes, configuration.heldFor)
-    settings.snapshotInterval = configuration.snapshotInterval
     settings.stopsAtUnknownTypes = configuration.unknownTypes == .stop
     settings.compiledProjections = Set(try Features.projections.map(\.name))
     settings.reserved = node.reservedNames

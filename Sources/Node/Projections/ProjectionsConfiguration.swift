@@ -22,9 +22,6 @@ package struct ProjectionsConfiguration: ConfigurationSection {
   var folderChanges = FolderChanges.automatic
   var statementTimeout = WriteLimits().statementTimeout
   var sizeBytesMaximum = WriteLimits().sizeBytesMaximum
-  var cacheBytes = DeclaredSettings().cacheBytes
-  var heldFor = DeclaredSettings().heldFor
-  var snapshotInterval = DeclaredSettings().snapshotInterval
   var unknownTypes = UnknownTypes.count
   var required: [String] = []
   package var descriptors: [String] = []
@@ -58,15 +55,6 @@ package struct ProjectionsConfiguration: ConfigurationSection {
       "size_maximum", \.sizeBytesMaximum, .bytes(1 << 20...1 << 42),
       "Size of its tables at which a declared projection stops.")
     section.key(
-      "cache", \.cacheBytes, .bytes(1 << 20...1 << 40),
-      "Memory for the SQLite page caches of the declared projections.")
-    section.key(
-      "held_for", \.heldFor, .duration(.seconds(1) ... .seconds(3650 * 86_400)),
-      "Time for which a declared projection that has stopped keeps retention from deleting its next events.")
-    section.key(
-      "snapshot_interval", \.snapshotInterval, .duration(.seconds(1) ... .seconds(30 * 86_400)),
-      "Time between the snapshots of a declared projection whose topics have a retention limit.")
-    section.key(
       "unknown_types", \.unknownTypes, .choice,
       "Treatment of events for which a declared projection has no handler. It takes effect when a declaration is applied."
     )
@@ -92,23 +80,18 @@ package struct ProjectionsConfiguration: ConfigurationSection {
 
 /// The PostgreSQL database for read models.
 package struct PostgresConfiguration: ConfigurationSection {
-  package typealias TLSMode = PostgresSettings.TLSMode
-
   package var connection: Secret?
   package var schema = "varve"
   package var connectionsMaximum = 8
-  package var connectTimeout = Duration.seconds(10)
   package var statementTimeout = Duration.seconds(30)
-  package var tls: TLSMode?
   package var readerRole: String?
-  package var caFile: String?
 
   package init() {}
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key(
       "connection", \.connection, .secret(bytes: 1...4096),
-      "Connection string of libpq: postgres://user:password@host:port/database, or host=… user=… dbname=…"
+      "Connection string of libpq: postgres://user:password@host:port/database, or host=… user=… dbname=…. The parameters sslmode, sslrootcert and connect_timeout belong here too."
     )
     section.key(
       "schema", \.schema, .readModelSchema,
@@ -121,20 +104,8 @@ package struct PostgresConfiguration: ConfigurationSection {
       "connections_maximum", \.connectionsMaximum, .integer(1...1000),
       "Maximum number of connections for reading, per projection; each has one more for writing.")
     section.key(
-      "connect_timeout", \.connectTimeout, .duration(.milliseconds(100) ... .seconds(300)),
-      "Timeout for connecting, over all addresses of the server. Until its database responds, a node runs without its domains."
-    )
-    section.key(
       "statement_timeout", \.statementTimeout, .duration(.milliseconds(100) ... .seconds(3600)),
       "Timeout for a statement, enforced by the server.")
-    section.key(
-      "tls", \.tls, .choice,
-      "TLS mode; overrides sslmode in the connection string. Use verify-full over a network."
-    )
-    section.key(
-      "ca_file", \.caFile, .path,
-      "CA certificates for the server's certificate; overrides sslrootcert in the connection string."
-    )
   }
 
   package func settings(for connection: Secret) throws(DatabaseError) -> PostgresSettings {
@@ -143,12 +114,9 @@ package struct PostgresConfiguration: ConfigurationSection {
     settings.schema = schema
     settings.readerRole = readerRole
     settings.readersMaximum = connectionsMaximum
-    settings.connectTimeout = connectTimeout
     settings.statementTimeout = statementTimeout
     // The server must time out first: no response within answerTimeout closes the connection.
     settings.answerTimeout = max(settings.answerTimeout, statementTimeout + .seconds(15))
-    if let tls { settings.tls = tls }
-    if let caFile { settings.certificateAuthorities = caFile }
     return settings
   }
 }

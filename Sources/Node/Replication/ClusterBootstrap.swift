@@ -67,8 +67,8 @@ package struct ClusterBootstrap: Sendable {
     let nodes = try settings.nodes.map { name, address in
       try Roster.Node(id: id, name: name, advertised: address, isWitness: false)
     }
-    guard let own = nodes.first(where: { $0.name == settings.node }) else {
-      throw CommandFailure(.configuration, "cluster.bootstrap.node must be a name in cluster.bootstrap.nodes")
+    guard let own = nodes.first(where: { $0.name == configuration.cluster.nodeName }) else {
+      throw CommandFailure(.configuration, "cluster.node must be a name in cluster.bootstrap.nodes")
     }
     (self.configuration, self.settings, self.own) = (configuration, settings, own)
     others = nodes.filter { $0.name != own.name }

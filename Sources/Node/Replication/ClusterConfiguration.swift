@@ -6,7 +6,8 @@ import Runtime
 
 /// The settings of a node in a cluster. `init` and `join` store its name and address; on a Kafka cluster they are set here.
 package struct ClusterConfiguration: ConfigurationSection {
-  private var node, advertise: String?
+  var nodeName: String?
+  private var advertise: String?
   var listen: String?
   var catchUpRate = 0
   var electionTimeout = ReplicationTiming().electionTimeout
@@ -15,13 +16,12 @@ package struct ClusterConfiguration: ConfigurationSection {
 
   package init() {}
 
-  var nodeName: String? { node ?? bootstrap.node }
-  var advertised: String? { advertise ?? bootstrap.node.flatMap { bootstrap.nodes[$0] } }
+  var advertised: String? { advertise ?? nodeName.flatMap { bootstrap.nodes[$0] } }
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key(
-      "node", \.node, .string(bytes: 1...63),
-      "With the engine kafka: the name under which an empty data directory joins, in place of a stopped node of that name; default: the machine's name."
+      "node", \.nodeName, .string(bytes: 1...63),
+      "Name of this node in cluster.bootstrap.nodes. With the engine kafka: the name under which an empty data directory joins, in place of a stopped node of that name; default: the machine's name."
     )
     section.key(
       "advertise", \.advertise, .string(bytes: 1...300).placeholder("HOST[:PORT]"),
@@ -43,6 +43,14 @@ package struct ClusterConfiguration: ConfigurationSection {
     section.section(
       "bootstrap", \.bootstrap,
       "Forming a cluster at the first start, without `varve cluster init` and `join`.")
+    section.constraint(
+      "the secret and two or more nodes are set together, and this node is one of them", \.nodeName,
+      \.bootstrap.nodes, \.bootstrap.secret
+    ) { cluster in
+      let nodes = cluster.bootstrap.nodes
+      guard cluster.bootstrap.secret != nil else { return nodes.isEmpty }
+      return nodes.count >= 2 && nodes.keys.contains { $0 == cluster.nodeName }
+    }
   }
 
   /// The address on which a node with the given advertised address listens.
@@ -70,7 +78,6 @@ package struct ClusterConfiguration: ConfigurationSection {
 struct BootstrapConfiguration: ConfigurationSection {
   var name = "varve"
   var nodes: [String: String] = [:]
-  var node: String?
   var secret: Secret?
 
   static func declare(_ section: inout SectionDeclaration<Self>) {
@@ -78,17 +85,9 @@ struct BootstrapConfiguration: ConfigurationSection {
     section.map(
       "nodes", \.nodes, of: .string(bytes: 1...300), count: 0...32,
       "HOST or HOST:PORT of all nodes, by name. Each uses five ports, by default 4001 to 4005.")
-    section.key("node", \.node, .string(bytes: 1...63), "Name of this node.")
     section.key(
       "secret", \.secret, .secret(bytes: 32...4096),
       "Random text that all nodes share. Its holder can join, and gets all data and keys.")
-    section.constraint(
-      "node, secret and two or more nodes are set together, and node is one of them", \.node, \.nodes,
-      \.secret
-    ) {
-      guard let node = $0.node else { return $0.nodes.isEmpty && $0.secret == nil }
-      return $0.nodes.count >= 2 && $0.nodes[node] != nil && $0.secret != nil
-    }
   }
 }
 

@@ -2,7 +2,6 @@ import CommandLine
 package import Configuration
 package import Core
 import Crypto
-import HTTP
 package import Identity
 import Runtime
 package import Sync
@@ -16,7 +15,7 @@ package struct SyncConfiguration: ConfigurationSection {
     case verify, claim
   }
 
-  package var http = ListenerConfiguration.sync
+  package var http = ListenerConfiguration()
   package var issuers: [TrustedIssuer] = []
   package var hasTrialAccounts = false
   package var audiences: [String] = []
@@ -188,18 +187,6 @@ package struct SyncFilesConfiguration: ConfigurationSection {
 
 extension NodeConfiguration {
   var blobStore: SyncFilesConfiguration.Store { sync.files.store ?? (isInCluster ? .cluster : .disk) }
-}
-
-extension ListenerConfiguration {
-  /// The defaults of the sync server's port, for many mostly idle connections.
-  package static var sync: ListenerConfiguration {
-    var listener = ListenerConfiguration()
-    listener.connections.connectionsMaximum = 100_000
-    listener.connections.connectionsPerAddressMaximum = 10_000
-    // The size of files is limited by the handler of uploads, which tells clients the reason.
-    listener.limits.bodyBytesMaximum = 1 << 40
-    return listener
-  }
 }
 
 extension ValueFormat where Value == TrustedIssuer {

@@ -43,7 +43,7 @@ struct SyncFeature: NodeFeature {
   init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.sync
     http = try context.server(
-      configuration.http, key: "sync.http", name: "sync", reportsHealth: true, relayedAs: Self.listener)
+      of: .sync, in: node, name: "sync", reportsHealth: true, relayedAs: Self.listener)
     blobStore = node.blobStore
     blobRequests = node.isInCluster ? Forwarding(ClusterBlobStore.protocolName, context) : nil
     hasNeighbors = Features.all.contains {

@@ -19,6 +19,9 @@ struct QueriesFeature: NodeFeature {
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) {
     limits = configuration.projections.http.limits
+    // A stream may occupy a connection for ever, so a fifth of the connections is left to queries.
+    limits.streamsMaximum = max(
+      2, configuration.listeners.connections(of: .tables).connectionsMaximum * 4 / 5)
     if configuration.projections.store == .postgres {
       limits.connections = configuration.projections.postgres.connectionsMaximum
     }
@@ -56,7 +59,7 @@ struct TablesHTTPFeature: NodeFeature {
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     let section = configuration.projections.http
     http = try context.server(
-      section.listener, key: "projections.http", reportsHealth: true, relayedAs: Self.listener)
+      of: .tables, in: configuration, reportsHealth: true, relayedAs: Self.listener)
     origins = section.origins
   }
 
@@ -96,10 +99,7 @@ package struct TablesHTTPConfiguration: ConfigurationSection {
   var origins: [String] = []
   var limits = QueryService.Limits()
 
-  package init() {
-    listener.connections.connectionsMaximum = 25_000
-    listener.connections.connectionsPerAddressMaximum = 25_000
-  }
+  package init() {}
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     let origin = ValueFormat<String>.string(
@@ -109,26 +109,13 @@ package struct TablesHTTPConfiguration: ConfigurationSection {
         || $0.contains("://") && $0.count { $0 == "/" } == 2
           && $0.utf8.allSatisfy { (0x21..<0x7f).contains($0) }
     }
-    let timeout = ValueFormat<Duration>.duration(.milliseconds(10) ... .seconds(3600))
     section.keys(of: \.listener)
     section.list(
       "origins", \.origins, of: origin, count: 0...100,
       "Sites whose pages may read from this port (CORS). With `*`, any page can read what clients without a token may read."
     )
     section.key(
-      "requests_maximum", \.limits.requestsMaximum, .integer(2...100_000),
-      "Maximum number of queries at a time, not counting lookups by key. One principal gets at most half.")
-    section.key(
-      "streams_maximum", \.limits.streamsMaximum, .integer(2...10_000_000),
-      "Maximum number of streams of changes. One principal gets at most half.")
-    section.key(
-      "query_timeout", \.limits.queryTimeout, timeout,
+      "query_timeout", \.limits.queryTimeout, .duration(.milliseconds(10) ... .seconds(3600)),
       "Time limit of the query for one page, also in `varve query`.")
-    section.key(
-      "export_timeout", \.limits.exportTimeout, timeout, "Time limit of the query for NDJSON or CSV.")
-    section.key(
-      "export_bytes_maximum", \.limits.exportBytesMaximum, .bytes(0...1 << 40),
-      "Space in the data directory for NDJSON and CSV that clients are receiving. One principal gets at most half."
-    )
   }
 }

@@ -303,7 +303,7 @@ extension DeclaredProjection {
   public var warning: String? {
     state.withLock { state in
       if !state.holdsLog {
-        return "it has made no progress for projections.held_for, and no longer holds back retention"
+        return "it has made no progress for a week, and no longer holds back retention"
       }
       if let failure = state.snapshots.failure { return "taking a snapshot failed: \(failure)" }
       return state.maintenance.failure.map { "sending dead letters or holding back retention failed: \($0)" }

@@ -16,7 +16,7 @@ extension FileService {
       last <= attributes.modified || last <= attributes.changed
       || last.nanoseconds < now.nanoseconds - 86_400_000_000_000
     // Otherwise each read of a file from the future would be an event.
-    guard configuration.recordsAccessTimes, isDue, attributes.modified <= now, !inode.isInSnapshot else {
+    guard isDue, attributes.modified <= now, !inode.isInSnapshot else {
       return
     }
     openFile(inode)?.withBuffer { $0.recordAccess(at: now) }

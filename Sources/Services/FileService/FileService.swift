@@ -34,7 +34,6 @@ public final class FileService: Sendable {
     public var checkpointInterval = Duration.seconds(5)
     /// The time in which clients may reclaim their locks after a restart.
     public var gracePeriod = Duration.seconds(10)
-    public var recordsAccessTimes = true
     /// The owner of the missing directories that recovering and restoring create. Its permissions are not checked.
     public var owner = Caller.root
     public var scrub = ScrubPolicy()

@@ -97,7 +97,7 @@ struct Layout {
   private var notices: Markup {
     let warning: Markup = """
       This connection is not encrypted, so others on the network can read it and take over the session. \
-      Set <code>admin.tls</code>, or use a proxy with HTTPS.
+      Set <code>tls</code>, or use a proxy with HTTPS.
       """
     let done = message.map { message -> Markup in
       """

@@ -22,7 +22,7 @@ import Testing
     #expect(mysql.address == HostPort(host: "127.0.0.1", port: 3306))
     #expect(mysql.user == "user" && mysql.password?.reveal() == "password")
     #expect(configuration.bangumi.http.addresses.map(\.description) == ["127.0.0.1:3000"])
-    #expect(configuration.bangumi.http.proxies.field == .xForwarded)
+    #expect(configuration.listeners.proxies.field == .xForwarded)
     #expect(configuration.admin.addresses.isEmpty)
     #expect(configuration.shutdown.deadline == .seconds(10))
   }
@@ -37,7 +37,7 @@ import Testing
   }
 
   @Test func anAddressWithAPrefixLengthNamesItsNetwork() throws {
-    let proxies = try load(.server, ["RUST_TRUSTED_PROXIES": "10.1.2.3/8 192.0.2.0/24"]).bangumi.http.proxies
+    let proxies = try load(.server, ["RUST_TRUSTED_PROXIES": "10.1.2.3/8 192.0.2.0/24"]).listeners.proxies
     #expect(proxies.trusted.map(\.description) == ["10.0.0.0/8", "192.0.2.0/24"])
   }
 

@@ -16,6 +16,13 @@ def test_help_begins_with_the_usage(varve, command):
     assert varve.output(f"{command} --help").startswith("Usage: varve ")
 
 
+def test_help_shows_at_most_15_commands_first_and_the_others_in_groups(varve):
+    lists = varve.output("--help").partition("\nCommands:\n")[2].partition("\n\nOptions:")[0].split("\n\n")
+    groups = [re.findall(r"(?m)^  (\S+)", each) for each in lists]
+    assert groups[0][0] == "serve" and groups[-1][-1] == "completions"
+    assert max(map(len, groups)) <= 15
+
+
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completions_are_offered(varve, shell):
     script = varve.output(f"completions {shell}")
@@ -66,16 +73,22 @@ def test_every_mistake_in_the_file_is_reported_with_its_line_and_what_is_accepte
 
 
 def test_later_sources_override_earlier_ones_and_are_named(varve, folder):
-    (folder / "varve.yaml").write_text("runtime: {loops: 2, blocking_threads: 3}")
-    variables = {"VARVE_RUNTIME_LOOPS": 5, "VARVE_RUNTIME_BLOCKING_THREADS": 7}
-    shown = varve.output("config show --config varve.yaml --set runtime.blocking_threads=9", env=variables)
+    (folder / "varve.yaml").write_text("runtime: {loops: 2}\nbackup: {keep: 3}")
+    variables = {"VARVE_RUNTIME_LOOPS": 5, "VARVE_BACKUP_KEEP": 7}
+    shown = varve.output("config show --config varve.yaml --set backup.keep=9", env=variables)
     assert re.search(r"runtime\.loops = 5 +# .*VARVE_RUNTIME_LOOPS", shown)
-    assert re.search(r"runtime\.blocking_threads = 9 +# .*--set", shown)
+    assert re.search(r"backup\.keep = 9 +# .*--set", shown)
 
 
 def test_the_documented_keys_are_those_of_the_schema(varve):
     line, page = "config schema --format markdown", "docs/reference/configuration-keys.md"
     assert varve.output(line) == (ROOT / page).read_text(), f"run: varve {line} > {page}"
+
+
+def test_there_are_at_most_250_keys():
+    keys = re.findall(r"(?m)^\| `([^`]+)`", (ROOT / "docs/reference/configuration-keys.md").read_text())
+    assert {"data", "sync.http.listen", "tls[].key_file", "topics.<topic>.cleanup"} <= set(keys)
+    assert len(keys) <= 250, "a limit that no operator has to tune is a constant"
 
 
 def test_the_commands_in_the_banner_work_beside_the_node(varve, folder):

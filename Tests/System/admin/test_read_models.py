@@ -122,7 +122,6 @@ def test_only_one_verification_of_a_projection_runs_at_a_time(lake, postgres, fo
 def test_an_absent_server_is_named_and_the_password_is_never_shown(varve):
     varve.enter("log topic create cluster")
     use_connection(varve, ABSENT)
-    varve.settings["projections.postgres.connect_timeout"] = "2s"
     texts = [varve.errors(line, 69) for line in ("cluster status", "projections list", "replay", "replay --verify")]
     node = varve.background("serve --set admin.listen=127.0.0.1:0")
     node.wait_until("the node to start", lambda: "node ready" in node.output())
@@ -143,7 +142,6 @@ def test_a_wrong_configuration_is_refused(varve):
         ({"postgres.schema": "pg_mine"}, "not pg_ at the beginning"),
         ({"postgres.schema": "abcdefghijklmno"}, "1 to 14"),
         ({"postgres.schema": "A"}, "a letter first"),
-        ({"postgres.tls": "full"}, "verify-full"),
     ]:
         varve.settings = {f"projections.{key}": value for key, value in settings.items()}
         errors = varve.errors("projections list", 78)
@@ -155,13 +153,13 @@ def test_the_certificate_of_the_server_is_checked_as_configured(varve, folder):
     for file, name in zip(authority.sign("server"), ("server.crt", "server.key")):
         shutil.chown(shutil.copy(file, postgres.data / name), postgres.data.stat().st_uid)
     (postgres.data / "pg_hba.conf").write_text("hostssl all node all scram-sha-256\nhost all varve all trust\n")
-    use_connection(varve, f"postgres://node:hush-hush@localhost:{postgres.port}/postgres")
-    varve.settings = {"projections.postgres.tls": "verify-full", "projections.postgres.ca_file": authority.certificate}
+    address = f"postgres://node:hush-hush@localhost:{postgres.port}/postgres?sslmode=verify-full"
+    use_connection(varve, f"{address}&sslrootcert={authority.certificate}")
     with postgres:
         postgres.query("CREATE ROLE node SUPERUSER LOGIN PASSWORD 'hush-hush'")
         varve.enter("cluster init lake")
         assert "lake" in varve.output("cluster status")
-        varve.settings["projections.postgres.ca_file"] = "/dev/null"
+        use_connection(varve, f"{address}&sslrootcert=/dev/null")
         assert "hush" not in varve.errors("cluster status", 69)
 
 

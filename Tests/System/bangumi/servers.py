@@ -49,7 +49,7 @@ class BangumiNode(Node):
         own = {"bangumi.http.listen": f"127.0.0.1:{self.port}", "bangumi.requests.maximum": MANY_REQUESTS}
         own |= {"bangumi.codes": str(CODES)}
         # Tests play a proxy when they need requests from several addresses.
-        own |= {"bangumi.http.proxies.trusted": ["127.0.0.1"], "bangumi.http.proxies.field": "x-forwarded"}
+        own |= {"listeners.proxies.trusted": ["127.0.0.1"], "listeners.proxies.field": "x-forwarded"}
         super().__init__(folder, own | (settings or {}))
 
     def import_dumps(self, *dumps):

@@ -16,8 +16,8 @@ def cluster(folder):
         addresses = {node.name: f"{node.host}:{free_ports(5)}" for node in cluster.nodes}
         for node in cluster.nodes:
             (node.folder / "secret").write_text(SECRET)
-            settings = {"nodes": addresses, "node": node.name, "secret_file": "secret"}
-            node.settings |= {f"cluster.bootstrap.{key}": value for key, value in settings.items()}
+            node.settings |= {"cluster.node": node.name, "cluster.bootstrap.nodes": addresses}
+            node.settings["cluster.bootstrap.secret_file"] = "secret"
         yield cluster
 
 

@@ -127,7 +127,7 @@ def test_java_copies_each_record_once_while_leaders_are_killed_and_stopped(folde
 
 
 def test_a_batch_of_more_than_64_mib_is_replicated(folder):
-    limits = {"record_bytes_maximum": "128MiB", "batch_bytes_maximum": "128MiB", "queue_bytes_maximum": "1GiB"}
+    limits = {"record_bytes_maximum": "128MiB", "batch_bytes_maximum": "128MiB"}
     with Cluster(folder, 2, lambda node: settings(node) | {"topics": {SOURCE: limits, "private": {}}}) as cluster:
         leader = cluster.start().leader()
         producer = Producer({"bootstrap.servers": leader.kafka, "message.max.bytes": 200 << 20, "enable.idempotence": True})

@@ -163,8 +163,7 @@ def test_refusals_change_nothing(folder):
 
 
 def test_transfer_replacement_of_lost_directories_and_removal(folder):
-    scrub = {"event_log.maintenance_interval": "1s", "event_log.scrub.interval": "1s"}
-    cluster = with_data(Cluster(folder, settings=scrub)).start()
+    cluster = with_data(Cluster(folder, settings={"event_log.maintenance_interval": "1s"})).start()
     old = cluster.leader()
     new, other = cluster.followers()
     transfer(old, new)
@@ -172,8 +171,10 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     old.wait_for_lines("etcd adopted")
     cluster.settle()
 
+    # Each start is followed by a pass of the scrubber.
+    other.stop()
     flip(segment(other, "jobs"), RECORD)
-    other.wait_for_lines("scrub found damage")
+    other.launch().wait_for_lines("scrub found damage")
     other.wait_for_lines("segment healed")
     other.run("log", "verify")
 

@@ -17,7 +17,7 @@ def settings(node):
         "sync.http.listen": "{}:{}".format(*node.sync),
         "sync.files.store": "none",
         "sync.trial_accounts": True,
-        "sync.http.access_log": "info",
+        "listeners.access_log": "info",
     }
 
 

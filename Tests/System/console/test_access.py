@@ -286,7 +286,7 @@ def test_only_a_trusted_proxy_names_the_user_and_the_scheme(folder):
 
 def test_with_tls_the_cookie_is_secure_and_the_names_of_the_certificate_are_known(folder):
     self_sign(folder / "pem", folder / "key", "lake", "DNS:*.lake.example")
-    with Node(folder, {"admin.tls.certificate_file": "pem", "admin.tls.key_file": "key"}).start() as node:
+    with Node(folder, {"tls": [{"ports": ["admin"], "certificate_file": "pem", "key_file": "key"}]}).start() as node:
         page = f"https://127.0.0.1:{node.admin_port}/access"
         assert "; Secure" in curl(page, *AS_BROWSER)[1]
         assert [curl(page, *AS_BROWSER, "-H", f"Host: a.{name}.example")[0] for name in ("lake", "evil")] == [303, 421]

@@ -59,7 +59,7 @@ def test_reads_of_contents_are_audited_once_if_that_is_configured(folder, full_n
 
 
 def test_probes_are_served_while_streams_want_every_connection(folder):
-    with Node(folder, TOKENS | {"admin.connections.maximum": 8}).start() as node:
+    with Node(folder, TOKENS | {"listeners.connections_maximum": 8}).start() as node:
         node.run("log", "topic", "create", "orders")
         node.run("log", "append", "orders", input="first\n")
         head = f"Host: localhost\r\nAuthorization: Bearer {token('reader')}\r\n\r\n"
@@ -76,7 +76,7 @@ def test_probes_are_served_while_streams_want_every_connection(folder):
 
 def test_probes_are_served_while_sign_ins_never_end(folder):
     head = "POST /sign-in HTTP/1.1\r\nHost: localhost\r\nOrigin: http://localhost\r\nContent-Length: 900\r\n"
-    with Node(folder, TOKENS | {"admin.connections.maximum": 16}).start() as node, contextlib.ExitStack() as stack:
+    with Node(folder, TOKENS | {"listeners.connections_maximum": 16}).start() as node, contextlib.ExitStack() as stack:
         clients = []
         for _ in range(120):
             clients.append(stack.enter_context(socket.create_connection((node.admin_host, node.admin_port), PATIENCE)))

@@ -190,7 +190,7 @@ def test_certificates_are_shown_and_reloaded(folder):
         self_sign(folder / "cert.pem", folder / "key.pem", "lake", days=days)
 
     issue(days=3)
-    tls = {"grpc.tls.certificate_file": "cert.pem", "grpc.tls.key_file": "key.pem"}
+    tls = {"tls": [{"ports": ["grpc"], "certificate_file": "cert.pem", "key_file": "key.pem"}]}
     with Node(folder, {"grpc.listen": f"127.0.0.1:{free_port()}", "access.anonymous": "read"} | tls).start() as node:
         console = Client(node)
         assert console.get("/configuration?tab=certificates").rows[0][3] == "expires soon"

@@ -357,4 +357,4 @@ def test_the_start_warns_of_ports_that_are_open_to_the_network(folder, public_no
     }
     node = FilesNode(folder, settings | {f"{name}.listen": f"0.0.0.0:{free_port()}" for name in ("kafka", "grpc", "files.http")})
     warned = {line["setting"] for line in node.start().lines("clients on the network", level="warn")}
-    assert warned == {"kafka.anonymous", "access.anonymous", "grpc.tls", "files.http.tls"}
+    assert warned == {"kafka.anonymous", "access.anonymous", "tls, for the port grpc", "tls, for the port webdav"}

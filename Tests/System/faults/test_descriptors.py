@@ -150,7 +150,7 @@ def test_more_written_partitions_than_descriptors(folder, topics, each, limit):
 def test_idle_connections_do_not_lock_clients_out(folder, port, announces_body):
     node = LimitedNode(folder, 512, 512)
     # Nothing but the eviction ends the connections.
-    node.settings |= {"bangumi.http.timeouts.idle": "1h", "admin.timeouts.idle": "1h", "admin.timeouts.body": "1h"}
+    node.settings |= {"listeners.idle_timeout": "1h", "listeners.transfer_timeout": "1h"}
     with node.start():
         node.create_topics(["topic"], 1)
         address = ("127.0.0.1", node.admin_port if port == "admin" else node.ports[port])
@@ -169,7 +169,7 @@ def test_idle_connections_do_not_lock_clients_out(folder, port, announces_body):
 def test_node_recovers_from_a_time_without_descriptors(folder):
     node = LimitedNode(folder, 4096, 4096)
     node.settings |= {"event_log.maintenance_interval": "1s", "files.disk_check_interval": "1s"}
-    node.settings |= {"bangumi.http.timeouts.idle": "1h", "files.http.timeouts.idle": "1h", "admin.timeouts.idle": "1h"}
+    node.settings |= {"listeners.idle_timeout": "1h"}
     with node.start():
         files, catalogue = node.connect("files.http"), node.connect("bangumi.http")
         admin = http.client.HTTPConnection("127.0.0.1", node.admin_port, timeout=PATIENCE)

@@ -72,7 +72,7 @@ class Connection:
 @pytest.fixture(scope="module")
 def node(module_folder):
     # An unfinished message must keep its memory for as long as the test needs to send the others.
-    return Node(module_folder, access_settings("none") | {"grpc.timeouts.body": "1h"}).start()
+    return Node(module_folder, access_settings("none") | {"listeners.transfer_timeout": "1h"}).start()
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,8 @@ from .test_access import KafkaUser, access_settings
 
 LOAD_IN_PROGRESS, COMMIT_TOO_LARGE, POLICY_VIOLATION, MEMBER_ID_REQUIRED, GROUP_TOO_LARGE = 14, 28, 44, 79, 81
 MIB = 1 << 20
-SMALL = {"kafka.coordinator_memory_maximum": "1 MiB"}
+# The coordinators get half as much.
+SMALL = {"kafka.request_memory_maximum": "2 MiB"}
 LONG = "n" * 2000
 
 

@@ -58,7 +58,7 @@ def too_few_columns(connection):
         connection.sendall(packets(1, b"\1", COLUMN, END, b"\0011", END))
 
 
-# The behaviour after the client's login, the value of canal.mysql.timeout, and the cause in the health report.
+# The behaviour after the client's login, the value of canal.statement_timeout, and the cause in the health report.
 SERVERS = {
     "endless changes of the method": (switch_methods, None, "more than 8 packets during authentication"),
     "endless authentication data": (announce_more, None, "more than 8 packets during authentication"),
@@ -104,6 +104,6 @@ def test_the_attempt_ends_and_health_names_the_cause(folder, name):
     behaviour, timeout, cause = SERVERS[name]
     with serving(behaviour) as address, Node(folder, {"canal.mysql.address": address}) as node:
         if timeout:
-            node.settings["canal.mysql.timeout"] = timeout
+            node.settings["canal.statement_timeout"] = timeout
         node.start().wait_until("the report", lambda: cause in health(node))
         node.stop()

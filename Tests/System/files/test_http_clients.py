@@ -16,6 +16,7 @@ from tusclient.client import TusClient
 
 from ..harness import PATIENCE, free_port, run, wait
 from ..harness.certificates import self_sign
+from ..harness.clock import Clock
 from .files_node import FilesNode, read, write
 
 FILE_BYTES_MAXIMUM = 8 << 20
@@ -109,8 +110,7 @@ def node(folder, client, has_passed):
         "files.parity_chunks": 1,
         "files.file_size_maximum": FILE_BYTES_MAXIMUM,
         "files.http.listen": f"127.0.0.1:{client.port}",
-        "files.http.timeouts.head": "300s",
-        "files.http.timeouts.body": "300s",
+        "listeners.transfer_timeout": "300s",
     }
     node = FilesNode.with_disks(folder, 3, settings)
     for name, properties in USERS.items():
@@ -552,7 +552,7 @@ def test_curl_uploads_and_resumes_a_download_over_tls(node, client, folder):
     node.stop()
     key, certificate, copy = (folder / name for name in ("key.pem", "certificate.pem", "copy"))
     self_sign(certificate, key, "test", "IP:127.0.0.1")
-    node.settings |= {"files.http.tls.key_file": key, "files.http.tls.certificate_file": certificate}
+    node.settings |= {"tls": [{"ports": ["webdav"], "key_file": key, "certificate_file": certificate}]}
     node.start()
     url = f"https://127.0.0.1:{client.port}/curl"
     curl = ["curl", "-fsS", "--noproxy", "*", "--cacert", certificate, "-u", f"admin:{KEYS['admin']}", url]
@@ -563,12 +563,14 @@ def test_curl_uploads_and_resumes_a_download_over_tls(node, client, folder):
     assert read(copy) == CONTENT
 
 
-def test_abandoned_uploads_expire(node, client):
+def test_abandoned_uploads_expire(node, client, folder):
     client.create_upload("/abandoned", 10)
     assert staged(node)
     # A finished upload leaves a record too, so that its client can still request the offset.
     client.request(204, "PATCH", client.create_upload("/finished", 1), "f", {**PART, "Upload-Offset": 0})
     node.stop()
-    node.settings["files.keep_uploads"] = "1s"
-    node.start()
+    clock = Clock(folder)
+    clock.control()
+    clock.advance(25 * 3600)
+    node.start(env=clock.environment)
     wait("the expiry of uploads", lambda: not staged(node))

@@ -33,8 +33,16 @@ SETTINGS = {
     "files.checkpoint_interval": "1h",
 }
 # By default the log syncs after a second, which would save the events that a test wants to lose.
-NO_TIMED_SYNCS = {"topics": {"files": {"flush_interval": "1h"}}}
 AT_FDCWD, RENAME_EXCHANGE = -100, 2
+
+
+def stop_timed_syncs(node):
+    """From the next start on, only a sync that the file system asks for makes its events durable."""
+    if not node.is_running:
+        node.start()
+    node.run("log", "topic", "alter", "files", "--flush-interval=1h")
+    node.stop()
+    return node
 
 
 class Machine:
@@ -462,7 +470,8 @@ def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder, stripe):
 
 @pytest.mark.needs("loop")
 def test_a_check_reads_the_devices_and_not_the_cache(folder):
-    machine = Machine(folder, NO_TIMED_SYNCS)
+    machine = Machine(folder)
+    stop_timed_syncs(machine.node)
     node, disk = machine.node.start(), machine.disks[0]
     with_fsync(machine.mount / "file", randbytes(2 * STRIPE))
     assert "no issues" in node.files("verify", "--deep")
@@ -480,7 +489,7 @@ def test_closed_files_that_a_failed_log_has_lost_can_be_recovered(folder):
     (log.path / "log").mkdir()
     (folder / "data").mkdir()
     (folder / "data/log").symlink_to(log.path / "log")
-    with start(folder, NO_TIMED_SYNCS) as node:
+    with stop_timed_syncs(start(folder)).start() as node:
         mount, old, new = folder / "mnt", randbytes(2 * STRIPE), randbytes(2 * STRIPE)
         with_fsync(mount / "changed", old)
         in_place(mount / "changed", new)
@@ -761,7 +770,8 @@ def test_save_that_continues_on_a_remote_mount_fails_after_a_rollback(folder):
 
 @pytest.mark.needs("loop")
 def test_fsync_of_a_remote_mount_fails_once_if_the_log_has_lost_its_changes(folder):
-    machine = Machine(folder, NO_TIMED_SYNCS)
+    machine = Machine(folder)
+    stop_timed_syncs(machine.node)
     with machine.node as node, remote_mount(node.start()) as (remote, client):
         names = ["written", "chmod", "spared"]
         for name in names:

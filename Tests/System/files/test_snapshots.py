@@ -16,7 +16,7 @@ from .files_node import BAD_DATA, DATA_LOST, FilesNode, delete_disk, read, write
 from .packs import tear_chunk
 from .test_disks import FAST_CHECKS, SETTINGS, STRIPE, start, stored
 from .test_http_clients import EXCLUSIVE, KEYS, Client
-from .test_power import NO_TIMED_SYNCS, Machine
+from .test_power import Machine, stop_timed_syncs
 from .test_users import remote_mount
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -283,7 +283,8 @@ def test_no_snapshot_is_taken_while_an_overwrite_cannot_be_stored(folder):
 @pytest.mark.needs("loop")
 def test_power_cuts_during_patches_merges_and_prunings_undo_nothing_that_was_synced(folder, seed, long):
     chance = random.Random(seed)
-    machine = Machine(folder, AT_ONCE | FAST_CHECKS | NO_TIMED_SYNCS | {"files.merge_delay": "1s"})
+    machine = Machine(folder, AT_ONCE | FAST_CHECKS | {"files.merge_delay": "1s"})
+    stop_timed_syncs(machine.node)
     node, busy, idle = machine.node.start(), machine.mount / "busy", machine.mount / "idle"
     synced = {path: read(write(path, chance.randbytes(40 * STRIPE))) for path in (busy, idle)}
     taken, states = {}, []

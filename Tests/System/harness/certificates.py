@@ -32,7 +32,7 @@ class Authority:
         run(["openssl", "x509", "-req", *options, "-copy_extensions", "copyall", "-out", certificate], input=request)
         return certificate, key
 
-    def settings(self, listener, **options):
-        """Signs the certificate `server`, and returns the settings with which a listener of a node shows it."""
-        certificate, key = self.sign("server", **options)
-        return {f"{listener}.tls.certificate_file": certificate, f"{listener}.tls.key_file": key}
+    def settings(self, port, serial=1, days=30, **keys):
+        """Signs the certificate `server`, and returns the settings with which a port shows it. `keys` join its entry."""
+        certificate, key = self.sign("server", serial, days)
+        return {"tls": [{"ports": [port], "certificate_file": certificate, "key_file": key} | keys]}

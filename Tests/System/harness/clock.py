@@ -19,8 +19,10 @@ class Clock:
     def now(self):
         return self.start + (time.time() - self.start) * self.speed + self.ahead
 
-    def control(self, speed=1):
-        """Takes over the clock of a server that starts later. On a slow clock, no client misses a deadline of the server."""
+    def control(self, speed=1, is_prompt=False):
+        """Takes over the clock of a server that starts later. On a slow clock, no client misses a deadline of the server.
+
+        A server with a prompt clock is slower, but follows a jump at once, so that no jump interrupts a later request."""
         # The library leaves these files behind, and a process that gets the same ID as their creator fails to start.
         for leftover in Path("/dev/shm").glob("*faketime_s[eh]m_*"):
             if not Path("/proc", leftover.name.rpartition("_")[2]).exists():
@@ -30,7 +32,7 @@ class Clock:
         self.environment = {
             "LD_PRELOAD": glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0],
             "FAKETIME_TIMESTAMP_FILE": self.file,
-            "FAKETIME_CACHE_DURATION": 1,
+            "FAKETIME_NO_CACHE" if is_prompt else "FAKETIME_CACHE_DURATION": 1,
             # Without this, the library changes the environment, next to which Swift looks for the arguments.
             "FAKETIME_SHARED": "/none /none",
         }

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import os
 import re
 import shutil
 import sqlite3
@@ -48,7 +49,7 @@ class Node:
         """The options and settings for a command line. A setting that is not a string is written as JSON, which YAML includes."""
         words = list(self.options)
         for key, value in ((defaults or {}) | self.settings).items():
-            words.append(f"--set={key}={value if isinstance(value, str | Path) else json.dumps(value)}")
+            words.append(f"--set={key}={value if isinstance(value, str | Path) else json.dumps(value, default=os.fspath)}")
         return words
 
     def launch(self, prefix=(), env=None):

@@ -142,8 +142,8 @@ def test_certificates_name_a_user(folder):
         return {"bootstrap.servers": broker.address, "security.protocol": "SSL"} | locations
 
     authority = Authority(folder / "authority")
-    clients = {"kafka.tls.client_certificates": "required", "kafka.tls.client_ca_file": authority.certificate}
-    broker = Broker(folder, ACCESS | authority.settings("kafka") | clients).start()
+    clients = {"client_certificates": "required", "client_ca_file": authority.certificate}
+    broker = Broker(folder, ACCESS | authority.settings("kafka", **clients)).start()
     assert send(Producer(identity("writer", serial=2)), "orders") == [None]
     stranger = identity("stranger", serial=3, names="URI:CN=writer,DNS:CN=writer")
     refusals = 'varve_kafka_connections_closed_total{reason="unauthenticated"}'

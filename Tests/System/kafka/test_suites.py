@@ -37,7 +37,9 @@ def replace(source, changes):
 def node(folder):
     """It is not started yet, and has to stop cleanly after the test."""
     # Some tests leave so many partitions that a busy disk does not close them within the default deadline.
-    node = Node(folder, {"kafka.listen": f"127.0.0.1:{free_port()}", "kafka.default_partitions": 4, "shutdown.deadline": "10m"})
+    node = Node(
+        folder, {"kafka.listen": f"127.0.0.1:{free_port()}", "topics": {"*": {"partitions": 4}}, "shutdown.deadline": "10m"}
+    )
     yield node
     node.stop(seconds=660)
 

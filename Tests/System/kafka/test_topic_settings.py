@@ -93,8 +93,8 @@ def test_defaults_apply_to_new_topics_of_users_only(folder):
     grpc = free_port()
     broker = Broker(folder, {"grpc.listen": f"127.0.0.1:{grpc}", "access.anonymous": "manage"})
     broker.run("log", "topic", "create", "earlier")
-    defaults = {"topic_defaults.retention_age": "7d", "topic_defaults.partitions": 3}
-    broker.settings |= defaults | {"topics": {"configured": {"compression": "lz4"}, "cluster": {"compression": "lz4"}}}
+    defaults = {"retention_age": "7d", "partitions": 3}
+    broker.settings |= {"topics": {"*": defaults, "configured": {"compression": "lz4"}, "cluster": {"compression": "lz4"}}}
     broker.run("log", "topic", "create", "offline", *broker.arguments())
     broker.start()
     Log(grpc).call("CreateTopic", name="remote")
@@ -118,5 +118,5 @@ def test_defaults_apply_to_new_topics_of_users_only(folder):
 
 @pytest.mark.parametrize("command", [["serve"], ["log", "topic", "create", "orders"]])
 def test_defaults_that_contradict_each_other_are_refused(folder, command):
-    errors = Node(folder).run(*command, "--set", "topic_defaults.batch_bytes_maximum=1KiB", code=78).stderr
-    assert "record_bytes_maximum" in errors and "section topic_defaults" in errors
+    errors = Node(folder).run(*command, "--set", "topics={'*': {batch_bytes_maximum: 1KiB}}", code=78).stderr
+    assert "record_bytes_maximum" in errors and "section topics" in errors

@@ -24,8 +24,7 @@ def test_the_admin_port_opens_first_and_closes_last(folder):
     with socket.create_server(("127.0.0.1", 0)) as database:
         settings = {
             "projections.store": "postgres",
-            "projections.postgres.connection": f"postgres://127.0.0.1:{database.getsockname()[1]}/none",
-            "projections.postgres.connect_timeout": "300s",
+            "projections.postgres.connection": f"postgres://127.0.0.1:{database.getsockname()[1]}/none?connect_timeout=300",
         }
         with Node(folder, settings).launch() as node:
             node.wait_until("the log to open", lambda: components(node)["log"] is None, ignoring=OSError)

@@ -406,9 +406,8 @@ def test_the_timeline_keeps_its_entries(folder):
 
 
 def test_the_catalogue_forgets_a_comment_and_takes_another_import(folder):
-    node = BangumiNode(
-        folder, QUICK | {"history.canal": "2s", "topics": {"timeline": {"retention_age": "1s", "segment_age": "1s"}}}
-    )
+    node = BangumiNode(folder, QUICK | {"history.canal": "2s", "topics": {"timeline": {"retention_age": "1s"}}})
+    node.run("log", "topic", "create", "timeline", "--segment-age=1s")
     node.import_dumps(EXAMPLES / "catalogue.sql")
     node.start()
     for comment in (SECRET, "kept"):
@@ -435,7 +434,7 @@ def test_captured_tables_and_their_readers_outlive_their_descriptions(folder, st
             "INSERT INTO shop.Keyless VALUES " + ", ".join(["(0.1, x'00ff'), (NULL, '')"] * 100),
         )
         settings = QUICK | {"history.canal": "2s", "canal.debezium_prefix": "dbz", "projections.changes": ["canal.orders"]}
-        settings |= {"projections.folder": ".", "projections.snapshot_interval": "1s"}
+        settings |= {"projections.folder": "."}
         if store == "postgres":
             settings |= in_postgres(stack.enter_context(Postgres(folder / "postgres")))
         node = CaptureNode(folder / "node", mysql, ["shop.*"], settings).start_streaming()

@@ -159,7 +159,7 @@ def test_health_works_over_tls_and_unix_sockets(folder):
     run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", "key", "-out", "pem", *subject], cwd=folder)
     address = f"127.0.0.1:{free_port()}"
     with Node(
-        folder, {"admin.listen": address, "admin.tls.certificate_file": "pem", "admin.tls.key_file": "key"}
+        folder, {"admin.listen": address, "tls": [{"ports": ["admin"], "certificate_file": "pem", "key_file": "key"}]}
     ).start() as node:
 
         def health(*options, code=0):
@@ -283,7 +283,12 @@ def test_a_data_directory_is_locked_until_its_node_is_killed(folder):
 
 def stop_during_a_request(folder, deadline):
     """Returns a node that is stopping, and a client whose request lacks its last line."""
-    settings = {"shutdown.deadline": deadline, "admin.timeouts.head": "10m", "admin.timeouts.idle": "10m", "runtime.loops": 1}
+    settings = {
+        "shutdown.deadline": deadline,
+        "listeners.transfer_timeout": "10m",
+        "listeners.idle_timeout": "10m",
+        "runtime.loops": 1,
+    }
     node = Node(folder, settings).start()
     client, idle = RawClient(node).send(request().removesuffix("\r\n")), RawClient(node)
     # With one loop, a response on a later connection proves that the beginning of the request has been read.

@@ -8,13 +8,12 @@ import time
 import pytest
 
 from ..admin.terminal import Terminal
-from ..harness import Node, get, run
+from ..harness import Node, free_port, get, run
 from ..harness.certificates import Authority
 from ..harness.web import get_from_socket
 from .raw_client import RawClient, request
 
 HTTP2 = "--http2-prior-knowledge"
-POST_OF_3_BYTES = request("/api/v1/cluster", "Content-Length: 3", method="POST") + "abc"
 
 
 @pytest.fixture(scope="module")
@@ -103,14 +102,19 @@ def test_both_versions_of_http_are_spoken_over_tls(folder, authority):
     assert re.search("certificate in use.*serial=01", process.output())
 
 
-def test_http2_and_old_tls_can_be_left_out(folder, authority):
-    plain = Node(folder / "plain", {"admin.http2.enabled": False}).start()
-    assert curl(plain) == "1.1 200" and curl(plain, HTTP2).startswith("curl: ")
-    node = Node(folder, plain.settings | authority.settings("admin") | {"admin.tls.minimum_version": "1.3"}).start()
-    assert curl(node, trusting=authority) == "1.1 200"
+def test_old_tls_can_be_left_out(folder, authority):
+    node = Node(folder, authority.settings("admin", minimum_version="1.3")).start()
     assert '"version":' in openssl(node, "-tls1_3")
     old = openssl(node, "-tls1_2")
     assert "alert protocol version" in old and '"version":' not in old
+
+
+def test_a_port_has_the_certificate_that_names_it_or_else_the_common_one(folder, authority):
+    other, port = Authority(folder / "other"), free_port()
+    entries = authority.settings("admin", ports=[])["tls"] + other.settings("tables")["tls"]
+    node = Node(folder, {"tls": entries, "projections.http.listen": f"127.0.0.1:{port}"}).start()
+    assert curl(node, trusting=authority) == "2 200"
+    assert ssl.get_server_certificate(("127.0.0.1", port)) == entries[1]["certificate_file"].read_text()
 
 
 def test_a_listener_has_several_addresses(folder):
@@ -128,8 +132,8 @@ def test_a_listener_has_several_addresses(folder):
 
 @pytest.mark.parametrize("mode, without_one", [("required", "curl: "), ("optional", "2 200")])
 def test_clients_are_asked_for_certificates(folder, authority, mode, without_one):
-    settings = {"admin.tls.client_certificates": mode, "admin.tls.client_ca_file": authority.certificate}
-    node = Node(folder, authority.settings("admin") | settings).start()
+    settings = authority.settings("admin", client_certificates=mode, client_ca_file=authority.certificate)
+    node = Node(folder, settings).start()
     assert curl(node, trusting=authority).startswith(without_one)
     for signer, expected in [(authority, "2 200"), (Authority(folder / "stranger"), "curl: ")]:
         certificate, key = signer.sign("client", serial=2)
@@ -142,7 +146,7 @@ def test_pre_shared_keys_admit_their_holders_and_are_reloaded(folder, authority)
 
     key, file = "0123456789abcdef" * 2, folder / "keys"
     file.write_text(f"# for the tests\nalice:{key}\n")
-    node = Node(folder, {"admin.tls.psk_file": file}).start()
+    node = Node(folder, {"tls": [{"psk_file": file}]}).start()
     assert admits("alice", key) and not admits("alice", key[::-1]) and not admits("bob", key)
     assert curl(node, trusting=authority).startswith("curl: ")
     file.write_text(f"bob:{key}\n")
@@ -164,7 +168,9 @@ def test_pre_shared_keys_admit_their_holders_and_are_reloaded(folder, authority)
     ],
 )
 def test_only_trusted_proxies_say_who_the_client_is(folder, trusted, field, client, scheme):
-    node = Node(folder, {"admin.proxies.trusted": trusted, "admin.proxies.field": field, "admin.access_log": "info"}).start()
+    # The admin port does not trust the proxies of the other ports.
+    shared = {"listeners.proxies.trusted": "127.0.0.1", "listeners.access_log": "info"}
+    node = Node(folder, shared | {"admin.proxies.trusted": trusted, "admin.proxies.field": field}).start()
     fields = ["X-Forwarded-For: 192.0.2.9, 203.0.113.7", "X-Forwarded-Proto: https", "Forwarded: for=198.51.100.1;proto=http"]
     for version in ("--http1.1", HTTP2):
         assert curl(node, version, *(f"-H{line}" for line in fields)).endswith(" 200")
@@ -186,8 +192,8 @@ def test_a_renewal_keeps_the_connections_and_a_wrong_one_keeps_the_certificate(f
         assert [client.get("/readyz").status for client in clients] == [200, 200]
         return [client.socket.getpeercert()["serialNumber"] for client in clients]
 
-    node = Node(folder, authority.settings("admin", serial=0x11) | {"admin.timeouts.idle": "10m"}).start().settle()
-    first, file = connect(node, authority), node.settings["admin.tls.certificate_file"]
+    node = Node(folder, authority.settings("admin", serial=0x11) | {"listeners.idle_timeout": "10m"}).start().settle()
+    first, file = connect(node, authority), node.settings["tls"][0]["certificate_file"]
     assert serials() == ["11", "11"]
 
     file.write_text("nonsense\n")
@@ -206,7 +212,6 @@ def test_a_renewal_keeps_the_connections_and_a_wrong_one_keeps_the_certificate(f
 
 def test_the_end_of_a_certificate_is_announced(folder, authority):
     settings = authority.settings("admin", days=30)
-    assert Node(folder / "careful", settings | {"admin.tls.expiry_warning": "60d"}).start().lines("expires soon", level="warning")
     node = Node(folder, settings).start()
     assert not node.lines("expires soon")
     end = metric(node, authority, 'varve_tls_certificate_expiry_timestamp_seconds{server="admin"}')
@@ -230,6 +235,7 @@ def test_the_end_of_a_certificate_is_announced(folder, authority):
         pytest.param(request("/", "Content-Length: 3", method="POST") + "abc", 413, id="body"),
         pytest.param(f"GET /{'x' * 9000} HTTP/1.1\r\n", 414, id="long target"),
         pytest.param(f"GET / HTTP/1.1\r\nHost: localhost\r\nX: {'y' * 50_000}\r\n", 431, id="long field"),
+        pytest.param(request("/", *["X: y"] * 100), 431, id="many fields"),
     ],
 )
 def test_a_hostile_request_is_refused_and_harms_nobody_else(node, text, status):
@@ -239,69 +245,58 @@ def test_a_hostile_request_is_refused_and_harms_nobody_else(node, text, status):
     assert get(node.admin_port, "/healthz")
 
 
-LIMITS = {
-    "limits.line_bytes_maximum=64": (request("/" + "x" * 80), 414),
-    "limits.fields_maximum=1": (request("/version", "X: y"), 431),
-    "limits.field_bytes_maximum=256": (request("/", "X: " + "y" * 300), 431),
-    "limits.body_bytes_maximum=2": (POST_OF_3_BYTES, 413),
-    "limits.body_bytes_maximum=3": (POST_OF_3_BYTES, 401),
-    "timeouts.head=100ms": (request().removesuffix("\r\n"), 408),
-}
+def test_the_size_of_bodies_is_limited_apart_from_uploads(folder):
+    def status(port, path, body):
+        return run(["curl", "-so/dev/null", "-w%{http_code}", "-d", body, f"http://127.0.0.1:{port}{path}"]).stdout
+
+    port = free_port()
+    node = Node(folder, {"listeners.body_bytes_maximum": 2, "projections.http.listen": f"127.0.0.1:{port}"}).start()
+    assert [status(port, "/projections", body) for body in ("ab", "abc")] == ["405", "413"]
+    assert status(node.admin_port, "/api/v1/cluster", "abc") == "401"
 
 
-@pytest.mark.parametrize("setting", LIMITS)
-def test_a_limit_is_what_the_configuration_says(folder, setting):
-    text, status = LIMITS[setting]
-    assert RawClient(Node(folder, options=[f"--set=admin.{setting}"]).start()).send(text).receive().status == status
+def test_a_slow_request_is_refused(folder):
+    unfinished = request().removesuffix("\r\n")
+    assert RawClient(Node(folder, {"listeners.transfer_timeout": "100ms"}).start()).send(unfinished).receive().status == 408
 
 
-def test_connections_of_an_address_and_their_requests_are_counted(folder):
-    node = Node(folder, {"admin.requests_per_connection_maximum": 2, "admin.connections.per_address_maximum": 1}).start()
+def test_connections_of_an_address_are_counted(folder):
+    node = Node(folder, {"listeners.connections_per_address_maximum": 1}).start()
     client = RawClient(node)
-    first = client.get()
-    assert first.status == 200 and first.fields["Connection"] != "close"
-    assert curl(node).startswith("curl: ")
-    assert client.get().fields["Connection"] == "close" and client.is_closed()
+    assert client.get().status == 200 and curl(node).startswith("curl: ")
 
 
 def test_an_idle_connection_is_closed(node, folder):
     older = RawClient(node)
     assert older.get().status == 200
-    assert RawClient(Node(folder, {"admin.timeouts.idle": "100ms"}).start()).is_closed()
+    assert RawClient(Node(folder, {"listeners.idle_timeout": "100ms"}).start()).is_closed()
     assert older.get().status == 200, "it was the default timeout that closed the connection"
 
 
-def test_clients_of_http2_are_told_their_limits(folder):
-    limits = [
-        ("concurrent_streams_maximum", 7, "MAX_CONCURRENT_STREAMS(0x03):7]"),
-        ("header_list_bytes_maximum", "4KiB", "MAX_HEADER_LIST_SIZE(0x06):4096]"),
-        ("stream_window_bytes", "128KiB", "INITIAL_WINDOW_SIZE(0x04):131072]"),
-        ("frame_bytes_maximum", "32KiB", "MAX_FRAME_SIZE(0x05):32768]"),
-    ]
-    node = Node(folder, {f"admin.http2.{key}": value for key, value, _ in limits}).start()
-    frames = run(["nghttp", "-nv", f"http://127.0.0.1:{node.admin_port}/version"]).stdout
-    for _, _, expected in limits:
-        assert expected in frames
+def test_clients_of_http2_are_told_their_limits(node):
+    frames = run(["nghttp", "-nv", f"http://127.0.0.1:{node.admin_port}/version"]).stdout.partition("recv SETTINGS")[2]
+    for name in ("MAX_CONCURRENT_STREAMS", "MAX_HEADER_LIST_SIZE", "INITIAL_WINDOW_SIZE"):
+        assert name in frames
 
 
 @pytest.mark.parametrize(
-    "settings, expected",
+    "setting, expected",
     [
         ("admin.listen=example.org:1", "admin.listen: cannot listen on example.org:1"),
         ("admin.listen=", "admin.listen"),
-        ("admin.tls.certificate_file=/a.pem", "admin.tls.key_file"),
-        ("admin.tls.minimum_version=1.1", "admin.tls.minimum_version"),
-        ("admin.tls.client_certificates=required", "admin.tls.client_ca_file"),
-        ("admin.tls.certificate_file=/a.pem; admin.tls.key_file=/a.key", "admin.tls.certificate_file: /a.pem cannot be read"),
-        ("admin.tls.psk_file=/dev/null", "admin.tls.psk_file: /dev/null: not a regular file"),
-        ("admin.http2.frame_bytes_maximum=1KiB", "admin.http2.frame_bytes_maximum"),
-        ("admin.timeouts.head=10", "admin.timeouts.head"),
-        ("admin.limits.body_bytes_maximum=1 mb", "admin.limits.body_bytes_maximum"),
+        ("tls=[{certificate_file: /a.pem}]", "tls[0].key_file"),
+        ("tls=[{psk_file: /a, minimum_version: 1.1}]", "tls[0].minimum_version"),
+        ("tls=[{psk_file: /a, client_certificates: required}]", "tls[0].client_ca_file"),
+        ("tls=[{certificate_file: /a.pem, key_file: /a.key}]", "tls[0].certificate_file: /a.pem cannot be read"),
+        ("tls=[{psk_file: /dev/null}]", "tls[0].psk_file: /dev/null: not a regular file"),
+        ("tls=[{ports: [admin]}]", "TLS needs a certificate"),
+        ("tls=[{ports: [sync], psk_file: /a}, {ports: [sync], psk_file: /b}]", "tls[0] and tls[1] both apply to the port sync"),
+        ("listeners.transfer_timeout=10", "listeners.transfer_timeout"),
+        ("listeners.body_bytes_maximum=1 mb", "listeners.body_bytes_maximum"),
         ("admin.proxies.trusted=10.0.0.1/8", "admin.proxies.trusted[0]"),
         ("admin.proxies.field=via", "admin.proxies.field"),
         ("grpc.listen=127.0.0.1:0", "access.tokens"),
     ],
 )
-def test_a_mistake_is_named_by_its_key(folder, settings, expected):
-    options = [f"--set={setting}" for setting in settings.split("; ")]
-    assert expected in Node(folder).run("serve", *options, env={"VARVE_ADMIN_LISTEN": "127.0.0.1:0"}, code=78).stderr
+def test_a_mistake_is_named_by_its_key(folder, setting, expected):
+    assert expected in Node(folder).run("serve", f"--set={setting}", env={"VARVE_ADMIN_LISTEN": "127.0.0.1:0"}, code=78).stderr

@@ -23,7 +23,7 @@ def header_values(node, topic, name="traceparent"):
 
 
 def test_events_of_an_operation_name_its_trace_and_its_actor(folder):
-    with Node(folder, {"access.tokens": principals(ops={"right": "manage"}), "admin.access_log": "info"}).start() as node:
+    with Node(folder, {"access.tokens": principals(ops={"right": "manage"}), "listeners.access_log": "info"}).start() as node:
         trace = new_trace()
         assert send(node.admin_port, "POST", f"{PREFIX}/cluster", "ops", {"name": "lake"}, {"traceparent": trace}).status == 200
         assert set(header_values(node, "cluster")) == {trace}

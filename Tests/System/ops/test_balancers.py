@@ -71,8 +71,8 @@ def test_every_gateway_works_over_tls_and_nothing_is_held_back(folder, kind, iss
     pem.write_text(run(["openssl", *request.split(), "-addext", "subjectAltName=DNS:localhost"]).stdout)
     monkeypatch.setenv("SYNC_AUTHORITY", str(pem))
     settings = {"files.disks": {name: {"path": name, "min_free": 0} for name in "abc"}, "files.listen": "127.0.0.1:0"}
-    settings |= {"files.data_chunks": 2, "files.parity_chunks": 1, "bangumi.http.access_log": "info"}
-    settings |= {"bangumi.http.proxies.trusted": ["127.0.0.1"], "bangumi.http.proxies.field": "x-forwarded"}
+    settings |= {"files.data_chunks": 2, "files.parity_chunks": 1, "listeners.access_log": "info"}
+    settings |= {"listeners.proxies.trusted": ["127.0.0.1"], "listeners.proxies.field": "x-forwarded"}
     node = Node(folder / "node", all_gateways(issuer) | settings)
     import_catalogue(node)
     node.start().wait_until("the node to be ready", node.is_ready)

@@ -172,7 +172,7 @@ def test_values_reach_the_node(image, folder, hosts):
     values = EVERY_GATEWAY | {
         "tlsSecretName": "certificate",
         "shutdown": {"drainDelaySeconds": 1, "deadlineSeconds": 41},
-        "config": EVERY_GATEWAY["config"] | {"runtime": {"blocking_queue": 1_000_000}},
+        "config": EVERY_GATEWAY["config"] | {"listeners": {"connections_maximum": 1_000_000}},
         "env": [{"name": "VARVE_RUNTIME_LOOPS", "value": "1"}],
     }
     pods = StatefulSet(image, folder, hosts, values)
@@ -182,7 +182,7 @@ def test_values_reach_the_node(image, folder, hosts):
     pod.run("varve", "bangumi", "import", "/tmp/catalogue.sql")
     pods.wait_until_ready(pod)
     shown = yaml.safe_load(pod.run("varve", "config", "show", "--format=yaml").stdout)
-    assert (shown["runtime"]["loops"], shown["runtime"]["blocking_queue"]) == (1, 1_000_000)
+    assert (shown["runtime"]["loops"], shown["listeners"]["connections_maximum"]) == (1, 1_000_000)
     assert (shown["shutdown"]["drain_delay"], shown["shutdown"]["deadline"]) == ("1s", "41s")
     assert sorted(shown["files"]["disks"]) == ["a", "b", "c"]
     for port in (3000, 4080, 5379, 7070, 7411, 7480, 9092):

@@ -290,7 +290,7 @@ async def test_a_space_with_another_home(folder, provider, alice, bob):
 async def test_users_of_two_servers_share_a_space_through_tls_a_restart_and_a_pause(folder, provider, alice, bob, monkeypatch):
     authority, space, pushed = Authority(folder / "authority"), str(uuid.uuid4()), []
     monkeypatch.setenv("SYNC_AUTHORITY", str(authority.certificate))
-    tls = authority.settings("sync.http") | {"sync.federation.ca_file": authority.certificate}
+    tls = authority.settings("sync") | {"sync.federation.ca_file": authority.certificate}
     his = SyncNode(folder / "his", provider, tls)
     key = generate_key(his, "--domain localhost")["trusted_keys_entry"]
     hers = SyncNode(folder / "hers", provider, tls | {"sync.federation.keys": key, "sync.federation.token_secret": "secret"})

@@ -29,7 +29,7 @@ class Front:
         else:
             self.server.options = ["--config", self.example("/etc/varve/varve.yaml", {})]
             self.port = free_port()
-            world.start({"sync.http.access_log": "info"})
+            world.start({"listeners.access_log": "info"})
             self.start_proxy()
 
     def example(self, name, changes):

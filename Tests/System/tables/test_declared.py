@@ -296,7 +296,7 @@ def test_declarations_that_are_refused(node):
 
 
 def test_limits_stop_only_their_projection_and_skip_nothing(folder):
-    settings = {"projections.statement_timeout": "200ms", "projections.size_maximum": "1 MiB", "projections.held_for": "1s"}
+    settings = {"projections.statement_timeout": "200ms", "projections.size_maximum": "1 MiB"}
     doubling = """
 create table t (k integer not null, pad text not null, primary key (k));
 -- @on Paid (id text, v integer)
@@ -315,7 +315,6 @@ insert into t (k, pad) select -count(*), '' from t a, t b, t c, t d, t e;
         large.pay(*(1 << n for n in range(12)), account="x" * 1000)
         assert slow.stopped("@on Joined")["declared"]["rejected"] == 0
         assert large.stopped("projections.size_maximum")["declared"]["rejected"] == 0
-        node.wait_until("the release", lambda: "no longer holds back" in str(large.statuses()))
         node.wait_until("unreadiness", lambda: not node.is_ready())
         other.apply()
         other.pay(1)

@@ -13,6 +13,7 @@ from confluent_kafka.admin import AdminClient
 from ..admin.api import principals
 from ..faults.test_topics import fill_disk
 from ..harness import PATIENCE, Cluster, Node, free_port, run, wait
+from ..harness.clock import Clock
 from ..harness.postgres import Postgres
 from .http_client import fetch, ports, send
 from .test_declared import ACCOUNTS, OPEN, Ledger, new_node
@@ -61,7 +62,9 @@ def test_retention_waits_for_the_tables_and_for_their_snapshot(folder):
 
 
 def test_tombstones_are_kept_for_a_snapshot_and_for_a_stopped_projection(folder):
-    with new_node(folder, {"projections.held_for": "1s", "projections.snapshot_interval": "1s"}).start() as node:
+    clock = Clock(folder)
+    clock.control(is_prompt=True)
+    with new_node(folder).start(env=clock.environment) as node:
         compacted, plain = Ledger(node, "compacted"), Ledger(node, "plain")
         node.run("log", "topic", "alter", "compacted", "--cleanup=compact")
         for ledger in (compacted, plain):
@@ -74,28 +77,31 @@ def test_tombstones_are_kept_for_a_snapshot_and_for_a_stopped_projection(folder)
         def consumers():
             return node.run("log", "consumers", "list").stdout
 
-        wait("a snapshot", lambda: snapshots(compacted))
-        wait("the release of the other position", lambda: "projection:plain" not in consumers())
+        wait("a snapshot", lambda: clock.advance(3600) or snapshots(compacted))
+        wait("the release of the other position", lambda: clock.advance(8 * 86_400) or "projection:plain" not in consumers())
         assert "projection:compacted" in consumers()
+        wait("the warning", lambda: "no longer holds back" in str(plain.statuses()))
 
 
 def test_an_older_snapshot_replaces_a_damaged_one_but_serves_no_rebuild(folder):
-    with new_node(folder, {"projections.snapshot_interval": "1s"}).start() as node:
+    clock = Clock(folder)
+    clock.control(is_prompt=True)
+    with new_node(folder).start(env=clock.environment) as node:
         ledger = Ledger(node, "older")
-        node.run("log", "topic", "alter", "older", "--retention-age=1d")
+        node.run("log", "topic", "alter", "older", "--retention-age=3650d")
         ledger.pay(1, 2)
         ledger.apply()
-        wait("a snapshot", lambda: snapshots(ledger))
+        wait("a snapshot", lambda: clock.advance(3600) or snapshots(ledger))
         ledger.administer(AdminClient.delete_records, TopicPartition("older", 0, 2))
         ledger.pay(3)
         assert ledger.apply(sql=ACCOUNTS + "create index by_n on accounts (n);") == "update"
-        wait("a snapshot of the new revision", lambda: "v2" in snapshots(ledger)[-1].name)
+        wait("a snapshot of the new revision", lambda: clock.advance(3600) or "v2" in snapshots(ledger)[-1].name)
         ledger.pay(4)
-        wait("another one", lambda: sum("v2" in path.name for path in snapshots(ledger)) == 2)
+        wait("another one", lambda: clock.advance(3600) or sum("v2" in path.name for path in snapshots(ledger)) == 2)
         node.stop()
         damage(snapshots(ledger)[-1])
         damage(node.data / "projections/older/older.sqlite")
-        node.start()
+        node.start(env=clock.environment)
         assert ledger.rows(4)["a"]["digest"] == 1026 * 31 + 4
         node.wait_for_lines("snapshot is damaged")
         node.run("replay", "--projection", "older", "--accept-loss")

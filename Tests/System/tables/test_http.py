@@ -32,8 +32,9 @@ def node(request, module_folder):
         "access.tokens": TOKENS,
         "kafka.anonymous": "none",
         "projections.http.origins": [ORIGIN],
-        "projections.http.access_log": "info",
-        "projections.http.streams_maximum": 80,
+        "listeners.access_log": "info",
+        # This allows 80 streams.
+        "listeners.connections_maximum": 100,
     }
     with contextlib.ExitStack() as stack:
         if request.param == "postgres":

@@ -32,7 +32,7 @@ final class CoordinatorMemory: Sendable {
     if reservation.tryResize(to: bytes) { return reservation }
     logRefusal(
       of: resource, user: user,
-      "kafka.coordinator_memory_maximum, or the user's share of it, is used up; delete unused groups or raise it"
+      "the memory for groups and transactions, or the user's share of it, is used up; delete unused groups or raise kafka.request_memory_maximum"
     )
     return nil
   }

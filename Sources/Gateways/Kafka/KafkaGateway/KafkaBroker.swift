@@ -9,8 +9,6 @@ public final class KafkaBroker: Sendable {
   public struct Configuration: Sendable {
     /// Topics that clients name and that do not exist are created.
     public var createsTopics = true
-    /// Partitions of topics that are created without a number; nil for the log's default.
-    public var defaultPartitions: Int?
     /// Limit of the memory for consumer groups, their offsets and transactional IDs.
     public var coordinatorMemoryMaximum = 256 << 20
 

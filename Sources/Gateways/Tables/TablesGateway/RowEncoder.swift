@@ -186,7 +186,7 @@ struct ExportFile: Sendable {
     guard space.tryResize(to: byteCount + block.count) else {
       throw TablesError(
         422, "too_large",
-        "the rows exceed the space that projections.http.export_bytes_maximum leaves to this client",
+        "the rows exceed the space for exports that is left to this client",
         hint: "read them as pages of JSON, select fewer, or wait for other exports to end")
     }
     try await file.write(block, at: byteCount)

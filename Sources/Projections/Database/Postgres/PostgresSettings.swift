@@ -22,20 +22,6 @@ public struct PostgresSettings: Sendable {
     public init() {}
   }
 
-  /// libpq's `sslmode`.
-  public enum TLSMode: String, CaseIterable, Sendable {
-    /// Unencrypted.
-    case disable
-    /// Encrypted if the server supports it; the certificate is not verified.
-    case prefer
-    /// Encrypted; the certificate is not verified.
-    case require
-    /// Encrypted; the certificate must be signed by a trusted authority.
-    case verifyCA = "verify-ca"
-    /// Encrypted; the certificate must also match the host name.
-    case verifyFull = "verify-full"
-  }
-
   /// Shown in `pg_stat_activity` and the server's log.
   static let applicationName = "varve"
 
@@ -80,6 +66,10 @@ public struct PostgresSettings: Sendable {
   /// environment variables and files.
   public init(_ connectionString: String) throws(DatabaseError) {
     parameters = try Self.parse(connectionString)
+    // libpq leaves this timeout to callers that connect without blocking.
+    if let seconds = parameters["connect_timeout"].flatMap({ UInt16($0) }), seconds > 0 {
+      connectTimeout = .seconds(seconds)
+    }
     // A service names its own host, which these defaults would override.
     guard parameters["service"] == nil, let defaults = PQconndefaults() else { return }
     let inherited = Self.values(of: defaults)
@@ -133,18 +123,6 @@ public struct PostgresSettings: Sendable {
     }
     defer { PQconninfoFree(options) }
     return values(of: options)
-  }
-
-  /// The `sslmode`; nil if unset or not among the cases.
-  public var tls: TLSMode? {
-    get { parameters["sslmode"].flatMap { TLSMode(rawValue: $0) } }
-    set { parameters["sslmode"] = newValue?.rawValue }
-  }
-
-  /// The file with trusted certificate authorities.
-  public var certificateAuthorities: String? {
-    get { parameters["sslrootcert"] }
-    set { parameters["sslrootcert"] = newValue }
   }
 
   /// The server and database, for logs and errors, without the password.

@@ -86,7 +86,7 @@ enum ConfigurationPage {
       return left < NodeOverview.certificateNotice ? .state(.warning, "expires soon") : .state(.good, "valid")
     }
     table.empty = .empty(
-      "No certificates", "No port uses TLS. The keys under <code>admin.tls</code> turn it on for this one.")
+      "No certificates", "No port uses TLS. An entry under <code>tls</code> turns TLS on.")
     return table.markup(certificates)
   }
 

@@ -61,7 +61,7 @@ import Testing
   }
 
   @Test func aRequestCreatesALimitedNumberOfTopics() async throws {
-    try await KafkaNode.with({ $0.broker.defaultPartitions = 100 }) { node in
+    try await KafkaNode.with({ $0.defaultPartitions = 100 }) { node in
       let request = MetadataRequest { $0.topics = ["a", "b"].map { name in .init { $0.name = name } } }
       let errors = try await node.connect { try await $0.call(request, 1).topics.map(\.errorCode) }
       #expect(errors == [KafkaError.none, .leaderNotAvailable])

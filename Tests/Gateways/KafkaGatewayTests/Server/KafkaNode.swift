@@ -15,6 +15,7 @@ struct KafkaNode: Sendable {
     var broker = KafkaBroker.Configuration()
     var server = KafkaServer.Configuration(addresses: [.ip(.loopbackV4, port: 0)])
     var access = LogAccess()
+    var defaultPartitions = 1
     var verifyToken: KafkaAuthenticator.TokenVerifier?
     /// If set, the node starts as a follower.
     var cluster: ManualCluster?
@@ -43,8 +44,9 @@ struct KafkaNode: Sendable {
       if let cluster = settings.cluster {
         log = try await cluster.open(FilePath(folder), pool: group.pool)
       } else {
-        log = try await EventLog.open(
-          EventLog.Configuration(path: FilePath(folder)), files: LocalFileSystem(), pool: group.pool)
+        var configuration = EventLog.Configuration(path: FilePath(folder))
+        configuration.topicDefaults.partitions = settings.defaultPartitions
+        log = try await EventLog.open(configuration, files: LocalFileSystem(), pool: group.pool)
       }
       broker = KafkaBroker(
         settings.broker, log: log, cluster: settings.cluster, authenticator: authenticator, on: group,

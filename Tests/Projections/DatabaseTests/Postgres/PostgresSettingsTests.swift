@@ -64,6 +64,7 @@ import Testing
     #expect(parameters["client_encoding"] == "UTF8" && parameters["gssencmode"] == "disable")
     #expect(parameters["hostaddr"] == "::1" && parameters["port"] == nil)
     #expect(parameters["tcp_user_timeout"] == "20000")
+    #expect(settings.connectTimeout == .seconds(1))
   }
 
   @Test(

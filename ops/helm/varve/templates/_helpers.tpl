@@ -56,15 +56,17 @@ cluster:
 {{- $httpSections := dict "bangumi" "bangumi" "sync" "sync" "tables" "projections" "webdav" "files" }}
 {{- range $name, $port := include "varve.ports" . | fromYaml }}
   {{- $listener := dict "listen" (printf "0.0.0.0:%d" (int $port)) }}
-  {{- /* The file system's API always has TLS, with the keys of its users. */}}
-  {{- if and $.Values.tlsSecretName (ne $name "files") }}
-    {{- $_ := set $listener "tls" (dict "certificate_file" "/run/secrets/tls/tls.crt" "key_file" "/run/secrets/tls/tls.key") }}
-  {{- end }}
   {{- with get $httpSections $name }}
     {{- $_ := mergeOverwrite $config (dict . (dict "http" $listener)) }}
   {{- else }}
     {{- $_ := mergeOverwrite $config (dict $name $listener) }}
   {{- end }}
 {{- end }}
-{{- mergeOverwrite $config .Values.config | toYaml }}
+{{- $_ := mergeOverwrite $config .Values.config }}
+{{- /* An entry without ports applies to each port that the entries of config.tls do not name. */}}
+{{- if .Values.tlsSecretName }}
+  {{- $entry := dict "certificate_file" "/run/secrets/tls/tls.crt" "key_file" "/run/secrets/tls/tls.key" }}
+  {{- $_ := set $config "tls" (append ($config.tls | default list) $entry) }}
+{{- end }}
+{{- toYaml $config }}
 {{- end }}

@@ -51,7 +51,7 @@ spec:
           env:
             - {name: VARVE_CONFIG, value: /etc/varve/varve.yaml}
             {{- if gt (int .Values.replicas) 1 }}
-            - name: VARVE_CLUSTER_BOOTSTRAP_NODE
+            - name: VARVE_CLUSTER_NODE
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             {{- end }}
             {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}

@@ -30,7 +30,7 @@ final class ProbeReserve: Sendable {
   private var refusal: HTTPError {
     var error = HTTPError(
       503, code: "too_many_connections",
-      "\(busyMaximum) connections of the admin port are busy, and the others are kept for probes; try again, or raise admin.connections.maximum and the limit of open files"
+      "\(busyMaximum) connections of the admin port are busy, and the others are kept for probes; try again, or raise listeners.connections_maximum and the limit of open files"
     )
     error.fields.append("Retry-After", "1")
     error.connection = .close

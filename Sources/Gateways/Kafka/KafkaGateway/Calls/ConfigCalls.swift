@@ -79,13 +79,6 @@ extension KafkaBroker {
     }
   }
 
-  /// The settings of a topic that a client creates without any.
-  var newTopicSettings: TopicSettings {
-    var settings = log.topicDefaults
-    if let partitions = configuration.defaultPartitions { settings.partitions = partitions }
-    return settings
-  }
-
   /// The names under which a broker has the defaults of topic settings.
   private static let brokerNames = [
     "cleanup.policy": "log.cleanup.policy", "compression.type": "compression.type",
@@ -106,7 +99,7 @@ extension KafkaBroker {
       ("default.replication.factor", String(brokers.all.count), .integer),
       ("delete.topic.enable", "true", .boolean),
       ("log.dirs", log.path.string, .string),
-      ("num.partitions", String(newTopicSettings.partitions), .integer),
+      ("num.partitions", String(log.topicDefaults.partitions), .integer),
       ("offsets.topic.replication.factor", String(brokers.all.count), .integer),
     ]
     for config in TopicConfig.all {
@@ -174,7 +167,7 @@ extension KafkaBroker {
       guard type == ResourceType.topic else {
         throw CallFailure(
           .invalidRequest,
-          "only topics can be changed; their defaults are under topic_defaults in the node's configuration")
+          "only topics can be changed; their defaults are under topics.* in the node's configuration")
       }
       // The leader trusts this check, so it must not miss a revocation.
       if isFollower { _ = await cluster?.updatePrincipals() }

@@ -76,7 +76,7 @@ extension KafkaBroker {
         found = .failure(CallFailure(.leaderNotAvailable))
       } else {
         found = await createTopic(name, context)
-        createdPartitions += newTopicSettings.partitions
+        createdPartitions += log.topicDefaults.partitions
       }
     }
     switch found {

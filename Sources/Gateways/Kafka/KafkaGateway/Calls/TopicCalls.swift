@@ -66,7 +66,7 @@ extension KafkaBroker {
     } catch {
       throw CallFailure(error)
     }
-    var settings = newTopicSettings
+    var settings = log.topicDefaults
     if !requested.assignments.isEmpty {
       settings.partitions = requested.assignments.count
     } else if requested.numPartitions != -1 {
@@ -95,7 +95,7 @@ extension KafkaBroker {
     do {
       try settings.validate(topic: topic)
       // The operator has chosen the default.
-      if settings.partitions > newTopicSettings.partitions {
+      if settings.partitions > log.topicDefaults.partitions {
         try settings.validateGrowth(topic: topic, from: existing)
       }
     } catch {

@@ -77,7 +77,7 @@ extension KafkaBroker {
     try requireController()
     switch request.kind {
     case .createTopic:
-      do { _ = try await log.topic(TopicName(request.name), creating: newTopicSettings) } catch {
+      do { _ = try await log.topic(TopicName(request.name), creating: log.topicDefaults) } catch {
         throw CallFailure(controlling: error)
       }
     case .alterTopic: try await alterTopic(request.name, request.changes, validateOnly: false)
