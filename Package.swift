@@ -42,7 +42,9 @@ let testable: Set = [
   "DeclaredProjections", "FileService",
   "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P",
   "Log",
-  "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Projections", "Protobuf",
+  "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "ClusterCalls",
+  "Projections",
+  "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebConsole",
   "WebSocket", "websocket-probe",
 ]
@@ -220,6 +222,12 @@ let log: [Target] = [
     "KafkaBridge", in: "Log", .size, ["Core", "JSON", "KafkaClient", "Log", "Observability", "Runtime"]),
 ]
 
+let cluster: [Target] = [
+  library(
+    "ClusterCalls", in: "Cluster", .speed,
+    ["CBOR", "Core", "LibP2P", "LogReplication", "Observability", "Protobuf", "Runtime"])
+]
+
 let dataPlane: [Target] = [
   library("ErasureCoding", in: "DataPlane", .speed, ["CIsal", "CMappedCoding", "Core", "Runtime"]),
   library(
@@ -395,7 +403,8 @@ let node: [Target] = [
       "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
       "KafkaLog", "LibP2P", "Log", "LogClient", "LogGateway", "LogReplication", "Mount", "MySQL",
       "MySQLCapture", "Namespace", "Needles",
-      "Observability", "Projections", "Protobuf", "Publishing", "RecordStreams", "Redis", "Runtime", "S3",
+      "Observability", "ClusterCalls", "Projections", "Protobuf", "Publishing", "RecordStreams", "Redis",
+      "Runtime", "S3",
       "SQLSubset", "Sync", "SyncGateway", "SyncProtocol", "TablesGateway", "TLS", "VolumeGateway",
       "VolumeProtocol", "Volumes",
     ])
@@ -541,6 +550,12 @@ let suites: [Target] = [
     "LogTests", in: "Log",
     [
       "Core", "Disk", "Log", "log-crash-probe", "Observability", "Protobuf", "Runtime", "SimulatedDisk",
+      "TestKit",
+    ]),
+  tests(
+    "ClusterCallsTests", in: "Cluster",
+    [
+      "Core", "Crypto", "LibP2P", "LogReplication", "Observability", "ClusterCalls", "Protobuf", "Runtime",
       "TestKit",
     ]),
   tests(
@@ -699,7 +714,7 @@ let suites: [Target] = [
     "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
     "KafkaLog", "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture",
     "Namespace",
-    "Needles", "Node", "Observability",
+    "Needles", "Node", "Observability", "ClusterCalls",
     "Projections", "Protobuf", "Publishing", "RecordStreams", "Redis", "Runtime", "S3", "SimulatedDisk",
     "SQLSubset", "Sync",
     "SyncGateway", "SyncProtocol", "TablesGateway", "TestKit", "TLS", "VolumeGateway", "WebConsole",
@@ -707,7 +722,7 @@ let suites: [Target] = [
   ]),
 ]
 
-let layers = platform + log + dataPlane + projections + services + gateways + node
+let layers = platform + log + cluster + dataPlane + projections + services + gateways + node
 let allTargets = systemLibraries + layers + programs + suites
 
 /// The libraries that the package in Benchmarks/ builds on.

@@ -98,7 +98,7 @@ extension CommandFailure {
     switch error {
     case .unknownTopic, .unknownPartition, .unknownConsumer: "not_found"
     case .topicExists: "exists"
-    case .notLeader: notLeaderReason
+    case .notLeader: noLeaderReason
     case .file(let cause), .stopped(_, let cause): cause.isOutOfSpace ? "no_space" : nil
     default: nil
     }

@@ -52,13 +52,16 @@ struct NodeOptions: ArgumentGroup {
     return try await withCleanup({ try await body(session) }, cleanup: { try await session.close() })
   }
 
-  /// Like `with`, for operations that take no lock. With settings of its own, a command does the work itself, so that it can
-  /// for instance build tables in another store than that of the running node.
+  /// Like `with`, for operations that take no lock. If its settings name other tables or bridges than those of the running node,
+  /// the command does the work itself, so that it can for instance build tables in another store.
   func withOwnSettings<Result: Sendable>(_ console: Console, _ body: (NodeSession) async throws -> Result)
     async throws -> Result
   {
     try await with(console) { session in
-      if url == nil && configuration.hasSettings(console.environment) { try await session.stayLocal() }
+      if url == nil, configuration.hasSettings(console.environment), try await !session.describesRunningNode()
+      {
+        try await session.stayLocal()
+      }
       return try await body(session)
     }
   }

@@ -154,6 +154,17 @@ final class NodeSession {
     return try ownConfiguration()
   }
 
+  /// True if a node is running, and has the tables and bridges that the command's own settings name.
+  func describesRunningNode() async throws -> Bool {
+    let own = try ownConfiguration()
+    // The files that the node's configuration names may be gone, or be in its container.
+    guard let sources = try await callIfRunning(NodeOperations.configurationSources, Nothing()),
+      let running = try? sources.load()
+    else { return false }
+    return own.projections.hasSameTables(as: running.projections)
+      && own.bridges.keys.allSatisfy { running.bridges[$0] != nil }
+  }
+
   /// A configuration that is only good for reading the segments of the node's log. Loading the real one takes longer than most
   /// reads, and is not needed if a node is running in the data directory.
   func configurationForSegments() async throws -> NodeConfiguration {

@@ -42,7 +42,7 @@ struct BackupCreateCommand: DataCommand {
     "create", "Copy all that the last backup lacks.",
     purpose: """
       The backup has every record and file that was acknowledged before it began. A running node writes it itself, and goes on \
-      serving. In a cluster, run the command on the leader.
+      serving. In a cluster the leader writes it, so a directory is one of the leader's machine.
       """,
     examples: [
       CommandExample("varve backup create /mnt/backup --keep 14", "Make a backup, and keep the newest 14."),

@@ -204,7 +204,7 @@ extension AdminAPI {
       try await node.audit(entry)
     } describe: { error in
       let failure = CommandFailure(describing: error)
-      return failure?.reason == CommandFailure.notLeaderReason ? node.notLeader ?? failure : failure
+      return failure?.reason == CommandFailure.noLeaderReason ? node.notLeader ?? failure : failure
     }
   }
 }

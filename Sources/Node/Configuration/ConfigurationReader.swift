@@ -1,3 +1,4 @@
+import ClusterCalls
 import Configuration
 import Core
 import Glibc
@@ -48,7 +49,7 @@ final class ConfigurationReader: Sendable {
   static func keepAcrossExec(_ kept: Kept) -> String? {
     var ends: [Int32] = [-1, -1]
     // Without them the restart depends on the files, like any other start.
-    guard let bytes = try? ForwardedMessage.encode(kept), pipe(&ends) == 0 else { return nil }
+    guard let bytes = try? CallBody.encode(kept), pipe(&ends) == 0 else { return nil }
     defer { close(ends[1]) }
     _ = fcntl(ends[1], setPipeSize, pipeBytes)
     _ = fcntl(ends[1], F_SETFL, O_NONBLOCK)
@@ -69,6 +70,6 @@ final class ConfigurationReader: Sendable {
       max(0, Glibc.read(descriptor, $0.baseAddress, $0.count))
     }
     // Another release may have written it.
-    return try? ForwardedMessage.decode(Kept.self, from: bytes)
+    return try? CallBody.decode(Kept.self, from: bytes)
   }
 }

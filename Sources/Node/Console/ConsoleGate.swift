@@ -1,4 +1,5 @@
 package import AdminGateway
+import ClusterCalls
 import CommandLine
 import Core
 import Crypto
@@ -213,6 +214,26 @@ package final class ConsoleGate: AdminConsole {
     return entry.map { AdminGateway.Caller(rules.rights(of: $0), address: session.address, session: active) }
   }
 
+  /// The proof of a caller for another node of the cluster.
+  func credential(of caller: AdminGateway.Caller) async -> ForwardedOperation.Credential {
+    if let active = caller.session as? ActiveSession { return .session(active.session) }
+    return caller.rights == nil
+      ? .owner(address: caller.address) : .token(await grant(of: caller), address: caller.address)
+  }
+
+  /// Returns nil if this node does not have the same principal as the node that has seen the proof.
+  func caller(with credential: ForwardedOperation.Credential) async throws -> AdminGateway.Caller? {
+    switch credential {
+    case .owner(let address): return .owner(at: address)
+    case .session(let session): return try await caller(of: session)
+    case .token(let grant, let address):
+      guard let entry = try await principal(named: grant.actor),
+        await key().fingerprint(of: entry.principal) == grant.fingerprint
+      else { return nil }
+      return AdminGateway.Caller(rules.rights(of: entry), address: address)
+    }
+  }
+
   private var rules: LogAccess {
     if let principals = features.started(AccessFeature.self) { return principals.rules.onAdminPort }
     var rules = LogAccess().onAdminPort
@@ -385,7 +406,7 @@ package final class ConsoleGate: AdminConsole {
 
   /// False if a record would keep the browser waiting in vain.
   private var canRecord: Bool {
-    !api.isStarting && (features.isLeading || features.started(RelayFeature.self)??.otherLeader != nil)
+    !api.isStarting && (features.isLeading || context.calls.leader != nil)
   }
 
   private func recordUse(of session: Session) async {

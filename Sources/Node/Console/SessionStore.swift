@@ -1,4 +1,5 @@
 import AdminGateway
+import ClusterCalls
 import CommandLine
 import Core
 import JSON
@@ -18,7 +19,7 @@ final class SessionStore: Sendable {
 
   private let features: Features
   private let logger: Logger
-  private let forwarding: Forwarding<Session, Bool>?
+  private let forwarding: PeerMethod<Session, Bool>?
   private let sessions = LockedValue<[String: Session]>([:])
   /// The sessions that have ended on this node while the log took no appends.
   private let unrecordedEnds = LockedValue<[String: Session]>([:])
@@ -31,7 +32,7 @@ final class SessionStore: Sendable {
 
   init(_ features: Features, logger: Logger) {
     (self.features, self.logger) = (features, logger)
-    forwarding = features.isInCluster ? Forwarding("/varve/sessions/1", features.context) : nil
+    forwarding = features.isInCluster ? PeerMethod("sessions", features.context.calls) : nil
   }
 
   func start(_ scope: FeatureScope) async throws {
@@ -84,7 +85,7 @@ final class SessionStore: Sendable {
     let isSaved: Bool
     do {
       if let forwarding {
-        isSaved = try await forwarding.send(session, isRepeatable: true).response
+        isSaved = try await forwarding.callLeader(session, isRepeatable: true).response
       } else {
         isSaved = try await append(session)
       }

@@ -50,31 +50,35 @@ extension Features {
     }
   }
 
-  /// The refusal of a change on a node that does not lead.
+  /// The error of work that needs the leader. A user sees it only if `OperationForwarding` has reached no leader either.
   var notLeader: CommandFailure {
     guard isServing else { return .stoppedNodeOfCluster }
+    if clusterStatus?.role == .witness {
+      return CommandFailure(
+        .unavailable, "this node is a witness, and has no data", hint: "send the request to any other node")
+    }
     guard let status = clusterStatus,
       let leader = status.activeLeader.flatMap({ status.leadership.roster[$0] })
     else {
       return CommandFailure(
         .unavailable, "only the leader of the cluster makes changes, and this node knows of none",
-        hint: clusterStatus?.obstacle, reason: CommandFailure.notLeaderReason)
+        hint: clusterStatus?.obstacle, reason: CommandFailure.noLeaderReason)
     }
     return CommandFailure(
-      .unavailable, "this node is not the leader of its cluster",
-      hint: "run the command on \(leader.name), at \(leader.address.host)",
-      reason: CommandFailure.notLeaderReason)
+      .unavailable, "the leader of the cluster, \(leader.name), has not taken the request",
+      hint: relayObstacle ?? "it may be starting or stopping, so try again",
+      reason: CommandFailure.noLeaderReason)
   }
 }
 
 extension CommandFailure {
-  static let notLeaderReason = "not_leader"
+  static let noLeaderReason = "no_leader"
 
   static var stoppedNodeOfCluster: CommandFailure {
     CommandFailure(
-      .unavailable, "this node is part of a cluster, whose log only the running leader can change",
-      hint: "`varve cluster status` on a running node shows the leader; name that with --data or --node",
-      reason: notLeaderReason)
+      .unavailable, "this node is part of a cluster, whose log only running nodes can change",
+      hint: "start the node, or name a running one with --data or --node",
+      reason: noLeaderReason)
   }
 }
 

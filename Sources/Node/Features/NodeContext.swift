@@ -1,6 +1,8 @@
+import ClusterCalls
 import CommandLine
 package import Disk
 package import Observability
+import Projections
 package import Runtime
 
 /// The parts that all features of a process share. A node, a volume server, a worker, a mount and a command each have one.
@@ -9,6 +11,8 @@ package struct NodeContext: Sendable {
   package let metrics = MetricRegistry()
   package let health = Health()
   package let loops: EventLoopGroup
+  /// The way to the other nodes of a cluster.
+  let calls: CallRouter
   let clock: NodeClock
   package var time: some TimeSource { clock }
   /// The data directory; the working directory for a process that has none.
@@ -25,6 +29,7 @@ package struct NodeContext: Sendable {
     var loops = loops
     loops.time = clock
     self.loops = try EventLoopGroup(loops)
+    calls = CallRouter(on: self.loops, metrics: metrics, patience: Failover.waitMaximum)
     self.data = data
     _ = ProcessMetrics(registry: metrics)
     metrics.gauge(

@@ -1,3 +1,4 @@
+import ClusterCalls
 import Core
 import KafkaGateway
 import LibP2P
@@ -7,17 +8,9 @@ import Runtime
 
 /// The Kafka ports of a cluster's nodes. Each node has the address of its port in its own configuration, which may change at a
 /// restart, so they exchange them regularly.
-///
-/// A stream of their protocols carries one request and one response, each of which ends with its direction.
 final class KafkaPeers: Sendable {
-  /// Both sides send their address as `host:port`, or nothing while their port is closed.
-  private static let addressProtocol = "/varve/kafka-address/1"
-  /// See `KafkaBroker.respond(toFollower:)`.
-  private static let leaderProtocol = "/varve/kafka-leader/1"
   private static let exchangeInterval = Duration.seconds(1)
   private static let exchangeTimeout = Duration.seconds(5)
-  /// Clients give up after 30 s. It takes several syncs to create a partition.
-  private static let leaderTimeout = Duration.seconds(20)
   /// A node stays a broker for this long after its connection has ended. librdkafka hangs for good if its transaction coordinator
   /// vanishes from the metadata while it uses it.
   private static let absenceMaximum = Duration.seconds(15)
@@ -29,18 +22,29 @@ final class KafkaPeers: Sendable {
     var lastConnected: [PeerID: MonotonicInstant] = [:]
   }
 
+  /// Both sides send their address as `host:port`, or nothing while their port is closed.
+  private let addresses: PeerMethod<String, String>
+  /// See `KafkaBroker.respond(toFollower:)`.
+  private let changes: PeerMethod<ByteBuffer, ByteBuffer>
   private let state = LockedValue(State())
   private let logger: Logger
   private let time: any TimeSource
   private let started: MonotonicInstant
 
-  /// The relay starts first, and must know all protocols by then.
+  /// The relay starts first, and must know all methods by then.
   init(_ context: NodeContext) {
     logger = context.logger(KafkaFeature.loggingModule)
     time = context.time
     started = context.time.monotonic
-    context.provide(PeerProtocol(name: Self.addressProtocol) { try await self.serveAddress($0) })
-    context.provide(PeerProtocol(name: Self.leaderProtocol) { try await self.serveFollower($0) })
+    addresses = PeerMethod("kafka-address", context.calls)
+    changes = PeerMethod("kafka-change", context.calls)
+    addresses.serve { address, source in
+      if let peer = source.peer { try self.note(address, asAddressOf: peer) }
+      return self.ownAddress
+    }
+    changes.serve { request, _ in
+      try await self.state.withLock { $0.running?.broker }?.respond(toFollower: request)
+    }
   }
 
   /// The cluster as a broker sees it.
@@ -74,7 +78,7 @@ final class KafkaPeers: Sendable {
       await withDiscardingTaskGroup { group in
         for node in status.leadership.roster.nodes where !node.isWitness && status.connected.contains(node.id)
         {
-          group.addTask { await self.exchangeAddresses(with: node.id, relay) }
+          group.addTask { await self.exchangeAddresses(with: node.id) }
         }
       }
     }
@@ -90,15 +94,11 @@ final class KafkaPeers: Sendable {
 
   // MARK: Addresses
 
-  private func exchangeAddresses(with peer: PeerID, _ relay: Relay) async {
+  private func exchangeAddresses(with peer: PeerID) async {
     do {
-      let response = try await relay.withStream(to: peer, protocol: Self.addressProtocol) { stream in
-        let deadline = stream.loop.deadline(in: Self.exchangeTimeout)
-        try await stream.sendWhole(self.ownAddress, until: deadline)
-        return try await stream.receiveWhole(until: deadline)
-      }
+      let response = try await addresses.call(ownAddress, on: peer, within: Self.exchangeTimeout)
       try note(response, asAddressOf: peer)
-    } catch PeerError.unsupportedProtocol {
+    } catch let error as CallError where error.kind == .refused {
       // Its Kafka port is off.
       state.withLock { $0.addresses[peer] = nil }
     } catch {
@@ -106,21 +106,14 @@ final class KafkaPeers: Sendable {
     }
   }
 
-  private func serveAddress(_ stream: PeerStream) async throws {
-    let deadline = stream.loop.deadline(in: Self.exchangeTimeout)
-    try note(await stream.receiveWhole(until: deadline), asAddressOf: stream.peer)
-    try await stream.sendWhole(ownAddress, until: deadline)
+  private var ownAddress: String {
+    state.withLock { state in state.running.flatMap { state.addresses[$0.id] } }?.description ?? ""
   }
 
-  private var ownAddress: ByteBuffer {
-    ByteBuffer(
-      state.withLock { state in state.running.flatMap { state.addresses[$0.id] } }?.description ?? "")
-  }
-
-  private func note(_ bytes: ByteBuffer, asAddressOf node: PeerID) throws {
+  private func note(_ text: String, asAddressOf node: PeerID) throws {
     // The node is starting or stopping.
-    if bytes.isEmpty { return }
-    let address = try HostPort(parsing: String(validating: bytes) ?? "")
+    if text.isEmpty { return }
+    let address = try HostPort(parsing: text)
     let isNewDuplicate = state.withLock { state in
       exchange(&state.addresses[node], with: address) != address
         && state.addresses.values.count { $0 == address } > 1
@@ -131,16 +124,7 @@ final class KafkaPeers: Sendable {
       ["address": .describing(address), "setting": .string("kafka.advertise")])
   }
 
-  // MARK: Requests for the leader
-
-  private func serveFollower(_ stream: PeerStream) async throws {
-    guard let broker = state.withLock({ $0.running?.broker }) else {
-      throw ReplicationError("the Kafka port is closed")
-    }
-    let deadline = stream.loop.deadline(in: Self.leaderTimeout)
-    let request = try await stream.receiveWhole(until: deadline)
-    try await stream.sendWhole(broker.respond(toFollower: request), until: deadline)
-  }
+  // MARK: The broker's view
 
   private struct View: KafkaCluster {
     let peers: KafkaPeers
@@ -176,14 +160,8 @@ final class KafkaPeers: Sendable {
     }
 
     func sendToLeader(_ request: ByteBuffer) async throws -> ByteBuffer {
-      guard let leader = replicator.status.activeLeader else {
-        throw ReplicationError("the cluster has no leader")
-      }
-      return try await relay.withStream(to: leader, protocol: KafkaPeers.leaderProtocol) { stream in
-        let deadline = stream.loop.deadline(in: KafkaPeers.leaderTimeout)
-        try await stream.sendWhole(request, until: deadline)
-        return try await stream.receiveWhole(until: deadline)
-      }
+      // Kafka's clients repeat their requests themselves.
+      try await peers.changes.callLeader(request, isRepeatable: false, waits: false).response
     }
   }
 }
@@ -192,21 +170,5 @@ extension PeerID {
   /// The node's number for Kafka clients. It depends on nothing but the node's key, so no other node's coming or going changes it.
   fileprivate var brokerID: Int32 {
     Int32(ByteBuffer(description).withReadableBytes { CRC32C.checksum(of: $0) } >> 1)
-  }
-}
-
-extension PeerStream {
-  fileprivate func sendWhole(_ bytes: ByteBuffer, until deadline: MonotonicInstant) async throws {
-    if !bytes.isEmpty { try await send(bytes, until: deadline) }
-    finishWriting()
-  }
-
-  fileprivate func receiveWhole(until deadline: MonotonicInstant) async throws -> ByteBuffer {
-    while try await receive(until: deadline) > 0 {
-      if input.count > Self.messageBytesMaximum {
-        throw PeerError.messageTooLarge(bytesMaximum: Self.messageBytesMaximum)
-      }
-    }
-    return input
   }
 }

@@ -1,3 +1,4 @@
+import ClusterCalls
 import CommandLine
 import GRPC
 import HTTPServer
@@ -19,11 +20,11 @@ struct GRPCFeature: NodeFeature {
 
   private let http: HTTPServer.Configuration
   /// Nil outside a cluster.
-  private let calls: Forwarding<ForwardedCall, ForwardedCall.Outcome>?
+  private let calls: PeerMethod<ForwardedCall, ForwardedCall.Outcome>?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     http = try context.server(of: .grpc, in: configuration, relayedAs: Self.listener)
-    calls = configuration.isInCluster ? Forwarding("/varve/log-call/1", context) : nil
+    calls = configuration.isInCluster ? PeerMethod("log-call", context.calls) : nil
     try configuration.requireClients(
       of: "grpc", anonymous: configuration.access.anonymous, key: "access.anonymous")
   }
@@ -37,7 +38,7 @@ struct GRPCFeature: NodeFeature {
     logService.leader = calls.map { Leader(calls: $0, log: log, principals: principals, time: scope.time) }
     let health = GRPCHealth(.serving)
     let service = LogRPCService(logService) { log }.service
-    try await calls?.start(scope) { call, loop in await call.perform(by: service, on: loop) }
+    try await calls?.start(scope) { call, source in await call.perform(by: service, on: source.loop) }
     var services = [service, health.service]
     services += try GRPCReflection(of: services, payloads: EventCatalogue.base64).services
     var router = GRPCRouter.Configuration(name: "grpc")
@@ -55,7 +56,7 @@ struct GRPCFeature: NodeFeature {
 }
 
 private struct Leader: LogLeader {
-  let calls: Forwarding<ForwardedCall, ForwardedCall.Outcome>
+  let calls: PeerMethod<ForwardedCall, ForwardedCall.Outcome>
   let log: EventLog
   let principals: Principals
   let time: any TimeSource
@@ -72,8 +73,8 @@ private struct Leader: LogLeader {
   }
 
   func send(_ call: ForwardedCall, isRepeatable: Bool) async throws(GRPCStatus) -> ForwardedCall.Outcome {
-    do throws(ForwardingError) {
-      return try await calls.send(call, isRepeatable: isRepeatable).response
+    do throws(CallError) {
+      return try await calls.callLeader(call, isRepeatable: isRepeatable).response
     } catch {
       throw GRPCStatus(
         .unavailable,

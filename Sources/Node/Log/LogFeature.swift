@@ -37,7 +37,7 @@ package struct LogFeature: NodeFeature {
       guard scope.isServing else {
         throw CommandFailure(
           .unavailable, "the log belongs to a cluster, so only a running node can change it",
-          hint: "start the node, or run the command on the leader")
+          hint: "start the node, or run the command on another one")
       }
       try await scope.loops.pool.perform { try cluster.prepareLog(logger: logger) }
       configuration.isReplicated = true

@@ -1,3 +1,4 @@
+import ClusterCalls
 import Core
 import Damage
 import Disk
@@ -12,7 +13,6 @@ import Runtime
 /// It stores the list, enters the findings of the log, and has the log examine them again after a start. In a cluster, the leader sends
 /// the entries of the file system to the other nodes, so that its successor has them.
 final class DamageKeeper: Sendable {
-  private static let protocolName = "/varve/damage/1"
   private static let interval = Duration.seconds(1)
 
   let store: DamageStore
@@ -39,8 +39,9 @@ final class DamageKeeper: Sendable {
       await self.store.save()
     }
     guard features.isInCluster else { return }
-    scope.context.provide(PeerProtocol(name: Self.protocolName) { try await self.receive(on: $0) })
-    scope.spawn { await self.keepSending() }
+    let copies = PeerMethod<ByteBuffer, ByteBuffer>("damage", scope.context.calls)
+    copies.serve { self.receive($0, from: $1.peer) }
+    scope.spawn { await self.keepSending(copies) }
   }
 
   // MARK: The log
@@ -70,7 +71,7 @@ final class DamageKeeper: Sendable {
 
   // MARK: Other nodes
 
-  private func keepSending() async {
+  private func keepSending(_ copies: PeerMethod<ByteBuffer, ByteBuffer>) async {
     // The list that each connected node has confirmed, by its name.
     var confirmed: [String: DamageList] = [:]
     await PeriodicJob("damage-copies", every: Self.interval, time: time).run {
@@ -79,16 +80,12 @@ final class DamageKeeper: Sendable {
       let list = store.list.ofFiles
       confirmed = confirmed.filter { others.contains($0.key) }
       if others.allSatisfy({ confirmed[$0] == list }) { return }
-      let bytes = list.encoded()
-      let responses = await features.requestFromOthers(Self.protocolName, logger: logger) { stream in
-        let deadline = stream.loop.deadline(in: Self.interval)
-        try await stream.send(try ForwardedMessage.encode(Copy(bytes)), until: deadline)
-        stream.finishWriting()
-        return try ForwardedMessage.decode(Copy.self, from: try await stream.receiveToEnd(until: deadline))
-          .list
-      }
-      for (name, former) in responses {
-        if confirmed.updateValue(list, forKey: name) == nil { suspectStripes(of: former) }
+      for (name, (former, _)) in await copies.callOthers(
+        list.encoded(), within: Self.interval, logger: logger)
+      {
+        if confirmed.updateValue(list, forKey: name) == nil {
+          suspectStripes(of: DamageList.parse(former).list)
+        }
       }
     }
   }
@@ -104,24 +101,11 @@ final class DamageKeeper: Sendable {
   }
 
   /// Takes the leader's entries, and responds with those that they replace.
-  private func receive(on stream: PeerStream) async throws {
-    let deadline = stream.loop.deadline(in: Self.interval)
-    var list = try ForwardedMessage.decode(Copy.self, from: try await stream.receiveToEnd(until: deadline))
-      .list
-    guard features.clusterStatus?.leadership.leader.node == stream.peer else {
-      throw ReplicationError("\(stream.peer) is not the leader")
-    }
+  private func receive(_ entries: ByteBuffer, from peer: PeerID?) -> ByteBuffer? {
+    guard features.clusterStatus?.leadership.leader.node == peer else { return nil }
+    var list = DamageList.parse(entries).list
     store.change { swap(&$0.ofFiles, &list) }
-    try await stream.send(try ForwardedMessage.encode(Copy(list.encoded())), until: deadline)
-  }
-
-  /// A list in a message. Without this envelope, a stream that ends early would pass for an empty list.
-  private struct Copy: Codable {
-    let lines: String
-
-    init(_ bytes: ByteBuffer) { lines = String(decoding: [UInt8](bytes), as: UTF8.self) }
-
-    var list: DamageList { DamageList.parse(ByteBuffer(lines)).list }
+    return list.encoded()
   }
 }
 

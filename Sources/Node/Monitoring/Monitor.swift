@@ -1,7 +1,8 @@
+import AdminGateway
+import ClusterCalls
 import Core
 import Disk
 import KafkaGateway
-import LibP2P
 import Log
 import LogReplication
 import Observability
@@ -42,7 +43,6 @@ final class Monitor: Sendable {
     var levelsReset: (task: Task<Void, Never>, time: Timestamp)?
   }
 
-  private static let protocolName = "/varve/monitor/1"
   private static let unsavedMaximum = 60
   private static let shortageReminder = Duration.seconds(3600)
 
@@ -53,6 +53,7 @@ final class Monitor: Sendable {
   private let node: OperatedNode
   private let features: Features
   private let logger: Logger
+  private let reports: PeerMethod<Nothing, Report>
   private let state = LockedValue(State())
 
   private var context: NodeContext { features.context }
@@ -61,7 +62,7 @@ final class Monitor: Sendable {
   static func start(for node: OperatedNode, _ scope: FeatureScope) throws {
     let monitor = try Monitor(node, scope)
     scope.context.provide(monitor)
-    scope.context.provide(PeerProtocol(name: protocolName) { try await monitor.respond(on: $0) })
+    monitor.reports.serve { _, _ in try await monitor.ownReport() }
     scope.metrics.gauge("varve_data_free_bytes", help: "Free space of the data directory's file system.") {
       monitor.state.withLock { $0.freeBytes }
     }
@@ -93,6 +94,7 @@ final class Monitor: Sendable {
   }
 
   private init(_ node: OperatedNode, _ scope: FeatureScope) throws {
+    reports = PeerMethod("monitor", scope.context.calls)
     (self.node, features, logger) = (node, scope.features, scope.logger)
     webhook = try Webhook(for: node, scope)
     traffic = TrafficMeter(scope)
@@ -283,18 +285,14 @@ final class Monitor: Sendable {
 
   // MARK: Other nodes
 
-  private func respond(on stream: PeerStream) async throws {
+  private func ownReport() async throws -> Report {
     let findings = try await NodeOverview(node).attention.filter { !$0.concernsCluster }
-    try await stream.send(
-      try ForwardedMessage.encode(Report(findings: findings, files: try await totals().files)))
+    return Report(findings: findings, files: try await totals().files)
   }
 
   /// Returns the reports of the connected data nodes by their names. A node that does not respond in time is left out.
   func reportsOfOthers() async -> [String: Report] {
-    await features.requestFromOthers(Self.protocolName, logger: logger) {
-      try ForwardedMessage.decode(
-        Report.self, from: try await $0.receiveToEnd(until: $0.loop.deadline(in: .seconds(1))))
-    }
+    await reports.callOthers(Nothing(), within: .seconds(1), logger: logger).mapValues(\.response)
   }
 
   // MARK: Log levels

@@ -1,10 +1,8 @@
+import AdminGateway
 import Chunks
+import ClusterCalls
 import Core
-import LibP2P
-import LogReplication
 import Observability
-import Projections
-import Protobuf
 import Runtime
 
 /// The distance of a node, and the load of its disks.
@@ -25,7 +23,7 @@ struct DiskCounter: Sendable {
   let read: @Sendable () -> [String: DiskTransfers]
 }
 
-/// Measures the `NodeTraffic` of all data nodes. A node echoes a few empty frames, and then sends the rates of its disks.
+/// Measures the `NodeTraffic` of all data nodes.
 final class TrafficMeter: Sendable {
   private struct Sample {
     let counts: [String: DiskTransfers]
@@ -33,19 +31,19 @@ final class TrafficMeter: Sendable {
     var rates: [String: NodeTraffic.Disk] = [:]
   }
 
-  private static let protocolName = "/varve/traffic/1"
-  /// The fastest one counts, since any may wait behind other streams.
-  private static let echoes = 3
+  /// The fastest round counts, since any may wait behind other calls.
+  private static let rounds = 3
   private static let timeout = Duration.seconds(1)
 
   private let features: Features
   private let logger: Logger
+  private let method: PeerMethod<Nothing, [String: NodeTraffic.Disk]>
   private let latest = LockedValue<Sample?>(nil)
 
   init(_ scope: FeatureScope) {
     (features, logger) = (scope.features, scope.logger)
-    scope.context.provide(
-      PeerProtocol(name: Self.protocolName) { [weak self] in try await self?.respond(on: $0) })
+    method = PeerMethod("traffic", scope.context.calls)
+    method.serve { [weak self] _, _ in self?.rates }
   }
 
   private var rates: [String: NodeTraffic.Disk] { latest.withLock { $0?.rates ?? [:] } }
@@ -72,58 +70,16 @@ final class TrafficMeter: Sendable {
   /// A node that does not respond in time is left out.
   func measure() async -> [NodeTraffic] {
     let own = NodeTraffic(node: features.nodeName, roundTripMicroseconds: nil, disks: rates)
-    let others = await features.requestFromOthers(Self.protocolName, logger: logger) { stream in
-      let (time, deadline) = (stream.loop.time, stream.loop.deadline(in: Self.timeout))
-      var fastest = Self.timeout
-      for _ in 0..<Self.echoes {
-        let start = time.monotonic
-        try await stream.send(Google_Protobuf_BytesValue(), until: deadline)
-        _ = try await stream.receive(Google_Protobuf_BytesValue.self, until: deadline)
-        fastest = min(fastest, time.monotonic.since(start))
+    var others: [String: NodeTraffic] = [:]
+    let deadline = features.context.time.monotonic.advanced(by: Self.timeout)
+    for _ in 0..<Self.rounds where features.context.time.monotonic < deadline {
+      for (name, (disks, roundTrip)) in await method.callOthers(
+        Nothing(), within: Self.timeout, logger: logger)
+      {
+        let fastest = min(Int(roundTrip / .microseconds(1)), others[name]?.roundTripMicroseconds ?? .max)
+        others[name] = NodeTraffic(node: name, roundTripMicroseconds: fastest, disks: disks)
       }
-      let disks = try ForwardedMessage.decode(
-        [String: NodeTraffic.Disk].self, from: try await stream.receiveToEnd(until: deadline))
-      return (microseconds: Int(fastest / .microseconds(1)), disks: disks)
     }
-    return [own]
-      + others.map { NodeTraffic(node: $0, roundTripMicroseconds: $1.microseconds, disks: $1.disks) }
-  }
-
-  private func respond(on stream: PeerStream) async throws {
-    let deadline = stream.loop.deadline(in: Self.timeout)
-    for _ in 0..<Self.echoes {
-      guard let frame = try await stream.receive(Google_Protobuf_BytesValue.self, until: deadline) else {
-        return
-      }
-      try await stream.send(frame, until: deadline)
-    }
-    try await stream.send(try ForwardedMessage.encode(rates), until: deadline)
-  }
-}
-
-extension Features {
-  /// Runs `body` with a stream to each connected data node, and returns the results by their names. A node that fails is left out.
-  func requestFromOthers<Output: Sendable>(
-    _ protocolName: String, logger: Logger, _ body: @escaping @Sendable (PeerStream) async throws -> Output
-  ) async -> [String: Output] {
-    guard let relay = started(RelayFeature.self) ?? nil else { return [:] }
-    let status = relay.replicator.status
-    return await withTaskGroup(of: (String, Output?).self) { group in
-      for other in status.leadership.roster.dataNodes where status.connected.contains(other.id) {
-        group.addTask {
-          do {
-            let result = try await relay.withStream(
-              to: other.id, protocol: protocolName, within: .seconds(1), body)
-            return (other.name, result)
-          } catch {
-            logger.debug("requesting a report failed", ["node": .string(other.name), "cause": .error(error)])
-            return (other.name, nil)
-          }
-        }
-      }
-      var results: [String: Output] = [:]
-      for await (name, result) in group { results[name] = result }
-      return results
-    }
+    return [own] + others.values
   }
 }

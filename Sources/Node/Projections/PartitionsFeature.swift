@@ -1,3 +1,4 @@
+import ClusterCalls
 import Core
 import Log
 import LogReplication
@@ -19,13 +20,13 @@ struct PartitionsFeature: NodeFeature {
 
   private let projections: ProjectionsFeature
   private let partitions: Int
-  private let appends: Forwarding<ForwardedAppend, ForwardedAppend.Outcome>
+  private let appends: PeerMethod<ForwardedAppend, ForwardedAppend.Outcome>
   private let replicator = LockedValue<(any Replicator)?>(nil)
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     projections = try ProjectionsFeature(configuration, context)
     partitions = configuration.sync.partitions
-    appends = Forwarding("/varve/append/1", context)
+    appends = PeerMethod("append", context.calls)
     context.metrics.gauge(
       "varve_sync_led_partitions", help: "Partitions of the sync server that are assigned to the node."
     ) {
@@ -53,9 +54,9 @@ struct PartitionsFeature: NodeFeature {
     async throws(LogError) -> LogOffset
   {
     let request = try ForwardedAppend(events, to: partition, at: first)
-    let sent: (response: ForwardedAppend.Outcome, isRepetition: Bool)
+    let sent: PeerMethod<ForwardedAppend, ForwardedAppend.Outcome>.Outcome
     // The offset keeps a repetition from appending the events twice.
-    do { sent = try await appends.send(request, isRepeatable: true) } catch {
+    do { sent = try await appends.callLeader(request, isRepeatable: true) } catch {
       throw error.isCertain ? .notLeader : .remote(error.reason)
     }
     switch sent.response {

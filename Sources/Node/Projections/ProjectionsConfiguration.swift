@@ -32,6 +32,12 @@ package struct ProjectionsConfiguration: ConfigurationSection {
 
   package init() {}
 
+  package func hasSameTables(as other: Self) -> Bool {
+    (store, postgres.schema, postgres.connection?.reveal()) == (
+      other.store, other.postgres.schema, other.postgres.connection?.reveal()
+    )
+  }
+
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.list(
       "descriptors", \.descriptors, of: .path, count: 0...64,

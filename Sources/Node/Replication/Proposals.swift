@@ -1,4 +1,5 @@
 import CBOR
+import ClusterCalls
 package import Core
 import LibP2P
 import Log
@@ -12,11 +13,11 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
   private typealias Failure = CommandError<Decider.DomainError>
   private typealias Accepted = AcceptedCommand<Decider.Reply>
 
-  private let forwarding: Forwarding<Proposal<Decider.Command>, Outcome>
+  private let forwarding: PeerMethod<Proposal<Decider.Command>, Outcome>
 
   /// Call it in the `init` of the feature that opens the domain.
   init(of domain: String, _ context: NodeContext) {
-    forwarding = Forwarding("/varve/propose/\(domain)/1", context)
+    forwarding = PeerMethod("propose/\(domain)", context.calls)
   }
 
   /// Lets clients use the domain on this node, whether or not it leads.
@@ -70,9 +71,9 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
     func unavailable(_ reason: String, isCertain: Bool) -> Result<Accepted, Failure> {
       .failure(.unavailable(.log(.remote(reason)), isCertain: isCertain))
     }
-    let sent: (response: Outcome, isRepetition: Bool)
-    do throws(ForwardingError) {
-      sent = try await forwarding.send(proposal, isRepeatable: proposal.id != nil, preferring: follower)
+    let sent: PeerMethod<Proposal<Decider.Command>, Outcome>.Outcome
+    do throws(CallError) {
+      sent = try await forwarding.callLeader(proposal, isRepeatable: proposal.id != nil, preferring: follower)
     } catch {
       return unavailable(error.reason, isCertain: error.isCertain)
     }

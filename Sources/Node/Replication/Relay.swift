@@ -1,3 +1,4 @@
+import ClusterCalls
 import Core
 import HTTPServer
 import LibP2P
@@ -33,7 +34,19 @@ struct RelayedPort: Sendable {
   let server: HTTPServer.Configuration
 }
 
-/// A protocol between the data nodes of a cluster, which the relay serves. A feature provides it when it is created.
+extension PeerMethod {
+  /// Serves the method for as long as a feature runs, from the moment at which the node leads.
+  ///
+  /// - Parameter onFollowers: true if this node executes the requests that it gets even while it does not lead.
+  func start(_ scope: FeatureScope, onFollowers: Bool = false, handler: @escaping Handler) async throws {
+    _ = try await scope.need(RelayFeature.self)
+    if onFollowers { serve(handler) }
+    scope.onStop { await self.close(by: $0) }
+    try await scope.whenLeading { self.serve(asLeader: true, handler) }
+  }
+}
+
+/// A protocol between the data nodes that needs streams of its own, such as that of chunks. A feature provides it when it is created.
 struct PeerProtocol: Sendable {
   let name: String
   let handler: PeerHost.Handler
@@ -64,6 +77,7 @@ final class Relay: Sendable {
 
   let replicator: any Replicator
   private let address: SocketAddress
+  private let calls: CallRouter
   private let loops: EventLoopGroup
   private let logger: Logger
   private let state = LockedValue(State())
@@ -72,6 +86,7 @@ final class Relay: Sendable {
 
   fileprivate init(_ replication: Replication, _ scope: FeatureScope) throws {
     (replicator, loops, logger) = (replication.replicator, scope.loops, scope.logger)
+    calls = scope.context.calls
     address = .ip(replication.listenAddress, port: replication.node.relayAddress.port)
     relayed = scope.metrics.gauge(
       "varve_relay_connections", help: "Connections that the node relays to the leader.")
@@ -81,11 +96,13 @@ final class Relay: Sendable {
     options.streamsMaximum = Self.connectionsMaximum
     options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
     var handlers: [String: PeerHost.Handler] = [
-      Self.protocolName: { [weak self] in try await self?.accept($0) }
+      Self.protocolName: { [weak self] in try await self?.accept($0) },
+      CallRouter.protocolName: { [calls] in try await calls.accept($0) },
     ]
     for other in scope.context.provided(PeerProtocol.self) { handlers[other.name] = other.handler }
     let host = try PeerHost(key: replication.key, on: loops, options: options, handlers: handlers) { _ in }
     state.withLock { $0.host = host }
+    calls.start(with: host)
   }
 
   /// The reason why a follower cannot pass its clients on, although it copies the log.
@@ -128,6 +145,7 @@ final class Relay: Sendable {
   fileprivate func followRoster() async {
     var known: [KnownPeer] = []
     for await status in replicator.statuses {
+      calls.update(status)
       let peers = status.leadership.roster.dataNodes.filter { $0.id != replicator.id }.map {
         KnownPeer($0.id, addresses: [$0.relayAddress])
       }
@@ -139,6 +157,7 @@ final class Relay: Sendable {
   fileprivate func stop() async {
     let (host, ports) = state.withLock { ($0.host.take(), exchange(&$0.ports, with: [:])) }
     await withDiscardingTaskGroup { group in
+      group.addTask { await self.calls.stop() }
       for port in ports.values { group.addTask { await port.drain(within: .seconds(1)) } }
     }
     await host?.stop()

@@ -1,4 +1,5 @@
 import CBOR
+import ClusterCalls
 import Core
 import Disk
 import LibP2P
@@ -12,9 +13,8 @@ import SyncGateway
 ///
 /// Each step is a request to the leader's `BlobDirectory` that can be repeated, so an upload outlasts a failover.
 struct ClusterBlobStore: BlobStore {
-  typealias Requests = Forwarding<BlobDirectory.Request, FileOutcome<BlobDirectory.Response>>
+  typealias Requests = PeerMethod<BlobDirectory.Request, FileOutcome<BlobDirectory.Response>>
 
-  static let protocolName = "/varve/blobs/1"
   /// The content of one request, which is also the memory of one upload.
   private static let pieceBytes = 1 << 20
 
@@ -58,8 +58,8 @@ struct ClusterBlobStore: BlobStore {
 
   @discardableResult
   private func send(_ request: BlobDirectory.Request) async throws(BlobError) -> BlobDirectory.Response {
-    do { return try await requests.send(request, isRepeatable: true).response.get() } catch {
-      throw .cluster((error as? ForwardingError)?.reason ?? "\(error)")
+    do { return try await requests.callLeader(request, isRepeatable: true).response.get() } catch {
+      throw .cluster("\(error)")
     }
   }
 

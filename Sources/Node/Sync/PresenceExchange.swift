@@ -1,3 +1,4 @@
+import ClusterCalls
 import Core
 import LibP2P
 import LogReplication
@@ -54,7 +55,7 @@ final class PresenceExchange: Sendable {
 
   func send(_ message: HubMessage) {
     do {
-      let encoded = try ForwardedMessage.encode(message)
+      let encoded = try CallBody.encode(message)
       for queue in state.withLock({ Array($0.queues.values) }) { queue.yield(encoded) }
     } catch {
       logger.error("encoding presence failed", ["cause": .error(error)])
@@ -97,7 +98,7 @@ final class PresenceExchange: Sendable {
 
   private func receive(_ stream: PeerStream) async throws {
     while let frame = try await stream.receive(Frame.self, bytesMaximum: Self.messageBytesMaximum) {
-      let message = try ForwardedMessage.decode(HubMessage.self, from: frame.value)
+      let message = try CallBody.decode(HubMessage.self, from: frame.value)
       state.withLock { $0.hub }?.deliver(message, on: stream.loop)
     }
   }

@@ -1,3 +1,4 @@
+import ClusterCalls
 import CommandLine
 import Crypto
 import Disk
@@ -45,7 +46,7 @@ struct SyncFeature: NodeFeature {
     http = try context.server(
       of: .sync, in: node, name: "sync", reportsHealth: true, relayedAs: Self.listener)
     blobStore = node.blobStore
-    blobRequests = node.isInCluster ? Forwarding(ClusterBlobStore.protocolName, context) : nil
+    blobRequests = node.isInCluster ? PeerMethod("blobs", context.calls) : nil
     hasNeighbors = Features.all.contains {
       $0.listener != nil && ![Self.name, AdminFeature.name].contains($0.name) && $0.isEnabled(in: node)
     }

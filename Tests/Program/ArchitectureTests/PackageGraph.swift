@@ -3,7 +3,8 @@ import TestKit
 
 /// The layers of the source tree, from the lowest.
 enum Layer {
-  case system, platform, log, dataPlane, projections, services, gateways, node, commands, executables, tests
+  case system, platform, log, cluster, dataPlane, projections, services, gateways, node, commands,
+    executables, tests
 }
 
 /// One target of the manifest.
@@ -22,6 +23,7 @@ struct PackageTarget {
     return switch parts.dropFirst().first {
     case "Platform": .platform
     case "Log": .log
+    case "Cluster": .cluster
     case "DataPlane": .dataPlane
     case "Projections": .projections
     case "Services": .services
@@ -132,6 +134,7 @@ enum ImportRules {
       }
       return from > to ? nil : "within Platform, imports go to lower levels (\(from) to \(to))"
     case .log: return objection(to: source, importing: destination, from: [.platform, .log])
+    case .cluster: return objection(to: source, importing: destination, from: [.platform, .log, .cluster])
     case .dataPlane: return objection(to: source, importing: destination, from: [.platform, .dataPlane])
     case .projections:
       return objection(to: source, importing: destination, from: [.platform, .log, .projections])

@@ -73,8 +73,8 @@ def under_one_leader(cluster, check):
                 raise
 
 
-def forwarded(node, protocol):
-    return node.metrics()[f'varve_forwarded_requests_total{{protocol="/varve/{protocol}/1"}}']
+def forwarded(node, method):
+    return node.metrics()[f'varve_peer_calls_total{{method="{method}"}}']
 
 
 @contextlib.contextmanager
@@ -292,12 +292,12 @@ def test_requests_that_the_death_of_the_leader_interrupts_are_reported_truthfull
         return "appended"
 
     # The leader has both requests, and cannot commit them without the paused node.
-    before = [forwarded(one, protocol) for protocol in (CALLS, PUSHES)]
+    before = [forwarded(one, method) for method in (CALLS, PUSHES)]
     with ThreadPoolExecutor() as pool, paused(other):
         appended, pushed = pool.submit(outcome, value), pool.submit(asyncio.run, send_push())
 
         def are_sent():
-            sent = [forwarded(one, protocol) for protocol in (CALLS, PUSHES)]
+            sent = [forwarded(one, method) for method in (CALLS, PUSHES)]
             return (sent[0] > before[0] or appended.done()) and (sent[1] > before[1] or pushed.done())
 
         wait("the requests to be sent", are_sent)

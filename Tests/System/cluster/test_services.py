@@ -143,7 +143,6 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
                 assert "/before" in policies(node)
                 wait("the principal", lambda node=node: status_with(token, node) == 200, ignoring=OSError)
             former, followers = cluster.leader(), cluster.followers()
-            assert "not the leader" in followers[0].run("replay", "--projection=cluster", code=69).stderr
 
             # The leader is stopped in a transaction, which then gets the lock on its position.
             blocker = ["BEGIN", "LOCK varve_cluster_1.varve_positions IN EXCLUSIVE MODE", f"SELECT pg_sleep({PATIENCE})"]

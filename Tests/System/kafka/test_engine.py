@@ -102,7 +102,7 @@ def test_the_whole_log_moves_to_kafka_and_back_with_its_offsets(folder, kafka):
     assert "has this log already" in command(node, "log", "migrate", "to-kafka")
     assert [message.value() for message in in_kafka(kafka, "lake.orders")] == [b"one", b"two"]
     assert "set event_log.engine to kafka" in command(node, "serve", code=CONFIGURATION_ERROR)
-    assert "only the running leader" in command(node, "cluster", "policy", "set", "/lost", code=69)
+    assert "only running nodes" in command(node, "cluster", "policy", "set", "/lost", code=69)
 
     shutil.rmtree(node.data / "log")
     start(node).run("log", "append", "orders", "three")

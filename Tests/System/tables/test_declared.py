@@ -473,4 +473,3 @@ def test_a_failover_loses_and_repeats_nothing(request, store, folder, seed, long
         for ledger, expected in [(single, single.rows()), (several, several.rows())]:
             for ledger.node in cluster.followers():
                 wait("equal tables", lambda ledger=ledger, expected=expected: ledger.rows() == expected)
-        assert "not the leader" in several.apply(code=69)

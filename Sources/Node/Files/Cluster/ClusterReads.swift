@@ -1,5 +1,6 @@
 import CBOR
 import Chunks
+import ClusterCalls
 import Core
 import Disk
 import FileInterface
@@ -13,7 +14,7 @@ import Runtime
 /// Reads content on any node of a cluster. The leader checks each read and names its chunks, which then come straight from their
 /// holders. Only what is unflushed or damaged comes from the leader itself.
 struct ClusterReads: Sendable {
-  typealias Requests = Forwarding<Request, FileOutcome<[Part]>>
+  typealias Requests = PeerMethod<Request, FileOutcome<[Part]>>
 
   enum Source: Codable, Sendable {
     /// A file that a client of the API has open.
@@ -70,7 +71,7 @@ struct ClusterReads: Sendable {
   }
 
   private func locate(_ request: Request) async throws -> [ReadPart] {
-    try await requests.send(request, isRepeatable: true).response.get().map { try $0.decoded() }
+    try await requests.callLeader(request, isRepeatable: true).response.get().map { try $0.decoded() }
   }
 
   private static func execute(_ request: Request, in files: FilesFeature.Running, _ context: NodeContext)

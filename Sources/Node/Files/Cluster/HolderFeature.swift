@@ -1,5 +1,6 @@
 import Chunks
 import Cluster
+import ClusterCalls
 import Core
 import Disk
 import FileService
@@ -28,7 +29,7 @@ struct HolderFeature: Feature {
 
   init(_ node: NodeConfiguration, _ context: NodeContext) {
     (configuration, hasAPI) = (node.effectiveFiles, FilesAPIFeature.isEnabled(in: node))
-    forwarding = Forwarding("/varve/locate/1", context)
+    forwarding = PeerMethod("locate", context.calls)
     // Until the start, a stream ends without a response.
     context.provide(
       PeerProtocol(name: ChunkProtocol.name) { [network] in try await network.withLock({ $0 })?.accept($0) })
