@@ -367,7 +367,8 @@ let gateways: [Target] = [
   library(
     "FilesHTTP", in: "Gateways/Files", .size,
     [
-      "Core", "Crypto", "Disk", "FileInterface", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Namespace",
+      "Core", "Crypto", "Disk", "FileInterface", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Log",
+      "Namespace",
       "Observability", "Runtime", "XML",
     ]),
   library(

@@ -41,7 +41,9 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     // A client sends the position of its last change, whichever domain that was made in.
     let own = position?.partition.topic == domain.topic ? position : nil
     switch opened(in: call.node) {
-    case let service as DomainService<Decider>: return try await service.read(atLeast: own, query)
+    case let service as DomainService<Decider>:
+      if call.node.notLeader != nil { await service.catchUpWithOwnLog() }
+      return try await service.read(atLeast: own, query)
     case let replica as ReplicaService<Decider>: return try await replica.read(atLeast: own, query)
     default:
       return try await open(call.node) { model, warning in

@@ -3,13 +3,16 @@
 import contextlib
 import json
 import random
+import urllib.request
 
 import pytest
 
 from ..admin.api import PREFIX, operations, principals, send, token
-from ..harness import free_port, wait
+from ..harness import PATIENCE, free_port, wait
 from ..harness.postgres import Postgres
+from ..harness.web import WITHOUT_PROXIES
 from .files import FilesCluster
+from .test_files import credentials
 
 pytestmark = pytest.mark.any_engine
 
@@ -70,6 +73,19 @@ def test_a_command_finds_the_running_node_by_its_settings_too(cluster):
     for node in cluster.nodes:
         wait("the tables", lambda node=node: "results" in node.run("projections", "show", "poll", code=None).stdout)
         assert "poll.results" in node.run("replay", "--verify", "--projection=poll", *node.arguments()).stdout
+
+
+def test_a_request_passes_one_barrier(cluster):
+    def barriers(method, body=None):
+        request = urllib.request.Request(f"http://{leader.dav}/counted", body, credentials(leader), method=method)
+        before = leader.metrics()["varve_log_barriers_total"]
+        WITHOUT_PROXIES.open(request, timeout=PATIENCE).read()
+        return leader.metrics()["varve_log_barriers_total"] - before
+
+    leader = cluster.leader()
+    # The node's own jobs pass barriers too, so only a request in a quiet moment shows the count.
+    wait("a PUT with one barrier", lambda: print(n := barriers("PUT", b"content")) or n == 1, 15)
+    wait("a GET with one barrier", lambda: barriers("GET") == 1)
 
 
 def test_no_operation_fails_on_a_follower_unless_it_fails_on_the_leader_too(cluster):

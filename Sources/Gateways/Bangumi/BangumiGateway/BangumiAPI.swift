@@ -3,6 +3,7 @@ public import BangumiStore
 import Core
 public import HTTP
 public import HTTPServer
+import Log
 public import Observability
 public import Runtime
 
@@ -69,6 +70,6 @@ public struct BangumiAPI: HTTPHandler {
   }
 
   public func respond(to exchange: inout Exchange) async throws(HTTPError) {
-    try await router.respond(to: &exchange)
+    try await RequestBarrier.scope { () throws(HTTPError) in try await router.respond(to: &exchange) }
   }
 }

@@ -99,7 +99,12 @@ public final class FilesRPCService: Sendable {
     _ body: (Client) async throws(FileOperationError) -> Output
   ) async throws(GRPCStatus) -> Output {
     let client = try client(of: call, access)
-    let output = try await attempt(call) { () throws(FileOperationError) in try await body(client) }
+    let output = try await attempt(call) { () throws(FileOperationError) in
+      // Administration takes long, and moves and deletes chunks.
+      try await RequestBarrier.scope(isShared: access != .administration) { () throws(FileOperationError) in
+        try await body(client)
+      }
+    }
     if access == .changing { try addMark(to: call) }
     return output
   }

@@ -4,6 +4,7 @@ public import FileInterface
 public import FilesProtocol
 public import HTTP
 public import HTTPServer
+import Log
 import Namespace
 public import Observability
 public import Runtime
@@ -65,7 +66,8 @@ public final class FilesHTTPHandler: HTTPHandler {
     if exchange.request.fields.contains("tus-resumable") { fields.append("Tus-Resumable", Upload.version) }
     exchange.fields.append(fields)
     do {
-      if let response = try await route(&exchange) { try await exchange.respond(response) }
+      let response = try await RequestBarrier.scope { try await route(&exchange) }
+      if let response { try await exchange.respond(response) }
     } catch {
       // Operations of a cancelled request fail, which is not a fault of the server.
       if Task.isCancelled { throw .connectionLost(.cancelled) }

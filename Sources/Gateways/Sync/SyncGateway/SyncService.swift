@@ -1,5 +1,6 @@
 import Database
 public import Identity
+import Log
 public import Observability
 public import Projections
 public import Runtime
@@ -46,6 +47,12 @@ public struct SyncService: ClientCalls {
   public func respond(
     to call: ClientCall, from connection: SyncConnection, _ chunks: inout ChunkWriter
   ) async throws(RPCError) -> any SyncMessage {
+    try await RequestBarrier.scope { () throws(RPCError) in try await perform(call, connection, &chunks) }
+  }
+
+  private func perform(_ call: ClientCall, _ connection: SyncConnection, _ chunks: inout ChunkWriter)
+    async throws(RPCError) -> any SyncMessage
+  {
     switch call {
     case .subscribe(let call): try await subscribe(call, connection)
     case .push(let call): await push(call, connection)

@@ -50,7 +50,9 @@ public final class TablesHandler: HTTPHandler {
     exchange.fields.append("Cache-Control", "private, no-cache")
     exchange.fields.append("Vary", "Accept, Authorization, Origin")
     if !origins.isEmpty { allowOrigin(&exchange) }
-    do { try await dispatch(&exchange) } catch { try await report(error, &exchange) }
+    do { try await RequestBarrier.scope { try await dispatch(&exchange) } } catch {
+      try await report(error, &exchange)
+    }
   }
 
   private func dispatch(_ exchange: inout Exchange) async throws {
@@ -75,7 +77,11 @@ public final class TablesHandler: HTTPHandler {
     let source: RowsRequest.Source
     switch path.route {
     case .projections, .projection, .openAPI: return try await describe(path, to: client, &exchange)
-    case .changes: return try await follow(path.projection, query, client, &exchange)
+    case .changes:
+      // A stream must end when its client is revoked, or its node is cut off.
+      return try await RequestBarrier.scope(isShared: false) {
+        try await follow(path.projection, query, client, &exchange)
+      }
     case .table: source = .table(path.member)
     case .row: source = .row(table: path.member, key: path.key)
     case .query: source = .query(path.member)

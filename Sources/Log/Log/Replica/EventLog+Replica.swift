@@ -141,11 +141,16 @@ extension EventLog {
   /// Returns when this node's partitions have all records that were committed anywhere before the call.
   ///
   /// A leader that was replaced does not know that at once. So whatever is answered without an append, such as a query or a
-  /// refusal, passes the barrier first. Outside a cluster it costs nothing.
+  /// refusal, passes the barrier first. It costs nothing outside a cluster, or if the current request has passed one: see
+  /// `RequestBarrier`.
   public func passBarrier() async throws(LogError) {
     guard let replica = shared.replica else { return }
+    let isPassed = RequestBarrier.isPassed
+    if isPassed?.withLock({ $0 }) == true { return }
     guard let delegate = replica.delegate.withLock({ $0 }) else { throw .notLeader }
+    shared.metrics.barriers.increment()
     try await delegate.passBarrier()
+    isPassed?.withLock { $0 = true }
   }
 
   /// The interval at which `confirmSettings` has to be called.

@@ -16,12 +16,15 @@ struct EventLogMetrics: Sendable {
   let openFiles: Gauge
   let stalledSeconds: Gauge
   let scrubbedBytes: Counter
+  let barriers: Counter
   let scrubPasses: Counter
 
   init(_ registry: MetricRegistry) {
     scrubbedBytes = registry.counter(
       "varve_log_scrubbed_bytes_total", help: "Bytes of batches that were scrubbed.")
     scrubPasses = registry.counter("varve_log_scrub_passes_total", help: "Complete passes of the scrubber.")
+    barriers = registry.counter(
+      "varve_log_barriers_total", help: "Waits of readers for the commits of the cluster.")
     openFiles = registry.gauge(
       "varve_log_open_files", help: "Files that the log keeps open for writers and readers.")
     stalledSeconds = registry.gauge(

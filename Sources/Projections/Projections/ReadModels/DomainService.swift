@@ -95,6 +95,8 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     if tables.replicated != nil, let forwarder = state.withLock({ $0.forwarder }),
       let outcome = await forwarder(command, id)
     {
+      // The leader may have decided on events that this node does not have yet.
+      RequestBarrier.renew()
       let accepted = try outcome.get()
       // The command has succeeded even if the tables are late, and queries wait for them. Shared tables have its events already.
       if !tables.store.isShared { _ = await tables.reach(accepted.position) }
@@ -175,6 +177,15 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   ) async throws(QueryError) -> Output {
     try await tables.read(
       atLeast: position, timeout: timeout, isBrief: isBrief, acceptsOutdated: acceptsOutdated, body)
+  }
+
+  /// Gives a follower's tables a moment to take the events of its own log, so that an operator sees the change just made.
+  public func catchUpWithOwnLog() async {
+    for id in tables.partitions {
+      // The query that follows reports a partition that is missing.
+      guard let partition = try? tables.replicated?.partition(id) else { continue }
+      _ = await tables.notifier(id).wait(for: partition.extent().end.value, timeout: .seconds(1))
+    }
   }
 
   /// Makes sure that no other node of a cluster has acknowledged commands that the tables lack, for callers that answer from memory.

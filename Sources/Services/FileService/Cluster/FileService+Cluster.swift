@@ -42,7 +42,10 @@ extension FileService {
   /// It also precedes the report of a failure, since a leader that is cut off sees all others fail.
   func confirmLeadership() async throws(FileOperationError) {
     guard chunks.isInCluster else { return }
-    do { try await namespace.passBarrier() } catch { throw FileOperationError(.interrupted, "\(error)") }
+    // The request's own barrier may be older than the failure or the lock.
+    do { try await RequestBarrier.scope(isShared: false) { try await namespace.passBarrier() } } catch {
+      throw FileOperationError(.interrupted, "\(error)")
+    }
   }
 
   /// The name in the root directory that a cluster keeps for the blobs of its sync server.

@@ -1,0 +1,25 @@
+import Runtime
+
+/// Lets all reads of one request share one read barrier.
+///
+/// A request has to see what was acknowledged before it arrived, and the first barrier after its arrival covers all of that. Work
+/// outside such a scope passes a barrier each time.
+public enum RequestBarrier {
+  @TaskLocal static var isPassed: LockedValue<Bool>?
+
+  /// Runs the work for a request that has arrived.
+  ///
+  /// - Parameter isShared: false for a part of the work that has to pass a barrier each time.
+  public static func scope<Output, Failure: Error>(
+    isShared: Bool = true, _ body: () async throws(Failure) -> Output
+  ) async throws(Failure) -> Output {
+    // `withValue` rethrows untyped errors; a `Result` keeps the error's type.
+    let result: Result<Output, Failure> = await $isPassed.withValue(isShared ? LockedValue(false) : nil) {
+      do throws(Failure) { return .success(try await body()) } catch { return .failure(error) }
+    }
+    return try result.get()
+  }
+
+  /// Has the request pass another barrier at its next read, because it has learned of a later state.
+  public static func renew() { isPassed?.withLock { $0 = false } }
+}
