@@ -28,7 +28,7 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
     try await forwarding.start(scope, onFollowers: isSpread) { [features = scope.features] proposal, _ in
       // The leader of the cluster then stands in at once, instead of after a timeout.
       if !forwarding.isLeading && features.fitness?.lacksDatabase == true { return nil }
-      return try await (proposal.provenance ?? Provenance()).bind { try await execute(proposal, in: service) }
+      return try await proposal.provenance.bind { try await execute(proposal, in: service) }
     }
     let (domain, count) = (service.domain, service.positions.count)
     service.serveOnFollowers { command, id in
@@ -100,8 +100,7 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
 package struct Proposal<Command: Codable & Sendable>: Codable, Sendable {
   let command: Command
   let id: ByteBuffer?
-  /// Nil from a node of an earlier release.
-  let provenance: Provenance?
+  let provenance: Provenance
 }
 
 /// An `AcceptedCommand` or a `CommandError`. Failures of the leader's engine become text, since only an operator can act on them.

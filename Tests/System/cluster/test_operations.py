@@ -84,7 +84,7 @@ def test_a_request_passes_one_barrier(cluster):
 
     leader = cluster.leader()
     # The node's own jobs pass barriers too, so only a request in a quiet moment shows the count.
-    wait("a PUT with one barrier", lambda: print(n := barriers("PUT", b"content")) or n == 1, 15)
+    wait("a PUT with one barrier", lambda: barriers("PUT", b"content") == 1)
     wait("a GET with one barrier", lambda: barriers("GET") == 1)
 
 
