@@ -86,7 +86,8 @@ import Testing
     #expect((0..<6).map { value.roster.name(of: value.leader(ofPartition: $0)) }.joined() == expected)
   }
 
-  @Test func theMinimumIsTwoFromThreeNodesWithALogOn() {
+  @Test func theMinimumExceedsTheNodesThatMayBeLost() {
+    #expect((1...6).map { Leadership(nodes: $0).roster.inSyncMinimum } == [1, 1, 2, 2, 3, 3])
     var roster = Leadership(nodes: 3).roster
     #expect(roster.inSyncMinimum == 2)
     roster.nodes[2].isWitness = true

@@ -120,8 +120,11 @@ public struct Roster: Hashable, Sendable {
   /// The nodes that keep the log.
   public var dataNodes: [Node] { nodes.filter { !$0.isWitness } }
 
-  /// The size below which the in-sync set never shrinks. One of two nodes must be able to go on alone.
-  public var inSyncMinimum: Int { nodes.count { !$0.isWitness } >= 3 ? 2 : 1 }
+  /// The size below which the in-sync set never shrinks. It is one more than the nodes that may be lost, so that a member is left to
+  /// lead. One of two nodes must be able to go on alone.
+  public var inSyncMinimum: Int {
+    max(1, (min(nodes.count { !$0.isWitness }, Leadership.inSyncMaximum) + 1) / 2)
+  }
 
   public static let invitationsMaximum = 32
 

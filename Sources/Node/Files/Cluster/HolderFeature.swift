@@ -126,7 +126,8 @@ final class Holders: Sendable {
     for node in status.leadership.roster.dataNodes {
       if let member = status.member(node.id, among: members) { holders[member.id] = client(of: node.id) }
     }
-    return ClusterDisks.Membership(holders: holders, nodesMinimum: status.leadership.roster.inSyncMinimum)
+    return ClusterDisks.Membership(
+      holders: holders, nodesMinimum: min(2, status.leadership.roster.inSyncMinimum))
   }
 
   private func client(of node: PeerID) -> HolderClient {
