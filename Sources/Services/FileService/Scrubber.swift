@@ -86,12 +86,14 @@ public struct Scrubber: Sendable {
 
   /// In a cluster, orphans come from a failover, and from requests to a disk that did not respond. Disks arrive after both.
   private func collectAfterArrivals() async {
-    var collected = 0
+    var (collected, postponed) = (0, [FoundChunk]())
     let job = PeriodicJob("files-orphans", every: min(policy.quickInterval, Self.delayMaximum), time: time)
     await job.run(logger: service.logger) {
       let arrivals = service.chunks.diskArrivals
-      guard arrivals != collected, try await !hasLostStripes() else { return }
-      try await collectOrphans(removes: true)
+      guard arrivals != collected || !postponed.isEmpty, try await !hasLostStripes() else { return }
+      postponed =
+        try await arrivals != collected
+        ? collectOrphans(removes: true) : service.collectOrphans(among: postponed)
       collected = arrivals
     }
   }
@@ -138,9 +140,10 @@ public struct Scrubber: Sendable {
     return monitor.lostStripes > 0
   }
 
-  private func collectOrphans(removes: Bool) async throws(FileOperationError) {
+  @discardableResult
+  private func collectOrphans(removes: Bool) async throws(FileOperationError) -> [FoundChunk] {
     var (removed, kept) = (0, 0)
-    try await service.findOrphans(removing: removes ? .superseded : .none) {
+    let postponed = try await service.findOrphans(removing: removes ? .superseded : .none) {
       issue in
       if issue.isRepaired { removed += 1 } else { kept += 1 }
     } pace: { count in
@@ -158,6 +161,7 @@ public struct Scrubber: Sendable {
             ,
         ])
     }
+    return postponed
   }
 
   /// Continues a pass. At its end, it reports the findings and is reset.

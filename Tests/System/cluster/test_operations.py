@@ -11,8 +11,7 @@ from ..admin.api import PREFIX, operations, principals, send, token
 from ..harness import PATIENCE, free_port, wait
 from ..harness.postgres import Postgres
 from ..harness.web import WITHOUT_PROXIES
-from .files import FilesCluster
-from .test_files import credentials
+from .files import FilesCluster, credentials
 
 pytestmark = pytest.mark.any_engine
 
