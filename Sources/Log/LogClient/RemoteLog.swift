@@ -45,9 +45,7 @@ public struct RemoteLog: Sendable {
     let response = try await mapError { () throws(GRPCStatus) in
       try await client.topics(Varve_Log_V1_TopicsRequest(), options)
     }
-    // Nodes of earlier versions have no such defaults.
-    return response.hasDefaults
-      ? try TopicSettings(response.defaults, topic: "*") : TopicSettings()
+    return try TopicSettings(response.defaults, topic: "*")
   }
 
   /// Throws `LogError.unknownTopic` if there is none.
@@ -185,7 +183,7 @@ public struct RemoteLog: Sendable {
   ///
   /// - Parameters:
   ///   - lossesMaximum: consecutive failed calls without a batch before the error is thrown; nil for any number.
-  ///   - controlBatches: true to get the markers of transactions too. Nodes of earlier versions send none.
+  ///   - controlBatches: true to get the markers of transactions too.
   public func subscribe(
     to partition: PartitionID, from offset: LogOffset, lossesMaximum: Int? = nil, controlBatches: Bool = false
   ) async throws(LogError) -> RemoteSubscription {

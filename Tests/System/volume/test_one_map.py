@@ -49,7 +49,7 @@ def test_a_server_works_while_its_node_is_away_and_catches_up_with_new_credentia
         (folder / "token").write_text(node.run("access", "add", name, "--right=report").stdout)
 
     master, port, own_map = Master(folder / "master"), free_port(), Node(folder / "own")
-    with Node(folder, {"admin.tls.certificate_file": "pem", "admin.tls.key_file": "key"}) as node:
+    with Node(folder, {"tls": [{"certificate_file": "pem", "key_file": "key"}]}) as node:
         renew("old")
         flags = [f"-eventNode.caFile={folder}/pem", f"-metricsPort={port}", f"-eventLog={own_map.data}"]
         server = start_server(folder, "one", master, f"https://127.0.0.1:{node.start().admin_port}", *flags)
