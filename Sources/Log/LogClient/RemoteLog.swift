@@ -40,14 +40,6 @@ public struct RemoteLog: Sendable {
     }.topics.map { listing throws(LogError) in try Topic(listing) }
   }
 
-  /// The settings that the node's new topics start from.
-  public func topicDefaults() async throws(LogError) -> TopicSettings {
-    let response = try await mapError { () throws(GRPCStatus) in
-      try await client.topics(Varve_Log_V1_TopicsRequest(), options)
-    }
-    return try TopicSettings(response.defaults, topic: "*")
-  }
-
   /// Throws `LogError.unknownTopic` if there is none.
   public func topic(_ name: TopicName) async throws(LogError) -> Topic {
     try Topic(try await listing(name))

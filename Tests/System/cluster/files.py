@@ -7,7 +7,7 @@ import shutil
 
 from ..files.files_node import read, write
 from ..files.packs import packed_chunks
-from ..harness import VARVE, Process, free_port, wait
+from ..harness import PATIENCE, VARVE, Process, free_port, wait
 from ..harness.cluster import Cluster
 
 STRIPE = 256 << 10
@@ -105,7 +105,8 @@ class FilesCluster(Cluster):
             return named == sum(len(self.chunks(node)) for node in self.running)
 
         self.wait_for_redundancy()
-        wait("the collection of orphans", are_collected)
+        # The leader lists one disk after another, with two round trips for each of up to 1,000 directories.
+        wait("the collection of orphans", are_collected, PATIENCE * len(self.nodes))
         assert "no issues" in self.command("files", "verify", "--deep")
         for node in self.running:
             node.run("replay", "--verify")
