@@ -290,43 +290,23 @@ extension FileService {
   /// Finds chunk files that no stripe refers to, on all disks.
   ///
   /// - Parameter pace: called with the number of files that were examined.
-  /// - Returns: the chunks that a cluster could not judge, because their files were being written. See `collectOrphans(among:)`.
-  @discardableResult
   func findOrphans(
     removing removal: OrphanRemoval, found: (FileIssue) async -> Void, pace: (Int) async -> Void = { _ in }
-  ) async throws(FileOperationError) -> [FoundChunk] {
-    var postponed: [FoundChunk] = []
+  ) async throws(FileOperationError) {
     let latest = time.wall.nanoseconds - Int64(configuration.scrub.orphanAge.wholeNanoseconds)
     await removeUnused()
     // In a cluster no rollback can need a chunk, so its age matters only for a report.
     let collects = chunks.isInCluster && removal != .none
     try await scanUnnamedChunks(pace: pace) { chunk, disk throws(FileOperationError) in
-      guard collects || chunk.modified.nanoseconds < latest else { return }
-      let isOwn = collects && isOfOwnGeneration(chunk)
-      guard let isRemoved = try await examine(chunk, removing: isOwn ? .all : removal) else {
-        if isOwn && chunk.fileID != nil && postponed.count < Self.postponedOrphansMaximum {
-          postponed.append(chunk)
-        }
-        return
-      }
+      guard collects || chunk.modified.nanoseconds < latest,
+        let isRemoved = try await examine(
+          chunk, removing: collects && isOfOwnGeneration(chunk) ? .all : removal)
+      else { return }
       var issue = FileIssue(
         kind: .orphanedChunk, severity: .warning, description: "\(chunk.path) on disk \(disk.id)")
       issue.isRepaired = isRemoved
       await found(issue)
     }
-    return postponed
-  }
-
-  /// Further chunks are left to the next deep pass of the scrubber.
-  private static let postponedOrphansMaximum = 10_000
-
-  /// Removes the orphans among the chunks that `findOrphans` has postponed, and returns the chunks that still cannot be judged.
-  func collectOrphans(among postponed: [FoundChunk]) async throws(FileOperationError) -> [FoundChunk] {
-    var rest: [FoundChunk] = []
-    for chunk in try await unnamed(postponed) where try await examine(chunk, removing: .all) == nil {
-      rest.append(chunk)
-    }
-    return rest
   }
 
   /// Walks over the chunks on all working disks that the tables do not name. Some of them may just be written.

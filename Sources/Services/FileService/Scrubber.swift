@@ -86,14 +86,12 @@ public struct Scrubber: Sendable {
 
   /// In a cluster, orphans come from a failover, and from requests to a disk that did not respond. Disks arrive after both.
   private func collectAfterArrivals() async {
-    var (collected, postponed) = (0, [FoundChunk]())
+    var collected = 0
     let job = PeriodicJob("files-orphans", every: min(policy.quickInterval, Self.delayMaximum), time: time)
     await job.run(logger: service.logger) {
       let arrivals = service.chunks.diskArrivals
-      guard arrivals != collected || !postponed.isEmpty, try await !hasLostStripes() else { return }
-      postponed =
-        try await arrivals != collected
-        ? collectOrphans(removes: true) : service.collectOrphans(among: postponed)
+      guard arrivals != collected, try await !hasLostStripes() else { return }
+      try await collectOrphans(removes: true)
       collected = arrivals
     }
   }
@@ -140,10 +138,9 @@ public struct Scrubber: Sendable {
     return monitor.lostStripes > 0
   }
 
-  @discardableResult
-  private func collectOrphans(removes: Bool) async throws(FileOperationError) -> [FoundChunk] {
+  private func collectOrphans(removes: Bool) async throws(FileOperationError) {
     var (removed, kept) = (0, 0)
-    let postponed = try await service.findOrphans(removing: removes ? .superseded : .none) {
+    try await service.findOrphans(removing: removes ? .superseded : .none) {
       issue in
       if issue.isRepaired { removed += 1 } else { kept += 1 }
     } pace: { count in
@@ -161,7 +158,6 @@ public struct Scrubber: Sendable {
             ,
         ])
     }
-    return postponed
   }
 
   /// Continues a pass. At its end, it reports the findings and is reset.
