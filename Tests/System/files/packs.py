@@ -12,6 +12,7 @@ UNPACKED = 256 << 10
 LARGE_STRIPES = {"files.stripe": UNPACKED}
 
 HEADER = struct.Struct("<4s16sQIHBIqII")
+INDEX_ENTRY = struct.Struct("<35xI")
 Record = collections.namedtuple("Record", "pack offset chunk")
 
 
@@ -25,6 +26,10 @@ def records(pack):
     """Yields the path that each chunk would have as a file, and its `Record`; None if it was removed."""
     content, removals, offset = contents(pack), contents(pack.removesuffix("pack") + "removed"), 0
     removed = {~number & 0xFFFFFFFF for number, _ in struct.iter_unpack("<II", removals[: len(removals) // 8 * 8])}
+    # A power cut may lose the list of the removals from before the index was written.
+    index = contents(pack.removesuffix("pack") + "index")
+    has_index = index.startswith(b"VPK1") and len(index) % INDEX_ENTRY.size == 8
+    indexed = {place for (place,) in INDEX_ENTRY.iter_unpack(index[4:-4])} if has_index else None
     while (offset := content.find(b"VPK1", offset)) >= 0 and offset + HEADER.size <= len(content):
         _, file, version, stripe, directory, chunk, length, *_ = HEADER.unpack_from(content, offset)
         # The highest bit marks a patch.
@@ -32,7 +37,7 @@ def records(pack):
         name = f"{directory:03}/{file.hex()}.chunk_{stripe}_{chunk}{'' if version == 1 else f'.{version}'}.dat"
         start = offset + HEADER.size
         record = Record(pack, offset, content[start : start + length])
-        yield str(Path(pack).parent.parent / name), None if offset in removed else record
+        yield str(Path(pack).parent.parent / name), None if offset in removed or (has_index and offset not in indexed) else record
         offset = start + length
 
 
