@@ -50,8 +50,8 @@ LOCAL_OPTIONS = {"--log", "--partition-dir", "--acks"}
 def help_pages(*words):
     page = run([VARVE, *words, "--help"])
     text = page.stdout + page.stderr
-    lists = re.findall(r"^(?:Commands|Under the names .*):\n((?:  .*\n)+)", text, re.MULTILINE)
-    names = re.findall(r"^  ([a-z-]+)", "".join(lists), re.MULTILINE)
+    lists = text.partition("\nCommands:\n")[2].partition("\n\nOptions:")[0]
+    names = re.findall(r"^  ([a-z-]+)", lists, re.MULTILINE)
     if not names:
         return {" ".join(words): text}
     return {command: text for name in names for command, text in help_pages(*words, name).items()}

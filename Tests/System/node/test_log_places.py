@@ -298,9 +298,9 @@ def test_the_documented_combinations_are_refused_with_their_reasons(folder):
         "files.mounts": ["."],
         "files.allow_fewer_disks": True,
     }
-    bootstrap = {"secret": "s" * 32, "node": "n1", "nodes": {"n1": "127.0.0.1", "n2": "127.0.0.2"}}
+    bootstrap = {"bootstrap.secret": "s" * 32, "node": "n1", "bootstrap.nodes": {"n1": "127.0.0.1", "n2": "127.0.0.2"}}
     refusals = ""
-    for place in (on_kafka(NOBODY), {f"cluster.bootstrap.{key}": value for key, value in bootstrap.items()}):
+    for place in (on_kafka(NOBODY), {f"cluster.{key}": value for key, value in bootstrap.items()}):
         node = Node(folder, settings | HISTORY | place)
         refusals += node.run("config", "check", *node.arguments(), code=BAD_CONFIGURATION).stderr
     page = (ROOT / "docs/operating/log-places.md").read_text().partition("## What is refused")[2]
