@@ -56,9 +56,9 @@ class Writer:
 
 
 @contextlib.contextmanager
-def writing(port, subjects):
+def writing(port, subjects, retries=False):
     """A context in which a writer for each user is at work."""
-    writers, is_over = [Writer(user, port, subjects, retries=False) for user in USERS], threading.Event()
+    writers, is_over = [Writer(user, port, subjects, retries) for user in USERS], threading.Event()
     with ThreadPoolExecutor(len(writers)) as pool:
         try:
             for writer in writers:
