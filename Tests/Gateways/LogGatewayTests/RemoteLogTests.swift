@@ -258,7 +258,7 @@ import Testing
     }
   }
 
-  @Test func onlyNodesChangeTopicsOfDomains() async throws {
+  @Test func noClientChangesTopicsOfDomains() async throws {
     try await GatewayFixture.with { fixture in
       let partition = PartitionID(try TopicName("events-of-nodes"), 0)
       func expectRefusal(_ body: () async throws(LogError) -> Void) async {
@@ -268,16 +268,14 @@ import Testing
           return
         }
       }
-      try await fixture.remote(.manage) { remote in
+      try await fixture.remote(.node) { remote in
         await expectRefusal { () throws(LogError) in
           try await remote.createTopic(partition.topic, TopicSettings())
         }
       }
+      try await fixture.log.createTopic(partition.topic, TopicSettings())
+      try await fixture.log.partition(partition).append(record(nil, "a"))
       try await fixture.remote(.node) { remote in
-        try await remote.createTopic(partition.topic, TopicSettings())
-        _ = try await remote.append([record(nil, "a")], to: partition)
-      }
-      try await fixture.remote(.manage) { remote in
         await expectRefusal { () throws(LogError) in
           _ = try await remote.append([record(nil, "a")], to: partition)
         }
