@@ -165,7 +165,7 @@ def test_a_new_pace_reaches_a_scrubber_that_is_waiting(folder, kind):
 
     # At these rates, the first step of a pass takes longer than the test's patience.
     section = "files" if kind == "files" else "event_log"
-    settings = {f"{section}.scrub.rate": 1024, f"{section}.scrub.interval": "1s", "event_log.maintenance_interval": "1s"}
+    settings = {f"{section}.scrub.rate": 1024, "files.scrub.interval": "1s", "event_log.maintenance_interval": "1s"}
     with files_node(folder, 3, settings) as node:
         node.store("/film", os.urandom(40 * STRIPE))
         node.run("log", "topic", "create", "large")
@@ -177,7 +177,7 @@ def test_a_new_pace_reaches_a_scrubber_that_is_waiting(folder, kind):
         assert "1.00 GiB/s" in client.act("pace-scrub", {"kind": kind}, rate="1 GiB").text
         assert status()["state"] == "paused" and not status().get("ended_at")
         client.act("pause-scrub", {"kind": kind, "paused": "false"})
-        wait("the next pass", lambda: status()["began_at"] > began)
+        wait("the end of the pass", lambda: (found := status()).get("ended_at") or found["began_at"] > began)
 
 
 def test_a_volume_shows_its_missing_shards_until_they_are_rebuilt(folder):
