@@ -19,7 +19,7 @@ struct QueriesFeature: NodeFeature {
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) {
     limits = configuration.projections.http.limits
-    // A stream may occupy a connection for ever, so a fifth of the connections is left to queries.
+    // Streams can stay open indefinitely, so a fifth of the connections is reserved for queries.
     limits.streamsMaximum = max(
       2, configuration.listeners.connections(of: .tables).connectionsMaximum * 4 / 5)
     if configuration.projections.store == .postgres {
