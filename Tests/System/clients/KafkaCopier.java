@@ -12,6 +12,20 @@ import org.apache.kafka.common.serialization.*;
 
 class KafkaCopier {
   public static void main(String[] arguments) {
+    while (true) {
+      try {
+        copy(arguments);
+        return;
+      } catch (IllegalStateException error) {
+        // A race between the two threads of the new consumer: one learns of a new leader while the other advances a position. Positions
+        // of other partitions may have advanced past records that were never returned, so new clients begin at the committed ones.
+        if (!"Cannot set a new position without a valid current position".equals(error.getMessage())) throw error;
+        error.printStackTrace();
+      }
+    }
+  }
+
+  static void copy(String[] arguments) {
     String source = arguments[0], target = arguments[1], servers = arguments[3];
     Map<String, Object> reading = Map.of(
       "bootstrap.servers", servers, "group.id", "copier", "group.protocol", arguments[2], "enable.auto.commit", false,
