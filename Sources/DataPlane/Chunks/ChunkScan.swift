@@ -19,7 +19,7 @@ public struct FoundChunk: Sendable {
   public var path: String { ChunkFileName(folder: folder, name: name).path }
 }
 
-/// A walk over the chunk files of a disk, in batches of one top directory each. The caller sets the pace.
+/// A walk over the chunk files of a disk, in batches. The caller sets the pace.
 public struct ChunkScan: AsyncSequence, Sendable {
   public typealias Element = [FoundChunk]
 
@@ -29,14 +29,13 @@ public struct ChunkScan: AsyncSequence, Sendable {
 
   /// The longest batch.
   public static let batchMaximum = 1000
-  /// The directories of a holder that are listed at the same time, so that they share a round trip.
+  /// The directories of a holder that are listed at the same time, so that they share their round trips.
   fileprivate static let remoteListings = 16
 
   public struct AsyncIterator: AsyncIteratorProtocol {
     private let scan: ChunkScan
     /// Those that are not listed yet, the next one last.
     private var directories: [String]
-    private var listings: ArraySlice<(names: [ChunkFileName], folders: [String])> = []
     private var names: ArraySlice<ChunkFileName> = []
 
     fileprivate init(_ scan: ChunkScan) {
@@ -53,14 +52,13 @@ public struct ChunkScan: AsyncSequence, Sendable {
           names = names.dropFirst(batch.count)
           let chunks = try await scan.store.readHeaders(batch, on: scan.disk)
           if !chunks.isEmpty { return chunks }
-        } else if let listing = listings.popFirst() {
-          names = listing.names[...]
-          directories += listing.folders.reversed()
         } else if !directories.isEmpty {
           let next = Array(
             directories.suffix(scan.store.isInCluster ? ChunkScan.remoteListings : 1).reversed())
           directories.removeLast(next.count)
-          listings = try await scan.store.list(next, on: scan.disk)[...]
+          let listings = try await scan.store.list(next, on: scan.disk)
+          names = listings.flatMap(\.names)[...]
+          directories += listings.flatMap(\.folders).reversed()
         } else {
           return nil
         }

@@ -105,7 +105,7 @@ class FilesCluster(Cluster):
             return named == sum(len(self.chunks(node)) for node in self.running)
 
         self.wait_for_redundancy()
-        # The leader lists one disk after another, with two round trips for each of up to 1,000 directories.
+        # The leader lists one disk after another.
         wait("the collection of orphans", are_collected, PATIENCE * len(self.nodes))
         assert "no issues" in self.command("files", "verify", "--deep")
         for node in self.running:
