@@ -1,6 +1,6 @@
 // swift-tools-version: 6.2
-// Every target with the targets that it may import. Imports point one way: Commands → Gateways → Projections → Log →
-// Platform. docs/internals/architecture.md says why; Tests/Program/ArchitectureTests fails on an edge that points the other way.
+// The targets by layers, from the lowest. Each row has a folder, a level of optimization, and the targets that it is built on. A target may
+// import those and all that they are built on. docs/internals/architecture.md has the rules, and ArchitectureTests checks them.
 
 import PackageDescription
 
@@ -20,7 +20,7 @@ let isQuick = Context.environment["VARVE_PROFILE"] == "quick"
 
 /// The test targets of `make test` and of a plain `swift test`: the rules of the log, replication, the engine and each domain.
 let basicTests = [
-  "AccessTests", "BangumiTests", "CaptureTests", "ClusterTests", "DeclarationsTests", "LogTests",
+  "AccessTests", "BangumiTests", "CaptureTests", "TopologyTests", "DeclarationsTests", "LogTests",
   "NamespaceTests", "ProjectionsTests", "ReplicationRulesTests", "SyncTests", "VolumesTests",
 ]
 
@@ -38,7 +38,7 @@ enum Optimization: String {
 /// The targets that tests import with `@testable`. Tests link the same modules as the program, so that everything is compiled
 /// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
 let testable: Set = [
-  "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Cluster", "Commands", "Crypto", "Database",
+  "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Topology", "Commands", "Crypto", "Database",
   "DeclaredProjections", "FileService",
   "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P",
   "Log",
@@ -64,25 +64,19 @@ func settings(_ name: String, _ optimization: Optimization, isForTests: Bool = f
   // Testing keeps the compiler from proving those checks unnecessary, and here they would run for each value of each row.
   // Debug builds still have them.
   if name == "Database" { flags.append("-enforce-exclusivity=unchecked") }
+  // The engine is generic, and is specialized in the domains: one flag instead of `@inlinable` on every declaration.
+  if name == "Projections" && !isQuick { flags.append("-cross-module-optimization") }
   return rules + [.unsafeFlags(flags, .when(configuration: .release))]
 }
 
-/// A library in `Sources/<layer>/<name>`, or in `Sources/<name>` if it is a layer by itself.
-func library(
-  _ name: String, in layer: String? = nil, _ optimization: Optimization, _ dependencies: [Target.Dependency]
-) -> Target {
-  .target(
-    name: name, dependencies: dependencies, path: layer.map { "Sources/\($0)/\(name)" },
-    swiftSettings: settings(name, optimization))
-}
+/// A target has the name of its folder.
+func name(of path: String) -> String { String(path.reversed().prefix { $0 != "/" }.reversed()) }
 
-/// A library of generic code that optimized builds specialize in its callers: one flag instead of `@inlinable` on every
-/// declaration.
-func specializable(_ name: String, in layer: String, _ dependencies: [Target.Dependency]) -> Target {
-  let target = library(name, in: layer, .speed, dependencies)
-  if isQuick { return target }
-  target.swiftSettings?.append(.unsafeFlags(["-cross-module-optimization"], .when(configuration: .release)))
-  return target
+/// A library in `Sources/<path>`.
+func library(_ path: String, _ optimization: Optimization, on dependencies: Target.Dependency...) -> Target {
+  .target(
+    name: name(of: path), dependencies: dependencies, path: "Sources/\(path)",
+    swiftSettings: settings(name(of: path), optimization))
 }
 
 /// A C library of the distribution, found by pkg-config.
@@ -92,17 +86,17 @@ func system(_ name: String, pkgConfig: String, debian: String) -> Target {
     providers: [.apt([debian])])
 }
 
-/// A test target in `Tests/<layer>/<name>`.
-func tests(_ name: String, in layer: String, _ dependencies: [Target.Dependency]) -> Target {
+/// A test target in `Tests/<path>`.
+func tests(_ path: String, on dependencies: Target.Dependency...) -> Target {
   .testTarget(
-    name: name, dependencies: dependencies, path: "Tests/\(layer)/\(name)",
-    swiftSettings: settings(name, .off, isForTests: true),
+    name: name(of: path), dependencies: dependencies, path: "Tests/\(path)",
+    swiftSettings: settings(name(of: path), .off, isForTests: true),
     linkerSettings: [.unsafeFlags(["-use-ld=lld"])])
 }
 
 /// Code that several test targets share, in `Tests/Support/<name>`. It is optimized if benchmarks measure it, or if tests spend
 /// their time in it.
-func support(_ name: String, _ optimization: Optimization, _ dependencies: [Target.Dependency])
+func support(_ name: String, _ optimization: Optimization, on dependencies: Target.Dependency...)
   -> Target
 {
   .target(
@@ -112,7 +106,7 @@ func support(_ name: String, _ optimization: Optimization, _ dependencies: [Targ
 
 /// An executable that tests start, in `Tests/Probes/<folder>`.
 func probe(
-  _ name: String, _ folder: String, _ optimization: Optimization, _ dependencies: [Target.Dependency]
+  _ name: String, _ folder: String, _ optimization: Optimization, on dependencies: Target.Dependency...
 ) -> Target {
   .executableTarget(
     name: name, dependencies: dependencies, path: "Tests/Probes/\(folder)",
@@ -121,7 +115,7 @@ func probe(
 }
 
 /// The fuzz targets: one libFuzzer program. Only its own code reports coverage, unless the whole build has `--sanitize=fuzzer`.
-func fuzzTargets(_ dependencies: [Target.Dependency]) -> Target {
+func fuzzTargets(on dependencies: Target.Dependency...) -> Target {
   .executableTarget(
     name: "fuzz", dependencies: dependencies, path: "Tests/Fuzz/Sources",
     swiftSettings: settings("fuzz", .off) + [
@@ -162,565 +156,215 @@ let systemLibraries: [Target] = [
 ]
 
 let platform: [Target] = [
-  library("Core", in: "Platform", .speed, ["CIsal"]),
-  library("JSON", in: "Platform", .speed, ["Core"]),
-  library("CBOR", in: "Platform", .speed, ["Core"]),
-  library("XML", in: "Platform", .size, ["CExpat", "Core"]),
-  library("Protobuf", in: "Platform", .speed, ["Core", "JSON"]),
-  library("Crypto", in: "Platform", .speed, ["COpenSSL", "Core", "JSON"]),
-  library("Runtime", in: "Platform", .speed, ["CLinux", "Core"]),
-  library("Disk", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
-  library("Configuration", in: "Platform", .size, ["Core", "CYaml"]),
-  library("CommandLine", in: "Platform", .off, ["Core", "Runtime"]),
-  library("Observability", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
-  library("TLS", in: "Platform", .speed, ["COpenSSL", "Core", "Crypto", "Runtime"]),
-  library("LibP2P", in: "Platform", .speed, ["Core", "Crypto", "Protobuf", "Runtime"]),
-  library("Images", in: "Platform", .size, ["Core"] + (hasImages ? ["CGD"] : [])),
-  library("HTTP", in: "Platform", .speed, ["CNghttp2", "Core", "CZlib", "CZstd", "Runtime"]),
-  library("HTTPServer", in: "Platform", .speed, ["Core", "HTTP", "JSON", "Observability", "Runtime", "TLS"]),
-  library("HTTPClient", in: "Platform", .size, ["Core", "HTTP", "Observability", "Runtime", "TLS"]),
-  library(
-    "WebSocket", in: "Platform", .speed, ["Core", "Crypto", "HTTP", "HTTPServer", "Runtime", "TLS"]),
-  library(
-    "GRPC", in: "Platform", .speed,
-    ["Core", "HTTP", "HTTPClient", "HTTPServer", "Observability", "Protobuf", "Runtime", "TLS"]),
-  library(
-    "Identity", in: "Platform", .speed,
-    ["Core", "Crypto", "Disk", "HTTP", "HTTPClient", "JSON", "Observability", "Runtime"]),
-  library("MySQL", in: "Platform", .speed, ["Core", "Crypto", "CZlib", "CZstd", "Runtime", "TLS"]),
-  library("Redis", in: "Platform", .size, ["Core", "Runtime", "TLS"]),
-  library(
-    "S3", in: "Platform", .size,
-    ["Core", "Crypto", "HTTP", "HTTPClient", "Observability", "Runtime", "TLS", "XML"]),
-  library(
-    "Etcd", in: "Platform", .off,
-    [
-      "COpenSSL", "Core", "Crypto", "Disk", "GRPC", "HTTPClient", "Observability", "Protobuf", "Runtime",
-      "TLS",
-    ]),
+  library("Platform/Core", .speed, on: "CIsal"),
+  library("Platform/JSON", .speed, on: "Core"),
+  library("Platform/CBOR", .speed, on: "Core"),
+  library("Platform/XML", .size, on: "CExpat", "Core"),
+  library("Platform/Protobuf", .speed, on: "JSON"),
+  library("Platform/Crypto", .speed, on: "COpenSSL", "JSON"),
+  library("Platform/Runtime", .speed, on: "CLinux", "Core"),
+  library("Platform/Disk", .speed, on: "Runtime"),
+  library("Platform/Configuration", .size, on: "Core", "CYaml"),
+  library("Platform/CommandLine", .off, on: "Runtime"),
+  library("Platform/Observability", .speed, on: "Runtime"),
+  library("Platform/TLS", .speed, on: "Crypto", "Runtime"),
+  library("Platform/LibP2P", .speed, on: "Crypto", "Protobuf", "Runtime"),
+  hasImages
+    ? library("Platform/Images", .size, on: "CGD", "Core") : library("Platform/Images", .size, on: "Core"),
+  library("Platform/HTTP", .speed, on: "CNghttp2", "CZlib", "CZstd", "Runtime"),
+  library("Platform/HTTPServer", .speed, on: "HTTP", "Observability", "TLS"),
+  library("Platform/HTTPClient", .size, on: "HTTP", "Observability", "TLS"),
+  library("Platform/WebSocket", .speed, on: "HTTPServer"),
+  library("Platform/GRPC", .speed, on: "HTTPClient", "HTTPServer", "Protobuf"),
+  library("Platform/Identity", .speed, on: "Disk", "HTTPClient"),
+  library("Platform/MySQL", .speed, on: "CZlib", "CZstd", "TLS"),
+  library("Platform/Redis", .size, on: "TLS"),
+  library("Platform/S3", .size, on: "HTTPClient", "XML"),
+  library("Platform/Etcd", .off, on: "Disk", "GRPC"),
 ]
 
 let log: [Target] = [
   library(
-    "Log", in: "Log", .speed,
-    [
-      "CLz4", "Core", "Crypto", "CSnappy", "CZlib", "CZstd", "Disk", "JSON", "Observability", "Protobuf",
-      "Runtime",
-    ]),
-  library(
-    "LogReplication", in: "Log", .size,
-    ["Core", "Crypto", "LibP2P", "Log", "Observability", "Protobuf", "Runtime"]),
-  library("LogClient", in: "Log", .size, ["Core", "GRPC", "Log", "Protobuf", "Runtime"]),
-  library("KafkaClient", in: "Log", .size, ["Core", "CRdkafka", "Log", "Observability", "Runtime"]),
-  library(
-    "KafkaLog", in: "Log", .size,
-    [
-      "Core", "Crypto", "KafkaClient", "LibP2P", "Log", "LogReplication", "Observability", "Protobuf",
-      "Runtime",
-    ]),
-  library(
-    "KafkaBridge", in: "Log", .size, ["Core", "JSON", "KafkaClient", "Log", "Observability", "Runtime"]),
+    "Log/Log", .speed, on: "CLz4", "Crypto", "CSnappy", "CZlib", "CZstd", "Disk", "Observability", "Protobuf"),
+  library("Log/LogReplication", .size, on: "LibP2P", "Log"),
+  library("Log/LogClient", .size, on: "GRPC", "Log"),
+  library("Log/KafkaClient", .size, on: "CRdkafka", "Log"),
+  library("Log/KafkaLog", .size, on: "KafkaClient", "LogReplication"),
+  library("Log/KafkaBridge", .size, on: "KafkaClient"),
 ]
 
 let cluster: [Target] = [
-  library(
-    "ClusterCalls", in: "Cluster", .speed,
-    ["CBOR", "Core", "LibP2P", "LogReplication", "Observability", "Protobuf", "Runtime"])
+  library("Cluster/ClusterCalls", .speed, on: "CBOR", "LogReplication")
 ]
 
 let dataPlane: [Target] = [
-  library("ErasureCoding", in: "DataPlane", .speed, ["CIsal", "CMappedCoding", "Core", "Runtime"]),
-  library(
-    "Chunks", in: "DataPlane", .speed,
-    ["Core", "Crypto", "Disk", "ErasureCoding", "JSON", "Observability", "Protobuf", "Runtime"]),
-  library(
-    "Needles", in: "DataPlane", .speed, ["Core", "Disk", "ErasureCoding", "JSON", "Protobuf", "Runtime"]),
+  library("DataPlane/ErasureCoding", .speed, on: "CMappedCoding", "Runtime"),
+  library("DataPlane/Chunks", .speed, on: "Crypto", "Disk", "ErasureCoding", "Observability", "Protobuf"),
+  library("DataPlane/Needles", .speed, on: "Disk", "ErasureCoding", "Protobuf"),
 ]
 
 let projections: [Target] = [
-  library(
-    "Database", in: "Projections", .speed,
-    ["COpenSSL", "Core", "CPostgres", "Crypto", "CSQLite", "JSON", "Observability", "Runtime"]),
-  specializable(
-    "Projections", in: "Projections",
-    ["Core", "Database", "Disk", "Log", "Observability", "Protobuf", "Runtime"]),
-  library(
-    "Capture", in: "Projections", .speed,
-    [
-      "CBOR", "Core", "Crypto", "Database", "JSON", "Log", "Observability", "Projections", "Protobuf",
-      "Runtime",
-    ]),
-  library(
-    "Bangumi", in: "Projections", .size,
-    ["Capture", "Core", "CUtf8proc", "CZlib", "Database", "JSON", "Log", "Projections", "Protobuf"]),
-  library(
-    "Access", in: "Projections", .off,
-    ["Core", "Crypto", "Database", "JSON", "Log", "Projections", "Protobuf"]),
-  library("Cluster", in: "Projections", .off, ["Core", "Database", "Log", "Projections", "Protobuf"]),
-  library(
-    "Namespace", in: "Projections", .speed,
-    ["Core", "Database", "Disk", "Log", "Projections", "Protobuf", "Runtime"]),
-  library("Volumes", in: "Projections", .size, ["Core", "Database", "Log", "Projections", "Protobuf"]),
-  library(
-    "Sync", in: "Projections", .speed,
-    ["CBOR", "Core", "Crypto", "Database", "Log", "Projections", "Protobuf", "Runtime"]),
-  library(
-    "SQLSubset", in: "Projections", .off,
-    ["Core", "CPgQuery", "Database", "JSON"]),
-  library(
-    "EventFields", in: "Projections", .speed,
-    ["Core", "Crypto", "Database", "JSON", "Log", "Protobuf", "Runtime"]),
-  library(
-    "Publishing", in: "Projections", .size,
-    [
-      "Core", "Crypto", "Database", "Disk", "EventFields", "JSON", "Log", "Observability", "Projections",
-      "Runtime",
-    ]),
-  library(
-    "Declarations", in: "Projections", .off,
-    [
-      "CommandLine", "Core", "Crypto", "Database", "EventFields", "JSON", "Log", "Projections", "Protobuf",
-      "Publishing", "SQLSubset",
-    ]),
-  library(
-    "DeclaredProjections", in: "Projections", .size,
-    [
-      "Capture", "Core", "Database", "Declarations", "Disk", "EventFields", "Log", "Observability",
-      "Projections",
-      "Protobuf", "Publishing", "Runtime", "SQLSubset",
-    ]),
+  library("Projections/Engine/Database", .speed, on: "CPostgres", "Crypto", "CSQLite", "Runtime"),
+  library("Projections/Engine/Projections", .speed, on: "Database", "Log"),
+  library("Projections/Engine/EventFields", .speed, on: "Database", "Log"),
+  library("Projections/Engine/Publishing", .size, on: "EventFields", "Projections"),
+  library("Projections/Domains/Capture", .speed, on: "CBOR", "Projections"),
+  library("Projections/Domains/Bangumi", .size, on: "Capture", "CUtf8proc"),
+  library("Projections/Domains/Access", .off, on: "Projections"),
+  library("Projections/Domains/Topology", .off, on: "Projections"),
+  library("Projections/Domains/Namespace", .speed, on: "Projections"),
+  library("Projections/Domains/Volumes", .size, on: "Projections"),
+  library("Projections/Domains/Sync", .speed, on: "CBOR", "Projections"),
+  library("Projections/Declared/SQLSubset", .off, on: "CPgQuery", "Database"),
+  library("Projections/Declared/Declarations", .off, on: "CommandLine", "Publishing", "SQLSubset"),
+  library("Projections/Declared/DeclaredProjections", .size, on: "Capture", "Declarations"),
 ]
 
 let services: [Target] = [
-  library(
-    "Backup", in: "Services", .size,
-    ["CommandLine", "Core", "CXXHash", "Disk", "Log", "Needles", "Runtime", "S3"]),
-  library("Damage", in: "Services", .size, ["Core", "Disk", "Observability", "Runtime"]),
-  library("FileInterface", in: "Services", .speed, ["Cluster", "Core", "Disk", "Namespace", "Runtime"]),
-  library(
-    "FileService", in: "Services", .speed,
-    [
-      "Chunks", "Cluster", "CommandLine", "Core", "Crypto", "Damage", "Database", "Disk", "FileInterface",
-      "Log", "Namespace", "Observability", "Projections", "Protobuf", "Runtime",
-    ]),
-  library(
-    "BangumiStore", in: "Services", .size,
-    ["Bangumi", "Capture", "Core", "Database", "KafkaClient", "Log", "MySQL", "Projections", "Runtime"]),
-  library(
-    "BangumiWorkers", in: "Services", .size,
-    [
-      "Bangumi", "Capture", "Core", "HTTP", "HTTPClient", "JSON", "KafkaClient", "Log", "MySQL",
-      "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3",
-    ]),
-  library(
-    "MySQLCapture", in: "Services", .speed,
-    ["Capture", "Core", "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Runtime"]),
-  library(
-    "RecordStreams", in: "Services", .speed,
-    ["Capture", "CommandLine", "Core", "JSON", "Log", "Protobuf", "Runtime"]),
+  library("Services/Backup", .size, on: "CommandLine", "CXXHash", "Log", "Needles", "S3"),
+  library("Services/Damage", .size, on: "Disk", "Observability"),
+  library("Services/FileInterface", .speed, on: "Namespace", "Topology"),
+  library("Services/FileService", .speed, on: "Chunks", "CommandLine", "Damage", "FileInterface"),
+  library("Services/BangumiStore", .size, on: "Bangumi", "KafkaClient", "MySQL"),
+  library("Services/BangumiWorkers", .size, on: "Bangumi", "KafkaClient", "MySQL", "Redis", "S3"),
+  library("Services/MySQLCapture", .speed, on: "Capture", "KafkaClient", "MySQL"),
+  library("Services/RecordStreams", .speed, on: "Capture", "CommandLine"),
 ]
 
 let gateways: [Target] = [
+  library("Gateways/Admin/AdminGateway", .size, on: "CommandLine", "HTTPClient", "HTTPServer", "Log"),
+  library("Gateways/Log/LogGateway", .size, on: "CBOR", "LogClient"),
+  library("Gateways/Kafka/KafkaProtocol", .speed, on: "Core"),
+  library("Gateways/Kafka/KafkaGateway", .speed, on: "CPcre2", "KafkaProtocol", "Log", "TLS"),
+  library("Gateways/Bangumi/BangumiGateway", .size, on: "BangumiStore", "BangumiWorkers", "GRPC"),
+  library("Gateways/Volume/VolumeProtocol", .size, on: "GRPC"),
   library(
-    "AdminGateway", in: "Gateways/Admin", .size,
-    [
-      "CommandLine", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Log", "Observability",
-      "Runtime", "TLS",
-    ]),
-  library(
-    "LogGateway", in: "Gateways/Log", .size,
-    ["CBOR", "Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
-  library("KafkaProtocol", in: "Gateways/Kafka", .speed, ["Core"]),
-  library(
-    "KafkaGateway", in: "Gateways/Kafka", .speed,
-    ["Core", "CPcre2", "Crypto", "Disk", "KafkaProtocol", "Log", "Observability", "Runtime", "TLS"]),
-  library(
-    "BangumiGateway", in: "Gateways/Bangumi", .size,
-    [
-      "Bangumi", "BangumiStore", "BangumiWorkers", "Capture", "Core", "Database", "GRPC", "HTTP",
-      "HTTPServer", "JSON", "Log", "Observability", "Projections", "Protobuf", "Redis", "Runtime",
-    ]),
-  library("VolumeProtocol", in: "Gateways/Volume", .size, ["Core", "GRPC", "Protobuf"]),
-  library(
-    "VolumeGateway", in: "Gateways/Volume", .speed,
-    [
-      "Core", "Crypto", "CXXHash", "Damage", "Disk", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Identity",
-      "Images",
-      "JSON", "Needles", "Observability", "Projections", "Protobuf", "Runtime", "S3", "TLS", "VolumeProtocol",
-      "Volumes",
-    ]),
-  library(
-    "FilesProtocol", in: "Gateways/Files", .speed,
-    ["Core", "Crypto", "Disk", "FileInterface", "GRPC", "Log", "Namespace", "Protobuf", "Runtime"]),
-  library(
-    "FilesClient", in: "Gateways/Files", .size,
-    [
-      "Core", "Crypto", "Disk", "FileInterface", "FilesProtocol", "GRPC", "HTTP", "Namespace",
-      "Observability", "Protobuf", "Runtime", "TLS",
-    ]),
-  library(
-    "FilesGateway", in: "Gateways/Files", .speed,
-    [
-      "Cluster", "Core", "Crypto", "Disk", "FileInterface", "FilesProtocol", "GRPC", "HTTP", "HTTPServer",
-      "Log", "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
-    ]),
-  library(
-    "FilesHTTP", in: "Gateways/Files", .size,
-    [
-      "Core", "Crypto", "Disk", "FileInterface", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Log",
-      "Namespace",
-      "Observability", "Runtime", "XML",
-    ]),
-  library(
-    "Mount", in: "Gateways/Files", .speed,
-    ["CFuse", "Core", "Disk", "FileInterface", "Namespace", "Observability", "Runtime"]),
-  library(
-    "SyncProtocol", in: "Gateways/Sync", .speed, ["CBOR", "Core", "Crypto", "JSON", "Protobuf", "Sync"]),
-  library(
-    "SyncGateway", in: "Gateways/Sync", .speed,
-    [
-      "CBOR", "Core", "Crypto", "Database", "Disk", "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON",
-      "Log", "Observability", "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
-    ]),
-  library(
-    "TablesGateway", in: "Gateways/Tables", .speed,
-    [
-      "Core", "Database", "Disk", "EventFields", "HTTP", "HTTPServer", "JSON", "Log", "Observability",
-      "Projections", "Publishing", "Runtime", "SQLSubset",
-    ]),
+    "Gateways/Volume/VolumeGateway", .speed, on: "CXXHash", "Damage", "Identity", "Images", "Needles", "S3",
+    "VolumeProtocol", "Volumes"),
+  library("Gateways/Files/FilesProtocol", .speed, on: "FileInterface", "GRPC"),
+  library("Gateways/Files/FilesClient", .size, on: "FilesProtocol"),
+  library("Gateways/Files/FilesGateway", .speed, on: "FilesProtocol"),
+  library("Gateways/Files/FilesHTTP", .size, on: "FilesProtocol", "XML"),
+  library("Gateways/Files/Mount", .speed, on: "CFuse", "FileInterface"),
+  library("Gateways/Sync/SyncProtocol", .speed, on: "Sync"),
+  library("Gateways/Sync/SyncGateway", .speed, on: "Identity", "S3", "SyncProtocol", "WebSocket"),
+  library("Gateways/Tables/TablesGateway", .speed, on: "HTTPServer", "Publishing", "SQLSubset"),
 ]
 
 let node: [Target] = [
   library(
-    "Node", .off,
-    [
-      "Access", "AdminGateway", "Backup", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers",
-      "Capture",
-      "CBOR", "Chunks", "Cluster", "CMalloc", "CommandLine", "Configuration", "Core", "Crypto", "Damage",
-      "Database", "Declarations", "DeclaredProjections", "Disk", "Etcd", "EventFields",
-      "FileInterface",
-      "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol",
-      "GRPC",
-      "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
-      "KafkaLog", "LibP2P", "Log", "LogClient", "LogGateway", "LogReplication", "Mount", "MySQL",
-      "MySQLCapture", "Namespace", "Needles",
-      "Observability", "ClusterCalls", "Projections", "Protobuf", "Publishing", "RecordStreams", "Redis",
-      "Runtime", "S3",
-      "SQLSubset", "Sync", "SyncGateway", "SyncProtocol", "TablesGateway", "TLS", "VolumeGateway",
-      "VolumeProtocol", "Volumes",
-    ])
+    "Node", .off, on: "Access", "AdminGateway", "Backup", "BangumiGateway", "ClusterCalls", "CMalloc",
+    "Configuration", "DeclaredProjections", "Etcd", "FilesClient", "FileService", "FilesGateway", "FilesHTTP",
+    "KafkaBridge", "KafkaGateway", "KafkaLog", "LogGateway", "Mount", "MySQLCapture", "RecordStreams",
+    "SyncGateway", "TablesGateway", "VolumeGateway")
 ]
 
 let programs: [Target] = [
-  .target(name: "WebConsoleAssets", exclude: ["Files"]),
-  library(
-    "WebConsole", .off,
-    [
-      "AdminGateway", "CommandLine", "Configuration", "Core", "Crypto", "Declarations", "DeclaredProjections",
-      "FileService", "HTTP", "HTTPServer", "JSON", "KafkaGateway", "Log", "Node", "Observability",
-      "Projections", "RecordStreams", "Runtime", "WebConsoleAssets",
-    ]),
-  library(
-    "Commands", .off,
-    [
-      "AdminGateway", "Backup", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto",
-      "Database",
-      "Declarations", "DeclaredProjections", "Disk", "EventFields", "FileService",
-      "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "JSON",
-      "KafkaBridge", "Log", "Mount", "Namespace", "Node", "Observability", "Projections",
-      "Protobuf", "Publishing", "RecordStreams", "Runtime", "TLS", "Volumes",
-    ]),
+  .target(name: "WebConsoleAssets", path: "Sources/Admin/WebConsoleAssets", exclude: ["Files"]),
+  library("Admin/WebConsole", .off, on: "Node", "WebConsoleAssets"),
+  library("Program/Commands", .off, on: "Node"),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
-    name: "varve", dependencies: ["Commands", "WebConsole"], swiftSettings: settings("varve", .off),
+    name: "varve", dependencies: ["Commands", "WebConsole"], path: "Sources/Program/varve",
+    swiftSettings: settings("varve", .off),
     linkerSettings: [
       .unsafeFlags(["-static-stdlib"] + (isQuick ? ["-use-ld=lld"] : []), .when(configuration: .release))
     ]),
   .executableTarget(
-    name: "protoc-gen-varve", dependencies: ["Core", "Protobuf"],
+    name: "protoc-gen-varve", dependencies: ["Protobuf"], path: "Sources/Program/protoc-gen-varve",
     swiftSettings: settings("protoc-gen-varve", .off)),
 ]
 
 let suites: [Target] = [
+  tests("Cluster/ClusterCallsTests", on: "ClusterCalls", "TestKit"),
+  tests("DataPlane/ChunksTests", on: "Chunks", "SimulatedDisk"),
+  tests("DataPlane/ErasureCodingTests", on: "ErasureCoding", "TestKit"),
+  tests("DataPlane/NeedlesTests", on: "needle-crash-probe", "Needles", "SimulatedDisk", "VolumeProtocol"),
+  tests("Gateways/AdminGatewayTests", on: "AdminGateway", "TestKit"),
+  tests("Gateways/BangumiGatewayTests", on: "BangumiGateway"),
+  tests("Gateways/FilesClientTests", on: "FilesClient", "FileService", "FilesGateway", "FilesTestKit"),
+  tests("Gateways/FilesHTTPTests", on: "DomainTestKit", "FileService", "FilesHTTP"),
+  tests("Gateways/KafkaGatewayTests", on: "KafkaGateway", "KafkaTestKit", "SimulatedDisk"),
+  tests("Gateways/KafkaProtocolTests", on: "KafkaTestKit", "TestKit"),
+  tests("Gateways/LogGatewayTests", on: "LogGateway", "TestKit"),
+  tests("Gateways/MountTests", on: "FilesTestKit", "Mount", "mount-probe"),
+  tests("Gateways/SyncGatewayTests", on: "BucketTestKit", "DomainTestKit", "SimulatedDisk", "TokenTestKit"),
+  tests("Gateways/SyncProtocolTests", on: "SyncProtocol"),
+  tests("Gateways/TablesGatewayTests", on: "TablesGateway"),
+  tests("Gateways/VolumeGatewayTests", on: "DomainTestKit", "SimulatedDisk", "VolumeGateway"),
+  tests("Log/KafkaBridgeTests", on: "KafkaBridge", "TestKit"),
+  tests("Log/KafkaLogTests", on: "KafkaLog", "TestKit"),
+  tests("Log/LogReplicationTests", on: "LogReplication", "SimulatedDisk"),
+  tests("Log/LogTests", on: "log-crash-probe", "SimulatedDisk"),
+  tests("Log/ReplicationRulesTests", on: "LogReplication", "TestKit"),
+  tests("Platform/CBORTests", on: "CBOR", "TestKit"),
+  tests("Platform/CommandLineTests", on: "CommandLine", "TestKit"),
+  tests("Platform/ConfigurationTests", on: "Configuration"),
+  tests("Platform/CoreTests", on: "TestKit"),
+  tests("Platform/CryptoTests", on: "TestKit"),
+  tests("Platform/DiskTests", on: "SimulatedDisk"),
+  tests("Platform/EtcdTests", on: "Etcd", "etcd-probe", "TestKit"),
+  tests("Platform/GRPCTests", on: "EchoService", "TestKit"),
+  tests("Platform/HTTPClientTests", on: "HTTPClient", "HTTPServer", "TestKit"),
+  tests("Platform/HTTPServerTests", on: "HTTPServer", "TestKit"),
+  tests("Platform/HTTPTests", on: "HTTP"),
+  tests("Platform/IdentityTests", on: "Identity"),
+  tests("Platform/ImagesTests", on: "Images"),
+  tests("Platform/JSONTests", on: "CBOR", "TestKit"),
+  tests("Platform/LibP2PTests", on: "LibP2P", "TestKit"),
+  tests("Platform/MySQLTests", on: "CBOR", "MySQL", "TestKit"),
+  tests("Platform/ObservabilityTests", on: "lifecycle-probe", "TestKit"),
+  tests("Platform/ProtobufTests", on: "TestKit"),
+  tests("Platform/RedisTests", on: "Redis"),
+  tests("Platform/RuntimeTests", on: "TestKit"),
+  tests("Platform/S3Tests", on: "BucketTestKit", "HTTPServer"),
+  tests("Platform/TLSTests", on: "TestKit", "TLS"),
+  tests("Platform/WebSocketTests", on: "TestKit", "WebSocket", "websocket-probe"),
+  tests("Program/ArchitectureTests", on: "TestKit"),
+  tests("Program/DoSTests", on: "dos-probe", "HTTP", "IdleClients"),
+  tests("Program/ProtocGenVarveTests", on: "EchoService", "protoc-gen-varve"),
+  tests("Program/VarveTests", on: "Commands", "TestKit", "WebConsole"),
+  tests("Projections/AccessTests", on: "Access", "DomainTestKit"),
+  tests("Projections/BangumiTests", on: "Bangumi", "DomainTestKit", "MySQLCapture"),
+  tests("Projections/CaptureTests", on: "Capture", "DomainTestKit"),
+  tests("Projections/DatabaseTests", on: "Database", "TestKit"),
+  tests("Projections/DeclarationsTests", on: "Declarations"),
+  tests("Projections/DeclaredProjectionsTests", on: "DeclaredProjections"),
+  tests("Projections/EventFieldsTests", on: "EventFields"),
+  tests("Projections/NamespaceTests", on: "DomainTestKit", "Namespace"),
   tests(
-    "AdminGatewayTests", in: "Gateways",
-    [
-      "AdminGateway", "CommandLine", "Core", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Log",
-      "Observability", "Runtime", "TestKit",
-    ]),
-  tests("ArchitectureTests", in: "Program", ["TestKit"]),
-  tests(
-    "CaptureTests", in: "Projections",
-    [
-      "Capture", "Core", "Database", "DomainTestKit", "Log", "Observability", "Projections", "Protobuf",
-      "Runtime", "TestKit",
-    ]),
-  tests(
-    "BangumiTests", in: "Projections",
-    [
-      "Bangumi", "Capture", "CBOR", "Core", "Database", "DomainTestKit", "Log", "MySQL", "MySQLCapture",
-      "Projections", "Runtime", "TestKit",
-    ]),
-  tests("BangumiGatewayTests", in: "Gateways", ["Bangumi", "BangumiGateway", "Core", "HTTP"]),
-  tests("CBORTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
-  tests(
-    "ChunksTests", in: "DataPlane",
-    [
-      "Chunks", "Core", "Disk", "ErasureCoding", "JSON", "Observability", "Runtime", "SimulatedDisk",
-      "TestKit",
-    ]),
-  tests(
-    "ClusterTests", in: "Projections",
-    ["Cluster", "Core", "Database", "DomainTestKit", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
-  tests(
-    "AccessTests", in: "Projections",
-    ["Access", "Core", "Crypto", "Database", "DomainTestKit", "Log", "Projections"]),
-  tests("CommandLineTests", in: "Platform", ["CommandLine", "Core", "Runtime", "TestKit"]),
-  tests("ConfigurationTests", in: "Platform", ["Configuration"]),
-  tests("CoreTests", in: "Platform", ["Core", "TestKit"]),
-  tests("CryptoTests", in: "Platform", ["Core", "Crypto", "JSON", "Runtime", "TestKit"]),
-  tests("DatabaseTests", in: "Projections", ["Core", "Database", "Runtime", "TestKit"]),
-  tests("IdentityTests", in: "Platform", ["Core", "Crypto", "Identity", "JSON"]),
-  tests("DoSTests", in: "Program", ["Core", "dos-probe", "HTTP", "IdleClients", "TestKit"]),
-  tests(
-    "EtcdTests", in: "Platform",
-    ["Core", "Crypto", "Disk", "Etcd", "etcd-probe", "Observability", "Runtime", "TestKit", "TLS"]),
-  tests("ErasureCodingTests", in: "DataPlane", ["CIsal", "Core", "ErasureCoding", "Runtime", "TestKit"]),
-  tests(
-    "FileServiceTests", in: "Services",
-    [
-      "Chunks", "Cluster", "Core", "Damage", "Database", "Disk", "DomainTestKit", "FileInterface",
-      "FileService",
-      "FilesTestKit", "Log", "Namespace", "Observability", "Projections", "Runtime", "SimulatedDisk",
-      "TestKit",
-    ]),
-  tests(
-    "FilesClientTests", in: "Gateways",
-    [
-      "Cluster", "Core", "Crypto", "Disk", "FileInterface", "FilesClient", "FileService", "FilesGateway",
-      "FilesProtocol", "FilesTestKit", "GRPC", "Log", "Namespace", "Observability", "Runtime", "TestKit",
-      "TLS",
-    ]),
-  tests(
-    "FilesHTTPTests", in: "Gateways",
-    [
-      "Chunks", "Core", "Disk", "DomainTestKit", "FileInterface", "FileService", "FilesHTTP", "FilesProtocol",
-      "HTTP", "HTTPServer", "Namespace", "Observability", "Projections", "Runtime", "TestKit", "XML",
-    ]),
-  tests("DiskTests", in: "Platform", ["Core", "Disk", "Runtime", "SimulatedDisk", "TestKit"]),
-  tests(
-    "GRPCTests", in: "Platform",
-    ["Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "Observability", "Protobuf", "Runtime", "TestKit"]),
-  tests(
-    "HTTPClientTests", in: "Platform",
-    ["Core", "HTTP", "HTTPClient", "HTTPServer", "Observability", "Runtime", "TestKit", "TLS"]),
-  tests(
-    "HTTPServerTests", in: "Platform",
-    ["Core", "HTTP", "HTTPServer", "JSON", "Observability", "Runtime", "TestKit", "TLS"]),
-  tests("HTTPTests", in: "Platform", ["Core", "HTTP", "Runtime"]),
-  tests("ImagesTests", in: "Platform", ["Core", "Images"]),
-  tests("JSONTests", in: "Platform", ["CBOR", "Core", "JSON", "TestKit"]),
-  tests(
-    "KafkaBridgeTests", in: "Log",
-    ["Core", "CRdkafka", "Disk", "KafkaBridge", "KafkaClient", "Log", "Observability", "Runtime", "TestKit"]),
-  tests(
-    "KafkaGatewayTests", in: "Gateways",
-    [
-      "Core", "Crypto", "Disk", "KafkaGateway", "KafkaProtocol", "KafkaTestKit", "Log", "Observability",
-      "Runtime", "SimulatedDisk", "TestKit",
-    ]),
-  tests(
-    "KafkaLogTests", in: "Log",
-    ["Core", "Crypto", "KafkaLog", "LibP2P", "Log", "LogReplication", "Runtime", "TestKit"]),
-  tests("KafkaProtocolTests", in: "Gateways", ["Core", "KafkaProtocol", "KafkaTestKit", "TestKit"]),
-  tests("LibP2PTests", in: "Platform", ["Core", "Crypto", "LibP2P", "Protobuf", "Runtime", "TestKit"]),
-  tests(
-    "LogGatewayTests", in: "Gateways",
-    [
-      "Core", "Disk", "GRPC", "HTTPServer", "Log", "LogClient", "LogGateway", "Observability", "Runtime",
-      "TestKit",
-    ]),
-  tests(
-    "LogReplicationTests", in: "Log",
-    [
-      "Core", "Crypto", "Disk", "LibP2P", "Log", "LogReplication", "Observability", "Protobuf", "Runtime",
-      "SimulatedDisk",
-      "TestKit",
-    ]),
-  tests(
-    "LogTests", in: "Log",
-    [
-      "Core", "Disk", "Log", "log-crash-probe", "Observability", "Protobuf", "Runtime", "SimulatedDisk",
-      "TestKit",
-    ]),
-  tests(
-    "ClusterCallsTests", in: "Cluster",
-    [
-      "Core", "Crypto", "LibP2P", "LogReplication", "Observability", "ClusterCalls", "Protobuf", "Runtime",
-      "TestKit",
-    ]),
-  tests(
-    "MountTests", in: "Gateways",
-    [
-      "Core", "Disk", "FileInterface", "FilesTestKit", "Mount", "mount-probe", "Namespace", "Observability",
-      "Runtime", "TestKit",
-    ]),
-  tests(
-    "BangumiWorkersTests", in: "Services",
-    [
-      "Bangumi", "BangumiWorkers", "Core", "Database", "DomainTestKit", "Log", "Observability", "Projections",
-      "Runtime", "TestKit",
-    ]),
-  tests(
-    "MySQLCaptureTests", in: "Services",
-    ["Capture", "Core", "Log", "MySQL", "MySQLCapture", "Protobuf", "Runtime", "TestKit"]),
-  tests("MySQLTests", in: "Platform", ["CBOR", "Core", "Crypto", "MySQL", "Runtime", "TestKit", "TLS"]),
-  tests(
-    "NamespaceTests", in: "Projections",
-    [
-      "Core", "Database", "Disk", "DomainTestKit", "Log", "Namespace", "Projections", "Protobuf", "Runtime",
-      "TestKit",
-    ]),
-  tests(
-    "NeedlesTests", in: "DataPlane",
-    [
-      "Core", "Disk", "ErasureCoding", "GRPC", "needle-crash-probe", "Needles", "Observability", "Runtime",
-      "SimulatedDisk", "TestKit", "VolumeProtocol",
-    ]),
-  tests(
-    "ObservabilityTests", in: "Platform", ["Core", "lifecycle-probe", "Observability", "Runtime", "TestKit"]),
-  tests(
-    "ProjectionsTests", in: "Projections",
-    [
-      "AccountsDomain", "Core", "Database", "Disk", "DomainTestKit", "Log", "Observability",
-      "projection-crash-probe",
-      "Projections", "Protobuf", "Runtime", "SimulatedDisk", "TestKit",
-    ]),
-  tests("ProtobufTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
-  tests(
-    "ProtocGenVarveTests", in: "Program", ["Core", "EchoService", "GRPC", "Protobuf", "protoc-gen-varve"]),
-  tests("RedisTests", in: "Platform", ["Core", "Redis"]),
-  tests(
-    "ReplicationRulesTests", in: "Log",
-    ["Core", "Crypto", "LibP2P", "Log", "LogReplication", "Runtime", "TestKit"]),
-  tests("RuntimeTests", in: "Platform", ["Core", "Runtime", "TestKit"]),
-  tests(
-    "S3Tests", in: "Platform",
-    [
-      "BucketTestKit", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "Observability", "Runtime", "S3",
-      "TestKit", "TLS", "XML",
-    ]),
-  tests(
-    "SyncGatewayTests", in: "Gateways",
-    [
-      "BucketTestKit", "Core", "Crypto", "Database", "Disk", "DomainTestKit", "HTTP", "HTTPClient",
-      "HTTPServer", "Identity", "JSON", "Observability", "Projections", "Runtime", "S3", "SimulatedDisk",
-      "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS", "TokenTestKit", "WebSocket",
-    ]),
-  tests("SyncProtocolTests", in: "Gateways", ["CBOR", "Core", "Crypto", "Protobuf", "SyncProtocol"]),
-  tests(
-    "SyncTests", in: "Projections",
-    ["Core", "Crypto", "Database", "DomainTestKit", "Log", "Projections", "Runtime", "Sync"]),
-  tests("TLSTests", in: "Platform", ["COpenSSL", "Core", "Crypto", "Runtime", "TestKit", "TLS"]),
-  tests(
-    "VarveTests", in: "Program",
-    [
-      "CommandLine", "Commands", "Configuration", "Core", "Disk", "HTTP", "Identity", "Log",
-      "Needles", "Node", "Observability", "Projections", "RecordStreams", "Runtime", "Sync", "SyncGateway",
-      "TestKit", "VolumeGateway", "WebConsole",
-    ]),
-  tests(
-    "VolumeGatewayTests", in: "Gateways",
-    [
-      "Core", "Crypto", "Database", "Disk", "DomainTestKit", "HTTP", "Identity", "Images", "JSON", "Log",
-      "Needles", "Observability", "Projections", "Runtime", "S3", "SimulatedDisk", "TestKit", "VolumeGateway",
-      "VolumeProtocol", "Volumes",
-    ]),
-  tests(
-    "VolumesTests", in: "Projections",
-    ["Database", "DomainTestKit", "Log", "Projections", "Runtime", "Volumes"]),
-  tests(
-    "WebSocketTests", in: "Platform",
-    ["Core", "HTTPServer", "Runtime", "TestKit", "TLS", "WebSocket", "websocket-probe"]),
-  tests(
-    "SQLSubsetTests", in: "Projections",
-    ["Core", "Database", "JSON", "Runtime", "SQLSubset", "TestKit"]),
-  tests(
-    "EventFieldsTests", in: "Projections",
-    ["Core", "Database", "EventFields", "JSON", "Log", "Protobuf", "Runtime", "TestKit"]),
-  tests(
-    "PublishingTests", in: "Projections",
-    [
-      "Core", "Crypto", "Database", "Disk", "EventFields", "JSON", "Log", "Observability", "Projections",
-      "Publishing", "Runtime", "TestKit",
-    ]),
-  tests(
-    "DeclarationsTests", in: "Projections",
-    [
-      "Core", "Crypto", "Database", "Declarations", "EventFields", "JSON", "Log", "Projections", "Publishing",
-      "Runtime", "SQLSubset", "TestKit",
-    ]),
-  tests(
-    "DeclaredProjectionsTests", in: "Projections",
-    [
-      "Core", "Database", "Declarations", "DeclaredProjections", "Disk", "EventFields", "Log",
-      "Observability", "Projections", "Protobuf", "Publishing", "Runtime", "SQLSubset", "TestKit",
-    ]),
-  tests(
-    "TablesGatewayTests", in: "Gateways",
-    [
-      "Core", "Database", "Disk", "EventFields", "HTTP", "HTTPServer", "JSON", "Log", "Observability",
-      "Projections", "Publishing", "Runtime", "SQLSubset", "TablesGateway", "TestKit",
-    ]),
-  tests(
-    "BackupTests", in: "Services", ["Backup", "CommandLine", "Core", "Disk", "Runtime", "SimulatedDisk"]),
-  support("TestKit", .size, ["Core", "Disk", "Log", "Observability", "Runtime"]),
-  support("EchoService", .speed, ["Core", "GRPC", "Protobuf", "Runtime"]),
-  support(
-    "AccountsDomain", .off, ["Core", "Database", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
-  support("BucketTestKit", .off, ["HTTPClient", "Runtime", "S3", "TestKit"]),
-  support(
-    "DomainTestKit", .off, ["Core", "Database", "Disk", "Log", "Projections", "Runtime", "TestKit"]),
-  support("SimulatedDisk", .size, ["CLinux", "Core", "Disk", "Runtime", "TestKit"]),
-  support("FilesTestKit", .speed, ["Core", "Disk", "FileInterface", "Namespace", "Runtime", "TestKit"]),
-  support("IdleClients", .speed, ["Core", "Runtime", "TestKit", "TLS"]),
-  support("KafkaTestKit", .off, ["Core", "KafkaProtocol", "Log", "Runtime"]),
-  support(
-    "TokenTestKit", .speed, ["Core", "Crypto", "Identity", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
+    "Projections/ProjectionsTests", on: "AccountsDomain", "DomainTestKit", "projection-crash-probe",
+    "SimulatedDisk"),
+  tests("Projections/PublishingTests", on: "Publishing", "TestKit"),
+  tests("Projections/SQLSubsetTests", on: "SQLSubset", "TestKit"),
+  tests("Projections/SyncTests", on: "DomainTestKit", "Sync"),
+  tests("Projections/TopologyTests", on: "DomainTestKit", "Topology"),
+  tests("Projections/VolumesTests", on: "DomainTestKit", "Volumes"),
+  tests("Services/BackupTests", on: "Backup", "SimulatedDisk"),
+  tests("Services/BangumiWorkersTests", on: "BangumiWorkers", "DomainTestKit"),
+  tests("Services/FileServiceTests", on: "DomainTestKit", "FileService", "FilesTestKit", "SimulatedDisk"),
+  tests("Services/MySQLCaptureTests", on: "MySQLCapture", "TestKit"),
+  support("TestKit", .size, on: "Log"),
+  support("EchoService", .speed, on: "GRPC"),
+  support("AccountsDomain", .off, on: "Projections", "TestKit"),
+  support("BucketTestKit", .off, on: "S3", "TestKit"),
+  support("DomainTestKit", .off, on: "Projections", "TestKit"),
+  support("SimulatedDisk", .size, on: "TestKit"),
+  support("FilesTestKit", .speed, on: "FileInterface", "TestKit"),
+  support("IdleClients", .speed, on: "TestKit", "TLS"),
+  support("KafkaTestKit", .off, on: "KafkaProtocol", "Log"),
+  support("TokenTestKit", .speed, on: "SyncGateway"),
   // Processes that tests start, signal and kill.
-  probe("crypto-release-check", "CryptoReleaseCheck", .speed, ["Core", "Crypto"]),
-  probe(
-    "dos-probe", "DoSProbe", .off,
-    [
-      "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "Observability", "Runtime",
-      "TestKit", "TLS", "WebSocket",
-    ]),
-  probe("etcd-probe", "EtcdProbe", .off, ["Disk", "Etcd", "Observability", "Runtime", "TLS"]),
-  probe("lifecycle-probe", "LifecycleProbe", .off, ["Observability", "Runtime"]),
-  probe(
-    "log-crash-probe", "LogCrashProbe", .off, ["Core", "Disk", "Log", "Runtime", "SimulatedDisk", "TestKit"]),
-  probe(
-    "mount-probe", "MountProbe", .off, ["FileInterface", "FilesTestKit", "Mount", "Observability", "Runtime"]),
-  probe("needle-crash-probe", "NeedleCrashProbe", .off, ["Core", "Disk", "Needles", "Runtime"]),
-  probe(
-    "projection-crash-probe", "ProjectionCrashProbe", .off,
-    ["AccountsDomain", "Core", "Database", "Disk", "Log", "Projections", "Runtime", "TestKit"]),
-  probe(
-    "websocket-probe", "WebSocketProbe", .off,
-    ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
-  fuzzTargets([
-    "AdminGateway", "Backup", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core",
-    "Crypto", "Damage",
-    "Database", "Declarations", "DeclaredProjections", "Disk", "EventFields", "FileService", "FilesHTTP",
-    "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
-    "KafkaLog", "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture",
-    "Namespace",
-    "Needles", "Node", "Observability", "ClusterCalls",
-    "Projections", "Protobuf", "Publishing", "RecordStreams", "Redis", "Runtime", "S3", "SimulatedDisk",
-    "SQLSubset", "Sync",
-    "SyncGateway", "SyncProtocol", "TablesGateway", "TestKit", "TLS", "VolumeGateway", "WebConsole",
-    "WebSocket", "XML",
-  ]),
+  probe("crypto-release-check", "CryptoReleaseCheck", .speed, on: "Crypto"),
+  probe("dos-probe", "DoSProbe", .off, on: "EchoService", "IdleClients", "WebSocket"),
+  probe("etcd-probe", "EtcdProbe", .off, on: "Etcd"),
+  probe("lifecycle-probe", "LifecycleProbe", .off, on: "Observability"),
+  probe("log-crash-probe", "LogCrashProbe", .off, on: "SimulatedDisk"),
+  probe("mount-probe", "MountProbe", .off, on: "FilesTestKit", "Mount"),
+  probe("needle-crash-probe", "NeedleCrashProbe", .off, on: "Needles"),
+  probe("projection-crash-probe", "ProjectionCrashProbe", .off, on: "AccountsDomain"),
+  probe("websocket-probe", "WebSocketProbe", .off, on: "WebSocket"),
+  fuzzTargets(on: "SimulatedDisk", "WebConsole"),
 ]
 
 let layers = platform + log + cluster + dataPlane + projections + services + gateways + node
@@ -729,17 +373,30 @@ let allTargets = systemLibraries + layers + programs + suites
 /// The libraries that the package in Benchmarks/ builds on.
 let libraries = layers.map(\.name) + ["EchoService", "IdleClients", "TestKit", "TokenTestKit"]
 
-/// The names of some targets and of all that they depend on.
-func withDependencies(_ names: [String], among targets: [Target]) -> Set<String> {
+/// The names of the targets that each target is built on directly.
+let foundations = Dictionary(
+  uniqueKeysWithValues: allTargets.map { target in
+    (
+      target.name,
+      target.dependencies.compactMap { if case .byNameItem(let name, _) = $0 { name } else { nil } }
+    )
+  })
+
+/// The names of some targets and of all that they are built on.
+@MainActor func withDependencies(_ names: [String]) -> Set<String> {
   var (found, pending) = (Set<String>(), names)
   while let name = pending.popLast() {
-    guard found.insert(name).inserted else { continue }
-    guard let target = targets.first(where: { $0.name == name }) else {
-      fatalError("no target is named \(name)")
-    }
-    for case .byNameItem(let dependency, _) in target.dependencies { pending.append(dependency) }
+    guard let below = foundations[name] else { fatalError("no target is named \(name)") }
+    if found.insert(name).inserted { pending += below }
   }
   return found
+}
+
+// SwiftPM compiles a module again only after a change of a module that it names.
+for target in allTargets {
+  target.dependencies = withDependencies([target.name]).subtracting([target.name]).sorted().map {
+    .byName(name: $0)
+  }
 }
 
 /// SwiftPM compiles all test targets of a package to run any of them. The package therefore has only the targets that VARVE_TARGETS
@@ -750,7 +407,7 @@ let requested: [String] =
   case "all": allTargets.map(\.name)
   case let names?: names.split(separator: " ").map(String.init)
   }
-let included = withDependencies(requested, among: allTargets)
+let included = withDependencies(requested)
 
 let products: [Product] =
   libraries.map { .library(name: $0, targets: [$0]) } + [.executable(name: "varve", targets: ["varve"])]

@@ -1,7 +1,6 @@
 import Access
 import AdminGateway
 import Backup
-import Cluster
 package import CommandLine
 import Database
 import Declarations
@@ -17,6 +16,7 @@ import Runtime
 import S3
 import Sync
 import SyncGateway
+import Topology
 import Volumes
 
 extension CommandFailure {
@@ -58,8 +58,8 @@ extension CommandFailure {
     case let error as InvalidValue: self.init(.usage, error.description)
     case let error as AccessError: self.init(error)
     case let error as CommandError<AccessError>: self.init(error) { CommandFailure($0) }
-    case let error as ClusterError: self.init(error)
-    case let error as CommandError<ClusterError>: self.init(error) { CommandFailure($0) }
+    case let error as TopologyError: self.init(error)
+    case let error as CommandError<TopologyError>: self.init(error) { CommandFailure($0) }
     case let error as CommandError<VolumesError>: self.init(error) { CommandFailure($0) }
     case let error as CommandError<SyncError>: self.init(error) { CommandFailure($0) }
     default: return nil
@@ -192,12 +192,12 @@ extension CommandFailure {
 
   // MARK: Errors of domains
 
-  private init(_ error: ClusterError) {
+  private init(_ error: TopologyError) {
     let code: ExitCode = if case .invalid = error { .usage } else { .data }
     self.init(code, error.description, hint: Self.hint(for: error))
   }
 
-  private static func hint(for error: ClusterError) -> String? {
+  private static func hint(for error: TopologyError) -> String? {
     switch error {
     case .noCluster: "`varve cluster init NAME` creates one"
     case .clusterExists: "`varve cluster status` shows it"

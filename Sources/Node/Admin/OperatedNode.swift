@@ -1,5 +1,4 @@
 package import AdminGateway
-import Cluster
 import CommandLine
 import Core
 package import Disk
@@ -7,6 +6,7 @@ package import Log
 package import Observability
 import Projections
 package import Runtime
+import Topology
 
 package typealias NodeOperation<Request: Codable & Sendable, Response: Codable & Sendable> = AdminOperation<
   OperatedNode, Request, Response
@@ -172,7 +172,7 @@ package final class OperatedNode: Sendable {
   private func flushAudit(to log: EventLog) async throws {
     // A log that only commands have used belongs to no node yet, and gets no topics that nobody has asked for. A volume
     // server's log gets the audit with the first request that has a token.
-    let own = [AuditTopic.text, ClusterDomain.topicText]
+    let own = [AuditTopic.text, TopologyDomain.topicText]
     let isRemote = pendingEntries.withLock { $0.contains { $0.right != OperationRight.owner.rawValue } }
     guard isRemote || log.topics.contains(where: { own.contains($0.name.text) }) else { return }
     for entry in pendingEntries.withLock({ exchange(&$0, with: []) }) {

@@ -1,7 +1,6 @@
 import Access
 package import Backup
 import Chunks
-import Cluster
 import CommandLine
 import Core
 import Disk
@@ -13,6 +12,7 @@ import Projections
 import Runtime
 import Sync
 import SyncGateway
+import Topology
 
 /// The steps of `varve backup restore`. The result is a single node with the disks of its configuration, also from the backup of a cluster.
 package struct NodeRestore {
@@ -173,7 +173,7 @@ package struct NodeRestore {
     guard configuration.files.isEnabled else { throw Self.noDisks }
     let (context, projections) = (features.context, try await features.running(ProjectionsFeature.self))
     let disks = try configuration.files.fileDisks(data: data)
-    let cluster = try await projections.open(ClusterDomain())
+    let cluster = try await projections.open(TopologyDomain())
     // The content is written to new disks anyway, so the loss of these events need not cost a file.
     if try log.partition(PartitionID(cluster.domain.topic, 0)).extent().end == .zero {
       try await cluster.submit(

@@ -51,7 +51,7 @@ package enum BangumiProgram: Sendable {
     let context = try NodeContext(configuration)
     var features: [any Feature] =
       switch self {
-      case .server: [try CatalogueFeature(configuration, context)]
+      case .server: [try BangumiFeature(configuration, context)]
       case .canalWorker: [try CanalWorkerFeature(configuration, context)]
       case .timelineWorker:
         [try TimelineWorkerFeature(configuration, context), try TimelineRPCFeature(configuration, context)]

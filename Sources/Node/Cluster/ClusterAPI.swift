@@ -1,7 +1,7 @@
 import AdminGateway
-import Cluster
 import Core
 package import Runtime
+import Topology
 
 /// The requests and responses of `ClusterOperations`. A node or disk is named by its name or its id.
 package enum ClusterAPI {
@@ -186,7 +186,7 @@ package enum ClusterAPI {
       (changed, self.cluster, node, disks, policy) = (true, cluster, nil, [], nil)
     }
 
-    init(_ reply: ClusterDomain.Reply) {
+    init(_ reply: TopologyDomain.Reply) {
       changed = !reply.unchanged
       (cluster, node) = (
         ClusterID(bytes: reply.clusterID)?.description, NodeID(bytes: reply.nodeID)?.description

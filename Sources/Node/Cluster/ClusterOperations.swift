@@ -1,6 +1,5 @@
 package import AdminGateway
 import Chunks
-import Cluster
 import CommandLine
 import Core
 import Database
@@ -11,6 +10,7 @@ import LibP2P
 import Log
 import LogReplication
 import Projections
+import Topology
 
 /// The operations on the nodes, disks and storage policies of the cluster.
 package enum ClusterOperations {
@@ -139,7 +139,7 @@ package enum ClusterOperations {
           throw CommandFailure(.data, "a node cannot remove itself", hint: "run the command on another node")
         }
         // The leader records the reason only after the removal.
-        try ClusterCommand.remove(node.id.memberID, reason: request.reason ?? "", isForced: true).check()
+        try TopologyCommand.remove(node.id.memberID, reason: request.reason ?? "", isForced: true).check()
         try await control.askLeader(
           request.force ? .forceRemove(node.name) : .remove(node.name), reason: request.reason ?? "")
         return ClusterAPI.Change()
@@ -280,29 +280,29 @@ package enum ClusterOperations {
 }
 
 extension NodeCall {
-  private var cluster: DomainAccess<ClusterDomain> {
+  private var cluster: DomainAccess<TopologyDomain> {
     get throws {
       DomainAccess(
-        domain: try ClusterDomain(), name: "the cluster's read models",
+        domain: try TopologyDomain(), name: "the cluster's read models",
         creation: "`varve cluster init NAME` creates a cluster in it",
-        updater: "a node at start, or a command that changes the cluster,", missing: ClusterError.noCluster)
+        updater: "a node at start, or a command that changes the cluster,", missing: TopologyError.noCluster)
     }
   }
 
   /// Runs a query. Throws if there is no cluster, for which the query may also return nil.
   fileprivate func query<Output: Sendable>(
-    _ body: @escaping @Sendable (ClusterQueries) async throws(DatabaseError) -> Output?
+    _ body: @escaping @Sendable (TopologyQueries) async throws(DatabaseError) -> Output?
   ) async throws -> Output {
     let output: Output? = try await cluster.read(self) { tables throws(DatabaseError) in
-      let queries = ClusterQueries(tables)
+      let queries = TopologyQueries(tables)
       if try await queries.policy(of: .root) == nil { return nil }
       return try await body(queries)
     }
-    guard let output else { throw ClusterError.noCluster }
+    guard let output else { throw TopologyError.noCluster }
     return output
   }
 
-  fileprivate func submit(_ command: ClusterCommand, mayCreate: Bool = false) async throws
+  fileprivate func submit(_ command: TopologyCommand, mayCreate: Bool = false) async throws
     -> ClusterAPI.Change
   {
     // This comes before anything is created on disk.

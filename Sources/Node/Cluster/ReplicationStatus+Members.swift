@@ -1,9 +1,9 @@
-import Cluster
 import Core
 import Crypto
 import LibP2P
 import LogReplication
 import Runtime
+import Topology
 
 extension ReplicationStatus {
   /// A node that has been suspect for this long is offline.
@@ -13,14 +13,14 @@ extension ReplicationStatus {
   /// belongs to the cluster, because it is needed before the log can be read. The domain records its history.
   ///
   /// - Parameter members: those of the domain, with the removed ones.
-  func changes(to members: [ClusterNode], now: Timestamp) -> [ClusterCommand] {
+  func changes(to members: [ClusterNode], now: Timestamp) -> [TopologyCommand] {
     let (roster, leader) = (leadership.roster, leadership.leader.node)
     let gone = departed(among: members)
     let removals = gone.map {
-      ClusterCommand.remove($0.id, reason: "it has left the cluster", isForced: true)
+      TopologyCommand.remove($0.id, reason: "it has left the cluster", isForced: true)
     }
     let detector = member(leader, among: members).flatMap { $0.standing == .removed ? nil : $0.id }
-    var commands: [ClusterCommand] = []
+    var commands: [TopologyCommand] = []
     for node in roster.nodes {
       guard let member = member(node.id, among: members) else {
         commands.append(.join(NewNode(id: node.id.memberID, name: node.name, addresses: [node.multiaddress])))

@@ -1,11 +1,11 @@
 import Chunks
-import Cluster
 package import Configuration
 import Disk
 import FileService
 package import FilesGateway
 import Namespace
 import Runtime
+import Topology
 
 /// The file system: erasure-coded files over the disks of this node, or of all nodes of its cluster.
 package struct FilesConfiguration: ConfigurationSection {

@@ -1,5 +1,4 @@
 import Chunks
-import Cluster
 import CommandLine
 import Core
 import Database
@@ -13,6 +12,7 @@ import Namespace
 import Observability
 package import Projections
 import Runtime
+import Topology
 
 /// The file system on the disks of the node. In a cluster the leader runs it, on the disks of all nodes.
 package struct FilesFeature: NodeFeature {
@@ -54,7 +54,7 @@ package struct FilesFeature: NodeFeature {
   package func start(_ scope: FeatureScope) async throws -> Running {
     let (logger, time) = (scope.logger, scope.time)
     let log = try await scope.need(LogFeature.self)
-    let cluster = try await scope.open(try ClusterDomain())
+    let cluster = try await scope.open(try TopologyDomain())
     let namespace = try await scope.open(
       try NamespaceDomain(time: time, isReplicated: scope.features.isInCluster))
     try scope.requireLeadership()
@@ -165,13 +165,13 @@ package struct FilesFeature: NodeFeature {
   }
 
   private func openClusterDisks(
-    _ disks: FileDisks, in cluster: DomainService<ClusterDomain>, _ scope: FeatureScope
+    _ disks: FileDisks, in cluster: DomainService<TopologyDomain>, _ scope: FeatureScope
   )
     async throws -> Storage
   {
     let holders = try await scope.need(HolderFeature.self).holders
     let members = try await cluster.read { tables throws(DatabaseError) in
-      try await ClusterQueries(tables).nodes(includingRemoved: true)
+      try await TopologyQueries(tables).nodes(includingRemoved: true)
     }
     // The first leader of a cluster records itself within a second.
     guard let leadership = holders.beginLeading(), let node = holders.ownMember(among: members) else {

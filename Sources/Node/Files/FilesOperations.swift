@@ -1,6 +1,5 @@
 package import AdminGateway
 import Chunks
-import Cluster
 import CommandLine
 package import Core
 import Disk
@@ -14,6 +13,7 @@ import JSON
 import Log
 import Namespace
 import Runtime
+import Topology
 
 /// The operations on the file system as a whole.
 package enum FilesOperations {

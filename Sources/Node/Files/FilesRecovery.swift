@@ -1,4 +1,3 @@
-import Cluster
 import CommandLine
 import Core
 import Database
@@ -9,6 +8,7 @@ import Namespace
 import Observability
 import Projections
 import Runtime
+import Topology
 
 /// The steps of `varve files recover`, which starts the features of a stopped node one by one.
 package struct FilesRecovery {
@@ -64,7 +64,7 @@ package struct FilesRecovery {
     try LocalFileSystem().replace(atomically: Self.marker(in: context), with: ByteBuffer())
     let loop = context.loops.next()
     try await storage.with(.full, on: loop) { models in
-      try await models.followRestoredTopic(of: try ClusterDomain(), in: log, on: loop)
+      try await models.followRestoredTopic(of: try TopologyDomain(), in: log, on: loop)
       try await models.followRestoredTopic(of: try NamespaceDomain(), in: log, on: loop)
     }
     return report

@@ -1,5 +1,4 @@
 package import AdminGateway
-import Cluster
 import CommandLine
 import Core
 import Database
@@ -11,6 +10,7 @@ import FilesProtocol
 import HTTP
 import Namespace
 package import Runtime
+import Topology
 
 /// The operations that show where the stripes of files are and how safe they are. They read no chunks, and do not wait for disks.
 package enum StripeOperations {

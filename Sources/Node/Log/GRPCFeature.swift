@@ -40,7 +40,7 @@ struct GRPCFeature: NodeFeature {
     let service = LogRPCService(logService) { log }.service
     try await calls?.start(scope) { call, source in await call.perform(by: service, on: source.loop) }
     var services = [service, health.service]
-    services += try GRPCReflection(of: services, payloads: EventCatalogue.base64).services
+    services += try GRPCReflection(of: services, payloads: EventRegistry.base64).services
     var router = GRPCRouter.Configuration(name: "grpc")
     // The largest batch and its envelope.
     router.limits.receivedMessageBytesMaximum = 64 << 20

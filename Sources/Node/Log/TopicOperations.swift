@@ -244,7 +244,7 @@ extension OperatedNode {
   /// Throws if a running node publishes the changes of a table to the topic.
   fileprivate func requireNoPublisher(of topic: TopicName) throws {
     guard let serving, topic.text.hasPrefix(TopicName.changesPrefix) else { return }
-    for tables in serving.context.provided((any TablesCatalogue).self).flatMap({ $0.all }) {
+    for tables in serving.context.provided((any TableRegistry).self).flatMap({ $0.all }) {
       for table in tables.schema.changes.keys where try ChangeTopic.name(of: table, in: tables.name) == topic
       {
         throw CommandFailure(

@@ -14,7 +14,7 @@ import Runtime
 /// The declared projections. With SQLite they run on every node of a cluster, and with PostgreSQL on its leader.
 struct DeclaredFeature: NodeFeature {
   struct Running: Sendable {
-    let catalogue: DeclaredCatalogue
+    let catalogue: DeclarationRegistry
     let folder: DeclarationFolder?
   }
 
@@ -53,14 +53,14 @@ struct DeclaredFeature: NodeFeature {
       }
     }
     let loop = try EventLoop.start(name: "declarations", pool: scope.loops.pool, time: scope.time)
-    let catalogue = DeclaredCatalogue(
+    let catalogue = DeclarationRegistry(
       settings, log: log, engine: engine, on: loop, logger: scope.logger, registry: scope.metrics)
     scope.onStop { _ in
       await catalogue.close()
       await loop.shutdown()
     }
     await catalogue.start()
-    scope.provide(catalogue as any TablesCatalogue)
+    scope.provide(catalogue as any TableRegistry)
     guard scope.isServing else { return Running(catalogue: catalogue, folder: nil) }
 
     scope.spawn(on: loop) { await catalogue.run() }
@@ -113,13 +113,13 @@ final class DeclarationFolder: Sendable {
 
   private let path: FilePath
   private let configuration: ProjectionsConfiguration
-  private let catalogue: DeclaredCatalogue
+  private let catalogue: DeclarationRegistry
   private let pool: BlockingPool
   private let logger: Logger
   /// Nil before the first scan.
   private let files = LockedValue<[String: File]?>(nil)
 
-  init?(_ configuration: ProjectionsConfiguration, _ catalogue: DeclaredCatalogue, _ scope: FeatureScope) {
+  init?(_ configuration: ProjectionsConfiguration, _ catalogue: DeclarationRegistry, _ scope: FeatureScope) {
     let file = scope.context.provided(StartedConfiguration.self).first?.sources.filePath
     guard
       let path = configuration.folder.map({ FilePath($0) })

@@ -331,7 +331,7 @@ extension NodeCall {
     return try await declaredCatalogue(forChange: false).projection(named: name)
   }
 
-  fileprivate func declaredCatalogue(forChange: Bool) async throws -> DeclaredCatalogue {
+  fileprivate func declaredCatalogue(forChange: Bool) async throws -> DeclarationRegistry {
     if forChange || node.configuration.sharesTablesInCluster, let refusal = node.notLeader { throw refusal }
     return try await node.running(DeclaredFeature.self).catalogue
   }
@@ -341,7 +341,7 @@ extension NodeCall {
   }
 
   fileprivate func plan(
-    _ declaration: Declaration, _ options: DeclarationPlan.Options, in catalogue: DeclaredCatalogue
+    _ declaration: Declaration, _ options: DeclarationPlan.Options, in catalogue: DeclarationRegistry
   ) async throws -> DeclarationPlan {
     // A declaration can copy its events into a topic, and a new one takes over the readers of the one before.
     try requireReading(declaration.topics + catalogue.sources(of: declaration.name))
@@ -352,7 +352,7 @@ extension NodeCall {
     return plan
   }
 
-  fileprivate func carryOut(_ plan: DeclarationPlan, in catalogue: DeclaredCatalogue) async throws
+  fileprivate func carryOut(_ plan: DeclarationPlan, in catalogue: DeclarationRegistry) async throws
     -> DeclaredStatus
   {
     let revision = try await catalogue.apply(plan, by: caller.name)
@@ -438,7 +438,7 @@ extension DeclarationHistory {
   }
 }
 
-extension DeclaredCatalogue {
+extension DeclarationRegistry {
   fileprivate func projection(named name: String) throws -> DeclaredProjection {
     if let running = self[try history.entry(named: name).latest.name] { return running }
     throw CommandFailure(.temporary, "\(name) has not started" + (failure.map { ": \($0)" } ?? " yet"))

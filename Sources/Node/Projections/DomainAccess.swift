@@ -44,7 +44,7 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     case let service as DomainService<Decider>:
       if call.node.notLeader != nil { await service.catchUpWithOwnLog() }
       return try await service.read(atLeast: own, query)
-    case let replica as ReplicaService<Decider>: return try await replica.read(atLeast: own, query)
+    case let replica as ProjectionService<Decider>: return try await replica.read(atLeast: own, query)
     default:
       return try await open(call.node) { model, warning in
         if let warning { call.warn(warning) }

@@ -1,7 +1,6 @@
 import Access
 import Bangumi
 import Capture
-import Cluster
 import Configuration
 import FileService
 import Log
@@ -10,6 +9,7 @@ import Observability
 import Projections
 import Runtime
 import Sync
+import Topology
 import Volumes
 
 /// The time for which each domain keeps its events.
@@ -39,7 +39,7 @@ struct HistoryConfiguration: ConfigurationSection {
     [
       SyncDomain.topicText: sync, NamespaceDomain.topicText: files, CaptureTopic.canal.rawValue: canal,
       CaptureTopic.separate.rawValue: canal, TimelineDomain.topicText: timeline,
-      VolumesDomain.topicText: volumes, ClusterDomain.topicText: cluster, AccessDomain.topicText: access,
+      VolumesDomain.topicText: volumes, TopologyDomain.topicText: cluster, AccessDomain.topicText: access,
     ]
   }
 
@@ -169,7 +169,7 @@ private final class TopicHistory: Sendable {
   private func dependent() throws -> (any HistoryDependent)? {
     let isFiles = topic.text == NamespaceDomain.topicText
     let isCopied =
-      topic.text == ClusterDomain.topicText
+      topic.text == TopologyDomain.topicText
       && scope.features.configuration.map(FilesFeature.isEnabled) == true
     guard isFiles || isCopied else { return nil }
     guard let files = scope.features.started(FilesFeature.self) else {

@@ -140,7 +140,9 @@ package final class OpenProjections: Sendable {
   }
 
   /// Opens a projection without commands.
-  package func follow<Followed: Projection>(_ projection: Followed) async throws -> ReplicaService<Followed> {
+  package func follow<Followed: Projection>(_ projection: Followed) async throws -> ProjectionService<
+    Followed
+  > {
     try await service(projection) { try await engine.follow(projection) }
   }
 
@@ -150,7 +152,7 @@ package final class OpenProjections: Sendable {
     features.clusterStatus?.hasCaughtUp == true && engine.log.hasTopic(projection.topic)
   }
 
-  /// The `DomainService` or `ReplicaService` of a projection; nil if nobody has opened it.
+  /// The `DomainService` or `ProjectionService` of a projection; nil if nobody has opened it.
   func opened(_ name: ProjectionName) -> (any Sendable)? { services.withLock { $0[name] } }
 
   private func service<Opened: Sendable>(_ projection: some Projection, open: () async throws -> Opened)
@@ -234,7 +236,9 @@ extension FeatureScope {
   }
 
   /// Like `open`, for a projection without commands.
-  package func follow<Followed: Projection>(_ projection: Followed) async throws -> ReplicaService<Followed> {
+  package func follow<Followed: Projection>(_ projection: Followed) async throws -> ProjectionService<
+    Followed
+  > {
     try await require(projection) { try await $0.follow(projection) }
   }
 

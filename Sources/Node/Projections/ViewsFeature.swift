@@ -29,7 +29,7 @@ struct ViewsFeature: NodeFeature {
   func start(_ scope: FeatureScope) async throws {
     let log = try await scope.need(LogFeature.self)
     let (engine, logger) = (try await scope.need(ProjectionsFeature.self).engine, scope.logger)
-    let catalogue = CompiledCatalogue(engine, changes: changes, on: scope.loops.next()) {
+    let catalogue = CompiledRegistry(engine, changes: changes, on: scope.loops.next()) {
       try Features.projections
     }
     scope.onStop { _ in
@@ -41,7 +41,7 @@ struct ViewsFeature: NodeFeature {
     do { try await catalogue.refresh() } catch {
       logger.warning("reading views failed", ["cause": .error(error)])
     }
-    scope.provide(catalogue as any TablesCatalogue)
+    scope.provide(catalogue as any TableRegistry)
     guard scope.isServing else { return }
     scope.every(.seconds(1), "views") { try await catalogue.refresh() }
     if changes.isEmpty { return }

@@ -1,4 +1,3 @@
-import Cluster
 import CommandLine
 import Core
 import Crypto
@@ -9,6 +8,7 @@ import LogReplication
 import Observability
 import Runtime
 import TLS
+import Topology
 
 /// Runs `cluster init` or `cluster join` before the first start of a node, for containers and other unattended machines.
 package struct ClusterBootstrap: Sendable {

@@ -1,5 +1,4 @@
 import AdminGateway
-import Cluster
 import CommandLine
 import Core
 import Crypto
@@ -15,6 +14,7 @@ import Observability
 import Projections
 import Protobuf
 import Runtime
+import Topology
 
 /// Admits and removes nodes, and transfers the leadership. The leader does that, and any other node passes the requests on.
 final class ClusterControl: Sendable {
@@ -235,9 +235,9 @@ final class ClusterControl: Sendable {
     let id = try trial.node(named: name).id
     try removal(&trial)
     // A node can be removed while the tables are unavailable.
-    let domain = features.started(ClusterFeature.self)
+    let domain = features.started(TopologyFeature.self)
     let members = try? await domain?.read { tables throws(DatabaseError) in
-      try await ClusterQueries(tables).nodes(includingRemoved: true)
+      try await TopologyQueries(tables).nodes(includingRemoved: true)
     }
     let member = replicator.status.member(id, among: members ?? [])
     if let member,

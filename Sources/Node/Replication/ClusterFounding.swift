@@ -1,5 +1,4 @@
 import Backup
-import Cluster
 import CommandLine
 import Core
 import Crypto
@@ -13,6 +12,7 @@ import Namespace
 import Observability
 import Projections
 import Runtime
+import Topology
 
 /// Makes a stopped node the only one of a new cluster, or of a new generation of its cluster. Nothing else creates the key in etcd.
 ///
@@ -46,7 +46,7 @@ struct ClusterFounding: Sendable {
     let key = try Ed25519.PrivateKey()
     let node = try Roster.Node(
       id: PeerID(key.publicKey), name: nodeName, advertised: advertised, isWitness: false)
-    try ClusterCommand.create(name: name, policy: policy).check()
+    try TopologyCommand.create(name: name, policy: policy).check()
     try RestoreTarget.requireFinished(current.data)
     try requireSegments(
       hint: "its nodes form a cluster when they start; cluster.advertise sets their addresses")
@@ -98,11 +98,11 @@ struct ClusterFounding: Sendable {
       try UnfinishedImport.requireNone(
         in: try await features.running(LogFeature.self), reserved: configuration.reservedNames)
       try await requireVerifiedFiles(features)
-      let domain = try await features.running(ProjectionsFeature.self).open(try ClusterDomain())
+      let domain = try await features.running(ProjectionsFeature.self).open(try TopologyDomain())
       do {
         _ = try await domain.submit(.create(name: name, policy: policy))
         return name
-      } catch CommandError<ClusterError>.refused(.clusterExists(_, let existing)) {
+      } catch CommandError<TopologyError>.refused(.clusterExists(_, let existing)) {
         return existing
       }
     }

@@ -1,4 +1,3 @@
-import Cluster
 import CommandLine
 import Core
 import Crypto
@@ -7,6 +6,7 @@ import LibP2P
 import LogReplication
 import Protobuf
 import Runtime
+import Topology
 
 typealias JoinRequest = Varve_Membership_V1_JoinRequest
 typealias JoinResponse = Varve_Membership_V1_JoinResponse
@@ -104,7 +104,7 @@ extension Roster.Node {
         accepted: "HOST or HOST:PORT at which other nodes reach this one; it uses the next three ports too")
     }
     self.init(id: id, name: name ?? address.host, address: address, isWitness: isWitness)
-    try ClusterCommand.join(NewNode(name: self.name, addresses: [multiaddress])).check()
+    try TopologyCommand.join(NewNode(name: self.name, addresses: [multiaddress])).check()
   }
 
   init(_ entry: Varve_Membership_V1_NodeEntry) throws {

@@ -1,5 +1,4 @@
 import Access
-import Cluster
 import CommandLine
 import Core
 import Crypto
@@ -13,6 +12,7 @@ import Observability
 import Projections
 import Runtime
 import Sync
+import Topology
 import Volumes
 
 /// Makes a data directory that of a node with `event_log.engine: kafka`, before its first start.
@@ -177,7 +177,7 @@ package struct KafkaEnrollment: Sendable {
         cluster: ClusterFounding.randomID(), phase: .open, leadership: value, began: time.wall)
       // The operator can still choose another prefix, since the data directory does not belong to this log yet.
       try await transfer.requireUnused([
-        ClusterDomain().topic, AccessDomain().topic, SyncDomain().topic, VolumesDomain().topic,
+        TopologyDomain().topic, AccessDomain().topic, SyncDomain().topic, VolumesDomain().topic,
         OperatorDecision.topic,
       ])
       try await transfer.found(installation)

@@ -1,5 +1,4 @@
 package import AdminGateway
-import Cluster
 import CommandLine
 import Core
 import Etcd
@@ -7,6 +6,7 @@ import HTTP
 import LibP2P
 import LogReplication
 package import Runtime
+import Topology
 
 /// The operations on a cluster of several nodes. Only the leader can write the audit, so other nodes log them instead.
 package enum ReplicationOperations {

@@ -36,7 +36,7 @@ struct QueriesFeature: NodeFeature {
       if try files.exists(directory) { try files.removeTree(directory) }
     }
     let service = QueryService(
-      scope.context.provided((any TablesCatalogue).self), limits: limits, directory: directory,
+      scope.context.provided((any TableRegistry).self), limits: limits, directory: directory,
       on: scope.loops.next(),
       logger: scope.logger)
     scope.onStop { _ in await service.stop() }

@@ -1,7 +1,7 @@
-public import Cluster
 public import Core
 public import Namespace
 public import Runtime
+public import Topology
 
 /// The operations of the API beyond `FileOperations`: files as a whole, storage policies, and the state of the cluster.
 public protocol FileAdministration: Sendable {

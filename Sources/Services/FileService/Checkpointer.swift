@@ -80,7 +80,7 @@ final class Checkpointer: Sendable {
   func recordStart(after verified: Int64) async throws(FileOperationError) -> Int64 {
     let start = end
     state.withLock { $0 = State(verified: verified, start: start, recentEnds: [start]) }
-    let position = try await submit(SyncRecord(offset: verified, leaksFrom: start))
+    let position = try await submit(DiskSync(offset: verified, leaksFrom: start))
     try await syncLog()
     return position.next.value - 1
   }
@@ -113,7 +113,7 @@ final class Checkpointer: Sendable {
   func recordStop() async {
     guard garbage.count == 0, earlierLeaks == nil, !chunks.isInCluster else { return }
     do {
-      _ = try await submit(SyncRecord(offset: state.withLock { $0.verified }))
+      _ = try await submit(DiskSync(offset: state.withLock { $0.verified }))
     } catch {
       logger.warning("recording the stop failed", ["cause": .error(error)])
     }
@@ -242,7 +242,7 @@ final class Checkpointer: Sendable {
     if known.recorded >= end { return }
     // In a cluster chunks are durable before their events, so no start looks for the record.
     if chunks.isInCluster { return state.withLock { $0.recorded = end } }
-    var record = SyncRecord(offset: end, leaksFrom: known.earlierLeaks?.lowerBound ?? known.recentEnds[0])
+    var record = DiskSync(offset: end, leaksFrom: known.earlierLeaks?.lowerBound ?? known.recentEnds[0])
     if known.hasUndecidedWrites {
       // Content may be lost, so the next start examines all that was written since, and undoes what is torn.
       (record.offset, record.kept) = (known.verified, known.start..<max(known.start, end))
@@ -259,7 +259,7 @@ final class Checkpointer: Sendable {
     state.withLock { ($0.verified, $0.recorded) = (verified, recorded) }
   }
 
-  private func submit(_ record: SyncRecord) async throws(FileOperationError) -> ConsistencyToken {
+  private func submit(_ record: DiskSync) async throws(FileOperationError) -> ConsistencyToken {
     do throws(CommandError<FileOperationError>) {
       return try await namespace.submit(.recordSync(record)).position
     } catch {

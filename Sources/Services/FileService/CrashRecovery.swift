@@ -1,5 +1,4 @@
 import Chunks
-import Cluster
 import Core
 import Database
 import Disk
@@ -9,6 +8,7 @@ import Namespace
 import Observability
 import Projections
 import Runtime
+import Topology
 
 /// Reads the stripes that were written since the last sync, and applies the `RollbackPlan` for those that are torn. It runs at
 /// each start, before clients connect.

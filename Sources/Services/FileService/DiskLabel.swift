@@ -1,7 +1,7 @@
 import Chunks
-import Cluster
 import Core
 import Disk
+import Topology
 
 /// A file that says which record of the `cluster` domain a disk of a single node belongs to. The marker has only the disk's name,
 /// which a retired disk shares with its successor, so these two get a label.

@@ -1,5 +1,4 @@
 public import Chunks
-public import Cluster
 import Core
 import Database
 import Disk
@@ -8,10 +7,11 @@ public import Namespace
 import Observability
 import Projections
 import Runtime
+public import Topology
 
 /// The disks of a node as the cluster knows them, with the numbers by which stripes refer to them.
 public struct DiskRegistry: Sendable {
-  let cluster: DomainService<ClusterDomain>
+  let cluster: DomainService<TopologyDomain>
   private let namespace: DomainService<NamespaceDomain>
   public let node: NodeID
   public let clusterID: ClusterID
@@ -23,7 +23,7 @@ public struct DiskRegistry: Sendable {
   private let time: any TimeSource
 
   init(
-    cluster: DomainService<ClusterDomain>, namespace: DomainService<NamespaceDomain>, node: NodeID,
+    cluster: DomainService<TopologyDomain>, namespace: DomainService<NamespaceDomain>, node: NodeID,
     clusterID: ClusterID, configured: [NewDisk] = [], places: DiskPlaces, clusterDisks: ClusterDisks? = nil,
     time: any TimeSource
   ) {
@@ -130,7 +130,7 @@ public struct DiskRegistry: Sendable {
     for (name, known) in try await disksByName() {
       guard let disk = current.first(where: { $0.id == name }) else { continue }
       let (total, free) = (Int(clamping: disk.totalBytes), Int(clamping: disk.availableBytes))
-      let state: Cluster.DiskState =
+      let state: Topology.DiskState =
         disk.state == .online ? .online : disk.state == .offline ? .offline : .suspect
       if state == known.state && total == known.totalBytes && abs(free - known.freeBytes) <= total / 100 {
         continue
@@ -145,7 +145,7 @@ public struct DiskRegistry: Sendable {
   }
 }
 
-extension DomainService<ClusterDomain> {
+extension DomainService<TopologyDomain> {
   /// Records the directories in which a node has its disks now, apart from those that another of its disks keeps.
   ///
   /// - Parameter paths: by the names of the disks.

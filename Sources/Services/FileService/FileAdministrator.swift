@@ -1,5 +1,4 @@
 public import Chunks
-public import Cluster
 public import Core
 import Damage
 import Database
@@ -10,6 +9,7 @@ public import Namespace
 public import Observability
 import Projections
 import Runtime
+public import Topology
 
 /// The operations of the API beyond those of POSIX, on the node that has the files.
 public struct FileAdministrator: FileAdministration {
@@ -19,7 +19,7 @@ public struct FileAdministrator: FileAdministration {
   let addresses: [String]
   private let logHealth: HealthComponent
 
-  private var cluster: DomainService<ClusterDomain> { disks.cluster }
+  private var cluster: DomainService<TopologyDomain> { disks.cluster }
   private var node: NodeID { disks.node }
   /// The client that makes changes, so that all others learn of them.
   private static let client = UUID(high: 0, low: 0)

@@ -1,5 +1,4 @@
 package import Chunks
-package import Cluster
 import CommandLine
 import Core
 import Database
@@ -11,6 +10,7 @@ package import Namespace
 package import Observability
 package import Projections
 package import Runtime
+package import Topology
 
 /// Makes this node and the disks of its configuration known to the cluster.
 package struct FileDisks {
@@ -54,14 +54,14 @@ package struct FileDisks {
   }
 
   private let configuration: Configuration
-  private let cluster: DomainService<ClusterDomain>
+  private let cluster: DomainService<TopologyDomain>
   private let namespace: DomainService<NamespaceDomain>
   private let log: EventLog
   private let time: any TimeSource
   private let logger: Logger
 
   package init(
-    _ configuration: Configuration, cluster: DomainService<ClusterDomain>,
+    _ configuration: Configuration, cluster: DomainService<TopologyDomain>,
     namespace: DomainService<NamespaceDomain>,
     log: EventLog, time: any TimeSource, logger: Logger
   ) {
@@ -132,14 +132,14 @@ package struct FileDisks {
     try await cluster.change(.updateNode(own, NodeChange(name: name)))
     // The start would otherwise find no chunks of the latest writes, and roll them back as torn.
     let end = try log.partition(PartitionID(namespace.domain.topic, 0)).extent().end
-    _ = try await namespace.submit(.recordSync(SyncRecord(offset: end.value)))
+    _ = try await namespace.submit(.recordSync(DiskSync(offset: end.value)))
   }
 
   /// Gives the chunk store of a cluster's leader the disks of all nodes.
   package func register(
     asLeader node: NodeID, in chunks: ChunkStore, membership: @escaping ClusterDisks.MembershipSource
   ) async throws -> DiskRegistry {
-    guard let id = try await summary()?.id else { throw ClusterError.noCluster }
+    guard let id = try await summary()?.id else { throw TopologyError.noCluster }
     let disks = ClusterDisks(
       id, cluster: cluster, namespace: namespace, chunks: chunks, logger: logger, membership: membership)
     try await disks.refresh()
@@ -262,7 +262,7 @@ package struct FileDisks {
     "is --data the directory that belongs to these disks? Only if that is lost, run: varve files recover"
 
   private func summary() async throws -> ClusterSummary? {
-    try await cluster.read { tables throws(DatabaseError) in try await ClusterQueries(tables).summary() }
+    try await cluster.read { tables throws(DatabaseError) in try await TopologyQueries(tables).summary() }
   }
 
   private func allDisks() async throws -> [ClusterDisk] {
@@ -299,7 +299,7 @@ package struct FileDisks {
         hint: "a node cannot be renamed: set files.node to \(owner.name), and run this again")
     }
     let known = try await cluster.read { tables throws(DatabaseError) -> NodeID? in
-      let queries = ClusterQueries(tables)
+      let queries = TopologyQueries(tables)
       if let member = try await queries.member(named: name) { return member }
       // The only node with disks stays the same when its host is renamed, as containers are.
       let nodes = Set(try await queries.disks().map(\.node))

@@ -1,5 +1,4 @@
 import Chunks
-import Cluster
 import Core
 import Database
 import Disk
@@ -8,6 +7,7 @@ public import Namespace
 import Observability
 import Projections
 import Runtime
+import Topology
 
 /// The storage policies of directories, which the cluster has by their paths.
 extension FileService {
@@ -178,9 +178,9 @@ extension StripeCoding {
   }
 }
 
-extension DomainService<ClusterDomain> {
-  func change(_ command: ClusterCommand) async throws(FileOperationError) {
-    do throws(CommandError<ClusterError>) { try await submit(command) } catch .refused(let error) {
+extension DomainService<TopologyDomain> {
+  func change(_ command: TopologyCommand) async throws(FileOperationError) {
+    do throws(CommandError<TopologyError>) { try await submit(command) } catch .refused(let error) {
       throw FileOperationError(.invalid, "\(error)")
     } catch {
       throw FileOperationError(.inputOutput, "\(error)")
@@ -188,10 +188,10 @@ extension DomainService<ClusterDomain> {
   }
 
   func query<Output: Sendable>(
-    _ body: @escaping @Sendable (ClusterQueries) async throws(DatabaseError) -> Output
+    _ body: @escaping @Sendable (TopologyQueries) async throws(DatabaseError) -> Output
   ) async throws(FileOperationError) -> Output {
     do {
-      return try await read { tables throws(DatabaseError) in try await body(ClusterQueries(tables)) }
+      return try await read { tables throws(DatabaseError) in try await body(TopologyQueries(tables)) }
     } catch {
       throw FileOperationError(.inputOutput, "\(error)")
     }

@@ -1,5 +1,4 @@
 public import Chunks
-public import Cluster
 public import Core
 public import Damage
 import Database
@@ -11,6 +10,7 @@ public import Observability
 public import Projections
 public import Runtime
 import Synchronization
+public import Topology
 
 /// The file system of a node: names and attributes from the namespace, contents from the chunk store.
 ///
@@ -124,14 +124,14 @@ public final class FileService: Sendable {
   let runningRequests = KeyedMutex<UUID>()
   let state: LockedValue<State>
   /// Has the policies of directories; nil in a file system without a cluster.
-  let cluster: DomainService<ClusterDomain>?
+  let cluster: DomainService<TopologyDomain>?
 
   /// - Parameters:
   ///   - namespace: its root directory exists.
   ///   - damage: the node's list of damage; nil for one that ends with the service.
   public init(
     _ configuration: Configuration, namespace: DomainService<NamespaceDomain>,
-    cluster: DomainService<ClusterDomain>? = nil, chunks: ChunkStore, logCopies: LogCopies? = nil,
+    cluster: DomainService<TopologyDomain>? = nil, chunks: ChunkStore, logCopies: LogCopies? = nil,
     damage: DamageStore? = nil, on group: EventLoopGroup, time: any TimeSource, logger: Logger
   ) {
     self.configuration = configuration

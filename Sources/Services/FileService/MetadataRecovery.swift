@@ -1,5 +1,4 @@
 import Chunks
-import Cluster
 import Core
 import Database
 import Disk
@@ -10,6 +9,7 @@ import Observability
 import Projections
 import Runtime
 import Synchronization
+import Topology
 
 /// Adds from the headers of chunks what the log does not have.
 ///

@@ -22,7 +22,7 @@ struct UnsyncedEvents {
     case .stripesMoved(let event): files[InodeNumber(event.inode)]?.move(event.stripes)
     case .removed(let event): for inode in event.inodes { files[InodeNumber(inode)] = nil }
     case .chunksSynced(let event):
-      let record = SyncRecord(event)
+      let record = DiskSync(event)
       if !record.kept.isEmpty {
         kept[record.kept.lowerBound] = record.kept.upperBound
         syncs.append(record.kept.upperBound)

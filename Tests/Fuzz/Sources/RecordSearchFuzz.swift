@@ -20,7 +20,7 @@ let recordQueryFuzz = FuzzTarget(name: "record-query") { bytes in
 
 /// The JSON of an event that someone has typed. If it is accepted, its protobuf can be decoded.
 let eventEncoderFuzz = FuzzTarget(name: "event-encoder") { bytes in
-  let (types, name) = (EventCatalogue.descriptors, "varve.access.v1.PrincipalAdded")
+  let (types, name) = (EventRegistry.descriptors, "varve.access.v1.PrincipalAdded")
   guard let message = types.message(named: name) else { return law(false, "the message does not exist") }
   guard let json = try? JSONValue(parsing: String(decoding: bytes, as: UTF8.self)),
     let encoded = try? EventEncoder(types).encode(json, as: message)

@@ -1,4 +1,3 @@
-import Cluster
 import Core
 import Crypto
 import Disk
@@ -15,6 +14,7 @@ import Runtime
 import TLS
 import TestKit
 import Testing
+import Topology
 
 /// A served file system in memory, whose server can be lost and started again.
 ///

@@ -37,13 +37,13 @@ import Testing
   private func expect<Event: Message>(_ event: Event, _ json: String) throws {
     let bytes = try event.serializedBytes()
     let name = try EventTypeName(of: Event.self)
-    let shown = try EventCatalogue.descriptors.jsonUTF8Bytes(of: name.messageName, bytes: bytes.readable)
+    let shown = try EventRegistry.descriptors.jsonUTF8Bytes(of: name.messageName, bytes: bytes.readable)
     #expect(String(decoding: [UInt8](shown), as: UTF8.self) == json)
   }
 
   /// A message in a package without a version could not have a ce_type.
   @Test func everyEventHasTypeName() throws {
-    let ours = EventCatalogue.descriptors.messages.map(\.fullName).filter { $0.hasPrefix("varve.") }
+    let ours = EventRegistry.descriptors.messages.map(\.fullName).filter { $0.hasPrefix("varve.") }
     #expect(ours.contains("varve.log.v1.TopicSet") && ours.contains("varve.log.v1.ConsumerSet"))
     for name in ours {
       let type = try EventTypeName(messageName: name)

@@ -99,9 +99,9 @@ import Testing
       try await sync.change(.beginEpoch(2, raisesMinimum: false))
       time.advance(by: .seconds(26 * 86_400))
       let periodic = SpaceChange.beginEpoch(2, raisesMinimum: false)
-      #expect(try await sync.refusal(of: .change(.two, periodic, by: Caller())) == .periodicRotation)
+      #expect(try await sync.refusal(of: .change(.two, periodic, by: SyncCaller())) == .periodicRotation)
       let removal = SpaceChange.beginEpoch(2, raisesMinimum: true)
-      #expect(try await sync.refusal(of: .change(.two, removal, by: Caller())) == nil)
+      #expect(try await sync.refusal(of: .change(.two, removal, by: SyncCaller())) == nil)
       // Later keys may change: the damage is done.
       try await sync.change(.completeEpoch(2))
       #expect(try await sync.refusal(of: .beginEpoch(3, raisesMinimum: false)) == nil)

@@ -18,7 +18,8 @@ import Testing
       for (number, space) in spaces.enumerated() {
         try await sync.create(space)
         partitions.insert(
-          try await sync.submit(.change(space, .member(1, by: actor), by: Caller())).position.partition.index)
+          try await sync.submit(.change(space, .member(1, by: actor), by: SyncCaller())).position.partition
+            .index)
         #expect(
           try await sync.submit(.invite(mailbox: "m\(number)", payload: "p", by: actor)).position.partition
             .index == 0)

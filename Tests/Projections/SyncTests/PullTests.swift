@@ -142,7 +142,7 @@ extension SpaceEntry {
       let start = try #require(sync.positions.first)
       var feed = try sync.events(from: start)
       let push = SpaceChange.push([.put(1, at: 1, nil), .put(2, "", key: .test(2))])
-      let accepted = try await sync.submit(.change(.one, push, by: Caller(connection: .test(99))))
+      let accepted = try await sync.submit(.change(.one, push, by: SyncCaller(connection: .test(99))))
       let delivered = try #require(try await feed.next().first)
       guard case .pushed(let event) = delivered.event else {
         Issue.record("another event than the push: \(delivered.event)")

@@ -187,7 +187,7 @@ import Testing
       #expect(try await sync.refusal(of: .file(1, of: 1, key: .test(1))) == stale(1, 1))
       #expect(try await sync.refusal(of: .file(1, of: 1, key: .test(3))) == nil)
       // A personal space has no other members, so any epoch is accepted.
-      let mine = Caller(personalClient: "app")
+      let mine = SyncCaller(personalClient: "app")
       #expect(try await sync.refusal(of: .change(.two, put(9, 1), by: mine)) == nil)
     }
     var lax = SyncPolicy()
@@ -200,7 +200,7 @@ import Testing
 
   @Test(arguments: StoreKind.tested)
   func repeatedPushReturnsSameReply(_ kind: StoreKind) async throws {
-    let push = SyncCommand.change(.one, .push([.put(1)]), by: Caller())
+    let push = SyncCommand.change(.one, .push([.put(1)]), by: SyncCaller())
     let fixture = try SyncFixture(kind)
     try await fixture.withSync { sync in
       try await sync.create(.one, .two)
@@ -212,7 +212,7 @@ import Testing
       #expect(again.reply.cursor == 1 && again.isRepeated)
       #expect(try await sync.refusal(of: push) == .conflict(.test(1), at: 1))
       // The same id is another operation in another space.
-      let other = SyncCommand.change(.two, .push([.put(1), .put(2)]), by: Caller())
+      let other = SyncCommand.change(.two, .push([.put(1), .put(2)]), by: SyncCaller())
       #expect(try await !sync.submit(other, id: other.identifier(of: .test(5))).isRepeated)
     }
   }
@@ -241,7 +241,7 @@ import Testing
               let own = UInt64(1000 + pusher * records + step)
               do throws(CommandError<SyncError>) {
                 let push = SpaceChange.push([.put(contested, "\(pusher)"), .put(own)])
-                let reply = try await sync.submit(.change(.one, push, by: Caller())).reply
+                let reply = try await sync.submit(.change(.one, push, by: SyncCaller())).reply
                 outcomes.append(Outcome(contested: contested, cursor: reply.cursor))
               } catch .refused(.conflict) {
                 outcomes.append(Outcome(contested: contested, cursor: nil))

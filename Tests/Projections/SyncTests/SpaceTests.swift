@@ -45,7 +45,7 @@ import Testing
       #expect(try await sync.submit(open).reply.unchanged)
       #expect(try await sync.space() == space)
       // A change creates the space, too.
-      let mine = Caller(personalClient: "app")
+      let mine = SyncCaller(personalClient: "app")
       #expect(try await sync.submit(.change(.two, .push([.put(1)]), by: mine)).reply.cursor == 1)
       #expect(try await sync.submit(.change(.two, .push([.put(2)]), by: mine)).reply.cursor == 2)
       #expect(try await sync.space(.two).isPersonal(of: "app"))
@@ -64,7 +64,7 @@ import Testing
       try await sync.submit(.openPersonalSpace(.two, client: "app"))
       for (space, client) in [(SpaceID.one, "app"), (.two, "other")] {
         #expect(try await sync.refusal(of: .openPersonalSpace(space, client: client)) == .notPersonal(space))
-        let push = SyncCommand.change(space, .push([.put(1)]), by: Caller(personalClient: client))
+        let push = SyncCommand.change(space, .push([.put(1)]), by: SyncCaller(personalClient: client))
         #expect(try await sync.refusal(of: push) == .notPersonal(space))
       }
     }

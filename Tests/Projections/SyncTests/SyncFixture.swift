@@ -46,7 +46,7 @@ extension SyncDomainService {
 
   /// The error with which the domain refuses a change.
   func refusal(of change: SpaceChange, in space: SpaceID = .one) async throws -> SyncError? {
-    try await refusal(of: .change(space, change, by: Caller()))
+    try await refusal(of: .change(space, change, by: SyncCaller()))
   }
 
   /// Creates shared spaces.
@@ -57,7 +57,7 @@ extension SyncDomainService {
   /// Applies a change to an existing space.
   @discardableResult
   func change(_ change: SpaceChange, in space: SpaceID = .one) async throws -> SyncDomain.Reply {
-    try await submit(.change(space, change, by: Caller())).reply
+    try await submit(.change(space, change, by: SyncCaller())).reply
   }
 
   /// Pushes records, and returns the new cursor.

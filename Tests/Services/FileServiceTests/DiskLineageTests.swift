@@ -1,8 +1,8 @@
 import Core
 import Testing
 
-@testable import Cluster
 @testable import FileService
+@testable import Topology
 
 struct DiskLineageTests {
   /// A record of the `cluster` domain. Rows list them oldest first, and refer to them by their positions.

@@ -249,7 +249,7 @@ public struct MoveTotals: Projection {
   }
 }
 
-extension ReplicaService<MoveTotals> {
+extension ProjectionService<MoveTotals> {
   /// The total of every account.
   public func totals(atLeast position: ConsistencyToken? = nil) async throws -> [String: Int64] {
     let rows = try await read(atLeast: position, timeout: .seconds(20)) { tables throws(DatabaseError) in

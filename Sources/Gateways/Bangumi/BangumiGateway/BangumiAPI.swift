@@ -11,7 +11,7 @@ public import Runtime
 public struct BangumiAPI: HTTPHandler {
   /// The parts from which the routes respond.
   public final class Backend: Sendable {
-    let store: CatalogueStore
+    let store: BangumiStorage
     let cache: ResponseCache?
     let search: any SearchEngine
     let codes: CodeTables
@@ -19,7 +19,7 @@ public struct BangumiAPI: HTTPHandler {
 
     /// - Parameter cache: nil for tables on a MySQL server, whose changes by others are not known.
     public init(
-      store: CatalogueStore, cache: ResponseCache?, search: any SearchEngine, codes: CodeTables,
+      store: BangumiStorage, cache: ResponseCache?, search: any SearchEngine, codes: CodeTables,
       time: any TimeSource
     ) {
       self.store = store

@@ -7,7 +7,7 @@ import JSON
 import Runtime
 
 /// A request with its user.
-struct CatalogueRequest: CallContext, Sendable {
+struct BangumiRequest: CallContext, Sendable {
   let backend: BangumiAPI.Backend
   let viewer: Viewer
   let query: HTTPQuery
@@ -27,7 +27,7 @@ struct CatalogueRequest: CallContext, Sendable {
     address = exchange.clientAddress
   }
 
-  var request: CatalogueRequest { self }
+  var request: BangumiRequest { self }
 
   var requester: Requester {
     // The database's columns take 15 characters of an address.
@@ -68,12 +68,12 @@ struct CatalogueRequest: CallContext, Sendable {
 
 /// A request, with the tables that answer it.
 struct Call: CallContext {
-  let request: CatalogueRequest
-  let tables: CatalogueTables
+  let request: BangumiRequest
+  let tables: BangumiStorageTables
 }
 
 protocol CallContext {
-  var request: CatalogueRequest { get }
+  var request: BangumiRequest { get }
 }
 
 extension CallContext {

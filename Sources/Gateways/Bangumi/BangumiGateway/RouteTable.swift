@@ -55,11 +55,11 @@ struct RouteTable {
   /// Adds a route that takes no body.
   mutating func on(
     _ method: HTTPMethod, _ path: RoutePattern, _ operation: Operation,
-    _ handler: @escaping @Sendable (CatalogueRequest) async throws -> HTTPResponse
+    _ handler: @escaping @Sendable (BangumiRequest) async throws -> HTTPResponse
   ) {
     let backend = backend
     routes.on(method, path, operation) { exchange, context in
-      try await handler(try CatalogueRequest(exchange, context, backend))
+      try await handler(try BangumiRequest(exchange, context, backend))
     }
   }
 
@@ -85,7 +85,7 @@ struct RouteTable {
   /// Adds a route that changes something and takes no body.
   mutating func change(
     _ method: HTTPMethod, _ path: RoutePattern, _ operation: Operation, scope: Scope,
-    _ handler: @escaping @Sendable (CatalogueRequest) async throws -> HTTPResponse
+    _ handler: @escaping @Sendable (BangumiRequest) async throws -> HTTPResponse
   ) {
     on(method, path, operation.needsUser(scope.rawValue)) { request in
       try request.require(scope)
@@ -96,14 +96,14 @@ struct RouteTable {
   /// Adds a route that changes something, with a body that may have these members.
   mutating func change(
     _ method: HTTPMethod, _ path: RoutePattern, _ operation: Operation, scope: Scope, members: Set<String>,
-    _ handler: @escaping @Sendable (CatalogueRequest, RequestBody) async throws -> HTTPResponse
+    _ handler: @escaping @Sendable (BangumiRequest, RequestBody) async throws -> HTTPResponse
   ) {
     let backend = backend
     routes.on(method, path, operation.needsUser(scope.rawValue)) { exchange, context in
       guard Self.isJSON(exchange.request.fields["content-type"]) else {
         throw HTTPError(415, code: "content_type", "send the body with Content-Type: application/json")
       }
-      let request = try CatalogueRequest(exchange, context, backend)
+      let request = try BangumiRequest(exchange, context, backend)
       try request.require(scope)
       let bytes = try await exchange.decodedBody(limit: RequestBody.bytesMaximum)
       return try await handler(request, try RequestBody(parsing: bytes, members: members))
@@ -112,11 +112,11 @@ struct RouteTable {
 
   mutating func search(
     _ path: RoutePattern, _ operation: Operation,
-    _ handler: @escaping @Sendable (CatalogueRequest, RequestBody, Page) async throws -> HTTPResponse
+    _ handler: @escaping @Sendable (BangumiRequest, RequestBody, Page) async throws -> HTTPResponse
   ) {
     let backend = backend
     routes.post(path, operation) { exchange, context in
-      let request = try CatalogueRequest(exchange, context, backend)
+      let request = try BangumiRequest(exchange, context, backend)
       let page = try request.searchPage()
       let bytes = try await exchange.decodedBody(limit: RequestBody.bytesMaximum)
       return try await handler(request, try RequestBody(parsing: bytes), page)

@@ -47,11 +47,11 @@ struct AccessTokenMiddleware: Middleware {
     var until: Int64
   }
 
-  private let store: CatalogueStore
+  private let store: BangumiStorage
   private let time: any TimeSource
   private let cache = LockedValue(BoundedCache<String, Cached>(capacity: cachedMaximum))
 
-  init(_ store: CatalogueStore, time: any TimeSource) {
+  init(_ store: BangumiStorage, time: any TimeSource) {
     self.store = store
     self.time = time
   }

@@ -1,4 +1,3 @@
-import Cluster
 import Core
 import Disk
 public import FileInterface
@@ -6,6 +5,7 @@ public import FilesProtocol
 public import GRPC
 import Namespace
 import Runtime
+import Topology
 
 /// Checks of the stored chunks, and disks.
 extension FilesRPCService {

@@ -1,10 +1,10 @@
-public import Cluster
 import Disk
 public import FileInterface
 public import FilesProtocol
 public import GRPC
 import Namespace
 import Runtime
+public import Topology
 
 /// Storage policies and the state of the cluster.
 extension FilesRPCService {

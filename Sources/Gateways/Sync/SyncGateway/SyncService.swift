@@ -96,7 +96,7 @@ public struct SyncService: ClientCalls {
   func open(
     _ id: SpaceID, toChange ucan: String?, with permission: SpacePermission = .write,
     for connection: SyncConnection
-  ) async throws(RPCError) -> Caller {
+  ) async throws(RPCError) -> SyncCaller {
     do {
       return try await authorizer.open(
         id, toChange: credentials(connection, ucan), with: permission, by: connection.id)

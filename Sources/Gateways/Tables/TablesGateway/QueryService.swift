@@ -63,7 +63,7 @@ public final class QueryService: Sendable {
   let memory = MemoryBudget(bytesMaximum: 256 << 20)
   private let requests: MemoryBudget
   private let exportSpace: MemoryBudget
-  private let catalogues: [any TablesCatalogue]
+  private let catalogues: [any TableRegistry]
   private let directory: FilePath
   private let pool: BlockingPool
   private let time: any TimeSource
@@ -75,7 +75,7 @@ public final class QueryService: Sendable {
 
   /// - Parameter directory: for exports and moments. It is created when it is needed.
   public init(
-    _ catalogues: [any TablesCatalogue], limits: Limits, directory: FilePath, on loop: EventLoop,
+    _ catalogues: [any TableRegistry], limits: Limits, directory: FilePath, on loop: EventLoop,
     logger: Logger
   ) {
     (self.catalogues, self.limits, self.directory, pool) = (catalogues, limits, directory, loop.pool)

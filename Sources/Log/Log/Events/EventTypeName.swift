@@ -101,7 +101,7 @@ extension EventTypeNameError: CustomStringConvertible {
 }
 
 /// Descriptors of all event types, which tools use to print events.
-public enum EventCatalogue {
+public enum EventRegistry {
   /// The descriptors as a FileDescriptorSet.
   public static var base64: String { EventDescriptors.base64 }
 

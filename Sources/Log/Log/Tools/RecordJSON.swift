@@ -115,7 +115,7 @@ public struct EventPayloads: Sendable {
 
   /// Events of the types in `descriptors` and in the catalogue.
   public init(_ descriptors: ProtobufDescriptors? = nil) {
-    sets = (descriptors.map { [$0] } ?? []) + [EventCatalogue.descriptors]
+    sets = (descriptors.map { [$0] } ?? []) + [EventRegistry.descriptors]
   }
 
   public init(sets: [ProtobufDescriptors]) { self.sets = sets }

@@ -1,5 +1,4 @@
 import Chunks
-import Cluster
 import ClusterCalls
 import Core
 import Disk
@@ -12,6 +11,7 @@ import Log
 import LogReplication
 import Observability
 import Runtime
+import Topology
 
 /// The part of the file system that runs on every node of a cluster: it holds chunks for the leader, and reads content for clients.
 struct HolderFeature: Feature {

@@ -1,5 +1,4 @@
 public import Chunks
-public import Cluster
 import Core
 import Database
 import Disk
@@ -8,6 +7,7 @@ public import Namespace
 public import Observability
 public import Projections
 import Runtime
+public import Topology
 
 /// Keeps the chunk store of a cluster's leader in line with the disks of all nodes.
 ///
@@ -41,7 +41,7 @@ public final class ClusterDisks: Sendable {
     }
   }
 
-  private let cluster: DomainService<ClusterDomain>
+  private let cluster: DomainService<TopologyDomain>
   private let namespace: DomainService<NamespaceDomain>
   private let clusterID: ClusterID
   private let chunks: ChunkStore
@@ -52,7 +52,7 @@ public final class ClusterDisks: Sendable {
   private let refusals = LockedValue<[String: String]>([:])
 
   public init(
-    _ id: ClusterID, cluster: DomainService<ClusterDomain>, namespace: DomainService<NamespaceDomain>,
+    _ id: ClusterID, cluster: DomainService<TopologyDomain>, namespace: DomainService<NamespaceDomain>,
     chunks: ChunkStore, logger: Logger, membership: @escaping MembershipSource
   ) {
     (clusterID, self.cluster, self.namespace, self.chunks) = (id, cluster, namespace, chunks)

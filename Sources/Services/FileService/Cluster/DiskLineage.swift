@@ -1,6 +1,6 @@
-import Cluster
 import Core
 import Crypto
+import Topology
 
 /// Relates the records of disks in the `cluster` domain to the numbers by which stripes name them. It does no I/O.
 ///

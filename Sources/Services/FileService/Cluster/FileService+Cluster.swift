@@ -1,5 +1,4 @@
 import Chunks
-import Cluster
 import CommandLine
 import Core
 import Database
@@ -10,6 +9,7 @@ public import Namespace
 import Observability
 public import Projections
 import Runtime
+import Topology
 
 /// The differences of the service on the leader of a cluster.
 ///

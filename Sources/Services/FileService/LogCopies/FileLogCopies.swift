@@ -1,5 +1,4 @@
 import Chunks
-import Cluster
 import CommandLine
 package import Disk
 package import Log
@@ -7,6 +6,7 @@ import Namespace
 package import Observability
 import Projections
 package import Runtime
+import Topology
 
 /// The steps that the operator allows a recovery, although it cannot prove that nothing is lost.
 package struct RecoveryConsent: Sendable {
@@ -205,7 +205,7 @@ package struct FileLogCopies {
   package func recover(_ log: EventLog, at path: FilePath, isForced: Bool) async throws -> LogRecovery.Report
   {
     try await requireOwnDisks(ofLogAt: path, isForced: isForced)
-    try await log.prepareTopic(of: try ClusterDomain())
+    try await log.prepareTopic(of: try TopologyDomain())
     try await log.prepareTopic(of: try NamespaceDomain())
     for topic in CopiedTopic.allCases {
       guard let baselines = topic.baselines, await recovery.start(of: baselines) != nil else { continue }

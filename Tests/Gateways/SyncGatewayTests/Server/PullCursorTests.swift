@@ -71,7 +71,7 @@ import Testing
   }
 
   private func change(_ sync: DomainService<SyncDomain>, _ change: SpaceChange) async throws {
-    _ = try await sync.submit(.change(Self.space, change, by: Caller()))
+    _ = try await sync.submit(.change(Self.space, change, by: SyncCaller()))
   }
 
   private func record(

@@ -116,7 +116,7 @@ import Testing
   }
 }
 
-extension ReplicaService {
+extension ProjectionService {
   /// The failure of the event at which the projection stopped.
   func stoppedAt(_ partition: PartitionID) -> ProjectionFailure? {
     guard case .stopped(let failure)? = lastErrors[partition] else { return nil }

@@ -75,7 +75,7 @@ import Testing
           let id = spaces[index].0
           let change = change(&numbers, of: spaces[index].1)
           let expected = spaces[index].1.apply(change)
-          let caller = Caller(personalClient: index == 1 ? "app" : nil)
+          let caller = SyncCaller(personalClient: index == 1 ? "app" : nil)
           let found = try await submit(.change(id, change, by: caller), of: sync)
           #expect(found == expected, "seed \(seed): \(change)")
           if step % 30 == 29 {

@@ -151,7 +151,7 @@ extension RouteTable {
   }
 }
 
-extension CatalogueRequest {
+extension BangumiRequest {
   fileprivate func putIndexSubject(_ id: Int64, _ body: RequestBody) async throws -> HTTPResponse {
     let (comment, order) = (try body.indexText("comment"), try body.number("sort") ?? 0)
     try await submit(

@@ -51,7 +51,7 @@ extension RouteTable {
 }
 
 /// Searches. The engine finds ids, and the rows come from the tables.
-extension CatalogueRequest {
+extension BangumiRequest {
   private static let limitMaximum = 20
   /// The length of the longest name of a subject.
   private static let keywordCharactersMaximum = 512
@@ -77,7 +77,7 @@ extension CatalogueRequest {
       throw HTTPError.badRequest("sort must be match, heat, rank or score")
     }
     let (ids, total) = try await backend.search.search(
-      CatalogueSearch(index: .subjects, keyword: try keyword(body), filter: filter, sort: sort, page: page))
+      BangumiSearch(index: .subjects, keyword: try keyword(body), filter: filter, sort: sort, page: page))
     return try await read { call in
       let subjects = try await call.subjects(ids)
       return call.page(page, total: total, ids.compactMap { subjects[$0] }) { subject, writer in
@@ -95,7 +95,7 @@ extension CatalogueRequest {
       : try SearchFilter.persons(body.object("filter"))
     let index: SearchIndex = kind == .character ? .characters : .persons
     let (ids, total) = try await backend.search.search(
-      CatalogueSearch(index: index, keyword: try keyword(body), filter: filter, sort: nil, page: page))
+      BangumiSearch(index: index, keyword: try keyword(body), filter: filter, sort: nil, page: page))
     return try await read { call in
       let monos = try await call.monos(kind, ids)
       return call.page(page, total: total, ids.compactMap { monos[$0] }) { mono, writer in

@@ -174,7 +174,7 @@ extension Call {
 }
 
 /// Lists of subjects.
-extension CatalogueRequest {
+extension BangumiRequest {
   /// The platform is part of the key under which a list is kept in memory.
   private static let platformBytesMaximum = 255
   /// The IDs at the beginning of a list that one scan reads for all of their pages. PostgreSQL's results may have twice as many rows.

@@ -8,7 +8,7 @@ public final class EmbeddedSearch: SearchEngine {
   private static let threads = min(max(EventLoopGroup.coreCount, 2), 8)
   private static let waitingSearchesMaximum = 128
 
-  private let store: CatalogueStore
+  private let store: BangumiStorage
   private let cache: ResponseCache?
   /// Searches need no token, so the log and other services must never wait for these threads.
   private let searching: BlockingPool
@@ -19,7 +19,7 @@ public final class EmbeddedSearch: SearchEngine {
   private let indexes = SearchIndex.allCases.map(LiveIndex.init)
 
   /// - Parameter cache: follows the events of the tables; nil if they have none.
-  public init(_ store: CatalogueStore, cache: ResponseCache?, logger: Logger, time: any TimeSource)
+  public init(_ store: BangumiStorage, cache: ResponseCache?, logger: Logger, time: any TimeSource)
     throws(ThreadError)
   {
     self.store = store
@@ -38,7 +38,7 @@ public final class EmbeddedSearch: SearchEngine {
     ).run()
   }
 
-  public func search(_ search: CatalogueSearch) async throws -> (ids: [Int64], total: Int64) {
+  public func search(_ search: BangumiSearch) async throws -> (ids: [Int64], total: Int64) {
     guard let index = indexes.first(where: { $0.name == search.index }), index.isBuilt.withLock({ $0 }) else {
       throw SearchError.indexNotBuilt
     }

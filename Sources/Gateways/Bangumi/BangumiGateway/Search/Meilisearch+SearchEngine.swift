@@ -4,7 +4,7 @@ import Core
 import JSON
 
 extension Meilisearch: SearchEngine {
-  public func search(_ search: CatalogueSearch) async throws -> (ids: [Int64], total: Int64) {
+  public func search(_ search: BangumiSearch) async throws -> (ids: [Int64], total: Int64) {
     var writer = JSONWriter()
     writer.beginObject()
     writer.member("q", search.keyword)

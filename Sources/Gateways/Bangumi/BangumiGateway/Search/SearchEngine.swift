@@ -3,11 +3,11 @@ import Bangumi
 /// Finds the ids of subjects, characters and persons.
 public protocol SearchEngine: Sendable {
   /// The ids of a page of results, and the number of all, which may be an estimate.
-  func search(_ search: CatalogueSearch) async throws -> (ids: [Int64], total: Int64)
+  func search(_ search: BangumiSearch) async throws -> (ids: [Int64], total: Int64)
 }
 
 /// A search in one of the indexes.
-public struct CatalogueSearch: Sendable {
+public struct BangumiSearch: Sendable {
   let index: SearchIndex
   let keyword: String
   let filter: SearchFilter

@@ -23,7 +23,7 @@ final class SearchIndexer {
   }
 
   private let indexes: [LiveIndex]
-  private let store: CatalogueStore
+  private let store: BangumiStorage
   /// Nil for tables on a MySQL server.
   private let domain: DomainService<BangumiDomain>?
   private let changes: SearchChanges
@@ -36,7 +36,7 @@ final class SearchIndexer {
   private var generation: Generation?
 
   init(
-    _ indexes: [LiveIndex], of store: CatalogueStore, cache: ResponseCache?, on loop: EventLoop,
+    _ indexes: [LiveIndex], of store: BangumiStorage, cache: ResponseCache?, on loop: EventLoop,
     pool: BlockingPool, logger: Logger,
     time: any TimeSource
   ) {

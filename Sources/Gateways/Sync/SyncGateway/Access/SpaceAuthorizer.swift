@@ -79,12 +79,12 @@ struct SpaceAuthorizer: Sendable {
   func open(
     _ id: SpaceID, toChange credentials: Credentials, with permission: SpacePermission = .write,
     by connection: UUID? = nil
-  ) async throws(AuthorizationError) -> Caller {
+  ) async throws(AuthorizationError) -> SyncCaller {
     if id == credentials.identity.personalSpace {
-      return Caller(personalClient: credentials.identity.client, connection: connection)
+      return SyncCaller(personalClient: credentials.identity.client, connection: connection)
     }
     _ = try await open(id, to: credentials, for: permission)
-    return Caller(connection: connection)
+    return SyncCaller(connection: connection)
   }
 
   /// True if the user may administer a shared space.

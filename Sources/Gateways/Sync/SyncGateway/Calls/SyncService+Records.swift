@@ -13,7 +13,7 @@ extension SyncService {
     var result = PushResult()
     do throws(RPCError) {
       let space = try SpaceID(parameter: call.space)
-      let caller: Caller
+      let caller: SyncCaller
       do throws(AuthorizationError) {
         caller = try await authorizer.open(
           space, toChange: credentials(connection, call.ucan), by: connection.id)
@@ -33,7 +33,7 @@ extension SyncService {
 
   /// Pushes for an authorized caller. Returns the cursor of the change; 0 when a new space has none.
   func push(
-    _ call: PushCall, to space: SpaceID, by caller: Caller
+    _ call: PushCall, to space: SpaceID, by caller: SyncCaller
   ) async throws(RPCError) -> SpaceCursor {
     let digest = call.operation == nil ? nil : call.digest
     let command = SyncCommand.change(space, .push(try call.records(), digest: digest), by: caller)

@@ -113,7 +113,7 @@ extension SyncService: PeerCalls {
     try await count(
       PeerUsage(of: peer.name, records: call.changes.count, bytes: bytes), "record push quota exceeded")
     do {
-      result.cursor = try await push(call, to: space, by: Caller(connection: connection.id))
+      result.cursor = try await push(call, to: space, by: SyncCaller(connection: connection.id))
       result.isOK = true
     } catch {
       result.error = error.code

@@ -137,7 +137,7 @@ extension SyncHTTPHandler {
     _ blob: BlobName, in space: SpaceID, _ files: any BlobStore, _ exchange: inout Exchange,
     _ credentials: SpaceAuthorizer.Credentials
   ) async throws(HTTPError) {
-    let caller: Caller
+    let caller: SyncCaller
     do {
       caller = try await service.authorizer.open(space, toChange: credentials)
     } catch {
@@ -185,7 +185,7 @@ extension SyncHTTPHandler {
   ///
   /// - Returns: false when the file was recorded before.
   private func complete(
-    _ writer: any BlobWriter, as file: NewFile, in space: SpaceID, by caller: Caller
+    _ writer: any BlobWriter, as file: NewFile, in space: SpaceID, by caller: SyncCaller
   ) async throws(HTTPError) -> Bool {
     var writer = writer
     let existing: StoredFile?
@@ -210,7 +210,7 @@ extension SyncHTTPHandler {
   ///
   /// - Returns: false when it was recorded before.
   private func record(
-    _ file: NewFile, in space: SpaceID, by caller: Caller
+    _ file: NewFile, in space: SpaceID, by caller: SyncCaller
   ) async throws(HTTPError) -> Bool {
     do throws(CommandError<SyncError>) {
       return try await !service.spaces.submit(.change(space, .recordFile(file), by: caller)).reply.unchanged

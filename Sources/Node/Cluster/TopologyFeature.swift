@@ -1,0 +1,62 @@
+import Database
+import Log
+import LogReplication
+import Observability
+import Projections
+import Runtime
+import Topology
+
+/// The failure domains of the nodes that have one, by their names. The leader keeps this copy, so that the status of the cluster never
+/// waits for the tables.
+final class FailureDomainLabels: Sendable {
+  let byNode = LockedValue<[String: String]>([:])
+}
+
+/// The nodes, disks and policies of the cluster.
+struct TopologyFeature: NodeFeature {
+  static let name = "cluster"
+  static var projections: [any Projection] { get throws { [try TopologyDomain()] } }
+  static var operations: [AnyNodeOperation] { ClusterOperations.all }
+
+  private static let membersInterval = Duration.seconds(1)
+
+  private let labels = FailureDomainLabels()
+  /// Set on a Kafka cluster, whose nodes begin without `varve cluster init`.
+  private let creation: TopologyCommand?
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+    let files = configuration.files
+    creation = configuration.isOnKafka ? .create(name: files.cluster, policy: try files.clusterPolicy()) : nil
+  }
+
+  func start(_ scope: FeatureScope) async throws -> DomainService<TopologyDomain> {
+    let domain = try await scope.open(try TopologyDomain())
+    if let creation {
+      try await scope.whenLeading {
+        do { try await domain.submit(creation) } catch CommandError<TopologyError>.refused(.clusterExists) {
+          return
+        }
+      }
+    }
+    if scope.features.isInCluster && scope.isServing {
+      scope.provide(labels)
+      scope.every(Self.membersInterval, "members") { try await recordMembers(in: domain, scope) }
+    }
+    return domain
+  }
+
+  private func recordMembers(in domain: DomainService<TopologyDomain>, _ scope: FeatureScope) async throws {
+    guard !scope.hasLeaderSteps, let status = scope.features.clusterStatus, status.role == .leader else {
+      return
+    }
+    let members = try await domain.read { tables throws(DatabaseError) in
+      try await TopologyQueries(tables).nodes(includingRemoved: true)
+    }
+    var found: [String: String] = [:]
+    for node in status.leadership.roster.nodes {
+      found[node.name] = status.member(node.id, among: members)?.failureDomain
+    }
+    labels.byNode.withLock { [found] in $0 = found.filter { !$0.value.isEmpty } }
+    for command in status.changes(to: members, now: scope.time.wall) { _ = try await domain.submit(command) }
+  }
+}

@@ -1,0 +1,284 @@
+import AdminGateway
+import CommandLine
+import Node
+import Topology
+
+struct NodeJoinCommand: DataCommand {
+  static let about = CommandDescription(
+    "join", "Add a node to the cluster.",
+    purpose: """
+      It only records the node; `varve cluster join` adds one that replicates the log. Without --id the node gets a new id. Repeating the command with the same id and description has no \
+      effect; the id of a removed node cannot be used again.
+      """,
+    examples: [
+      CommandExample(
+        "varve cluster node join alpha --address /ip4/10.0.0.1/tcp/4001 --disk main=/srv/main",
+        "Add a node with one disk."),
+      CommandExample(
+        "varve cluster node join beta --address /dns4/beta/tcp/4001 --failure-domain rack2",
+        "Add a node in another rack; add its disks with `varve cluster disk add`."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var id: NodeID?
+  var addresses: [String] = []
+  var failureDomain = ""
+  var release = ""
+  var disks: [NewDisk] = []
+  var minFree = ByteSize(bytes: NewDisk.minFreeBytesStandard)
+  var name = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.option("id", \.id, .clusterID, "Id of the node; default: a new one.")
+    arguments.repeatedOption(
+      "address", \.addresses, .address, "Address, the preferred one first.")
+    arguments.option("failure-domain", \.failureDomain, .failureDomain, "Failure domain, for example a rack.")
+    arguments.option("release", \.release, .release, "Software release of the node.")
+    arguments.repeatedOption("disk", \.disks, .newDisk, "Name and directory of a disk.")
+    arguments.option("min-free", \.minFree, .diskSize, "Reserved space on each disk.")
+    arguments.argument("NAME", \.name, .clusterName, "Name of the node.")
+    arguments.rule("a node needs at least one --address") { !$0.addresses.isEmpty }
+  }
+
+  func execute(_ console: Console) async throws {
+    let request = ClusterAPI.Joining(
+      id: id?.description, name: name, addresses: addresses, failureDomain: failureDomain, release: release,
+      disks: disks.map { ClusterAPI.NewDisk(name: $0.name, path: $0.path, minFreeBytes: minFree.bytes) })
+    try await options.report(ClusterOperations.joinNode, request, console) {
+      $0.text("node \(name) joined: \($0.node ?? "")")
+    }
+  }
+}
+
+struct NodeListCommand: DataCommand {
+  static let about = CommandDescription(
+    "list", "List the nodes.",
+    examples: [
+      CommandExample("varve cluster node list --data ./data", "List the members."),
+      CommandExample("varve cluster node list --all --json", "Include removed nodes, for programs."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var includesRemoved = false
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.flag("all", short: "a", \.includesRemoved, "Include removed nodes.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await options.list(
+      ClusterOperations.listNodes, ClusterAPI.NodeFilter(all: includesRemoved), console,
+      table: ClusterAPI.Node.table)
+  }
+}
+
+struct NodeShowCommand: DataCommand {
+  static let about = CommandDescription(
+    "show", "Show a node and its disks.",
+    purpose: "A removed node is found by its id only.",
+    examples: [CommandExample("varve cluster node show alpha", "Show all details of a node.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var node = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.argument("NODE", \.node, .clusterName, "Name or id of the node.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await options.report(
+      ClusterOperations.showNode, ClusterAPI.NodeName(node: node), console, text: \.text)
+  }
+}
+
+struct NodeUpdateCommand: DataCommand {
+  static let about = CommandDescription(
+    "update", "Update a node's name, addresses, failure domain or release.",
+    purpose: """
+      Options that are not given stay as they are; --address replaces all addresses.
+      """,
+    examples: [
+      CommandExample(
+        "varve cluster node update alpha --address /ip4/10.0.0.9/tcp/4001", "Change the address."),
+      CommandExample("varve cluster node update alpha --name gamma", "Rename the node."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var name: String?
+  var addresses: [String] = []
+  var failureDomain: String?
+  var release: String?
+  var node = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.option("name", \.name, .clusterName, "New name.")
+    arguments.repeatedOption("address", \.addresses, .address, "New address.")
+    arguments.option(
+      "failure-domain", \.failureDomain, .failureDomain,
+      "New failure domain, for example a rack; empty: none.")
+    arguments.option("release", \.release, .release, "New software release.")
+    arguments.argument("NODE", \.node, .clusterName, "Name or id of the node.")
+    arguments.rule("update needs something to change") {
+      $0.name != nil || !$0.addresses.isEmpty || $0.failureDomain != nil || $0.release != nil
+    }
+  }
+
+  func execute(_ console: Console) async throws {
+    let request = ClusterAPI.NodeUpdate(
+      node: node, name: name, addresses: addresses.isEmpty ? nil : addresses, failureDomain: failureDomain,
+      release: release)
+    try await options.report(ClusterOperations.updateNode, request, console) {
+      $0.text("node \(node) updated")
+    }
+  }
+}
+
+struct NodeDrainCommand: DataCommand {
+  static let about = CommandDescription(
+    "drain", "Move a node's data to other nodes and send it no new data.",
+    purpose: """
+      The first step of removing a node; `varve cluster node reactivate` reverts it.
+      """,
+    examples: [
+      CommandExample(
+        "varve cluster node drain alpha --reason 'new disks'", "Drain a node before its removal.")
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var reason = ""
+  var node = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.option("reason", \.reason, .reason, "Reason, kept in the event log.")
+    arguments.argument("NODE", \.node, .clusterName, "Name or id of the node.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let request = ClusterAPI.Drain(node: node, reason: reason)
+    try await options.report(ClusterOperations.drainNode, request, console) {
+      $0.text("node \(node) is draining")
+    }
+  }
+}
+
+struct NodeReactivateCommand: DataCommand {
+  static let about = CommandDescription(
+    "reactivate", "Stop draining a node.",
+    purpose: "The node gets new data again.",
+    examples: [CommandExample("varve cluster node reactivate alpha", "Revert `varve cluster node drain`.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var node = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.argument("NODE", \.node, .clusterName, "Name or id of the node.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let request = ClusterAPI.NodeName(node: node)
+    try await options.report(ClusterOperations.reactivateNode, request, console) {
+      $0.text("node \(node) is active")
+    }
+  }
+}
+
+struct NodeRemoveCommand: DataCommand {
+  static let about = CommandDescription(
+    "remove", "Remove a node from the cluster.",
+    purpose: """
+      Its disks are retired, and its id is never used again. A node that was not drained needs --force; the \
+      last node cannot be removed, nor the one whose disks hold the file system. A node that replicates the log \
+      needs no draining; it is refused if it leads, if too few others are in sync, or if files cannot be read \
+      without it. Its data directory keeps the cluster's data and keys, so wipe it afterwards.
+      """,
+    examples: [
+      CommandExample("varve cluster node remove alpha", "Remove a drained node."),
+      CommandExample("varve cluster node remove alpha --force --reason 'burnt'", "Remove a lost node."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var reason = ""
+  var isForced = false
+  var node = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.option("reason", \.reason, .reason, "Reason, kept in the event log.")
+    arguments.flag("force", \.isForced, "Remove the node although it was not drained, or files depend on it.")
+    arguments.argument("NODE", \.node, .clusterName, "Name or id of the node.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let request = ClusterAPI.Removal(node: node, reason: reason, force: isForced)
+    try await options.report(ClusterOperations.removeNode, request, console) {
+      $0.text("node \(node) removed")
+    }
+  }
+}
+
+// MARK: Formats
+
+extension ValueFormat where Value == String {
+  static var address: ValueFormat {
+    .string(bytes: 1...TopologyLimits.addressBytesMaximum).placeholder("ADDRESS")
+  }
+  /// A name or an id.
+  static var clusterName: ValueFormat { .string(bytes: 1...TopologyLimits.nameBytesMaximum) }
+  static var failureDomain: ValueFormat { .string(bytes: 0...TopologyLimits.failureDomainBytesMaximum) }
+  static var release: ValueFormat { .string(bytes: 0...TopologyLimits.releaseBytesMaximum) }
+  static var reason: ValueFormat { .string(bytes: 0...TopologyLimits.reasonBytesMaximum) }
+}
+
+extension ValueFormat {
+  fileprivate static func identifier<Kind>() -> ValueFormat<Identifier<Kind>>
+  where Value == Identifier<Kind> {
+    ValueFormat<Identifier<Kind>>(
+      name: "id", accepted: "a UUID with hyphens", placeholder: "UUID",
+      read: { text throws(ValueFormatError) in
+        guard let id = Identifier<Kind>(text) else { throw .malformed("is not a UUID") }
+        return id
+      },
+      write: \.description)
+  }
+}
+
+extension ValueFormat where Value == NodeID {
+  static var clusterID: ValueFormat { .identifier() }
+}
+
+extension ValueFormat where Value == DiskID {
+  static var clusterID: ValueFormat { .identifier() }
+}
+
+extension ValueFormat where Value == ByteSize {
+  /// The size of a disk or of a part of it.
+  static var diskSize: ValueFormat { .byteSize(.bytes(0) ... .bytes(TopologyLimits.diskBytesMaximum)) }
+}
+
+extension ValueFormat where Value == NewDisk {
+  /// A disk's name, an equals sign, and its path.
+  static var newDisk: ValueFormat {
+    ValueFormat(
+      name: "disk", accepted: "a name, = and an absolute path", placeholder: "NAME=PATH",
+      read: { text throws(ValueFormatError) in
+        guard let equals = text.firstIndex(of: "="), equals != text.startIndex else {
+          throw .malformed("has no name and =")
+        }
+        return NewDisk(name: String(text[..<equals]), path: String(text[text.index(after: equals)...]))
+      },
+      write: { "\($0.name)=\($0.path)" })
+  }
+}

@@ -1,0 +1,129 @@
+import AdminGateway
+import CommandLine
+import Configuration
+import Disk
+import FilesProtocol
+import GRPC
+import Node
+import Topology
+
+/// The commands under `varve files disk`.
+enum FileDiskCommands {
+  static let node = CommandNode.group(
+    "disk", "List, add and retire the disks of the file system.", purpose: "They work while the node runs.",
+    [
+      .command(FileDiskListCommand.self), .command(FileDiskAddCommand.self),
+      .command(FileDiskRetireCommand.self),
+    ])
+}
+
+struct FileDiskListCommand: DataCommand {
+  static let about = CommandDescription(
+    "list", "List the disks with their state and space.", exitCodes: ExitCodes.projections)
+
+  var options = FilesOptions()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
+
+  func execute(_ console: Console) async throws {
+    let disks = try await options.perform(FilesOperations.listDisks, Nothing(), console) { client in
+      FilesAPI.Disks(try await client.getClusterStatus(Wormfs_Empty()))
+    }.disks
+    var table = TextTable(
+      .text("NAME"), .text("STATE"), .number("SIZE"), .number("FREE"), .text("PATH"), .text("ERROR"))
+    for disk in disks {
+      table.append(
+        disk.name, disk.state, disk.totalBytes.sizeText, disk.freeBytes.sizeText, disk.path, disk.error)
+      if options.isJSON { try console.printJSON(disk) }
+    }
+    if !options.isJSON { try console.print(table) }
+  }
+}
+
+struct FileDiskAddCommand: DataCommand {
+  static let about = CommandDescription(
+    "add", "Add a disk, or replace one.",
+    purpose: """
+      The node remembers the disk, so files.disks need not name it. With the name and path of a known disk, the \
+      directory is prepared as its replacement. Missing chunks are then written in the background. A retired \
+      disk that is added under its old name comes back with the chunks that it has. In a cluster, a new disk \
+      is added to files.disks of its node instead.
+      """,
+    examples: [CommandExample("varve files disk add d /mnt/d/chunks", "Add a disk.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = FilesOptions()
+  var minFreeBytes = FileDiskConfiguration().minFreeBytes
+  var name = ""
+  var path = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.option("min-free", \.minFreeBytes, .bytes(0...1 << 50), "Space that stays free.")
+    arguments.argument("NAME", \.name, .diskName, "Name of the disk; NODE:DISK in a cluster.")
+    arguments.argument("PATH", \.path, .directory, "Directory of the disk on the node.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let disk = FilesAPI.NewDisk(
+      name: name, path: options.node.url == nil ? try FilePath(absolute: path).string : path,
+      minFreeBytes: minFreeBytes)
+    try await options.perform(FilesOperations.addDisk, disk, console) { client in
+      // gRPC has no warnings. The list serves only this one, and the next call reports a node that refuses.
+      let before = try? FilesAPI.Disks(await client.getClusterStatus(Wormfs_Empty()))
+      let absent = (before?.disks ?? []).filter { $0.state != "online" }.map(\.name)
+      var request = Wormfs_AddDiskRequest()
+      (request.name, request.path, request.minFreeBytes) = (name, disk.path, UInt64(minFreeBytes))
+      _ = try await client.addDisk(request)
+      if let warning = FilesOperations.warning(ofAdding: name, absent: absent) {
+        try console.note("warning: \(warning)")
+      }
+      return Nothing()
+    }
+    if !options.isJSON { try console.print("disk \(name) added") }
+
+  }
+}
+
+struct FileDiskRetireCommand: DataCommand {
+  static let about = CommandDescription(
+    "retire", "Move the chunks of a disk to others, and stop using it.",
+    purpose: "Chunks that cannot be read are computed from the others. If it is interrupted, run it again.",
+    examples: [CommandExample("varve files disk retire b", "Drain a disk that is to be removed.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = FilesOptions()
+  var isForced = false
+  var name = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.flag(
+      "force", \.isForced,
+      "Give up the chunks that cannot be moved. Stripes without spare parity are lost then.")
+    arguments.argument("NAME", \.name, .diskName, "Name of the disk; NODE:DISK in a cluster.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let retirement = FilesAPI.Retirement(name: name, force: isForced)
+    let disk = try await options.perform(FilesOperations.retireDisk, retirement, console) { client in
+      var (request, last) = (Wormfs_RetireDiskRequest(), Wormfs_CheckFilesResponse())
+      (request.name, request.force) = (name, isForced)
+      let progress = ProgressReporter(ProgressState("draining", unit: .bytes, total: nil), console: console)
+      defer { progress.stop() }
+      for try await response in try await client.retireDisk(request) {
+        progress.advance(to: Int(clamping: response.bytes))
+        last = response
+      }
+      return FilesAPI.RetiredDisk(
+        movedChunks: Int(clamping: last.stripes), lostChunks: Int(clamping: last.lostStripes))
+    }
+    if options.isJSON { return try console.printJSON(disk) }
+    try console.print(
+      "disk \(name) retired: \(disk.movedChunks.counted("chunk")) moved, \(disk.lostChunks) given up")
+  }
+}
+
+extension ValueFormat where Value == String {
+  fileprivate static var diskName: ValueFormat { .string(bytes: 1...255).placeholder("NAME") }
+}

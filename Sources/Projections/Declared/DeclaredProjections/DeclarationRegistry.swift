@@ -1,0 +1,318 @@
+import Core
+import Database
+public import Declarations
+import EventFields
+public import Log
+public import Observability
+public import Projections
+public import Publishing
+public import Runtime
+
+/// The declared projections of a node. It follows the declarations in the log, and runs a `DeclaredProjection` for each.
+public final class DeclarationRegistry: TableRegistry {
+  private struct State {
+    var running: [ProjectionName: DeclaredProjection] = [:]
+    /// The drops that this process has carried out.
+    var dropped: [ProjectionName: DeclarationHistory.Entry] = [:]
+    var decisionsEnd = LogOffset.zero
+    var failure: (any Error)?
+    var isClosed = false
+  }
+
+  let context: DeclaredContext
+  private let state = LockedValue(State())
+  private let refreshing = AsyncMutex()
+  private let changing = AsyncMutex()
+
+  public init(
+    _ settings: DeclaredSettings, log: EventLog, engine: ProjectionEngine, on loop: EventLoop, logger: Logger,
+    registry: MetricRegistry
+  ) {
+    context = DeclaredContext(
+      settings, log: log, engine: engine, loop: loop, logger: logger, metrics: DeclaredMetrics(registry))
+    engine.declared.withLock {
+      $0 = DeclaredStatuses { [weak self] in self?.projections.flatMap(\.partitionStatuses) ?? [] }
+    }
+    registry.gauge(
+      "varve_projection_size_bytes", help: "Size of the tables of a declared projection.",
+      labels: ["projection"]
+    ) { [weak self] in
+      (self?.projections ?? []).map { ([$0.name.text], Double($0.state.withLock { $0.sizeBytes })) }
+    }
+  }
+
+  public var history: DeclarationHistory { context.history.withLock { $0 } }
+  public var projections: [DeclaredProjection] {
+    state.withLock { $0.running.values.sorted { $0.name < $1.name } }
+  }
+  /// The error that keeps the node from following the declarations.
+  public var failure: (any Error)? { state.withLock { $0.failure } }
+  /// A message for each projection whose declaration or drop a repair has removed, by its name.
+  public var losses: [String: String] {
+    var messages: [String: String] = [:]
+    for name in history.lostProjections(in: context.log) {
+      messages[name.text] = "a repair has removed the declaration of \(name); apply its file again"
+    }
+    for name in history.entries.keys where self[name] == nil && history.hasLostDrop(of: name, in: context.log)
+    {
+      messages[name.text] = "a repair may have removed the drop of \(name); drop it again, or apply its file"
+    }
+    return messages
+  }
+  public var all: [any PublishedTables] { projections }
+
+  public subscript(name: ProjectionName) -> DeclaredProjection? { state.withLock { $0.running[name] } }
+  public func tables(named name: ProjectionName) -> (any PublishedTables)? { self[name] }
+
+  // MARK: Following the log
+
+  /// Opens the tables that exist, and compares them with the log. They catch up in the background.
+  public func start() async {
+    await refreshReportingFailure()
+    for projection in projections { _ = await projection.wait(atMost: .seconds(30)) { $0.hasOpened } }
+  }
+
+  /// Follows the declarations and the operators' decisions until the task is cancelled. Call it on the loop.
+  public func run() async {
+    let names = [DeclarationHistory.topicText, OperatorDecision.topic.text]
+    while true {
+      let watched = names.compactMap { try? context.log.partition(PartitionID(TopicName($0), 0)) }
+      let watch = AppendWatch(watched)
+      await refreshReportingFailure()
+      // The topics are created with their first events, and a follower has to look for them.
+      let interval = Duration.milliseconds(context.log.acceptsAppends || failure != nil ? 1000 : 100)
+      do { try await watch.wait(on: context.loop, atMost: interval) } catch { return }
+    }
+  }
+
+  public func close() async {
+    // In a cluster, the append might wait for nodes that have stopped, and the next leader makes up for it.
+    if context.log.replica == nil && !unrecordedActivations.isEmpty { await refreshReportingFailure() }
+    await refreshing.lock()
+    defer { refreshing.unlock() }
+    state.withLock { $0.isClosed = true }
+    for projection in projections { await projection.close() }
+  }
+
+  private func refreshReportingFailure() async {
+    do {
+      try await refresh()
+      try await recordActivations()
+      state.withLock { $0.failure = nil }
+    } catch {
+      guard !Task.isCancelled, state.withLock({ exchange(&$0.failure, with: error) == nil }) else { return }
+      context.logger.error("following declarations failed", ["cause": .error(error)])
+    }
+  }
+
+  /// Starts, changes and ends projections according to the log.
+  public func refresh() async throws {
+    await refreshing.lock()
+    defer { refreshing.unlock() }
+    if state.withLock({ $0.isClosed }) { throw EngineError.closed }
+    var history = history
+    try await history.update(from: context.log.events)
+    if history.next != self.history.next && !context.log.acceptsAppends {
+      // A follower may get a declaration before the topics that it reads. Without a leader, the projection waits for them itself.
+      try? await context.log.confirmSettings()
+    }
+    context.history.withLock { $0 = history }
+    if !history.entries.isEmpty { try await readDecisions() }
+    // A drop that fails must not delay the others.
+    for (name, entry) in history.entries.sorted(by: { !$0.value.isDropped && $1.value.isDropped }) {
+      if let running = self[name] {
+        if !entry.isDropped,
+          running.state.withLock({ $0.entry.revisions[0].number }) == entry.revisions[0].number
+        {
+          running.declare(entry)
+          continue
+        }
+        state.withLock { $0.running[name] = nil }
+        await running.close(isDropped: entry.isDropped)
+      }
+      if context.settings.compiledProjections.contains(name) {
+        if entry.isDropped { continue }
+        throw DeclaredProjectionError(
+          "this release has a projection \(name) of its own", hint: "drop the declared one")
+      } else if entry.isDropped {
+        // The tables may belong to a later declaration that was lost.
+        if entry.lostRecords == 0 { try await clear(entry) }
+      } else if !history.hasLostDrop(of: name, in: context.log) {
+        let started = DeclaredProjection(entry, context)
+        state.withLock { $0.running[name] = started }
+      }
+    }
+  }
+
+  private func readDecisions() async throws {
+    guard context.log.hasTopic(OperatorDecision.topic) else { return }
+    let end = try context.log.partition(PartitionID(OperatorDecision.topic, 0)).extent().end
+    guard state.withLock({ $0.decisionsEnd != end }) else { return }
+    let decisions = Dictionary(
+      grouping: try await OperatorDecision.all(in: context.log.events), by: \.projection)
+    context.decisions.withLock { $0 = decisions }
+    state.withLock { $0.decisionsEnd = end }
+  }
+
+  /// Removes what a dropped projection has left on this node.
+  private func clear(_ entry: DeclarationHistory.Entry) async throws {
+    let (name, log, models) = (entry.latest.name, context.log, context.models)
+    guard state.withLock({ $0.dropped[name] != entry }) else { return }
+    try await log.release(try DeclaredProjection.consumer(of: name))
+    try await log.release(try DeadLetterSender.consumer(of: name))
+    for topic in Set(entry.revisions.map(\.orderTopic)) where log.acceptsAppends && log.hasTopic(topic) {
+      try await log.deleteTopic(topic)
+    }
+    if entry.drop?.deletesTables == true, try await !models.generations(of: name).isEmpty {
+      try TablesSnapshots(of: name, context)?.removeAll()
+      try await models.unpublish(name)
+      try await models.clearCurrent(of: name)
+      for generation in try await models.generations(of: name) { try await models.drop(generation) }
+    }
+    state.withLock { $0.dropped[name] = entry }
+  }
+
+  // MARK: Changing the declarations
+
+  /// Checks a declaration against the log, and returns what applying it would do.
+  public func plan(_ declaration: Declaration, _ options: DeclarationPlan.Options) async throws
+    -> DeclarationPlan
+  {
+    try await refresh()
+    let lost = try await lostRevision(of: declaration.name)
+    return try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [self] in
+      try requireNoNewReservedSource(in: declaration)
+      if declaration.errorPolicy.deadLetters != nil {
+        try requireNoReservedSource(ofLettersFrom: declaration.topics)
+      }
+      return try DeclarationPlan(declaration, options, running: self[declaration.name], lost: lost, context)
+    }
+  }
+
+  /// The revision that the tables of a projection have, if a repair has removed it from the log.
+  private func lostRevision(of name: ProjectionName) async throws -> Revision? {
+    let (entry, models) = (history.entries[name], context.models)
+    guard entry?.lostRecords ?? history.lostRecords > 0, self[name]?.live == nil,
+      !context.settings.compiledProjections.contains(name)
+    else { return nil }
+    do {
+      guard let generation = try await models.current(of: name) else { return nil }
+      let store = try await models.openForReading(generation, on: context.loop, allowsLongQueries: false)
+      let revision = try await withCleanup {
+        try await store.read { tables throws(DatabaseError) in
+          try await TablesState.read(from: tables)?.revision
+        }
+      } cleanup: {
+        try await store.close()
+      }
+      return revision?.number ?? 0 > entry?.latest.number ?? 0 ? revision : nil
+    } catch let error where error.showsDamage {
+      return nil
+    }
+  }
+
+  /// Stores a declaration, unless the projection was changed since the plan was made. Its tables follow in the background.
+  public func apply(_ plan: DeclarationPlan, by actor: String) async throws -> Revision {
+    if plan.action == .none, let previous = plan.previous { return previous.latest }
+    let (declaration, log) = (plan.declaration, context.log)
+    await changing.lock()
+    defer { changing.unlock() }
+    let previous = try await self.plan(declaration, plan.options).previous
+    guard previous?.revisions == plan.previous?.revisions, previous?.drop == plan.previous?.drop else {
+      throw DeclaredProjectionError(
+        "\(declaration.name) was changed by another request meanwhile",
+        hint: "see `varve projections show \(declaration.name) --history`")
+    }
+    for relation in declaration.schema.relations {
+      guard let filters = declaration.schema.changes[relation.name] else { continue }
+      do {
+        _ = try await ChangeTopic(
+          of: relation, by: filters, in: declaration.name, from: declaration.topics, log: log)
+      } catch let
+        error as ChangeTopicError
+      {
+        throw DeclaredProjectionError("\(error)")
+      }
+    }
+    for topic in plan.missingTopics { try await log.addTopic(topic, log.topicDefaults) }
+    let revision = try plan.revision(by: actor, context)
+    // The running projection would remove the positions below, until it knows the new revision.
+    let running = self[declaration.name]
+    await running?.sending.lock()
+    defer { running?.sending.unlock() }
+    if declaration.errorPolicy.deadLetters != nil {
+      // Events of the past get no dead letters.
+      let consumer = try DeadLetterSender.consumer(of: declaration.name)
+      let stopped = plan.action == .update ? running?.live?.state.positions : nil
+      for (partition, end) in try stopped ?? revision.ends(in: log)
+      where log.position(of: consumer, in: partition) == nil {
+        try await log.commit(consumer, partition, position: LogOffset(end))
+      }
+    }
+    try await append(try revision.event.record(of: declaration.name))
+    return revision
+  }
+
+  /// Stores which revisions have come into use, so that no loss of tables brings back an earlier one.
+  public func recordActivations() async throws {
+    guard context.log.acceptsAppends, !unrecordedActivations.isEmpty else { return }
+    await changing.lock()
+    defer { changing.unlock() }
+    try await refresh()
+    for (name, number) in unrecordedActivations {
+      var event = RevisionActivated()
+      (event.projection, event.revision) = (name.text, Int32(clamping: number))
+      try await append(try event.record(of: name))
+    }
+  }
+
+  private var unrecordedActivations: [(ProjectionName, Int)] {
+    projections.compactMap { projection in
+      projection.state.withLock { $0.active > $0.entry.activated ? (projection.name, $0.active) : nil }
+    }
+  }
+
+  /// Ends a projection. It may be repeated for one that has ended, to delete what was kept.
+  public func drop(_ name: ProjectionName, deletesTables: Bool, deletesTopics: Bool, by actor: String)
+    async throws
+  {
+    await changing.lock()
+    defer { changing.unlock() }
+    let topics = deletesTopics ? try await context.log.changeTopics(of: name).map(\.partition.id.topic) : []
+    let published = try (self[name]?.schema.changes ?? [:]).keys.map {
+      try ChangeTopic.name(of: $0, in: name)
+    }
+    try history.requireNoReader(of: topics + published, from: name)
+    try await passOnSources(of: topics, in: name)
+    var event = ProjectionDropped()
+    (event.projection, event.actor, event.deletesTables) = (name.text, actor, deletesTables)
+    try await append(try event.record(of: name))
+    for topic in topics { try await context.log.deleteTopic(topic) }
+  }
+
+  /// Copies the rejected events of a projection to a topic that lacks them, and returns how many of them it has then.
+  public func sendRejected(of projection: DeclaredProjection, to topic: TopicName) async throws -> Int {
+    guard let tables = projection.live else {
+      throw DeclaredProjectionError("\(projection.name) has no tables yet")
+    }
+    try context.requireWritable(topic)
+    try requireNoReservedSource(ofLettersFrom: tables.state.revision.topics)
+    if tables.state.revision.topics.contains(topic) {
+      throw DeclaredProjectionError(
+        "\(projection.name) reads \(topic), and would reject the events again", hint: "choose another topic")
+    }
+    await projection.sending.lock()
+    defer { projection.sending.unlock() }
+    return try await DeadLetterSender(projection: projection.name, topic: topic, log: context.log).sendAll(
+      of: tables)
+  }
+
+  private func append(_ record: Record) async throws {
+    var settings = TopicSettings()
+    // A declaration contains the descriptors of its events.
+    settings.recordBytesMaximum = 3 << 20
+    let topic = try await context.log.topic(try DeclarationHistory.partition.topic, creating: settings)
+    try await topic.partitions[0].append([record], AppendOptions(expectedNext: history.next))
+    try await refresh()
+  }
+}

@@ -1,0 +1,361 @@
+public import Database
+public import Declarations
+public import Log
+public import Projections
+public import Publishing
+import Runtime
+
+extension DeclaredProjection: PublishedTables {
+  public var topics: [TopicName] {
+    live?.commit.state.revision.topics ?? state.withLock { $0.entry.latest.topics }
+  }
+  public var schema: PublishedSchema { live?.commit.declaration.schema ?? PublishedSchema([]) }
+
+  private func tablesInUse() throws(QueryError) -> OpenGeneration {
+    if let tables = state.withLock({ $0.served }) { return tables }
+    throw notBuilt
+  }
+
+  /// A follower may learn during a request that the leader has swapped, shortly before it does so itself.
+  private func tablesAfterSwap() async throws(QueryError) -> OpenGeneration {
+    if let tables = state.withLock({ $0.served }) { return tables }
+    if context.log.replica != nil {
+      _ = await wait(atMost: Failover.waitMaximum) { $0.served === $0.live.tables }
+    }
+    return try tablesInUse()
+  }
+
+  private var notBuilt: QueryError {
+    .database(
+      .cannotOpen(
+        target: "the tables of \(name)", reason: "they are not built yet; see `varve projections list`"))
+  }
+
+  public func version(atLeast positions: [ConsistencyToken], timeout: Duration) async throws(QueryError)
+    -> TablesVersion
+  {
+    if context.log.replica != nil { try await awaitActiveRevision() }
+    if state.withLock({ $0.served == nil }) { _ = await wait(atMost: timeout) { $0.served != nil } }
+    let commit = try await tablesAfterSwap().commit
+    if positions.isEmpty && context.log.replica == nil { return commit.version }
+    let revision = commit.state.revision
+    if context.log.replica != nil {
+      let ends: Positions
+      do { ends = try revision.ends(in: context.log) } catch {
+        throw .outdated(PartitionID(revision.topics[0], 0), cause: error.engineError)
+      }
+      // No node is beyond an event at which the projection has stopped.
+      try await reach(ends.tokens, timeout: Failover.waitMaximum, unlessStopped: true)
+    }
+    try await reach(positions, timeout: timeout, unlessStopped: false)
+    return try await tablesAfterSwap().commit.version
+  }
+
+  /// Waits until this node has the leader's log, and no longer has the tables of a revision that the log shows to be replaced.
+  private func awaitActiveRevision() async throws(QueryError) {
+    var history = context.history.withLock { $0 }
+    do {
+      try await context.log.passBarrierWaitingForLeader(time: context.time)
+      try await history.update(from: context.log.events)
+    } catch {
+      throw .outdated(PartitionID(topics[0], 0), cause: error.engineError)
+    }
+    guard let entry = history.entries[name] else { return }
+    let isReached = await wait(atMost: Failover.waitMaximum) { state in
+      state.live.tables.map { !entry.isReplaced($0.state.revision, by: entry.activated) } ?? true
+    }
+    if !isReached { throw notBuilt }
+  }
+
+  private func reach(_ positions: [ConsistencyToken], timeout: Duration, unlessStopped: Bool)
+    async throws(QueryError)
+  {
+    var error: QueryError?
+    _ = await wait(atMost: timeout) { state in
+      error = nil
+      guard let tables = state.live.tables?.state, !unlessStopped || tables.failure == nil else {
+        return true
+      }
+      for position in positions where tables.revision.topics.contains(position.partition.topic) {
+        let reached = LogOffset(tables.positions[position.partition, default: 0])
+        if reached < position.next { error = .tooEarly(position, reached: reached) }
+      }
+      return error == nil
+    }
+    if let error { throw error }
+  }
+
+  public func read<Output: Sendable>(
+    isBrief: Bool,
+    _ body:
+      @escaping @Sendable (TableReader, PublishedSchema, TablesVersion) async throws(DatabaseError) -> Output
+  ) async throws(QueryError) -> Output {
+    while true {
+      let tables = try await tablesAfterSwap()
+      do {
+        return try await tables.read(isBrief: isBrief, body)
+      } catch {
+        if tables === live { noteDamage(error) } else if error == .closed { continue }
+        throw .database(error)
+      }
+    }
+  }
+
+  public func build(
+    asOf end: ReplayEnd, into file: String, progress: @escaping @Sendable (ReplayProgress) -> Void
+  )
+    async throws -> (schema: PublishedSchema, positions: [ConsistencyToken])
+  {
+    do {
+      return try await buildMoment(end, into: file, progress)
+    } catch let error as DeclaredProjectionError where error.isLoss {
+      // Its hint would make an operator replace intact tables by incomplete ones.
+      throw EngineError.momentGone(reason: error.message)
+    } catch let error as LogError {
+      throw EngineError.log(error).inMoment
+    }
+  }
+
+  private func buildMoment(
+    _ end: ReplayEnd, into file: String, _ progress: @escaping @Sendable (ReplayProgress) -> Void
+  ) async throws -> (schema: PublishedSchema, positions: [ConsistencyToken]) {
+    let revision = try tablesInUse().state.revision
+    var goal = try revision.ends(in: context.log)
+    let applied = try tablesInUse().state.positions
+    var snapshotTime = Int64.max
+    for partition in goal.keys {
+      let offset: LogOffset =
+        switch end {
+        case .newest: LogOffset(.max)
+        case .offset(let offset): offset
+        case .positions(let positions): positions[partition] ?? .zero
+        case .time(let time): try await context.log.events.offset(notBefore: time, in: partition)
+        }
+      // The deleted events may be later than that time, and a newer snapshot would contain them.
+      if case .time(let time) = end, offset.value > revision.start[partition, default: 0],
+        try offset <= context.log.partition(partition).extent().first
+      {
+        snapshotTime = time
+      }
+      // The order of later events may not be decided yet.
+      goal[partition] = min(offset.value, applied[partition, default: 0])
+    }
+    let isCopy = try await snapshots?.copy(of: revision, upTo: goal, takenBy: snapshotTime, to: file) ?? false
+    let loop = try context.startLoop("past-\(name)")
+    var opened: Store?
+    return try await withCleanup {
+      let store = try await Store.openSQLite(file, on: loop)
+      opened = store
+      // The copy has the view that names a generation.
+      if isCopy {
+        try await store.change { try await $0.replaceViews(try revision.parse().schema.relations) }
+      }
+      let positions = try await replay(revision, into: store, to: goal, progress)
+      return (try revision.parse().schema, positions.tokens)
+    } cleanup: {
+      await context.close(opened, on: loop)
+    }
+  }
+
+  @discardableResult
+  private func replay(
+    _ revision: Revision, into store: Store, to goal: Positions,
+    _ progress: @escaping @Sendable (ReplayProgress) -> Void
+  )
+    async throws -> Positions
+  {
+    try await store.prepare(creating: revision)
+    return try await TablesApplier.with(store, upTo: goal, context) { follower in
+      while !follower.state.positions.reaches(goal) {
+        try await follower.step(taking: self.context.buildTurns)
+        progress(follower.state.progress(to: goal))
+      }
+      return follower.state.positions
+    }
+  }
+
+  /// Compares a snapshot of the tables in use with a replay up to the same positions.
+  public func verify(progress: @escaping @Sendable (ReplayProgress) -> Void) async throws -> Verification {
+    let tables = try tablesInUse()
+    let loop = try context.startLoop("verify-\(name)")
+    return try await withCleanup {
+      try await context.models.withScratch(of: name, on: loop) { replayed in
+        await Result<Verification, any Error> {
+          do { return try await compare(tables, with: replayed, progress) } catch let error
+            as DeclaredProjectionError where error.isLoss
+          {
+            throw DeclaredProjectionError(
+              "\(name) cannot be verified: \(error.message)",
+              hint: "keep a backup of its tables, since the log cannot rebuild them")
+          }
+        }
+      }.get()
+    } cleanup: {
+      await loop.shutdown()
+    }
+  }
+
+  private func compare(
+    _ tables: OpenGeneration, with replayed: Store, _ progress: @escaping @Sendable (ReplayProgress) -> Void
+  ) async throws -> Verification {
+    let commit = tables.commit
+    let revision = commit.state.revision
+    if let loss = commit.state.loss { throw DeclaredProjectionError(loss: loss, in: name) }
+    // Most of the work precedes the snapshot, so that it is held only briefly.
+    try await replay(revision, into: replayed, to: commit.state.positions, progress)
+    let key = ["topic", "partition", "event_offset"]
+    let shapes =
+      commit.declaration.shapes + [SchemaShape.Table(name: "varve_rejects", columns: key, key: key)]
+    let store = try await context.models.openForReading(
+      tables.generation, on: replayed.loop, allowsLongQueries: true)
+    return try await withCleanup {
+      try await store.read { live in
+        await Result<Verification, any Error> {
+          try live.checkIntegrity()
+          guard let state = try await TablesState.read(from: live), state.revision == revision else {
+            throw DeclaredProjectionError(
+              "\(self.name) was changed during the verification", hint: "run it again")
+          }
+          try await self.replay(revision, into: replayed, to: state.positions, progress)
+          return try await Verification(of: shapes, live: live, replayed: replayed)
+        }
+      }.get()
+    } cleanup: {
+      try await store.close()
+    }
+  }
+}
+
+extension Declaration {
+  /// The tables, without the views.
+  public var shapes: [SchemaShape.Table] {
+    schema.relations.filter { $0.query == nil }.map {
+      SchemaShape.Table(name: $0.name, columns: $0.columns.map(\.name), key: $0.key)
+    }
+  }
+}
+
+extension TablesState {
+  fileprivate func progress(to goal: Positions) -> ReplayProgress {
+    ReplayProgress(
+      done: revision.start.distance(to: positions), left: positions.distance(to: goal), resumedAt: 0)
+  }
+}
+
+/// The status of the tables in use, or of those that are being built.
+public struct DeclaredStatus: Sendable {
+  /// Nil if the tables could not be opened.
+  public let generation: Generation?
+  public let state: TablesState?
+  public let isBuild: Bool
+  public let failure: (any Error)?
+  public let sizeBytes: Int?
+  /// The mean speed of a running build.
+  public fileprivate(set) var eventsPerSecond: Double?
+
+  public init(
+    _ generation: Generation?, _ state: TablesState?, isBuild: Bool, failure: (any Error)?,
+    sizeBytes: Int? = nil
+  ) {
+    (self.generation, self.state, self.isBuild, self.failure, self.sizeBytes) = (
+      generation, state, isBuild, failure, sizeBytes
+    )
+  }
+
+  /// The decision that would pass the event at which the tables have stopped; nil if there is no such event.
+  public func skipping(because reason: String) throws -> OperatorDecision? {
+    let costly = (failure as? DeclaredProjectionError)?.event
+    guard let revision = state?.revision, let stop = costly ?? state?.failure else { return nil }
+    var decision = OperatorDecision(
+      projection: revision.name, partition: stop.partition, offset: stop.offset, reason: reason,
+      cause: stop.cause)
+    decision.topicID = revision.id(of: stop.partition.topic) ?? ""
+    if costly != nil { decision.rowsFingerprint = try revision.parse().rowsFingerprint }
+    return decision
+  }
+}
+
+extension DeclaredProjection {
+  public var statuses: [DeclaredStatus] {
+    let current = state.withLock { $0 }
+    var statuses: [DeclaredStatus] = []
+    if let live = current.served {
+      statuses.append(
+        DeclaredStatus(
+          live.generation, live.state, isBuild: false, failure: current.live.failure,
+          sizeBytes: current.sizeBytes))
+    }
+    if statuses.isEmpty || current.build.tables != nil || current.build.failure != nil {
+      statuses.append(
+        DeclaredStatus(
+          current.build.tables?.generation, current.build.tables?.state, isBuild: true,
+          failure: current.build.failure))
+      if let start = current.buildStart, let tables = current.build.tables, current.build.failure == nil {
+        let done = start.positions.distance(to: tables.state.positions)
+        let seconds = context.time.monotonic.since(start.time) / .seconds(1)
+        if done > 0 && seconds > 0 { statuses[statuses.count - 1].eventsPerSecond = Double(done) / seconds }
+      }
+    }
+    return statuses
+  }
+
+  /// A problem that does not keep events from being applied.
+  public var warning: String? {
+    state.withLock { state in
+      if !state.holdsLog {
+        return "it has made no progress for a week, and no longer holds back retention"
+      }
+      if let failure = state.snapshots.failure { return "taking a snapshot failed: \(failure)" }
+      return state.maintenance.failure.map { "sending dead letters or holding back retention failed: \($0)" }
+    }
+  }
+
+  var partitionStatuses: [ProjectionPartitionStatus] {
+    (live?.state.tokens ?? []).map { position in
+      // A partition that is gone has no lag, and the projection's error reports it.
+      let end = max(position.next, (try? context.log.partition(position.partition).lastStableOffset) ?? .zero)
+        .value
+      return state.withLock { state in
+        let time = state.lags[position.partition, default: LagTracker()].record(
+          position: position.next.value, end: end, at: context.time.monotonic)
+        return ProjectionPartitionStatus(
+          of: name, at: position, lag: (end - position.next.value, time),
+          lastError: state.live.failure?.engineError)
+      }
+    }
+  }
+
+  /// Waits until the tables in use have a revision, or a later one, and the events that the log has now. Throws what stops them.
+  @discardableResult
+  public func awaitTables(of revision: Revision, progress: (ReplayProgress) -> Void = { _ in }) async throws
+    -> DeclaredStatus
+  {
+    let goal = try revision.ends(in: context.log)
+    var outcome: Result<DeclaredStatus, any Error>?
+    while true {
+      try Task.checkCancellation()
+      _ = await wait(atMost: .seconds(1)) { state in
+        if let building = state.build.tables?.state { progress(building.progress(to: goal)) }
+        if state.isClosed {
+          outcome = .failure(DeclaredProjectionError("\(name) was dropped, or the node is stopping"))
+        }
+        var failure = state.build.failure
+        if let live = state.live.tables, live.state.revision.number >= revision.number {
+          failure = failure ?? state.live.failure
+          if state.runningRevision > revision.number
+            || state.runningRevision == revision.number && live.state.positions.reaches(goal)
+          {
+            outcome = .success(DeclaredStatus(live.generation, live.state, isBuild: false, failure: nil))
+          }
+        }
+        if let stop = failure as? ProjectionFailure, context.skips(stop.offset, of: stop.partition, in: name)
+        {
+          failure = nil
+        }
+        if let failure { outcome = .failure(failure) }
+        return outcome != nil
+      }
+      if let outcome { return try outcome.get() }
+    }
+  }
+}

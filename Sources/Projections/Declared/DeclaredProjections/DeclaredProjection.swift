@@ -1,0 +1,594 @@
+import Core
+import Database
+import Declarations
+import Log
+import Observability
+public import Projections
+import Publishing
+import Runtime
+
+/// A running declared projection. One task applies events to the tables in use, a second brings the tables to the latest revision,
+/// a third sends dead letters and holds back retention, and a fourth takes snapshots.
+public final class DeclaredProjection: Sendable {
+  /// The tables in use, or those that are being built.
+  struct Side {
+    var tables: OpenGeneration?
+    var failure: (any Error)?
+    var task: Task<Void, Never>?
+  }
+
+  struct State {
+    var entry: DeclarationHistory.Entry
+    var live = Side()
+    var build = Side()
+    var maintenance = Side()
+    var snapshots = Side()
+    var buildStart: (time: MonotonicInstant, positions: Positions)?
+    /// True once the first attempt to open the tables has ended.
+    var hasOpened = false
+    /// The revision with which the tables in use have last worked.
+    var runningRevision = 0
+    /// The newest revision that this process has had in use.
+    var newestUsed = 0
+    /// True from the time when a database server seems to have lost tables until they are checked.
+    var suspectsRestore = false
+    var isDamaged = false
+    var isClosed = false
+    var holdsLog = true
+    var sizeBytes = 0
+    var lags: [PartitionID: LagTracker] = [:]
+    var changes: Int64 = 0
+
+    /// The newest revision that is known to have been in use.
+    var active: Int { max(newestUsed, entry.activated) }
+
+    /// The tables in use, unless their revision has been replaced: its views may show rows that are hidden now.
+    var served: OpenGeneration? {
+      live.tables.flatMap { entry.isReplaced($0.state.revision, by: active) ? nil : $0 }
+    }
+  }
+
+  /// A build is swapped in once it lacks no more events than this, since new events wait while it takes the rest.
+  private static let swapDistance = 16_384
+  /// A hold is one such interval behind the tables, because a power cut may take back SQLite's latest commits.
+  private static let holdInterval = Duration.seconds(60)
+
+  public let name: ProjectionName
+  let context: DeclaredContext
+  let state: LockedValue<State>
+  let sending = AsyncMutex()
+  /// Nil with PostgreSQL.
+  let snapshots: TablesSnapshots?
+  private let counts: DeclaredCounts
+  /// Its position counts the changes of `state` and the commits.
+  private let notifier: PositionNotifier
+
+  var live: OpenGeneration? { state.withLock { $0.live.tables } }
+
+  init(_ entry: DeclarationHistory.Entry, _ context: DeclaredContext) {
+    (name, self.context, state) = (entry.latest.name, context, LockedValue(State(entry: entry)))
+    counts = DeclaredCounts(of: name, context)
+    snapshots = TablesSnapshots(of: name, context)
+    notifier = PositionNotifier(0, time: context.time)
+    state.withLock {
+      $0.maintenance.task = context.loop.spawn { [self] in await retry(\.maintenance, maintain) }
+      $0.snapshots.task = context.loop.spawn { [self] in await retry(\.snapshots, keepSnapshots) }
+    }
+    supervise()
+  }
+
+  /// Takes a new revision. A build of an earlier one is given up.
+  func declare(_ entry: DeclarationHistory.Entry) {
+    let hasWork = state.withLock { state in
+      let before = exchange(&state.entry, with: entry)
+      return before.latest.number != entry.latest.number
+        || entry.activated > max(before.activated, state.newestUsed)
+    }
+    if hasWork { supervise() }
+  }
+
+  func close(isDropped: Bool = false) async {
+    update { $0.isClosed = true }
+    for side in [\State.maintenance, \.snapshots, \.build, \.live] { await endTask(side) }
+    if isDropped, let live {
+      do {
+        try await sendDeadLetters(of: live, holdsLog: state.withLock { $0.holdsLog }, commitsAlways: false)
+      } catch {
+        counts.logger.error("projection maintenance failed", ["cause": .error(error)])
+      }
+    }
+    notifier.close()
+    for side in [\State.build, \.live] {
+      await context.close(state.withLock { $0[keyPath: side].tables.take() })
+    }
+  }
+
+  // MARK: Tasks
+
+  private func update(_ change: (inout State) -> Void = { _ in }) {
+    let count = state.withLock { state in
+      change(&state)
+      state.newestUsed = max(state.newestUsed, state.live.tables?.state.revision.number ?? 0)
+      state.changes += 1
+      return state.changes
+    }
+    notifier.advance(to: count)
+  }
+
+  /// Returns false if the condition does not hold in time.
+  func wait(atMost timeout: Duration, until condition: (State) -> Bool) async -> Bool {
+    let deadline = context.time.monotonic.advanced(by: timeout)
+    while true {
+      let (current, now) = (state.withLock { $0 }, context.time.monotonic)
+      if condition(current) { return true }
+      guard now < deadline, await notifier.wait(for: current.changes + 1, timeout: deadline.since(now)) else {
+        return false
+      }
+    }
+  }
+
+  private func endTask(_ side: WritableKeyPath<State, Side>) async {
+    let task = state.withLock { $0[keyPath: side].task.take() }
+    task?.cancel()
+    await task?.value
+  }
+
+  /// Repeats work until it succeeds or the task is cancelled.
+  private func retry(_ side: WritableKeyPath<State, Side>, _ work: () async throws -> Void) async {
+    var backoff = Backoff(.milliseconds(20), upTo: .seconds(5))
+    while !Task.isCancelled {
+      let (began, decisions) = (context.time.monotonic, context.decisions(about: name))
+      guard case .failure(let error) = await Result<Void, any Error>({ try await work() }), !Task.isCancelled
+      else { return }
+      let previous = state.withLock { $0[keyPath: side].failure }
+      if previous.map({ "\($0)" }) != "\(error)" {
+        counts.common.failures.increment()
+        counts.logger.error(
+          side == \.maintenance || side == \.snapshots
+            ? "projection maintenance failed" : "projection stopped",
+          ["cause": .error(error)])
+      }
+      update { $0[keyPath: side].failure = error }
+      if side == \.live { noteDamage(error) }
+      if previous == nil { backoff.reset() }
+      do {
+        if let failure = error as? ProjectionFailure {
+          while !context.skips(failure.offset, of: failure.partition, in: name) {
+            try await context.time.sleep(for: .milliseconds(100))
+          }
+        } else {
+          // A statement that keeps running into its limit must not occupy a core.
+          let wasted =
+            previous != nil && error is DeclaredProjectionError ? context.time.monotonic.since(began) : .zero
+          var pause = max(backoff.next(), min(wasted * 10, .seconds(60)))
+          while pause > .zero && context.decisions(about: name) == decisions {
+            try await context.time.sleep(for: min(pause, .milliseconds(100)))
+            pause -= .milliseconds(100)
+          }
+        }
+      } catch {
+        return
+      }
+    }
+  }
+
+  private func clearFailure(_ side: WritableKeyPath<State, Side>) {
+    if state.withLock({ $0[keyPath: side].failure != nil }) { update { $0[keyPath: side].failure = nil } }
+  }
+
+  /// Has the tables in use rebuilt if an error shows them to be damaged, or if only a snapshot can bring them up to the log.
+  func noteDamage(_ error: any Error) {
+    let isLeftBehind =
+      snapshots != nil && error is DeclaredProjectionError
+      && (live?.state).map { context.log.hasDeleted(from: $0.positions, of: $0.revision) } == true
+    guard error.showsDamage || isLeftBehind, state.withLock({ !exchange(&$0.isDamaged, with: true) }) else {
+      return
+    }
+    counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
+    supervise()
+  }
+
+  // MARK: The tables in use
+
+  func open(_ generation: Generation, creating revision: Revision? = nil) async throws
+    -> OpenGeneration
+  {
+    let tables = try await OpenGeneration(generation, creating: revision, context) { [weak self] in
+      self?.update()
+    }
+    do { try await tables.checkForLoss(in: context.log) } catch {
+      await context.close(tables)
+      throw error
+    }
+    return tables
+  }
+
+  private func openCurrent(of entry: DeclarationHistory.Entry) async throws {
+    defer { update { $0.hasOpened = true } }
+    do {
+      guard live == nil, let generation = try await context.models.current(of: name) else { return }
+      let tables = try await open(generation)
+      if entry.lostRecords > 0 && tables.state.revision.number > entry.latest.number {
+        await context.close(tables)
+        throw removal(of: tables.state.revision.number, from: entry)
+      }
+      // The tables of a dropped projection of the same name are not continued.
+      guard entry.revisions.contains(tables.state.revision) else { return await context.close(tables) }
+      update { $0.live.tables = tables }
+      resume()
+    } catch let error where error.showsDamage {
+      counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
+      if case EngineError.damagedCatalogue = error { try await context.models.clearCurrent(of: name) }
+    }
+  }
+
+  private func removal(of revision: Int, from entry: DeclarationHistory.Entry) -> DeclaredProjectionError {
+    DeclaredProjectionError(
+      "a repair has removed revision \(revision), which was in use",
+      hint:
+        "apply its file again, or return to revision \(entry.latest.number) with `varve replay --projection \(name)`"
+    )
+  }
+
+  /// True if a database server has taken back commits or a swap, as it does in a restore.
+  private func wasRestored() async throws -> Bool {
+    guard snapshots == nil else { return false }
+    let (live, stopped) = state.withLock { ($0.live.tables, $0.build.failure == nil ? nil : $0.build.tables) }
+    for case let tables? in [live, stopped] where try await tables.hasLostCommits() { return true }
+    guard let live else { return false }
+    return try await context.models.current(of: name) != live.generation
+  }
+
+  /// Closes the tables after a restore, so that the projection continues as it would after a restart.
+  private func closeIfRestored() async throws {
+    guard state.withLock({ $0.suspectsRestore }) else { return }
+    if try await wasRestored() {
+      await endTask(\.live)
+      let open = state.withLock { [$0.live.tables.take(), $0.build.tables.take()] }
+      update { ($0.live.failure, $0.isDamaged, $0.runningRevision) = (nil, false, 0) }
+      for tables in open { await context.close(tables) }
+    }
+    update { $0.suspectsRestore = false }
+  }
+
+  private func resume() {
+    guard let tables = state.withLock({ $0.served }) else { return }
+    update { state in
+      state.live.failure = nil
+      state.live.task = tables.store.loop.spawn { [self] in await retry(\.live) { try await follow(tables) } }
+    }
+  }
+
+  private func follow(_ tables: OpenGeneration) async throws {
+    try await TablesApplier.with(tables.store, of: tables, counts: counts, context) { follower in
+      let number = follower.state.revision.number
+      func recordWorking() { self.update { ($0.live.failure, $0.runningRevision) = (nil, number) } }
+      // A replaced revision must not publish changes either.
+      var isServed: Bool { self.state.withLock { $0.served != nil } }
+      if isServed { try await follower.step(beforeWaiting: recordWorking) }
+      recordWorking()
+      while isServed { try await follower.step() }
+    }
+  }
+
+  /// Runs `body` while no events are applied to the tables in use. Queries go on.
+  func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
+    await endTask(\.live)
+    update { $0.live.failure = nil }
+    defer { resume() }
+    return try await body()
+  }
+
+  func publish(_ tables: OpenGeneration) async throws {
+    try await context.models.publish(
+      tables.generation, tables.declaration.schema.relations, in: tables.store, at: context.time.wall)
+  }
+
+  // MARK: New revisions
+
+  private func supervise() {
+    update { state in
+      if state.isClosed { return }
+      let (former, entry) = (state.build.task, state.entry)
+      state.build.failure = nil
+      state.build.task = context.loop.spawn { [self] in
+        former?.cancel()
+        await former?.value
+        clearFailure(\.build)
+        await retry(\.build) { try await converge(on: entry) }
+      }
+    }
+  }
+
+  private func converge(on entry: DeclarationHistory.Entry) async throws {
+    try await closeIfRestored()
+    try await openCurrent(of: entry)
+    let target = entry.latest
+    if entry.activated > target.number { throw removal(of: entry.activated, from: entry) }
+    if let live, !state.withLock({ $0.isDamaged }) {
+      var isReached = live.state.revision.number == target.number
+      if !isReached {
+        let declaration = try target.parse()
+        if case .rebuild = live.state.change(from: live.declaration, to: declaration, of: target) {
+          return try await build(target)
+        }
+        isReached = try await paused { try await live.adopt(target, declaration) }
+      }
+      if isReached {
+        try await publish(live)
+        try await dropBuilds(keeping: nil)
+        return clearFailure(\.build)
+      }
+    }
+    try await build(target)
+  }
+
+  /// Deletes unfinished generations, and returns the one of a revision that is to be resumed.
+  @discardableResult
+  private func dropBuilds(keeping target: Revision?) async throws -> Generation? {
+    let abandoned = state.withLock { $0.build.tables.take() }
+    await context.close(abandoned)
+    let current = try await context.models.current(of: name)
+    let newer = try await context.models.generations(of: name).filter { $0.number > current?.number ?? 0 }
+    let kept = newer.last { $0.version == target?.number }
+    // If the record of the current generation was lost, any of the others may be the only copy of some rows.
+    for generation in newer
+    where generation != kept && (current != nil || generation == abandoned?.generation) {
+      try await context.models.drop(generation)
+    }
+    return kept
+  }
+
+  private func build(_ target: Revision) async throws {
+    do {
+      update { $0.buildStart = nil }
+      let tables: OpenGeneration
+      do {
+        let opened = try await openBuild(of: target)
+        update { $0.buildStart = (context.time.monotonic, opened.state.positions) }
+        try await fill(opened)
+        tables = opened
+      } catch let error where !error.showsDamage && !Task.isCancelled {
+        if try await fallBack(from: target, after: error) { return try await build(target) }
+        guard error is ProjectionFailure, let stopped = state.withLock({ $0.build.tables }),
+          hasNothingBetter(than: stopped)
+        else { throw error }
+        tables = stopped
+      }
+      try await swap(to: tables)
+    } catch let error where error.showsDamage {
+      if case EngineError.damagedCatalogue = error { try await context.models.clearCurrent(of: name) }
+      if let damaged = try await dropBuilds(keeping: target) { try await context.models.drop(damaged) }
+      throw error
+    }
+  }
+
+  /// Brings new tables close enough to the end of the log for a swap.
+  func fill(_ tables: OpenGeneration) async throws {
+    try await tables.clearChangeStamps()
+    try await hold(tables.state.positions, onlyIfEarlier: true)
+    while try await catchUp(tables, to: try tables.state.revision.ends(in: context.log)) > Self.swapDistance {
+    }
+  }
+
+  /// Tables that have stopped at an event are used if there are no better ones.
+  func hasNothingBetter(than stopped: OpenGeneration) -> Bool {
+    guard let old = live?.state else { return true }
+    let number = stopped.state.revision.number
+    if state.withLock({ $0.served == nil && $0.active == number }) { return true }
+    return old.failure != nil && old.revision.topics == stopped.state.revision.topics
+      && stopped.state.positions.reaches(old.positions)
+  }
+
+  private func openBuild(of target: Revision) async throws -> OpenGeneration {
+    var begun = state.withLock { $0.build.tables }
+    if begun?.state.revision != target {
+      begun = nil
+      if let unfinished = try await dropBuilds(keeping: target) {
+        begun = try await openBuild(unfinished, of: target)
+      }
+    }
+    if let begun, !context.log.hasDeleted(from: begun.state.positions, of: target) { return begun }
+    if let restored = try await snapshots?.restore(target) {
+      await context.close(state.withLock { $0.build.tables.take() })
+      return try await openBuild(restored, of: target, isRestored: true)
+    }
+    if let begun { return begun }
+    return try await openBuild(
+      try await context.models.newGeneration(of: name, version: target.number), of: target)
+  }
+
+  private func openBuild(_ generation: Generation, of target: Revision, isRestored: Bool = false) async throws
+    -> OpenGeneration
+  {
+    let tables = try await open(generation, creating: target)
+    update { $0.build.tables = tables }
+    if isRestored && tables.state.revision != target {
+      _ = try await tables.adopt(target, try target.parse())
+    }
+    guard tables.state.revision == target else {
+      throw DatabaseError.damaged(target: "\(generation)", findings: ["it was built from another log"])
+    }
+    return tables
+  }
+
+  /// Returns the number of offsets that the tables lacked.
+  @discardableResult
+  private func catchUp(_ tables: OpenGeneration, to goal: Positions) async throws -> Int {
+    try await TablesApplier.with(tables.store, of: tables, context) { follower in
+      let distance = follower.state.positions.distance(to: goal)
+      while !follower.state.positions.reaches(goal) {
+        try await follower.step(taking: self.context.buildTurns)
+        self.clearFailure(\.build)
+      }
+      return distance
+    }
+  }
+
+  func swap(to tables: OpenGeneration) async throws {
+    let old = live
+    try await paused {
+      // Readers have seen the old positions, which must not go back.
+      var goal = try tables.state.revision.ends(in: context.log)
+      for (partition, end) in goal { goal[partition] = min(end, old?.state.positions[partition] ?? 0) }
+      if tables.state.failure == nil && !tables.state.positions.reaches(goal) {
+        try await catchUp(tables, to: goal)
+      }
+      try await tables.store.loop.runUncancelled { [self] in
+        try await publish(tables)
+        try await context.models.makeCurrent(tables.generation)
+      }
+      update { ($0.live.tables, $0.build.tables, $0.build.failure, $0.isDamaged) = (tables, nil, nil, false) }
+    }
+    counts.logger.info("switched to rebuilt read model", ["tables": .describing(tables.generation)])
+    await context.close(old)
+  }
+
+  // MARK: Maintenance
+
+  private func keepSnapshots() async throws {
+    guard let snapshots else { return }
+    // Each attempt may fill the disk for a moment.
+    if state.withLock({ $0.snapshots.failure != nil }) {
+      try await context.time.sleep(for: context.settings.snapshotInterval / 10)
+    }
+    try await snapshots.readNewest()
+    var pause = Duration.zero
+    while true {
+      try await context.time.sleep(for: .seconds(1) + exchange(&pause, with: .zero))
+      guard let live, !state.withLock({ $0.isDamaged }) else { continue }
+      let began = context.time.monotonic
+      do {
+        // Copying takes a tenth of the time at most.
+        if try await snapshots.takeIfDue(of: live) { pause = context.time.monotonic.since(began) * 9 }
+      } catch {
+        guard live === self.live else { continue }
+        guard error.showsDamage else { throw error }
+        noteDamage(error)
+      }
+      clearFailure(\.snapshots)
+    }
+  }
+
+  /// The positions of the snapshot for which retention has to wait. Snapshots that fail must not keep it from freeing the disk.
+  private var snapshotHold: Positions? {
+    guard let revision = live?.state.revision, context.log.removesEvents(of: revision),
+      state.withLock({ $0.snapshots.failure == nil })
+    else { return nil }
+    return snapshots?.base(of: revision)
+  }
+
+  private func maintain() async throws {
+    var (held, heldAt, movedAt) = (Positions(), context.time.monotonic, context.time.monotonic)
+    var seen = Positions()
+    while true {
+      try await context.time.sleep(for: .seconds(1))
+      // The other tasks report a database that cannot be reached.
+      if (try? await wasRestored()) == true, state.withLock({ !exchange(&$0.suspectsRestore, with: true) }) {
+        supervise()
+      }
+      let (now, open) = (
+        context.time.monotonic, state.withLock { [$0.live.tables, $0.build.tables].compactMap { $0 } }
+      )
+      let positions = open.reduce(Positions()) { $0.merging($1.state.positions, uniquingKeysWith: min) }
+      let hasMoved = exchange(&seen, with: positions) != positions
+      if hasMoved || state.withLock({ $0.live.failure == nil && $0.build.failure == nil }) { movedAt = now }
+      // Unlike events that retention has deleted, a tombstone that compaction has removed would never be missed.
+      let holdsLog =
+        now.since(movedAt) < context.settings.heldFor
+        || open.contains { context.log.compactsEvents(of: $0.state.revision) }
+      let isDue = now.since(heldAt) >= Self.holdInterval
+      if !holdsLog {
+        try await context.log.release(try Self.consumer(of: name))
+      } else if let base = snapshotHold {
+        var behind = positions
+        for (partition, position) in positions { behind[partition] = min(position, base[partition] ?? 0) }
+        try await hold(behind, onlyIfEarlier: false)
+        if isDue { (held, heldAt) = (positions, now) }
+      } else if isDue {
+        var behind = positions
+        for (partition, position) in positions { behind[partition] = min(position, held[partition] ?? 0) }
+        if !open.isEmpty { try await hold(behind, onlyIfEarlier: false) }
+        (held, heldAt) = (positions, now)
+      } else {
+        try await hold(positions, onlyIfEarlier: true)
+      }
+      if let live {
+        do {
+          try await sendDeadLetters(of: live, holdsLog: holdsLog, commitsAlways: isDue)
+          if hasMoved {
+            let size = try await live.store.change { try await $0.reader.size() }
+            state.withLock { $0.sizeBytes = size }
+          }
+        } catch  where live !== self.live {
+          // The tables were swapped meanwhile.
+          continue
+        }
+      }
+      update { ($0.holdsLog, $0.maintenance.failure) = (holdsLog, nil) }
+    }
+  }
+
+  private func sendDeadLetters(of tables: OpenGeneration, holdsLog: Bool, commitsAlways: Bool) async throws {
+    guard context.log.acceptsAppends, state.withLock({ $0.served != nil }) else { return }
+    await sending.lock()
+    defer { sending.unlock() }
+    let (consumer, commit) = (try DeadLetterSender.consumer(of: name), tables.commit)
+    let topic = holdsLog ? commit.declaration.errorPolicy.deadLetters : nil
+    if let topic {
+      // The configuration or the topic may have changed since the declaration was checked.
+      try context.requireWritable(topic)
+      try await DeadLetterSender(projection: name, topic: topic, log: context.log).sendNew(
+        of: tables, commitsAlways: commitsAlways)
+    }
+    guard commit.state.revision.number == state.withLock({ $0.entry.latest.number }) else { return }
+    try await context.log.release(consumer, except: topic.map { commit.state.revision.topics + [$0] } ?? [])
+  }
+
+  static func consumer(of projection: ProjectionName) throws -> ConsumerName {
+    try ConsumerName(DeclarationHistory.consumerPrefix + projection.text)
+  }
+
+  /// Keeps retention from deleting the events from some positions on.
+  private func hold(_ positions: Positions, onlyIfEarlier: Bool) async throws {
+    let (log, consumer) = (context.log, try Self.consumer(of: name))
+    // In a cluster, a position of this kind belongs to one node, as tables in SQLite do.
+    let kind: ConsumerKind = log.replica != nil && context.models.snapshotStore != nil ? .snapshot : .consumer
+    let topics = Set(positions.keys.map(\.topic)).filter(log.hasTopic)
+    for partition in try topics.flatMap({ try log.topic($0).partitions }) {
+      let position = min(LogOffset(positions[partition.id, default: 0]), partition.extent().end)
+      if let stored = log.position(of: consumer, in: partition.id)?.position,
+        stored == position || onlyIfEarlier && stored < position
+      {
+        continue
+      }
+      try await log.commit(consumer, partition.id, position: position, kind: kind, durability: .written)
+    }
+    if !onlyIfEarlier { try await log.release(consumer, except: Array(topics)) }
+  }
+}
+
+extension EventLog {
+  /// Removes the positions of a consumer that this node may remove.
+  func release(_ consumer: ConsumerName, except topics: [TopicName] = []) async throws {
+    for position in consumers where position.name == consumer && !topics.contains(position.partition.topic) {
+      if acceptsAppends || position.kind == .snapshot {
+        try await removeConsumer(consumer, position.partition)
+      }
+    }
+  }
+}
+
+extension Error {
+  var engineError: EngineError {
+    switch self {
+    case let error as EngineError: error
+    case let error as DatabaseError: .database(error)
+    case let error as LogError: .log(error)
+    case let failure as ProjectionFailure: .stopped(failure)
+    default: .database(.inconsistent(reason: "\(self)"))
+    }
+  }
+
+  var showsDamage: Bool { engineError.isDamageOfTables }
+}

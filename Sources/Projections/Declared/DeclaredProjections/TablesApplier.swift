@@ -1,0 +1,343 @@
+import Core
+import Database
+import Declarations
+import Log
+import Observability
+import Projections
+import Publishing
+import Runtime
+
+/// Applies the log to the tables of a declared projection. Live traffic, rebuilds and verifications all use it, so their results are
+/// equal. It is confined to the store's loop. After an error a new one continues from what the tables have committed.
+final class TablesApplier {
+  /// Events with the reader's state after them.
+  private struct Chunk: Sendable {
+    var decoded = DecodedEvents()
+    var positions: Positions = [:]
+    var orderOffset: Int64 = 0
+  }
+
+  /// The longest time for which a new partition, or a new role of the node, goes unnoticed.
+  private static let lookupInterval = Duration.milliseconds(250)
+
+  private(set) var state: TablesState
+  private let declaration: Declaration
+  private let store: Store
+  private let context: DeclaredContext
+  /// The generation that learns of commits; nil for temporary tables.
+  private let generation: OpenGeneration?
+  /// Nil unless the tables are in use.
+  private let counts: DeclaredCounts?
+  private let runner: HandlerRunner
+  private let publishers: [ChangePublisher]
+  /// While `readAhead` runs, only that task uses them.
+  private let input: ThreadConfined<(reader: OrderedReader, decoder: HandlerDecoder)>
+  private var readAhead: (task: Task<Void, Never>, result: LockedValue<Result<Chunk, any Error>>)?
+  private var readingLoop: EventLoop?
+  private var hasEmptiedFormerTopics = false
+
+  /// Runs `body` with a follower, on the store's loop.
+  static func with<Output: Sendable>(
+    _ store: Store, of generation: OpenGeneration? = nil, counts: DeclaredCounts? = nil,
+    upTo limits: Positions? = nil,
+    _ context: DeclaredContext, _ body: @escaping @Sendable (TablesApplier) async throws -> Output
+  ) async throws -> Output {
+    try await store.loop.run {
+      let follower = try TablesApplier(store, try await store.state(), generation, counts, context)
+      follower.input.value.reader.limits = limits
+      return try await withCleanup {
+        try await body(follower)
+      } cleanup: {
+        follower.readAhead?.task.cancel()
+        await follower.readAhead?.task.value
+        await follower.readingLoop?.shutdown()
+      }
+    }
+  }
+
+  private init(
+    _ store: Store, _ state: TablesState, _ generation: OpenGeneration?, _ counts: DeclaredCounts?,
+    _ context: DeclaredContext
+  ) throws {
+    if let loss = state.loss { throw DeclaredProjectionError(loss: loss, in: state.revision.name) }
+    try context.requireReadableSources(of: state.revision)
+    (self.store, self.state, self.generation, self.counts, self.context) = (
+      store, state, generation, counts, context
+    )
+    try generation?.recordCommit(state)
+    let declaration = try generation?.declaration ?? state.revision.parse()
+    self.declaration = declaration
+    publishers = try declaration.schema.relations.compactMap { relation in
+      guard let generation, counts != nil, declaration.schema.changes[relation.name] != nil else {
+        return nil
+      }
+      return try ChangePublisher(of: relation, in: generation, state, log: context.log)
+    }
+    runner = HandlerRunner(
+      declaration, observing: publishers.map(\.relation), limits: context.settings.limits)
+    runner.clock = context.time
+    if generation != nil { runner.timer = HandlerTimer(declaration, in: store, context) }
+    let reader = OrderedReader(
+      state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
+      orderOffset: state.orderOffset)
+    input = ThreadConfined((reader, HandlerDecoder(declaration)))
+  }
+
+  // MARK: Reading
+
+  /// Applies the next events, or waits a moment for some.
+  ///
+  /// - Parameter turns: a permit of it is held while the tables are written.
+  func step(taking turns: AsyncSemaphore? = nil, beforeWaiting: () -> Void = {}) async throws {
+    try Task.checkCancellation()
+    let (log, order) = (context.log, state.revision.orderTopic)
+    let watch = AppendWatch(
+      try state.revision.partitions(in: log) + (log.hasTopic(order) ? log.topic(order).partitions : []))
+    try await reconcileChanges()
+    let wasAhead = readAhead != nil
+    var chunk = try await nextChunk()
+    if chunk.positions == state.positions {
+      if wasAhead { return }
+      beforeWaiting()
+      return try await watch.wait(on: store.loop, atMost: Self.lookupInterval)
+    }
+    rejectCostlyEvents(in: &chunk.decoded)
+    try await apply(&chunk, taking: turns)
+    await store.loop.yield()
+  }
+
+  /// While there is a backlog, the next chunk is decoded on another thread.
+  private func nextChunk() async throws -> Chunk {
+    let chunk: Chunk
+    if let (task, result) = readAhead.take() {
+      await withTaskCancellationHandler {
+        await task.value
+      } onCancel: {
+        task.cancel()
+      }
+      chunk = try result.withLock { $0 }.get()
+    } else {
+      chunk = try await Self.read(input.value.reader, input.value.decoder)
+    }
+    guard chunk.decoded.events.count >= 4096 || chunk.decoded.isFull else { return chunk }
+    let loop = try readingLoop ?? context.startLoop("replay-\(declaration.name)")
+    readingLoop = loop
+    let result = LockedValue<Result<Chunk, any Error>>(.failure(CancellationError()))
+    let task = loop.spawn { [input] in
+      let read = await Result<Chunk, any Error> {
+        try await Self.read(input.value.reader, input.value.decoder)
+      }
+      result.withLock { $0 = read }
+    }
+    readAhead = (task, result)
+    return chunk
+  }
+
+  private static func read(_ reader: OrderedReader, _ decoder: HandlerDecoder) async throws -> Chunk {
+    var chunk = Chunk()
+    while !chunk.decoded.isFull {
+      let piece: OrderedReader.Piece?
+      do {
+        piece = try await reader.peek(mayWait: chunk.decoded.events.isEmpty)
+      } catch is DeclaredProjectionError where !chunk.decoded.events.isEmpty {
+        // The events before a loss are applied, and the next call meets it again.
+        break
+      }
+      guard let piece else { break }
+      var next = piece.offsets.upperBound
+      if let batch = piece.batch {
+        try await decoder.prepare(for: piece.partition, at: piece.offsets.lowerBound, in: reader.log)
+        next = try decoder.decode(batch, piece.offsets, of: piece.partition, into: &chunk.decoded)
+      }
+      reader.advance(piece.partition, to: next)
+    }
+    (chunk.positions, chunk.orderOffset) = (reader.positions, reader.orderOffset)
+    return chunk
+  }
+
+  private func reconcileChanges() async throws {
+    guard let counts, let generation else { return }
+    for publisher in publishers {
+      counts.changes.increment(by: UInt64(try await publisher.reconcile(at: state.positions)))
+    }
+    guard !hasEmptiedFormerTopics, context.log.acceptsAppends else { return }
+    for topic in try await context.log.changeTopics(
+      of: declaration.name, except: Set(declaration.tables.map(\.name)))
+    {
+      let diff = try await TableDiff(topic)
+      try diff.removeAll()
+      try await diff.publish(ChangeOrigin(at: state.tokens, generation: generation.generation.version))
+    }
+    hasEmptiedFormerTopics = true
+  }
+
+  // MARK: Writing
+
+  /// An event that was skipped at a limit is not tried again, or the speed of the machine would decide what a replay contains.
+  private func rejectCostlyEvents(in decoded: inout DecodedEvents) {
+    for decision in context.decisions(about: declaration.name)
+    where decision.rowsFingerprint == declaration.rowsFingerprint {
+      let index = decoded.events.firstIndex {
+        $0.offset == decision.offset.value && decoded.partitions[$0.partition] == decision.partition
+      }
+      guard let index else { continue }
+      decoded.events[index].runs = 0..<0
+      decoded.faults[index] = .init(kind: "limit", cause: decision.cause)
+    }
+  }
+
+  /// There is no savepoint for each event. When the tables refuse one, the transaction is repeated up to it.
+  private func apply(_ chunk: inout Chunk, taking turns: AsyncSemaphore?) async throws {
+    let count = chunk.decoded.events.count
+    var range = 0..<count
+    repeat {
+      try await turns?.acquire()
+      defer { turns?.release() }
+      let stop = firstStop(in: chunk.decoded, range)
+      if let stop, stop.index == range.lowerBound { throw try await self.stop(at: stop.event) }
+      do {
+        range = try await commit(chunk, range.lowerBound..<(stop?.index ?? range.upperBound))..<count
+      } catch DatabaseError.exceeded(let limit) {
+        if case .size = limit { throw try await explain(limit) }
+        guard let index = runner.failedEvent, range.contains(index) else { throw try await explain(limit) }
+        if index == range.lowerBound {
+          throw try await explain(limit, at: chunk.decoded.rejected(index, because: limit.description))
+        }
+        range = range.lowerBound..<index
+      } catch {
+        range = try range.lowerBound..<runner.reject(after: error, in: &chunk.decoded) + 1
+      }
+    } while !range.isEmpty
+  }
+
+  /// The first event that neither the declaration nor an operator allows the projection to pass.
+  private func firstStop(in decoded: DecodedEvents, _ range: Range<Int>) -> (
+    index: Int, event: RejectedEvent
+  )? {
+    let stopsAtUnknown = state.revision.event.stopsAtUnknownTypes
+    if decoded.faults.isEmpty && !stopsAtUnknown { return nil }
+    let maximum = declaration.errorPolicy.rejectsMaximum ?? .max
+    var rejected = state.rejected
+    for index in range where decoded.events[index].runs.isEmpty {
+      var cause = "no handler takes this type, and projections.unknown_types is stop"
+      if let fault = decoded.faults[index] {
+        rejected += 1
+        if rejected <= maximum { continue }
+        cause = fault.explanation + (maximum > 0 ? "; @errors allows no more than \(maximum)" : "")
+      } else if !stopsAtUnknown || !decoded.events[index].isUnknown {
+        continue
+      }
+      let event = decoded.rejected(index, because: cause)
+      if !context.skips(LogOffset(event.offset), of: event.partition, in: declaration.name) {
+        return (index, event)
+      }
+    }
+    return nil
+  }
+
+  /// Applies a range of events, or a prefix of it, in one transaction, and returns the index of the next one.
+  private func commit(_ chunk: Chunk, _ range: Range<Int>) async throws -> Int {
+    let decoded = chunk.decoded
+    var new = state
+    let end = try await store.write(orThrow: { $0 as any Error }) { tables in
+      if store.isShared { try await requireKnownPositions(tables) }
+      let end = try await runner.run(decoded, range, in: tables)
+      try account(for: chunk, range.lowerBound..<end, in: &new, tables.writer)
+      for publisher in publishers {
+        let count = try await publisher.publish(runner.writer.changes, of: decoded, in: tables.writer)
+        counts?.changes.increment(by: UInt64(count))
+      }
+      generation?.beginCommit()
+      return end
+    }
+    state = new
+    counts?.record(decoded, range.lowerBound..<end)
+    try generation?.recordCommit(new)
+    return end
+  }
+
+  /// A database server may have lost commits, as in a restore, or completed one whose connection had failed.
+  private func requireKnownPositions(_ tables: Tables) async throws(DatabaseError) {
+    // The lock waits for such a commit.
+    try tables.writer.write("UPDATE varve_state SET name = name WHERE name = ?1", TablesState.Key.declaration)
+    guard try await tables.reader.positions(since: state.revision) == state.positions else {
+      throw .conflict(
+        reason: "the tables are not at the position of the last commit, and continue from their own")
+    }
+  }
+
+  /// Writes the positions, the rejected events and the counts of types.
+  private func account(
+    for chunk: Chunk, _ range: Range<Int>, in new: inout TablesState, _ writer: TableWriter
+  ) throws {
+    let decoded = chunk.decoded
+    var unhandled = [Int64?](repeating: nil, count: decoded.types.count)
+    for index in range {
+      let event = decoded.events[index]
+      unhandled[event.type] = (unhandled[event.type] ?? 0) + (event.isUnknown ? 1 : 0)
+      if index + 1 == range.upperBound || decoded.events[index + 1].partition != event.partition {
+        new.positions[decoded.partitions[event.partition]] = event.offset + 1
+      }
+      guard event.runs.isEmpty, let fault = decoded.faults[index] else { continue }
+      try writer.add(decoded.rejected(index, because: fault.cause))
+      new.rejected += 1
+    }
+    for case (var type, let count?) in zip(decoded.types, unhandled) {
+      if new.types[type] == nil && new.types.count >= TablesState.typesMaximum {
+        type = TablesState.otherTypes
+      }
+      guard count > 0 || new.types[type] == nil else { continue }
+      new.types[type, default: 0] += count
+      try writer.setUnhandled(new.types[type, default: 0], ofType: type)
+    }
+    if range.upperBound == decoded.events.count {
+      (new.positions, new.orderOffset) = (chunk.positions, chunk.orderOffset)
+    }
+    try writer.setPositions(new.positions.filter { state.positions[$0.key] != $0.value })
+    if new.orderOffset != state.orderOffset {
+      try writer.setState(TablesState.Key.order, ByteBuffer("\(new.orderOffset)"))
+    }
+    if new.failure.take() != nil { try writer.setFailure(nil) }
+  }
+
+  private func stop(at event: RejectedEvent) async throws -> ProjectionFailure {
+    let failure = ProjectionFailure(
+      partition: event.partition, offset: LogOffset(event.offset),
+      cause: event.type.isEmpty ? event.cause : "\(event.type): \(event.cause)",
+      time: context.time.wall.milliseconds)
+    try await store.change { try $0.writer.setFailure(failure) }
+    state.failure = failure
+    try generation?.recordCommit(state)
+    try await reconcileChanges()
+    return failure
+  }
+
+  private func explain(_ limit: ExceededLimit, at event: RejectedEvent) async throws
+    -> DeclaredProjectionError
+  {
+    let general = try await explain(limit)
+    let skip =
+      "varve projections skip \(declaration.name) --partition \(event.partition.index) --offset \(event.offset) --reason TEXT"
+    var error = DeclaredProjectionError(
+      "\(event.partition) offset \(event.offset): \(general.message)",
+      hint: general.hint.map { "\($0); or pass this event with `\(skip)`" })
+    error.event = ProjectionFailure(
+      partition: event.partition, offset: LogOffset(event.offset), cause: event.cause,
+      time: context.time.wall.milliseconds)
+    return error
+  }
+
+  private func explain(_ limit: ExceededLimit) async throws -> DeclaredProjectionError {
+    let message = "\(runner.failedHandler ?? "a handler"): \(DatabaseError.exceeded(limit))"
+    switch limit {
+    case .time:
+      return .init(message, hint: "add an index for the statement, or raise projections.statement_timeout")
+    case .memory: return .init(message, hint: "make the statement handle fewer rows")
+    case .size:
+      let largest = try await store.change { try await $0.reader.tableSizes() }.max { $0.value < $1.value }
+      return .init(
+        message + (largest.map { "; the largest table is \($0.key)" } ?? ""),
+        hint: "keep fewer rows, or raise projections.size_maximum")
+    }
+  }
+}

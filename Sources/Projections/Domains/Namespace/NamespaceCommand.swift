@@ -1,0 +1,207 @@
+public import Core
+public import Runtime
+
+/// A command that changes names, attributes, or the location of contents.
+///
+/// Errors are those of the POSIX calls. The caller's permissions are checked if `Caller.needsCheck` is true.
+public enum NamespaceCommand: Hashable, Sendable {
+  /// Creates the root directory; changes nothing if it exists.
+  case createRoot(mode: UInt32, user: UInt32, group: UInt32)
+  case create(NewInode, name: ByteBuffer, in: InodeNumber, Caller)
+  case createFile(NewFile)
+  case link(InodeNumber, name: ByteBuffer, in: InodeNumber, Caller)
+  case unlink(name: ByteBuffer, in: InodeNumber, Caller)
+  case removeDirectory(name: ByteBuffer, in: InodeNumber, Caller)
+  /// Removes a file or an empty directory, unless that could harm the source of the replacement.
+  case removeReplaced(name: ByteBuffer, in: InodeNumber, Replacement, Caller)
+  case rename(Rename, Caller)
+  /// Sets attributes other than the size.
+  case setAttributes(AttributeChange, InodeNumber, Caller)
+  /// Sets the time of the last access, in nanoseconds since 1970, which is no change of the inode.
+  case access(InodeNumber, at: Int64)
+  case write(ContentChange)
+  /// Stores other chunks with the same content in the place of a version of a stripe, in all files and snapshots that have it. If they
+  /// are another encoding, they have a new version.
+  case moveStripe(FileStripe, replacing: UInt64, origin: UUID)
+  case setExtendedAttribute(name: ByteBuffer, value: ByteBuffer, ExistenceRule, InodeNumber, Caller)
+  case removeExtendedAttribute(name: ByteBuffer, InodeNumber, Caller)
+  /// Removes deleted files for good. Inodes that have a name, or do not exist, are ignored.
+  case removeDeleted([InodeNumber])
+  /// Gives a deleted inode a name, or brings back a deleted hard link. It never replaces a name.
+  case restore(
+    InodeNumber, name: ByteBuffer, in: InodeNumber, former: DeletedName? = nil,
+    directoryModified: Timestamp? = nil)
+  /// Forgets the names that were deleted up to a time.
+  case expireNames(until: Timestamp)
+  /// Returns the number of a disk, and gives it one if it has none.
+  case numberDisk(UUID)
+  /// Leaves out at least `count` numbers of inodes, and all below `next`.
+  case skipNumbers(count: UInt64, next: UInt64)
+  case recordSync(DiskSync)
+  case recordScrub(ScrubCursor)
+  case recordLockHolder(UUID, isPresent: Bool)
+  /// The caller has made the chunks of all earlier events durable.
+  case createSnapshot(String, schedule: String = "", openInodes: Set<InodeNumber> = [])
+  case deleteSnapshot(String)
+  /// Removes the kept rows of inodes that no snapshot has any more. `origins` have written the stripes among them.
+  case pruneSnapshots([InodeNumber], origins: Set<UUID>)
+
+  /// The inode or directory whose commands are decided in order.
+  var subject: InodeNumber {
+    switch self {
+    case .createRoot, .removeDeleted, .expireNames, .numberDisk, .skipNumbers, .recordSync, .recordScrub,
+      .recordLockHolder, .moveStripe, .createSnapshot, .deleteSnapshot, .pruneSnapshots:
+      .root
+    case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
+      .removeDirectory(_, let directory, _), .restore(_, _, let directory, _, _):
+      directory
+    case .createFile(let file): file.directory
+    case .removeReplaced(_, let directory, _, _): directory
+    case .rename(let rename, _): rename.directory
+    case .setAttributes(_, let inode, _), .access(let inode, _),
+      .setExtendedAttribute(_, _, _, let inode, _), .removeExtendedAttribute(_, let inode, _):
+      inode
+    case .write(let change): change.inode
+    }
+  }
+}
+
+/// An inode to create.
+public struct NewInode: Hashable, Sendable {
+  public var kind: InodeKind
+  /// 12 permission bits.
+  public var mode: UInt32
+  /// The bits that the umask has removed from `mode`. They count if the directory has a default ACL.
+  public var maskedBits: UInt32
+  public var device: UInt32
+  public var target: ByteBuffer
+  /// The folder of the chunks, if it does not follow from the file's id.
+  public var folder: String
+  /// nil: a new id.
+  public var fileID: UUID?
+
+  public init(
+    _ kind: InodeKind, mode: UInt32, maskedBits: UInt32 = 0, device: UInt32 = 0,
+    target: ByteBuffer = ByteBuffer(), folder: String = "", fileID: UUID? = nil
+  ) {
+    self.kind = kind
+    self.mode = mode
+    self.maskedBits = maskedBits
+    self.device = device
+    self.target = target
+    self.folder = folder
+    self.fileID = fileID
+  }
+}
+
+/// A rename.
+public struct Rename: Hashable, Sendable {
+  /// The effect if the new name exists.
+  public enum Mode: Int, Hashable, Sendable {
+    case replace = 0
+    /// The command fails.
+    case keep = 1
+    /// The names change places.
+    case exchange = 2
+  }
+
+  public var name: ByteBuffer
+  public var directory: InodeNumber
+  public var newName: ByteBuffer
+  public var newDirectory: InodeNumber
+  public var mode: Mode
+
+  public init(
+    _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
+    _ mode: Mode = .replace
+  ) {
+    self.name = name
+    self.directory = directory
+    self.newName = newName
+    self.newDirectory = newDirectory
+    self.mode = mode
+  }
+}
+
+/// A change of a file's content. Its chunks are written already.
+public struct ContentChange: Hashable, Sendable {
+  public var inode: InodeNumber
+  public var size: UInt64
+  public var stripeBytes: Int
+  /// Each must have a higher version than the stripe that it replaces, unless it repeats that stripe. One with an origin must still be in
+  /// another file or in a snapshot. A stripe that is written or removed loses its former patches, except in a rollback.
+  public var stripes: [FileStripe]
+  /// Stripes from this index on are removed.
+  public var removedFrom: UInt64?
+  /// Further removed stripes.
+  public var removed: [UInt64]
+  /// In nanoseconds since 1970; nil: the time of the event.
+  public var modified: Int64?
+  /// True if another user than root has written.
+  public var dropsPrivileges: Bool
+  /// True if the change undoes torn writes. It may then bring back older versions, and another size of stripes.
+  public var isRollback = false
+  /// True if the change only merges patches into their stripe.
+  public var isMerge = false
+
+  public init(
+    _ inode: InodeNumber, size: UInt64, stripeBytes: Int, stripes: [FileStripe] = [],
+    removedFrom: UInt64? = nil, removed: [UInt64] = [], modified: Int64? = nil, dropsPrivileges: Bool = false
+  ) {
+    self.inode = inode
+    self.size = size
+    self.stripeBytes = stripeBytes
+    self.stripes = stripes
+    self.removedFrom = removedFrom
+    self.removed = removed
+    self.modified = modified
+    self.dropsPrivileges = dropsPrivileges
+  }
+}
+
+/// A sync of the disks, as the event `ChunksSynced` describes it.
+public struct DiskSync: Hashable, Sendable {
+  /// The chunks of all events before this offset are durable.
+  public var offset: Int64
+  /// Later events that were synced while `offset` had to stay behind.
+  public var kept: Range<Int64>
+  /// The offset from which a crash may leak chunks; nil after a clean stop.
+  public var leaksFrom: Int64?
+
+  public init(offset: Int64, kept: Range<Int64> = 0..<0, leaksFrom: Int64? = nil) {
+    self.offset = offset
+    self.kept = kept
+    self.leaksFrom = leaksFrom
+  }
+
+  public init(_ event: Varve_Files_V1_ChunksSynced) {
+    self.init(
+      offset: event.offset, kept: event.keptFrom..<max(event.keptFrom, event.keptUntil),
+      leaksFrom: event.hasLeaksFrom ? event.leaksFrom : nil)
+  }
+}
+
+/// The condition under which an extended attribute is set.
+public enum ExistenceRule: Int, Hashable, Sendable {
+  case any = 0
+  case mustNotExist = 1
+  case mustExist = 2
+}
+
+/// Limits of the namespace.
+public enum NamespaceLimits {
+  public static let nameBytesMaximum = 255
+  public static let targetBytesMaximum = 4095
+  /// The removed stripes that an event lists, so that it can be undone. More would not fit into a batch of the log.
+  public static let undoableStripesMaximum = 1000
+  public static let linksMaximum = 65_000
+  public static let extendedAttributeNameBytesMaximum = 255
+  /// The largest value that Linux can read.
+  public static let extendedAttributeValueBytesMaximum = 64 << 10
+  /// All extended attributes of an inode, with their names.
+  public static let extendedAttributeBytesMaximum = 128 << 10
+  /// The entries of an ACL, which is read with the attributes of its inode.
+  public static let aclEntriesMaximum = 128
+  public static let snapshotsMaximum = 1000
+  public static let snapshotNameBytesMaximum = 100
+}

@@ -1,0 +1,364 @@
+import Core
+import Database
+import Log
+import Observability
+import Runtime
+
+/// The single writer of one partition of a domain: it decides queued commands in batches, applies their
+/// events to the tables, and appends them to the log. Runs on the store's event loop.
+final class CommandProcessor<Decider: Domain>: Sendable {
+  typealias Failure = CommandError<Decider.DomainError>
+  typealias CommandResult = Result<AcceptedCommand<Decider.Reply>, Failure>
+
+  /// A queued command with its caller.
+  final class Pending: PendingCommand, @unchecked Sendable {
+    let command: Decider.Command
+    let waiter: Waiter<CommandResult>
+    /// The outcome of the last attempt. Only the processor uses it.
+    var outcome = Outcome.postponed
+    /// True if a batch in flight sends the reply.
+    var isInFlight = false
+
+    init(
+      _ command: Decider.Command, id: ByteBuffer?, key: ByteBuffer, since: MonotonicInstant,
+      waiter: Waiter<CommandResult>
+    ) {
+      self.command = command
+      self.waiter = waiter
+      super.init(id: id, key: key, since: since)
+    }
+  }
+
+  /// The limits of a command processor.
+  struct Limits: Hashable, Sendable {
+    var commandQueue = CommandQueue<PendingCommand>.Limits()
+    /// Commands per transaction.
+    var commandsPerBatch = 1024
+    /// Bytes of events per append; the topic may allow fewer.
+    var bytesPerBatch = 512 << 10
+    /// Attempts per batch after conflicts.
+    var attemptsMaximum = 8
+    /// The same when other processes append to the partition too.
+    static var sharedAttemptsMaximum: Int { 64 }
+  }
+
+  private struct State: ~Copyable {
+    var commandQueue: CommandQueue<PendingCommand>
+    /// Resumes the processor when it waits for commands.
+    var idle: Waiter<Void>?
+    /// The running delay before a retry.
+    var pause: Task<Void, Never>?
+    /// The error with which commands are rejected; nil while they are accepted.
+    var refusal: EngineError?
+    /// The offset after the last event known to be appended by other processes.
+    var remoteEnd: Int64 = 0
+    /// True after a failure to track those events, until the processor has tried to read them itself.
+    var hasLostTrack = false
+    var isClosing = false
+  }
+
+  let domain: Decider
+  let partition: any PartitionAppender
+  let limits: Limits
+  let time: any TimeSource
+  let random: any RandomSource
+  let logger: Logger
+  let metrics: ProjectionCounts
+  private let state: LockedValue<State>
+  /// The damage of the tables. No command is decided on damaged tables, as its events could be wrong.
+  let damage: LockedValue<EngineError?>
+  /// Used on the store's event loop only.
+  let follower: ThreadConfined<PartitionApplier<Decider>>
+  /// The local partition if batches may overlap; nil if each batch is synced before the next is decided.
+  let overlapping: LocalPartitionAppender?
+  /// The log, if it is part of a cluster.
+  let replicated: EventLog?
+  /// Nil unless every node of that cluster may decide commands.
+  private let sharedPositions: SharedPositions?
+  /// Used on the store's event loop only.
+  let pendingAppends = ThreadConfined(PendingAppends())
+
+  /// The maximum length of a command id.
+  static var identifierBytesMaximum: Int { 128 }
+
+  init(
+    _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionApplier<Decider>,
+    damage: LockedValue<EngineError?>, limits: Limits, overlaps: Bool, replicated: EventLog? = nil,
+    sharedPositions: SharedPositions? = nil, time: any TimeSource, random: any RandomSource, logger: Logger,
+    metrics: ProjectionCounts
+  ) {
+    precondition(!overlaps || !partition.isShared, "another writer could take the offsets of unsynced events")
+    self.damage = damage
+    self.domain = domain
+    self.partition = partition
+    self.limits = limits
+    self.replicated = replicated
+    self.sharedPositions = sharedPositions
+    self.time = time
+    self.random = random
+    self.logger = logger
+    self.metrics = metrics
+    self.follower = ThreadConfined(follower)
+    overlapping = overlaps ? partition as? LocalPartitionAppender : nil
+    state = LockedValue(State(commandQueue: CommandQueue(limits.commandQueue)))
+  }
+
+  // MARK: Queue
+
+  /// Queues a command, and waits for its reply. Cancelling the caller does not cancel the command.
+  func submit(
+    _ command: Decider.Command, id: ByteBuffer?
+  ) async throws(Failure) -> AcceptedCommand<Decider.Reply> {
+    if let id, !(1...Self.identifierBytesMaximum).contains(id.count) {
+      throw .badIdentifier(bytes: id.count, maximum: Self.identifierBytesMaximum)
+    }
+    if let damage = damage.withLock({ $0 }) { throw .unavailable(damage, isCertain: true) }
+    if replicated?.acceptsAppends == false && sharedPositions == nil {
+      throw .unavailable(.log(.notLeader), isCertain: true)
+    }
+    let key = domain.key(of: command)
+    let answer: CommandResult = await suspend { waiter in
+      let pending = Pending(command, id: id, key: key, since: time.monotonic, waiter: waiter)
+      let (refusal, idle) = state.withLock { state -> (Failure?, Waiter<Void>?) in
+        if let error = state.refusal { return (.unavailable(error, isCertain: true), nil) }
+        if case .full(let ofKey, let maximum) = state.commandQueue.add(pending, key: key) {
+          return (.overloaded(ofKey: ofKey, maximum: maximum), nil)
+        }
+        defer { state.idle = nil }
+        return (nil, state.idle)
+      }
+      if let refusal { waiter.resume(returning: .failure(refusal)) }
+      idle?.resume()
+    }
+    return try answer.get()
+  }
+
+  /// Waits for commands, and dequeues one batch. Returns an empty batch if there are remote events to apply,
+  /// and nil once the processor is closed and the queue empty.
+  private func nextBatch() async -> [PendingCommand]? {
+    while true {
+      let next = follower.value.next
+      let (batch, hasRemoteEvents, isClosing) = state.withLock { state in
+        (
+          state.commandQueue.take(limits.commandsPerBatch), state.remoteEnd > next || state.hasLostTrack,
+          state.isClosing
+        )
+      }
+      if !batch.isEmpty { return batch }
+      if isClosing { return nil }
+      if hasRemoteEvents || pendingAppends.value.failure != nil { return [] }
+      await suspend { (waiter: Waiter<Void>) in
+        let mustWait = state.withLock { state in
+          if !state.commandQueue.isEmpty || state.isClosing || state.remoteEnd > next || state.hasLostTrack {
+            return false
+          }
+          state.idle = waiter
+          return true
+        }
+        if !mustWait { waiter.resume() }
+      }
+    }
+  }
+
+  // MARK: Running
+
+  /// Catches up with the log, then processes commands until the processor is closed. Call it on the store's
+  /// event loop. On return the log has synced all accepted commands, unless it has failed: a swap of the tables and
+  /// the next processor read only durable events, and would take the others for lost.
+  func run() async {
+    let observing =
+      partition.isShared ? follower.value.store.loop.spawn { await self.observeRemoteEnd() } : nil
+    await decide()
+    do {
+      try await awaitSync()
+    } catch {
+      // The log reports its own failure.
+      logger.debug("syncing log failed", ["cause": .error(error)])
+    }
+    observing?.cancel()
+    await observing?.value
+    if sharedPositions != nil { await follower.value.store.disconnectWriter() }
+  }
+
+  private func decide() async {
+    var retryState: RetryState?
+    while true {
+      do throws(EngineError) {
+        try await appendLost()
+        try await awaitSync()
+        try await catchUp()
+        retryState = nil
+        // The tables are up to date.
+        acceptCommands()
+        while let batch = await nextBatch() {
+          if let failure = pendingAppends.value.failure, batch.isEmpty { throw .log(failure) }
+          if batch.isEmpty { try await applyRemoteEvents() } else { try await process(batch) }
+        }
+        return
+      } catch {
+        var next = RetryState(error, after: retryState)
+        if await !waitForRetry(after: &next) { return }
+        retryState = next
+      }
+    }
+  }
+
+  /// Tracks the end of a shared partition until the task is cancelled.
+  private func observeRemoteEnd() async {
+    while !Task.isCancelled {
+      do {
+        try await partition.observeEnd(from: LogOffset(follower.value.next)) { end in
+          // The tables already contain the processor's own events.
+          let idle = state.withLock { state -> Waiter<Void>? in
+            state.remoteEnd = max(state.remoteEnd, end.value)
+            if end.value <= follower.value.next { return nil }
+            defer { state.idle = nil }
+            return state.idle
+          }
+          idle?.resume()
+        }
+      } catch {
+        if error == .cancelled || error == .closed { return }
+        logger.warning(
+          "log subscription failed",
+          ["partition": .string(partition.id.description), "cause": .error(error)])
+        state.withLock { state in
+          state.hasLostTrack = true
+          return state.idle.take()
+        }?.resume()
+        do { try await time.sleep(for: Self.observingPause) } catch { return }
+      }
+    }
+  }
+
+  /// The delay before resubscribing after a failure.
+  private static var observingPause: Duration { .seconds(1) }
+
+  /// Catches up with the log for the first time. Afterwards `run` takes over on the store's event loop.
+  func begin() async {
+    await follower.value.store.loop.run { [self] in
+      do throws(EngineError) {
+        try await catchUp()
+      } catch {
+        damage.note(error)
+        state.withLock { $0.refusal = error }
+      }
+    }
+  }
+
+  /// Applies the events that other processes are known to have appended, or all if that is not known.
+  func applyRemoteEvents() async throws(EngineError) {
+    let end = state.withLock { exchange(&$0.hasLostTrack, with: false) ? nil : $0.remoteEnd }
+    try await awaitSync()
+    try await catchUp(through: end)
+  }
+
+  /// Applies events up to `end`, or all. If that fails, queries are kept from the tables, since the events that they lack may have
+  /// been acknowledged.
+  func catchUp(through end: Int64? = nil) async throws(EngineError) {
+    let follower = follower.value
+    do throws(EngineError) {
+      if let sharedPositions { return try await catchUp(through: end ?? .max, after: sharedPositions) }
+      if let end { try await follower.catchUp(through: end) } else { try await follower.catchUp() }
+    } catch {
+      if await follower.lacksEvents(after: error) { follower.notifier.recordMissing(because: error) }
+      throw error
+    }
+  }
+
+  /// Leaves events to the node that has appended them, and applies those that it has not.
+  private func catchUp(through end: Int64, after others: SharedPositions) async throws(EngineError) {
+    let (follower, id) = (follower.value, partition.id)
+    // A conflict may name records that will never be committed.
+    let end = min(end, try await follower.source.ends(of: [id])[id]?.value ?? 0)
+    if follower.next < end {
+      do { follower.recordApplied(before: try await others.wait(for: end, in: id)) } catch {
+        throw .database(error)
+      }
+      // Another node writes this partition now, so its connection is not needed here.
+      await follower.store.disconnectWriter()
+      try await follower.catchUp(through: end)
+    }
+    follower.notifier.recordCaughtUp()
+  }
+
+  /// Rejects commands until a retry is due; false if the processor is closed.
+  private func waitForRetry(after retryState: inout RetryState) async -> Bool {
+    let error = retryState.cause
+    damage.note(error)
+    let waiting = state.withLock { state in
+      state.refusal = error
+      return state.commandQueue.drain()
+    }
+    for waiting in waiting {
+      pending(waiting).waiter.resume(returning: .failure(.unavailable(error, isCertain: true)))
+    }
+    if retryState.isNewCause {
+      metrics.failures.increment()
+      logger.error(
+        "projection stopped",
+        [
+          "projection": .string(domain.name.text), "partition": .string(partition.id.description),
+          "cause": .error(error),
+        ])
+    }
+    while true {
+      if state.withLock({ $0.isClosing }) { return false }
+      await pause(for: retryState.delay)
+      if retryState.mayTryAgain(skips: follower.value.skips) { return true }
+    }
+  }
+
+  /// Sleeps, or returns early if the processor is closed.
+  private func pause(for delay: Duration) async {
+    let pause = follower.value.store.loop.spawn { [time] in
+      do throws(CancellationError) {
+        try await time.sleep(for: delay)
+      } catch {
+        // The processor was closed.
+        return
+      }
+    }
+    let isClosing = state.withLock { state in
+      state.pause = pause
+      return state.isClosing
+    }
+    if isClosing { pause.cancel() }
+    await pause.value
+  }
+
+  /// Casts a command to this processor's type.
+  @inline(__always)
+  func pending(_ waiting: PendingCommand) -> Pending { unsafeDowncast(waiting, to: Pending.self) }
+
+  private func acceptCommands() {
+    state.withLock { state in
+      if !state.isClosing { state.refusal = nil }
+    }
+  }
+
+  /// Rejects commands from now on, and wakes the processor.
+  func halt(_ error: EngineError) {
+    let idle = state.withLock { state in
+      if !state.isClosing { state.refusal = error }
+      defer { state.idle = nil }
+      return state.idle
+    }
+    idle?.resume()
+  }
+
+  /// The error with which commands are rejected; nil while they are accepted.
+  var refusal: EngineError? { state.withLock { $0.refusal } }
+
+  /// Rejects new commands. Queued ones are still decided.
+  func close() {
+    let (idle, pause) = state.withLock { state -> (Waiter<Void>?, Task<Void, Never>?) in
+      state.isClosing = true
+      state.refusal = .closed
+      defer { state.idle = nil }
+      return (state.idle, state.pause)
+    }
+    pause?.cancel()
+    idle?.resume()
+  }
+}

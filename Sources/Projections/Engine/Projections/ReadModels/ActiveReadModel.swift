@@ -1,0 +1,317 @@
+import Core
+import Database
+import Log
+import Runtime
+
+/// The current tables of a running projection with their positions. They can be swapped for another
+/// generation without readers noticing.
+final class ActiveReadModel: Sendable {
+  struct Storage: Sendable {
+    let generation: Generation
+    let store: Store
+  }
+
+  /// The event loop that writes the tables.
+  let loop: EventLoop
+  let skips: SkippedEvents
+  let gaps: GapRule
+  /// The log, if it is part of a cluster.
+  let replicated: EventLog?
+  /// True if clients use the tables on every node of the cluster.
+  let isServedOnFollowers = LockedValue(false)
+  /// The id of the projection's topic; nil if its log has none.
+  let topicID: UUID?
+  /// The ends of the log when the tables were opened.
+  let initialEnds: [PartitionID: LogOffset]
+  /// The error that has shown the current tables to be damaged, or that has prevented their rebuild since.
+  let damage = LockedValue<EngineError?>(nil)
+  /// The error of the last attempt to publish the views.
+  let publicationFailure = LockedValue<EngineError?>(nil)
+  private let current: LockedValue<Storage>
+  private let notifiers: [PartitionID: PositionNotifier]
+  private let lagTrackers = LockedValue<[PartitionID: LagTracker]>([:])
+  let time: any TimeSource
+  /// Background tasks on the same loop, cancelled by `close`.
+  let maintenance = LockedValue<[Task<Void, Never>]>([])
+
+  init(
+    _ storage: Storage, positions: [PartitionID: Int64], initialEnds: [PartitionID: LogOffset],
+    topicID: UUID?, skips: SkippedEvents, gaps: GapRule, replicated: EventLog? = nil, time: any TimeSource
+  ) {
+    self.replicated = replicated
+    self.initialEnds = initialEnds
+    self.topicID = topicID
+    current = LockedValue(storage)
+    loop = storage.store.loop
+    self.skips = skips
+    self.gaps = gaps
+    self.time = time
+    notifiers = positions.mapValues { PositionNotifier($0, time: time) }
+  }
+
+  var storage: Storage { current.withLock { $0 } }
+
+  var store: Store { storage.store }
+
+  /// Returns the position of a partition in the projection's topic.
+  func notifier(_ partition: PartitionID) -> PositionNotifier {
+    guard let notifier = notifiers[partition] else {
+      preconditionFailure("\(partition) is not of this projection")
+    }
+    return notifier
+  }
+
+  /// The next offset of each partition.
+  var positions: [PartitionID: LogOffset] { notifiers.mapValues { LogOffset($0.next) } }
+
+  /// `positions` as tokens, in the order of the partitions.
+  var tokens: [ConsistencyToken] {
+    partitions.map { ConsistencyToken($0, next: LogOffset(notifier($0).next)) }
+  }
+
+  /// Returns the events from `position` on.
+  func events<Event>(
+    from position: ConsistencyToken, in source: any EventSource
+  ) throws(QueryError) -> EventFeed<Event> {
+    guard notifiers[position.partition] != nil else { throw .foreignPosition(position) }
+    return EventFeed(self, from: source, at: position)
+  }
+
+  /// The number of events applied, including those removed by compaction since.
+  var eventCount: Int64 { notifiers.values.reduce(0) { $0 + $1.next } }
+
+  var partitions: [PartitionID] { notifiers.keys.sorted() }
+
+  /// Returns how long the tables have lacked events of a partition, given the log's end.
+  func lag(of partition: PartitionID, behind end: LogOffset) -> Duration {
+    let position = notifier(partition).next
+    return lagTrackers.withLock {
+      $0[partition, default: LagTracker()].record(position: position, end: end.value, at: time.monotonic)
+    }
+  }
+
+  /// Waits until everything that a snapshot taken before this call can contain is durable.
+  ///
+  /// - Returns: nil on success; a position that the log did not reach if it failed or the task was cancelled.
+  func awaitDurable() async -> ConsistencyToken? {
+    for (partition, notifier) in notifiers {
+      if let ahead = await notifier.awaitDurable() {
+        return ConsistencyToken(partition, next: LogOffset(ahead))
+      }
+    }
+    return nil
+  }
+
+  /// True if the tables contain events that are not durable, or will when their transaction commits.
+  var isAhead: Bool { notifiers.values.contains(where: \.isAhead) }
+
+  /// True if the tables contain events that the log failed to sync. Reads fail then.
+  var isStalled: Bool { notifiers.values.contains(where: \.isStalled) }
+
+  /// Runs a query on a snapshot that includes everything before `position`. Returns once the snapshot's
+  /// content is durable.
+  func read<Output: Sendable>(
+    atLeast position: ConsistencyToken?, timeout: Duration, isBrief: Bool = false,
+    acceptsOutdated: Bool = false,
+    _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
+  ) async throws(QueryError) -> Output {
+    if replicated != nil { try await passBarrier() }
+    if let position {
+      guard let notifier = notifiers[position.partition] else { throw .foreignPosition(position) }
+      if !acceptsOutdated, notifier.causeOfMissing?.hidesEvents == true { try requireCurrent() }
+      guard await notifier.wait(for: position.next.value, timeout: timeout) else {
+        try requireCurrent()
+        throw .tooEarly(position, reached: LogOffset(notifier.next))
+      }
+    }
+    // Before the snapshot is taken, since the tables may catch up right after it.
+    if !acceptsOutdated { try requireCurrent() }
+    while true {
+      let store = store
+      let output: Output
+      do {
+        // Another node may act on the result, with tables that it has rebuilt already.
+        output =
+          store.isShared && notifiers.count > 1
+          ? try await readChecked(store, body) : try await store.read(isBrief: isBrief, body)
+      } catch .closed where store !== self.store {
+        // The tables were swapped. The new ones are at least as recent.
+        continue
+      } catch {
+        if store === self.store { damage.note(.database(error)) }
+        throw .database(error)
+      }
+      guard let missing = await awaitDurable() else { return output }
+      if Task.isCancelled { throw .database(.cancelled) }
+      throw .tooEarly(missing, reached: LogOffset(notifier(missing.partition).next))
+    }
+  }
+
+  /// Makes sure that the tables have all events that any node of a cluster has acknowledged.
+  ///
+  /// If clients use them on the leader only, it is enough that no other node has taken over. A follower's tables are then read by
+  /// operators and by the node itself, who get them as they are, also while there is no leader.
+  func passBarrier() async throws(QueryError) {
+    guard let replicated else { return }
+    let isServedOnFollowers = isServedOnFollowers.withLock { $0 }
+    guard isServedOnFollowers || replicated.acceptsAppends else { return }
+    var ends: [ConsistencyToken] = []
+    do throws(LogError) {
+      try await replicated.passBarrierWaitingForLeader(time: time)
+      // A new leader waits too, because it goes on serving while its tables take the last events of the former one.
+      for partition in notifiers.keys where isServedOnFollowers {
+        ends.append(ConsistencyToken(partition, next: try replicated.partition(partition).extent().end))
+      }
+    } catch {
+      throw .outdated(partitions[0], cause: .log(error))
+    }
+    for end in ends {
+      try requireCurrent()
+      if await !reach(end) { throw .tooEarly(end, reached: LogOffset(notifier(end.partition).next)) }
+    }
+  }
+
+  /// Waits for events that the cluster has committed. Returns false if the tables do not get them in time.
+  func reach(_ position: ConsistencyToken) async -> Bool {
+    await notifiers[position.partition]?.wait(for: position.next.value, timeout: Failover.waitMaximum)
+      ?? false
+  }
+
+  /// Tables that lack acknowledged events would hide a client's own write, or grant a right that was revoked.
+  func requireCurrent() throws(QueryError) {
+    if let cause = damage.withLock({ $0 }), store.isShared { throw .outdated(partitions[0], cause: cause) }
+    for (partition, notifier) in notifiers {
+      if let cause = notifier.causeOfMissing { throw .outdated(partition, cause: cause) }
+    }
+  }
+
+  /// Notes it as damage if a database server has lost commits, as by a restore or a failover.
+  func checkPositions() async {
+    let store = store
+    guard store.isShared else { return }
+    do { try await readChecked(store) { _ in } } catch {
+      if store === self.store { damage.note(.database(error)) }
+    }
+  }
+
+  /// Runs a query, unless its snapshot lacks events that the tables have had.
+  private func readChecked<Output: Sendable>(
+    _ store: Store, _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
+  ) async throws(DatabaseError) -> Output {
+    let committed = positions
+    return try await store.read { tables throws(DatabaseError) in
+      let stored = try await EngineTables.positions(of: self.partitions, tables)
+      guard let (partition, _) = committed.first(where: { stored[$0.key] ?? .zero < $0.value }) else {
+        return try await body(tables)
+      }
+      // The positions may be those of the tables that have just replaced these.
+      throw store === self.store ? EngineTables.lostCommits(of: partition.topic) : .closed
+    }
+  }
+
+  // MARK: Swapping
+
+  /// The read-model swap: replaces the tables with those of another generation, once these have caught up.
+  ///
+  /// - Parameters:
+  ///   - source: the projection's log.
+  ///   - pause: stops all writers.
+  ///   - resume: restarts them on the current tables. It is called after `pause` in any case.
+  func swap(
+    for generation: Generation, in models: any ReadModels, of projection: some Projection,
+    from source: any EventSource, pause: () async -> Void, resume: () async -> Void
+  ) async throws(EngineError) {
+    precondition(generation.projection == projection.name, "a projection switches to tables of its own")
+    let store = try await models.open(generation, on: loop)
+    var unused = store
+    let outcome: Result<Void, EngineError>
+    do throws(EngineError) {
+      try await ProjectionEngine.migrate(store, for: projection)
+      // Catches up mostly while the projection is still running.
+      _ = try await catchUp(store, projection, from: source)
+      do {
+        try await store.createViews { tables throws(DatabaseError) in
+          try await projection.views(reading: tables)
+        }
+      } catch .database(let cause) where cause.isFaultOfRequest {
+        // A view that does not fit captured tables must not prevent their swap.
+        publicationFailure.withLock { $0 = .database(cause) }
+      }
+      await pause()
+      do throws(EngineError) {
+        do throws(LogError) { if store.isShared { try await source.awaitLeader() } } catch {
+          throw .log(error)
+        }
+        let reached = try await catchUp(store, projection, from: source)
+        // Readers have seen the old position, which must not go back.
+        for (partition, next) in reached where next < notifier(partition).next {
+          throw EngineError.ahead(
+            partition, tables: LogOffset(notifier(partition).next), log: LogOffset(next))
+        }
+        for (partition, next) in reached {
+          notifier(partition).retreat()
+          notifier(partition).advance(to: next)
+        }
+        unused = storage.store
+        current.withLock { $0 = Storage(generation: generation, store: store) }
+        damage.withLock { $0 = nil }
+      } catch {
+        await resume()
+        throw error
+      }
+      await resume()
+      outcome = .success(())
+    } catch {
+      outcome = .failure(error)
+    }
+    let closed: Result<Void, EngineError>
+    do {
+      closed = .success(try await unused.close())
+    } catch {
+      closed = .failure(.database(error))
+    }
+    // An error of the swap is more relevant than one of closing.
+    try outcome.get()
+    try closed.get()
+  }
+
+  /// Applies the log to a store's tables, and returns their positions.
+  private func catchUp<Applied: Projection>(
+    _ store: Store, _ projection: Applied, from source: any EventSource
+  ) async throws(EngineError) -> [PartitionID: Int64] {
+    var reached = try await ProjectionEngine.positions(in: store, of: partitions)
+    let (skips, gaps, time) = (skips, gaps, time)
+    for (partition, position) in reached {
+      reached[partition] = try await loop.run { () throws(EngineError) in
+        let follower = PartitionApplier(
+          EventApplier(projection: projection, partition: partition), into: store, from: source,
+          skips: skips, gaps: gaps, notifier: PositionNotifier(position, time: time), time: time)
+        try await follower.catchUp()
+        return follower.next
+      }
+    }
+    return reached
+  }
+
+  // MARK: Shutdown
+
+  /// Ends waiting reads, background tasks, connections and the event loop.
+  func close() async throws(EngineError) {
+    for notifier in notifiers.values { notifier.close() }
+    let maintenance = maintenance.withLock { tasks in
+      defer { tasks = [] }
+      return tasks
+    }
+    for task in maintenance { task.cancel() }
+    for task in maintenance { await task.value }
+    do { try await store.close() } catch { throw .database(error) }
+    await loop.shutdown()
+  }
+}
+
+extension LockedValue<EngineError?> {
+  /// Keeps the first error that shows damage. A retry may not touch the damaged page, and would hide it.
+  func note(_ error: EngineError) {
+    if error.isDamageOfTables { withLock { $0 = $0 ?? error } }
+  }
+}

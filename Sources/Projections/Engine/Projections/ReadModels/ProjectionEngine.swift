@@ -1,0 +1,518 @@
+import Core
+public import Database
+public import Log
+public import Observability
+public import Runtime
+
+/// The engine that opens and runs a node's projections, each on its own event loop.
+public final class ProjectionEngine: Sendable {
+  public struct Configuration: Sendable {
+    public var readModels: any ReadModels
+    /// The policy for snapshots of tables in SQLite files.
+    public var snapshots = SnapshotPolicy()
+    /// The maximum number of queued commands per processor.
+    public var commandsWaitingMaximum = 4096
+    /// The maximum number of queued commands per key.
+    public var commandsWaitingPerKeyMaximum = 1024
+    /// With this, a follower in a cluster decides commands too, for domains with several partitions and tables in PostgreSQL.
+    public var appendForwarder: AppendForwarder?
+
+    public init(readModels: any ReadModels) { self.readModels = readModels }
+  }
+
+  let configuration: Configuration
+  public var readModels: any ReadModels { configuration.readModels }
+  public let log: EventLog
+  let pool: BlockingPool
+  let time: any TimeSource
+  let random: any RandomSource
+  let logger: Logger
+  package let metrics: ProjectionMetrics
+  /// The statuses of declared projections, which appear in the same gauges.
+  package let declared = LockedValue(DeclaredStatuses { [] })
+  let running: LockedValue<[any RunningProjection]>
+  /// The last generation that each projection failed to swap to, and when.
+  private let failedSwaps = LockedValue<[ProjectionName: (Generation, MonotonicInstant)]>([:])
+  /// The projections whose rebuild was logged and has not succeeded yet.
+  private let rebuilding = LockedValue<Set<ProjectionName>>([])
+
+  /// The delay after a failed swap.
+  private static let swapRetryInterval = Duration.seconds(30)
+  /// The time for which a node that hangs can keep other nodes from the tables of a partition.
+  private static let silenceMaximum = Duration.seconds(2)
+
+  /// - Parameters:
+  ///   - configuration: the storage of read models, and limits.
+  ///   - log: the log with the projections' events.
+  ///   - pool: the pool for blocking work.
+  public init(
+    _ configuration: Configuration, log: EventLog, pool: BlockingPool,
+    time: any TimeSource = SystemTime(),
+    random: any RandomSource = SystemRandom(), logger: Logger = .disabled,
+    registry: MetricRegistry = MetricRegistry()
+  ) {
+    self.configuration = configuration
+    self.log = log
+    self.pool = pool
+    self.time = time
+    self.random = random
+    self.logger = logger
+    metrics = ProjectionMetrics(registry)
+    running = LockedValue([])
+    ProjectionStatusMetrics.register(in: registry) { [running, declared] in
+      running.withLock { $0 }.flatMap { $0.statuses(in: log) } + declared.withLock { $0 }.read()
+    }
+  }
+
+  /// Opens a domain, and creates its topic if that is missing. On return its tables have caught up with the log, and it accepts
+  /// commands. On a follower in a cluster the topic must exist, and commands are refused until the node leads.
+  ///
+  /// - Parameter isShared: true if another writer, such as a capture, appends to the topic of the domain.
+  public func open<Decider: Domain>(
+    _ domain: Decider, isShared: Bool = false
+  ) async throws(EngineError) -> DomainService<Decider> {
+    try await log.prepareTopic(of: domain)
+    let appenders: [any PartitionAppender]
+    // To the tables of a follower, the leader is one more process that appends.
+    let isShared = isShared || log.replicated != nil
+    do { appenders = try log.appenders(of: domain.topic, isShared: isShared) } catch {
+      throw .log(error)
+    }
+    let tables = try await openTables(of: domain)
+    let service = await domain.start(
+      OpenTables(engine: self, model: tables), appendingTo: appenders)
+    await register(service)
+    return service
+  }
+
+  /// Opens a projection without commands, and creates its topic if that is missing. It catches up in the background.
+  public func follow<Followed: Projection>(
+    _ projection: Followed
+  ) async throws(EngineError) -> ProjectionService<Followed> {
+    try await log.prepareTopic(of: projection)
+    let tables = try await openTables(of: projection)
+    let service = await projection.start(OpenTables(engine: self, model: tables))
+    await register(service)
+    return service
+  }
+
+  private func register(_ service: any RunningProjection) async {
+    running.withLock { running in
+      precondition(
+        !running.contains { $0.name == service.name }, "the tables of a projection have one writer")
+      running.append(service)
+    }
+    recordAppliedRanges(of: service)
+    await publish(service)
+    await snapshotGaps(of: service)
+    keepSnapshots(of: service)
+  }
+
+  /// Makes a projection skip an event that it cannot apply. The decision is stored as an event, so that
+  /// rebuilds skip the same event.
+  public func skip(
+    _ projection: ProjectionName, past offset: LogOffset, of partition: PartitionID, reason: String
+  ) async throws(EngineError) {
+    let cause: String
+    let service = running.withLock { $0.first { $0.name == projection } }
+    do {
+      cause =
+        try await service?.tables.store.read { tables throws(DatabaseError) in
+          try await EngineTables.failure(partition, tables)?.cause ?? ""
+        } ?? ""
+    } catch {
+      throw .database(error)
+    }
+    try await skip(
+      OperatorDecision(
+        projection: projection, partition: partition, offset: offset, reason: reason, cause: cause))
+  }
+
+  /// Records a decision whose cause is known. The projection need not be open.
+  public func skip(_ decision: OperatorDecision) async throws(EngineError) {
+    do { try await log.record(decision) } catch { throw .log(error) }
+    let service = running.withLock { $0.first { $0.name == decision.projection } }
+    service?.tables.skips.add(decision.partition, decision.offset.value)
+  }
+
+  /// Decides on the events of a domain's log instead of its tables, and appends the result: for a short topic, and a change that
+  /// must be made while the tables cannot be written. If the domain is open, its commands must be paused.
+  ///
+  /// Throws `LogError.conflict` if another process has appended meanwhile.
+  public func appendWithoutTables<Decider: Domain>(
+    to domain: Decider, _ decide: (Baseline?, [Decider.Event]) async throws -> NewEvent<Decider.Event>
+  ) async throws {
+    precondition(domain.needsCompleteTopic && !domain.allowsPartitions, "the first partition has all events")
+    let partition = try log.appenders(of: domain.topic, isShared: false)[0]
+    var reader = EventBatchReader<Decider.Event>(partition.id, of: log.events, gaps: .passAll)
+    let baseline = try await Baseline.current(of: domain.topic, in: log.events)
+    var past = EventBatch<Decider.Event>(from: baseline?.offset.value ?? 0)
+    while true {
+      try await reader.read(into: &past, maximum: .max, waiting: false)
+      guard let undecodable = past.failure.take() else { break }
+      past.next = undecodable.offset + 1
+    }
+    let new = try await decide(baseline, past.events)
+    let now = max(time.wall.milliseconds, past.newestTime ?? baseline?.time.milliseconds ?? .min)
+    let record = try EncodedCommand.record(new.key, new.event.message, at: now)
+    _ = try await partition.append([record], at: LogOffset(past.next))
+  }
+
+  fileprivate func processors<Decider: Domain>(
+    of domain: Decider, _ partitions: [any PartitionAppender], _ source: any EventSource,
+    _ tables: ActiveReadModel
+  ) -> [CommandProcessor<Decider>] {
+    guard let forward = configuration.appendForwarder, let log = tables.replicated, partitions.count > 1,
+      tables.store.isShared
+    else { return partitions.map { processor(of: domain, $0, source, tables, nil) } }
+    let positions = SharedPositions(of: tables.partitions, in: tables.store, time: time)
+    return partitions.map {
+      processor(
+        of: domain, ClusterPartitionAppender(local: $0, log: log, forward: forward), source, tables, positions
+      )
+    }
+  }
+
+  private func processor<Decider: Domain>(
+    of domain: Decider, _ partition: any PartitionAppender, _ source: any EventSource,
+    _ tables: ActiveReadModel, _ sharedPositions: SharedPositions?
+  ) -> CommandProcessor<Decider> {
+    // A transaction stays open during its append, for which other partitions should not wait.
+    let store = sharedPositions == nil ? tables.store : tables.store.withOwnWriter()
+    let follower = PartitionApplier(
+      EventApplier(projection: domain, partition: partition.id), into: store,
+      from: source, skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition.id),
+      time: time)
+    var limits = CommandProcessor<Decider>.Limits()
+    limits.commandQueue.total = configuration.commandsWaitingMaximum
+    limits.commandQueue.perKey = configuration.commandsWaitingPerKeyMaximum
+    if partition.isShared { limits.attemptsMaximum = CommandProcessor<Decider>.Limits.sharedAttemptsMaximum }
+    limits.bytesPerBatch = min(limits.bytesPerBatch, partition.batchBytesMaximum)
+    // Overlapping batches need exclusive use. Tables ahead of the log can only be rebuilt, so no other
+    // process may append. And other writers or readers of the tables, such as other nodes or partitions,
+    // could not tell which events are durable.
+    let overlaps = !partition.isShared && !tables.store.isShared && tables.partitions.count == 1
+    return CommandProcessor(
+      domain, of: partition, following: follower, damage: tables.damage, limits: limits, overlaps: overlaps,
+      replicated: tables.replicated, sharedPositions: sharedPositions, time: time, random: random,
+      logger: logger,
+      metrics: metrics.counts(of: domain.name))
+  }
+
+  /// Opens the current generation of a projection's tables, or creates the first. Tables are rebuilt if they are
+  /// damaged, or if they contain events that the log had not synced at a power failure.
+  private func openTables(of projection: some Projection) async throws(EngineError) -> ActiveReadModel {
+    let source = log.events
+    let loop: EventLoop
+    do {
+      loop = try EventLoop.start(name: "tables-\(projection.name)", pool: pool, time: time)
+    } catch {
+      throw .thread(error)
+    }
+    do throws(EngineError) {
+      let check = try await LossCheck(of: projection, in: readModels, against: source)
+      try await check.requireAppliedRanges()
+      do {
+        return try await currentTables(of: projection, check, from: source, on: loop)
+      } catch let cause where cause.isDamageOfTables || cause.isAheadOfLog || cause.isBehindLog {
+        _ = try await rebuild(projection, from: source, on: loop, because: cause)
+        return try await currentTables(of: projection, check, from: source, on: loop)
+      }
+    } catch {
+      await loop.shutdown()
+      throw error
+    }
+  }
+
+  /// Builds a new generation, and makes it current unless the log has lost events.
+  func rebuild(
+    _ projection: some Projection, from source: any EventSource, on loop: EventLoop,
+    because cause: EngineError?
+  ) async throws(EngineError) -> Generation {
+    let name = LoggingValue.string(projection.name.text)
+    let isFirstAttempt = rebuilding.withLock { $0.insert(projection.name).inserted }
+    if isFirstAttempt, let cause, cause.isDamageOfTables {
+      logger.warning("rebuilding damaged read model", ["projection": name, "cause": .error(cause)])
+    } else if isFirstAttempt, cause?.isBehindLog == true {
+      logger.info("building read model from the baseline", ["projection": name])
+    } else if isFirstAttempt {
+      logger.warning("rebuilding read model ahead of the log", ["projection": name])
+    }
+    let rebuilt = try await readModels.rebuild(projection, from: source, on: loop, start: .snapshot)
+    rebuilding.withLock { _ = $0.remove(projection.name) }
+    return rebuilt.generation
+  }
+
+  /// Opens the current generation, or the first, and migrates its tables.
+  private func currentTables(
+    of projection: some Projection, _ check: LossCheck, from source: any EventSource, on loop: EventLoop
+  ) async throws(EngineError) -> ActiveReadModel {
+    let current = try await readModels.current(of: projection.name)
+    let (partition, start) = (check.partitions[0], try await source.boundedStart(of: projection.topic))
+    if current == nil, let start { throw .behind(partition, tables: .zero, log: start) }
+    let generation: Generation
+    if let current {
+      guard current.version == projection.version else {
+        throw .otherVersion(projection.name, tables: current.version, program: projection.version)
+      }
+      generation = current
+    } else {
+      generation = try await readModels.firstGeneration(of: projection.name, version: projection.version)
+      if let snapshots = readModels.snapshotStore, try snapshots.restore(generation) {
+        logger.info("read model restored from snapshot", ["projection": .string(projection.name.text)])
+      }
+    }
+    let store = try await readModels.open(generation, on: loop)
+    do throws(EngineError) {
+      try await Self.migrate(store, for: projection)
+      if current == nil { try await readModels.makeCurrent(generation) }
+      let positions = try await Self.positions(in: store, of: check.partitions)
+      if let start, let position = positions[partition], position < start.value {
+        throw EngineError.behind(partition, tables: LogOffset(position), log: start)
+      }
+      // Tables ahead of the log must be detected before new events take the same offsets.
+      if check.hasAppliedRanges {
+        // The log has all that it is known to have synced, so a power failure explains the difference.
+        try await source.requireEnds(positions)
+      } else if check.topicID != nil {
+        try await check.requireEvents(before: positions)
+      }
+      try check.requireEvents(after: positions)
+      let skips = try await SkippedEvents.load(of: projection.name, from: log.events)
+      return ActiveReadModel(
+        ActiveReadModel.Storage(generation: generation, store: store), positions: positions,
+        initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
+        gaps: check.gapRule, replicated: log.replicated, time: time)
+    } catch let failure {
+      // The original error is more relevant.
+      do {
+        try await store.close()
+      } catch {
+        logger.warning("closing read model failed", ["cause": .error(error)])
+      }
+      throw failure
+    }
+  }
+
+  /// Runs the migrations of a projection's tables.
+  ///
+  /// - Parameter isBuilding: true during a rebuild, which creates the query indexes at the end.
+  static func migrate(
+    _ store: Store, for projection: some Projection, isBuilding: Bool = false
+  ) async throws(EngineError) {
+    do {
+      try await store.loop.run { () throws(MigrationError) in
+        try await store.migrate([Schema("varve", EngineMigrations.migrations), projection.schema])
+        if !isBuilding { try await store.createIndexes([projection.schema]) }
+      }
+    } catch {
+      throw .migration(error)
+    }
+    do {
+      try await store.read { tables throws(DatabaseError) in try await projection.prepare(reading: tables) }
+    } catch {
+      throw .database(error)
+    }
+  }
+
+  /// Creates the query indexes after a rebuild.
+  static func createIndexes(_ store: Store, for projection: some Projection) async throws(EngineError) {
+    do {
+      try await store.loop.run { () throws(MigrationError) in
+        try await store.createIndexes([projection.schema])
+      }
+    } catch {
+      throw .migration(error)
+    }
+  }
+
+  static func positions(
+    in store: Store, of partitions: [PartitionID]
+  ) async throws(EngineError) -> [PartitionID: Int64] {
+    do {
+      return try await store.loop.run { () throws(DatabaseError) in
+        try await store.write { tables throws(DatabaseError) in
+          var positions: [PartitionID: Int64] = [:]
+          for partition in partitions {
+            positions[partition] = try await EngineTables.position(partition, tables.reader) ?? 0
+          }
+          return positions
+        }
+      }
+    } catch {
+      throw .database(error)
+    }
+  }
+
+  /// The status of every partition of every projection, in the order of opening.
+  public var statuses: [ProjectionPartitionStatus] {
+    running.withLock { $0 }.flatMap { $0.statuses(in: log) }
+  }
+
+  /// Returns the error that keeps an open projection from working; nil if it works.
+  public func failure(of projection: ProjectionName) -> EngineError? {
+    let statuses = statuses.filter { $0.projection == projection }
+    if let error = statuses.compactMap(\.lastError).first { return error }
+    // A domain learns of a failed partition only with its next command.
+    for partition in log.partitions
+    where statuses.contains(where: { $0.partition == partition.id }) {
+      switch partition.status {
+      case .open: continue
+      case .stopped(let error), .readOnly(let error): return .log(error)
+      }
+    }
+    return nil
+  }
+
+  /// Switches projections to the current generations after a rebuild, by this process or another. Generations
+  /// of another projection version are ignored. If a swap fails, the projection keeps its tables. Tables that are
+  /// damaged, or contain events that the log failed to sync, are rebuilt first. Call it about every second: it also
+  /// records the applied ranges, and in a cluster reads the decisions that an operator has made on another node.
+  ///
+  /// Throws if the current generations cannot be determined.
+  public func adoptCurrentTables() async throws(EngineError) {
+    for service in running.withLock({ $0 }) {
+      if log.replicated != nil { try await adoptDecisions(for: service) }
+      let inUse = service.tables.storage.generation
+      let current = try await currentGeneration(of: service)
+      // Tables that are about to be replaced may contain events that an operator has given up.
+      if current == inUse || current?.version != service.version { recordAppliedRanges(of: service) }
+      guard let current, current.version == service.version else { continue }
+      if let (failed, at) = failedSwaps.withLock({ $0[service.name] }), failed == current,
+        time.monotonic.since(at) < Self.swapRetryInterval
+      {
+        continue
+      }
+      if current == inUse { await service.tables.checkPositions() }
+      let damage = service.tables.damage.withLock { $0 }
+      // If it only lacks space or descriptors, the log retries the events later.
+      let isStalled =
+        service.tables.isStalled && !service.lastErrors.values.contains(where: \.isOutOfResources)
+      if current == inUse && damage == nil && !isStalled {
+        await publish(service)
+        continue
+      }
+      do {
+        let next = current == inUse ? try await service.rebuild(in: self, because: damage) : current
+        try await service.swap(for: next, in: readModels)
+        await publish(service)
+        logger.info("switched to rebuilt read model", ["tables": .string(next.description)])
+      } catch {
+        failedSwaps.withLock { $0[service.name] = (current, time.monotonic) }
+        if damage != nil { service.tables.damage.withLock { $0 = $0.map { _ in error } } }
+        logger.warning(
+          "switching to rebuilt read model failed",
+          ["tables": .string(current.description), "cause": .error(error)])
+      }
+    }
+  }
+
+  /// Takes the tables of a partition from a node that hangs in a transaction on them, once another node waits for them. Every
+  /// node calls it about once a second, since any other may be the one that hangs.
+  public func endSilentWriters() async throws(DatabaseError) {
+    for service in running.withLock({ $0 }) where service.tables.partitions.count > 1 {
+      let store = service.tables.store
+      if try await store.endSilentWriters(of: "varve_positions", after: Self.silenceMaximum) == 0 { continue }
+      logger.warning("ended the transaction of a silent node", ["projection": .string(service.name.text)])
+    }
+  }
+
+  private func adoptDecisions(for service: any RunningProjection) async throws(EngineError) {
+    guard service.lastErrors.values.contains(where: { if case .stopped = $0 { true } else { false } }) else {
+      return
+    }
+    for decision in try await OperatorDecision.all(in: log.events) where decision.projection == service.name {
+      service.tables.skips.add(decision.partition, decision.offset.value)
+    }
+  }
+
+  /// Tables that were deleted while they are open count as damaged. They would go on working until the next restart, but no
+  /// other reader could open them.
+  private func currentGeneration(of service: any RunningProjection) async throws(EngineError) -> Generation? {
+    let inUse = service.tables.storage.generation
+    var failure: EngineError?
+    do {
+      if let current = try await readModels.current(of: service.name) { return current }
+    } catch {
+      failure = error
+    }
+    guard try await readModels.generations(of: service.name).contains(inUse) else {
+      service.tables.damage.note(.database(.damaged(target: "\(inUse)", findings: ["it was deleted"])))
+      return inUse
+    }
+    if let failure { throw failure }
+    return nil
+  }
+
+  /// Records how much of the log is both applied and durable. After a failure the earlier record is still true.
+  private func recordAppliedRanges(of service: any RunningProjection) {
+    guard let topicID = service.tables.topicID else { return }
+    do {
+      for (partition, position) in service.tables.positions {
+        guard let durable = log.durableEnd(of: partition) else { continue }
+        var range = AppliedRange(topicID: topicID, end: min(position, durable).value)
+        if let before = try readModels.appliedRange(of: service.name, in: partition),
+          before.topicID == topicID
+        {
+          // Earlier tables may have been further than these.
+          (range.end, range.acceptedGaps) = (max(range.end, before.end), before.acceptedGaps)
+        }
+        try readModels.record(range, of: service.name, in: partition)
+      }
+    } catch {
+      logger.warning(
+        "recording applied range failed", ["projection": .string(service.name.text), "cause": .error(error)])
+    }
+  }
+
+  /// Closes every projection after its queued commands.
+  public func close() async throws(EngineError) {
+    let services = running.withLock { running in
+      defer { running = [] }
+      return running
+    }
+    var failure: EngineError?
+    for service in services {
+      do { try await service.close() } catch { failure = failure ?? error }
+      do {
+        try await syncLog(service.tables.partitions)
+      } catch {
+        // The log reports its own failure, and the range ends at what it has synced.
+        logger.debug("syncing log failed", ["cause": .error(error)])
+      }
+      recordAppliedRanges(of: service)
+    }
+    if let failure { throw failure }
+  }
+}
+
+/// The tables of a projection and the source of its events, before its service has started.
+public struct OpenTables: Sendable {
+  fileprivate let engine: ProjectionEngine
+  fileprivate let model: ActiveReadModel
+  fileprivate var source: any EventSource { engine.log.events }
+}
+
+extension Projection {
+  public func start(_ tables: OpenTables) async -> ProjectionService<Self> {
+    let engine = tables.engine
+    let service = ProjectionService(
+      self, tables: tables.model, source: tables.source,
+      time: engine.time, logger: engine.logger, metrics: engine.metrics.counts(of: name))
+    await service.start()
+    return service
+  }
+}
+
+extension Domain {
+  public func start(
+    _ tables: OpenTables, appendingTo appenders: [any PartitionAppender]
+  ) async -> DomainService<Self> {
+    let (model, source) = (tables.model, tables.source)
+    let service = DomainService(self, tables: model, source: source) {
+      tables.engine.processors(of: self, appenders, source, model)
+    }
+    await service.start()
+    return service
+  }
+}

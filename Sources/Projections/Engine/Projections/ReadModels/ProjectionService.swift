@@ -1,0 +1,164 @@
+public import Database
+public import Log
+import Observability
+import Runtime
+
+/// A running projection without commands, which only applies events.
+public final class ProjectionService<Followed: Projection>: RunningProjection, Sendable {
+  var name: ProjectionName { projection.name }
+  var version: Int { projection.version }
+  var definition: any Projection { projection }
+  var initialEnds: [PartitionID: LogOffset] { tables.initialEnds }
+  public let projection: Followed
+  private let source: any EventSource
+  let tables: ActiveReadModel
+  private let failures: LockedValue<[PartitionID: EngineError]> = LockedValue([:])
+  private let tasks = LockedValue<[Task<Void, Never>]>([])
+  private let isClosed = LockedValue(false)
+  /// Serializes swaps and the shutdown.
+  private let mutex = AsyncMutex()
+  private let time: any TimeSource
+  private let logger: Logger
+  private let metrics: ProjectionCounts
+
+  init(
+    _ projection: Followed, tables: ActiveReadModel, source: any EventSource,
+    time: any TimeSource, logger: Logger, metrics: ProjectionCounts
+  ) {
+    self.projection = projection
+    self.source = source
+    self.tables = tables
+    self.time = time
+    self.logger = logger
+    self.metrics = metrics
+  }
+
+  /// Starts a follower per partition, on the current tables.
+  func start() async {
+    precondition(tasks.withLock { $0.isEmpty }, "the followers of the former tables have ended")
+    failures.withLock { $0 = [:] }
+    for partition in tables.partitions {
+      let follower = ThreadConfined(
+        // Used on the store's loop only, by its own task.
+        PartitionApplier(
+          EventApplier(projection: projection, partition: partition), into: tables.store, from: source,
+          skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition), time: time))
+      let task = tables.loop.spawn { [self] in await follow(follower.value) }
+      tasks.withLock { $0.append(task) }
+    }
+  }
+
+  private func endFollowers() async {
+    let tasks = tasks.withLock { tasks in
+      defer { tasks = [] }
+      return tasks
+    }
+    for task in tasks { task.cancel() }
+    for task in tasks { await task.value }
+  }
+
+  /// Applies events as they arrive, until the task is cancelled.
+  private func follow(_ follower: PartitionApplier<Followed>) async {
+    var retryState: RetryState?
+    while !Task.isCancelled {
+      do {
+        while true {
+          let before = follower.next
+          // A failure must end even if no new event arrives.
+          let isRecovering = retryState != nil || follower.notifier.causeOfMissing != nil
+          _ = try await follower.applyNext(waiting: !isRecovering)
+          retryState = nil
+          metrics.events.increment(by: UInt64(max(0, follower.next - before)))
+          failures.withLock { $0[follower.partition] = nil }
+        }
+      } catch {
+        if Task.isCancelled { return }
+        if case .log(.closed) = error { return }
+        switch error {
+        // Readers that need these events wait for a position. The others can use the tables meanwhile.
+        case .stopped, .database: break
+        default:
+          if await follower.lacksEvents(after: error) { follower.notifier.recordMissing(because: error) }
+        }
+        failures.withLock { $0[follower.partition] = error }
+        tables.damage.note(error)
+        var next = RetryState(error, after: retryState)
+        if next.isNewCause {
+          metrics.failures.increment()
+          logger.error(
+            "projection stopped",
+            [
+              "projection": .string(name.text), "partition": .string(follower.partition.description),
+              "cause": .error(error),
+            ])
+        }
+        if await !waitForRetry(after: &next) { return }
+        retryState = next
+      }
+    }
+  }
+
+  private func waitForRetry(after retryState: inout RetryState) async -> Bool {
+    while true {
+      do {
+        try await time.sleep(for: retryState.delay)
+      } catch {
+        return false
+      }
+      if retryState.mayTryAgain(skips: tables.skips) { return true }
+    }
+  }
+
+  // MARK: Queries
+
+  /// Runs a query on a snapshot of the tables that includes everything before `position`.
+  public func read<Output: Sendable>(
+    atLeast position: ConsistencyToken? = nil, timeout: Duration = .seconds(2),
+    _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
+  ) async throws(QueryError) -> Output {
+    try await tables.read(atLeast: position, timeout: timeout, body)
+  }
+
+  /// Returns the changes of the read model from `position` on.
+  public func changes(from position: ConsistencyToken) throws(QueryError) -> ChangeFeed<Followed> {
+    ChangeFeed(projection, try events(from: position))
+  }
+
+  /// Returns the events from `position` on, each once the tables contain it.
+  public func events(from position: ConsistencyToken) throws(QueryError) -> EventFeed<Followed.Event> {
+    try tables.events(from: position, in: source)
+  }
+
+  /// The position of each partition.
+  public var positions: [ConsistencyToken] { tables.tokens }
+
+  /// The errors of stopped partitions; empty if all are running.
+  public var lastErrors: [PartitionID: EngineError] { failures.withLock { $0 } }
+
+  // MARK: Swapping and shutdown
+
+  func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)
+    -> Generation
+  {
+    try await engine.rebuild(projection, from: source, on: tables.loop, because: damage)
+  }
+
+  func swap(for generation: Generation, in models: any ReadModels) async throws(EngineError) {
+    await mutex.lock()
+    defer { mutex.unlock() }
+    if isClosed.withLock({ $0 }) { return }
+    try await tables.swap(for: generation, in: models, of: projection, from: source) {
+      await endFollowers()
+    } resume: {
+      await start()
+    }
+  }
+
+  func close() async throws(EngineError) {
+    await mutex.lock()
+    defer { mutex.unlock() }
+    isClosed.withLock { $0 = true }
+    await endFollowers()
+    try await tables.close()
+  }
+}

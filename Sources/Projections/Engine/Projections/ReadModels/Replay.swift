@@ -1,0 +1,435 @@
+public import Database
+public import Disk
+public import Log
+public import Runtime
+
+/// A replay of the log into new tables. The position is committed with the tables, so an interrupted replay
+/// can resume.
+public struct Replay<Replayed: Projection>: Sendable {
+  private let projection: Replayed
+  private let source: any EventSource
+  private let skips: SkippedEvents
+  private let time: any TimeSource
+  /// Tables that are only inspected show whatever the log still has.
+  private var gaps = GapRule.passAll
+
+  /// - Parameters:
+  ///   - projection: the projection to build.
+  ///   - source: the projection's log.
+  public init(
+    _ projection: Replayed, from source: any EventSource, time: any TimeSource = SystemTime()
+  ) async throws(EngineError) {
+    self.projection = projection
+    self.source = source
+    self.time = time
+    skips = try await SkippedEvents.load(of: projection.name, from: source)
+  }
+
+  func stopping(by rule: GapRule) -> Replay {
+    var replay = self
+    replay.gaps = rule
+    return replay
+  }
+
+  /// Replays into a store, which may be new or partially built.
+  ///
+  /// - Parameter progress: called after every transaction.
+  /// - Returns: the next offset of each partition.
+  @discardableResult
+  public func run(
+    into store: Store, to end: ReplayEnd = .newest,
+    progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
+  ) async throws(EngineError) -> [PartitionID: LogOffset] {
+    try await store.prepare(for: projection, from: source, to: end)
+    let partitions = try await source.partitionList(of: projection.topic)
+    let positions = try await ProjectionEngine.positions(in: store, of: partitions)
+    let ends = try await ends(of: partitions, end)
+    var reached: [PartitionID: LogOffset] = [:]
+    var report = ReplayProgress(done: 0, left: 0, resumedAt: 0)
+    for partition in partitions {
+      report.left += Int(max(0, (ends[partition] ?? 0) - (positions[partition] ?? 0)))
+      report.resumedAt += Int(positions[partition] ?? 0)
+    }
+    for partition in partitions {
+      let position = positions[partition] ?? 0
+      let goal = max(ends[partition] ?? 0, position)
+      let before = report
+      let next = try await replay(partition, from: position, to: goal, into: store) { next in
+        var now = before
+        now.done += Int(next - position)
+        now.left -= Int(next - position)
+        progress(now)
+      }
+      reached[partition] = LogOffset(next)
+      report.done += Int(goal - position)
+      report.left -= Int(goal - position)
+    }
+    try await ProjectionEngine.createIndexes(store, for: projection)
+    return reached
+  }
+
+  private func replay(
+    _ partition: PartitionID, from position: Int64, to goal: Int64, into store: Store,
+    _ progress: @escaping @Sendable (Int64) -> Void
+  ) async throws(EngineError) -> Int64 {
+    let (projection, source, skips, gaps, time) = (projection, source, skips, gaps, time)
+    let reading: EventLoop
+    do {
+      reading = try EventLoop.start(name: "replay-\(projection.name)", pool: store.loop.pool, time: time)
+    } catch {
+      throw .thread(error)
+    }
+    let outcome: Result<Int64, EngineError>
+    do {
+      outcome = .success(
+        try await store.loop.run { () throws(EngineError) in
+          let follower = PartitionApplier(
+            EventApplier(projection: projection, partition: partition), into: store, from: source,
+            skips: skips, gaps: gaps, notifier: PositionNotifier(position, time: time), time: time)
+          let ahead = ReadAhead<Replayed.Event>(
+            EventBatchReader(partition, of: source, gaps: gaps), on: reading,
+            maximum: Self.eventsPerTransaction, end: goal)
+          return try await Self.drive(follower, ahead, progress)
+        })
+    } catch {
+      outcome = .failure(error)
+    }
+    await reading.shutdown()
+    return try outcome.get()
+  }
+
+  /// Applies one buffer of events while the next is being filled.
+  private static func drive(
+    _ follower: PartitionApplier<Replayed>, _ ahead: ReadAhead<Replayed.Event>,
+    _ progress: @Sendable (Int64) -> Void
+  ) async throws(EngineError) -> Int64 {
+    // Each buffer belongs to one thread at a time; awaiting the task that fills it transfers it.
+    var (current, spare) = (
+      ThreadConfined(EventBatchBuffer<Replayed.Event>()), ThreadConfined(EventBatchBuffer<Replayed.Event>())
+    )
+    await ahead.fill(current, from: follower.next).value
+    while true {
+      if Task.isCancelled { throw .log(.cancelled) }
+      if let failure = current.value.failure { throw EngineError(reading: failure) }
+      if current.value.batch.isEmpty { return follower.next }
+      let next = current.value.batch.next
+      let reading = ahead.fill(spare, from: next)
+      do {
+        try await follower.apply(current.value.batch)
+      } catch {
+        reading.cancel()
+        await reading.value
+        throw error
+      }
+      progress(follower.next)
+      await reading.value
+      // True after skipping an undecodable event, where reading ahead had stopped.
+      if follower.next != next { await ahead.fill(spare, from: follower.next).value }
+      swap(&current, &spare)
+    }
+  }
+
+  /// Large, because commits have a fixed cost, but small enough for the buffers to stay in the processor's
+  /// caches.
+  private static var eventsPerTransaction: Int { 16_384 }
+
+  private func ends(
+    of partitions: [PartitionID], _ end: ReplayEnd
+  ) async throws(EngineError) -> [PartitionID: Int64] {
+    var ends: [PartitionID: Int64] = [:]
+    do {
+      for partition in partitions {
+        let newest = try await source.extent(of: partition).end.value
+        switch end {
+        case .newest: ends[partition] = newest
+        case .offset(let offset): ends[partition] = min(offset.value, newest)
+        case .positions(let positions): ends[partition] = min(positions[partition]?.value ?? 0, newest)
+        case .time(let time): ends[partition] = try await source.offset(notBefore: time, in: partition).value
+        }
+      }
+    } catch {
+      throw .log(error)
+    }
+    return ends
+  }
+}
+
+extension Store {
+  /// Creates or migrates the tables for a replay. If a limit of history has deleted events, empty tables get the baseline.
+  func prepare(for projection: some Projection, from source: any EventSource, to end: ReplayEnd = .newest)
+    async throws(EngineError)
+  {
+    if let start = try await source.boundedStart(of: projection.topic) {
+      let partition = PartitionID(projection.topic, 0)
+      let position: Int64
+      do {
+        position = try await read { tables throws(DatabaseError) in
+          try await tables.hasTable("varve_positions") ? EngineTables.position(partition, tables) ?? 0 : 0
+        }
+      } catch {
+        throw .database(error)
+      }
+      if position == 0, let baseline = try await Baseline.current(of: projection.topic, in: source) {
+        try baseline.require(end)
+        try await baseline.restore(projection, into: self)
+      } else if position < start.value {
+        throw .behind(partition, tables: LogOffset(position), log: start)
+      }
+    }
+    try await ProjectionEngine.migrate(self, for: projection, isBuilding: true)
+  }
+}
+
+/// The end position of a replay.
+public enum ReplayEnd: Hashable, Sendable {
+  /// The end of the log when the replay starts.
+  case newest
+  /// Before this offset, in every partition.
+  case offset(LogOffset)
+  /// Before the first event at or after this time, in milliseconds since 1970.
+  case time(Int64)
+  /// Before the given offset of each partition.
+  case positions([PartitionID: LogOffset])
+}
+
+/// The progress of a replay, in offsets.
+public struct ReplayProgress: Hashable, Sendable {
+  /// Offsets processed by this run.
+  public var done: Int
+  /// Remaining offsets.
+  public var left: Int
+  /// Offsets processed by earlier runs.
+  public var resumedAt: Int
+
+  package init(done: Int, left: Int, resumedAt: Int) {
+    (self.done, self.left, self.resumedAt) = (done, left, resumedAt)
+  }
+}
+
+/// A buffer of decoded events, which the reading and the applying thread exchange.
+final class EventBatchBuffer<Event: DomainEvent> {
+  fileprivate(set) var batch = EventBatch<Event>(from: 0)
+  /// The error of reading the log; nil on success.
+  fileprivate(set) var failure: LogError?
+}
+
+/// A reader that fills buffers with one partition's events on its own thread, while earlier ones are applied.
+struct ReadAhead<Event: DomainEvent> {
+  /// The state between two buffers.
+  private final class ReaderState {
+    var reader: EventBatchReader<Event>
+
+    init(_ reader: EventBatchReader<Event>) { self.reader = reader }
+  }
+
+  /// Used on `loop` only.
+  private let state: ThreadConfined<ReaderState>
+  private let loop: EventLoop
+  private let maximum: Int
+  private let end: Int64
+
+  /// - Parameters:
+  ///   - loop: the event loop that reads.
+  ///   - maximum: the number of events after which a buffer is full; the last log batch may exceed it.
+  ///   - end: the offset before which reading stops.
+  init(_ reader: EventBatchReader<Event>, on loop: EventLoop, maximum: Int, end: Int64) {
+    state = ThreadConfined(ReaderState(reader))
+    self.loop = loop
+    self.maximum = maximum
+    self.end = end
+  }
+
+  /// Starts to fill a buffer from an offset. Only the returned task may use the buffer until it has ended.
+  func fill(_ buffer: ThreadConfined<EventBatchBuffer<Event>>, from offset: Int64) -> Task<Void, Never> {
+    // A child task would start on the caller's thread, which is busy applying.
+    loop.spawn { [state, maximum, end] in
+      let (buffer, state) = (buffer.value, state.value)
+      buffer.batch.begin(at: offset)
+      do throws(LogError) {
+        try await state.reader.read(into: &buffer.batch, maximum: maximum, waiting: false, end: end)
+        buffer.failure = nil
+      } catch {
+        buffer.failure = error
+      }
+    }
+  }
+}
+
+extension ReadModels {
+  /// Verifies that a replay of the log gives the same tables as live processing did. It compares a snapshot,
+  /// and does not block a running node. It throws if the tables could not take the events after them.
+  ///
+  /// - Parameter begun: tables with which the replay continues; nil for new ones.
+  public func verify(
+    _ projection: some Projection, from source: any EventSource, continuing begun: Store? = nil,
+    on loop: EventLoop,
+    progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
+  ) async throws(EngineError) -> Verification {
+    guard let generation = try await current(of: projection.name) else {
+      throw .unknown(kind: "table of the projection", name: projection.name.text)
+    }
+    guard generation.version == projection.version else {
+      throw .otherVersion(projection.name, tables: generation.version, program: projection.version)
+    }
+    let replay = try await Replay(projection, from: source)
+    let check = try await LossCheck(of: projection, in: self, against: source)
+    let partitions = check.partitions
+    let live = try await openForReading(generation, on: loop, allowsLongQueries: true)
+    return try await live.closing { () throws(EngineError) in
+      do throws(MigrationError) {
+        try await live.requireMigrated([Schema("varve", EngineMigrations.migrations), projection.schema])
+      } catch {
+        throw .migration(error)
+      }
+      do throws(DatabaseError) {
+        // The comparison reads rows only, and would miss a damaged index.
+        try await live.read { tables throws(DatabaseError) in try tables.checkIntegrity() }
+      } catch {
+        throw .database(error)
+      }
+      func compare(with replayed: Store) async throws(EngineError) -> Verification {
+        // Catches up before taking the snapshot, so that the snapshot is held only briefly.
+        let positions = try await live.positions(of: partitions)
+        try await replay.run(into: replayed, to: .positions(positions), progress: progress)
+        let verification = try await live.compared(
+          projection, partitions, of: self, from: source, with: replayed, by: replay, progress)
+        // Tables that have stopped are equal to a replay up to their position.
+        if verification.holds {
+          try await replay.stopping(by: check.gapRule).run(into: replayed, progress: progress)
+        }
+        return verification
+      }
+      if let begun { return try await compare(with: begun) }
+      return try await withScratch(of: projection.name, on: loop, compare)
+    }
+  }
+}
+
+extension ReadOnlyStore {
+  func positions(
+    of partitions: [PartitionID]
+  ) async throws(EngineError) -> [PartitionID: LogOffset] {
+    do {
+      return try await read { tables throws(DatabaseError) in
+        try await EngineTables.positions(of: partitions, tables)
+      }
+    } catch {
+      throw .database(error)
+    }
+  }
+
+  /// Compares a snapshot of the tables with a replay up to the same positions.
+  fileprivate func compared<Replayed: Projection>(
+    _ projection: Replayed, _ partitions: [PartitionID], of models: any ReadModels,
+    from source: any EventSource,
+    with replayed: Store, by replay: Replay<Replayed>,
+    _ progress: @escaping @Sendable (ReplayProgress) -> Void
+  ) async throws(EngineError) -> Verification {
+    let outcome: Result<Verification, EngineError>
+    do throws(DatabaseError) {
+      outcome = try await read { tables throws(DatabaseError) in
+        let positions = try await EngineTables.positions(of: partitions, tables)
+        do throws(EngineError) {
+          try await models.awaitSync(of: positions, in: source, for: projection.name)
+          try await replay.run(into: replayed, to: .positions(positions), progress: progress)
+        } catch {
+          return .failure(error)
+        }
+        // A command that changes nothing leaves a row with the position 0, which means the same as no row.
+        for partition in partitions where try await EngineTables.position(partition, tables) == 0 {
+          _ = try await replayed.loop.run { () throws(DatabaseError) in
+            try await replayed.write { copy throws(DatabaseError) in
+              try await EngineTables.lockPosition(partition, copy)
+            }
+          }
+        }
+        return .success(try await Verification(of: projection, live: tables, replayed: replayed))
+      }
+    } catch {
+      throw .database(error)
+    }
+    return try outcome.get()
+  }
+}
+
+extension Replay {
+  /// Builds the tables as of a position or time into a separate SQLite file, for inspection.
+  ///
+  /// - Returns: the next offset of each partition.
+  public func build(
+    _ file: FilePath, to end: ReplayEnd, on loop: EventLoop,
+    progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
+  ) async throws(EngineError) -> [PartitionID: LogOffset] {
+    let store: Store
+    do {
+      store = try await Store.openSQLite(file.string, on: loop)
+    } catch {
+      throw .database(error)
+    }
+    return try await store.closing { () throws(EngineError) in
+      do throws(EngineError) { return try await run(into: store, to: end, progress: progress) } catch {
+        throw error.inMoment
+      }
+    }
+  }
+}
+
+/// The result of comparing live tables with those replayed from the log.
+public struct Verification: Hashable, Sendable {
+  /// The comparison of one table.
+  public struct Table: Hashable, Sendable {
+    /// The digest of the live table.
+    public let live: TableDigest
+    /// The digest of the replayed table.
+    public let replayed: TableDigest
+    /// The first row that differs, if any.
+    public let difference: TableDifference?
+
+    public var isSame: Bool { live == replayed }
+  }
+
+  /// All tables, sorted by name.
+  public let tables: [Table]
+
+  /// True if all tables are equal.
+  public var holds: Bool { tables.allSatisfy(\.isSame) }
+
+  /// Compares two stores of a projection at the same position. Nothing may write to either meanwhile.
+  public init(of projection: some Projection, live: Store, replayed: Store) async throws(EngineError) {
+    do {
+      self = try await live.read { tables throws(DatabaseError) in
+        try await Verification(of: projection, live: tables, replayed: replayed)
+      }
+    } catch {
+      throw .database(error)
+    }
+  }
+
+  /// Compares a snapshot of live tables, which may change meanwhile.
+  init(of projection: some Projection, live: TableReader, replayed: Store) async throws(DatabaseError) {
+    let dynamic = try await projection.dynamicTables(reading: live)
+    try await self.init(of: try Self.shape(of: projection).tables + dynamic, live: live, replayed: replayed)
+  }
+
+  package init(of shapes: [SchemaShape.Table], live: TableReader, replayed: Store) async throws(DatabaseError)
+  {
+    var tables: [Table] = []
+    for table in shapes {
+      let left = try await live.digest(of: table)
+      let right = try await replayed.read { reader throws(DatabaseError) in
+        try await reader.digest(of: table)
+      }
+      var difference: TableDifference?
+      if left != right { difference = try await TableComparison.firstDifference(in: table, live, replayed) }
+      tables.append(Table(live: left, replayed: right, difference: difference))
+    }
+    self.tables = tables
+  }
+
+  /// The tables that events determine. `varve_failures` is excluded, as it also depends on when errors
+  /// occurred.
+  static func shape(of projection: some Projection) throws(DatabaseError) -> SchemaShape {
+    let shape = try SchemaShape(of: [Schema("varve", EngineMigrations.migrations), projection.schema])
+    return shape.without("varve_failures")
+  }
+}

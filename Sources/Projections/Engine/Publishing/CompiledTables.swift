@@ -1,0 +1,174 @@
+import Core
+import Crypto
+import Database
+import Disk
+import EventFields
+import Log
+public import Projections
+public import Runtime
+
+/// The compiled projections that are open on a node and have views.
+public final class CompiledRegistry: TableRegistry {
+  private let engine: ProjectionEngine
+  private let loop: EventLoop
+  private let changes: Set<ViewName>
+  private let projections: @Sendable () throws -> [any Projection]
+  private let entries = LockedValue<[ProjectionName: CompiledTables]>([:])
+
+  /// - Parameters:
+  ///   - changes: the views that have a change topic.
+  ///   - loop: the event loop of connections to PostgreSQL.
+  ///   - projections: returns new values of all projections. A running one may hold state that a replay of the past would disturb.
+  public init(
+    _ engine: ProjectionEngine, changes: Set<ViewName>, on loop: EventLoop,
+    projections: @escaping @Sendable () throws -> [any Projection]
+  ) {
+    (self.engine, self.changes, self.loop, self.projections) = (engine, changes, loop, projections)
+  }
+
+  public var all: [any PublishedTables] { entries.withLock { $0 }.values.sorted { $0.name < $1.name } }
+
+  public func tables(named name: ProjectionName) -> (any PublishedTables)? { entries.withLock { $0[name] } }
+
+  /// Learns of projections that were opened, and of changed views. Call it regularly, from one task.
+  public func refresh() async throws {
+    var failure: (any Error)?
+    for name in engine.statuses.map(\.projection) {
+      do {
+        guard let tables = try entries.withLock({ $0[name] }) ?? open(name) else { continue }
+        _ = tables.layout(of: try await tables.reader.views())
+        entries.withLock { $0[name] = tables }
+        try await tables.reader.releaseReplacedTables()
+      } catch {
+        failure = failure ?? error
+      }
+    }
+    if let failure { throw failure }
+  }
+
+  private func open(_ name: ProjectionName) throws -> CompiledTables? {
+    guard let reader = ViewReader(name, in: engine, on: loop),
+      let projection = reader.projection as? any PublishedProjection
+    else { return nil }
+    return try CompiledTables(
+      projection, reader, changes: changes, events: engine.log.events, pool: loop.pool,
+      projections: projections)
+  }
+
+  public func close() async throws {
+    for tables in entries.withLock({ $0 }).values { try await tables.reader.close() }
+  }
+}
+
+/// The views of one running projection.
+private final class CompiledTables: PublishedTables {
+  struct Layout {
+    var schema = PublishedSchema([])
+    /// It shows a change of the views, as by a new release.
+    var digest = ""
+
+    func version(_ snapshot: ViewReader.Snapshot) -> TablesVersion {
+      TablesVersion(build: "\(snapshot.generation.number).\(digest)", positions: snapshot.positions)
+    }
+  }
+
+  let name: ProjectionName
+  let topics: [TopicName]
+  let reader: ViewReader
+  private let projection: any PublishedProjection
+  private let queries: [PublishedSchema.Query]
+  private let changes: Set<String>
+  private let events: any EventSource
+  private let pool: BlockingPool
+  private let projections: @Sendable () throws -> [any Projection]
+  private let latest = LockedValue(Layout())
+
+  init(
+    _ projection: any PublishedProjection, _ reader: ViewReader, changes: Set<ViewName>,
+    events: any EventSource,
+    pool: BlockingPool, projections: @escaping @Sendable () throws -> [any Projection]
+  ) throws {
+    (name, topics) = (projection.name, [projection.topic])
+    (self.projection, self.reader, self.events, self.pool, self.projections) = (
+      projection, reader, events, pool, projections
+    )
+    self.changes = Set(changes.filter { $0.projection == projection.name }.map(\.view))
+    queries = try projection.queries.map { query in
+      let fields = query.statement.parameters.map { "\($0.name) \($0.type.rawValue)" }.joined(separator: ", ")
+      return PublishedSchema.Query(query.name, try Signature(parsingQuery: "(\(fields))"), query.statement)
+    }
+  }
+
+  var schema: PublishedSchema { latest.withLock { $0.schema } }
+
+  func layout(of views: [Relation]) -> Layout {
+    let known = latest.withLock { $0 }
+    if known.schema.relations == views { return known }
+    var schema = PublishedSchema(views, queries: queries)
+    for view in views where changes.contains(view.name) {
+      schema.changes[view.name] = projection.filters(of: view)
+    }
+    let digest = SHA256.hash(ByteBuffer(views.map { $0.query?.sqlite ?? $0.selectAll }.joined()))
+    let layout = Layout(schema: schema, digest: String(digest.description.prefix(12)))
+    latest.withLock { $0 = layout }
+    return layout
+  }
+
+  func version(atLeast positions: [ConsistencyToken], timeout: Duration) async throws(QueryError)
+    -> TablesVersion
+  {
+    try await reader.catchUp(with: positions, timeout: timeout)
+    return latest.withLock { $0 }.version(reader.current)
+  }
+
+  /// No read counts as brief, because the key of a view is computed and may have no index.
+  func read<Output: Sendable>(
+    isBrief: Bool,
+    _ body:
+      @escaping @Sendable (TableReader, PublishedSchema, TablesVersion) async throws(DatabaseError) -> Output
+  ) async throws(QueryError) -> Output {
+    try await reader.read { tables, snapshot throws(DatabaseError) in
+      let layout = self.layout(of: try await self.projection.views(reading: tables))
+      return try await body(tables, layout.schema, layout.version(snapshot))
+    }
+  }
+
+  func build(asOf end: ReplayEnd, into file: String, progress: @escaping @Sendable (ReplayProgress) -> Void)
+    async throws
+    -> (schema: PublishedSchema, positions: [ConsistencyToken])
+  {
+    func replay(_ projection: some Projection, into store: Store) async throws -> (
+      PublishedSchema, [ConsistencyToken]
+    ) {
+      // The file system shows changes before it syncs them, and a replay reads only what is synced.
+      try await events.sync(PartitionID(projection.topic, 0))
+      let positions = try await Replay(projection, from: events).run(into: store, to: end, progress: progress)
+      let views = try await store.read { tables throws(DatabaseError) in
+        try await projection.views(reading: tables)
+      }
+      try await store.replaceViews(views)
+      let tokens = positions.sorted { $0.key < $1.key }.map { ConsistencyToken($0, next: $1) }
+      return (PublishedSchema(views, queries: queries), tokens)
+    }
+    guard let projection = try projections().first(where: { $0.name == name }) else {
+      throw EngineError.unknown(kind: "projection", name: name.text)
+    }
+    let loop = try EventLoop.start(name: "past-\(name)", pool: pool)
+    return try await withCleanup {
+      let store = try await Store.openSQLite(file, on: loop)
+      return try await withCleanup {
+        do { return try await replay(projection, into: store) } catch let error as EngineError {
+          throw error.inMoment
+        }
+      } cleanup: {
+        try await store.close()
+      }
+    } cleanup: {
+      await loop.shutdown()
+    }
+  }
+}
+
+extension PublishedProjection {
+  fileprivate func filters(of view: Relation) -> [String] { changeRule(of: view).filters }
+}
