@@ -38,15 +38,12 @@ enum Optimization: String {
 /// The targets that tests import with `@testable`. Tests link the same modules as the program, so that everything is compiled
 /// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
 let testable: Set = [
-  "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Topology", "Commands", "Crypto", "Database",
-  "DeclaredProjections", "FileService",
-  "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P",
-  "Log",
-  "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "ClusterCalls",
-  "Projections",
-  "Protobuf",
-  "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebConsole",
-  "WebSocket", "websocket-probe",
+  "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "ClusterCalls", "Commands", "Crypto", "Database",
+  "DeclaredProjections", "FileService", "FilesHTTP", "FilesOnCluster", "GRPC", "HTTPClient", "Images", "JSON",
+  "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P", "Lifecycle", "Log", "log-crash-probe", "Membership",
+  "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Operations", "Projections", "Protobuf",
+  "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "SyncOnCluster", "TLS", "Topology",
+  "VolumeGateway", "VolumeServerNode", "WebConsole", "WebSocket", "websocket-probe",
 ]
 
 /// The compiler settings of a target.
@@ -194,7 +191,9 @@ let log: [Target] = [
 ]
 
 let cluster: [Target] = [
-  library("Cluster/ClusterCalls", .speed, on: "CBOR", "LogReplication")
+  library("Cluster/ClusterCalls", .speed, on: "CBOR", "LogReplication"),
+  library("Cluster/Lifecycle", .off, on: "ClusterCalls", "CommandLine", "Projections"),
+  library("Cluster/Membership", .off, on: "Configuration", "Etcd", "KafkaLog", "Lifecycle"),
 ]
 
 let dataPlane: [Target] = [
@@ -208,6 +207,7 @@ let projections: [Target] = [
   library("Projections/Engine/Projections", .speed, on: "Database", "Log"),
   library("Projections/Engine/EventFields", .speed, on: "Database", "Log"),
   library("Projections/Engine/Publishing", .size, on: "EventFields", "Projections"),
+  library("Projections/Engine/NodeTables", .size, on: "Lifecycle"),
   library("Projections/Domains/Capture", .speed, on: "CBOR", "Projections"),
   library("Projections/Domains/Bangumi", .size, on: "Capture", "CUtf8proc"),
   library("Projections/Domains/Access", .off, on: "Projections"),
@@ -222,9 +222,11 @@ let projections: [Target] = [
 
 let services: [Target] = [
   library("Services/Backup", .size, on: "CommandLine", "CXXHash", "Log", "Needles", "S3"),
+  library("Services/AccessService", .off, on: "Access", "NodeTables"),
   library("Services/Damage", .size, on: "Disk", "Observability"),
   library("Services/FileInterface", .speed, on: "Namespace", "Topology"),
   library("Services/FileService", .speed, on: "Chunks", "CommandLine", "Damage", "FileInterface"),
+  library("Services/FilesOnCluster", .size, on: "FileService", "Membership"),
   library("Services/BangumiStore", .size, on: "Bangumi", "KafkaClient", "MySQL"),
   library("Services/BangumiWorkers", .size, on: "Bangumi", "KafkaClient", "MySQL", "Redis", "S3"),
   library("Services/MySQLCapture", .speed, on: "Capture", "KafkaClient", "MySQL"),
@@ -233,9 +235,10 @@ let services: [Target] = [
 
 let gateways: [Target] = [
   library("Gateways/Admin/AdminGateway", .size, on: "CommandLine", "HTTPClient", "HTTPServer", "Log"),
-  library("Gateways/Log/LogGateway", .size, on: "CBOR", "LogClient"),
+  library("Gateways/Log/LogGateway", .size, on: "ClusterCalls", "LogClient"),
   library("Gateways/Kafka/KafkaProtocol", .speed, on: "Core"),
-  library("Gateways/Kafka/KafkaGateway", .speed, on: "CPcre2", "KafkaProtocol", "Log", "TLS"),
+  library("Gateways/Kafka/KafkaGateway", .speed, on: "CPcre2", "Identity", "KafkaProtocol", "Log"),
+  library("Gateways/Kafka/KafkaOnCluster", .off, on: "AccessService", "KafkaGateway"),
   library("Gateways/Bangumi/BangumiGateway", .size, on: "BangumiStore", "BangumiWorkers", "GRPC"),
   library("Gateways/Volume/VolumeProtocol", .size, on: "GRPC"),
   library(
@@ -248,21 +251,27 @@ let gateways: [Target] = [
   library("Gateways/Files/Mount", .speed, on: "CFuse", "FileInterface"),
   library("Gateways/Sync/SyncProtocol", .speed, on: "Sync"),
   library("Gateways/Sync/SyncGateway", .speed, on: "Identity", "S3", "SyncProtocol", "WebSocket"),
+  library("Gateways/Sync/SyncOnCluster", .off, on: "FilesOnCluster", "SyncGateway"),
   library("Gateways/Tables/TablesGateway", .speed, on: "HTTPServer", "Publishing", "SQLSubset"),
+  library("Gateways/Relay/RelayGateway", .size, on: "HTTPServer", "Lifecycle"),
 ]
 
 let node: [Target] = [
   library(
-    "Node", .off, on: "Access", "AdminGateway", "Backup", "BangumiGateway", "ClusterCalls", "CMalloc",
-    "Configuration", "DeclaredProjections", "Etcd", "FilesClient", "FileService", "FilesGateway", "FilesHTTP",
-    "KafkaBridge", "KafkaGateway", "KafkaLog", "LogGateway", "Mount", "MySQLCapture", "RecordStreams",
-    "SyncGateway", "TablesGateway", "VolumeGateway")
+    "Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "DeclaredProjections", "FilesClient",
+    "FilesGateway", "FilesHTTP", "KafkaBridge", "KafkaOnCluster", "LogGateway", "Mount", "MySQLCapture",
+    "RelayGateway", "SyncOnCluster", "TablesGateway", "Volumes")
+]
+
+let admin: [Target] = [
+  library("Admin/Operations", .off, on: "CMalloc", "Node", "RecordStreams", "VolumeGateway"),
+  .target(name: "WebConsoleAssets", path: "Sources/Admin/WebConsoleAssets", exclude: ["Files"]),
+  library("Admin/WebConsole", .off, on: "Operations", "WebConsoleAssets"),
 ]
 
 let programs: [Target] = [
-  .target(name: "WebConsoleAssets", path: "Sources/Admin/WebConsoleAssets", exclude: ["Files"]),
-  library("Admin/WebConsole", .off, on: "Node", "WebConsoleAssets"),
-  library("Program/Commands", .off, on: "Node"),
+  library("Program/VolumeServerNode", .off, on: "Operations"),
+  library("Program/Commands", .off, on: "VolumeServerNode"),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
     name: "varve", dependencies: ["Commands", "WebConsole"], path: "Sources/Program/varve",
@@ -368,7 +377,7 @@ let suites: [Target] = [
 ]
 
 let layers = platform + log + cluster + dataPlane + projections + services + gateways + node
-let allTargets = systemLibraries + layers + programs + suites
+let allTargets = systemLibraries + layers + admin + programs + suites
 
 /// The libraries that the package in Benchmarks/ builds on.
 let libraries = layers.map(\.name) + ["EchoService", "IdleClients", "TestKit", "TokenTestKit"]

@@ -1,16 +1,14 @@
 import CommandLine
-import Core
 package import Disk
 import Glibc
 import Observability
-import Runtime
 
 extension Logger {
   /// Warns if every user of the machine can read something in a directory of stored data.
   ///
   /// New files are private, but those of other programs may not be. The directory is not
   /// changed, because it may be a mount point with other content, or be read by a backup under another user.
-  func warnIfExposed(_ directory: FilePath, in files: any FileSystem = LocalFileSystem()) {
+  package func warnIfExposed(_ directory: FilePath, in files: any FileSystem = LocalFileSystem()) {
     do {
       guard let entry = try files.exposedEntry(in: directory) else { return }
       warning(
@@ -44,35 +42,6 @@ extension FileSystem {
       return entry.name
     }
     return nil
-  }
-}
-
-extension FilePath {
-  /// A path from the root, without `.` and `..`.
-  package init(absolute path: String) throws {
-    var text = path
-    if !path.beginsWithSlash {
-      guard let current = getcwd(nil, 0) else {
-        throw CommandFailure(.inputOutput, "\(SystemError.last("getcwd"))")
-      }
-      defer { free(current) }
-      text = "\(String(cString: current))/\(path)"
-    }
-    var names: [String] = []
-    for name in text.pathNames {
-      if name == ".." { _ = names.popLast() } else { names.append(name) }
-    }
-    self.init("/" + names.joined(separator: "/"))
-  }
-}
-
-/// Paths are examined as bytes, because a slash and a combining mark after it are a single `Character`.
-extension String {
-  package var beginsWithSlash: Bool { utf8.first == UInt8(ascii: "/") }
-
-  /// The names between the slashes, without `.`.
-  package var pathNames: [String] {
-    utf8.split(separator: UInt8(ascii: "/")).map { String(decoding: $0, as: UTF8.self) }.filter { $0 != "." }
   }
 }
 

@@ -1,24 +1,28 @@
 import Backup
-import CommandLine
 import DeclaredProjections
+import Disk
+package import Lifecycle
 import Log
 import Observability
 package import Projections
+import Runtime
 import Sync
 import Volumes
 
 extension Features {
-  /// The features of a node. They start in this order and stop in reverse, so each comes after those that it needs.
-  package static let all: [any NodeFeature.Type] = [
-    // It is first, so that operators can see what a slow start or stop is waiting for.
-    AdminFeature.self,
+  /// The features of a node, apart from its admin port. They start in this order and stop in reverse, so each comes after those that it needs.
+  package static let ofNode: [any NodeFeature.Type] = [
+    DiskFeature.self,
     LogFeature.self,
     ReplicationFeature.self,
+    ClockFeature.self,
+    LeaderFeature.self,
     RelayFeature.self,
     PartitionsFeature.self,
     ProjectionsFeature.self,
     TopologyFeature.self,
     AccessFeature.self,
+    HolderFeature.self,
     DeclaredFeature.self,
     SyncFeature.self,
     // Tables must have been compared with their topic before the capture appends to it, or new events would hide a loss.
@@ -38,50 +42,52 @@ extension Features {
     KafkaFeature.self,
     BridgesFeature.self,
     HistoryFeature.self,
-    BackupFeature.self,
-    // It is last, so that operations find all others started.
-    OperationsFeature.self,
+
   ]
 
-  private static let ofWitness: [any NodeFeature.Type] = [
-    AdminFeature.self, ReplicationFeature.self, OperationsFeature.self,
-  ]
+  /// The configuration of the node; nil in a process with settings of its own, such as a volume server.
+  package var configuration: NodeConfiguration? { source as? NodeConfiguration }
 
-  /// Creates the features that a configuration turns on. They start with `context.node(services)`.
-  package convenience init(of configuration: NodeConfiguration) throws {
+  /// Creates those features of a list that the node's role and configuration turn on. They start with `context.node(services)`.
+  package convenience init(_ list: [any NodeFeature.Type], of configuration: NodeConfiguration) throws {
     try configuration.checkForStart()
     try RestoreTarget.requireFinished(configuration.dataPath)
     let context = try NodeContext(configuration)
     context.logger("node").warnIfExposed(context.data)
-    let enabled =
-      try configuration.isWitness ? Self.ofWitness : Self.all.filter { $0.isEnabled(in: configuration) }
-    var features: [any Feature] = try enabled.map { try $0.init(configuration, context) }
-    if configuration.isInCluster, let index = features.firstIndex(where: { $0 is ReplicationFeature }) {
-      features.insert(contentsOf: [ClockFeature(), LeaderFeature()] as [any Feature], at: index + 1)
-      features.insert(DiskFeature(), at: features.prefix { $0 is AdminFeature }.count)
-      if features.contains(where: { $0 is RelayFeature }) { features.append(HandoverFeature()) }
-      if features.contains(where: { $0 is FilesFeature }),
-        let access = features.firstIndex(where: { $0 is AccessFeature })
-      {
-        features.insert(HolderFeature(configuration, context), at: access + 1)
-      }
+    let role = try configuration.role
+    let features = try list.filter { $0.roles.contains(role) }.compactMap {
+      try configuration.create($0, in: context)
     }
-    self.init(features, in: context, configuration: configuration)
+    try self.init(features, in: context, source: configuration)
   }
 
-  /// The listeners of all features, also of those that are off or have not started.
-  package var listeners: [ListenerStatus] {
-    let open = context.provided(ListenerStatus.self)
-    return Self.all.compactMap { feature in
-      guard var listener = feature.listener else { return nil }
-      listener.keyToEnable = configuration.flatMap { feature.keyToEnable(in: $0) }
-      return open.first { $0.name == listener.name } ?? listener
+  /// Locks the data directory for a command, until `close`. Only warnings are logged.
+  package convenience init(lockingForCommand configuration: NodeConfiguration, isRestoring: Bool = false)
+    throws
+  {
+    if !isRestoring { try RestoreTarget.requireFinished(configuration.dataPath) }
+    try configuration.logDirectories.requireOwnFormat()
+    try configuration.checkCombinations()
+    var configuration = configuration
+    configuration.log.level = LogLevels(.warning)
+    let lock = LockedValue<DataDirectory?>(
+      try DataDirectory(LocalFileSystem(), at: configuration.dataPath, time: SystemTime()))
+    try self.init([], in: NodeContext(configuration), source: configuration) {
+      try lock.withLock { try $0.take()?.release() }
     }
+  }
+
+  /// Locks the data directory for a command, runs `body`, and stops the features that `body` has asked for.
+  package static func with<Result: Sendable>(
+    _ configuration: NodeConfiguration, isRestoring: Bool = false, _ body: (Features) async throws -> Result
+  ) async throws -> Result {
+    let features = try Features(lockingForCommand: configuration, isRestoring: isRestoring)
+    return try await withCleanup({ try await body(features) }, cleanup: { try await features.close() })
   }
 
   /// The reason why a feature that is on has not opened a projection of its own; nil if there is no such feature.
-  func reasonForWaiting(of projection: ProjectionName) throws -> String? {
-    for feature in Self.all
+  package func reasonForWaiting(of projection: ProjectionName) throws -> String? {
+    for feature in Self.ofNode
     where try isWaiting(feature) && feature.projections.contains(where: { $0.name == projection }) {
       if case .notReady(let reason) = context.health.component(feature.name).state { return reason }
       return "\(feature.name) has not started"
@@ -92,12 +98,12 @@ extension Features {
   /// The projections of this program, sorted by name: those of the features, and the map of a volume server.
   package static var projections: [any Projection] {
     get throws {
-      (try all.flatMap { try $0.projections } + [try VolumesDomain()]).sorted { $0.name < $1.name }
+      (try ofNode.flatMap { try $0.projections } + [try VolumesDomain()]).sorted { $0.name < $1.name }
     }
   }
 
   /// The topics from which tables are computed, which therefore keep all their events.
-  static let completeTopics: Set<String> = {
+  package static let completeTopics: Set<String> = {
     do {
       return Set(
         try projections.filter(\.needsCompleteTopic).map(\.topic.text) + [

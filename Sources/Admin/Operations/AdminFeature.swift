@@ -1,21 +1,20 @@
-import AdminGateway
+import AccessService
+package import AdminGateway
 import CommandLine
-import Disk
-import HTTP
-import HTTPServer
-import Log
-import Observability
+package import HTTPServer
+package import Lifecycle
+package import Node
 import Runtime
 
 /// The admin port, and the socket for commands in the data directory.
-struct AdminFeature: NodeFeature {
-  static let name = "admin"
-  static let listener: ListenerStatus? = ListenerStatus("admin")
-  static var operations: [AnyNodeOperation] { NodeOperations.all + MonitoringOperations.all }
+package struct AdminFeature: NodeFeature {
+  package static let name = "admin"
+  package static let roles = Set(NodeRole.allCases)
+  package static let listener: ListenerStatus? = ListenerStatus("admin")
 
   private let http: HTTPServer.Configuration
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+  package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     if configuration.admin.addresses.isEmpty {
       throw CommandFailure(
         .configuration, "admin.listen has no address", hint: "a Unix socket is possible: unix:/run/varve.sock"
@@ -26,10 +25,10 @@ struct AdminFeature: NodeFeature {
   }
 
   /// The admin port of a process that is not a node.
-  init(_ http: HTTPServer.Configuration) { self.http = http }
+  package init(_ http: HTTPServer.Configuration) { self.http = http }
 
   /// Returns nil in a process that is not a node, which has no operations.
-  func start(_ scope: FeatureScope) async throws -> AdminAPI? {
+  package func start(_ scope: FeatureScope) async throws -> AdminAPI? {
     let features = scope.features
     guard let configuration = features.configuration else {
       try await scope.serveStatusPages(http, as: Self.listener, share: 0.9)
@@ -48,7 +47,7 @@ struct AdminFeature: NodeFeature {
       APIResponder(
         api, authentication, time: scope.time, logger: scope.logger, console: gate.isEnabled ? gate : nil
       ) {
-        Features.all.flatMap { $0.operations }.map(gate.operations.bind)
+        OperatedNode.operations.map(gate.operations.bind)
       }
     }
     let closeSocket = CommandSocket(in: scope.data).serve(responder(.owner), scope)
@@ -66,6 +65,7 @@ struct AdminFeature: NodeFeature {
 /// Admits operations when all other features have started, and ends them before the first one stops.
 struct OperationsFeature: NodeFeature {
   static let name = "operations"
+  static let roles = Set(NodeRole.allCases)
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) {}
 
@@ -78,7 +78,7 @@ struct OperationsFeature: NodeFeature {
 
 extension FeatureScope {
   /// Opens a port with the pages for health, metrics and version.
-  func serveStatusPages(
+  package func serveStatusPages(
     _ http: HTTPServer.Configuration, as listener: ListenerStatus? = nil, share: Double,
     api: @autoclosure @escaping @Sendable () -> APIResponder? = nil, servicesOff: [String] = []
   ) async throws {

@@ -1,10 +1,14 @@
+import AccessService
 package import AdminGateway
 import CommandLine
 import Core
 package import Disk
+import JSON
+package import Lifecycle
 package import Log
+import Membership
+package import Node
 package import Observability
-import Projections
 package import Runtime
 import Topology
 
@@ -27,7 +31,7 @@ package final class OperatedNode: Sendable {
   let separateLog: SeparateLog?
   let startedAt = SystemTime().wall
   /// Set in the process of a volume server.
-  let localVolumes = LockedValue<LocalVolumes?>(nil)
+  package let localVolumes = LockedValue<LocalVolumes?>(nil)
   let oldestRecords = OldestRecords()
   let topicIndex = LockedValue<TopicIndex?>(nil)
   private let locked = LockedValue<Features?>(nil)
@@ -136,9 +140,7 @@ package final class OperatedNode: Sendable {
     guard let serving, serving.isInCluster, route.right != .describe else { return }
     let active = caller.session as? ActiveSession
     guard caller.rights?.principal?.source == .log || active?.session.grant.isBearer == true else { return }
-    let log = try await log()
-    try await log.passBarrierWaitingForLeader(time: loop.time)
-    try await serving.running(AccessFeature.self).catchUp(with: log)
+    try await serving.running(AccessFeature.self).confirm()
     try await active?.store.catchUp()
     if caller.isRevoked { throw CommandFailure(.permission, "the access of \(caller.name) has been revoked") }
   }
@@ -158,7 +160,7 @@ package final class OperatedNode: Sendable {
           "address": .string(entry.address), "request_id": .string(entry.requestID),
         ])
       guard let serving, let replication = serving.started(ReplicationFeature.self) else { return }
-      do { try await replication?.control.audit(entry) } catch {
+      do { try await replication?.control.audit(ByteBuffer(JSONValue(encoding: entry).text())) } catch {
         serving.context.logger("admin").warning(
           "operation not audited", ["request_id": .string(entry.requestID), "cause": .error(error)])
       }

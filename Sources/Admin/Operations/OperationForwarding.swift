@@ -5,6 +5,7 @@ import Core
 import HTTP
 import JSON
 import LibP2P
+import Lifecycle
 import Log
 import LogReplication
 import Observability
@@ -234,7 +235,7 @@ final class OperationForwarding: Sendable {
   {
     guard let peer else { return .isOwnWork }
     guard let gate, !gate.api.isStarting else { return nil }
-    let all = Features.all.flatMap { $0.operations }.lazy.map { [node] in $0.bound(to: node) }
+    let all = OperatedNode.operations.lazy.map { [node] in $0.bound(to: node) }
     guard let operation = all.first(where: { $0.route.name == message.operation }) else {
       return .failed(Problem(Self.misunderstanding, requestID: message.requestID))
     }

@@ -1,6 +1,7 @@
 import HTTP
 import HTTPServer
 import Node
+import Operations
 
 /// The routes and actions of one folder of Pages/. docs/internals/console.md shows how to add one.
 struct Section: Sendable {

@@ -3,8 +3,10 @@ import CommandLine
 import Core
 package import HTTP
 package import HTTPServer
-package import Node
+import Lifecycle
+import Node
 import Observability
+package import Operations
 import Runtime
 
 /// The console: the pages of the admin port. docs/internals/console.md describes how it works.

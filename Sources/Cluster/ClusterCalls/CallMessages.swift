@@ -1,6 +1,6 @@
 import CBOR
 public import Core
-import Protobuf
+public import Protobuf
 
 typealias Calls = Varve_Call_V1_Calls
 typealias Replies = Varve_Call_V1_Replies
@@ -85,5 +85,19 @@ public enum CallBody {
 
   public static func decode<Value: Decodable>(_ type: Value.Type, from body: ByteBuffer) throws -> Value {
     try decoder.decode(type, from: body)
+  }
+}
+
+/// A request or response that `Schemas/` declares. It travels as a byte string.
+public protocol CallMessage: Message, Codable {}
+
+extension CallMessage {
+  public init(from decoder: any Decoder) throws {
+    try self.init(serializedBytes: decoder.singleValueContainer().decode(ByteBuffer.self))
+  }
+
+  public func encode(to encoder: any Encoder) throws {
+    var container = encoder.singleValueContainer()
+    try container.encode(serializedBytes() as ByteBuffer)
   }
 }

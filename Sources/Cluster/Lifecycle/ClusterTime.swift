@@ -7,29 +7,34 @@ import Synchronization
 ///
 /// Each time is an offset: the nanoseconds to add to this node's monotonic clock. So the time goes on between two comparisons, and
 /// does not follow a jump of the machine's clock.
-struct ClusterTime: Sendable {
+package struct ClusterTime: Sendable {
   /// The response of another node.
-  struct Reading: Sendable {
+  package struct Reading: Sendable {
     /// The clock of its machine.
-    var clock: Int64
+    package var clock: Int64
     var earliest: Int64?
+
+    package init(clock: Int64, earliest: Int64?) {
+      self.clock = clock
+      self.earliest = earliest
+    }
   }
 
   /// Clocks that differ by no more than this agree.
-  static let tolerance: Int64 = 5_000_000_000
+  package static let tolerance: Int64 = 5_000_000_000
 
   /// The best estimate, with which records are stamped.
-  private(set) var wall: Int64
+  package private(set) var wall: Int64
   /// A time that has certainly passed; nil if none is known.
   private(set) var earliest: Int64?
   /// True once enough clocks have confirmed `wall`, which is then also `earliest`.
-  private(set) var isConfirmed = false
+  package private(set) var isConfirmed = false
 
   /// - Parameter stored: `earliest` of the node's last run.
-  init(own: Int64, stored: Int64?) { (wall, earliest) = (max(own, stored ?? own), stored) }
+  package init(own: Int64, stored: Int64?) { (wall, earliest) = (max(own, stored ?? own), stored) }
 
   /// - Parameter nodes: the size of the cluster, including the nodes that have not responded.
-  mutating func compare(own: Int64, with others: [Reading], nodes: Int) {
+  package mutating func compare(own: Int64, with others: [Reading], nodes: Int) {
     let clocks = ([own] + others.map(\.clock)).sorted()
     if nodes == 1 || clocks.count > 2 || clocks.count == 2 && clocks[1] - clocks[0] <= Self.tolerance {
       let median = clocks[(clocks.count - 1) / 2]
@@ -50,7 +55,7 @@ struct ClusterTime: Sendable {
 
 /// The time of a process: that of its machine, or on a node of a cluster the `ClusterTime`. Everything that stamps or expires data
 /// reads this one clock, so none of it has to know about clusters.
-final class NodeClock: TimeSource {
+package final class NodeClock: TimeSource {
   private static let unknown = Int64.min
 
   private let system = SystemTime()
@@ -64,14 +69,14 @@ final class NodeClock: TimeSource {
   }
 
   /// The machine's clock, as an offset of `ClusterTime`.
-  static var offsetOfMachine: Int64 {
+  package static var offsetOfMachine: Int64 {
     // A thread that is preempted between the two readings gets too low an offset.
     (0..<3).reduce(Int64.min) { best, _ in
       max(best, SystemTime().wall.nanoseconds - Int64(SystemTime().monotonic.nanoseconds))
     }
   }
 
-  func set(to time: ClusterTime) {
+  package func set(to time: ClusterTime) {
     wallOffset.store(time.wall, ordering: .relaxed)
     earliestOffset.store(min(time.wall, time.earliest ?? Self.unknown), ordering: .relaxed)
   }
@@ -81,7 +86,7 @@ final class NodeClock: TimeSource {
   var earliest: Timestamp { isInCluster ? now(earliestOffset.load(ordering: .relaxed)) : system.wall }
 
   /// False while `wall` may be ahead.
-  var isConfirmed: Bool {
+  package var isConfirmed: Bool {
     !isInCluster
       || earliestOffset.load(ordering: .relaxed) >= wallOffset.load(ordering: .relaxed)
         - ClusterTime.tolerance

@@ -1,8 +1,3 @@
-package import Disk
-package import Observability
-package import Projections
-package import Runtime
-
 /// A part of a process that starts and stops as a whole, such as the event log, the sync server or the file system.
 package protocol Feature: Sendable {
   /// The value that the started feature offers to other features and to operations.
@@ -15,222 +10,27 @@ package protocol Feature: Sendable {
 
   /// Starts the feature, and leaves in the scope what has to run or to be stopped.
   ///
-  /// If something that it needs is not available, the scope throws. Then the steps so far are undone, the rest of the node runs
-  /// without the feature, and this is called again later. So ask for other features and for domains first. A feature that appends to
-  /// the log or serves clients then calls `requireLeadership`, so a follower in a cluster keeps its tables and runs nothing else of it.
+  /// A start has two phases. The first runs on every node. The second runs once the node leads, which a single node does at once:
+  /// it has the steps given to `whenLeading`, and all that follows `waitUntilLeading`.
+  ///
+  /// If something that the feature needs has failed, the scope throws. Then the steps so far are undone, the rest of the node runs
+  /// without the feature, and this is called again later. So ask for other features and for domains first.
   func start(_ scope: FeatureScope) async throws -> Running
-}
-
-/// A feature that a node's configuration turns on. `Features.all` lists them.
-package protocol NodeFeature: Feature {
-  /// Returns the key that would turn the feature on; nil if it is on.
-  static func keyToEnable(in configuration: NodeConfiguration) -> String?
-  /// The projections that it opens. Their topics are protected, and the commands for read models know them.
-  static var projections: [any Projection] { get throws }
-  /// The listener that it opens, still without addresses.
-  static var listener: ListenerStatus? { get }
-  /// Its operations. The admin API has them even while the feature is off, so that they can say so.
-  static var operations: [AnyNodeOperation] { get }
-
-  /// Checks the configuration. A mistake in it ends the node before any feature has started.
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws
 }
 
 extension Feature {
   package static var loggingModule: String { String(name.prefix { $0 != "-" }) }
 }
 
-extension NodeFeature {
-  package static func keyToEnable(in configuration: NodeConfiguration) -> String? { nil }
-  package static var projections: [any Projection] { [] }
-  package static var listener: ListenerStatus? { nil }
-  package static var operations: [AnyNodeOperation] { [] }
-
-  package static func isEnabled(in configuration: NodeConfiguration) -> Bool {
-    keyToEnable(in: configuration) == nil
-  }
-}
-
 /// The error of a feature that cannot start yet. The node reports the reason, and tries again.
-struct Postponement: Error {
+package struct Postponement: Error {
   let reason: String
   /// The error for a command, which does not wait.
   let cause: any Error
   /// True if waiting will not help. That ends a node that is still starting, but not one that already serves clients.
-  var isPermanent = false
-  /// True if the feature waits for the node to lead its cluster, or for the leader to create a topic. That is no fault.
-  var isStandby = false
-}
+  let isPermanent: Bool
 
-/// The lifetime of one feature: the way to what it needs, and the record of what it has started.
-package final class FeatureScope: Sendable {
-  private static let healthInterval = Duration.seconds(1)
-
-  package let features: Features
-  package let logger: Logger
-  /// The feature's own health. It becomes ready after the start, unless the feature has set another state.
-  package let health: HealthComponent
-  private let name: String
-  private let state = LockedValue(State())
-
-  private struct State {
-    var jobs: [@Sendable () async throws -> Void] = []
-    var cleanups: [@Sendable (MonotonicInstant) async -> Void] = []
-    var contributions: [any Sendable] = []
-    var requirements: [@Sendable () -> String?] = []
-    var leaderSteps: [@Sendable () async throws -> Void] = []
-    var isStopping = false
-  }
-
-  init<Started: Feature>(of feature: Started.Type, in features: Features) {
-    self.features = features
-    name = Started.name
-    logger = features.context.logger(Started.loggingModule)
-    health = features.context.health.component(Started.name)
-  }
-
-  package var context: NodeContext { features.context }
-  package var loops: EventLoopGroup { context.loops }
-  package var metrics: MetricRegistry { context.metrics }
-  package var time: some TimeSource { context.time }
-  package var data: FilePath { context.data }
-
-  /// False in a command that has started the feature for itself, and has no use for background work.
-  package var isServing: Bool { features.isServing }
-
-  /// True from the first step of the stop on.
-  package var isStopping: Bool { state.withLock { $0.isStopping } }
-
-  // MARK: Needs
-
-  /// Returns the running value of a feature that comes earlier in the list. While that has not started, this one waits too.
-  package func need<Needed: Feature>(_ feature: Needed.Type) async throws -> Needed.Running {
-    require { [features] in features.obstacle(of: feature) }
-    do {
-      return try await features.running(feature)
-    } catch {
-      guard features.isWaiting(feature) else {
-        // It may have finished its start in between.
-        if let running = features.started(feature) { return running }
-        throw error
-      }
-      throw Postponement(
-        reason: "waiting for \(Needed.name)", cause: error, isStandby: features.isOnStandby(feature))
-    }
-  }
-
-  /// Names something that the feature needs and that may stop working, such as a domain. If the start fails while `obstacle`
-  /// returns a reason, the feature waits until that is gone, instead of ending the node.
-  func require(_ obstacle: @escaping @Sendable () -> String?) {
-    state.withLock { $0.requirements.append(obstacle) }
-  }
-
-  /// A lazy search would ask twice, and end the process if the reason has just gone.
-  var obstacle: String? { state.withLock { $0.requirements }.compactMap { $0() }.first }
-
-  // MARK: Leadership
-
-  /// True outside a cluster, and on its leader once the earlier features have started.
-  var mayLead: Bool { features.mayLead(name) }
-
-  /// The error that puts the feature on standby.
-  var standby: Postponement {
-    Postponement(reason: "waiting for the leader", cause: features.notLeader, isStandby: true)
-  }
-
-  /// In a cluster, the rest of the start happens only once the node leads. It then leads until its process ends.
-  package func requireLeadership() throws {
-    // The node may have become the leader since an earlier step was left for later.
-    if !mayLead || hasLeaderSteps { throw standby }
-  }
-
-  /// Runs a step of the start that only a leader can take, for a feature that also runs on followers. There the step is left
-  /// until the node leads, and later features wait for it. An error of it then ends the node.
-  package func whenLeading(_ step: @escaping @Sendable () async throws -> Void) async throws {
-    if mayLead && !hasLeaderSteps { return try await step() }
-    state.withLock { $0.leaderSteps.append(step) }
-  }
-
-  var hasLeaderSteps: Bool { state.withLock { !$0.leaderSteps.isEmpty } }
-
-  func runLeaderSteps() async throws {
-    for step in state.withLock({ $0.leaderSteps }) { try await step() }
-    state.withLock { $0.leaderSteps = [] }
-  }
-
-  // MARK: Work
-
-  /// Hands a value to the shared parts of the process once the start has succeeded: see `NodeContext.provided`.
-  package func provide(_ value: some Sendable) { state.withLock { $0.contributions.append(value) } }
-
-  /// Adds a step for the stop. The steps run in reverse order, also after a start that has failed.
-  package func onStop(_ cleanup: @escaping @Sendable (_ deadline: MonotonicInstant) async -> Void) {
-    state.withLock { $0.cleanups.append(cleanup) }
-  }
-
-  /// Starts a task on an event loop now. Cancelling it and waiting for its end is a step of the stop.
-  package func spawn(on loop: EventLoop? = nil, _ body: @escaping @Sendable () async -> Void) {
-    let task = (loop ?? loops.next()).spawn(body)
-    onStop { _ in
-      task.cancel()
-      await task.value
-    }
-  }
-
-  /// Repeats `work` on an event loop until the feature stops, as a job that operators find under its name. An error is logged, and
-  /// the next run tries again.
-  ///
-  /// - Parameter firstDelay: the pause before the first run; nil for the interval.
-  package func every(
-    _ interval: Duration, _ name: String, after firstDelay: Duration? = nil, on loop: EventLoop? = nil,
-    _ work: @escaping @Sendable () async throws -> Void
-  ) {
-    let job = PeriodicJob(name, every: interval, after: firstDelay, time: time)
-    spawn(on: loop) { [logger] in await job.run(logger: logger, work) }
-  }
-
-  /// Adds background work of a serving node, off the event loops. It begins after the start, and is cancelled after the last
-  /// step of the stop. An error of it ends the node.
-  package func run(_ job: @escaping @Sendable () async throws -> Void) {
-    state.withLock { $0.jobs.append(job) }
-  }
-
-  /// Starts a service of a lower layer as a part of this feature.
-  package func start(_ service: some Service) async throws {
-    try await service.start()
-    run { try await service.run() }
-    onStop { await service.stop(deadline: $0) }
-  }
-
-  /// Keeps the feature's health up to date while the node serves.
-  package func reportHealth(_ current: @escaping @Sendable () async -> HealthState) {
-    run { [self] in
-      await PeriodicJob("health", every: Self.healthInterval, after: .zero, time: time).run {
-        let found = await current()
-        if !isStopping { health.state = found }
-      }
-    }
-  }
-
-  // MARK: Life cycle
-
-  func publishContributions() {
-    for value in state.withLock({ $0.contributions }) { context.provide(value) }
-  }
-
-  /// Runs the background work until the task is cancelled.
-  func runJobs() async throws {
-    try await withThrowingDiscardingTaskGroup { group in
-      for job in state.withLock({ $0.jobs }) { group.addTask { try await job() } }
-      group.addTask { [time] in try await time.sleep(until: .never) }
-    }
-  }
-
-  func stop(deadline: MonotonicInstant) async {
-    let cleanups = state.withLock { state in
-      (state.isStopping, state.jobs) = (true, [])
-      return exchange(&state.cleanups, with: [])
-    }
-    for cleanup in cleanups.reversed() { await cleanup(deadline) }
+  package init(reason: String, cause: any Error, isPermanent: Bool = false) {
+    (self.reason, self.cause, self.isPermanent) = (reason, cause, isPermanent)
   }
 }

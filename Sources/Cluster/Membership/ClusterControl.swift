@@ -1,70 +1,92 @@
-import AdminGateway
+import ClusterCalls
 import CommandLine
-import Core
+package import Core
 import Crypto
-import Database
 import Disk
-import Etcd
-import FileService
-import JSON
-import LibP2P
-import Log
-import LogReplication
+package import Etcd
+package import LibP2P
+package import Lifecycle
+package import Log
+package import LogReplication
 import Observability
-import Projections
-import Protobuf
+package import Protobuf
 import Runtime
-import Topology
+
+/// The part that a node's services have in changes of the cluster's membership.
+package protocol MemberServices: Sendable {
+  /// Adds the state of the services to the node's report.
+  func describe(in report: inout ControlResponse)
+  /// Appends an entry of another node to the audit.
+  func audit(_ entry: ByteBuffer) async throws
+  /// Returns the files that a new node needs. Throws if its name or address cannot be recorded.
+  func files(for node: Roster.Node) async throws -> [JoinResponse.File]
+  /// Throws if data needs a node and the removal is not forced. Otherwise it calls `dismiss`, and records the removal.
+  func remove(
+    _ node: Roster.Node, from control: ClusterControl, reason: String, isForced: Bool,
+    dismiss: () async throws -> Void) async throws
+}
 
 /// Admits and removes nodes, and transfers the leadership. The leader does that, and any other node passes the requests on.
-final class ClusterControl: Sendable {
+package final class ClusterControl: Sendable {
   private static let invitationSeconds: Int64 = 3600
   private static let reportTimeout = Duration.seconds(2)
 
   private struct Attachment {
-    weak var replicator: (any Replicator)?
+    weak var replicator: (any ClusterReplicator)?
   }
 
-  let cluster: UUID
-  let own: Roster.Node
+  package let cluster: UUID
+  package let own: Roster.Node
   /// Nil on a Kafka cluster.
-  let client: EtcdClient?
+  package let client: EtcdClient?
   /// Nil if the cluster uses an existing etcd, or none.
-  let etcd: EtcdKeeper?
+  package let etcd: EtcdKeeper?
   /// Nil on a witness.
-  let fitness: FitnessMonitor?
-  private let directory: ClusterDirectory
+  package let fitness: FitnessMonitor?
   private let restart: ProcessRestart
-  private let setup: [String: String]
-  private let features: Features
+  /// Nil on a witness.
+  private let log: EventLog?
+  private let services: any MemberServices
+  /// It uses the connections of the replicator, which witnesses have too.
+  private let calls: CallRouter
+  private let method: PeerMethod<ControlRequest, ControlResponse>
   private let logger: Logger
-  private var time: some TimeSource { features.context.time }
+  private let time: any TimeSource
   private let removing = AsyncMutex()
   private let attachment = LockedValue(Attachment())
 
-  init(
-    cluster: UUID, own: Roster.Node, directory: ClusterDirectory, client: EtcdClient?, etcd: EtcdKeeper?,
-    fitness: FitnessMonitor?, restart: ProcessRestart, setup: [String: String], features: Features,
-    logger: Logger
+  package init(
+    cluster: UUID, own: Roster.Node, client: EtcdClient?, etcd: EtcdKeeper?, fitness: FitnessMonitor?,
+    restart: ProcessRestart, log: EventLog?, services: any MemberServices, _ scope: FeatureScope
   ) {
-    (self.cluster, self.own, self.directory, self.client) = (cluster, own, directory, client)
-    self.fitness = fitness
-    (self.etcd, self.restart, self.setup, self.features, self.logger) = (
-      etcd, restart, setup, features, logger
-    )
+    (self.cluster, self.own, self.client, self.etcd) = (cluster, own, client, etcd)
+    (self.fitness, self.restart, self.log, self.services) = (fitness, restart, log, services)
+    (logger, time) = (scope.logger, scope.time)
+    calls = CallRouter(on: scope.loops, metrics: scope.metrics, patience: .zero)
+    method = PeerMethod("control", calls)
+    method.serve { [weak self] request, source in
+      if let peer = source.peer { try self?.requireMember(peer) }
+      return try await self?.respond(to: request)
+    }
   }
 
-  var handlers: [String: PeerHost.Handler] {
+  package var handlers: [String: PeerHost.Handler] {
     [
       MembershipProtocol.join: { try await self.serveJoin($0) },
-      MembershipProtocol.control: { try await self.serveControl($0) },
+      CallRouter.protocolName: { stream in
+        try self.requireMember(stream.peer)
+        try await self.calls.accept(stream)
+      },
     ]
   }
 
   /// The replicator is created with the handlers, and keeps them.
-  func attach(_ replicator: any Replicator) { attachment.withLock { $0.replicator = replicator } }
+  package func attach(_ replicator: any ClusterReplicator) {
+    attachment.withLock { $0.replicator = replicator }
+    calls.start(with: replicator.peers)
+  }
 
-  var replicator: any Replicator {
+  package var replicator: any ClusterReplicator {
     get throws {
       guard let replicator = attachment.withLock({ $0.replicator }) else {
         throw CommandFailure(.unavailable, "the node is stopping")
@@ -73,16 +95,11 @@ final class ClusterControl: Sendable {
     }
   }
 
-  var isOnKafka: Bool { client == nil }
-  var brokers: [HostPort] { features.configuration?.eventLog.kafka.cluster.brokers ?? [] }
-
-  var wrongClocks: [String] { features.started(ClockFeature.self)??.warnings ?? [] }
-
-  private var blobs: ClusterBlobStore? { features.context.provided(ClusterBlobStore.self).last }
+  package var isOnKafka: Bool { client == nil }
 
   // MARK: Requests of operators
 
-  func createToken() async throws -> JoinToken {
+  package func createToken() async throws -> JoinToken {
     let key = try Ed25519.PrivateKey()
     let response = try await askLeader(.invite(PeerID(key.publicKey).description))
     let leadership = try replicator.status.leadership
@@ -94,37 +111,37 @@ final class ClusterControl: Sendable {
   }
 
   @discardableResult
-  func askLeader(
+  package func askLeader(
     _ change: ControlRequest.OneOf_Change, reason: String = "",
     within timeout: Duration = MembershipProtocol.timeout
   ) async throws -> ControlResponse {
     let status = try replicator.status
     let leader = status.leadership.leader.node
+    var request = ControlRequest()
+    (request.change, request.reason) = (change, reason)
     let response: ControlResponse
-    do {
-      response = try await ask(leader, change, reason: reason, within: timeout)
-    } catch {
+    do throws(CallError) { response = try await method.call(request, on: leader, within: timeout) } catch {
       throw CommandFailure(
         .unavailable,
-        "the leader \(status.leadership.roster.name(of: leader)) cannot be reached: \(status.obstacle ?? "\(error)")"
-      )
+        "the leader \(status.leadership.roster.name(of: leader)) cannot be reached: \(status.obstacle ?? error.reason)",
+        hint: error.isCertain ? nil : "the change may have been made; see `varve cluster status`")
     }
     if response.hasRefusal { throw response.refusal.failure }
     return response
   }
 
   /// Has the leader add an entry to the audit.
-  func audit(_ entry: AuditEntry) async throws {
-    try await askLeader(.audit(ByteBuffer(try JSONValue(encoding: entry).text())), within: Self.reportTimeout)
+  package func audit(_ entry: ByteBuffer) async throws {
+    try await askLeader(.audit(entry), within: Self.reportTimeout)
   }
 
   /// Returns nil if the node does not respond.
-  func report(of node: PeerID) async -> ControlResponse? {
-    try? await ask(node, nil, within: Self.reportTimeout)
+  package func report(of node: PeerID) async -> ControlResponse? {
+    try? await method.call(ControlRequest(), on: node, within: Self.reportTimeout)
   }
 
   /// The reports of all nodes that respond, by name.
-  func reports() async -> [String: ControlResponse] {
+  package func reports() async -> [String: ControlResponse] {
     let nodes = attachment.withLock { $0.replicator }?.status.leadership.roster.nodes ?? []
     return await withTaskGroup(of: (String, ControlResponse?).self) { group in
       for node in nodes { group.addTask { (node.name, await self.report(of: node.id)) } }
@@ -134,34 +151,21 @@ final class ClusterControl: Sendable {
     }
   }
 
-  private func ask(
-    _ node: PeerID, _ change: ControlRequest.OneOf_Change?, reason: String = "", within timeout: Duration
-  )
-    async throws
-    -> ControlResponse
-  {
-    var request = ControlRequest()
-    (request.change, request.reason) = (change, reason)
-    if node == own.id { return try await respond(to: request) }
-    return try await replicator.peers.call(node, MembershipProtocol.control, request, within: timeout)
-  }
-
   // MARK: Responding
 
-  private func serveControl(_ stream: PeerStream) async throws {
-    guard try replicator.status.leadership.roster[stream.peer] != nil else {
-      throw ReplicationError("\(stream.peer) is not a node of this cluster")
-    }
-    try await stream.serve { (request: ControlRequest) in
-      guard let refusal = request.refusalAsUnknown else { return try await respond(to: request) }
-      var response = ControlResponse()
-      response.refusal = refusal
-      return response
+  /// The holders of invitations can connect too.
+  private func requireMember(_ peer: PeerID) throws {
+    if try replicator.status.leadership.roster[peer] == nil {
+      throw ReplicationError("\(peer) is not a node of this cluster")
     }
   }
 
   private func respond(to request: ControlRequest) async throws -> ControlResponse {
     var response = ControlResponse()
+    if let refusal = request.refusalAsUnknown {
+      response.refusal = refusal
+      return response
+    }
     let status = try replicator.status
     (response.leads, response.version) = (status.role == .leader, status.leadership.version)
     response.lags = status.followers.map { follower in
@@ -171,22 +175,15 @@ final class ClusterControl: Sendable {
     }
     guard let change = request.change else {
       response.lacksEtcdData = try await etcd?.hasUsableData() == false
-      (response.setup, response.release) = (setup, VarveVersion.text)
-      response.failureDomains =
-        features.context.provided(FailureDomainLabels.self).last?.byNode.withLock { $0 } ?? [:]
-      response.movesBlobs = blobs?.isMoving == true
-      response.unmovedBlobs = blobs?.nodesWithUnmovedBlobs ?? []
-      let files = features.started(FilesFeature.self).map { RedundancyMonitor($0.service) }
-      let isDown = features.isWaiting(FilesFeature.self) || features.obstacle(of: FilesFeature.self) != nil
-      response.files = isDown ? "are not available, see `varve status` on \(own.name)" : files?.summary ?? ""
-      response.filesAreAtRisk =
-        isDown || files?.isAtRisk == true || blobs != nil && blobs?.nodesWithUnmovedBlobs == nil
-      response.obstacle = status.obstacle ?? features.relayObstacle ?? features.logObstacle ?? ""
-      let (members, replica) = (status.leadership.inSync, features.started(LogFeature.self)?.replica?.replica)
+      response.release = VarveVersion.text
+      services.describe(in: &response)
+      if let obstacle = status.obstacle { response.obstacle = obstacle }
+      let (members, replica) = (status.leadership.inSync, log?.replica?.replica)
       response.hasLostLog =
         !isOnKafka && members.contains { $0.node == own.id } && !members.contains { $0.replica == replica }
-      let damaged = features.started(LogFeature.self)?.partitions.first { $0.damage != nil }
-      response.damagedPartition = damaged?.id.description ?? features.damage?.uncheckedPartition ?? ""
+      if let damaged = log?.partitions.first(where: { $0.damage != nil }) {
+        response.damagedPartition = damaged.id.description
+      }
       fitness?.describe(in: &response, status)
       return response
     }
@@ -197,10 +194,7 @@ final class ClusterControl: Sendable {
       case .remove(let name): try await remove(name, reason: request.reason)
       case .forceRemove(let name): try await remove(name, reason: request.reason, isForced: true)
       case .transfer(let name): try transfer(to: name, status)
-      case .audit(let entry):
-        try await AuditTopic.append(
-          try JSONValue(parsing: entry.readable).decoded(as: AuditEntry.self),
-          to: try await features.running(LogFeature.self))
+      case .audit(let entry): try await services.audit(entry)
       }
     } catch {
       response.refusal = Refusal(error)
@@ -232,57 +226,16 @@ final class ClusterControl: Sendable {
     await removing.lock()
     defer { removing.unlock() }
     var trial = replicator.status.leadership.roster
-    let id = try trial.node(named: name).id
+    let node = try trial.node(named: name)
     try removal(&trial)
-    // A node can be removed while the tables are unavailable.
-    let domain = features.started(TopologyFeature.self)
-    let members = try? await domain?.read { tables throws(DatabaseError) in
-      try await TopologyQueries(tables).nodes(includingRemoved: true)
-    }
-    let member = replicator.status.member(id, among: members ?? [])
-    if let member,
-      let other = members?.first(where: { $0.name == name && $0.id != member.id && $0.standing != .removed })
-    {
-      throw CommandFailure(
-        .data,
-        "\(name) names two nodes: \(member.id) has joined under it, and \(other.id) has been renamed to it",
-        hint: "give the latter another name with `varve cluster node update`")
-    }
-    if !isForced {
-      // Disks go by the name in the tables, which an operator may have changed.
-      if members == nil, features.started(FilesFeature.self) != nil {
-        throw CommandFailure(
-          .unavailable, "the disks of \(name) are not known while the cluster's tables cannot be read",
-          hint: "varve status")
-      }
-      try await features.requireFiles(without: member?.name ?? name)
-    }
-    if !isForced, try await hasUnmovedBlobs(id) {
-      throw CommandFailure(
-        .data, "\(name) is still moving its blobs into the cluster",
-        hint:
-          "let it run, and wait with `varve cluster status --wait-all`; `varve cluster node remove --force` gives them up"
-      )
-    }
-    // Its member goes first. It may be needed for the quorum, and nodes look for etcd only among the roster.
     defer { etcd?.endDismissal() }
-    try await etcd?.dismissMember(of: name)
-    try await replicator.changeRoster(removal)
-    logger.info("node removed", ["node": .string(name)])
-    // This retires its disks before the next removal counts on them, or a new node takes the name.
-    if let member {
-      try await domain?.submit(
-        .remove(member.id, reason: reason.isEmpty ? "it has left the cluster" : reason, isForced: true))
-    }
-    // The next status must not count on its disks.
-    do { try await features.started(FilesFeature.self)?.administrator.followCluster() } catch {
-      logger.warning("the file system does not follow the removal yet", ["cause": .error(error)])
-    }
-  }
+    try await services.remove(node, from: self, reason: reason, isForced: isForced) {
+      // Its member goes first. It may be needed for the quorum, and nodes look for etcd only among the roster.
 
-  private func hasUnmovedBlobs(_ node: PeerID) async throws -> Bool {
-    if await report(of: node)?.movesBlobs == true { return true }
-    return try await blobs?.findNodesWithUnmovedBlobs().contains(node.description) == true
+      try await etcd?.dismissMember(of: name)
+      try await replicator.changeRoster(removal)
+      logger.info("node removed", ["node": .string(name)])
+    }
   }
 
   /// - Parameter handicap: the one that this node reports afterwards; see `Succession`.
@@ -324,10 +277,7 @@ final class ClusterControl: Sendable {
     let former = request.formerID.isEmpty ? nil : try PeerID(parsing: request.formerID)
     var response = JoinResponse()
     // The files are read first, so that an error leaves the roster as it is.
-    response.files = try await features.context.loops.pool.perform { [directory, logger] in
-      try directory.repair(logger: logger)
-      return try JoinFiles(directory).collect(for: node)
-    }
+    response.files = try await services.files(for: node)
     var trial = replicator.status.leadership.roster
     if request.replaces, let old = trial.nodes.first(where: { $0.name == node.name && $0.id != node.id }) {
       // Nothing is removed for a request that would be refused.
@@ -351,7 +301,7 @@ final class ClusterControl: Sendable {
 
 extension PeerHost {
   /// Sends one request on a stream of its own, and returns the response.
-  func call<Response: Message & Sendable>(
+  package func call<Response: Message & Sendable>(
     _ peer: PeerID, _ name: String, _ request: some Message & Sendable, within timeout: Duration
   ) async throws -> Response {
     try await withStream(to: peer, protocol: name) { stream in

@@ -1,23 +1,23 @@
 package import CommandLine
 import Core
-import Crypto
+package import Crypto
 package import Disk
 import Etcd
-import KafkaLog
+package import KafkaLog
 import LibP2P
 import Log
-import LogReplication
-import Observability
+package import LogReplication
+package import Observability
 import Protobuf
-import Runtime
+package import Runtime
 import TLS
 
 /// The directory `cluster`, whose presence makes a data directory that of a node in a cluster. All calls block.
 ///
 /// docs/reference/formats/cluster.md describes the files.
-struct ClusterDirectory: Sendable {
+package struct ClusterDirectory: Sendable {
   /// An entry of the file `identity`.
-  enum File: String {
+  package enum File: String {
     case id, key, secret, node
     case authority = "authority.crt"
     case authorityKey = "authority.key"
@@ -30,50 +30,51 @@ struct ClusterDirectory: Sendable {
     static let exported: [File] = [.authority, .certificate, .certificateKey]
   }
 
-  static let name = "cluster"
+  package static let name = "cluster"
+  package static let logName = "log"
   private static let keyFileBytesMaximum = 8 << 20
 
-  let data: FilePath
-  let path: FilePath
+  package let data: FilePath
+  package let path: FilePath
   private let files = LocalFileSystem()
 
-  init(in data: FilePath) { (self.data, path) = (data, data / Self.name) }
+  package init(in data: FilePath) { (self.data, path) = (data, data / Self.name) }
 
   /// The directory that `init` and `join` fill, and rename as their last step.
-  init(unfinishedIn data: FilePath) { (self.data, path) = (data, data / "\(Self.name).new") }
+  package init(unfinishedIn data: FilePath) { (self.data, path) = (data, data / "\(Self.name).new") }
 
-  var exists: Bool { get throws { try files.exists(path) } }
-  var etcd: FilePath { data / "etcd" }
-  var log: FilePath { data / DataDirectory.logDirectoryName }
-  var chunkEpoch: FilePath { path / "chunk-epoch" }
+  package var exists: Bool { get throws { try files.exists(path) } }
+  package var etcd: FilePath { data / "etcd" }
+  package var log: FilePath { data / Self.logName }
+  package var chunkEpoch: FilePath { path / "chunk-epoch" }
   private var identityFile: MirroredFile { MirroredFile(path / "identity") }
   private var leadershipFile: MirroredFile { MirroredFile(path / "leadership") }
 
   /// The path of an exported entry.
   subscript(file: File) -> FilePath { path / file.rawValue }
 
-  func has(_ file: File) throws -> Bool { try entries()[file.rawValue] != nil }
+  package func has(_ file: File) throws -> Bool { try entries()[file.rawValue] != nil }
 
-  func contents(of file: File) throws -> ByteBuffer {
+  package func contents(of file: File) throws -> ByteBuffer {
     guard let content = try entries()[file.rawValue] else { throw damage(of: identityFile) }
     return content
   }
 
   /// - Parameter content: nil removes the entry.
-  func store(_ content: ByteBuffer?, as file: File) throws {
+  package func store(_ content: ByteBuffer?, as file: File) throws {
     try changeEntries { $0[file.rawValue] = content }
     if let content, File.exported.contains(file) { try files.replace(atomically: self[file], with: content) }
   }
 
-  func finish() throws {
-    try repair(logger: .disabled)
+  package func finish(keys: [some KeyFile]) throws {
+    try repair(keys: keys, logger: .disabled)
     try files.renameDurably(path, to: ClusterDirectory(in: data).path)
   }
 
   /// Writes the files again that are damaged, missing or outdated, and takes copies of new keys.
   ///
   /// - Parameter moved: a key that the operator keeps outside the data directory, where no copy of it may stay.
-  func repair(forgetting moved: SharedKey? = nil, logger: Logger) throws {
+  package func repair<Key: KeyFile>(keys: [Key], forgetting moved: Key? = nil, logger: Logger) throws {
     func report(_ path: FilePath) {
       logger.warning("file restored from its copy", ["path": .string(path.string)])
     }
@@ -86,7 +87,7 @@ struct ClusterDirectory: Sendable {
           }
         }
         if let moved { entries[moved.path] = nil }
-        for key in SharedKey.allCases {
+        for key in keys {
           // A file that cannot be read counts as lost.
           let found = try? files.contents(of: data / key.path, bytesMaximum: Self.keyFileBytesMaximum)
           guard let content = key.choose(found: found, copy: entries[key.path]) else { continue }
@@ -134,9 +135,9 @@ struct ClusterDirectory: Sendable {
 
   // MARK: Identity
 
-  func clusterID() throws -> UUID { try read(.id) { UUID($0.filter { !$0.isNewline }) } }
+  package func clusterID() throws -> UUID { try read(.id) { UUID($0.filter { !$0.isNewline }) } }
 
-  func key() throws -> Ed25519.PrivateKey {
+  package func key() throws -> Ed25519.PrivateKey {
     try read(.key) { text in
       let seed = try Hex.decode(text.filter { !$0.isNewline })
       return try Ed25519.PrivateKey(seed: SecretBytes(copying: seed.readable))
@@ -144,7 +145,7 @@ struct ClusterDirectory: Sendable {
   }
 
   /// Derives a key that all data nodes of the cluster share.
-  func sharedKey(for purpose: String) throws -> SecretBytes {
+  package func sharedKey(for purpose: String) throws -> SecretBytes {
     let secret = try read(.secret) { text -> SecretBytes? in
       let bytes = try Hex.decode(text.filter { !$0.isNewline })
       return bytes.isEmpty ? nil : SecretBytes(copying: bytes.readable)
@@ -154,11 +155,11 @@ struct ClusterDirectory: Sendable {
     }
   }
 
-  func store(_ secret: SecretBytes, as file: File) throws {
+  package func store(_ secret: SecretBytes, as file: File) throws {
     try store(ByteBuffer(secret.withBytes { Hex.encode($0) } + "\n"), as: file)
   }
 
-  func node() throws -> Roster.Node {
+  package func node() throws -> Roster.Node {
     let id = PeerID(try key().publicKey)
     return try read(.node) { text in
       let words = text.split(whereSeparator: \.isWhitespace).map(String.init)
@@ -168,41 +169,43 @@ struct ClusterDirectory: Sendable {
     }
   }
 
-  func store(_ node: Roster.Node, of cluster: UUID) throws {
+  package func store(_ node: Roster.Node, of cluster: UUID) throws {
     try store(ByteBuffer("\(cluster)\n"), as: .id)
     try store(ByteBuffer("\(node.name) \(node.address) \(node.isWitness ? "witness" : "data")\n"), as: .node)
   }
 
   /// The newest value of etcd's that the node has stored.
-  func leadership() throws -> Leadership {
+  package func leadership() throws -> Leadership {
     guard let bytes = try read(leadershipFile) else { throw damage(of: leadershipFile) }
     do { return try Leadership(encoded: bytes) } catch {
       throw CommandFailure(.data, "\(leadershipFile.path): \(error)")
     }
   }
 
-  func store(_ leadership: Leadership) throws { try leadershipFile.write(try leadership.encoded()) }
+  package func store(_ leadership: Leadership) throws { try leadershipFile.write(try leadership.encoded()) }
 
   /// True if the cluster is known to keep its key in an etcd that its nodes do not run.
-  var usesExistingEtcd: Bool { get throws { try has(.existingEtcd) } }
+  package var usesExistingEtcd: Bool { get throws { try has(.existingEtcd) } }
 
   // MARK: Kafka
 
   /// True if the cluster's log is in a Kafka cluster.
-  var isOnKafka: Bool { get throws { try has(.kafka) } }
+  package var isOnKafka: Bool { get throws { try has(.kafka) } }
 
-  func moveToKafka(_ installation: Installation) throws {
+  package func moveToKafka(_ installation: Installation) throws {
     try store(installation.leadership)
     try store(ByteBuffer(), as: .kafka)
   }
 
   /// The last time at which the log was known to have all that Kafka has; nil if it has not followed Kafka yet.
-  func kafkaTime() throws -> Timestamp? {
+  package func kafkaTime() throws -> Timestamp? {
     let text = String(validating: try contents(of: .kafka))?.filter { !$0.isNewline }
     return text.flatMap { Int64($0) }.flatMap { Timestamp(seconds: $0, nanoseconds: 0) }
   }
 
-  func storeKafkaTime(_ time: Timestamp) throws { try store(ByteBuffer("\(time.seconds)\n"), as: .kafka) }
+  package func storeKafkaTime(_ time: Timestamp) throws {
+    try store(ByteBuffer("\(time.seconds)\n"), as: .kafka)
+  }
 
   // MARK: Certificates
 
@@ -211,14 +214,14 @@ struct ClusterDirectory: Sendable {
   }
 
   /// Creates an authority for etcd, and the certificate of this node.
-  func createAuthority(named name: String, for node: Roster.Node) throws {
+  package func createAuthority(named name: String, for node: Roster.Node) throws {
     let authority = try CertificateAuthority(name: name)
     try store(ByteBuffer(authority.root.certificate), as: .authority)
     try store(ByteBuffer(authority.root.key.reveal()), as: .authorityKey)
     for (file, content) in try issueCertificate(for: node) { try store(content, as: file) }
   }
 
-  func issueCertificate(for node: Roster.Node) throws -> [File: ByteBuffer] {
+  package func issueCertificate(for node: Roster.Node) throws -> [File: ByteBuffer] {
     let root = CertifiedKey(
       certificate: try read(.authority) { $0 }, key: try read(.authorityKey) { Secret($0) })
     let issued = try CertificateAuthority(root).issue(name: node.name, hosts: [node.address.host])
@@ -228,17 +231,17 @@ struct ClusterDirectory: Sendable {
   // MARK: The log
 
   /// True if, as far as this node knows, another one or a Kafka cluster has all committed records.
-  func hasOtherCopy() throws -> Bool {
+  package func hasOtherCopy() throws -> Bool {
     let own = try node().id
     return try isOnKafka || leadership().inSync.contains { $0.node != own }
   }
 
-  func hasPartitions() throws -> Bool {
+  package func hasPartitions() throws -> Bool {
     try files.exists(log) && files.list(log).contains { $0.kind == .directory }
   }
 
   /// Writes the file `replica` if it is missing or damaged. An empty log takes a new id, and any other one goes on as a claim.
-  func prepareLog(logger: Logger) throws {
+  package func prepareLog(logger: Logger) throws {
     do throws(LogError) {
       if try ReplicaRecord.read(in: log, files: files) != nil { return }
     } catch {
@@ -249,7 +252,7 @@ struct ClusterDirectory: Sendable {
       let (known, own) = (try leadership(), try node().id)
       return try ReplicaRecord.replaceLost(
         in: log, cluster: clusterID(), generation: known.generation,
-        replica: known.inSync.last { $0.node == own }?.replica ?? ClusterFounding.randomID(),
+        replica: known.inSync.last { $0.node == own }?.replica ?? UUID.random(),
         epoch: known.epoch, files: files)
     }
     try files.createDirectories(log)
@@ -258,14 +261,14 @@ struct ClusterDirectory: Sendable {
   }
 
   /// False if an entry of the data directory is missing, or is an empty directory such as the mount point of a new disk.
-  func hasContent(_ name: String) throws -> Bool {
+  package func hasContent(_ name: String) throws -> Bool {
     guard try files.exists(data / name) else { return false }
     return try files.status(of: data / name).kind != .directory
       || files.list(data / name).contains { $0.name != "lost+found" }
   }
 
   /// Moves those of the named entries of the data directory that exist, in their order, to a new directory, and returns that.
-  func moveAside(_ names: [String]) throws -> FilePath {
+  package func moveAside(_ names: [String]) throws -> FilePath {
     var number = 1
     while try files.exists(data / "aside-\(number)") { number += 1 }
     let aside = data / "aside-\(number)"
@@ -275,6 +278,14 @@ struct ClusterDirectory: Sendable {
     }
     return aside
   }
+}
+
+/// A file in the data directory with a key of which `cluster/identity` keeps a copy.
+package protocol KeyFile {
+  /// Relative to the data directory.
+  var path: String { get }
+  /// Returns the content that the file should have; nil if neither the file nor the copy has a key.
+  func choose(found: ByteBuffer?, copy: ByteBuffer?) -> ByteBuffer?
 }
 
 extension CommandFailure {
@@ -294,31 +305,4 @@ extension CommandFailure {
         "start this node, which fetches what is damaged from the others; "
         + "if no intact copy is left, run `varve cluster recover` here before and after `varve log repair`")
   }
-}
-
-extension NodeConfiguration {
-  /// True if the data directory belongs to a cluster, or will from its first start on.
-  package var isInCluster: Bool {
-    // If the directory cannot be searched, opening it reports that.
-    isOnKafka || (try? ClusterDirectory(in: dataPath).exists) == true
-  }
-
-  /// Throws if the configuration lacks the system in which the cluster elects its leader.
-  func requireEngineOfCluster() throws {
-    let directory = ClusterDirectory(in: dataPath)
-    guard isInCluster, !isOnKafka else { return }
-    if try directory.isOnKafka {
-      throw CommandFailure(
-        .configuration, "the events of this node are in a Kafka cluster",
-        hint: "set event_log.engine to kafka, or move the events back with `varve log migrate from-kafka`")
-    }
-    // Such a node would follow and count as in sync, but could never be elected.
-    guard cluster.etcd.isSupervised, try directory.usesExistingEtcd else { return }
-    throw CommandFailure(
-      .configuration, "this node's cluster uses an existing etcd, but cluster.etcd.endpoints is not set",
-      hint: "set it as it was for `varve cluster init`")
-  }
-
-  /// True if the data directory is that of a node that keeps no log, and only takes part in etcd.
-  var isWitness: Bool { get throws { try isInCluster && ClusterDirectory(in: dataPath).node().isWitness } }
 }

@@ -1,13 +1,14 @@
 import CommandLine
 import Core
-import Disk
-import Etcd
-import LogReplication
-import Observability
-import Runtime
+package import Disk
+package import Etcd
+import Lifecycle
+package import LogReplication
+package import Observability
+package import Runtime
 
 /// Runs this node's member of etcd for as long as etcd lists it. On the leader it also adds and removes the members of all nodes.
-final class EtcdKeeper: Sendable {
+package final class EtcdKeeper: Sendable {
   private static let timeout = Duration.seconds(2)
   /// Leaves time for the response within `MembershipProtocol.timeout`.
   private static let dismissalTimeout = Duration.seconds(15)
@@ -31,7 +32,7 @@ final class EtcdKeeper: Sendable {
   private let files = LocalFileSystem()
 
   /// - Parameter markDirectories: the places for the `EtcdLogMark`.
-  init(
+  package init(
     _ settings: EtcdServerSettings, store: EtcdLeadershipStore, markDirectories: [FilePath] = [],
     on loop: EventLoop, logger: Logger
   ) {
@@ -44,7 +45,7 @@ final class EtcdKeeper: Sendable {
   private var isDamaged: Bool { checked.withLock { $0.diagnosis.isDamaged } }
 
   /// The reason why the member does not run although it should.
-  var failure: String? {
+  package var failure: String? {
     if isDamaged {
       return
         "this node's member of etcd does not work, and is replaced when the other members have a majority; "
@@ -66,7 +67,7 @@ final class EtcdKeeper: Sendable {
   // MARK: This node's member
 
   /// Starts the member if the node has one.
-  func start() async throws {
+  package func start() async throws {
     guard try await hasData() else { return }
     // Without the ID, the data is taken for that of the listed member until `checkMember` finds otherwise.
     let id = try? await loop.pool.perform { [self] () -> EtcdMember.ID? in
@@ -104,9 +105,9 @@ final class EtcdKeeper: Sendable {
   }
 
   /// Starts a new etcd with this member alone.
-  func found(token: String) async throws { try await launch(in: .new(token: token)) }
+  package func found(token: String) async throws { try await launch(in: .new(token: token)) }
 
-  func stop() async { await server.withLock { $0.take() }?.stop() }
+  package func stop() async { await server.withLock { $0.take() }?.stop() }
 
   func prepareForExec() { server.withLock { $0 }?.prepareForExec() }
 
@@ -119,7 +120,7 @@ final class EtcdKeeper: Sendable {
 
   /// Starts or ends the member as etcd's list says, and returns that list. It is nil while etcd has no quorum, which the
   /// replicator reports.
-  func followMembers() async throws -> [EtcdMember]? {
+  package func followMembers() async throws -> [EtcdMember]? {
     guard let listed = try? await client.members(timeout: Self.timeout),
       let members = try? await store.confirm(listed, as: \.members, timeout: Self.timeout)
     else { return nil }
@@ -158,7 +159,7 @@ final class EtcdKeeper: Sendable {
 
   /// Compares this node's member with the others. Its data is deleted only after etcd has removed it, so nodes that are wrong about
   /// their members cannot destroy the majority.
-  func checkMember() async throws {
+  package func checkMember() async throws {
     guard let running = server.withLock({ $0 }) else { return }
     let own = try? await store.view(of: settings.endpoint, timeout: Self.timeout)
     // Without a quorum nothing can be concluded, and the replicator reports that.
@@ -216,7 +217,9 @@ final class EtcdKeeper: Sendable {
   ///
   /// - Parameter reports: of the nodes that respond, by name. They must be newer than `members`, or a member that has just
   ///   started would seem to have lost its data.
-  func adjust(_ members: [EtcdMember], to roster: Roster, reports: [String: ControlResponse]) async throws {
+  package func adjust(_ members: [EtcdMember], to roster: Roster, reports: [String: ControlResponse])
+    async throws
+  {
     let leaving = leaving.withLock { $0 }
     let nodes = roster.nodes.filter { $0.name != leaving }.map {
       EtcdMembership.Node(
@@ -269,7 +272,7 @@ final class EtcdKeeper: Sendable {
 
 extension EtcdClient {
   /// The members that respond within two seconds.
-  func responding(of members: [EtcdMember]) async -> [EtcdMember] {
+  package func responding(of members: [EtcdMember]) async -> [EtcdMember] {
     await withTaskGroup(of: EtcdMember?.self) { group in
       for member in members {
         guard let endpoint = member.endpoint else { continue }
@@ -285,7 +288,7 @@ extension EtcdClient {
 }
 
 extension EtcdServerSettings {
-  init(
+  package init(
     _ node: Roster.Node, listenAddress: IPAddress, _ configuration: EtcdConfiguration,
     directory: ClusterDirectory
   ) {

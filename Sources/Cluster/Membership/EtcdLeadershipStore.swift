@@ -1,22 +1,22 @@
 import CommandLine
-import Core
+package import Core
 import Disk
-import Etcd
-import LogReplication
-import Observability
-import Runtime
+package import Etcd
+package import LogReplication
+package import Observability
+package import Runtime
 import TLS
 
 /// The cluster's key in etcd.
-struct EtcdLeadershipStore: LeadershipStore {
-  let client: EtcdClient
+package struct EtcdLeadershipStore: LeadershipStore {
+  package let client: EtcdClient
   let key: String
   /// False for an existing etcd, whose members may be behind one address.
-  let isSupervised: Bool
+  package let isSupervised: Bool
   let lastAgreed = LockedValue<EtcdView?>(nil)
 
   /// - Parameter own: its member is asked first.
-  init(
+  package init(
     cluster: UUID, own: Roster.Node, roster: Roster, _ configuration: EtcdConfiguration,
     directory: ClusterDirectory, on loop: EventLoop, logger: Logger
   ) throws {
@@ -41,12 +41,12 @@ struct EtcdLeadershipStore: LeadershipStore {
     isSupervised = configuration.isSupervised
   }
 
-  func read(timeout: Duration) async throws -> Leadership {
+  package func read(timeout: Duration) async throws -> Leadership {
     let response = try await client.get(key, serializable: false, timeout: timeout)
     return try decode(try await confirm(response, as: \.value, timeout: timeout))
   }
 
-  func swap(_ swap: LeadershipSwap, timeout: Duration) async throws -> Leadership? {
+  package func swap(_ swap: LeadershipSwap, timeout: Duration) async throws -> Leadership? {
     let (old, new) = (Array(try swap.old.encoded()), Array(try swap.new.encoded()))
     let result = try await client.swap(key, from: old, to: new, timeout: timeout)
     let claimed: [UInt8]? = if case .differs(let current) = result { current } else { new }
@@ -59,7 +59,7 @@ struct EtcdLeadershipStore: LeadershipStore {
   }
 
   /// Stores the first value of a generation, whatever the key has. It waits for an etcd that has only just started.
-  func overwrite(with value: Leadership, within patience: Duration) async throws {
+  package func overwrite(with value: Leadership, within patience: Duration) async throws {
     let (time, new) = (SystemTime(), Array(try value.encoded()))
     let deadline = time.monotonic.advanced(by: patience)
     var old: [UInt8]?

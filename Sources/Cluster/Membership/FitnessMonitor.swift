@@ -1,19 +1,15 @@
-import Bangumi
-import Capture
-import Core
-import Database
-import Disk
+package import Disk
 import LibP2P
-import Log
+package import Lifecycle
+package import Log
 import LogReplication
 import Observability
-import Runtime
-import Sync
+package import Runtime
 
 /// Measures how well a data node could serve, and acts on it: a leader gives way as `Succession` decides, and the log refuses records
 /// while space is short.
-final class FitnessMonitor: Sendable {
-  private static let interval = Duration.seconds(1)
+package final class FitnessMonitor: Sendable {
+  package static let interval = Duration.seconds(1)
   /// Tables may have a disk of their own, on which a successor needs this much.
   private static let tableBytesMinimum: UInt64 = 64 << 20
 
@@ -29,7 +25,8 @@ final class FitnessMonitor: Sendable {
 
   private let log: EventLog
   private let space: LockedValue<SpaceBudget>
-  private let storage: ReadModelStorage
+  /// The name of the tables in health reports.
+  private let tablesName: String
   private let sharesTables: Bool
   /// The topics that elections, deletions and signing in need.
   private let essential: ReservedNames
@@ -38,62 +35,53 @@ final class FitnessMonitor: Sendable {
   private let context: NodeContext
   private let state: LockedValue<State>
 
-  init(
-    _ configuration: NodeConfiguration, log: EventLog, space: LockedValue<SpaceBudget>,
-    restart: ProcessRestart,
-    context: NodeContext
-  ) throws {
-    (self.log, self.space, self.restart, self.context) = (log, space, restart, context)
-    (storage, sharesTables) = (try ReadModelStorage(configuration), configuration.sharesTablesInCluster)
-    var names = configuration.reservedNames
-    names.topics.subtract([SyncDomain.topicText, CaptureProjection.topicText, TimelineDomain.topicText])
-    names.topicPrefixes = [TopicName.orderPrefix]
-    (essential, electionTimeout) = (names, configuration.cluster.electionTimeout)
+  package init(
+    log: EventLog, essential: ReservedNames, space: LockedValue<SpaceBudget>, tablesName: String,
+    sharesTables: Bool,
+    electionTimeout: Duration, restart: ProcessRestart, context: NodeContext
+  ) {
+    (self.log, self.essential, self.space) = (log, essential, space)
+    (self.tablesName, self.sharesTables) = (tablesName, sharesTables)
+    (self.electionTimeout, self.restart, self.context) = (electionTimeout, restart, context)
     state = LockedValue(
       State(succession: Succession(patience: electionTimeout * 2.5, remembered: restart.formerHandicap)))
   }
 
-  func start(_ scope: FeatureScope, _ control: ClusterControl, on loop: EventLoop) throws {
+  package func start(_ scope: FeatureScope, _ control: ClusterControl, on loop: EventLoop) throws {
     try limitRecords(control)
-    scope.every(DiskFeature.interval, "space-limit", on: loop) { try self.limitRecords(control) }
+    scope.every(SpaceBudget.interval, "space-limit", on: loop) { try self.limitRecords(control) }
     scope.every(Self.interval, "succession", on: loop) { [logger = scope.logger] in
       try await self.compare(control, logger)
-    }
-    switch storage {
-    case .schemas(let settings):
-      scope.spawn(on: loop) { [state, electionTimeout] in
-        await settings.monitor(every: Self.interval, timeout: electionTimeout, on: loop) { failure in
-          state.withLock { $0.databaseFailure = failure?.description }
-        }
-      }
-    case .directory(let tables):
-      scope.every(Self.interval, "table-space", after: .zero, on: loop) { [state] in
-        let free = try await loop.pool.perform {
-          let files = LocalFileSystem()
-          return try files.space(at: files.exists(tables) ? tables : tables.parent).availableBytes
-        }
-        state.withLock { $0.tablesHaveSpace = free >= Self.tableBytesMinimum }
-      }
     }
   }
 
   // MARK: Measuring
 
-  var lacksDatabase: Bool { state.withLock { $0.databaseFailure != nil } }
+  /// - Parameter failure: nil if PostgreSQL responds.
+  package func noteDatabase(failure: String?) { state.withLock { $0.databaseFailure = failure } }
+
+  /// Measures the free space for tables in SQLite. It blocks.
+  package func measureSpace(at tables: FilePath) throws {
+    let files = LocalFileSystem()
+    let free = try files.space(at: files.exists(tables) ? tables : tables.parent).availableBytes
+    state.withLock { $0.tablesHaveSpace = free >= Self.tableBytesMinimum }
+  }
+
+  package var lacksDatabase: Bool { state.withLock { $0.databaseFailure != nil } }
 
   /// The reason why the tables of the leader that this node follows are not ready.
-  var leaderTablesFailure: String? { state.withLock { $0.leaderTablesFailure } }
+  package var leaderTablesFailure: String? { state.withLock { $0.leaderTablesFailure } }
 
   private var isFull: Bool { space.withLock { $0.isFull } }
 
   private var tablesFailure: String? {
-    let tables = context.health.component(ProjectionsFeature.name).state
+    let tables = context.health.component(tablesName).state
     return state.withLock { $0.databaseFailure } ?? (tables.isReady ? nil : tables.reason)
   }
 
   /// The reason why the node cannot serve.
   private var outage: String? {
-    if isFull { return DiskFeature.fullReason }
+    if isFull { return SpaceBudget.fullReason }
     if log.isShortOfSpace { return "the disks of its followers are full" }
     return tablesFailure.map { "its tables are not ready: \($0)" }
   }
@@ -179,9 +167,4 @@ final class FitnessMonitor: Sendable {
     let isDispensable = !control.isOnKafka && (spare > 0 || !members.contains(control.own.name))
     log.setShortage(SpaceShortage(exempt: essential, refusesCopies: budget.isExhausted && isDispensable))
   }
-}
-
-extension Features {
-  /// Nil outside a cluster, and on a witness.
-  var fitness: FitnessMonitor? { started(ReplicationFeature.self)??.control.fitness }
 }

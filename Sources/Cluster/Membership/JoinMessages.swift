@@ -1,41 +1,47 @@
-import CommandLine
-import Core
-import Crypto
+public import ClusterCalls
+package import CommandLine
+package import Core
+package import Crypto
 import Etcd
 import LibP2P
-import LogReplication
+package import LogReplication
 import Protobuf
-import Runtime
-import Topology
+package import Runtime
 
-typealias JoinRequest = Varve_Membership_V1_JoinRequest
-typealias JoinResponse = Varve_Membership_V1_JoinResponse
-typealias ControlRequest = Varve_Membership_V1_ControlRequest
-typealias ControlResponse = Varve_Membership_V1_ControlResponse
-typealias Refusal = Varve_Membership_V1_Refusal
+package typealias JoinRequest = Varve_Membership_V1_JoinRequest
+package typealias JoinResponse = Varve_Membership_V1_JoinResponse
+package typealias ControlRequest = Varve_Membership_V1_ControlRequest
+package typealias ControlResponse = Varve_Membership_V1_ControlResponse
+package typealias Refusal = Varve_Membership_V1_Refusal
 
 /// The names and limits of the protocols that change a cluster's nodes.
-enum MembershipProtocol {
-  static let join = "/varve/join/1"
-  static let control = "/varve/control/1"
+package enum MembershipProtocol {
+  package static let join = "/varve/join/1"
 
   static let requestBytesMaximum = 4 << 10
   static let responseBytesMaximum = 64 << 20
   /// Longer than a leader waits for etcd to confirm a change.
-  static let timeout = Duration.seconds(20)
+  package static let timeout = Duration.seconds(20)
 }
 
 /// The permission for one node to join, with the way to the cluster.
-struct JoinToken: Sendable {
+package struct JoinToken: Sendable {
   static let nodesMaximum = 5
   private static let prefix = "varve1"
 
-  let cluster: UUID
-  let key: Ed25519.PrivateKey
-  let expires: Timestamp
-  let nodes: [Roster.Node]
+  package let cluster: UUID
+  package let key: Ed25519.PrivateKey
+  package let expires: Timestamp
+  package let nodes: [Roster.Node]
 
-  func text() throws -> String {
+  package init(cluster: UUID, key: Ed25519.PrivateKey, expires: Timestamp, nodes: [Roster.Node]) {
+    self.cluster = cluster
+    self.key = key
+    self.expires = expires
+    self.nodes = nodes
+  }
+
+  package func text() throws -> String {
     var message = Varve_Membership_V1_Token()
     (message.cluster, message.expires) = (cluster.description, expires.seconds)
     message.nodes = nodes.map(\.entry)
@@ -56,7 +62,7 @@ struct JoinToken: Sendable {
 }
 
 extension JoinToken {
-  init(parsing text: String) throws {
+  package init(parsing text: String) throws {
     let failure = CommandFailure(
       .data, "this is not a join token, or only a part of one", hint: "`varve cluster token` prints one")
     let parts = text.split(separator: ".").map(String.init)
@@ -76,45 +82,27 @@ extension JoinToken {
 }
 
 extension Roster.Node {
-  static let defaultPort: UInt16 = 4001
+  package static let defaultPort: UInt16 = 4001
 
   var etcdPeerURL: String { EtcdServerSettings.url(host: address.host, port: etcdPeerPort) }
 
   /// The address as the `cluster` domain has it.
-  var multiaddress: String {
+  package var multiaddress: String {
     let kind = IPAddress(address.host) == nil ? "dns4" : address.host.contains(":") ? "ip6" : "ip4"
     return "/\(kind)/\(address.host)/tcp/\(address.port)"
   }
 
-  /// Checks what an operator or another node has given.
-  ///
-  /// - Parameters:
-  ///   - name: nil for the host.
-  ///   - advertised: a host, with or without a port.
-  init(id: PeerID, name: String?, advertised: String, isWitness: Bool) throws {
-    let withPort =
-      advertised.hasSuffix("]") || !advertised.contains(":")
-      ? "\(advertised):\(Self.defaultPort)" : advertised
-    guard let address = try? HostPort(parsing: withPort),
-      Self.firstPorts.contains(address.port),
-      !["0.0.0.0", "::"].contains(address.host)
-    else {
-      throw InvalidValue(
-        "advertised address", advertised,
-        accepted: "HOST or HOST:PORT at which other nodes reach this one; it uses the next three ports too")
-    }
-    self.init(id: id, name: name ?? address.host, address: address, isWitness: isWitness)
-    try TopologyCommand.join(NewNode(name: self.name, addresses: [multiaddress])).check()
-  }
-
   init(_ entry: Varve_Membership_V1_NodeEntry) throws {
     let host = entry.host.contains(":") ? "[\(entry.host)]" : entry.host
-    try self.init(
-      id: try PeerID(parsing: entry.id), name: entry.name, advertised: "\(host):\(entry.port)",
-      isWitness: entry.witness)
+    self.init(
+      id: try PeerID(parsing: entry.id), name: entry.name,
+      address: try HostPort(parsing: "\(host):\(entry.port)"), isWitness: entry.witness)
+    guard Self.firstPorts.contains(address.port) else {
+      throw ReplicationError("no node can have the port \(address.port)")
+    }
   }
 
-  var entry: Varve_Membership_V1_NodeEntry {
+  package var entry: Varve_Membership_V1_NodeEntry {
     var entry = Varve_Membership_V1_NodeEntry()
     (entry.id, entry.name, entry.witness) = (id.description, name, isWitness)
     (entry.host, entry.port) = (address.host, UInt32(address.port))
@@ -133,11 +121,21 @@ extension ControlRequest {
 
 extension Refusal {
   /// The rules throw a `CommandFailure` before they change anything. After any other error the change may still take effect.
-  init(_ error: any Error) {
+  package init(_ error: any Error) {
     self.init()
     text = "\(error)"
     kind = (error as? CommandFailure).map { $0.code == .data ? .denied : .unavailable } ?? .unknownOutcome
   }
 
-  var failure: CommandFailure { CommandFailure(kind == .denied ? .data : .unavailable, text) }
+  package var failure: CommandFailure { CommandFailure(kind == .denied ? .data : .unavailable, text) }
 }
+
+extension JoinResponse.File {
+  package init(_ path: String, _ content: ByteBuffer) {
+    self.init()
+    (self.path, self.content) = (path, content)
+  }
+}
+
+extension ControlRequest: CallMessage {}
+extension ControlResponse: CallMessage {}

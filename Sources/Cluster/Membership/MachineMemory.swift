@@ -1,17 +1,18 @@
 import Core
 import Crypto
-import Disk
+package import Disk
 import Glibc
-import Observability
+import Lifecycle
+package import Observability
 
 /// A node's directory in the machine's memory. It outlasts the process but not a reboot, and does not go back in time with the disk.
 ///
 /// Its files only tell a starting node how far the last process had come. Without them, the node starts as after a power cut.
-enum MachineMemory {
+package enum MachineMemory {
   private static let root: FilePath = "/dev/shm"
 
   /// Creates the directory that belongs to a data directory, unless it exists. Returns nil if it cannot be used. It blocks.
-  static func directory(for data: FilePath, logger: Logger) -> FilePath? {
+  package static func directory(for data: FilePath, logger: Logger) -> FilePath? {
     var cause = "another user can change it"
     var path = root
     do {

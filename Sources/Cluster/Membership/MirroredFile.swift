@@ -1,12 +1,12 @@
 import CommandLine
-import Core
-import Disk
+package import Core
+package import Disk
 import Runtime
 
 /// A small file that is kept twice, so that it outlasts the damage, the loss or an older version of either copy. All calls block.
 ///
 /// docs/reference/formats/cluster.md describes the format.
-struct MirroredFile: Sendable {
+package struct MirroredFile: Sendable {
   struct Copy: Equatable {
     var content: ByteBuffer
     var sequence: UInt64
@@ -19,15 +19,15 @@ struct MirroredFile: Sendable {
   let path: FilePath
   private let files = LocalFileSystem()
 
-  init(_ path: FilePath) { self.path = path }
+  package init(_ path: FilePath) { self.path = path }
 
   private var paths: [FilePath] { [path, path.parent / "\(path.name).copy"] }
 
   /// Returns nil if neither copy exists, and throws if neither is intact.
-  func read() throws -> ByteBuffer? { try newest()?.content }
+  package func read() throws -> ByteBuffer? { try newest()?.content }
 
   /// Replaces the content, even if both copies are damaged.
-  func write(_ content: ByteBuffer) throws {
+  package func write(_ content: ByteBuffer) throws {
     try Self.changing.withLock { _ in try store(content, after: try? newest()) }
   }
 
@@ -40,7 +40,7 @@ struct MirroredFile: Sendable {
   }
 
   /// Writes the newest intact copy over one that differs, and returns the path of the latter.
-  func repair() throws -> [FilePath] {
+  package func repair() throws -> [FilePath] {
     try Self.changing.withLock { _ in
       guard let bytes = try newest()?.encoded(name: path.name) else { return [] }
       return try paths.filter { try files.restore($0, to: bytes) }

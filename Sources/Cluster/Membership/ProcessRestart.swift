@@ -1,8 +1,8 @@
 import CommandLine
-import Core
 import Disk
 import Glibc
-import LibP2P
+package import LibP2P
+package import Lifecycle
 import Observability
 import Runtime
 
@@ -22,22 +22,24 @@ package final class ProcessRestart: Sendable {
   /// The handicap for which the former image of this process has given way; see `Succession`.
   let formerHandicap = getenv(ProcessRestart.handicapVariable).flatMap { UInt32(String(cString: $0)) } ?? 0
   private let context: NodeContext
+  private let inheritance: @Sendable () -> String?
   /// Resolved at the start. Through /proc/self/exe the process would get the name "exe".
   private let program: String?
   private let state = LockedValue(State())
 
-  init(_ context: NodeContext) {
-    self.context = context
+  /// - Parameter inheritance: returns an entry for the environment of the new image.
+  package init(_ context: NodeContext, inheritance: @escaping @Sendable () -> String?) {
+    (self.context, self.inheritance) = (context, inheritance)
     program = realpath("/proc/self/exe", nil).map { path in
       defer { free(path) }
       return String(cString: path)
     }
   }
 
-  func keep(_ etcd: EtcdKeeper) { state.withLock { $0.etcd = etcd } }
+  package func keep(_ etcd: EtcdKeeper) { state.withLock { $0.etcd = etcd } }
 
   /// The node to which the leadership is being transferred.
-  var successor: PeerID? { state.withLock { $0.successor } }
+  package var successor: PeerID? { state.withLock { $0.successor } }
 
   var isNodeStopping: Bool { context.health.component("node").state == .notReady(reason: "stopping") }
 
@@ -55,7 +57,7 @@ package final class ProcessRestart: Sendable {
   }
 
   /// Ends the process if its data directory is gone. An orderly stop would wait for commits, and delay the failover. Blocks.
-  func endIfDeleted() {
+  package func endIfDeleted() {
     // The log reports a disk that fails.
     guard (try? ClusterDirectory(in: context.data).exists) == false else { return }
     context.logger("node").critical(
@@ -79,9 +81,7 @@ package final class ProcessRestart: Sendable {
   /// It ends with nil. Other threads are still running, so the environment itself must not change.
   private func nextEnvironment() -> [UnsafeMutablePointer<CChar>?] {
     let own = sequence(first: environ) { $0 + 1 }.lazy.map(\.pointee).prefix { $0 != nil }
-    let kept = context.provided(SecretReloader.self).first.flatMap {
-      ConfigurationReader.keepAcrossExec($0.files)
-    }
+    let kept = inheritance()
     let name = "\(Self.handicapVariable)="
     var entries = Array(own).filter { $0.map { String(cString: $0).hasPrefix(name) } == false }
     for case let entry? in [kept, name + String(state.withLock { $0.handicap })] {
@@ -91,7 +91,7 @@ package final class ProcessRestart: Sendable {
   }
 
   /// Restarts at once. A node that was told to stop ends instead.
-  func restart() -> Never {
+  package func restart() -> Never {
     _ = context.logs.flush(within: .seconds(1))
     // That is how the last node of a cluster stops if something waits for a commit. All that it has acknowledged is durable.
     if isNodeStopping && successor == nil { _exit(0) }

@@ -1,5 +1,5 @@
 import CommandLine
-import Core
+package import Core
 import LibP2P
 import LogReplication
 import Runtime
@@ -72,5 +72,20 @@ extension Roster {
         hint: "wait until another node has caught up, or remove those that are not in sync first")
     }
     self = rest
+  }
+}
+
+extension Leadership {
+  /// Nodes that were left behind may have seen later epochs than the one that recovers.
+  package static let recoveryEpochs: Int32 = 1000
+
+  /// The same holds for versions, by which an operator chooses the node for the next recovery.
+  package static let recoveryVersions: UInt64 = 1_000_000
+}
+
+extension UUID {
+  package static func random() -> UUID {
+    var random = SystemRandomNumberGenerator()
+    return UUID(version4: &random)
   }
 }

@@ -12,7 +12,7 @@ public import Runtime
 /// node whose producer Kafka accepts. Every node keeps a copy of the log, which it can lose at any time.
 ///
 /// `@unchecked Sendable`: its variables are used on its loop only. Other threads use `inbox` and `published`.
-public final class KafkaReplicator: Replicator, @unchecked Sendable {
+public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   private struct Inbox {
     var partitions: Set<PartitionID> = []
     var isPosted = false

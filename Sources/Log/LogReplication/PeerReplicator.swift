@@ -10,7 +10,7 @@ public import Runtime
 /// it has won. `Election` and `LeaderState` make the decisions, and this class does the I/O.
 ///
 /// `@unchecked Sendable`: its variables are used on its loop only. Other threads use `inbox` and `published`.
-public final class PeerReplicator: Replicator, @unchecked Sendable {
+public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
   /// The calls of other threads that the loop has yet to handle.
   struct Inbox {
     var partitions: Set<PartitionID> = []

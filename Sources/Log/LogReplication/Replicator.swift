@@ -5,16 +5,38 @@ package import Log
 package import Observability
 public import Runtime
 
-/// A node's part in its cluster: it keeps the node's log equal to the others, and takes part in elections.
-///
-/// With `PeerReplicator` the nodes copy from their leader, and elect it in etcd. With `KafkaReplicator` a Kafka cluster does both.
+/// Decides whether a node leads, and so may append to its log.
 public protocol Replicator: AnyObject, Sendable {
   var id: PeerID { get }
+  var status: ReplicationStatus { get }
+}
+
+/// The replicator of a single node, which leads a cluster of one for as long as it runs. It has no port and holds no elections.
+public final class SoloReplicator: Replicator {
+  public let id: PeerID
+  public let status: ReplicationStatus
+
+  public init(name: String) throws {
+    id = PeerID(try Ed25519.PrivateKey().publicKey)
+    let node = Roster.Node(id: id, name: name, address: HostPort(host: "localhost", port: 0))
+    var status = ReplicationStatus(
+      role: .leader,
+      leadership: Leadership(
+        founder: Leadership.Member(replica: .zero, node: id), generation: .zero,
+        roster: Roster(name: name, nodes: [node])))
+    (status.activeLeader, status.hasCaughtUp) = (id, true)
+    self.status = status
+  }
+}
+
+/// A node's part in a cluster of several: it keeps the node's log equal to the others, and takes part in elections.
+///
+/// With `PeerReplicator` the nodes copy from their leader, and elect it in etcd. With `KafkaReplicator` a Kafka cluster does both.
+public protocol ClusterReplicator: Replicator {
   /// The connections to the other nodes.
   var peers: PeerHost { get }
   /// It is the replicator's own, so that busy gateways delay neither commits nor heartbeats.
   var loop: EventLoop { get }
-  var status: ReplicationStatus { get }
   /// The present status, and then its changes. A slow reader misses all but the last. It ends when the replicator stops.
   var statuses: AsyncStream<ReplicationStatus> { get }
 
@@ -29,7 +51,7 @@ public protocol Replicator: AnyObject, Sendable {
   func changeRoster(_ change: @escaping @Sendable (inout Roster) throws -> Void) async throws
 }
 
-extension Replicator {
+extension ClusterReplicator {
   /// Heals the damaged and stopped partitions of the log until the task is cancelled.
   package func keepHealing(_ log: EventLog) async {
     while await pause(.milliseconds(500)) { await log.heal() }

@@ -1,14 +1,17 @@
 import Access
+package import AccessService
 import AdminGateway
 import CommandLine
 import Core
-import Crypto
 import DeclaredProjections
 import Disk
 import FilesGateway
 import KafkaBridge
 import KafkaGateway
+package import Lifecycle
 package import Log
+import Membership
+import NodeTables
 import Observability
 package import Projections
 import Runtime
@@ -16,7 +19,6 @@ import Runtime
 /// The principals and the access rules that all ports share. At its start it warns of ports that are open to the network.
 package struct AccessFeature: NodeFeature {
   package static let name = "access"
-  package static var operations: [AnyNodeOperation] { AccessOperations.all + SessionOperations.all }
   package static var projections: [any Projection] { get throws { [try AccessDomain()] } }
 
   private static let keyFilesInterval = Duration.seconds(1)
@@ -42,7 +44,9 @@ package struct AccessFeature: NodeFeature {
     }
     var portRules = rules
     portRules.changeSources = { log.changeSources(of: $0) }
-    let principals = Principals(portRules, scope)
+    let principals = Principals(
+      portRules, log: log, tables: scope.features.reference(to: ProjectionsFeature.self) { $0 },
+      shared: configuration.sharesTablesInCluster ? try ReadModelStorage(configuration) : nil, scope)
     try await scope.whenLeading {
       guard log.hasTopic(try AccessDomain().topic) else { return }
       rules.owners.setRead(.principals, false)
@@ -54,11 +58,11 @@ package struct AccessFeature: NodeFeature {
     }
     guard scope.isServing else { return principals }
     scope.spawn { await principals.follow() }
-    if let gate = scope.context.provided(ConsoleGate.self).first {
+    for sessions in scope.context.provided((any SessionKeeper).self) {
       try await scope.loops.pool.run(whenFull: .wait) { [table = rules.principals] in
-        gate.withdrawnTokens.update(from: table)
+        sessions.followTokens(of: table)
       }
-      try await gate.sessions.start(scope)
+      try await sessions.start(scope)
     }
     rules.principals.warnOfSharedTokens(scope.logger)
     // A follower does not read the owners.
@@ -106,7 +110,9 @@ package struct AccessFeature: NodeFeature {
       configuration.isInCluster ? try ClusterDirectory(in: scope.data).sharedKey(for: "local user") : nil
     try FileIdentities.createLocal(in: path, shared: shared)
     // This takes a copy of a new key.
-    if configuration.isInCluster { try ClusterDirectory(in: scope.data).repair(logger: scope.logger) }
+    if configuration.isInCluster {
+      try ClusterDirectory(in: scope.data).repair(keys: SharedKey.allCases, logger: scope.logger)
+    }
     let directory = IdentityDirectory(
       path, into: rules.principals, time: scope.time, logger: scope.context.logger("files"))
     try directory.reload()
@@ -116,6 +122,14 @@ package struct AccessFeature: NodeFeature {
       }
     }
   }
+}
+
+/// The console's sessions, which end with the tokens that they were begun with.
+package protocol SessionKeeper: Sendable {
+  /// Called with the tokens of the configuration at the start, and after each reload. It blocks.
+  func followTokens(of table: PrincipalTable)
+  /// Called once the log is open.
+  func start(_ scope: FeatureScope) async throws
 }
 
 extension PrincipalTable {
@@ -174,7 +188,7 @@ extension NodeConfiguration {
   package var reservedNames: ReservedNames {
     var reserved = ReservedNames()
     reserved.topics = Features.completeTopics.union([
-      ResourceOwners.topicName, AuditTopic.text, SessionStore.topicText,
+      ResourceOwners.topicName, AuditTopic.text, ConsoleConfiguration.sessionsTopic,
       BangumiConfiguration.canalDeadLetterTopic,
       BangumiConfiguration.timelineDeadLetterTopic,
     ])

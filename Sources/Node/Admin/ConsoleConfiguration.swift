@@ -1,16 +1,18 @@
 import CommandLine
 package import Configuration
 import HTTP
-import Log
+package import Log
 
 /// The permission that a link or a proxy's user gets, on all topics.
 package enum ConsoleRight: String, CaseIterable, Codable, Sendable {
   case observe, read, append, manage, node
 
-  var permission: LogAccess.Permission { LogAccess.Permission(rawValue: rawValue) ?? .none }
+  package var permission: LogAccess.Permission { LogAccess.Permission(rawValue: rawValue) ?? .none }
 }
 
 package struct ConsoleConfiguration: ConfigurationSection {
+  package static let sessionsTopic = "varve.sessions"
+
   package enum Audit: String, CaseIterable, Sendable {
     case changes, all
   }
@@ -49,7 +51,7 @@ package struct ConsoleConfiguration: ConfigurationSection {
     )
   }
 
-  func check(proxies: ProxyConfiguration) throws {
+  package func check(proxies: ProxyConfiguration) throws {
     guard let identityField else { return }
     guard HTTPFieldName(identityField) != nil else {
       throw CommandFailure(.configuration, "console.identity_field is not the name of a header")
@@ -62,7 +64,7 @@ package struct ConsoleConfiguration: ConfigurationSection {
   }
 
   /// Compares bytes, as the issuers of names do.
-  func right(ofUser name: String) -> ConsoleRight? {
+  package func right(ofUser name: String) -> ConsoleRight? {
     rights.first { $0.key.utf8.elementsEqual(name.utf8) }?.value ?? rights["*"]
   }
 }

@@ -4,6 +4,7 @@ package import Configuration
 import Core
 package import Disk
 import HTTPClient
+import Lifecycle
 import Runtime
 import S3
 

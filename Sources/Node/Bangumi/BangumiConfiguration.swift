@@ -5,6 +5,7 @@ package import Configuration
 import Core
 import Disk
 import HTTPClient
+import Lifecycle
 import Observability
 import Runtime
 import S3
@@ -12,9 +13,9 @@ import S3
 /// Bangumi's API and workers.
 package struct BangumiConfiguration: ConfigurationSection {
   /// The topic of users' actions.
-  static let timelineTopic = "timeline"
-  static let canalDeadLetterTopic = "canal.dead-letters"
-  static let timelineDeadLetterTopic = "timeline.dead-letters"
+  package static let timelineTopic = "timeline"
+  package static let canalDeadLetterTopic = "canal.dead-letters"
+  package static let timelineDeadLetterTopic = "timeline.dead-letters"
   /// Memory for responses with the details of subjects, characters and persons.
   static let cacheBytesMaximum = 64 << 20
   private static let codesBytesMaximum = 4 << 20
@@ -149,7 +150,7 @@ package struct BangumiKafkaConfiguration: ConfigurationSection {
     )
   }
 
-  var isEnabled: Bool { !cluster.brokers.isEmpty }
+  package var isEnabled: Bool { !cluster.brokers.isEmpty }
 }
 
 /// The limit on requests.

@@ -1,15 +1,15 @@
 import Bangumi
 import BangumiGateway
 import BangumiStore
-import BangumiWorkers
 import Capture
 import CommandLine
 import Core
 import Database
 import HTTPClient
 import HTTPServer
-import KafkaClient
+package import Lifecycle
 import Log
+import NodeTables
 import Observability
 import Projections
 import Runtime
@@ -19,7 +19,6 @@ import S3
 struct BangumiTablesFeature: NodeFeature {
   static let name = "catalogue-tables"
   static var projections: [any Projection] { get throws { [try BangumiDomain()] } }
-  static var operations: [AnyNodeOperation] { BangumiOperations.all }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     if let key = BangumiFeature.keyToEnable(in: configuration) { return key }
@@ -44,11 +43,11 @@ struct BangumiTablesFeature: NodeFeature {
 }
 
 /// Bangumi's API.
-struct BangumiFeature: NodeFeature {
-  static let name = "catalogue"
-  static let listener: ListenerStatus? = ListenerStatus("bangumi", path: "/docs")
+package struct BangumiFeature: NodeFeature {
+  package static let name = "catalogue"
+  package static let listener: ListenerStatus? = ListenerStatus("bangumi", path: "/docs")
 
-  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+  package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.bangumi.http.addresses.isEmpty ? "bangumi.http.listen" : nil
   }
 
@@ -62,7 +61,7 @@ struct BangumiFeature: NodeFeature {
   private let redis: RedisServer?
   private let http: HTTPServer.Configuration
 
-  init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+  package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.bangumi
     database = try node.bangumiDatabase()
     (hasTables, isCaptured) = (!node.servesBangumiFromMySQL, node.capturesBangumi)
@@ -80,8 +79,8 @@ struct BangumiFeature: NodeFeature {
     }
   }
 
-  func start(_ scope: FeatureScope) async throws {
-    if !isServedOnFollowers { try scope.requireLeadership() }
+  package func start(_ scope: FeatureScope) async throws {
+    if !isServedOnFollowers { try await scope.waitUntilLeading() }
     let (logger, time) = (scope.logger, scope.time)
     if !hasTables, let database {
       let log = scope.features.configuration == nil ? nil : try await scope.need(LogFeature.self)

@@ -1,23 +1,23 @@
 import Bangumi
 import BangumiGateway
-import BangumiWorkers
+package import BangumiWorkers
 import Capture
 import CommandLine
 import GRPC
 import HTTPClient
 import HTTPServer
 import KafkaClient
+package import Lifecycle
 import Log
-import Observability
-import Projections
-import Runtime
+package import Projections
+package import Runtime
 import S3
 
 /// The worker that keeps the search engine, sessions, notifications and images in step with the topic `canal`.
-struct CanalWorkerFeature: NodeFeature {
-  static let name = "bangumi-canal"
+package struct CanalWorkerFeature: NodeFeature {
+  package static let name = "bangumi-canal"
 
-  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+  package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.bangumi.hasCanalWorker ? nil : "bangumi.canal"
   }
 
@@ -25,7 +25,7 @@ struct CanalWorkerFeature: NodeFeature {
   private let database: BangumiDatabase
   private let redis: RedisServer
 
-  init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+  package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.bangumi
     database = try node.workerDatabase()
     redis = try configuration.redisServer() ?? RedisServer()
@@ -36,8 +36,8 @@ struct CanalWorkerFeature: NodeFeature {
     }
   }
 
-  func start(_ scope: FeatureScope) async throws -> (worker: CanalWorker, loop: EventLoop) {
-    try scope.requireLeadership()
+  package func start(_ scope: FeatureScope) async throws -> (worker: CanalWorker, loop: EventLoop) {
+    try await scope.waitUntilLeading()
     let input: CanalWorker.Source
     let deadLetters: any DeadLetterStore
     if let kafka = configuration.kafka.source(configuration.kafka.topics, "canal", group: "go-canal", scope) {
@@ -67,11 +67,11 @@ struct CanalWorkerFeature: NodeFeature {
 }
 
 /// The worker that makes entries of the timeline from the actions in the topic `timeline`.
-struct TimelineWorkerFeature: NodeFeature {
-  static let name = "bangumi-timeline"
-  static var projections: [any Projection] { get throws { [try TimelineDomain()] } }
+package struct TimelineWorkerFeature: NodeFeature {
+  package static let name = "bangumi-timeline"
+  package static var projections: [any Projection] { get throws { [try TimelineDomain()] } }
 
-  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+  package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.bangumi.hasTimelineWorker ? nil : "bangumi.timeline"
   }
 
@@ -79,15 +79,15 @@ struct TimelineWorkerFeature: NodeFeature {
   /// Nil if the entries are on the log.
   private let database: BangumiDatabase?
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+  package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     kafka = configuration.bangumi.kafka
     database = kafka.isEnabled ? try configuration.workerDatabase() : try configuration.bangumiDatabase()
   }
 
-  func start(_ scope: FeatureScope) async throws {
+  package func start(_ scope: FeatureScope) async throws {
     // A follower keeps the tables too.
     if database == nil && !scope.mayLead { _ = try await scope.open(try TimelineDomain()) }
-    try scope.requireLeadership()
+    try await scope.waitUntilLeading()
     let input: TimelineWorker.Source
     let deadLetters: any DeadLetterStore
     if let kafka = kafka.source([kafka.timelineTopic], "timeline", group: "go-timeline-worker", scope) {
@@ -118,19 +118,19 @@ struct TimelineWorkerFeature: NodeFeature {
 }
 
 /// The gRPC service of the worker `timeline`. It takes the gRPC port of a process that has no log to serve there.
-struct TimelineRPCFeature: Feature {
-  static let name = "grpc"
-  static let loggingModule = "bangumi"
+package struct TimelineRPCFeature: Feature {
+  package static let name = "grpc"
+  package static let loggingModule = "bangumi"
 
   private let database: BangumiDatabase
   private let http: HTTPServer.Configuration
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+  package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     database = try configuration.workerDatabase()
     http = try context.server(of: .grpc, in: configuration)
   }
 
-  func start(_ scope: FeatureScope) async throws {
+  package func start(_ scope: FeatureScope) async throws {
     let loop = scope.loops.next()
     let timeline = TimelineService(MySQLTimeline(database.client(on: loop)), on: loop, time: scope.time)
       .service

@@ -98,7 +98,7 @@ extension NodeConfiguration {
   }
 
   /// True if Bangumi's tables follow another database, so that nothing else may change them.
-  var capturesBangumi: Bool { canal.isEnabled && captureTopic == .canal }
+  package var capturesBangumi: Bool { canal.isEnabled && captureTopic == .canal }
 }
 
 /// The topics of a Debezium installation.

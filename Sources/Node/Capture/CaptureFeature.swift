@@ -1,20 +1,21 @@
 import Capture
 import CommandLine
+package import Lifecycle
 import Log
-import MySQLCapture
+package import MySQLCapture
+import NodeTables
 import Observability
-import Projections
+package import Projections
 import Runtime
 
 /// Change data capture from a MySQL or MariaDB server.
-struct CaptureFeature: NodeFeature {
-  static let name = "canal"
-  static var operations: [AnyNodeOperation] { CaptureOperations.all + WorkerOperations.all }
-  static var projections: [any Projection] {
+package struct CaptureFeature: NodeFeature {
+  package static let name = "canal"
+  package static var projections: [any Projection] {
     get throws { try CaptureTopic.allCases.map { try CaptureProjection($0) } }
   }
 
-  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+  package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.canal.isEnabled ? nil : "canal.mysql.address"
   }
 
@@ -27,7 +28,7 @@ struct CaptureFeature: NodeFeature {
   /// The tables that have failed, as of the last health check.
   private let failures = LockedValue<[TableFailure]>([])
 
-  init(_ node: NodeConfiguration, _ context: NodeContext) {
+  package init(_ node: NodeConfiguration, _ context: NodeContext) {
     configuration = node.canal
     topic = node.captureTopic
     progress = CaptureProgress(context.metrics)
@@ -41,11 +42,11 @@ struct CaptureFeature: NodeFeature {
     }
   }
 
-  func start(_ scope: FeatureScope) async throws -> CaptureProgress {
+  package func start(_ scope: FeatureScope) async throws -> CaptureProgress {
     let log = try await scope.need(LogFeature.self)
     if configuration.isSeparate == nil { try await refuseChangeOfTopic(scope) }
     let readModel = try await scope.follow(try CaptureProjection(topic))
-    try scope.requireLeadership()
+    try await scope.waitUntilLeading()
     let (projection, logger) = (readModel.projection, scope.logger)
     let topic = try log.topic(projection.topic)
     guard var settings = try configuration.capture(log: topic.id, logger: logger) else { return progress }

@@ -1,18 +1,21 @@
 import CommandLine
 package import Configuration
 import Core
+package import LibP2P
 import LogReplication
-import Runtime
+package import Membership
+package import Runtime
+import Topology
 
 /// The settings of a node in a cluster. `init` and `join` store its name and address; on a Kafka cluster they are set here.
 package struct ClusterConfiguration: ConfigurationSection {
-  var nodeName: String?
+  package var nodeName: String?
   private var advertise: String?
   var listen: String?
   var catchUpRate = 0
   var electionTimeout = ReplicationTiming().electionTimeout
-  var etcd = EtcdConfiguration()
-  var bootstrap = BootstrapConfiguration()
+  package var etcd = EtcdConfiguration()
+  package var bootstrap = BootstrapConfiguration()
 
   package init() {}
 
@@ -54,7 +57,7 @@ package struct ClusterConfiguration: ConfigurationSection {
   }
 
   /// The address on which a node with the given advertised address listens.
-  func listenAddress(for advertised: HostPort, on loop: EventLoop) async throws -> IPAddress {
+  package func listenAddress(for advertised: HostPort, on loop: EventLoop) async throws -> IPAddress {
     if let listen {
       guard let address = IPAddress(listen) else {
         throw CommandFailure(.configuration, "cluster.listen must be an IP address without a port")
@@ -75,12 +78,12 @@ package struct ClusterConfiguration: ConfigurationSection {
   }
 }
 
-struct BootstrapConfiguration: ConfigurationSection {
-  var name = "varve"
-  var nodes: [String: String] = [:]
-  var secret: Secret?
-
-  static func declare(_ section: inout SectionDeclaration<Self>) {
+package struct BootstrapConfiguration: ConfigurationSection {
+  package var name = "varve"
+  package var nodes: [String: String] = [:]
+  package var secret: Secret?
+  package init() {}
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key("name", \.name, .string(bytes: 1...63), "Name of a new cluster.")
     section.map(
       "nodes", \.nodes, of: .string(bytes: 1...300), count: 0...32,
@@ -91,30 +94,57 @@ struct BootstrapConfiguration: ConfigurationSection {
   }
 }
 
-struct EtcdConfiguration: ConfigurationSection {
-  var program: String?
-  var endpoints: [HostPort] = []
-  var authoritiesFile: String?
-  var certificateFile: String?
-  var keyFile: String?
+extension NodeConfiguration {
+  /// True if the data directory belongs to a cluster, or will from its first start on.
+  package var isInCluster: Bool {
+    // If the directory cannot be searched, opening it reports that.
+    isOnKafka || (try? ClusterDirectory(in: dataPath).exists) == true
+  }
 
-  /// True if the nodes run the members themselves.
-  var isSupervised: Bool { endpoints.isEmpty }
-
-  static func declare(_ section: inout SectionDeclaration<Self>) {
-    section.key("program", \.program, .path, "The program that the node runs; default: etcd on PATH.")
-    section.list(
-      "endpoints", \.endpoints, of: .hostPort, count: 0...16,
-      "Client addresses of an existing etcd. The nodes then run none. Set it on all nodes, from `varve cluster init` on."
-    )
-    section.key(
-      "ca_file", \.authoritiesFile, .path,
-      "CA certificates (PEM) of the existing etcd. Without them the connections are not encrypted.")
-    section.key(
-      "certificate_file", \.certificateFile, .path, "Client certificate (PEM) for the existing etcd.")
-    section.key("key_file", \.keyFile, .path, "Key of the client certificate; default: in the same file.")
-    section.constraint("certificate_file needs ca_file", \.certificateFile, \.authoritiesFile) {
-      $0.certificateFile == nil || $0.authoritiesFile != nil
+  var role: NodeRole {
+    get throws {
+      guard isInCluster else { return .single }
+      return try ClusterDirectory(in: dataPath).node().isWitness ? .witness : .member
     }
+  }
+
+  /// Throws if the configuration lacks the system in which the cluster elects its leader.
+  func requireEngineOfCluster() throws {
+    let directory = ClusterDirectory(in: dataPath)
+    guard isInCluster, !isOnKafka else { return }
+    if try directory.isOnKafka {
+      throw CommandFailure(
+        .configuration, "the events of this node are in a Kafka cluster",
+        hint: "set event_log.engine to kafka, or move the events back with `varve log migrate from-kafka`")
+    }
+    // Such a node would follow and count as in sync, but could never be elected.
+    guard cluster.etcd.isSupervised, try directory.usesExistingEtcd else { return }
+    throw CommandFailure(
+      .configuration, "this node's cluster uses an existing etcd, but cluster.etcd.endpoints is not set",
+      hint: "set it as it was for `varve cluster init`")
+  }
+
+}
+
+extension Roster.Node {
+  /// Checks what an operator or another node has given.
+  ///
+  /// - Parameters:
+  ///   - name: nil for the host.
+  ///   - advertised: a host, with or without a port.
+  package init(id: PeerID, name: String?, advertised: String, isWitness: Bool) throws {
+    let withPort =
+      advertised.hasSuffix("]") || !advertised.contains(":")
+      ? "\(advertised):\(Self.defaultPort)" : advertised
+    guard let address = try? HostPort(parsing: withPort),
+      Self.firstPorts.contains(address.port),
+      !["0.0.0.0", "::"].contains(address.host)
+    else {
+      throw InvalidValue(
+        "advertised address", advertised,
+        accepted: "HOST or HOST:PORT at which other nodes reach this one; it uses the next three ports too")
+    }
+    self.init(id: id, name: name ?? address.host, address: address, isWitness: isWitness)
+    try TopologyCommand.join(NewNode(name: self.name, addresses: [multiaddress])).check()
   }
 }

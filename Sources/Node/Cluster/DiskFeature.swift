@@ -1,89 +1,36 @@
-import Core
-import Disk
+import Lifecycle
+import Membership
 import Observability
 import Runtime
 
-/// Divides the last space of a disk between the file `reserve` and the node. It does no I/O.
-///
-/// A deletion needs a leader, and so it needs space for the log, the tables and etcd. Clients are refused well before that is gone,
-/// but other programs are not. The reserve is given out in parts, since such a program may take what the node has just released.
-struct SpaceBudget: Equatable {
-  private static let reserveBytesMaximum = 64 << 20
-
-  /// The size of the reserve while the disk has space.
-  private let fullReserve: Int
-  /// The free space and the reserve together.
-  private let left: Int
-  /// True if clients may add nothing.
-  let isFull: Bool
-
-  init(totalBytes: Int, leftBytes: Int, wasFull: Bool) {
-    (fullReserve, left) = (min(totalBytes / 8, Self.reserveBytesMaximum), leftBytes)
-    isFull = left < 2 * fullReserve + (wasFull ? fullReserve / 4 : 0)
-  }
-
-  /// Leaves a quarter of the full reserve free, for as long as it can.
-  var reserveBytes: Int { max(0, min(fullReserve, left - fullReserve / 4)) }
-
-  /// True if a follower should not even copy records, because it needs the rest to learn of deletions.
-  var isExhausted: Bool { reserveBytes < fullReserve / 2 }
-
-  /// False well before `isFull`, so that nodes whose disks fill up together do not pass the leadership around.
-  var sufficesToLead: Bool { left >= 3 * fullReserve }
-}
-
 /// Repairs the small files of a node in a cluster before anything reads them, and keeps a reserve of space on their disk.
-struct DiskFeature: Feature {
+struct DiskFeature: NodeFeature {
   static let name = "disk"
+  static let roles: Set<NodeRole> = [.member, .witness]
   static let loggingModule = "node"
-  static let interval = Duration.milliseconds(250)
-  static let fullReason = "the disk of the data directory is full"
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) {}
 
   func start(_ scope: FeatureScope) async throws -> LockedValue<SpaceBudget> {
     let (data, logger, pool) = (scope.data, scope.logger, scope.loops.pool)
     let budget = LockedValue(
-      try await pool.perform { try Self.adjustReserve(in: data, wasFull: false, logger) })
+      try await pool.perform { try SpaceBudget.adjustReserve(in: data, wasFull: false, logger) })
     let isSealMoved = scope.features.configuration?.sync.federation.keyEncryptionKeyFile != nil
     try await pool.perform {
-      try ClusterDirectory(in: data).repair(forgetting: isSealMoved ? .federation : nil, logger: logger)
+      try ClusterDirectory(in: data).repair(
+        keys: SharedKey.allCases, forgetting: isSealMoved ? .federation : nil, logger: logger)
     }
-    scope.every(Self.interval, "reserve") {
+    scope.every(SpaceBudget.interval, "reserve") {
       let wasFull = budget.withLock { $0.isFull }
-      let next = try await pool.perform { try Self.adjustReserve(in: data, wasFull: wasFull, logger) }
+      let next = try await pool.perform { try SpaceBudget.adjustReserve(in: data, wasFull: wasFull, logger) }
       budget.withLock { $0 = next }
     }
     scope.reportHealth {
       budget.withLock { $0.isFull }
-        ? .degraded(reason: "\(Self.fullReason); delete topics, records or files, or enlarge it") : .ready
+        ? .degraded(reason: "\(SpaceBudget.fullReason); delete topics, records or files, or enlarge it")
+        : .ready
     }
     return budget
   }
 
-  private static func adjustReserve(in data: FilePath, wasFull: Bool, _ logger: Logger) throws -> SpaceBudget
-  {
-    let (files, path) = (LocalFileSystem(), data / "reserve")
-    let status = try FileError.nilIfNotFound { () throws(FileError) in try files.status(of: path) }
-    let (held, space) = (status.map { min($0.bytes, $0.allocatedBytes) } ?? 0, try files.space(at: data))
-    let budget = SpaceBudget(
-      totalBytes: Int(clamping: space.totalBytes), leftBytes: Int(min(space.availableBytes, 1 << 60)) + held,
-      wasFull: wasFull)
-    if budget.isFull && !wasFull { logger.warning("disk full", ["path": .string(data.string)]) }
-    if wasFull && !budget.isFull { logger.info("disk has space again", ["path": .string(data.string)]) }
-    if held == budget.reserveBytes { return budget }
-    do throws(FileError) {
-      let file = try files.open(path, [.write, .create])
-      if held > budget.reserveBytes {
-        try file.truncate(to: budget.reserveBytes)
-        // A journaling file system reuses the blocks only after a commit.
-        try file.sync()
-      } else {
-        try file.allocate(.reserve, at: 0, length: budget.reserveBytes)
-      }
-      try file.close()
-    } catch {
-      // Another writer was faster, or the file system cannot set space aside. Clients are refused in time all the same.
-      guard error.isOutOfSpace || error.number == .notSupported else { throw error }
-    }
-    return budget
-  }
 }

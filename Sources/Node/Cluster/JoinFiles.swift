@@ -1,15 +1,17 @@
+import AccessService
 import CommandLine
-import Core
+package import Core
 import Crypto
 import Disk
+import Lifecycle
 import LogReplication
-import Runtime
+package import Membership
 import SyncGateway
 
 /// The files that a new node gets from the leader. All calls block.
-struct JoinFiles {
+package struct JoinFiles {
   /// The entries of a data directory that all nodes need, and that are not in the log.
-  static let shared = keys + [SyncFeature.trialAccountsFileName, identities]
+  package static let shared = keys + [SyncFeature.trialAccountsFileName, identities]
   private static let keys = [Principals.keyFileName, KEKFile.name]
   static let identities = "identities"
   private static let given: [ClusterDirectory.File] = [
@@ -20,11 +22,11 @@ struct JoinFiles {
   private let directory: ClusterDirectory
   private let files = LocalFileSystem()
 
-  init(_ directory: ClusterDirectory) { self.directory = directory }
+  package init(_ directory: ClusterDirectory) { self.directory = directory }
 
   /// Creates the keys that a single node creates at their first use. In a cluster each leader would then have its own, and what one
   /// has issued or encrypted would be useless after a failover.
-  func createKeys(for configuration: NodeConfiguration) throws {
+  package func createKeys(for configuration: NodeConfiguration) throws {
     if configuration.sync.federation.keyEncryptionKeyFile == nil {
       _ = try KEKFile(configuration.sync.federation, data: directory.data).loadOrGenerate()
     }
@@ -57,7 +59,7 @@ struct JoinFiles {
   }
 
   /// The contents of the files in `shared`, with their paths in the data directory.
-  func sharedFiles() throws -> [(String, ByteBuffer)] {
+  package func sharedFiles() throws -> [(String, ByteBuffer)] {
     var contents: [(String, ByteBuffer)] = []
     for name in Self.shared where try files.exists(directory.data / name) {
       let paths =
@@ -72,7 +74,7 @@ struct JoinFiles {
     return contents
   }
 
-  func store(_ received: [JoinResponse.File]) throws {
+  package func store(_ received: [JoinResponse.File]) throws {
     for file in received {
       if let entry = Self.given.first(where: { file.path == "\(ClusterDirectory.name)/\($0.rawValue)" }) {
         try directory.store(file.content, as: entry)
@@ -96,12 +98,5 @@ struct JoinFiles {
     throw CommandFailure(
       .data, "the leader has sent the unknown file \(Quoting.quoted(path))",
       hint: "use the program of the leader's version")
-  }
-}
-
-extension JoinResponse.File {
-  init(_ path: String, _ content: ByteBuffer) {
-    self.init()
-    (self.path, self.content) = (path, content)
   }
 }

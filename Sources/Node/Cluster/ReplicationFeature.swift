@@ -1,20 +1,25 @@
-import CommandLine
+import Bangumi
+import Capture
 import Core
 package import Crypto
-import Disk
+import Database
 import Etcd
 import KafkaLog
 import LibP2P
+package import Lifecycle
 import Log
 package import LogReplication
+package import Membership
+import NodeTables
 import Observability
 package import Runtime
+import Sync
 
 /// The node's part in a cluster: the replicator, and the member of etcd unless the log is in a Kafka cluster.
 package struct ReplicationFeature: NodeFeature {
   package static let name = "replication"
-  package static var operations: [AnyNodeOperation] { ReplicationOperations.all }
-  static let notInSync = "not in sync"
+  package static let roles = Set(NodeRole.allCases)
+  package static let notInSync = "not in sync"
   private static let membersInterval = Duration.milliseconds(500)
   private static let memberCheckInterval = Duration.seconds(2)
   private static let progressInterval = Duration.seconds(5)
@@ -30,9 +35,14 @@ package struct ReplicationFeature: NodeFeature {
 
   package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     node = configuration
-    services = Features.all.filter { $0.isEnabled(in: configuration) }.map { $0.name }
+    services = Features.ofNode.filter { $0.roles.contains(.single) && $0.isEnabled(in: configuration) }.map {
+      $0.name
+    }
     directory = ClusterDirectory(in: configuration.dataPath)
-    restart = configuration.isInCluster ? ProcessRestart(context) : nil
+    @Sendable func secrets() -> String? {
+      context.provided(SecretReloader.self).first.flatMap { ConfigurationReader.keepAcrossExec($0.files) }
+    }
+    restart = configuration.isInCluster ? ProcessRestart(context, inheritance: secrets) : nil
     if let restart { context.provide(restart) }
   }
 
@@ -70,12 +80,12 @@ package struct ReplicationFeature: NodeFeature {
     var setup = try await scope.loops.pool.perform { [directory] in try JoinFiles(directory).keyDigests() }
     for name in services { setup["the service \(name)"] = "" }
     let space = try await scope.need(DiskFeature.self)
-    let fitness = try log.map {
-      try FitnessMonitor(node, log: $0, space: space, restart: restart, context: scope.context)
-    }
+    let fitness = try log.map { try monitorFitness(of: $0, space: space, restart, on: loop, scope) }
     let control = ClusterControl(
-      cluster: cluster, own: own, directory: directory, client: store?.client, etcd: etcd, fitness: fitness,
-      restart: restart, setup: setup, features: scope.features, logger: scope.logger)
+      cluster: cluster, own: own, client: store?.client, etcd: etcd, fitness: fitness, restart: restart,
+      log: log,
+      services: NodeServices(name: own.name, setup: setup, features: scope.features, logger: scope.logger),
+      scope)
     var options = ReplicatorConfiguration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
     options.timing = ReplicationTiming(electionTimeout: configuration.electionTimeout)
@@ -83,7 +93,7 @@ package struct ReplicationFeature: NodeFeature {
     options.handlers[ClockComparison.protocolName] = { try await ClockComparison.respond(on: $0) }
     options.time = scope.time
     if configuration.catchUpRate > 0 { options.catchUpRate = max(configuration.catchUpRate, 1 << 20) }
-    let replicator: any Replicator =
+    let replicator: any ClusterReplicator =
       if let log, store == nil {
         try await kafkaReplicator(options, as: own, log: log, restart, scope)
       } else if let store {
@@ -148,7 +158,37 @@ package struct ReplicationFeature: NodeFeature {
         "cluster": .string(leadership.roster.name), "node": .string(own.name),
         "address": .describing(own.address),
       ])
+    scope.features.attach(replicator)
+    scope.onStop { [features = scope.features] _ in features.attach(nil) }
     return Replication(replicator: replicator, key: key, node: own, listenAddress: address, control: control)
+  }
+
+  private func monitorFitness(
+    of log: EventLog, space: LockedValue<SpaceBudget>, _ restart: ProcessRestart, on loop: EventLoop,
+    _ scope: FeatureScope
+  ) throws -> FitnessMonitor {
+    var essential = node.reservedNames
+    essential.topics.subtract([SyncDomain.topicText, CaptureProjection.topicText, TimelineDomain.topicText])
+    essential.topicPrefixes = [TopicName.orderPrefix]
+    let fitness = FitnessMonitor(
+      log: log, essential: essential, space: space, tablesName: ProjectionsFeature.name,
+      sharesTables: node.sharesTablesInCluster,
+      electionTimeout: configuration.electionTimeout, restart: restart, context: scope.context)
+    switch try ReadModelStorage(node) {
+    case .schemas(let settings):
+      scope.spawn(on: loop) {
+        await settings.monitor(
+          every: FitnessMonitor.interval, timeout: configuration.electionTimeout, on: loop
+        ) {
+          fitness.noteDatabase(failure: $0?.description)
+        }
+      }
+    case .directory(let tables):
+      scope.every(FitnessMonitor.interval, "table-space", after: .zero, on: loop) {
+        try await loop.pool.perform { try fitness.measureSpace(at: tables) }
+      }
+    }
+    return fitness
   }
 
   /// Returns nil unless the nodes run etcd themselves.
@@ -185,7 +225,7 @@ package struct ReplicationFeature: NodeFeature {
 
   /// Stores each new value, so that the next start knows the nodes before it reaches etcd or Kafka.
   private func remember(
-    _ replicator: any Replicator, since first: Leadership, client: EtcdClient?, on loop: EventLoop,
+    _ replicator: any ClusterReplicator, since first: Leadership, client: EtcdClient?, on loop: EventLoop,
     _ logger: Logger
   ) async {
     var stored = first
@@ -226,11 +266,11 @@ package struct ReplicationFeature: NodeFeature {
 
 /// A running node of a cluster.
 package struct Replication: Sendable {
-  package let replicator: any Replicator
+  package let replicator: any ClusterReplicator
   /// The node's identity towards the others.
   package let key: Ed25519.PrivateKey
   package let node: Roster.Node
   /// The address of the ports for other nodes.
   package let listenAddress: IPAddress
-  let control: ClusterControl
+  package let control: ClusterControl
 }

@@ -1,17 +1,18 @@
+import AccessService
 import Core
 import Crypto
 import FilesProtocol
 import JSON
+import Membership
 import SyncGateway
 
 /// A file with a key that all nodes of a cluster share. Operators may replace it, so it has no checksum. The node keeps a copy instead,
 /// and compares the two.
-enum SharedKey: CaseIterable {
+package enum SharedKey: CaseIterable, KeyFile {
   case access, federation, trialAccounts, localUser
 
   private static let keyBytes = 32
 
-  /// Relative to the data directory.
   var path: String {
     switch self {
     case .access: Principals.keyFileName
@@ -21,8 +22,6 @@ enum SharedKey: CaseIterable {
     }
   }
 
-  /// Returns the content that the file should have; nil if neither the file nor the copy has a key.
-  ///
   /// Two random keys have hardly a byte in common. A key that shares a quarter of them with the former one is therefore no replacement,
   /// but a damaged form of it.
   func choose(found: ByteBuffer?, copy: ByteBuffer?) -> ByteBuffer? {

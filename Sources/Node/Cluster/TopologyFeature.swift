@@ -1,7 +1,7 @@
 import Database
-import Log
+import FilesOnCluster
+import Lifecycle
 import LogReplication
-import Observability
 import Projections
 import Runtime
 import Topology
@@ -16,7 +16,6 @@ final class FailureDomainLabels: Sendable {
 struct TopologyFeature: NodeFeature {
   static let name = "cluster"
   static var projections: [any Projection] { get throws { [try TopologyDomain()] } }
-  static var operations: [AnyNodeOperation] { ClusterOperations.all }
 
   private static let membersInterval = Duration.seconds(1)
 

@@ -117,3 +117,10 @@ package struct BetterbaseEnvironment {
     CommandFailure(.configuration, "\(name) is not set or empty")
   }
 }
+
+extension ConfigurationFlag {
+  /// The value of a key that is a list. The elements are quoted, because they may contain separators.
+  package static func list(_ elements: [String]) -> String {
+    "[\(elements.map { "'\($0.replacing("'", with: "''"))'" }.joined(separator: ", "))]"
+  }
+}

@@ -1,7 +1,8 @@
 import CommandLine
 package import Configuration
-import Disk
+package import Disk
 import Glibc
+import Lifecycle
 
 /// Everything from which the configuration of a node is loaded. A running node hands it to the commands beside it, which then work
 /// with the same settings.
@@ -83,13 +84,13 @@ package struct ConfigurationSources: Codable, Sendable {
     return stat(path, &status) != 0 || status.st_mode & S_IFMT == S_IFREG
   }
 
-  static var workingDirectory: String {
+  package static var workingDirectory: String {
     guard let path = getcwd(nil, 0) else { return "." }
     defer { free(path) }
     return String(cString: path)
   }
 
-  static func absolute(_ path: String, in directory: String) -> FilePath {
+  package static func absolute(_ path: String, in directory: String) -> FilePath {
     FilePath(
       path.beginsWithSlash ? path : "\(directory)/\(path.hasPrefix("./") ? String(path.dropFirst(2)) : path)")
   }
@@ -98,7 +99,7 @@ package struct ConfigurationSources: Codable, Sendable {
 /// The configuration with which a node was started.
 package struct StartedConfiguration: Sendable {
   package let loaded: LoadedConfiguration<NodeConfiguration>
-  let sources: ConfigurationSources
+  package let sources: ConfigurationSources
   var files: ConfigurationReader.Kept
   /// True if a former image of this process has passed `files` on.
   var hasRestarted = false

@@ -101,7 +101,7 @@ extension NodeConfiguration {
   package var dataPath: FilePath { FilePath(data) }
 
   /// The setting that selects the engine of the log.
-  var logSetting: String { "event_log.engine: \(isOnKafka ? "kafka" : "segments")" }
+  package var logSetting: String { "event_log.engine: \(isOnKafka ? "kafka" : "segments")" }
 
   package var topics: [TopicName: TopicChange] {
     var topics: [TopicName: TopicChange] = [:]
@@ -130,7 +130,7 @@ package struct RuntimeConfiguration: ConfigurationSection {
   /// 0: one per core.
   package var loops = 0
   /// For file reads that miss the page cache, and for name lookups. Only a volume server changes the number.
-  var blockingThreads = 4
+  package var blockingThreads = 4
 
   package init() {}
 

@@ -2,16 +2,17 @@ import CommandLine
 import Configuration
 import Core
 import Database
+import Lifecycle
 import Log
 import Observability
 import Runtime
 import TLS
 
 /// A step of the reload that SIGHUP or the admin API requests. It blocks, and keeps what is in use if it fails.
-struct ReloadStep: Sendable {
-  let name: String
+package struct ReloadStep: Sendable {
+  package let name: String
   /// Returns the changed keys that need a restart.
-  let run: @Sendable () throws -> [String]
+  package let run: @Sendable () throws -> [String]
 }
 
 extension ReloadStep {
@@ -56,7 +57,7 @@ extension ReloadStep {
 }
 
 extension NodeContext {
-  var reloadSteps: [ReloadStep] {
+  package var reloadSteps: [ReloadStep] {
     var steps = provided(ListenerTLS.self).map { listener in
       ReloadStep(name: "certificates of \(listener.name)", reading: { try listener.reload() })
     }
@@ -64,7 +65,8 @@ extension NodeContext {
     for reloader in provided(SecretReloader.self) {
       steps.append(
         ReloadStep(
-          name: "secrets", run: { [self] in try reloader.reload(console: provided(ConsoleGate.self).first) }))
+          name: "secrets",
+          run: { [self] in try reloader.reload(console: provided((any SessionKeeper).self).first) }))
     }
     return steps
   }
@@ -77,7 +79,7 @@ extension NodeContext {
 }
 
 /// Loads the configuration of a running node again, and applies `access.tokens` and the secrets. Other keys need a restart.
-final class SecretReloader: Sendable {
+package final class SecretReloader: Sendable {
   private static let tokensKey = "access.tokens"
 
   private let started: StartedConfiguration
@@ -90,7 +92,7 @@ final class SecretReloader: Sendable {
   var files: ConfigurationReader.Kept { kept.withLock { $0 } }
 
   /// True if the last reload has failed.
-  var hasFailed: Bool { files.hasReloadFailed }
+  package var hasFailed: Bool { files.hasReloadFailed }
 
   init(_ started: StartedConfiguration, _ context: NodeContext) throws {
     (self.started, principals, logger) = (
@@ -114,7 +116,7 @@ final class SecretReloader: Sendable {
   }
 
   /// Returns the changed keys that need a restart.
-  func reload(console: ConsoleGate?) throws -> [String] {
+  func reload(console: (any SessionKeeper)?) throws -> [String] {
     let number = numbers.withLock { numbers in
       numbers.begun += 1
       return numbers.begun
@@ -131,7 +133,7 @@ final class SecretReloader: Sendable {
       numbers.ended = number
       do {
         let postponed = try apply(try loaded.get())
-        if let principals { console?.withdrawnTokens.update(from: principals) }
+        if let principals { console?.followTokens(of: principals) }
         kept.withLock { kept in
           kept.reloaded.merge(reader.contents) { _, current in current }
           kept.hasReloadFailed = false
@@ -232,7 +234,7 @@ extension NodeConfiguration {
   }
 
   fileprivate func checkSecrets() throws {
-    _ = try alerts.webhook.map(Webhook.url)
+    _ = try alerts.webhook.map(AlertsConfiguration.url)
     for (key, secret) in secretsInHeaders
     where secret.reveal().utf8.contains(where: { $0 < 0x20 || $0 > 0x7e }) {
       throw CommandFailure(.configuration, "\(key) must be printable ASCII")
@@ -241,5 +243,5 @@ extension NodeConfiguration {
 }
 
 extension Secret {
-  var isBearerToken: Bool { reveal().utf8.allSatisfy { $0 > 0x20 && $0 < 0x7f } }
+  package var isBearerToken: Bool { reveal().utf8.allSatisfy { $0 > 0x20 && $0 < 0x7f } }
 }

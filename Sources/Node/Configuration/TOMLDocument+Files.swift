@@ -1,10 +1,10 @@
 import CommandLine
 import Configuration
-import Disk
+package import Disk
 
 extension TOMLDocument {
   /// Reads the configuration file of another program.
-  init(reading path: FilePath, _ files: any FileSystem) throws {
+  package init(reading path: FilePath, _ files: any FileSystem) throws {
     let text: String
     do {
       text = try files.contents(of: path, bytesMaximum: ConfigurationLimits.fileBytesMaximum)
@@ -22,7 +22,7 @@ extension TOMLDocument {
 
 extension TOMLValue {
   /// The value as text, an array separated by commas; nil if it is empty.
-  var text: String? {
+  package var text: String? {
     switch self {
     case .string(let text): return text.isEmpty ? nil : text
     case .integer(let number): return String(number)

@@ -1,6 +1,7 @@
 import Core
 import Crypto
 package import Disk
+import FilesOnCluster
 import FilesProtocol
 import Glibc
 import Namespace
@@ -32,21 +33,5 @@ package enum FileIdentities {
     let groups = user.groups.filter { $0 != user.group }.prefix(FileUser.Limit.groups)
     if !groups.isEmpty { content += "groups=\(groups.map { "\($0)" }.joined(separator: ","))\n" }
     try files.replace(atomically: path, with: ByteBuffer(content))
-  }
-}
-
-extension Caller {
-  /// Owns what it creates as the user of this process, and is not subject to permissions, like the key of the local user.
-  static var administrator: Caller {
-    var caller = process
-    caller.needsCheck = false
-    return caller
-  }
-
-  /// The user of this process.
-  static var process: Caller {
-    var groups = [gid_t](repeating: 0, count: Int(max(0, getgroups(0, nil))))
-    let count = getgroups(Int32(groups.count), &groups)
-    return Caller(user: geteuid(), group: getegid(), groups: Array(groups.prefix(Int(max(0, count)))))
   }
 }

@@ -1,15 +1,19 @@
+import AccessService
 import CommandLine
 import Core
 import Disk
 import FileInterface
 import FileService
 import FilesGateway
+import FilesOnCluster
 import HTTPServer
+package import Lifecycle
 import Log
 import LogReplication
 import Mount
 import Namespace
 import Observability
+import RelayGateway
 package import Runtime
 
 /// The gRPC API of the file system, for mounts on other machines and for commands.
@@ -43,7 +47,7 @@ package struct FilesAPIFeature: NodeFeature {
     settings.service.lifetime = configuration.lease
     if let relay = scope.features.started(RelayFeature.self) ?? nil {
       // A cluster loses changes only in the recovery from a disaster.
-      settings.service.bootID = "\(relay.replicator.status.leadership.generation)"
+      settings.service.bootID = "\(relay.network.replicator.status.leadership.generation)"
       settings.service.isInCluster = true
       settings.openPort = { try await relay.handOver(Self.name, to: $0) }
     } else {

@@ -1,11 +1,14 @@
 import Chunks
 package import Configuration
-import Disk
-import FileService
+package import Disk
+package import FileService
 package import FilesGateway
+import FilesOnCluster
+import Lifecycle
 import Namespace
+import NodeTables
 import Runtime
-import Topology
+package import Topology
 
 /// The file system: erasure-coded files over the disks of this node, or of all nodes of its cluster.
 package struct FilesConfiguration: ConfigurationSection {
@@ -43,7 +46,7 @@ package struct FilesConfiguration: ConfigurationSection {
   /// Takes over the disks of a lost data directory. Only `varve files recover` sets it.
   package var adoptsDisks = false
   /// See `PlacementPolicy.awaitsNodes`. Only `varve backup restore` sets it.
-  var awaitsNodes = false
+  package var awaitsNodes = false
 
   package init() {}
 
@@ -138,7 +141,7 @@ package struct FilesConfiguration: ConfigurationSection {
     try StripeCoding(dataChunks: dataChunks, parityChunks: parityChunks, stripeBytes: stripeBytes)
   }
 
-  func fileDisks(data: FilePath) throws -> FileDisks.Configuration {
+  package func fileDisks(data: FilePath) throws -> FileDisks.Configuration {
     var configuration = FileDisks.Configuration(
       cluster: cluster, policy: try clusterPolicy(),
       node: node,
@@ -151,14 +154,14 @@ package struct FilesConfiguration: ConfigurationSection {
     return configuration
   }
 
-  func clusterPolicy() throws -> ErasureCoding {
+  package func clusterPolicy() throws -> ErasureCoding {
     let coding = try coding()
     return ErasureCoding(
       dataShards: coding.dataChunks, parityShards: coding.parityChunks, stripeBytes: coding.stripeBytes)
   }
 
   /// The directory with the key files.
-  func identitiesPath(data: FilePath) -> FilePath {
+  package func identitiesPath(data: FilePath) -> FilePath {
     identities.map { FilePath($0) } ?? FileIdentities.directory(data: data)
   }
 
@@ -183,9 +186,9 @@ package struct FilesConfiguration: ConfigurationSection {
 
 extension NodeConfiguration {
   /// `files`, with the defaults of a cluster.
-  var effectiveFiles: FilesConfiguration { isInCluster ? filesInCluster : files }
+  package var effectiveFiles: FilesConfiguration { isInCluster ? filesInCluster : files }
 
-  var filesInCluster: FilesConfiguration {
+  package var filesInCluster: FilesConfiguration {
     var files = files
     // Writes go on while a node is away. Blobs alone are stored on as few nodes as the log's records.
     files.parityChunksMinimum = files.parityChunksMinimum ?? (files.isEnabled ? 1 : 0)

@@ -1,14 +1,17 @@
-import Chunks
+package import Chunks
 import CommandLine
 import Core
 import Database
 import Disk
-import FileInterface
 package import FileService
-import FilesHTTP
+package import FilesHTTP
+import FilesOnCluster
+package import Lifecycle
 import Log
 import LogReplication
+import Membership
 import Namespace
+import NodeTables
 import Observability
 package import Projections
 import Runtime
@@ -19,13 +22,10 @@ package struct FilesFeature: NodeFeature {
   package struct Running: Sendable {
     package let service: FileService
     package let administrator: FileAdministrator
-    let uploads: ResumableUploads
+    package let uploads: ResumableUploads
   }
 
   package static let name = "files"
-  package static var operations: [AnyNodeOperation] {
-    FilesOperations.all + ContentOperations.all + TreeOperations.all + UploadOperations.all
-  }
   package static var projections: [any Projection] { get throws { [try NamespaceDomain()] } }
 
   package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
@@ -57,7 +57,7 @@ package struct FilesFeature: NodeFeature {
     let cluster = try await scope.open(try TopologyDomain())
     let namespace = try await scope.open(
       try NamespaceDomain(time: time, isReplicated: scope.features.isInCluster))
-    try scope.requireLeadership()
+    try await scope.waitUntilLeading()
     if !configuration.adoptsDisks, try FilesRecovery.isInterrupted(in: scope.context) {
       throw CommandFailure(
         .configuration, "the recovery of the file system was interrupted",
@@ -83,7 +83,7 @@ package struct FilesFeature: NodeFeature {
       damage: scope.features.damage?.store, on: scope.loops, time: time, logger: logger)
     try await service.updatePolicies()
     if let epoch = storage.epoch {
-      try await service.takeOver(epoch: UInt32(epoch), mayLackEvents: epoch >= ClusterFounding.recoveryEpochs)
+      try await service.takeOver(epoch: UInt32(epoch), mayLackEvents: epoch >= Leadership.recoveryEpochs)
     } else {
       try await service.start(isRecovery: configuration.adoptsDisks)
       warnOfMissingDisks(of: chunks, for: service.policies.standard, logger)
@@ -170,12 +170,17 @@ package struct FilesFeature: NodeFeature {
     async throws -> Storage
   {
     let holders = try await scope.need(HolderFeature.self).holders
-    let members = try await cluster.read { tables throws(DatabaseError) in
-      try await TopologyQueries(tables).nodes(includingRemoved: true)
-    }
+    var own: NodeID?
     // The first leader of a cluster records itself within a second.
-    guard let leadership = holders.beginLeading(), let node = holders.ownMember(among: members) else {
-      throw scope.standby
+    try await scope.standBy {
+      let members = try await cluster.read { tables throws(DatabaseError) in
+        try await TopologyQueries(tables).nodes(includingRemoved: true)
+      }
+      own = holders.ownMember(among: members)
+      return own != nil
+    }
+    guard let leadership = holders.beginLeading(), let node = own else {
+      throw Postponement(reason: "the node no longer leads", cause: scope.features.notLeader)
     }
     let chunks = try openChunks(ChunkStoreConfiguration(generation: leadership.generation), scope)
     await holders.sendHeartbeats()
@@ -218,4 +223,14 @@ package struct FilesFeature: NodeFeature {
         "effect": .string(effect),
       ])
   }
+}
+
+/// The counts of the disks that a feature has opened, by their names.
+package struct DiskCounter: Sendable {
+  package let read: @Sendable () -> [String: DiskTransfers]
+}
+
+extension FilesFeature.Running {
+  /// A new client, with handles of its own.
+  package var client: LocalFileOperations { service.connect(as: UUID(high: 0, low: 0)) }
 }

@@ -1,3 +1,4 @@
+import AccessService
 import CommandLine
 import Core
 import FileService
@@ -5,6 +6,7 @@ import FilesHTTP
 import FilesProtocol
 import HTTP
 import HTTPServer
+import Lifecycle
 import Log
 import Observability
 import Runtime

@@ -3,8 +3,10 @@ import Core
 import Database
 package import Disk
 package import FileService
+package import Lifecycle
 import Log
 import Namespace
+import NodeTables
 import Observability
 import Projections
 import Runtime
@@ -79,7 +81,7 @@ package struct FilesRecovery {
   }
 
   /// Until a recovery has read the chunks, a node would remove the newest ones as leaks of a crash.
-  static func isInterrupted(in context: NodeContext) throws -> Bool {
+  package static func isInterrupted(in context: NodeContext) throws -> Bool {
     try LocalFileSystem().exists(marker(in: context))
       || FileLogCopies.isReplacingPartitions(
         in: LogDirectories(data: context.data).log, time: context.time)

@@ -1,26 +1,35 @@
+import AccessService
 import Chunks
 import ClusterCalls
-import Core
 import Disk
 import FileService
 import FilesGateway
+import FilesOnCluster
 import FilesProtocol
 import HTTPServer
 import LibP2P
+import Lifecycle
 import Log
-import LogReplication
+import Membership
+import Namespace
 import Observability
+import RelayGateway
 import Runtime
 import Topology
 
 /// The part of the file system that runs on every node of a cluster: it holds chunks for the leader, and reads content for clients.
-struct HolderFeature: Feature {
+struct HolderFeature: NodeFeature {
   struct Running: Sendable {
     let holders: Holders
     let reads: ClusterReads
   }
 
   static let name = "files-holder"
+  static let roles: Set<NodeRole> = [.member]
+
+  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    FilesFeature.keyToEnable(in: configuration)
+  }
 
   private let configuration: FilesConfiguration
   private let hasAPI: Bool
@@ -36,7 +45,9 @@ struct HolderFeature: Feature {
   }
 
   func start(_ scope: FeatureScope) async throws -> Running {
-    guard let relay = try await scope.need(RelayFeature.self) else { throw scope.standby }
+    guard let relay = try await scope.need(RelayFeature.self) else {
+      preconditionFailure("a member of a cluster has a relay")
+    }
     let principals = try await scope.need(AccessFeature.self).rules.principals
     let holder = try await openHolder(scope)
     scope.provide(DiskCounter { holder.transfers })
@@ -45,14 +56,19 @@ struct HolderFeature: Feature {
       let problems = holder.problems
       return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
     }
-    let opened = ChunkNetwork(holder, relay: relay, on: scope.loops)
+    let opened = ChunkNetwork(holder, peers: relay.network, on: scope.loops)
     network.withLock { $0 = opened }
     scope.onStop { _ in network.withLock { $0 = nil } }
 
     let reader = DirectReader(cachedBytesMaximum: configuration.cachedBytesMaximum) {
       opened.transport(to: try PeerID(parsing: $0))
     }
-    let reads = try await ClusterReads(forwarding, reader, scope)
+    let reads = try await ClusterReads(
+      forwarding, reader, files: scope.features.reference(to: FilesFeature.self) { $0.client },
+      sessions: { [context = scope.context] user, session, handle in
+        guard let server = context.provided(FilesServer.self).last else { throw FileOperationError(.stale) }
+        return try server.handle(of: SessionFile(user: user, session: session, handle: handle))
+      }, scope)
     if hasAPI {
       let server = try DirectReadServer { file, offset, count in
         try await reads.read(
@@ -80,65 +96,6 @@ struct HolderFeature: Feature {
         threadsPerDisk: configuration.threads,
         pool: scope.loops.pool, time: scope.time, log: scope.logger
       ) { try await places.checkPlace(of: $0) }
-    }
-  }
-}
-
-/// The leader's clients of all holders. A process leads in one epoch only.
-final class Holders: Sendable {
-  private let network: ChunkNetwork
-  private let time: any TimeSource
-  private let clients = LockedValue<[PeerID: HolderClient]>([:])
-  private let epoch = LockedValue<UInt32?>(nil)
-
-  fileprivate init(_ network: ChunkNetwork, time: any TimeSource) {
-    (self.network, self.time) = (network, time)
-  }
-
-  var status: ReplicationStatus { network.relay.replicator.status }
-
-  /// Returns the node's own leadership; nil unless it leads. A deposed leader must never use the epoch of its successor.
-  func beginLeading() -> Leadership? {
-    let status = status
-    guard status.role == .leader, status.leadership.leader.node == network.relay.replicator.id else {
-      return nil
-    }
-    epoch.withLock { $0 = UInt32(status.leadership.epoch) }
-    return status.leadership
-  }
-
-  func sendHeartbeats() async {
-    await withDiscardingTaskGroup { group in
-      for node in status.leadership.roster.dataNodes {
-        group.addTask { await self.client(of: node.id).sendHeartbeat() }
-      }
-    }
-  }
-
-  func ownMember(among members: [ClusterNode]) -> NodeID? {
-    status.member(network.relay.replicator.id, among: members)?.id
-  }
-
-  func membership(of members: [ClusterNode]) -> ClusterDisks.Membership? {
-    if ownMember(among: members) == nil { return nil }
-    let status = status
-    var holders: [NodeID: HolderClient] = [:]
-    for node in status.leadership.roster.dataNodes {
-      if let member = status.member(node.id, among: members) { holders[member.id] = client(of: node.id) }
-    }
-    return ClusterDisks.Membership(
-      holders: holders, nodesMinimum: min(2, status.leadership.roster.inSyncMinimum))
-  }
-
-  private func client(of node: PeerID) -> HolderClient {
-    guard let epoch = epoch.withLock({ $0 }) else {
-      preconditionFailure("only a leader has clients of holders")
-    }
-    return clients.withLock { clients in
-      let client =
-        clients[node] ?? HolderClient(of: "\(node)", network.transport(to: node), epoch: epoch, time: time)
-      clients[node] = client
-      return client
     }
   }
 }

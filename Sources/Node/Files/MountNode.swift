@@ -2,6 +2,7 @@ package import Core
 package import Crypto
 import FilesClient
 import Glibc
+import Lifecycle
 package import Mount
 import Observability
 import Runtime
@@ -37,7 +38,7 @@ package struct MountNode: Sendable {
     // The file in the configuration is that of a node.
     logging.file = nil
     let context = try NodeContext(logging: logging, loops: EventLoopGroup.Configuration())
-    features = Features([RemoteMountFeature(configuration: configuration)], in: context)
+    features = try Features([RemoteMountFeature(configuration: configuration)], in: context)
   }
 
   /// Runs until SIGTERM, or until the directory is unmounted, and exits the process.

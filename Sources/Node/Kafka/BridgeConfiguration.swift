@@ -1,7 +1,6 @@
 import CommandLine
 package import Configuration
 package import KafkaBridge
-import KafkaClient
 package import Log
 package import Observability
 
@@ -42,5 +41,26 @@ package struct BridgeConfiguration: ConfigurationSection {
     bridge.copiesSettings = copiesSettings
     bridge.reserved = reserved
     return bridge
+  }
+}
+
+extension NodeConfiguration {
+  /// Returns the named bridges, or without names all. Throws if there is none.
+  package func bridges(named names: [String], logger: Logger = .disabled) throws
+    -> [KafkaBridge.Configuration]
+  {
+    let known = bridges.keys.sorted().map(\.text)
+    if known.isEmpty {
+      throw CommandFailure(
+        .configuration, "the configuration has no bridges", hint: "see the keys bridges.<bridge>.…")
+    }
+    return try (names.isEmpty ? known : names).map { text in
+      guard let (name, bridge) = bridges.first(where: { $0.key.text == text }) else {
+        throw CommandFailure(
+          .usage, "there is no bridge \(text.prefix(64))",
+          hint: "the configuration has: \(known.joined(separator: ", "))")
+      }
+      return bridge.bridge(name: name, reserved: reservedNames, logger: logger)
+    }
   }
 }

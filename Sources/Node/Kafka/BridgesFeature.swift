@@ -1,13 +1,11 @@
 import KafkaBridge
-import Log
+import Lifecycle
 import Observability
-import Runtime
 
 /// The bridges between the node's event log and Kafka clusters.
 struct BridgesFeature: NodeFeature {
   static let name = "bridges"
   static let loggingModule = "bridge"
-  static var operations: [AnyNodeOperation] { BridgeOperations.all }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.bridges.isEmpty ? "bridges" : nil
@@ -23,7 +21,7 @@ struct BridgesFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws -> [KafkaBridge] {
-    try scope.requireLeadership()
+    try await scope.waitUntilLeading()
     let log = try await scope.need(LogFeature.self)
     let bridges = configurations.map { KafkaBridge($0, log: log, logger: scope.logger, time: scope.time) }
     KafkaBridge.register(in: scope.metrics) { bridges }

@@ -1,6 +1,7 @@
 package import Configuration
 package import Core
 package import KafkaClient
+import Lifecycle
 package import Observability
 
 /// The connection to a Kafka cluster.

@@ -1,15 +1,20 @@
-import CommandLine
-import KafkaGateway
+import AccessService
+import Disk
+import HTTPClient
+import Identity
+package import KafkaGateway
+import KafkaOnCluster
+package import Lifecycle
 import Log
-import Observability
-import Runtime
+import RelayGateway
+import TLS
 
 /// The Kafka port: the event log for Kafka clients. In a cluster every node opens it, and sends its clients to the leader.
-struct KafkaFeature: NodeFeature {
-  static let name = "kafka"
-  static let listener: ListenerStatus? = ListenerStatus("kafka", path: nil)
+package struct KafkaFeature: NodeFeature {
+  package static let name = "kafka"
+  package static let listener: ListenerStatus? = ListenerStatus("kafka", path: nil)
 
-  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+  package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.kafka.addresses.isEmpty ? "kafka.listen" : nil
   }
 
@@ -18,25 +23,25 @@ struct KafkaFeature: NodeFeature {
   private let server: KafkaServer.Configuration
   private let peers: KafkaPeers
 
-  init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+  package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     (configuration, anonymous) = (node.kafka, node.kafka.anonymousPermission(node.access))
     server = try node.kafkaServer(tls: try context.tls(of: .kafka, in: node, applicationProtocols: []))
     try node.requireClients(of: "kafka", anonymous: anonymous, key: "kafka.anonymous")
     peers = KafkaPeers(context)
   }
 
-  func start(_ scope: FeatureScope) async throws -> KafkaBroker {
+  package func start(_ scope: FeatureScope) async throws -> KafkaBroker {
     let log = try await scope.need(LogFeature.self)
-    let relay = try await scope.need(RelayFeature.self)
+    let network = try await scope.need(RelayFeature.self)?.network
     let principals = try await scope.need(AccessFeature.self)
     var rules = principals.rules
     rules.anonymous = anonymous
-    let tokens = configuration.issuers.isEmpty ? nil : try await KafkaTokens(configuration, scope)
+    let tokens = configuration.issuers.isEmpty ? nil : try await openTokens(scope)
     var settings = KafkaBroker.Configuration()
     settings.createsTopics = configuration.createsTopics
     settings.coordinatorMemoryMaximum = configuration.requestMemoryMaximum / 2
     let broker = KafkaBroker(
-      settings, log: log, cluster: relay.map { peers.cluster($0, principals) },
+      settings, log: log, cluster: network.map { peers.cluster($0, principals) },
       authenticator: KafkaAuthenticator(rules, verifyToken: tokens?.verify),
       on: scope.loops, time: scope.time, logger: scope.logger)
     try await scope.whenLeading { try await broker.loadCoordinators() }
@@ -46,7 +51,23 @@ struct KafkaFeature: NodeFeature {
       await port.drain(within: $0)
     }
     try await scope.whenLeading { broker.start() }
-    if let relay { peers.announce(broker, at: server.advertised, listening: port.addresses, relay, scope) }
+    if let network {
+      peers.announce(broker, at: server.advertised, listening: port.addresses, network, scope)
+    }
     return broker
+  }
+
+  private func openTokens(_ scope: FeatureScope) async throws -> KafkaTokens {
+    var settings = HTTPClient.Configuration(name: "kafka-issuers")
+    settings.tls = try TLSClientContext()
+    let client = HTTPClient(settings, on: scope.loops, metrics: scope.metrics)
+    scope.onStop { _ in await client.shutDown(within: .zero) }
+    let keys = IssuerKeyRing(
+      configuration.issuers,
+      in: IssuerKeyDirectory(scope.data / "issuer-keys", files: scope.context.fileSystem),
+      client: client, on: scope.loops, time: scope.time, logger: scope.logger, metrics: scope.metrics)
+    await keys.restore()
+    let policy = TokenPolicy(issuers: configuration.issuers, audiences: configuration.audiences)
+    return KafkaTokens(policy, keys: keys, time: scope.time, logger: scope.logger)
   }
 }

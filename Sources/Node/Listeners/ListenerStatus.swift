@@ -1,6 +1,8 @@
 import CommandLine
 package import HTTPServer
+import Lifecycle
 import Observability
+import RelayGateway
 package import Runtime
 
 /// A way for clients to reach a feature, as the banner and the admin API show it.
@@ -56,7 +58,7 @@ extension NodeContext {
   ///   - name: the server's name in metrics, if that is not the name of the port's section.
   ///   - reportsHealth: true for a public port, whose load balancer asks it for the node's health.
   ///   - relayed: set for a port that the followers of a cluster relay to their leader.
-  func server(
+  package func server(
     of port: ClientPort, in node: NodeConfiguration, name: String? = nil, reportsHealth: Bool = false,
     relayedAs relayed: ListenerStatus? = nil
   )

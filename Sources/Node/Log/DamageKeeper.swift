@@ -3,6 +3,7 @@ import Core
 import Damage
 import Disk
 import LibP2P
+import Lifecycle
 import Log
 import LogReplication
 import Observability

@@ -36,7 +36,7 @@ package struct LogScrubConfiguration: ConfigurationSection {
   /// In bytes per second.
   package var rate = 8 << 20
   /// From the beginning of one pass to the beginning of the next.
-  let interval = Duration.seconds(7 * 86_400)
+  package let interval = Duration.seconds(7 * 86_400)
 
   package init() {}
 

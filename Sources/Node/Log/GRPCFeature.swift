@@ -1,13 +1,10 @@
+import AccessService
 import ClusterCalls
-import CommandLine
 import GRPC
 import HTTPServer
+import Lifecycle
 import Log
 import LogGateway
-import LogReplication
-import Observability
-import Projections
-import Runtime
 
 /// The gRPC port: the event log for other processes, health and reflection.
 struct GRPCFeature: NodeFeature {
@@ -31,11 +28,11 @@ struct GRPCFeature: NodeFeature {
 
   func start(_ scope: FeatureScope) async throws {
     // A node that is still copying the log leaves its clients to the relay.
-    if scope.features.clusterStatus?.hasCaughtUp != true { try scope.requireLeadership() }
+    try await scope.standBy { scope.features.hasCaughtUp || scope.mayLead }
     let (log, principals) = (try await scope.need(LogFeature.self), try await scope.need(AccessFeature.self))
     var logService = LogRPCService.Configuration()
     logService.access = principals.rules
-    logService.leader = calls.map { Leader(calls: $0, log: log, principals: principals, time: scope.time) }
+    logService.leader = calls.map { ClusterLeader(calls: $0, confirm: principals.confirm) }
     let health = GRPCHealth(.serving)
     let service = LogRPCService(logService) { log }.service
     try await calls?.start(scope) { call, source in await call.perform(by: service, on: source.loop) }
@@ -52,33 +49,5 @@ struct GRPCFeature: NodeFeature {
       handler: GRPCRouter(services, router, metrics: scope.metrics, logger: scope.logger))
     // Clients that watch the health service switch to another node before the port closes.
     scope.onStop { _ in health.shutDown() }
-  }
-}
-
-private struct Leader: LogLeader {
-  let calls: PeerMethod<ForwardedCall, ForwardedCall.Outcome>
-  let log: EventLog
-  let principals: Principals
-  let time: any TimeSource
-
-  var isThisNode: Bool { calls.isLeading }
-
-  func catchUp() async throws(GRPCStatus) {
-    do {
-      try await log.passBarrierWaitingForLeader(time: time)
-      try await principals.catchUp(with: log)
-    } catch {
-      throw GRPCStatus(.unavailable, "\(error)")
-    }
-  }
-
-  func send(_ call: ForwardedCall, isRepeatable: Bool) async throws(GRPCStatus) -> ForwardedCall.Outcome {
-    do throws(CallError) {
-      return try await calls.callLeader(call, isRepeatable: isRepeatable).response
-    } catch {
-      throw GRPCStatus(
-        .unavailable,
-        "\(error.reason); the call \(error.isCertain ? "was not executed" : "may have been executed")")
-    }
   }
 }

@@ -1,6 +1,8 @@
 import CommandLine
 import Disk
+package import Lifecycle
 package import Log
+import Membership
 import Observability
 import Runtime
 
@@ -8,10 +10,6 @@ import Runtime
 /// partitions.
 package struct LogFeature: NodeFeature {
   package static let name = "log"
-  package static var operations: [AnyNodeOperation] {
-    TopicOperations.all + RecordOperations.all + SearchOperations.all + UsageOperations.all
-      + ConsumerOperations.all
-  }
 
   private var configuration: EventLog.Configuration
   private let topics: [TopicName: TopicChange]

@@ -1,3 +1,4 @@
+import AdminGateway
 package import CommandLine
 package import Configuration
 package import Log
@@ -340,5 +341,23 @@ extension ValueFormat where Value == ConfiguredTopic {
         guard case .topic(let name) = entry else { return "*" }
         return name.text
       })
+  }
+}
+
+extension TopicChange {
+  /// Throws if the topic is the audit, and would refuse entries after this change.
+  package func requireWritableAudit(ifAppliedTo topic: TopicName) throws(LogError) {
+    guard topic.text == AuditTopic.text else { return }
+    if cleanup?.compacts == true {
+      throw .invalidSetting(
+        topic: topic.text, key: "cleanup", reason: "entries have no keys, so they cannot be compacted")
+    }
+    let limits = [
+      ("record_bytes_maximum", recordBytesMaximum), ("batch_bytes_maximum", batchBytesMaximum),
+      ("queue_bytes_maximum", queueBytesMaximum),
+    ]
+    for (key, limit) in limits where limit?.bytes ?? .max < 64 << 10 {
+      throw .invalidSetting(topic: topic.text, key: key, reason: "entries need at least 64 KiB")
+    }
   }
 }

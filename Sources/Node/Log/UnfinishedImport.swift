@@ -1,38 +1,38 @@
 import AdminGateway
 import CommandLine
 import Core
-import Log
+package import Log
 
 /// An import that has begun to append, and has not ended. It is marked by a consumer's position in the topic's first partition, so
 /// the mark survives a crash, is listed with the consumers, and is deleted with the topic.
-struct UnfinishedImport {
-  static let consumerPrefix = "varve.import:"
+package struct UnfinishedImport {
+  package static let consumerPrefix = "varve.import:"
 
-  let topic: TopicName
+  package let topic: TopicName
   private let consumer: ConsumerName
 
-  init(of export: ExportHeader, into topic: TopicName) throws {
+  package init(of export: ExportHeader, into topic: TopicName) throws {
     self.topic = topic
     consumer = try ConsumerName(Self.consumerPrefix + export.id.description)
   }
 
   /// Nil for the position of another consumer.
-  init?(_ position: ConsumerPosition) {
+  package init?(_ position: ConsumerPosition) {
     guard position.name.text.hasPrefix(Self.consumerPrefix) else { return nil }
     (topic, consumer) = (position.partition.topic, position.name)
   }
 
-  var text: String {
+  package var text: String {
     "the import of the export \(consumer.text.dropFirst(Self.consumerPrefix.count)) into \(topic) is not finished"
   }
 
-  var remedy: String {
+  package var remedy: String {
     "if it was interrupted, repeat `varve log import` with the same file; to do without its other records, run "
       + "`varve log consumers remove \(consumer) --topic \(topic) --force`"
   }
 
   /// Keeps the mark while `body` appends, and after an error.
-  func marking(in log: EventLog, _ body: () async throws -> Void) async throws {
+  package func marking(in log: EventLog, _ body: () async throws -> Void) async throws {
     // A new export of the same topic has another ID, and would append the records of the interrupted import again.
     if let other = log.consumers.compactMap(Self.init).first(where: {
       $0.topic == topic && $0.consumer != consumer
@@ -49,23 +49,10 @@ struct UnfinishedImport {
   }
 
   /// Throws if the node would use a part of its events as if they were all. Once it has appended others, the import cannot go on.
-  static func requireNone(in log: EventLog, reserved: ReservedNames) throws {
+  package static func requireNone(in log: EventLog, reserved: ReservedNames) throws {
     guard let found = log.consumers.compactMap(Self.init).first(where: { reserved.isWrittenByNode($0.topic) })
     else { return }
     throw CommandFailure(.data, "\(found.text), and the node needs all of its events", hint: found.remedy)
   }
 
-  /// Warns of the imports into a topic, or into all that the caller may see.
-  static func warn(of topic: String?, _ call: NodeCall) async throws {
-    if case .partition = call.node.separateLog { return }
-    // The topic list must stay readable for a check of its own damage.
-    if topic == TopicName.metadata.text { return }
-    let positions = try await call.node.blocking { [node = call.node] in try node.segmentFiles().consumers() }
-    for found in positions.compactMap(Self.init)
-    where topic ?? found.topic.text == found.topic.text
-      && call.caller.allows(.describe, on: .topic(found.topic.text))
-    {
-      call.warn("\(found.text): \(found.remedy)")
-    }
-  }
 }

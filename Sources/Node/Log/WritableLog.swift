@@ -1,7 +1,9 @@
 import Backup
 import CommandLine
 package import Disk
+import Lifecycle
 package import Log
+import Membership
 package import Observability
 package import Runtime
 
@@ -14,7 +16,7 @@ package struct DataDirectory: ~Copyable, Sendable {
 
   /// The lock file contains the process that holds the lock, for people.
   package static let lockName = "lock"
-  package static let logDirectoryName = "log"
+  package static let logDirectoryName = ClusterDirectory.logName
 
   /// Creates the directory if it is missing and takes the lock. Throws `FileError.locked` with the lock's holder.
   package init(_ files: some FileSystem, at path: FilePath, time: some TimeSource) throws(FileError) {
@@ -30,7 +32,8 @@ package struct DataDirectory: ~Copyable, Sendable {
   }
 
   /// Holds the lock of a data directory while `body` runs.
-  static func withLock<Result: Sendable>(of path: FilePath?, _ body: () async throws -> Result) async throws
+  package static func withLock<Result: Sendable>(of path: FilePath?, _ body: () async throws -> Result)
+    async throws
     -> Result
   {
     guard let path else { return try await body() }
@@ -137,4 +140,8 @@ package enum WritableLog {
       }
     }
   }
+}
+
+extension NodeConfiguration {
+  package var logDirectories: LogDirectories { LogDirectories(data: dataPath) }
 }

@@ -1,31 +1,29 @@
-import CommandLine
 import Core
 import Database
 import Declarations
-import DeclaredProjections
+package import DeclaredProjections
 import Disk
-import Log
-import LogReplication
+package import Lifecycle
+import NodeTables
 import Observability
 import Projections
 import Publishing
 import Runtime
 
 /// The declared projections. With SQLite they run on every node of a cluster, and with PostgreSQL on its leader.
-struct DeclaredFeature: NodeFeature {
-  struct Running: Sendable {
-    let catalogue: DeclarationRegistry
-    let folder: DeclarationFolder?
+package struct DeclaredFeature: NodeFeature {
+  package struct Running: Sendable {
+    package let catalogue: DeclarationRegistry
+    package let folder: DeclarationFolder?
   }
 
-  static let name = "declared"
-  static let loggingModule = ProjectionsFeature.name
-  static var operations: [AnyNodeOperation] { DeclaredOperations.all }
+  package static let name = "declared"
+  package static let loggingModule = ProjectionsFeature.name
 
   private let configuration: ProjectionsConfiguration
   private var settings = DeclaredSettings()
 
-  init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+  package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.projections
     settings.limits.statementTimeout = configuration.statementTimeout
     settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
@@ -34,21 +32,16 @@ struct DeclaredFeature: NodeFeature {
     settings.reserved = node.reservedNames
   }
 
-  func start(_ scope: FeatureScope) async throws -> Running {
+  package func start(_ scope: FeatureScope) async throws -> Running {
     let (log, engine) = (
       try await scope.need(LogFeature.self), try await scope.need(ProjectionsFeature.self).engine
     )
-    // Until a follower has caught up, its tables could be ahead of its log, which would look like a loss.
-    if !scope.mayLead && (scope.features.isLeading || scope.features.clusterStatus?.hasCaughtUp != true) {
-      throw scope.standby
-    }
+    try await scope.waitForLog()
     var settings = settings
-    if let transfer = try await scope.need(ProjectionsFeature.self).snapshots,
-      let relay = try await scope.features.running(RelayFeature.self)
-    {
+    if let transfer = try await scope.need(ProjectionsFeature.self).snapshots {
       settings.fetchSnapshot = { revision, check in
         try await transfer.fetch(
-          revision.name, version: revision.number, of: revision.topics, for: engine, through: relay,
+          revision.name, version: revision.number, of: revision.topics, for: engine,
           check: check)
       }
     }
@@ -100,7 +93,7 @@ struct DeclaredFeature: NodeFeature {
 }
 
 /// Applies the files of `projections.folder` when they change.
-final class DeclarationFolder: Sendable {
+package final class DeclarationFolder: Sendable {
   private struct File {
     let content: Result<ByteBuffer, FileError>
     var isDone = false
@@ -130,7 +123,7 @@ final class DeclarationFolder: Sendable {
   }
 
   /// The reasons why files were not applied, by the name of the projection.
-  var errors: [String: String] { files.withLock { $0?.compactMapValues(\.error) ?? [:] } }
+  package var errors: [String: String] { files.withLock { $0?.compactMapValues(\.error) ?? [:] } }
 
   func scan() async throws {
     let before = files.withLock { $0 }

@@ -3,8 +3,10 @@ import Bangumi
 import Capture
 import Configuration
 import FileService
-import Log
+package import Lifecycle
+package import Log
 import Namespace
+import NodeTables
 import Observability
 import Projections
 import Runtime
@@ -48,14 +50,14 @@ struct HistoryConfiguration: ConfigurationSection {
 
 /// Deletes the events that are older than `history` allows, and their traces in the tables. It also runs without that setting,
 /// because the leader of its cluster may have it.
-struct HistoryFeature: NodeFeature {
-  static let name = "history"
-  static let loggingModule = "projections"
+package struct HistoryFeature: NodeFeature {
+  package static let name = "history"
+  package static let loggingModule = "projections"
 
   private let configuration: NodeConfiguration
   private let histories = LockedValue<[TopicHistory]>([])
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+  package init(_ configuration: NodeConfiguration, _ context: NodeContext) {
     self.configuration = configuration
     context.metrics.gauge(
       "varve_history_held_back",
@@ -64,10 +66,12 @@ struct HistoryFeature: NodeFeature {
     ) { [histories] in histories.withLock { $0 }.map { ([$0.topic.text], $0.problems.isEmpty ? 0 : 1) } }
   }
 
-  func start(_ scope: FeatureScope) async throws {
-    guard scope.isServing else { return }
+  /// Returns the hold with which a backup keeps trims from beginning.
+  package func start(_ scope: FeatureScope) async throws -> Hold {
+    let trims = Hold()
+    guard scope.isServing else { return trims }
     let all = try configuration.history.limits.sorted { $0.key < $1.key }.map { topic, limit in
-      TopicHistory(of: try TopicName(topic), limit: limit.amount.map(HistoryLimit.init), scope)
+      TopicHistory(of: try TopicName(topic), limit: limit.amount.map(HistoryLimit.init), trims: trims, scope)
     }
     histories.withLock { $0 = all }
     scope.every(.seconds(1), "history") {
@@ -78,6 +82,7 @@ struct HistoryFeature: NodeFeature {
       let problems = all.flatMap(\.problems)
       return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
     }
+    return trims
   }
 }
 
@@ -95,13 +100,14 @@ private final class TopicHistory: Sendable {
 
   let topic: TopicName
   private let limit: HistoryLimit?
+  private let trims: Hold
   private let scope: FeatureScope
   private let failures = LockedValue<[Work: Failure]>([:])
   /// The start of the log for which all tables are renewed.
   private let renewed = LockedValue(LogOffset.zero)
 
-  init(of topic: TopicName, limit: HistoryLimit?, _ scope: FeatureScope) {
-    (self.topic, self.limit, self.scope) = (topic, limit, scope)
+  init(of topic: TopicName, limit: HistoryLimit?, trims: Hold, _ scope: FeatureScope) {
+    (self.topic, self.limit, self.trims, self.scope) = (topic, limit, trims, scope)
   }
 
   var problems: [String] {
@@ -152,7 +158,7 @@ private final class TopicHistory: Sendable {
         _ = try await open.open(try VolumesDomain(), isShared: true)
       }
       due = try await trimmer.due(dependent: dependent())
-      if case .trim? = due, scope.features.started(BackupFeature.self)?.trims.isHeld == true {
+      if case .trim? = due, trims.isHeld {
         due = nil
         throw HistoryObstacle("a backup is copying the log")
       }

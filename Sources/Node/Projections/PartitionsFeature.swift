@@ -1,7 +1,8 @@
 import ClusterCalls
-import Core
+import Lifecycle
 import Log
 import LogReplication
+import NodeTables
 import Observability
 import Projections
 import Runtime
@@ -21,7 +22,7 @@ struct PartitionsFeature: NodeFeature {
   private let projections: ProjectionsFeature
   private let partitions: Int
   private let appends: PeerMethod<ForwardedAppend, ForwardedAppend.Outcome>
-  private let replicator = LockedValue<(any Replicator)?>(nil)
+  private let replicator = LockedValue<(any ClusterReplicator)?>(nil)
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     projections = try ProjectionsFeature(configuration, context)
@@ -42,70 +43,14 @@ struct PartitionsFeature: NodeFeature {
     let log = try await scope.need(LogFeature.self)
     let replication = try await scope.need(ReplicationFeature.self)
     replicator.withLock { $0 = replication?.replicator }
-    try await appends.start(scope) { request, _ in try await request.execute(in: log) }
+    try await appends.start(scope) { request, _ in
+      try await request.execute(in: log, partitionedTopics: Features.partitionedTopics)
+    }
     let opened = try await projections.open(beside: log, scope) { events, partition, first throws(LogError) in
-      try await forward(events, to: partition, at: first)
+      try await appends.forward(events, to: partition, at: first)
     }
     scope.every(.seconds(1), "silent-writers") { try await opened.engine.endSilentWriters() }
     return opened
   }
 
-  private func forward(_ events: [Record], to partition: PartitionID, at first: LogOffset)
-    async throws(LogError) -> LogOffset
-  {
-    let request = try ForwardedAppend(events, to: partition, at: first)
-    let sent: PeerMethod<ForwardedAppend, ForwardedAppend.Outcome>.Outcome
-    // The offset keeps a repetition from appending the events twice.
-    do { sent = try await appends.callLeader(request, isRepeatable: true) } catch {
-      throw error.isCertain ? .notLeader : .remote(error.reason)
-    }
-    switch sent.response {
-    case .appended: return first.advanced(by: events.count)
-    case _ where sent.isRepetition: throw .remote("the leader of the cluster has not confirmed an append")
-    case .conflict(let next): throw .conflict(partition, expectedNext: first, next: LogOffset(max(0, next)))
-    case .refused(let reason): throw .notAllowed(reason)
-    }
-  }
-}
-
-/// The events that the leader of a partition has decided, on their way to the leader of the cluster.
-package struct ForwardedAppend: Codable, Sendable {
-  package enum Outcome: Codable, Sendable {
-    case appended
-    case conflict(next: Int64)
-    case refused(reason: String)
-  }
-
-  let partition: String
-  /// A record batch, whose base offset must be the end of the partition.
-  let batch: ByteBuffer
-}
-
-extension ForwardedAppend {
-  fileprivate init(_ events: [Record], to partition: PartitionID, at first: LogOffset) throws(LogError) {
-    let records = zip(first.value..., events).map {
-      StoredRecord(offset: $0, timestamp: $1.timestamp ?? 0, record: $1)
-    }
-    self.partition = partition.description
-    batch = try RecordBatch(read: records, before: first.value + Int64(events.count)).bytes
-  }
-
-  fileprivate func execute(in log: EventLog) async throws -> Outcome? {
-    let batch = try RecordBatch(validating: batch)
-    guard let id = PartitionID(directoryName: partition), Features.partitionedTopics.contains(id.topic.text),
-      batch.header.baseOffset >= 0
-    else { return .refused(reason: "only the leader of the cluster appends to \(partition)") }
-    let (events, first) = (try batch.records().map(\.record), LogOffset(batch.header.baseOffset))
-    do throws(LogError) {
-      try await log.partition(id).append(events, AppendOptions(expectedNext: first))
-      return .appended
-    } catch {
-      switch error {
-      case .conflict(_, _, let next): return .conflict(next: next.value)
-      case .notLeader: return nil
-      case .batchTooLarge, .recordTooLarge: return .refused(reason: "\(error)")
-      default: throw error
-      }
-    }
-  }
 }

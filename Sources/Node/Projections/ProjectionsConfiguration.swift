@@ -1,6 +1,8 @@
+import CommandLine
 package import Configuration
 package import Database
-import DeclaredProjections
+import Disk
+import NodeTables
 import Projections
 import Publishing
 
@@ -137,5 +139,35 @@ extension ValueFormat where Value == String {
     ) { name in
       ProjectionName(name) != nil && !name.hasPrefix("pg_")
     }
+  }
+}
+
+extension ReadModelStorage {
+  /// Throws if the connection string is invalid.
+  package init(_ configuration: NodeConfiguration) throws {
+    let projections = configuration.projections
+    guard projections.store == .postgres, let connection = projections.postgres.connection else {
+      self = .directory(FilePath(configuration.data) / Self.directoryName)
+      return
+    }
+    do {
+      var settings = try projections.postgres.settings(for: connection)
+      settings.schema = projections.postgres.schema
+      self = .schemas(settings)
+    } catch {
+      throw CommandFailure(
+        .configuration, error.description, hint: "see the key projections.postgres.connection")
+    }
+  }
+}
+
+extension NodeConfiguration {
+  /// True if the nodes of a cluster have one set of tables, which only the leader writes unless `spreadsSync`.
+  package var sharesTablesInCluster: Bool { projections.store == .postgres && isInCluster }
+
+  /// True if the nodes lead different partitions of the sync server. With SQLite they would gain nothing, since each applies all
+  /// events anyway.
+  var spreadsSync: Bool {
+    sharesTablesInCluster && sync.isEnabled && sync.partitions > 1 && !sync.needsOneNode
   }
 }

@@ -1,19 +1,17 @@
 import CommandLine
-import Database
-import Disk
+package import Lifecycle
 import Log
-import LogReplication
+package import NodeTables
 import Observability
 package import Projections
+import RelayGateway
 import Runtime
+import Volumes
 
 /// The projection engine, on the store of tables that the configuration names. It opens no projection
 /// itself: each feature opens its own.
 package struct ProjectionsFeature: NodeFeature {
   package static let name = "projections"
-  package static var operations: [AnyNodeOperation] {
-    ProjectionOperations.all + HistoryOperations.all + VolumeOperations.all + [VolumeReports.report]
-  }
   private static let maintenanceInterval = Duration.seconds(1)
 
   private let configuration: NodeConfiguration
@@ -25,7 +23,7 @@ package struct ProjectionsFeature: NodeFeature {
     self.configuration = configuration
     storage = try ReadModelStorage(configuration)
     if case .directory(let path) = storage, configuration.isInCluster {
-      snapshots = SnapshotTransfer(path, context)
+      snapshots = SnapshotTransfer(path, builtIn: try Features.projections, context)
     } else {
       snapshots = nil
     }
@@ -34,10 +32,10 @@ package struct ProjectionsFeature: NodeFeature {
   package func start(_ scope: FeatureScope) async throws -> OpenProjections {
     let log = try await scope.need(LogFeature.self)
     // On a follower, every feature that needs tables is then on standby too.
-    if configuration.sharesTablesInCluster { try scope.requireLeadership() }
+    if configuration.sharesTablesInCluster { try await scope.waitUntilLeading() }
     if scope.isServing {
       scope.every(Self.maintenanceInterval, "volume-map") {
-        try await VolumeReports.openMap(in: scope.features)
+        try await openVolumeMap(in: scope.features)
       }
     }
     guard configuration.spreadsSync else { return try await open(beside: log, scope, nil) }
@@ -47,6 +45,15 @@ package struct ProjectionsFeature: NodeFeature {
     }
     scope.reportHealth { projections.health }
     return projections
+  }
+
+  /// A periodic job that opens the map once its topic exists, so that the nodes which take no reports have current tables too.
+  private func openVolumeMap(in features: Features) async throws {
+    let domain = try VolumesDomain()
+    guard let projections = features.started(Self.self), projections.canOpen(domain) else { return }
+    _ = try await projections.open(domain, isShared: true)
+    // This ends the job.
+    throw CancellationError()
   }
 
   /// Opens the engine for the lifetime of a feature.
@@ -64,8 +71,9 @@ package struct ProjectionsFeature: NodeFeature {
         reason: OpenProjections.describe(unavailability: error), cause: error,
         isPermanent: error is CommandFailure)
     }
-    snapshots?.serve(engine)
-    scope.onStop { _ in snapshots?.serve(nil) }
+    if let snapshots, let relay = try await scope.need(RelayFeature.self) {
+      snapshots.serve(engine, over: relay.network, scope)
+    }
     let projections = OpenProjections(engine, snapshots: snapshots, scope)
     scope.logger.info("projections open", ["location": .string(engine.readModels.location)])
     guard scope.isServing else { return projections }
@@ -106,122 +114,6 @@ package struct ProjectionsFeature: NodeFeature {
   }
 }
 
-/// A feature's way to get back lost events of some projections. Reports name it before the engine's advice, which is to give them up.
-struct RecoveryAdvice: Sendable {
-  let projections: [ProjectionName]
-  let text: String
-}
-
-/// The projections that are open in a process. Each is opened once, by whichever feature or operation asks for it first.
-package final class OpenProjections: Sendable {
-  package let engine: ProjectionEngine
-  let snapshots: SnapshotTransfer?
-  private let features: Features
-  private let component: HealthComponent
-  private let services = LockedValue<[ProjectionName: any Sendable]>([:])
-  private let maintenance = AsyncMutex()
-  private let openings = KeyedMutex<ProjectionName>()
-  /// The error of the last access to the read models.
-  private let unavailability = LockedValue<(any Error)?>(nil)
-
-  fileprivate init(_ engine: ProjectionEngine, snapshots: SnapshotTransfer?, _ scope: FeatureScope) {
-    self.engine = engine
-    self.snapshots = snapshots
-    (features, component) = (scope.features, scope.health)
-  }
-
-  /// Opens a domain.
-  ///
-  /// - Parameter isShared: true if a capture or an import may append to its topic.
-  package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
-    -> DomainService<Decider>
-  {
-    try await service(domain) { try await engine.open(domain, isShared: isShared) }
-  }
-
-  /// Opens a projection without commands.
-  package func follow<Followed: Projection>(_ projection: Followed) async throws -> ProjectionService<
-    Followed
-  > {
-    try await service(projection) { try await engine.follow(projection) }
-  }
-
-  /// True if a node of a cluster has the projection's topic, and has had all committed events once. Before that, its tables could be
-  /// ahead of its log, which would look like a loss.
-  func canOpenAsFollower(_ projection: some Projection) -> Bool {
-    features.clusterStatus?.hasCaughtUp == true && engine.log.hasTopic(projection.topic)
-  }
-
-  /// The `DomainService` or `ProjectionService` of a projection; nil if nobody has opened it.
-  func opened(_ name: ProjectionName) -> (any Sendable)? { services.withLock { $0[name] } }
-
-  private func service<Opened: Sendable>(_ projection: some Projection, open: () async throws -> Opened)
-    async throws
-    -> Opened
-  {
-    let name = projection.name
-    await openings.lock(name)
-    defer { openings.unlock(name) }
-    if let known = services.withLock({ $0[name] }) {
-      if let service = known as? Opened { return service }
-      throw CommandFailure(
-        .configuration, "this node only reads the tables of \(name), and takes no commands for them")
-    }
-    if let snapshots, let relay = try await features.running(RelayFeature.self) {
-      try await snapshots.fetchIfNeeded(projection, for: engine, through: relay)
-    }
-    let service = try await open()
-    services.withLock { $0[name] = service }
-    // Tables that are catching up must make the node unready before its next feature starts.
-    component.state = health
-    return service
-  }
-
-  /// Switches to rebuilt tables, and checks that the read models can be reached.
-  func maintain() async throws {
-    await maintenance.lock()
-    defer { maintenance.unlock() }
-    do {
-      try await engine.adoptCurrentTables()
-      unavailability.withLock { $0 = nil }
-    } catch {
-      unavailability.withLock { $0 = error }
-      throw error
-    }
-  }
-
-  // MARK: Health
-
-  /// Not ready while the storage is unavailable, or a projection has stopped or is catching up.
-  fileprivate var health: HealthState {
-    var reasons = unavailability.withLock { $0 }.map { [Self.describe(unavailability: $0)] } ?? []
-    for status in engine.statuses {
-      if let error = status.lastError {
-        reasons.append("\(status.projection), \(status.partition): \(error)")
-      } else if status.backlog > 0 {
-        reasons.append(
-          "\(status.projection), \(status.partition): catching up, \(status.backlog.counted("event")) left")
-      }
-    }
-    return reasons.isEmpty ? .ready : .notReady(reason: reasons.joined(separator: "; "))
-  }
-
-  fileprivate static func describe(unavailability error: any Error) -> String {
-    "the log or the read models are unavailable: \(error)"
-  }
-
-  /// The reason for the health report of a feature that needs a projection.
-  fileprivate func describe(_ error: any Error, of name: ProjectionName) -> String {
-    let waiting = "waiting for the tables of \(name)"
-    switch error as? EngineError {
-    case .lost, .ahead:
-      let advice = features.context.provided(RecoveryAdvice.self).filter { $0.projections.contains(name) }
-      return ([waiting] + advice.map(\.text) + ["\(error)"]).joined(separator: ": ")
-    default: return "\(waiting): \(error)"
-    }
-  }
-}
-
 extension FeatureScope {
   /// Opens a domain for this feature. While that fails the feature waits, and the rest of the node runs without it.
   ///
@@ -252,19 +144,23 @@ extension FeatureScope {
     )
     let projections =
       isSpread ? try await need(PartitionsFeature.self) : try await need(ProjectionsFeature.self)
-    if !mayLead && (features.isLeading || !projections.canOpenAsFollower(projection)) { throw standby }
-    do {
-      let service = try await open(projections)
-      if features.isInCluster {
-        // A follower cannot raise the limits of the topic.
-        try await whenLeading { [log = projections.engine.log] in try await log.prepareTopic(of: projection) }
-      }
-      require { projections.engine.failure(of: name).map { projections.describe($0, of: name) } }
-      return service
-    } catch {
-      throw Postponement(
+    try await waitForLog { projections.engine.log.hasTopic(projection.topic) }
+    @Sendable func postponement(for error: any Error) -> Postponement {
+      Postponement(
         reason: projections.describe(error, of: name), cause: error, isPermanent: Self.isPermanent(error))
     }
+    let service: Opened
+    do { service = try await open(projections) } catch { throw postponement(for: error) }
+    if features.isInCluster {
+      // A follower cannot raise the limits of the topic.
+      try await whenLeading {
+        do { try await projections.engine.log.prepareTopic(of: projection) } catch {
+          throw postponement(for: error)
+        }
+      }
+    }
+    require { projections.engine.failure(of: name).map { projections.describe($0, of: name) } }
+    return service
   }
 
   private static func isPermanent(_ error: any Error) -> Bool {

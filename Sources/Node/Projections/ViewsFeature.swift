@@ -1,6 +1,8 @@
 import CommandLine
 import Core
+import Lifecycle
 import Log
+import NodeTables
 import Observability
 import Projections
 import Publishing

@@ -1,14 +1,14 @@
 import CommandLine
 import Core
 import Crypto
-import Disk
+package import Disk
 import Runtime
-import SyncGateway
+package import SyncGateway
 
 /// The file with the key encryption key of a sync server: 32 bytes in hexadecimal. It encrypts the signing keys in the
 /// log, so a copy of the log alone cannot be used to sign.
-struct KEKFile: Sendable {
-  static let name = "federation.seal"
+package struct KEKFile: Sendable {
+  package static let name = "federation.seal"
   private static let bytesMaximum = 1024
   /// Keeps two operations from generating a key each, of which one would be lost.
   private static let generation = LockedValue(())
@@ -16,12 +16,12 @@ struct KEKFile: Sendable {
   private let path: FilePath
   private let files = LocalFileSystem()
 
-  init(_ configuration: SyncFederationConfiguration, data: FilePath) {
+  package init(_ configuration: SyncFederationConfiguration, data: FilePath) {
     path = configuration.keyEncryptionKeyFile.map { FilePath($0) } ?? data / Self.name
   }
 
   /// nil when the file does not exist, which is so until a signing key is generated.
-  func load() throws -> KeyEncryptionKey? {
+  package func load() throws -> KeyEncryptionKey? {
     guard try files.exists(path) else { return nil }
     let text = try files.contents(of: path, bytesMaximum: Self.bytesMaximum)
     let words = text.withReadableBytes { String(decoding: $0, as: UTF8.self) }.split(
@@ -39,7 +39,7 @@ struct KEKFile: Sendable {
   }
 
   /// Loads the key, or generates it if the file does not exist.
-  func loadOrGenerate() throws -> KeyEncryptionKey {
+  package func loadOrGenerate() throws -> KeyEncryptionKey {
     try Self.generation.withLock { _ in try load() ?? generate() }
   }
 

@@ -106,7 +106,7 @@ package struct SyncConfiguration: ConfigurationSection {
   /// The logins of trial accounts, and the subscriptions and limits of other servers, are in the memory of one node.
   var needsOneNode: Bool { hasTrialAccounts || !federation.trusted.isEmpty }
 
-  var domain: SyncDomain { get throws { try SyncDomain(policy, partitions: partitions) } }
+  package var domain: SyncDomain { get throws { try SyncDomain(policy, partitions: partitions) } }
 
   package var policy: SyncPolicy {
     var policy = SyncPolicy()
@@ -186,7 +186,7 @@ package struct SyncFilesConfiguration: ConfigurationSection {
 }
 
 extension NodeConfiguration {
-  var blobStore: SyncFilesConfiguration.Store { sync.files.store ?? (isInCluster ? .cluster : .disk) }
+  package var blobStore: SyncFilesConfiguration.Store { sync.files.store ?? (isInCluster ? .cluster : .disk) }
 }
 
 extension ValueFormat where Value == TrustedIssuer {

@@ -5,27 +5,31 @@ import Disk
 import HTTPClient
 import HTTPServer
 import Identity
-import Log
-import Observability
-import Projections
+package import Lifecycle
+import LogReplication
+import Membership
+import NodeTables
+package import Observability
+package import Projections
+import RelayGateway
 import Runtime
 import S3
-import Sync
-import SyncGateway
+package import Sync
+package import SyncGateway
+import SyncOnCluster
 import TLS
 
 /// The sync server.
-struct SyncFeature: NodeFeature {
-  static let name = "sync"
-  static let listener: ListenerStatus? = ListenerStatus("sync")
-  static var operations: [AnyNodeOperation] { SyncOperations.all + SyncStatusOperations.all }
-  static var projections: [any Projection] { get throws { [try SyncDomain()] } }
+package struct SyncFeature: NodeFeature {
+  package static let name = "sync"
+  package static let listener: ListenerStatus? = ListenerStatus("sync")
+  package static var projections: [any Projection] { get throws { [try SyncDomain()] } }
 
-  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+  package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.sync.isEnabled ? nil : "sync.http.listen"
   }
 
-  static let trialAccountsFileName = "trial-accounts.json"
+  package static let trialAccountsFileName = "trial-accounts.json"
   private static let maintenanceInterval = Duration.seconds(600)
   /// The interval of the search for orphaned blobs, which lists all of them.
   private static let orphanSearchInterval = Duration.seconds(24 * 3600)
@@ -41,14 +45,14 @@ struct SyncFeature: NodeFeature {
   /// Nil outside a cluster.
   private let blobRequests: ClusterBlobStore.Requests?
 
-  init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+  package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.sync
     http = try context.server(
       of: .sync, in: node, name: "sync", reportsHealth: true, relayedAs: Self.listener)
     blobStore = node.blobStore
     blobRequests = node.isInCluster ? PeerMethod("blobs", context.calls) : nil
-    hasNeighbors = Features.all.contains {
-      $0.listener != nil && ![Self.name, AdminFeature.name].contains($0.name) && $0.isEnabled(in: node)
+    hasNeighbors = Features.ofNode.contains {
+      $0.listener != nil && $0.name != Self.name && $0.isEnabled(in: node)
     }
     isSpread = node.spreadsSync
     cluster =
@@ -56,14 +60,15 @@ struct SyncFeature: NodeFeature {
       ? (Proposals(of: "sync", context), PresenceExchange(context)) : nil
   }
 
-  func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
+  package func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
     let spaces = try await scope.open(try configuration.domain)
     try requirePartitions(of: spaces)
-    if cluster == nil { try scope.requireLeadership() }
+    if cluster == nil { try await scope.waitUntilLeading() }
     // This reads the tables, so it comes before anything that could not be repeated after their failure.
     let signer = try await openSigner(spaces, scope)
     let accounts = try await openTrialAccounts(scope)
-    try await cluster?.proposals.connect(spaces, scope, isSpread: isSpread)
+    let fitness = try await scope.need(ReplicationFeature.self)?.control.fitness
+    try await cluster?.proposals.connect(spaces, scope, isSpread: isSpread) { fitness?.lacksDatabase == true }
     let (logger, time, fileSystem) = (scope.logger, scope.time, scope.context.fileSystem)
     var limits = ConnectionHub.Configuration()
     limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum
@@ -78,7 +83,9 @@ struct SyncFeature: NodeFeature {
       limits.otherNodes = { presence.send($0) }
     }
     let hub = ConnectionHub(limits, on: scope.loops, metrics: scope.metrics, logger: logger)
-    try await cluster?.presence.start(for: hub, scope)
+    if let relay = try await scope.need(RelayFeature.self) {
+      cluster?.presence.start(for: hub, over: relay.network, scope)
+    }
     let authenticator = try await openAuthenticator(accounts, scope)
     let homes = try openHomes(hub, signer, scope)
     let service = SyncService(
@@ -227,7 +234,9 @@ struct SyncFeature: NodeFeature {
     let hasFormer = try await pool.perform { try LocalFileSystem().exists(path) }
     let store = try await ClusterBlobStore(
       blobRequests, former: hasFormer ? try await DiskBlobStore(path, files: scope.context.fileSystem) : nil,
-      scope)
+      files: scope.features.reference(to: FilesFeature.self) { $0.client },
+      reads: scope.need(HolderFeature.self).reads,
+      ownID: scope.need(ReplicationFeature.self).map { "\($0.replicator.id)" } ?? "", scope)
     scope.provide(store)
     guard hasFormer else { return store }
     scope.every(.seconds(2), "sync-move-blobs", after: .zero) {
@@ -282,7 +291,7 @@ extension SyncFilesConfiguration {
   fileprivate func directory(in data: FilePath) -> FilePath { path.map { FilePath($0) } ?? data / "files" }
 
   /// Returns nil unless the store is a directory or a bucket.
-  func open(_ store: Store, in context: NodeContext, metrics: MetricRegistry?) async throws -> (
+  package func open(_ store: Store, in context: NodeContext, metrics: MetricRegistry?) async throws -> (
     any BlobStore
   )? {
     switch store {

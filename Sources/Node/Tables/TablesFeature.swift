@@ -1,23 +1,19 @@
+import AccessService
 package import Configuration
 import Disk
-import HTTP
 import HTTPServer
-import Log
-import LogReplication
-import Observability
-import Projections
+package import Lifecycle
 import Publishing
 import Runtime
-import TablesGateway
+package import TablesGateway
 
 /// Queries on the published projections, both built-in and declared.
-struct QueriesFeature: NodeFeature {
-  static let name = "queries"
-  static var operations: [AnyNodeOperation] { QueryOperations.all }
+package struct QueriesFeature: NodeFeature {
+  package static let name = "queries"
 
   private var limits: QueryService.Limits
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+  package init(_ configuration: NodeConfiguration, _ context: NodeContext) {
     limits = configuration.projections.http.limits
     // Streams can stay open indefinitely, so a fifth of the connections is reserved for queries.
     limits.streamsMaximum = max(
@@ -27,7 +23,7 @@ struct QueriesFeature: NodeFeature {
     }
   }
 
-  func start(_ scope: FeatureScope) async throws -> QueryService {
+  package func start(_ scope: FeatureScope) async throws -> QueryService {
     _ = try await scope.need(ViewsFeature.self)
     _ = try await scope.need(DeclaredFeature.self)
     // A crash leaves the files of moments behind.
@@ -65,31 +61,12 @@ struct TablesHTTPFeature: NodeFeature {
 
   func start(_ scope: FeatureScope) async throws {
     // A node that is still copying the log leaves its clients to the relay.
-    if scope.features.clusterStatus?.hasCaughtUp != true { try scope.requireLeadership() }
+    try await scope.standBy { scope.features.hasCaughtUp || scope.mayLead }
     let service = try await scope.need(QueriesFeature.self)
     let (log, principals) = (try await scope.need(LogFeature.self), try await scope.need(AccessFeature.self))
-    let (isInCluster, time, anonymous) = (
-      scope.features.isInCluster, scope.time, principals.rules.anonymousRights
-    )
-
-    @Sendable func confirm() async throws {
-      guard isInCluster else { return }
-      try await log.passBarrierWaitingForLeader(time: time)
-      try await principals.catchUp(with: log)
-    }
     let handler = TablesHandler(
       service, log: log, origins: origins, server: http.name, metrics: scope.metrics, logger: scope.logger,
-      authenticate: { token in
-        guard let token else { return anonymous }
-        if let rights = principals.rules.rights(ofToken: token),
-          !isInCluster || rights.principal?.source != .log
-        {
-          return rights
-        }
-        // Another node may just have added or revoked the principal.
-        try await confirm()
-        return await principals.rules(for: token).rights(ofToken: token)
-      }, confirm: confirm)
+      authenticate: principals.confirmedRights, confirm: principals.confirm)
     try await scope.listen(http, as: Self.listener, share: 0.3, handler: handler)
   }
 }

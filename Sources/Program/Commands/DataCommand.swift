@@ -1,6 +1,7 @@
 import CommandLine
 import Node
 import Observability
+import Operations
 
 /// A command that works on the data of a node. Its errors become messages with a hint and an exit code.
 protocol DataCommand: Command {

@@ -1,9 +1,11 @@
 import CommandLine
-import Configuration
 import Disk
 import Glibc
+import Lifecycle
+import Membership
 import Node
 import Observability
+import Operations
 import Runtime
 
 struct ServeCommand: Command {
@@ -53,7 +55,7 @@ struct NodeRun {
     try configuration.logDirectories.requireOwnFormat()
     guard try enterCluster(console) else { return }
     guard let data = try openDataDirectory(configuration, console) else { return }
-    let features = try Features(of: configuration)
+    let features = try Features(Features.ofServer, of: configuration)
     try features.context.adopt(started)
     if let pages = Varve.consolePages.withLock({ $0 }) { features.context.provide(pages) }
     features.context.logger("node").info(

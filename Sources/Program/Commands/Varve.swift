@@ -1,9 +1,12 @@
 import CommandLine
 import Configuration
 import Glibc
-package import Node
+import Lifecycle
+import Node
 import Observability
+package import Operations
 import Runtime
+import VolumeServerNode
 
 /// The program `varve` and the list of its commands.
 package enum Varve {

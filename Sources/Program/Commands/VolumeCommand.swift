@@ -1,9 +1,11 @@
 import CommandLine
 import Core
 import Disk
+import Lifecycle
 import Node
 import Observability
 import Runtime
+import VolumeServerNode
 
 /// Runs a SeaweedFS volume server. `Varve.main` parses its command line, which has SeaweedFS's syntax; this type only
 /// describes the command for help pages and completions.

@@ -1,6 +1,7 @@
 import CommandLine
 import Core
 import Disk
+import Lifecycle
 package import Needles
 import Observability
 import Runtime

@@ -5,7 +5,10 @@ import Disk
 import HTTP
 import HTTPClient
 import JSON
+import Lifecycle
+import Node
 import Observability
+import Operations
 import Runtime
 import TLS
 import VolumeGateway

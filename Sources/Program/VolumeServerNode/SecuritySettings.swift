@@ -2,6 +2,7 @@ import CommandLine
 package import Configuration
 import Core
 package import Disk
+import Node
 import Runtime
 package import TLS
 package import VolumeGateway

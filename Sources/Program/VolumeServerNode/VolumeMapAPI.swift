@@ -2,8 +2,11 @@ import AdminGateway
 import CommandLine
 import Core
 import Disk
+import Lifecycle
 import Log
+import Node
 import Observability
+import Operations
 import Runtime
 
 /// The admin API on the metrics port of a volume server: the operations of its map, for those who have its one token.

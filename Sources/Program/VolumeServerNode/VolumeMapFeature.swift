@@ -2,8 +2,12 @@ import AdminGateway
 import CommandLine
 import Core
 import Disk
+import Lifecycle
 import Log
+import Node
+import NodeTables
 import Observability
+import Operations
 import Projections
 import Runtime
 import VolumeGateway

@@ -1,5 +1,6 @@
 import AdminGateway
 import Core
+import Lifecycle
 import Observability
 import Runtime
 import VolumeGateway

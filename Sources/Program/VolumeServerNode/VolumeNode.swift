@@ -1,11 +1,10 @@
 import Backup
-import CommandLine
-import Configuration
 package import Disk
 import Glibc
 import HTTP
-import HTTPServer
+import Lifecycle
 import Needles
+import Node
 import Observability
 import Runtime
 import TLS
@@ -82,7 +81,7 @@ package struct VolumeNode: Sendable {
       features.insert(VolumeMetricsFeature(address: address, api: api), at: 0)
     }
     heartbeat = HeartbeatFeature(master: master, stopDelay: options.stopDelay)
-    self.features = Features(features + [heartbeat], in: context)
+    self.features = try Features(features + [heartbeat], in: context)
   }
 
   /// Runs the server and exits the process.

@@ -1,5 +1,6 @@
 import CommandLine
 package import Disk
+import Lifecycle
 package import Needles
 package import Runtime
 package import VolumeGateway

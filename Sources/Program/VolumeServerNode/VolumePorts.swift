@@ -2,7 +2,10 @@ import GRPC
 import HTTP
 import HTTPClient
 import HTTPServer
+import Lifecycle
+import Node
 import Observability
+import Operations
 import Runtime
 import TLS
 import VolumeGateway

@@ -1,5 +1,7 @@
 import Disk
+import Lifecycle
 import Needles
+import Node
 import Observability
 import Runtime
 import VolumeGateway

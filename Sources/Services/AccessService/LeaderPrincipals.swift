@@ -1,6 +1,8 @@
 import Access
 import Database
+import Lifecycle
 import Log
+import NodeTables
 import Projections
 import Runtime
 
@@ -11,21 +13,17 @@ final class LeaderPrincipals: Sendable {
   private static let patience = Duration.seconds(2)
   private static let pollInterval = Duration.milliseconds(20)
 
-  private let configuration: NodeConfiguration
+  private let storage: ReadModelStorage
   private let last = LockedValue<(end: LogOffset, principals: [StoredPrincipal])?>(nil)
 
-  /// Returns nil unless the node is part of a cluster with PostgreSQL.
-  init?(_ configuration: NodeConfiguration) {
-    guard configuration.sharesTablesInCluster else { return nil }
-    self.configuration = configuration
-  }
+  init(_ storage: ReadModelStorage) { self.storage = storage }
 
   func hasRead(before end: LogOffset) -> Bool { last.withLock { $0?.end == end } }
 
   /// Returns the principals once the tables have all events before `end`. It connects only if the topic has grown.
   func read(before end: LogOffset) async throws -> [StoredPrincipal] {
     if let last = last.withLock({ $0 }), last.end == end { return last.principals }
-    let (storage, domain) = (try ReadModelStorage(configuration), try AccessDomain())
+    let domain = try AccessDomain()
     let principals: [StoredPrincipal] = try await TemporaryEventLoop.with { loop in
       try await storage.with(.reading, on: loop) { models in
         if end == .zero { return [] }

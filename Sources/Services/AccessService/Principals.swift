@@ -1,12 +1,14 @@
-import Access
+package import Access
 import CommandLine
-import Core
+package import Core
 import Crypto
 import Database
-import Disk
+package import Disk
+package import Lifecycle
 package import Log
 import LogReplication
-import Observability
+package import NodeTables
+package import Observability
 import Projections
 import Runtime
 
@@ -18,8 +20,8 @@ package final class Principals: Sendable {
   /// The principals of the log before an offset, and the events from there on if this node has opened the tables.
   private typealias Loaded = (principals: [StoredPrincipal], end: LogOffset, changes: EventFeed<AccessEvent>?)
 
-  static let keyFileName = "access.key"
-  static let keyAdvice =
+  package static let keyFileName = "access.key"
+  package static let keyAdvice =
     "restore that file and restart the node, or revoke them all and add them again"
   private static let retryInterval = Duration.seconds(1)
   /// The interval at which a node of a cluster looks for the topic, which another node may create.
@@ -27,6 +29,8 @@ package final class Principals: Sendable {
 
   /// The rules for all ports, with the table.
   package let rules: LogAccess
+  private let log: EventLog
+  private let tables: FeatureReference<OpenProjections>
   private let features: Features
   /// Nil unless the nodes of a cluster share their tables.
   private let leaderTables: LeaderPrincipals?
@@ -46,16 +50,20 @@ package final class Principals: Sendable {
   private let loadedThrough = LockedValue<LogOffset?>(nil)
   private let hasCaughtUp = LockedValue(false)
 
-  init(_ rules: LogAccess, _ scope: FeatureScope) {
-    self.rules = rules
-    leaderTables = scope.features.configuration.flatMap { LeaderPrincipals($0) }
+  /// - Parameter shared: the place of the tables if only the leader opens them.
+  package init(
+    _ rules: LogAccess, log: EventLog, tables: FeatureReference<OpenProjections>, shared: ReadModelStorage?,
+    _ scope: FeatureScope
+  ) {
+    (self.rules, self.log, self.tables) = (rules, log, tables)
+    leaderTables = shared.map(LeaderPrincipals.init)
     (features, logger, health) = (scope.features, scope.logger, scope.health)
   }
 
   // MARK: Changes
 
   /// Adds a principal, and returns its secret. All ports of this node accept it when this returns.
-  func add(_ principal: Principal, by grantor: Grantor) async throws -> String {
+  package func add(_ principal: Principal, by grantor: Grantor) async throws -> String {
     let service = try await commands()
     let (secret, command) = try await readOrCreateKey().issue(principal, by: grantor)
     try await service.submit(command)
@@ -64,7 +72,7 @@ package final class Principals: Sendable {
   }
 
   /// Revokes a principal. No port of this node serves it when this returns.
-  func revoke(_ name: String, by grantor: Grantor) async throws {
+  package func revoke(_ name: String, by grantor: Grantor) async throws {
     guard features.isLeading else { throw features.notLeader }
     do {
       // A mistyped name must not create the topic.
@@ -84,7 +92,7 @@ package final class Principals: Sendable {
 
   /// The log has reserved space, so it may take an event when the tables cannot.
   private func revokeWithoutTables(_ name: String, by grantor: Grantor) async throws {
-    let (domain, projections) = (try AccessDomain(), try await features.running(ProjectionsFeature.self))
+    let (domain, projections) = (try AccessDomain(), try await tables.running())
     await mutex.lock()
     defer { mutex.unlock() }
     func append() async throws {
@@ -120,18 +128,18 @@ package final class Principals: Sendable {
 
   private func commands() async throws -> DomainService<AccessDomain> {
     guard features.isLeading else { throw features.notLeader }
-    return try await features.running(ProjectionsFeature.self).open(try AccessDomain())
+    return try await tables.running().open(try AccessDomain())
   }
 
   // MARK: Following the log
 
   /// Brings the table in memory up to date, and returns the principals of the log.
-  @discardableResult func refresh() async throws -> [StoredPrincipal] {
+  @discardableResult package func refresh() async throws -> [StoredPrincipal] {
     try await load()?.principals ?? []
   }
 
   /// Like `refresh`, but free while the table in memory has all changes that are in the node's own log.
-  func catchUp(with log: EventLog) async throws {
+  private func catchUp() async throws {
     let topic = try TopicName(AccessDomain.topicText)
     guard log.hasTopic(topic) else { return }
     let end = try log.partition(PartitionID(topic, 0)).extent().end
@@ -139,10 +147,30 @@ package final class Principals: Sendable {
     try await refresh()
   }
 
-  /// Returns the rules for checking a token. An unknown one may just have been added by another node, so the log is asked first.
-  func rules(for token: String) async -> LogAccess { await rules { $0.rights(ofToken: token) != nil } }
+  /// Returns when the table has every change that any node had acknowledged before the call.
+  @Sendable package func confirm() async throws {
+    guard features.isInCluster else { return }
+    try await log.passBarrierWaitingForLeader(time: features.context.time)
+    try await catchUp()
+  }
 
-  func rules(knowing isKnown: (LogAccess) -> Bool) async -> LogAccess {
+  /// The rights of a client with or without a token; nil if the token is unknown.
+  @Sendable package func confirmedRights(ofToken token: String?) async throws -> LogAccess.Rights? {
+    guard let token else { return rules.anonymousRights }
+    if let rights = rules.rights(ofToken: token), !features.isInCluster || rights.principal?.source != .log {
+      return rights
+    }
+    // Another node may just have added or revoked the principal.
+    try await confirm()
+    return await rules(for: token).rights(ofToken: token)
+  }
+
+  /// Returns the rules for checking a token. An unknown one may just have been added by another node, so the log is asked first.
+  package func rules(for token: String) async -> LogAccess {
+    await rules { $0.rights(ofToken: token) != nil }
+  }
+
+  package func rules(knowing isKnown: (LogAccess) -> Bool) async -> LogAccess {
     guard !features.isLeading, !isKnown(rules),
       // Strangers can send tokens too, and must not keep the tables busy.
       !isLookingUp.withLock({ exchange(&$0, with: true) })
@@ -157,14 +185,14 @@ package final class Principals: Sendable {
   /// Applies the changes that the leader of the cluster has committed. Without a leader the table stays as it is.
   ///
   /// - Returns: false if the node has not had a leader since its start, so that the table lacks the principals of the log.
-  func catchUpWithLeader() async -> Bool {
+  package func catchUpWithLeader() async -> Bool {
     guard let status = features.clusterStatus, status.activeLeader != nil, status.hasCaughtUp else {
       return hasCaughtUp.withLock { $0 }
     }
     do {
-      let log = try await features.running(LogFeature.self)
+
       try await log.passBarrier()
-      try await catchUp(with: log)
+      try await catchUp()
     } catch {
       logger.debug("updating principals failed", ["cause": .error(error)])
       // If the tables have failed instead, the ports serve the other principals, as they do on a single node.
@@ -181,9 +209,9 @@ package final class Principals: Sendable {
 
   /// Applies the changes that other nodes make, from the time at which the topic is known to exist until the task is cancelled. While
   /// the tables fail, revocations still take effect.
-  func follow() async {
+  package func follow() async {
     if features.isInCluster {
-      while !canOpenInCluster && leaderTables == nil {
+      while !canOpenTables && leaderTables == nil {
         do { try await features.context.time.sleep(for: Self.topicInterval) } catch { return }
       }
     } else {
@@ -192,7 +220,7 @@ package final class Principals: Sendable {
     var lastCause: String?
     while !Task.isCancelled {
       do {
-        while let leaderTables, !canOpenInCluster {
+        while let leaderTables, !canOpenTables {
           if let end = try committedEnd, !leaderTables.hasRead(before: end) { try await refresh() }
           if lastCause.take() != nil { health.state = .ready }
           try await features.context.time.sleep(for: Self.topicInterval)
@@ -211,23 +239,23 @@ package final class Principals: Sendable {
     }
   }
 
-  private var canOpenInCluster: Bool {
+  private var canOpenTables: Bool {
     guard let domain = try? AccessDomain() else { return false }
-    return features.started(ProjectionsFeature.self)?.canOpenAsFollower(domain) == true
+    return tables.started()?.canOpen(domain) == true
   }
 
   /// The end of the topic on a node of a cluster; nil if it does not exist, or the node has not caught up.
   private var committedEnd: LogOffset? {
     get throws {
       let topic = try AccessDomain().topic
-      guard features.clusterStatus?.hasCaughtUp == true, let log = features.started(LogFeature.self),
+      guard features.hasCaughtUp,
         log.hasTopic(topic)
       else { return nil }
       return try log.partition(PartitionID(topic, 0)).extent().end
     }
   }
 
-  func startFollowing() { topicFound.continuation.yield() }
+  package func startFollowing() { topicFound.continuation.yield() }
 
   /// Returns nil while the topic does not exist.
   private func load() async throws -> Loaded? {
@@ -271,18 +299,18 @@ package final class Principals: Sendable {
   }
 
   private func read() async throws -> Loaded? {
-    if let leaderTables, features.started(ProjectionsFeature.self) == nil {
-      guard features.clusterStatus?.hasCaughtUp == true else { throw features.notLeader }
+    if let leaderTables, tables.started() == nil {
+      guard features.hasCaughtUp else { throw features.notLeader }
       guard let end = try committedEnd else { return nil }
       do { return (try await leaderTables.read(before: end), end, nil) } catch {
         if !Task.isCancelled { removeAll() }
         throw error
       }
     }
-    let (domain, projections) = (try AccessDomain(), try await features.running(ProjectionsFeature.self))
+    let (domain, projections) = (try AccessDomain(), try await tables.running())
     let (events, partition) = (projections.engine.log.events, PartitionID(domain.topic, 0))
     guard try await events.contains(domain.topic) else { return nil }
-    guard !features.isInCluster || canOpenInCluster else { throw features.notLeader }
+    guard canOpenTables else { throw features.notLeader }
     startFollowing()
     // Tables that are still catching up may have a principal that was revoked long ago.
     let extent = try await events.extent(of: partition)
@@ -333,7 +361,7 @@ package final class Principals: Sendable {
   }
 
   /// Degraded while principals are locked out for lack of their key.
-  var keyHealth: HealthState {
+  package var keyHealth: HealthState {
     let names = locked.withLock { $0 }
     guard let first = names.min() else { return .ready }
     return .degraded(
@@ -367,7 +395,7 @@ package final class Principals: Sendable {
     guard let bytes = Self.key(inFile: text) else {
       throw CommandFailure(
         .data, "\(keyPath) does not contain \(AccessKey.byteCount) bytes in hexadecimal",
-        hint: features.configuration?.isInCluster == true
+        hint: features.isInCluster
           ? "restart the node, which restores it from its copy"
           : "restore it from a backup; or revoke all principals, and add them again")
     }
@@ -382,7 +410,7 @@ package final class Principals: Sendable {
   }
 
   /// Returns the name of a principal whose secret cannot be derived from a key file, which is nil if it is missing.
-  func firstLocked(byKeyFile text: ByteBuffer?) async throws -> String? {
+  package func firstLocked(byKeyFile text: ByteBuffer?) async throws -> String? {
     let key = text.flatMap(Self.key(inFile:)).map { AccessKey(SecretBytes(copying: $0.readable)) }
     return try await refresh().first { key?.unlock($0) == nil }?.principal.name
   }
@@ -390,7 +418,7 @@ package final class Principals: Sendable {
   /// The key is durable before the first event that depends on it.
   private func readOrCreateKey() async throws -> AccessKey {
     // The nodes of a cluster must keep the same key.
-    let isReplaceable = try await refresh().isEmpty && features.configuration?.isInCluster != true
+    let isReplaceable = try await refresh().isEmpty && !features.isInCluster
     await mutex.lock()
     defer { mutex.unlock() }
     do {
@@ -408,7 +436,7 @@ package final class Principals: Sendable {
   }
 
   /// Creates the key of a stopped node, unless it has one.
-  static func createKey(in data: FilePath) throws {
+  package static func createKey(in data: FilePath) throws {
     let (files, path) = (LocalFileSystem(), data / keyFileName)
     if try files.exists(path) { return }
     try files.replace(atomically: path, with: keyFile(of: SecureRandom.bytes(count: AccessKey.byteCount)))

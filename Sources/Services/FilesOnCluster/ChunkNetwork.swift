@@ -1,12 +1,12 @@
-import Chunks
+package import Chunks
 import Core
-import LibP2P
+package import LibP2P
+package import Lifecycle
 import LogReplication
-import Protobuf
-import Runtime
+package import Runtime
 
 /// Both sides of `ChunkProtocol`, on the connections of the relay. Requests for the node's own disks do not leave the process.
-final class ChunkNetwork: Sendable {
+package final class ChunkNetwork: Sendable {
   /// The time for which a peer may leave a request or a response half sent.
   private static let transferTimeout = Duration.seconds(300)
 
@@ -23,17 +23,17 @@ final class ChunkNetwork: Sendable {
     }
   }
 
-  let relay: Relay
+  let peers: PeerNetwork
   private let holder: ChunkHolder
   private let loops: EventLoopGroup
   /// Each peer has its own, so that one that hangs keeps no other waiting.
   private let budgets = LockedValue<[PeerID: AsyncSemaphore]>([:])
 
-  init(_ holder: ChunkHolder, relay: Relay, on loops: EventLoopGroup) {
-    (self.holder, self.relay, self.loops) = (holder, relay, loops)
+  package init(_ holder: ChunkHolder, peers: PeerNetwork, on loops: EventLoopGroup) {
+    (self.holder, self.peers, self.loops) = (holder, peers, loops)
   }
 
-  func transport(to node: PeerID) -> any ChunkTransport { Route(network: self, node: node) }
+  package func transport(to node: PeerID) -> any ChunkTransport { Route(network: self, node: node) }
 
   private func send(
     _ request: ChunkRequest, _ content: [ByteBuffer], to node: PeerID, within timeout: Duration
@@ -41,9 +41,9 @@ final class ChunkNetwork: Sendable {
     async throws -> ChunkReply
   {
     // The disks have deadlines of their own.
-    if node == relay.replicator.id { return await holder.respond(to: request, content: content) }
+    if node == peers.replicator.id { return await holder.respond(to: request, content: content) }
     do {
-      return try await relay.withStream(to: node, protocol: ChunkProtocol.name, within: timeout) { stream in
+      return try await peers.withStream(to: node, protocol: ChunkProtocol.name, within: timeout) { stream in
         let deadline = stream.loop.deadline(in: timeout)
         try await stream.send(request, until: deadline)
         for piece in content { try await stream.send(piece, until: deadline) }
@@ -64,10 +64,10 @@ final class ChunkNetwork: Sendable {
   }
 
   /// The relay accepts only the data nodes of the cluster. All of them may read, and only the leader may do more.
-  func accept(_ stream: PeerStream) async throws {
+  package func accept(_ stream: PeerStream) async throws {
     let deadline = stream.loop.deadline(in: Self.transferTimeout)
     guard let request = try await stream.receive(ChunkRequest.self, until: deadline) else { return }
-    let known = relay.replicator.status.leadership
+    let known = peers.replicator.status.leadership
     guard request.operation == .read || stream.peer == known.leader.node && request.epoch == known.epoch
     else {
       throw ReplicationError(

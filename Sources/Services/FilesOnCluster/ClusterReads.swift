@@ -1,11 +1,10 @@
-import CBOR
 import Chunks
-import ClusterCalls
-import Core
+package import ClusterCalls
+package import Core
 import Disk
-import FileInterface
-import FileService
-import FilesGateway
+package import FileInterface
+package import FileService
+package import Lifecycle
 import Namespace
 import Observability
 import Protobuf
@@ -13,17 +12,23 @@ import Runtime
 
 /// Reads content on any node of a cluster. The leader checks each read and names its chunks, which then come straight from their
 /// holders. Only what is unflushed or damaged comes from the leader itself.
-struct ClusterReads: Sendable {
-  typealias Requests = PeerMethod<Request, FileOutcome<[Part]>>
+package struct ClusterReads: Sendable {
+  package typealias Requests = PeerMethod<Request, FileOutcome<[Part]>>
 
-  enum Source: Codable, Sendable {
+  /// Finds a file that a client of the API has open.
+  package typealias Sessions =
+    @Sendable (_ user: String, _ session: String, _ handle: ByteBuffer) throws -> (
+      files: any FileOperations, handle: FileHandle
+    )
+
+  package enum Source: Codable, Sendable {
     /// A file that a client of the API has open.
     case handle(ByteBuffer, user: String, session: String)
     /// A file that the node reads for itself.
     case inode(UInt64)
   }
 
-  struct Request: Codable, Sendable {
+  package struct Request: Codable, Sendable {
     let source: Source
     let offset: UInt64
     let count: UInt32
@@ -32,7 +37,7 @@ struct ClusterReads: Sendable {
   }
 
   /// The encoding of a `ReadPart`.
-  enum Part: Codable, Sendable {
+  package enum Part: Codable, Sendable {
     case content(ByteBuffer)
     case stripe(location: ByteBuffer, start: UInt32, count: UInt32)
   }
@@ -44,18 +49,21 @@ struct ClusterReads: Sendable {
   private let directBytes: Counter
   private let logger: Logger
 
-  init(_ requests: Requests, _ reader: DirectReader, _ scope: FeatureScope) async throws {
+  package init(
+    _ requests: Requests, _ reader: DirectReader, files: FeatureReference<LocalFileOperations>,
+    sessions: @escaping Sessions, _ scope: FeatureScope
+  ) async throws {
     (self.requests, self.reader, logger) = (requests, reader, scope.logger)
     directBytes = scope.metrics.counter(
       "varve_files_direct_read_bytes_total", help: "Content that a follower has served without the leader.")
-    try await requests.start(scope) { [features = scope.features] request, _ in
-      try await FileOutcome(in: features) { files in
-        try await Self.execute(request, in: files, features.context).map(Part.init)
+    try await requests.start(scope) { request, _ in
+      try await FileOutcome(in: files) { client in
+        try await Self.execute(request, in: client, sessions).map(Part.init)
       }
     }
   }
 
-  func read(_ source: Source, at offset: UInt64, count: Int) async throws -> ByteBuffer {
+  package func read(_ source: Source, at offset: UInt64, count: Int) async throws -> ByteBuffer {
     var request = Request(
       source: source, offset: offset, count: UInt32(clamping: count), isDirect: !requests.isLeading)
     let parts = try await locate(request)
@@ -74,7 +82,7 @@ struct ClusterReads: Sendable {
     try await requests.callLeader(request, isRepeatable: true).response.get().map { try $0.decoded() }
   }
 
-  private static func execute(_ request: Request, in files: FilesFeature.Running, _ context: NodeContext)
+  private static func execute(_ request: Request, in client: LocalFileOperations, _ sessions: Sessions)
     async throws -> [ReadPart]
   {
     guard request.count <= countMaximum else { throw FileOperationError(.invalid) }
@@ -86,11 +94,9 @@ struct ClusterReads: Sendable {
     }
     switch request.source {
     case .handle(let handle, let user, let session):
-      guard let server = context.provided(FilesServer.self).last else { throw FileOperationError(.stale) }
-      let open = try server.handle(of: SessionFile(user: user, session: session, handle: handle))
+      let open = try sessions(user, session, handle)
       return try await read(open.handle, of: open.files)
     case .inode(let number):
-      let client = files.client
       let handle = try await client.open(InodeNumber(number), [.read, .keepsAccessTime], as: .administrator)
         .handle
       return try await withCleanup(
@@ -120,20 +126,24 @@ extension ClusterReads.Part {
 }
 
 /// The result of a forwarded request to the file system. These requests can be repeated.
-enum FileOutcome<Value: Codable & Sendable>: Codable, Sendable {
+package enum FileOutcome<Value: Codable & Sendable>: Codable, Sendable {
   case done(Value)
   case failed(number: Int32, reason: String)
 
   /// Returns nil if the node has not started the file system, or no longer leads.
-  init?(in features: Features, _ body: (FilesFeature.Running) async throws -> Value) async throws {
-    guard let files = features.started(FilesFeature.self) else { return nil }
+  package init?(
+    in files: FeatureReference<LocalFileOperations>, _ body: (LocalFileOperations) async throws -> Value
+  )
+    async throws
+  {
+    guard let files = files.started() else { return nil }
     do { self = .done(try await body(files)) } catch let error as FileOperationError {
       if error.number == .interrupted { return nil }
       self = .failed(number: error.number.rawValue, reason: error.reason ?? "")
     }
   }
 
-  func get() throws -> Value {
+  package func get() throws -> Value {
     switch self {
     case .done(let value): return value
     case .failed(let number, let reason): throw FileOperationError(ErrorNumber(rawValue: number), reason)

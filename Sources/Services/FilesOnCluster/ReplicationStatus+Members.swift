@@ -1,9 +1,10 @@
 import Core
 import Crypto
-import LibP2P
+package import LibP2P
 import LogReplication
-import Runtime
-import Topology
+import Membership
+package import Runtime
+package import Topology
 
 extension ReplicationStatus {
   /// A node that has been suspect for this long is offline.
@@ -13,7 +14,7 @@ extension ReplicationStatus {
   /// belongs to the cluster, because it is needed before the log can be read. The domain records its history.
   ///
   /// - Parameter members: those of the domain, with the removed ones.
-  func changes(to members: [ClusterNode], now: Timestamp) -> [TopologyCommand] {
+  package func changes(to members: [ClusterNode], now: Timestamp) -> [TopologyCommand] {
     let (roster, leader) = (leadership.roster, leadership.leader.node)
     let gone = departed(among: members)
     let removals = gone.map {
@@ -42,7 +43,7 @@ extension ReplicationStatus {
   }
 
   /// Finds a node of the roster in the domain. The first node may have been a member before it had a key.
-  func member(_ id: PeerID, among members: [ClusterNode]) -> ClusterNode? {
+  package func member(_ id: PeerID, among members: [ClusterNode]) -> ClusterNode? {
     guard let node = leadership.roster[id] else { return nil }
     let memberID = id.memberID
     return members.first { $0.id == memberID }
@@ -66,5 +67,5 @@ extension ReplicationStatus {
 }
 
 extension PeerID {
-  var memberID: NodeID { NodeID(UUID(version5: .urls, name: "/p2p/\(self)")) }
+  package var memberID: NodeID { NodeID(UUID(version5: .urls, name: "/p2p/\(self)")) }
 }

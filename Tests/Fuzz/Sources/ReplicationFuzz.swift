@@ -86,7 +86,7 @@ let membershipFuzz = FuzzTarget(name: "membership") { bytes in
 /// The response of another node's bootstrap port, and the step that follows from it.
 let bootstrapFuzz = FuzzTarget(name: "bootstrap") { bytes in
   let text = String(validating: ByteBuffer(copying: bytes)) ?? ""
-  let response = ClusterBootstrap.Response(text, from: "n2")
+  let response = BootstrapPort.Response(text, from: "n2")
   switch ClusterBootstrap.step(of: "n1", given: ["n2": response]) {
   case .found:
     law(text == "n2 waiting", "only a node that waits under its own name lets a cluster be founded")

@@ -1,11 +1,14 @@
 import Access
+import AccessService
 package import AdminGateway
 import CommandLine
 import Database
 import Disk
 import FilesGateway
 import HTTP
+import Lifecycle
 package import Log
+import Node
 import Observability
 import Projections
 package import Runtime

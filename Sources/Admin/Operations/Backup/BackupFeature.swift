@@ -4,14 +4,15 @@ import CommandLine
 import Core
 package import Disk
 import HTTP
+import Lifecycle
 import Log
+package import Node
 import Observability
 package import Runtime
 
 /// Makes backups on a schedule, and reports the time of the last one.
 struct BackupFeature: NodeFeature {
   static let name = "backup"
-  static var operations: [AnyNodeOperation] { [BackupOperations.create] }
 
   private static let retryInterval = Duration.seconds(300)
 
@@ -72,8 +73,6 @@ final class BackupState: Sendable {
   /// A backup that makes no progress for this long is reported. No other backup can begin meanwhile.
   private static let stallMinutes = 15
 
-  /// It is held while the log is copied, when a trim of history could remove no segment.
-  let trims = Hold()
   let hasScheduleFailed = LockedValue(false)
   /// The time of the last progress of the running backup.
   private let progress = LockedValue<MonotonicInstant?>(nil)
@@ -140,7 +139,8 @@ final class BackupState: Sendable {
       let isConfigured = try request.isForLocation(of: configuration)
       let withSecrets = request.withSecrets || (isConfigured && configuration.withSecrets)
       let manifest = try await NodeBackup(of: node).write(
-        to: repository, options, withSecrets: withSecrets, trims: trims)
+        to: repository, options, withSecrets: withSecrets,
+        trims: node.serving?.started(HistoryFeature.self) ?? Hold())
       guard manifest.omissions.isEmpty, isConfigured || configuration.location == nil else { return manifest }
       state.withLock { $0.last = manifest.time }
       let line = "\(manifest.time) \(location ?? repository.location)"

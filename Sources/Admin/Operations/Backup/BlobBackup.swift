@@ -3,11 +3,15 @@ import CommandLine
 import Core
 import Database
 import Disk
+import Lifecycle
 import Log
+import Node
+import NodeTables
 import Projections
 import Runtime
 import Sync
 import SyncGateway
+import SyncOnCluster
 
 /// The blobs of the sync server on their way to and from a backup. Those in the file system of a cluster travel with its files.
 struct BlobBackup {

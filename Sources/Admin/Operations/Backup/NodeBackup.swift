@@ -1,4 +1,5 @@
 import Access
+import AccessService
 import Backup
 import Chunks
 import CommandLine
@@ -6,8 +7,12 @@ import Core
 import Database
 import Disk
 import FileService
+import Lifecycle
 import Log
+import Membership
 import Namespace
+import Node
+import NodeTables
 import Projections
 import Runtime
 import Sync

@@ -6,8 +6,11 @@ import Core
 import Disk
 import FileService
 import Glibc
+import Lifecycle
 import Log
 import Namespace
+package import Node
+import NodeTables
 import Projections
 import Runtime
 import Sync

@@ -7,9 +7,11 @@ import Database
 import Disk
 import HTTP
 import JSON
+import Lifecycle
 import Log
 import MySQL
 import MySQLCapture
+import Node
 import Projections
 import RecordStreams
 import Runtime

@@ -5,6 +5,7 @@ import Core
 import Database
 import HTTP
 import Log
+import Node
 import Projections
 import Protobuf
 import Runtime

@@ -6,9 +6,13 @@ import Disk
 import Etcd
 import FileService
 import LibP2P
+import Lifecycle
 import Log
 import LogReplication
+import Membership
 import Namespace
+import Node
+import NodeTables
 import Observability
 import Projections
 import Runtime
@@ -19,10 +23,6 @@ import Topology
 /// It blocks between its requests, which does no harm in a command.
 struct ClusterFounding: Sendable {
   private static let etcdPatience = Duration.seconds(30)
-  /// Nodes that were left behind may have seen later epochs than the one that recovers.
-  static let recoveryEpochs: Int32 = 1000
-  /// The same holds for versions, by which an operator chooses the node for the next recovery.
-  static let recoveryVersions: UInt64 = 1_000_000
 
   private let configuration: NodeConfiguration
   private let loop: EventLoop
@@ -67,7 +67,7 @@ struct ClusterFounding: Sendable {
       try await closeLogCleanly()
       if try unfinished.exists { try files.removeTree(unfinished.path) }
       try files.createDirectories(unfinished.path)
-      let (cluster, generation) = (Self.randomID(), Self.randomID())
+      let (cluster, generation) = (UUID.random(), UUID.random())
       let record = try ReplicaRecord(
         adopting: current.log, cluster: cluster, generation: generation, files: files)
       try unfinished.store(key.seed, as: .key)
@@ -88,7 +88,7 @@ struct ClusterFounding: Sendable {
   }
 
   private func finish() throws -> (id: UUID, roster: Roster) {
-    try unfinished.finish()
+    try unfinished.finish(keys: SharedKey.allCases)
     return (try current.clusterID(), try current.leadership().roster)
   }
 
@@ -153,15 +153,15 @@ struct ClusterFounding: Sendable {
         try stored
         ?? ReplicaRecord(
           adopting: current.log, cluster: current.clusterID(), generation: known.generation, files: files)
-      record.generation = Self.randomID()
+      record.generation = UUID.random()
       // With the former key, any backup of this node would be a member of the recovered cluster.
       let key = try Ed25519.PrivateKey()
       let roster = Roster(
         name: known.roster.name,
         nodes: [Roster.Node(id: PeerID(key.publicKey), name: node.name, address: node.address)])
       try await begin(
-        record, roster: roster, epoch: epoch + Self.recoveryEpochs,
-        version: known.version + Self.recoveryVersions, at: address, in: current)
+        record, roster: roster, epoch: epoch + Leadership.recoveryEpochs,
+        version: known.version + Leadership.recoveryVersions, at: address, in: current)
       try current.store(key.seed, as: .key)
       try record.store(in: current.log, files: files)
       if try current.isOnKafka { try current.store(nil, as: .kafka) }
@@ -242,10 +242,6 @@ struct ClusterFounding: Sendable {
     try directory.store(value)
   }
 
-  static func randomID() -> UUID {
-    var random = SystemRandomNumberGenerator()
-    return UUID(version4: &random)
-  }
 }
 
 extension NodeConfiguration {

@@ -1,11 +1,11 @@
 import CommandLine
-import Core
 import Crypto
 import Disk
-import Etcd
 import LibP2P
 import LogReplication
-import Protobuf
+import Membership
+import Node
+import NodeTables
 import Runtime
 
 /// Makes a data directory that of a new node in an existing cluster.
@@ -66,7 +66,7 @@ struct ClusterJoin: Sendable {
       try unfinished.store(node, of: token.cluster)
       try unfinished.store(leadership)
       let aside = try current.exists ? try current.moveAside(Self.history + [ClusterDirectory.name]) : nil
-      try unfinished.finish()
+      try unfinished.finish(keys: SharedKey.allCases)
       return ReplicationAPI.Joined(cluster: leadership.roster.name, node: node.name, aside: aside?.string)
     }
   }

@@ -5,10 +5,14 @@ import Core
 import Database
 import Disk
 import FileService
+import FilesOnCluster
 import HTTP
 import LibP2P
+import Lifecycle
 import Log
 import LogReplication
+import Membership
+import Node
 import Projections
 import Topology
 

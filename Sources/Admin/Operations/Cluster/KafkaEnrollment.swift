@@ -6,8 +6,12 @@ import Disk
 import KafkaClient
 import KafkaLog
 import LibP2P
+import Lifecycle
 import Log
 import LogReplication
+import Membership
+package import Node
+import NodeTables
 import Observability
 import Projections
 import Runtime
@@ -171,10 +175,10 @@ package struct KafkaEnrollment: Sendable {
   private func found(in kafka: KafkaLog, on loop: EventLoop) async throws -> Bool {
     try await enterAlone(kafka, expecting: nil, on: loop) { node, transfer in
       let value = Leadership(
-        founder: Leadership.Member(replica: .zero, node: node.id), generation: ClusterFounding.randomID(),
+        founder: Leadership.Member(replica: .zero, node: node.id), generation: UUID.random(),
         roster: Roster(name: configuration.files.cluster, nodes: [node]))
       let installation = Installation(
-        cluster: ClusterFounding.randomID(), phase: .open, leadership: value, began: time.wall)
+        cluster: UUID.random(), phase: .open, leadership: value, began: time.wall)
       // The operator can still choose another prefix, since the data directory does not belong to this log yet.
       try await transfer.requireUnused([
         TopologyDomain().topic, AccessDomain().topic, SyncDomain().topic, VolumesDomain().topic,
@@ -225,7 +229,7 @@ package struct KafkaEnrollment: Sendable {
         try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
         try unfinished.store(node, of: installation.cluster)
         try unfinished.moveToKafka(installation)
-        try unfinished.finish()
+        try unfinished.finish(keys: SharedKey.allCases)
         return true
       }
     }
@@ -248,70 +252,5 @@ extension Installation {
         .configuration, "`varve log migrate from-kafka` has moved the log out of the Kafka cluster",
         hint: "remove event_log.engine, or begin another log under another event_log.kafka.topic_prefix")
     }
-  }
-}
-
-extension NodeConfiguration {
-  package var isOnKafka: Bool { eventLog.engine == .kafka }
-
-  /// Creating the client contacts no broker, so it fails for its settings only.
-  func connectToKafka(logger: Logger) throws -> KafkaLog {
-    do { return try KafkaLog(eventLog.kafka.log(logger: logger)) } catch {
-      throw CommandFailure(
-        .configuration, "the Kafka client cannot be used: \(error)", hint: "see event_log.kafka")
-    }
-  }
-
-  func withKafka<Output: Sendable>(_ body: (KafkaLog) async throws -> Output) async throws -> Output {
-    let kafka = try connectToKafka(logger: .disabled)
-    return try await withCleanup({ try await body(kafka) }, cleanup: { await kafka.close() })
-  }
-
-  /// The name and the address of a node that is about to use a Kafka cluster. Defaults avoid those of the others.
-  func newNode(_ id: PeerID, in roster: Roster?, on loop: EventLoop) async throws -> Roster.Node {
-    if let known = roster?[id] { return known }
-    let others = roster?.nodes.filter { $0.name != cluster.nodeName } ?? []
-    var advertised = cluster.advertised
-    if advertised == nil {
-      guard let host = await addressTowardsKafka(on: loop) else {
-        throw ReplicationError("no broker of event_log.kafka.brokers can be reached")
-      }
-      // The file system's API has the second of the default ports on the loopback address.
-      let first = Roster.Node.defaultPort + (host.isLoopback ? 100 : 0)
-      let port = stride(from: first, to: first + 1000, by: Int(Roster.Node.portCount)).first { port in
-        !others.contains { $0.address == HostPort(host: host.description, port: port) }
-          && [port, port + 1].allSatisfy { (try? ListeningSocket(.ip(host, port: $0))) != nil }
-      }
-      advertised = HostPort(host: host.description, port: port ?? first).description
-    }
-    let machine = String(LockHolder.current(time: loop.time).host.prefix(50))
-    let names = (1...).lazy.map { $0 == 1 ? machine : "\(machine)-\($0)" }
-    return try Roster.Node(
-      id: id, name: cluster.nodeName ?? names.first { name in !others.contains { $0.name == name } },
-      advertised: advertised ?? "", isWitness: false)
-  }
-
-  /// A node with the address that it has now. That of a container may change with every start.
-  func relocated(_ node: Roster.Node, on loop: EventLoop) async throws -> Roster.Node {
-    var advertised = cluster.advertised
-    if advertised == nil, let stored = IPAddress(node.address.host), cluster.listen == nil,
-      (try? ListeningSocket(.ip(stored, port: 0))) == nil, let host = await addressTowardsKafka(on: loop)
-    {
-      advertised = HostPort(host: host.description, port: node.address.port).description
-    }
-    guard let advertised else { return node }
-    return try Roster.Node(id: node.id, name: node.name, advertised: advertised, isWitness: false)
-  }
-
-  /// The address from which this machine reaches a broker.
-  private func addressTowardsKafka(on loop: EventLoop) async -> IPAddress? {
-    for broker in eventLog.kafka.cluster.brokers {
-      let found = try? await loop.run {
-        try await loop.connect(toHost: broker.host, port: broker.port, until: loop.deadline(in: .seconds(2)))
-          .localAddress?.ip
-      }
-      if let found { return found }
-    }
-    return nil
   }
 }

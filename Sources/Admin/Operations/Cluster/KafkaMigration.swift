@@ -1,14 +1,15 @@
 import CommandLine
-import Core
 import Crypto
 import Disk
 package import KafkaLog
 import LibP2P
+import Lifecycle
 package import Log
 import LogReplication
+import Membership
 import Namespace
+package import Node
 import Observability
-import Projections
 import Runtime
 
 /// Moves the whole log of a stopped node into a Kafka cluster, or out of it. Offsets stay the same, so all tables, snapshots and
@@ -160,8 +161,8 @@ package struct KafkaMigration {
     (value.inSync, value.epoch) = ([value.leader], max(value.epoch, replica.epoch))
     (value.roster.nodes, value.roster.invitations) = (value.roster.dataNodes, [])
     // If the other nodes have gone on by themselves, their epochs show that their records are different ones.
-    if value.roster.nodes.count > 1 { value.epoch += ClusterFounding.recoveryEpochs }
-    value.version += ClusterFounding.recoveryVersions
+    if value.roster.nodes.count > 1 { value.epoch += Leadership.recoveryEpochs }
+    value.version += Leadership.recoveryVersions
     return Installation(
       cluster: replica.cluster, phase: .importing, leadership: value, began: SystemTime().wall)
   }

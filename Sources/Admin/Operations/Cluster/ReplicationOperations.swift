@@ -1,10 +1,13 @@
 package import AdminGateway
 import CommandLine
-import Core
 import Etcd
+import FilesOnCluster
 import HTTP
 import LibP2P
+import Lifecycle
 import LogReplication
+import Membership
+import Node
 package import Runtime
 import Topology
 
@@ -21,7 +24,8 @@ package enum ReplicationOperations {
     "Show the leader, the nodes in sync, and etcd's members.", example: Nothing(), isAlwaysAvailable: true
   ) { _, call in
     ReplicationAPI.OptionalStatus(
-      replication: call.node.configuration.isInCluster ? try await call.clusterControl().status() : nil)
+      replication: call.node.configuration.isInCluster
+        ? try await call.clusterControl().status(of: call.node) : nil)
   }
 
   package static let token = NodeOperation(
@@ -197,7 +201,7 @@ package enum ReplicationAPI {
 }
 
 extension ClusterControl {
-  fileprivate func status() async throws -> ReplicationAPI.Status {
+  fileprivate func status(of operated: OperatedNode) async throws -> ReplicationAPI.Status {
     // `etcdFailure` tells why the members are missing.
     let members = (try? await client?.members(serializable: true, timeout: .seconds(1))) ?? []
     let elected = try replicator.status.leadership.leader.node
@@ -277,7 +281,9 @@ extension ClusterControl {
       },
       etcdFailure: isOnKafka ? nil : etcd?.failure ?? status.storeFailure,
       kafka: isOnKafka
-        ? ReplicationAPI.Status.Kafka(brokers: brokers.map(\.description), failure: status.storeFailure)
+        ? ReplicationAPI.Status.Kafka(
+          brokers: operated.configuration.eventLog.kafka.cluster.brokers.map(\.description),
+          failure: status.storeFailure)
         : nil,
       obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
       unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
@@ -288,7 +294,7 @@ extension ClusterControl {
       differences: roster.dataNodes.flatMap { node -> [String] in
         guard let report, let other = reports[node.name] else { return [] }
         return Self.differences(of: other.setup, from: report.setup).map { "\(node.name) \($0)" }
-      }, wrongClocks: wrongClocks, unsettled: unsettled)
+      }, wrongClocks: operated.serving?.started(ClockFeature.self)??.warnings ?? [], unsettled: unsettled)
   }
 
   private static func differences(of setup: [String: String], from leader: [String: String]) -> [String] {

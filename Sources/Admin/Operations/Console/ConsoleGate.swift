@@ -1,13 +1,14 @@
+import AccessService
 package import AdminGateway
 import ClusterCalls
 import CommandLine
-import Core
 import Crypto
 import Glibc
 package import HTTP
 package import HTTPServer
-import Log
-import LogReplication
+package import Lifecycle
+package import Log
+import Node
 import Observability
 import Runtime
 import TLS
@@ -429,4 +430,10 @@ package final class ConsoleGate: AdminConsole {
 extension Exchange {
   /// The client's address for the audit. Only a proxy connects to a Unix socket.
   fileprivate var clientName: String { clientAddress?.description ?? "proxy" }
+}
+
+extension ConsoleGate: SessionKeeper {
+  package func followTokens(of table: PrincipalTable) { withdrawnTokens.update(from: table) }
+
+  package func start(_ scope: FeatureScope) async throws { try await sessions.start(scope) }
 }

@@ -5,6 +5,8 @@ package import Crypto
 import Disk
 import JSON
 import Log
+import Membership
+import Node
 import Runtime
 
 package enum SignInMethod: String, Codable, CaseIterable, Sendable {

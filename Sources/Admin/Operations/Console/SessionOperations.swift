@@ -1,7 +1,9 @@
 package import AdminGateway
 import CommandLine
 import HTTP
+import Lifecycle
 import Log
+package import Node
 package import Runtime
 
 /// The operations on the console's sessions and sign-in links.

@@ -3,7 +3,9 @@ import ClusterCalls
 import CommandLine
 import Core
 import JSON
+import Lifecycle
 import Log
+import Node
 import Observability
 import Runtime
 
@@ -13,7 +15,7 @@ import Runtime
 /// cannot say: that a session has ended, and that a link has been used. It is not a domain, because sessions expire, and because the
 /// console must work while tables do not.
 final class SessionStore: Sendable {
-  static let topicText = "varve.sessions"
+  static let topicText = ConsoleConfiguration.sessionsTopic
   /// Longer than any cookie or link is valid.
   private static let retentionSeconds = Session.lifeSeconds + 86_400
 

@@ -4,6 +4,7 @@ import Crypto
 import Disk
 import JSON
 import Log
+import Membership
 import Observability
 import Runtime
 

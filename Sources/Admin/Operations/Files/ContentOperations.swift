@@ -7,10 +7,13 @@ import Disk
 import FileInterface
 import FileService
 import FilesGateway
+import FilesOnCluster
 import FilesProtocol
 import HTTP
 import JSON
+import Lifecycle
 import Namespace
+import Node
 import Projections
 import Runtime
 

@@ -7,11 +7,11 @@ import FileInterface
 import FileService
 import FilesGateway
 import FilesProtocol
-import GRPC
 import HTTP
 import JSON
-import Log
+import Lifecycle
 import Namespace
+import Node
 import Runtime
 import Topology
 
@@ -256,11 +256,6 @@ package enum FilesOperations {
       "only \(findingsMaximum) of \(count) \(name) are listed; with --user \(FileIdentities.localUser) the command lists all that it finds"
     )
   }
-}
-
-extension FilesFeature.Running {
-  /// A new client, with handles of its own.
-  var client: LocalFileOperations { service.connect(as: UUID(high: 0, low: 0)) }
 }
 
 extension NodeCall {

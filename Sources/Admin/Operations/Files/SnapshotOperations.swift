@@ -5,7 +5,9 @@ import Database
 import FileInterface
 import FileService
 import HTTP
+import Lifecycle
 import Namespace
+import Node
 package import Runtime
 
 /// The operations on the snapshots of the file system.

@@ -9,6 +9,7 @@ import FilesGateway
 import FilesProtocol
 import HTTP
 import Namespace
+import Node
 package import Runtime
 import Topology
 

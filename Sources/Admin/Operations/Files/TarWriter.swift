@@ -4,6 +4,7 @@ import Disk
 import FileInterface
 import FileService
 import Namespace
+import Node
 import Runtime
 
 /// Writes a tree as an archive in the format of GNU tar, in which names are bytes of any length.

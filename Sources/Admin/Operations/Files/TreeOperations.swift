@@ -5,8 +5,11 @@ import Database
 import Disk
 import FileInterface
 import FileService
+import FilesOnCluster
 import HTTP
+import Lifecycle
 import Namespace
+import Node
 import Runtime
 
 /// The operations that browse and rearrange directories. Like `ContentOperations`, they bypass the files' permissions.

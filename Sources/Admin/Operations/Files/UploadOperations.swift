@@ -4,6 +4,7 @@ import Core
 import FileInterface
 import FilesHTTP
 import HTTP
+import Node
 import Observability
 import Runtime
 

@@ -1,10 +1,9 @@
 import AdminGateway
 import CommandLine
-import Core
 import HTTP
-package import KafkaBridge
+import KafkaBridge
 import Log
-package import Observability
+import Node
 import Runtime
 
 /// The operations on the bridges of a node's configuration.
@@ -178,26 +177,5 @@ package enum BridgeOperations {
     var records: [StoredRecord] = []
     while let record = try reader.next() { records.append(record) }
     return records
-  }
-}
-
-extension NodeConfiguration {
-  /// Returns the named bridges, or without names all. Throws if there is none.
-  package func bridges(named names: [String], logger: Logger = .disabled) throws
-    -> [KafkaBridge.Configuration]
-  {
-    let known = bridges.keys.sorted().map(\.text)
-    if known.isEmpty {
-      throw CommandFailure(
-        .configuration, "the configuration has no bridges", hint: "see the keys bridges.<bridge>.…")
-    }
-    return try (names.isEmpty ? known : names).map { text in
-      guard let (name, bridge) = bridges.first(where: { $0.key.text == text }) else {
-        throw CommandFailure(
-          .usage, "there is no bridge \(text.prefix(64))",
-          hint: "the configuration has: \(known.joined(separator: ", "))")
-      }
-      return bridge.bridge(name: name, reserved: reservedNames, logger: logger)
-    }
   }
 }

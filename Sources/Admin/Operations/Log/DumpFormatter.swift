@@ -3,6 +3,7 @@ package import Core
 package import Disk
 import JSON
 package import Log
+import Node
 import RecordStreams
 
 /// Formats the parts of a partition's files as text or JSON.

@@ -6,6 +6,7 @@ import Disk
 package import JSON
 import KafkaGateway
 package import Log
+package import Node
 
 /// The requests and responses of the operations on the event log.
 package enum LogAPI {

@@ -1,7 +1,9 @@
 import CommandLine
 package import Disk
 import KafkaGateway
+import Lifecycle
 package import Log
+import Node
 import Runtime
 
 /// A log that a command has opened itself, and that its operations use instead of the node's.
@@ -11,10 +13,6 @@ package enum SeparateLog: Sendable {
   case files(LogDirectory)
   /// The directory of a single partition.
   case partition(FilePath)
-}
-
-extension NodeConfiguration {
-  package var logDirectories: LogDirectories { LogDirectories(data: dataPath) }
 }
 
 extension OperatedNode {

@@ -7,7 +7,9 @@ import Disk
 import EventFields
 import HTTP
 import JSON
+import Lifecycle
 import Log
+import Node
 import Projections
 import RecordStreams
 import Runtime
@@ -430,6 +432,22 @@ package enum RecordOperations {
         reports.append(report)
       }
       return reports
+    }
+  }
+}
+
+extension UnfinishedImport {
+  /// Warns of the imports into a topic, or into all that the caller may see.
+  static func warn(of topic: String?, _ call: NodeCall) async throws {
+    if case .partition = call.node.separateLog { return }
+    // The topic list must stay readable for a check of its own damage.
+    if topic == TopicName.metadata.text { return }
+    let positions = try await call.node.blocking { [node = call.node] in try node.segmentFiles().consumers() }
+    for found in positions.compactMap(Self.init)
+    where topic ?? found.topic.text == found.topic.text
+      && call.caller.allows(.describe, on: .topic(found.topic.text))
+    {
+      call.warn("\(found.text): \(found.remedy)")
     }
   }
 }

@@ -2,6 +2,7 @@ import Core
 import EventFields
 import JSON
 import Log
+import Node
 import Protobuf
 package import RecordStreams
 

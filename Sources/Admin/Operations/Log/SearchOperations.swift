@@ -5,6 +5,7 @@ import EventFields
 import HTTP
 import JSON
 import Log
+import Node
 import Protobuf
 import RecordStreams
 import Runtime

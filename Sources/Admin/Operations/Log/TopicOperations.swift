@@ -5,7 +5,9 @@ import DeclaredProjections
 import HTTP
 import JSON
 import KafkaGateway
+import Lifecycle
 import Log
+import Node
 import Projections
 import Publishing
 import Runtime
@@ -220,24 +222,6 @@ package enum TopicOperations {
 
 extension TopicSettings {
   var tag: VersionTag { VersionTag(of: TopicChange(self).textsByKey) }
-}
-
-extension TopicChange {
-  /// Throws if the topic is the audit, and would refuse entries after this change.
-  func requireWritableAudit(ifAppliedTo topic: TopicName) throws(LogError) {
-    guard topic.text == AuditTopic.text else { return }
-    if cleanup?.compacts == true {
-      throw .invalidSetting(
-        topic: topic.text, key: "cleanup", reason: "entries have no keys, so they cannot be compacted")
-    }
-    let limits = [
-      ("record_bytes_maximum", recordBytesMaximum), ("batch_bytes_maximum", batchBytesMaximum),
-      ("queue_bytes_maximum", queueBytesMaximum),
-    ]
-    for (key, limit) in limits where limit?.bytes ?? .max < 64 << 10 {
-      throw .invalidSetting(topic: topic.text, key: key, reason: "entries need at least 64 KiB")
-    }
-  }
 }
 
 extension OperatedNode {

@@ -1,9 +1,12 @@
+import AccessService
 package import AdminGateway
 import CommandLine
 import Configuration
 import Core
 import HTTP
+import Lifecycle
 import Log
+import Node
 import Runtime
 
 /// The operations that report the size, activity and state of topics.

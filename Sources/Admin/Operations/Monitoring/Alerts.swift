@@ -1,36 +1,16 @@
 import AdminGateway
 import CommandLine
-package import Configuration
 import Core
 import Disk
 import HTTP
 import HTTPClient
 import JSON
+import Lifecycle
 import LogReplication
+import Node
 import Observability
 import Runtime
 import TLS
-
-package struct AlertsConfiguration: ConfigurationSection {
-  /// A secret, because the URLs of chat services contain their credentials.
-  package var webhook: Secret?
-  package var token: Secret?
-  package var severity = NodeOverview.Finding.Severity.warning
-  package var delay = Duration.seconds(60)
-
-  package init() {}
-
-  package static func declare(_ section: inout SectionDeclaration<Self>) {
-    section.key(
-      "webhook", \.webhook, .secret(bytes: 1...2048),
-      "URL to which alerts are posted as JSON. Without it, none are sent.")
-    section.key("token", \.token, .secret(bytes: 1...4096), "Bearer token for the webhook.")
-    section.key("severity", \.severity, .choice, "Lowest severity that is sent.")
-    section.key(
-      "delay", \.delay, .duration(.seconds(1) ... .seconds(86_400)),
-      "Time for which a condition must hold before its alert fires, and be gone before it is resolved.")
-  }
-}
 
 /// The state machine that decides which notices to send to the webhook.
 struct AlertTracker {
@@ -104,7 +84,7 @@ final class Webhook: Sendable {
   init?(for node: OperatedNode, _ scope: FeatureScope) throws {
     let configuration = node.configuration.alerts
     guard let address = configuration.webhook else { return nil }
-    _ = try Self.url(address)
+    _ = try AlertsConfiguration.url(address)
     guard configuration.token?.isBearerToken ?? true else {
       throw CommandFailure(.configuration, "alerts.token must be printable ASCII without spaces")
     }
@@ -119,16 +99,6 @@ final class Webhook: Sendable {
       var tracker = AlertTracker(delay: configuration.delay, firing: await load())
       await job.run(logger: logger) { try await check(&tracker) }
     }
-  }
-
-  static func url(_ address: Secret) throws -> HTTPClientURL {
-    // The parser's error would repeat the secret.
-    guard let url = try? HTTPClientURL(address.reveal()) else {
-      throw CommandFailure(
-        .configuration, "alerts.webhook is not a valid URL",
-        hint: "an example is https://chat.example/hooks/1234")
-    }
-    return url
   }
 
   private func check(_ tracker: inout AlertTracker) async throws {
@@ -179,7 +149,8 @@ final class Webhook: Sendable {
       time: features.context.time.wall,
       text: "[\(label)] \(source): \(finding.subject): \(finding.text)")
     var request = HTTPClientRequest(
-      .post, try Self.url(address), body: .bytes(ByteBuffer(try JSONValue(encoding: body).text())))
+      .post, try AlertsConfiguration.url(address),
+      body: .bytes(ByteBuffer(try JSONValue(encoding: body).text())))
     request.fields.append("content-type", "application/json")
     if let token = node.configuration.alerts.token {
       request.fields.append("authorization", "Bearer \(token.reveal())")

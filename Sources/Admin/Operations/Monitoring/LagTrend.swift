@@ -1,5 +1,6 @@
 import CommandLine
 import Core
+import Node
 import Runtime
 
 /// The state machine that finds the consumers whose lag has grown for an hour. Prometheus's `VarveConsumerFallingBehind` has the

@@ -3,8 +3,10 @@ import ClusterCalls
 import Core
 import Disk
 import KafkaGateway
+import Lifecycle
 import Log
 import LogReplication
+import Node
 import Observability
 import Projections
 import RecordStreams

@@ -2,6 +2,8 @@ package import AdminGateway
 import CommandLine
 import Core
 import HTTP
+import Lifecycle
+import Node
 import Observability
 package import Runtime
 

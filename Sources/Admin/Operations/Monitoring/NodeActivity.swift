@@ -1,9 +1,12 @@
 import DeclaredProjections
 import Disk
-import LibP2P
+import Lifecycle
 import Log
 import LogReplication
+import Node
+import NodeTables
 import Projections
+import RelayGateway
 import Runtime
 
 /// The numbers of a running node, and what the other nodes of its cluster report.
@@ -60,7 +63,8 @@ extension Features {
   }
 
   var dataNodeNames: [String] {
-    started(RelayFeature.self)??.replicator.status.leadership.roster.dataNodes.map(\.name).sorted() ?? []
+    started(RelayFeature.self)??.network.replicator.status.leadership.roster.dataNodes.map(\.name).sorted()
+      ?? []
   }
 
   /// The names of the nodes of the cluster to which this one has no connection.

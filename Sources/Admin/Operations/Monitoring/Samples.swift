@@ -1,6 +1,7 @@
 import CBOR
 import CommandLine
 package import Core
+import Node
 
 /// The recent values of all series: one every 10 seconds for 2 hours, and their averages over 2 minutes for 2 days.
 ///

@@ -1,7 +1,8 @@
 import AdminGateway
 import Chunks
 import ClusterCalls
-import Core
+import Lifecycle
+import Node
 import Observability
 import Runtime
 
@@ -16,11 +17,6 @@ package struct NodeTraffic: Codable, Sendable {
   package let roundTripMicroseconds: Int?
   /// The rates between the node's last two samples, by the names of its disks.
   package let disks: [String: Disk]
-}
-
-/// The counts of the disks that a feature has opened, by their names.
-struct DiskCounter: Sendable {
-  let read: @Sendable () -> [String: DiskTransfers]
 }
 
 /// Measures the `NodeTraffic` of all data nodes.

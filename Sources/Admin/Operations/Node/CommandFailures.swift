@@ -8,6 +8,7 @@ import DeclaredProjections
 import Disk
 import KafkaBridge
 import KafkaClient
+import Lifecycle
 import Log
 import MySQLCapture
 import Namespace

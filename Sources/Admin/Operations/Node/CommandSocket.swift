@@ -1,8 +1,9 @@
-import AdminGateway
+package import AdminGateway
 package import Disk
 import Glibc
 import HTTP
 import HTTPServer
+package import Lifecycle
 import Observability
 package import Runtime
 
@@ -30,7 +31,7 @@ package final class CommandSocket: Sendable {
   deinit { if directory >= 0 { close(directory) } }
 
   /// Opens the socket, and returns the function that closes it within a time. If that fails, the process goes on without it.
-  func serve(_ handler: APIResponder, _ scope: FeatureScope) -> @Sendable (Duration) async -> Void {
+  package func serve(_ handler: APIResponder, _ scope: FeatureScope) -> @Sendable (Duration) async -> Void {
     var http = HTTPServer.Configuration(name: "admin-socket", address: address)
     http.socketMode = 0o600
     http.connections.isAdmin = true

@@ -2,6 +2,7 @@ import AdminGateway
 import Core
 import Disk
 import JSON
+import Lifecycle
 import Observability
 import Runtime
 
@@ -44,7 +45,7 @@ final class JobHistory: Sendable {
       names.filter { $0.hasSuffix(".json") && $0.dropLast(5).allSatisfy(\.isHexDigit) || isTemporaryName($0) }
     )
     if !isLoaded.withLock({ $0 }) && !unused.isEmpty {
-      let routes = Features.all.flatMap { $0.operations }.map { $0.bound(to: node).route }
+      let routes = OperatedNode.operations.map { $0.bound(to: node).route }
       jobs.restore(unused.compactMap(read), routes: routes)
     }
     isLoaded.withLock { $0 = true }

@@ -3,7 +3,9 @@ import CommandLine
 import Configuration
 import HTTP
 package import JSON
+package import Lifecycle
 import Log
+package import Node
 import Observability
 package import Runtime
 
@@ -196,7 +198,7 @@ package enum NodeOperations {
     // The subject of an operation on private data may be private too, such as the path of a file.
     let routes =
       call.caller.seesPrivateData
-      ? [] : Features.all.flatMap { $0.operations }.map { $0.bound(to: node).route }
+      ? [] : OperatedNode.operations.map { $0.bound(to: node).route }
     let hidden = Set(routes.filter { $0.right == .node }.map(\.name))
     return try await node.blocking {
       do {

@@ -1,9 +1,11 @@
 import AdminGateway
 import CommandLine
-import Core
 import Disk
 import FileService
+import Lifecycle
 import Log
+package import Node
+import NodeTables
 import Observability
 import Projections
 package import Runtime
@@ -28,9 +30,8 @@ package struct NodeOverview: Codable, Sendable {
 
   /// Something that needs an operator.
   package struct Finding: Codable, Equatable, Sendable {
-    package enum Severity: String, Codable, CaseIterable, Sendable {
-      case error, warning
-    }
+
+    package typealias Severity = AlertsConfiguration.Severity
 
     package let severity: Severity
     package let subject, text, remedy: String

@@ -4,8 +4,10 @@ import Core
 import Database
 import FileService
 import HTTP
+import Lifecycle
 import Log
 import Namespace
+import Node
 import Observability
 package import Runtime
 

@@ -5,7 +5,9 @@ import Database
 package import Declarations
 package import DeclaredProjections
 import HTTP
+import Lifecycle
 import Log
+import Node
 import Projections
 package import Runtime
 

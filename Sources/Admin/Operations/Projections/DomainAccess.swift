@@ -3,7 +3,10 @@ import CommandLine
 import Configuration
 package import Database
 import Disk
+import Lifecycle
 import Log
+import Node
+import NodeTables
 package import Projections
 import Runtime
 

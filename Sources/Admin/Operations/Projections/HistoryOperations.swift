@@ -3,6 +3,7 @@ import CommandLine
 import Database
 import HTTP
 import Log
+import Node
 import Projections
 import Publishing
 package import Runtime

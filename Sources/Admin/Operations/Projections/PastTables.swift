@@ -3,7 +3,9 @@ import CommandLine
 import DeclaredProjections
 import Disk
 import Glibc
+import Lifecycle
 import Log
+import Node
 package import Projections
 package import Runtime
 

@@ -9,7 +9,10 @@ import DeclaredProjections
 import Disk
 import HTTP
 package import JSON
+import Lifecycle
 import Log
+import Node
+import NodeTables
 package import Projections
 import Runtime
 import Sync

@@ -2,7 +2,9 @@ import AdminGateway
 import CommandLine
 import HTTP
 package import JSON
+import Lifecycle
 import Log
+import Node
 import Projections
 import Publishing
 import TablesGateway

@@ -4,6 +4,8 @@ import Core
 import Crypto
 import Database
 import HTTP
+import Lifecycle
+import Node
 import Projections
 import Runtime
 import Sync

@@ -3,6 +3,8 @@ import CommandLine
 import Core
 import Database
 import HTTP
+import Lifecycle
+import Node
 import Observability
 package import Runtime
 import Sync

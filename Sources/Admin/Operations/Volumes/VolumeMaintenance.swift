@@ -6,7 +6,7 @@ import HTTP
 import JSON
 import Needles
 import Runtime
-import VolumeGateway
+package import VolumeGateway
 import VolumeProtocol
 
 /// A request for the copy or the shards of a volume on one server.
@@ -111,8 +111,12 @@ package enum VolumeMaintenance {
 }
 
 /// The volumes of this process. It calls its own gRPC port, so that the checks, metrics and notices to the master are those of `weed shell`.
-struct LocalVolumes: Sendable {
+package struct LocalVolumes: Sendable {
   let server: VolumeServer
+
+  package init(server: VolumeServer) {
+    self.server = server
+  }
 
   fileprivate var loop: EventLoop { server.master.channels.loop }
 

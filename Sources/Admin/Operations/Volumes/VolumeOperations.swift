@@ -7,7 +7,8 @@ import Volumes
 
 /// The operations on a volume map: that in the directory of a volume server, that of a node, or those of `VolumeServers`.
 package enum VolumeOperations {
-  static let all: [AnyNodeOperation] = [listVolumes, listShards, listCoded, forget] + VolumeMaintenance.all
+  package static let all: [AnyNodeOperation] =
+    [listVolumes, listShards, listCoded, forget] + VolumeMaintenance.all
 
   package struct Selection: PageRequest {
     let server: String?

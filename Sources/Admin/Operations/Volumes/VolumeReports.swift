@@ -1,18 +1,15 @@
 import AdminGateway
 import CommandLine
-import Core
 import HTTP
-import Log
-import Projections
-import Volumes
+package import Volumes
 
 /// The operation with which volume servers keep a node's volume map up to date.
-enum VolumeReports {
+package enum VolumeReports {
   /// The maximum length of each list of a report.
   static let entriesMaximum = 20_000
 
   /// The complete state of a server.
-  struct Report: Codable, Sendable {
+  package struct Report: Codable, Sendable {
     let server: String
     let volumes: [Volume]
     /// The volumes whose files exist, but are not open.
@@ -45,14 +42,14 @@ enum VolumeReports {
     let source: String?
   }
 
-  struct Receipt: Codable, Sendable {
-    let events: UInt32
+  package struct Receipt: Codable, Sendable {
+    package let events: UInt32
     /// True if the same report must be sent again, because its changes did not fit into one command.
-    let isPartial: Bool
+    package let isPartial: Bool
   }
 
   /// It is not audited, because most reports change nothing, and the others are recorded as events.
-  static let report = NodeOperation(
+  package static let report = NodeOperation(
     "volumes report", .post, "/volume-reports", right: .report,
     "Bring the volume map up to date with the state of a volume server.",
     example: Report(server: "10.0.0.7:8080", volumes: [], unmounted: [], shards: []), audit: .never,
@@ -62,21 +59,10 @@ enum VolumeReports {
     return Receipt(events: reply.events, isPartial: reply.isPartial)
   }
 
-  /// A periodic job that opens the map once its topic exists, so that the nodes which take no reports have current tables too.
-  static func openMap(in features: Features) async throws {
-    let domain = try VolumesDomain()
-    guard let projections = features.started(ProjectionsFeature.self),
-      features.isInCluster
-        ? projections.canOpenAsFollower(domain) : projections.engine.log.hasTopic(domain.topic)
-    else { return }
-    _ = try await projections.open(domain, isShared: true)
-    // This ends the job.
-    throw CancellationError()
-  }
 }
 
 extension VolumeReports.Report {
-  init(_ report: VolumeReport) {
+  package init(_ report: VolumeReport) {
     (server, unmounted) = (report.server, report.unmounted.map(\.rawValue))
     volumes = report.volumes.map { VolumeReports.Volume($0) }
     shards = report.shards.map { VolumeReports.Shards($0) }

@@ -1,29 +1,16 @@
 import AdminGateway
 import CommandLine
-package import Configuration
 import Core
 import HTTP
 import HTTPClient
 import JSON
-import Runtime
+import Lifecycle
+import Node
+package import Runtime
 import TLS
 
-package struct VolumeServersConfiguration: ConfigurationSection {
-  package var urls: [String] = []
-  package var token: Secret?
-
-  package init() {}
-
-  package static func declare(_ section: inout SectionDeclaration<Self>) {
-    section.list(
-      "urls", \.urls, of: .string(bytes: 1...2048), count: 0...100,
-      "URLs of their metrics ports. Without any, the node shows the map in its own log.")
-    section.key("token", \.token, .secret(bytes: 16...4096), "The token in their -adminTokenFile.")
-  }
-}
-
 /// The volume servers of `volume_servers.urls`. A running node asks them for their maps on each request, and stores nothing.
-struct VolumeServers: Sendable {
+package struct VolumeServers: Sendable {
   private static let timeout = Duration.seconds(5)
   private static let pagesMaximum = 20
 
@@ -164,7 +151,7 @@ struct VolumeServers: Sendable {
     }
   }
 
-  static func within<Output: Sendable>(
+  package static func within<Output: Sendable>(
     _ timeout: Duration, _ time: any TimeSource, _ body: @escaping @Sendable () async throws -> Output
   ) async throws -> Output {
     try await withThrowingTaskGroup(of: Output.self) { group in

@@ -5,6 +5,7 @@ import Crypto
 import HTTP
 import JSON
 import Node
+import Operations
 
 /// A form for an operation. It has an address of its own, which is a page without script and a dialog with it.
 struct Action: Sendable {

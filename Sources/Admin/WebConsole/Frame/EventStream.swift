@@ -3,6 +3,7 @@ import Core
 import HTTP
 import HTTPServer
 import Node
+import Operations
 import Runtime
 
 /// A stream of server-sent events. `listen` in live.js is its other end.

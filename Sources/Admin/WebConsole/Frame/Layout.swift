@@ -2,6 +2,7 @@ import AdminGateway
 import HTTP
 import Node
 import Observability
+import Operations
 
 /// The contents of a page.
 struct View: Sendable {

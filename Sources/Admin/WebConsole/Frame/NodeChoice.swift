@@ -1,5 +1,6 @@
 import AdminGateway
 import Node
+import Operations
 import Runtime
 
 /// The nodes of a cluster, for the pages of what each node has for itself. The parameter `on` chooses one.

@@ -4,8 +4,10 @@ import Core
 import HTTP
 import HTTPServer
 import JSON
+import Lifecycle
 import Node
 import Observability
+import Operations
 import Runtime
 
 /// A request of a signed-in visitor. Through it a page calls operations, with the same rights, limits and audit as the API.

@@ -1,33 +1,19 @@
-import Disk
-import HTTPClient
-import Identity
-import KafkaGateway
-import Observability
-import Runtime
-import TLS
+package import Identity
+package import Observability
+package import Runtime
 
 /// Verifies the tokens with which Kafka clients authenticate by OAUTHBEARER, with the keys of their issuers.
-struct KafkaTokens: Sendable {
+package struct KafkaTokens: Sendable {
   private let policy: TokenPolicy
   private let keys: IssuerKeyRing
   private let time: any TimeSource
   private let logger: Logger
 
-  init(_ configuration: KafkaConfiguration, _ scope: FeatureScope) async throws {
-    var settings = HTTPClient.Configuration(name: "kafka-issuers")
-    settings.tls = try TLSClientContext()
-    let client = HTTPClient(settings, on: scope.loops, metrics: scope.metrics)
-    scope.onStop { _ in await client.shutDown(within: .zero) }
-    policy = TokenPolicy(issuers: configuration.issuers, audiences: configuration.audiences)
-    (time, logger) = (scope.time, scope.logger)
-    keys = IssuerKeyRing(
-      configuration.issuers,
-      in: IssuerKeyDirectory(scope.data / "issuer-keys", files: scope.context.fileSystem),
-      client: client, on: scope.loops, time: time, logger: logger, metrics: scope.metrics)
-    await keys.restore()
+  package init(_ policy: TokenPolicy, keys: IssuerKeyRing, time: any TimeSource, logger: Logger) {
+    (self.policy, self.keys, self.time, self.logger) = (policy, keys, time, logger)
   }
 
-  @Sendable func verify(_ text: String) async -> KafkaAuthenticator.TokenIdentity? {
+  @Sendable package func verify(_ text: String) async -> KafkaAuthenticator.TokenIdentity? {
     do {
       let token = try AccessToken(parsing: text)
       let key = try await keys.key(named: token.keyID, of: try policy.issuer(of: token))

@@ -1,14 +1,16 @@
+package import AccessService
 import ClusterCalls
-import Core
-import KafkaGateway
+package import Core
+package import KafkaGateway
 import LibP2P
+package import Lifecycle
 import LogReplication
 import Observability
-import Runtime
+package import Runtime
 
 /// The Kafka ports of a cluster's nodes. Each node has the address of its port in its own configuration, which may change at a
 /// restart, so they exchange them regularly.
-final class KafkaPeers: Sendable {
+package final class KafkaPeers: Sendable {
   private static let exchangeInterval = Duration.seconds(1)
   private static let exchangeTimeout = Duration.seconds(5)
   /// A node stays a broker for this long after its connection has ended. librdkafka hangs for good if its transaction coordinator
@@ -32,8 +34,8 @@ final class KafkaPeers: Sendable {
   private let started: MonotonicInstant
 
   /// The relay starts first, and must know all methods by then.
-  init(_ context: NodeContext) {
-    logger = context.logger(KafkaFeature.loggingModule)
+  package init(_ context: NodeContext) {
+    logger = context.logger("kafka")
     time = context.time
     started = context.time.monotonic
     addresses = PeerMethod("kafka-address", context.calls)
@@ -48,18 +50,18 @@ final class KafkaPeers: Sendable {
   }
 
   /// The cluster as a broker sees it.
-  func cluster(_ relay: Relay, _ principals: Principals) -> any KafkaCluster {
-    View(peers: self, relay: relay, principals: principals)
+  package func cluster(_ network: PeerNetwork, _ principals: Principals) -> any KafkaCluster {
+    View(peers: self, network: network, principals: principals)
   }
 
   /// Announces the open port to the other nodes until the feature stops.
   ///
   /// - Parameter advertised: nil for one of the addresses at which the port listens.
-  func announce(
-    _ broker: KafkaBroker, at advertised: HostPort?, listening: [SocketAddress], _ relay: Relay,
+  package func announce(
+    _ broker: KafkaBroker, at advertised: HostPort?, listening: [SocketAddress], _ network: PeerNetwork,
     _ scope: FeatureScope
   ) {
-    let replicator = relay.replicator
+    let replicator = network.replicator
     let host = replicator.status.leadership.roster[replicator.id]?.address.host
     state.withLock { state in
       state.running = (replicator.id, broker)
@@ -128,10 +130,10 @@ final class KafkaPeers: Sendable {
 
   private struct View: KafkaCluster {
     let peers: KafkaPeers
-    let relay: Relay
+    let network: PeerNetwork
     let principals: Principals
 
-    private var replicator: any Replicator { relay.replicator }
+    private var replicator: any ClusterReplicator { network.replicator }
 
     func updatePrincipals() async -> Bool {
       // A node that has just started would name too few brokers, so it takes no clients until the others have had time to respond.

@@ -1,72 +1,25 @@
-import ClusterCalls
 import Core
-import HTTPServer
+package import HTTPServer
 import LibP2P
+package import Lifecycle
 import LogReplication
 import Observability
 import Projections
-import Protobuf
-import Runtime
+package import Runtime
 
-/// Lets every node of a cluster serve every HTTP and gRPC port, so that a load balancer need not know the leader. A follower
-/// passes the bytes of each connection to the leader, whose server sees the client's own address.
-struct RelayFeature: NodeFeature {
-  static let name = "relay"
-
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) {}
-
-  /// Returns nil outside a cluster, and on a witness.
-  func start(_ scope: FeatureScope) async throws -> Relay? {
-    guard let replication = try await scope.need(ReplicationFeature.self), scope.isServing,
-      replication.replicator.status.role != .witness
-    else { return nil }
-    let relay = try Relay(replication, scope)
-    scope.onStop { _ in await relay.stop() }
-    try relay.start(ports: scope.context.provided(RelayedPort.self), scope)
-    scope.spawn { await relay.followRoster() }
-    return relay
-  }
-}
-
-/// A port whose server runs on the leader only.
-struct RelayedPort: Sendable {
-  let listener: ListenerStatus
-  let server: HTTPServer.Configuration
-}
-
-extension PeerMethod {
-  /// Serves the method for as long as a feature runs, from the moment at which the node leads.
-  ///
-  /// - Parameter onFollowers: true if this node executes the requests that it gets even while it does not lead.
-  func start(_ scope: FeatureScope, onFollowers: Bool = false, handler: @escaping Handler) async throws {
-    _ = try await scope.need(RelayFeature.self)
-    if onFollowers { serve(handler) }
-    scope.onStop { await self.close(by: $0) }
-    try await scope.whenLeading { self.serve(asLeader: true, handler) }
-  }
-}
-
-/// A protocol between the data nodes that needs streams of its own, such as that of chunks. A feature provides it when it is created.
-struct PeerProtocol: Sendable {
-  let name: String
-  let handler: PeerHost.Handler
-}
-
-/// Both sides of the relay. It has connections of its own to the other nodes, so that clients never delay commits.
-final class Relay: Sendable {
+/// Both sides of the relay: a follower passes the bytes of a connection to the leader, whose server sees the client's own address.
+package final class Relay: Sendable {
   private static let protocolName = "/varve/relay/1"
   /// Shorter than the time for which other nodes let a connection wait.
   private static let drainMaximum = Duration.seconds(3)
   /// The limit on the wait for a leader that is still draining or starting its servers. A load balancer cannot repeat an upload.
   private static let handoverMaximum = Duration.seconds(20)
-  /// The limit on the connections that one node relays.
-  private static let connectionsMaximum = 16_384
   /// Silent connections must not keep the descriptors from other clients.
   private static let helloTimeout = Duration.seconds(2)
   private static let helloBytesMaximum = 1024
 
   private struct State {
-    var host: PeerHost?
+
     /// The ports that this node relays, by the names of their servers.
     var ports: [String: SocketServer] = [:]
     /// The servers that run on this node.
@@ -75,92 +28,45 @@ final class Relay: Sendable {
     var diversions: [String: (serverName: [UInt8], server: HTTPServer)] = [:]
   }
 
-  let replicator: any Replicator
-  private let address: SocketAddress
-  private let calls: CallRouter
+  package let network: PeerNetwork
+  private var replicator: any ClusterReplicator { network.replicator }
   private let loops: EventLoopGroup
   private let logger: Logger
   private let state = LockedValue(State())
   private let relayed: Gauge
   private let failures: Counter
 
-  fileprivate init(_ replication: Replication, _ scope: FeatureScope) throws {
-    (replicator, loops, logger) = (replication.replicator, scope.loops, scope.logger)
-    calls = scope.context.calls
-    address = .ip(replication.listenAddress, port: replication.node.relayAddress.port)
+  package init(over network: PeerNetwork, _ scope: FeatureScope) {
+    (self.network, loops, logger) = (network, scope.loops, scope.logger)
     relayed = scope.metrics.gauge(
       "varve_relay_connections", help: "Connections that the node relays to the leader.")
     failures = scope.metrics.counter(
       "varve_relay_failures_total", help: "Connections that were closed because no leader took them.")
-    var options = PeerHost.Options()
-    options.streamsMaximum = Self.connectionsMaximum
-    options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
-    var handlers: [String: PeerHost.Handler] = [
-      Self.protocolName: { [weak self] in try await self?.accept($0) },
-      CallRouter.protocolName: { [calls] in try await calls.accept($0) },
-    ]
-    for other in scope.context.provided(PeerProtocol.self) { handlers[other.name] = other.handler }
-    let host = try PeerHost(key: replication.key, on: loops, options: options, handlers: handlers) { _ in }
-    state.withLock { $0.host = host }
-    calls.start(with: host)
   }
 
-  /// The reason why a follower cannot pass its clients on, although it copies the log.
-  var obstacle: String? {
-    let status = replicator.status
-    guard let leader = status.activeLeader.flatMap({ status.leadership.roster[$0] }),
-      leader.id != replicator.id,
-      state.withLock({ $0.host })?.connectedPeers.contains(leader.id) == false
-    else { return nil }
-    return "it has no connection to \(leader.name) at \(leader.relayAddress), which its clients need"
+  package var peerProtocol: PeerProtocol {
+    PeerProtocol(name: Self.protocolName) { [weak self] in try await self?.accept($0) }
   }
 
-  /// Opens a stream of a `PeerProtocol` to another node, and runs `body` with it on the connection's loop.
-  func withStream<Output: Sendable>(
-    to node: PeerID, protocol name: String, within timeout: Duration? = nil,
-    _ body: @escaping @Sendable (PeerStream) async throws -> Output
-  ) async throws -> Output {
-    guard let host = state.withLock({ $0.host }) else { throw PeerError.notConnected(node) }
-    return try await host.withStream(to: node, protocol: name, within: timeout, body)
-  }
-
-  fileprivate func start(ports: [RelayedPort], _ scope: FeatureScope) throws {
-    _ = try state.withLock { $0.host }?.start(listeningAt: address)
-    for port in ports {
-      var options = ListeningSocket.Options()
-      options.mode = port.server.socketMode
-      let server = try SocketServer(
-        listeningAt: port.server.addresses, on: loops, name: port.server.name, options: options,
-        limits: port.server.connections
-      ) { await self.relay($0, to: port.server.name) }
-      state.withLock { $0.ports[port.server.name] = server }
-      for address in server.addresses {
-        logger.info("relaying", ["port": .string(port.listener.name), "address": .describing(address)])
-      }
-      scope.provide(
-        port.listener.at(server.addresses, isEncrypted: port.listener.isEncrypted || port.server.tls != nil))
-    }
-  }
-
-  fileprivate func followRoster() async {
-    var known: [KnownPeer] = []
-    for await status in replicator.statuses {
-      calls.update(status)
-      let peers = status.leadership.roster.dataNodes.filter { $0.id != replicator.id }.map {
-        KnownPeer($0.id, addresses: [$0.relayAddress])
-      }
-      if exchange(&known, with: peers) != peers { state.withLock { $0.host }?.setPeers(peers) }
-    }
+  /// Listens in place of a server that has not started on this node, and returns the addresses.
+  package func open(_ port: HTTPServer.Configuration) throws -> [SocketAddress] {
+    var options = ListeningSocket.Options()
+    options.mode = port.socketMode
+    let server = try SocketServer(
+      listeningAt: port.addresses, on: loops, name: port.name, options: options, limits: port.connections
+    ) { await self.relay($0, to: port.name) }
+    state.withLock { $0.ports[port.name] = server }
+    return server.addresses
   }
 
   /// The relay cannot tell an idle connection from a busy one, so all get a short time to finish.
-  fileprivate func stop() async {
-    let (host, ports) = state.withLock { ($0.host.take(), exchange(&$0.ports, with: [:])) }
+  package func stop() async {
+    let ports = state.withLock { exchange(&$0.ports, with: [:]) }
     await withDiscardingTaskGroup { group in
-      group.addTask { await self.calls.stop() }
+      group.addTask { await self.network.drain() }
       for port in ports.values { group.addTask { await port.drain(within: .seconds(1)) } }
     }
-    await host?.stop()
+
   }
 
   // MARK: Becoming leader
@@ -168,7 +74,9 @@ final class Relay: Sendable {
   /// Gives a port to its server. Connections that wait for a leader are passed to it too.
   ///
   /// - Parameter open: opens the server at the addresses that the relay has had.
-  func handOver(_ name: String, to open: ([SocketAddress]?) throws -> HTTPServer) async throws -> HTTPServer {
+  package func handOver(_ name: String, to open: ([SocketAddress]?) throws -> HTTPServer) async throws
+    -> HTTPServer
+  {
     let port = state.withLock { $0.ports.removeValue(forKey: name) }
     // Draining closes the listening sockets first, and then waits for the connections.
     if let port { loops.next().spawn { await port.drain(within: .seconds(365 * 86_400)) } }
@@ -186,7 +94,7 @@ final class Relay: Sendable {
 
   /// Drains all servers of a leader together. Meanwhile it still executes the requests of other nodes, and they keep new
   /// connections for its successor.
-  func drainServers() async {
+  package func drainServers() async {
     let servers = state.withLock { exchange(&$0.servers, with: [:]) }
     await withDiscardingTaskGroup { group in
       for server in servers.values { group.addTask { await server.drain(within: Self.drainMaximum) } }
@@ -196,7 +104,7 @@ final class Relay: Sendable {
   // MARK: On a follower
 
   /// Passes the TLS connections of a port that have a server name to a server of this node, instead of the leader's.
-  func divert(serverName: String, of port: String, to server: HTTPServer) {
+  package func divert(serverName: String, of port: String, to server: HTTPServer) {
     state.withLock { $0.diversions[port] = (Array(serverName.utf8), server) }
   }
 
@@ -240,7 +148,7 @@ final class Relay: Sendable {
           return try await connect(pipe, to: server, for: request)
         }
         if let leader = replicator.status.activeLeader, leader != replicator.id {
-          return try await withStream(to: leader, protocol: Self.protocolName) { [deadline] stream in
+          return try await network.withStream(to: leader, protocol: Self.protocolName) { [deadline] stream in
             try await stream.send(request)
             guard try await stream.receive(Varve_Replication_V1_Relay.self, until: deadline) != nil else {
               throw ReplicationError(

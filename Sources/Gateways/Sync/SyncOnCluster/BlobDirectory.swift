@@ -1,8 +1,10 @@
 import CBOR
-import Core
+package import Core
 import Disk
 import FileInterface
 import FileService
+import FilesOnCluster
+import Lifecycle
 import Namespace
 import Runtime
 import Sync
@@ -11,8 +13,8 @@ import SyncGateway
 /// The directory `/.sync` of the file system, with the blobs of a cluster's sync server. Only the node's own user can enter it.
 ///
 /// An upload is a file in `incoming`, which has the upload's ID and moves to `spaces/SPACE/files` when it is complete.
-struct BlobDirectory {
-  struct Name: Codable, Sendable {
+package struct BlobDirectory {
+  package struct Name: Codable, Sendable {
     private let space, file: UUID
 
     init(_ blob: BlobName) { (space, file) = (blob.space, blob.file) }
@@ -20,7 +22,7 @@ struct BlobDirectory {
     var blob: BlobName { BlobName(space: space, file: file) }
   }
 
-  enum Request: Codable, Sendable {
+  package enum Request: Codable, Sendable {
     /// Returns the `file`, if there is one.
     case find(Name)
     case write(upload: UUID, offset: UInt64, ByteBuffer)
@@ -34,7 +36,7 @@ struct BlobDirectory {
     case setUnmoved(node: String, Bool?)
   }
 
-  struct Response: Codable, Sendable {
+  package struct Response: Codable, Sendable {
     struct File: Codable, Sendable {
       let inode, bytes: UInt64
     }

@@ -1,19 +1,17 @@
-import CBOR
-import ClusterCalls
+package import ClusterCalls
 import Core
 import Disk
-import LibP2P
-import LogReplication
-import Observability
-import Runtime
-import Sync
-import SyncGateway
+package import FileService
+package import FilesOnCluster
+package import Lifecycle
+package import Runtime
+package import SyncGateway
 
 /// The sync server's blobs in the file system of a cluster, where every node finds them.
 ///
 /// Each step is a request to the leader's `BlobDirectory` that can be repeated, so an upload outlasts a failover.
-struct ClusterBlobStore: BlobStore {
-  typealias Requests = PeerMethod<BlobDirectory.Request, FileOutcome<BlobDirectory.Response>>
+package struct ClusterBlobStore: BlobStore {
+  package typealias Requests = PeerMethod<BlobDirectory.Request, FileOutcome<BlobDirectory.Response>>
 
   /// The content of one request, which is also the memory of one upload.
   private static let pieceBytes = 1 << 20
@@ -26,14 +24,15 @@ struct ClusterBlobStore: BlobStore {
   private let ownID: String
   private let unmoved = LockedValue<[String]?>(nil)
 
-  init(_ requests: Requests, former: DiskBlobStore?, _ scope: FeatureScope) async throws {
-    (self.requests, self.former) = (requests, former)
-    reads = try await scope.need(HolderFeature.self).reads
-    ownID = try await scope.need(ReplicationFeature.self)?.replicator.id.description ?? ""
+  package init(
+    _ requests: Requests, former: DiskBlobStore?, files: FeatureReference<LocalFileOperations>,
+    reads: ClusterReads, ownID: String, _ scope: FeatureScope
+  ) async throws {
+    (self.requests, self.former, self.reads, self.ownID) = (requests, former, reads, ownID)
     let recording = AsyncMutex()
-    try await requests.start(scope) { [features = scope.features, unmoved] request, _ in
-      try await FileOutcome(in: features) { files in
-        let directory = try await BlobDirectory(in: files.client)
+    try await requests.start(scope) { [unmoved] request, _ in
+      try await FileOutcome(in: files) { client in
+        let directory = try await BlobDirectory(in: client)
         guard case .setUnmoved = request else { return try await directory.execute(request) }
         await recording.lock()
         defer { recording.unlock() }
@@ -43,16 +42,16 @@ struct ClusterBlobStore: BlobStore {
       }
     }
     scope.every(.milliseconds(500), "sync-unmoved-blobs") { [self] in
-      if nodesWithUnmovedBlobs == nil && scope.features.started(FilesFeature.self) != nil {
+      if nodesWithUnmovedBlobs == nil && files.started() != nil {
         _ = try await findNodesWithUnmovedBlobs()
       }
     }
   }
 
   /// The peer IDs of the nodes that have blobs outside the cluster. Only the leader knows them, from soon after its start.
-  var nodesWithUnmovedBlobs: [String]? { unmoved.withLock { $0 } }
+  package var nodesWithUnmovedBlobs: [String]? { unmoved.withLock { $0 } }
 
-  func findNodesWithUnmovedBlobs() async throws(BlobError) -> [String] {
+  package func findNodesWithUnmovedBlobs() async throws(BlobError) -> [String] {
     try await send(.setUnmoved(node: ownID, nil)).nodes ?? []
   }
 
@@ -63,15 +62,15 @@ struct ClusterBlobStore: BlobStore {
     }
   }
 
-  func begin(_ blob: BlobName, bytes: Int) async throws(BlobError) -> (any BlobWriter)? {
+  package func begin(_ blob: BlobName, bytes: Int) async throws(BlobError) -> (any BlobWriter)? {
     try await content(of: blob) == nil ? Writer(store: self, blob: blob, replaces: false) : nil
   }
 
-  func replace(_ blob: BlobName) async throws(BlobError) -> any BlobWriter {
+  package func replace(_ blob: BlobName) async throws(BlobError) -> any BlobWriter {
     Writer(store: self, blob: blob, replaces: true)
   }
 
-  func content(of blob: BlobName) async throws(BlobError) -> BlobContent? {
+  package func content(of blob: BlobName) async throws(BlobError) -> BlobContent? {
     if isMoving, let content = try await former?.content(of: blob) { return content }
     guard let file = try await send(.find(BlobDirectory.Name(blob))).file else { return nil }
     return .remote(bytes: Int(clamping: file.bytes)) { [reads] range throws(BlobError) in
@@ -83,12 +82,12 @@ struct ClusterBlobStore: BlobStore {
     }
   }
 
-  func remove(_ blob: BlobName) async throws(BlobError) {
+  package func remove(_ blob: BlobName) async throws(BlobError) {
     try await former?.remove(blob)
     try await send(.remove(BlobDirectory.Name(blob)))
   }
 
-  func list(storedBefore moment: Timestamp, from next: String?) async throws(BlobError) -> BlobPage {
+  package func list(storedBefore moment: Timestamp, from next: String?) async throws(BlobError) -> BlobPage {
     let response = try await send(.list(before: moment.nanoseconds, cookie: next.flatMap { UInt64($0) } ?? 0))
     var page = BlobPage()
     (page.blobs, page.next) = (response.names.map(\.blob), response.cookie.map { "\($0)" })
@@ -96,10 +95,10 @@ struct ClusterBlobStore: BlobStore {
   }
 
   /// True while some blobs may be on this node only.
-  var isMoving: Bool { former != nil && !hasMovedAll.withLock { $0 } }
+  package var isMoving: Bool { former != nil && !hasMovedAll.withLock { $0 } }
 
   /// Moves the blobs of the former single node into the cluster, and returns their number.
-  func moveFormerBlobs(pool: BlockingPool) async throws -> Int {
+  package func moveFormerBlobs(pool: BlockingPool) async throws -> Int {
     guard let former else { return 0 }
     var (next, moved) = (String?.none, 0)
     repeat {

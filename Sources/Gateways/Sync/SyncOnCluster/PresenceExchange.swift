@@ -1,16 +1,17 @@
 import ClusterCalls
 import Core
 import LibP2P
+package import Lifecycle
 import LogReplication
 import Observability
 import Protobuf
 import Runtime
-import SyncGateway
+package import SyncGateway
 
 /// Sends the presence and the ephemeral events of a node's sync clients to all other nodes of its cluster.
 ///
 /// Messages for a node that is slow or not connected are dropped. Clients renew their presence, and expect no guarantee for events.
-final class PresenceExchange: Sendable {
+package final class PresenceExchange: Sendable {
   private typealias Frame = Google_Protobuf_BytesValue
 
   private static let protocolName = "/varve/presence/1"
@@ -32,28 +33,27 @@ final class PresenceExchange: Sendable {
   private let time: any TimeSource
 
   /// Call it in the `init` of a feature, before the relay starts.
-  init(_ context: NodeContext) {
+  package init(_ context: NodeContext) {
     (logger, time) = (context.logger("sync"), context.time)
     context.provide(PeerProtocol(name: Self.protocolName) { [weak self] in try await self?.receive($0) })
   }
 
-  func start(for hub: ConnectionHub, _ scope: FeatureScope) async throws {
-    guard let relay = try await scope.need(RelayFeature.self) else { return }
+  package func start(for hub: ConnectionHub, over network: PeerNetwork, _ scope: FeatureScope) {
     state.withLock { $0.hub = hub }
     scope.onStop { [self] _ in state.withLock { $0.hub = nil } }
     scope.spawn { [self] in
       await withDiscardingTaskGroup { group in
-        for await status in relay.replicator.statuses {
-          for node in status.leadership.roster.dataNodes where node.id != relay.replicator.id {
+        for await status in network.replicator.statuses {
+          for node in status.leadership.roster.dataNodes where node.id != network.replicator.id {
             guard state.withLock({ $0.nodes.insert(node.id).inserted }) else { continue }
-            group.addTask { [id = node.id] in await self.keepStream(to: id, relay) }
+            group.addTask { [id = node.id] in await self.keepStream(to: id, network) }
           }
         }
       }
     }
   }
 
-  func send(_ message: HubMessage) {
+  package func send(_ message: HubMessage) {
     do {
       let encoded = try CallBody.encode(message)
       for queue in state.withLock({ Array($0.queues.values) }) { queue.yield(encoded) }
@@ -62,11 +62,11 @@ final class PresenceExchange: Sendable {
     }
   }
 
-  private func keepStream(to node: PeerID, _ relay: Relay) async {
+  private func keepStream(to node: PeerID, _ network: PeerNetwork) async {
     defer { state.withLock { _ = $0.nodes.remove(node) } }
-    while relay.replicator.status.leadership.roster[node] != nil {
+    while network.replicator.status.leadership.roster[node] != nil {
       do {
-        try await relay.withStream(to: node, protocol: Self.protocolName) {
+        try await network.withStream(to: node, protocol: Self.protocolName) {
           try await self.sendMessages(on: $0)
         }
       } catch {

@@ -3,6 +3,7 @@ import CommandLine
 import Core
 import Log
 import Node
+import Operations
 import Runtime
 
 /// The commands under `varve access`.

@@ -2,6 +2,7 @@ import AdminGateway
 import CommandLine
 import Core
 import Node
+import Operations
 import Runtime
 
 /// The commands under `varve console`.

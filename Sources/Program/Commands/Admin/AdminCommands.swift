@@ -3,6 +3,7 @@ import CommandLine
 import Core
 import JSON
 import Node
+import Operations
 import Runtime
 
 struct StatusCommand: DataCommand {

@@ -7,6 +7,7 @@ import HTTP
 import HTTPClient
 import JSON
 import Node
+import Operations
 import Runtime
 import TLS
 

@@ -5,6 +5,7 @@ import Disk
 import HTTPClient
 import JSON
 import Node
+import Operations
 import Runtime
 import TLS
 

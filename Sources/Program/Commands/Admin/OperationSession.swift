@@ -9,6 +9,7 @@ import HTTPClient
 import JSON
 import Node
 import Observability
+import Operations
 import RecordStreams
 import Runtime
 import Synchronization

@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import Core
 import Node
+import Operations
 import Runtime
 
 enum ScrubCommands {

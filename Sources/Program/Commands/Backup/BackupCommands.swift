@@ -3,8 +3,10 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import Lifecycle
 import Log
 import Node
+import Operations
 import Runtime
 
 enum BackupCommands {

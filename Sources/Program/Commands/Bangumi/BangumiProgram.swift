@@ -1,7 +1,10 @@
 import CommandLine
 package import Configuration
 import Disk
+import Lifecycle
+package import Node
 import Observability
+import Operations
 import Runtime
 
 /// One of Bangumi's programs as a process of its own: a preset of the configuration that runs one feature, without a log or a data

@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import Core
 import HTTP
+import Node
 import Runtime
 
 /// Translates the settings of Bangumi's own programs into configuration keys: their environment variables and, for those that are not
@@ -148,12 +149,5 @@ struct BangumiSettings {
 
   private static func words(_ text: String) -> [String] {
     text.split { $0 == "," || $0.isWhitespace }.map(String.init)
-  }
-}
-
-extension ConfigurationFlag {
-  /// The value of a key that is a list. The elements are quoted, because they may contain separators.
-  static func list(_ elements: [String]) -> String {
-    "[\(elements.map { "'\($0.replacing("'", with: "''"))'" }.joined(separator: ", "))]"
   }
 }

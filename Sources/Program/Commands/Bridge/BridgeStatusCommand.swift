@@ -2,6 +2,7 @@ import AdminGateway
 import CommandLine
 import Configuration
 import Node
+import Operations
 
 struct BridgeStatusCommand: DataCommand {
   static let about = CommandDescription(

@@ -2,6 +2,7 @@ import AdminGateway
 import CommandLine
 import Configuration
 import Node
+import Operations
 
 /// The commands under `varve canal`.
 enum CaptureCommands {

@@ -1,6 +1,7 @@
 import CommandLine
 import Core
 import Node
+import Operations
 import Runtime
 import Topology
 

@@ -1,6 +1,7 @@
 import AdminGateway
 import CommandLine
 import Node
+import Operations
 import Topology
 
 struct NodeJoinCommand: DataCommand {

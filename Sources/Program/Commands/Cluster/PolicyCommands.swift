@@ -1,6 +1,7 @@
 import AdminGateway
 import CommandLine
 import Node
+import Operations
 import Topology
 
 /// The options of a storage policy: `--data-chunks`, `--parity-chunks`, `--stripe`.

@@ -6,6 +6,7 @@ import FilesProtocol
 import GRPC
 import Node
 import Observability
+import Operations
 import Runtime
 
 struct FileVerifyCommand: DataCommand {

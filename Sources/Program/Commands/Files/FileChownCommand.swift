@@ -5,6 +5,7 @@ import FilesProtocol
 import GRPC
 import Namespace
 import Node
+import Operations
 
 /// Changes owners through the API, where the role admin is enough. In a mount only root can do that.
 struct FileChownCommand: DataCommand {

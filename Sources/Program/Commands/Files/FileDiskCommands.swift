@@ -4,7 +4,9 @@ import Configuration
 import Disk
 import FilesProtocol
 import GRPC
+import Lifecycle
 import Node
+import Operations
 import Topology
 
 /// The commands under `varve files disk`.

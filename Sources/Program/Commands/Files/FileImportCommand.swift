@@ -4,7 +4,9 @@ import Configuration
 import Core
 import Disk
 import GRPC
+import Lifecycle
 import Node
+import Operations
 import Runtime
 
 struct FileImportCommand: DataCommand {

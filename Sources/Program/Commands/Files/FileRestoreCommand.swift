@@ -3,7 +3,9 @@ import CommandLine
 import Core
 import FilesProtocol
 import GRPC
+import Lifecycle
 import Node
+import Operations
 import Runtime
 
 struct FileRestoreCommand: DataCommand {

@@ -3,6 +3,7 @@ import CommandLine
 import Configuration
 import Core
 import Node
+import Operations
 import Runtime
 
 /// The commands under `varve files snapshot`.

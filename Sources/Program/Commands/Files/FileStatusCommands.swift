@@ -5,6 +5,7 @@ import Core
 import FilesProtocol
 import GRPC
 import Node
+import Operations
 
 struct FileListCommand: DataCommand {
   static let about = CommandDescription(

@@ -3,6 +3,7 @@ import Core
 import FilesProtocol
 import GRPC
 import Node
+import Operations
 
 /// The way to the contents of files. A `file` is a path or an id.
 enum FileTransfer {

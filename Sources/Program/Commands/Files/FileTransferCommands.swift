@@ -4,7 +4,9 @@ import Core
 import Disk
 import FilesProtocol
 import GRPC
+import Lifecycle
 import Node
+import Operations
 import Runtime
 
 struct FileStoreCommand: DataCommand {

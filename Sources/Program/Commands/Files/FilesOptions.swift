@@ -7,10 +7,12 @@ import Disk
 import FilesProtocol
 import GRPC
 import HTTP
+import Lifecycle
 import Log
 import Namespace
 import Node
 import Observability
+import Operations
 import Runtime
 import TLS
 

@@ -5,6 +5,7 @@ import Core
 import Disk
 import Log
 import Node
+import Operations
 import RecordStreams
 import Runtime
 

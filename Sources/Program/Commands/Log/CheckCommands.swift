@@ -4,6 +4,7 @@ import Configuration
 import Core
 import Log
 import Node
+import Operations
 import RecordStreams
 
 struct VerifyCommand: DataCommand {

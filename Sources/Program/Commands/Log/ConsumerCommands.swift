@@ -3,6 +3,7 @@ import CommandLine
 import Configuration
 import Log
 import Node
+import Operations
 import RecordStreams
 
 extension LogAPI.Consumer {

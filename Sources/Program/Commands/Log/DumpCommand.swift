@@ -5,6 +5,7 @@ import Core
 import Disk
 import JSON
 import Node
+import Operations
 import RecordStreams
 
 struct DumpCommand: DataCommand {

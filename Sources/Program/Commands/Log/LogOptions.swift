@@ -4,6 +4,7 @@ import Core
 import Disk
 import Log
 import Node
+import Operations
 import Runtime
 
 /// The directory of a log: that of a node (`--config`, `--data`, `--set`) or a separate one (`--log`).

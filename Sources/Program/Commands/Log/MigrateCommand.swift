@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import Log
 import Node
+import Operations
 import Runtime
 
 struct MigrateCommand: DataCommand {

@@ -4,6 +4,7 @@ import Core
 import Disk
 import Log
 import Node
+import Operations
 import Protobuf
 import RecordStreams
 import Runtime

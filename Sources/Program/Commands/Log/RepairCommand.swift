@@ -1,7 +1,9 @@
 import CommandLine
 import Disk
 import Log
+import Membership
 import Node
+import Operations
 import Runtime
 
 struct RepairCommand: DataCommand {

@@ -3,6 +3,7 @@ import CommandLine
 import Configuration
 import Core
 import Node
+import Operations
 import RecordStreams
 
 struct StatCommand: DataCommand {

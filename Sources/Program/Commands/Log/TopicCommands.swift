@@ -4,6 +4,7 @@ import Configuration
 import JSON
 import Log
 import Node
+import Operations
 
 struct TopicCreateCommand: DataCommand {
   static let about = CommandDescription(

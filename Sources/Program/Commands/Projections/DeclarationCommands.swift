@@ -8,8 +8,10 @@ import DeclaredProjections
 import Disk
 import EventFields
 import JSON
+import Lifecycle
 import Log
 import Node
+import Operations
 import Projections
 import Publishing
 import Runtime

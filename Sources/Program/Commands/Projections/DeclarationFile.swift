@@ -2,6 +2,7 @@ import CommandLine
 import Core
 import Declarations
 import Disk
+import Lifecycle
 import Node
 import Projections
 

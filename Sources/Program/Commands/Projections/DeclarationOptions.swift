@@ -6,6 +6,7 @@ import EventFields
 import JSON
 import Log
 import Node
+import Operations
 import RecordStreams
 
 /// The options of the commands that check and run a declaration in their own process. From a node they only read records, so they

@@ -5,6 +5,7 @@ import Core
 import Declarations
 import DeclaredProjections
 import Node
+import Operations
 
 struct ProjectionApplyCommand: DataCommand {
   static let about = CommandDescription(

@@ -3,7 +3,9 @@ import CommandLine
 import Configuration
 import Core
 import JSON
+import Lifecycle
 import Node
+import Operations
 import Projections
 import Runtime
 

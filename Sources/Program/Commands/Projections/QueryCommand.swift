@@ -2,6 +2,7 @@ import CommandLine
 import Core
 import JSON
 import Node
+import Operations
 
 struct QueryCommand: DataCommand {
   static let about = CommandDescription(

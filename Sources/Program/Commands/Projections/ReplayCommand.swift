@@ -4,8 +4,10 @@ import Configuration
 import Core
 import Disk
 import JSON
+import Lifecycle
 import Log
 import Node
+import Operations
 import Projections
 import RecordStreams
 import Runtime

@@ -1,6 +1,7 @@
 import CommandLine
 import Configuration
 import Node
+import Operations
 
 struct SyncImportCommand: DataCommand {
   static let about = CommandDescription(

@@ -1,5 +1,6 @@
 import CommandLine
 import Configuration
+import Lifecycle
 import Node
 import Runtime
 

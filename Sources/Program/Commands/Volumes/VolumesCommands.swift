@@ -3,6 +3,7 @@ import CommandLine
 import Configuration
 import Disk
 import Node
+import Operations
 import Runtime
 import Volumes
 

@@ -1,14 +1,15 @@
-import CBOR
 import ClusterCalls
 package import Core
 import LibP2P
+package import Lifecycle
 import Log
 import Observability
-import Projections
+package import Projections
 import Protobuf
 
 /// The commands of a domain on their way to the node that decides them: the leader of the cluster, or that of their partition.
-struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Decider.DomainError: Codable {
+package struct Proposals<Decider: Domain>: Sendable
+where Decider.Command: Codable, Decider.DomainError: Codable {
   private typealias Outcome = ProposalOutcome<Decider.DomainError>
   private typealias Failure = CommandError<Decider.DomainError>
   private typealias Accepted = AcceptedCommand<Decider.Reply>
@@ -16,18 +17,22 @@ struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Deci
   private let forwarding: PeerMethod<Proposal<Decider.Command>, Outcome>
 
   /// Call it in the `init` of the feature that opens the domain.
-  init(of domain: String, _ context: NodeContext) {
+  package init(of domain: String, _ context: NodeContext) {
     forwarding = PeerMethod("propose/\(domain)", context.calls)
   }
 
   /// Lets clients use the domain on this node, whether or not it leads.
   ///
-  /// - Parameter isSpread: true if the nodes lead different partitions.
-  func connect(_ service: DomainService<Decider>, _ scope: FeatureScope, isSpread: Bool = false) async throws
-  {
-    try await forwarding.start(scope, onFollowers: isSpread) { [features = scope.features] proposal, _ in
+  /// - Parameters:
+  ///   - isSpread: true if the nodes lead different partitions.
+  ///   - lacksDatabase: returns true while this node could not decide the commands of such a partition.
+  package func connect(
+    _ service: DomainService<Decider>, _ scope: FeatureScope, isSpread: Bool = false,
+    lacksDatabase: @escaping @Sendable () -> Bool = { false }
+  ) async throws {
+    try await forwarding.start(scope, onFollowers: isSpread) { proposal, _ in
       // The leader of the cluster then stands in at once, instead of after a timeout.
-      if !forwarding.isLeading && features.fitness?.lacksDatabase == true { return nil }
+      if !forwarding.isLeading && lacksDatabase() { return nil }
       return try await proposal.provenance.bind { try await execute(proposal, in: service) }
     }
     let (domain, count) = (service.domain, service.positions.count)

@@ -1,9 +1,7 @@
-import CommandLine
-import Configuration
 import Core
 package import Database
 package import Disk
-import Log
+package import Log
 package import Projections
 package import Runtime
 
@@ -13,23 +11,6 @@ package enum ReadModelStorage: Sendable {
 
   case directory(FilePath)
   case schemas(PostgresSettings)
-
-  /// Throws if the connection string is invalid.
-  package init(_ configuration: NodeConfiguration) throws {
-    let projections = configuration.projections
-    guard projections.store == .postgres, let connection = projections.postgres.connection else {
-      self = .directory(FilePath(configuration.data) / Self.directoryName)
-      return
-    }
-    do {
-      var settings = try projections.postgres.settings(for: connection)
-      settings.schema = projections.postgres.schema
-      self = .schemas(settings)
-    } catch {
-      throw CommandFailure(
-        .configuration, error.description, hint: "see the key projections.postgres.connection")
-    }
-  }
 
   /// - Parameter loop: runs the connections to the catalogue of read models.
   package func open(
@@ -42,7 +23,7 @@ package enum ReadModelStorage: Sendable {
   }
 
   /// Locks the former leaders of a cluster out of tables in PostgreSQL, and returns the storage for this one.
-  func takenOver(byLeaderOf log: EventLog, on loop: EventLoop) async throws -> ReadModelStorage {
+  package func takenOver(byLeaderOf log: EventLog, on loop: EventLoop) async throws -> ReadModelStorage {
     guard case .schemas(var settings) = self, let fence = try fence(ofLeaderOf: log) else { return self }
     do { try await fence.raise(in: settings, on: loop) } catch { throw EngineError.database(error) }
     settings.fence = fence
@@ -50,7 +31,7 @@ package enum ReadModelStorage: Sendable {
   }
 
   /// The same for read models that the node has opened as a follower.
-  func takeOver(_ models: any ReadModels, asLeaderOf log: EventLog) async throws {
+  package func takeOver(_ models: any ReadModels, asLeaderOf log: EventLog) async throws {
     if let fence = try fence(ofLeaderOf: log) { try await (models as? ReadModelSchemas)?.raise(fence) }
   }
 
@@ -72,16 +53,5 @@ package enum ReadModelStorage: Sendable {
     } cleanup: {
       try await models.close()
     }
-  }
-}
-
-extension NodeConfiguration {
-  /// True if the nodes of a cluster have one set of tables, which only the leader writes unless `spreadsSync`.
-  var sharesTablesInCluster: Bool { projections.store == .postgres && isInCluster }
-
-  /// True if the nodes lead different partitions of the sync server. With SQLite they would gain nothing, since each applies all
-  /// events anyway.
-  var spreadsSync: Bool {
-    sharesTablesInCluster && sync.isEnabled && sync.partitions > 1 && !sync.needsOneNode
   }
 }

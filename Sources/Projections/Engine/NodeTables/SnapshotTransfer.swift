@@ -1,19 +1,18 @@
-import CommandLine
 import Core
 import Crypto
-import Disk
+package import Disk
 import LibP2P
-import Log
+package import Lifecycle
+package import Log
 import LogReplication
 import Observability
-import Projections
-import Protobuf
+package import Projections
 import Runtime
 
 /// Copies a snapshot of tables to a node of a cluster that cannot compute them, because the log lacks some of their events.
-final class SnapshotTransfer: Sendable {
-  private typealias Request = Varve_Membership_V1_SnapshotRequest
-  private typealias Part = Varve_Membership_V1_SnapshotPart
+package final class SnapshotTransfer: Sendable {
+  private typealias Request = Varve_Snapshot_V1_SnapshotRequest
+  private typealias Part = Varve_Snapshot_V1_SnapshotPart
 
   private static let protocolName = "/varve/snapshot/1"
   private static let partBytes = 512 << 10
@@ -23,23 +22,28 @@ final class SnapshotTransfer: Sendable {
   private let directory: ReadModelDirectory
   private let context: NodeContext
   private let logger: Logger
-  private let served = LockedValue<ProjectionEngine?>(nil)
+  private let builtIn: [any Projection]
+  private let served = LockedValue<(engine: ProjectionEngine, network: PeerNetwork)?>(nil)
 
-  init(_ path: FilePath, _ context: NodeContext) {
+  package init(_ path: FilePath, builtIn: [any Projection], _ context: NodeContext) {
+    self.builtIn = builtIn
     directory = ReadModelDirectory(path, files: LocalFileSystem())
     self.context = context
-    logger = context.logger(ProjectionsFeature.name)
+    logger = context.logger("projections")
     context.provide(PeerProtocol(name: Self.protocolName) { [weak self] in try await self?.send(to: $0) })
   }
 
   // MARK: Sending
 
-  /// Offers the snapshots of an engine to the other nodes; none after nil.
-  func serve(_ engine: ProjectionEngine?) { served.withLock { $0 = engine } }
+  /// Offers the snapshots of an engine to the other nodes until the feature stops.
+  package func serve(_ engine: ProjectionEngine, over network: PeerNetwork, _ scope: FeatureScope) {
+    served.withLock { $0 = (engine, network) }
+    scope.onStop { [served] _ in served.withLock { $0 = nil } }
+  }
 
   private func snapshot(for request: Request, in engine: ProjectionEngine) async throws -> Snapshot? {
     guard let name = ProjectionName(request.projection) else { return nil }
-    guard let projection = try Features.projections.first(where: { $0.name == name }) else {
+    guard let projection = builtIn.first(where: { $0.name == name }) else {
       // The tables of a declared projection may serve a later revision too, which the receiver decides.
       return try directory.snapshotList(of: name).last { $0.version <= Int(request.version) }
     }
@@ -51,7 +55,7 @@ final class SnapshotTransfer: Sendable {
     guard
       let request = try await stream.receive(
         Request.self, bytesMaximum: 1024, until: stream.loop.deadline(in: Self.partTimeout)),
-      let engine = served.withLock({ $0 }),
+      let engine = served.withLock({ $0?.engine }),
       let snapshot = try await snapshot(for: request, in: engine)
     else { return }
     let (path, pool) = (directory.file(of: snapshot), context.loops.pool)
@@ -79,22 +83,24 @@ final class SnapshotTransfer: Sendable {
 
   /// Fetches a snapshot if the node has no tables of the projection, and cannot compute them. The engine then restores it as it
   /// would one of its own.
-  func fetchIfNeeded(_ projection: some Projection, for engine: ProjectionEngine, through relay: Relay)
+  func fetchIfNeeded(_ projection: some Projection, for engine: ProjectionEngine)
     async throws
   {
     guard try await engine.needsSnapshot(of: projection) else { return }
     try await fetch(
-      projection.name, version: projection.version, of: [projection.topic], for: engine, through: relay)
+      projection.name, version: projection.version, of: [projection.topic], for: engine)
   }
 
   /// Adds the first snapshot of another node that passes `check`.
-  func fetch(
+  package func fetch(
     _ name: ProjectionName, version: Int, of topics: [TopicName], for engine: ProjectionEngine,
-    through relay: Relay,
     check: (FilePath) async throws -> Void = { _ in }
   ) async throws {
-    let status = relay.replicator.status
-    let others = status.leadership.roster.dataNodes.filter { $0.id != relay.replicator.id }
+    guard let network = served.withLock({ $0?.network }) else {
+      throw ReplicationError("the node is stopping")
+    }
+    let status = network.replicator.status
+    let others = status.leadership.roster.dataNodes.filter { $0.id != network.replicator.id }
     var request = Request()
     (request.projection, request.version) = (name.text, Int32(version))
     var causes: [String] = []
@@ -106,7 +112,7 @@ final class SnapshotTransfer: Sendable {
       do {
         try await directory.addSnapshot(of: name, version: version, at: context.time.wall) {
           path in
-          try await relay.withStream(to: node.id, protocol: Self.protocolName) { [self, request] stream in
+          try await network.withStream(to: node.id, protocol: Self.protocolName) { [self, request] stream in
             try await stream.send(request, until: stream.loop.deadline(in: Self.partTimeout))
             try await receive(from: stream, into: path, logger)
           }

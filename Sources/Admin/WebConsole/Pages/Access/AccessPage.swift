@@ -2,6 +2,7 @@ import AdminGateway
 import HTTP
 import Log
 import Node
+import Operations
 import Runtime
 
 /// The principals, and the sessions of the console.

@@ -1,5 +1,6 @@
 import AdminGateway
 import Node
+import Operations
 import Runtime
 
 /// The changes that were made or refused, and the sign-ins.

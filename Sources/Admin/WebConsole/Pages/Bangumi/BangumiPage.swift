@@ -1,6 +1,7 @@
 import AdminGateway
 import JSON
 import Node
+import Operations
 import Runtime
 
 /// Change data capture, and Bangumi's catalogue with its workers.

@@ -1,5 +1,6 @@
 import Glibc
 import Node
+import Operations
 import Runtime
 
 /// A line chart of some of the node's series, drawn as SVG.

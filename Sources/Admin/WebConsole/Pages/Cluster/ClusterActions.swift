@@ -4,6 +4,7 @@ import Core
 import FileService
 import JSON
 import Node
+import Operations
 
 /// The changes of nodes and disks. Those that move or give up data show their consequences first.
 enum ClusterActions {

@@ -2,6 +2,7 @@ import AdminGateway
 import Core
 import FileService
 import Node
+import Operations
 
 enum ClusterPage {
   static let section = Section(

@@ -1,6 +1,7 @@
 import CommandLine
 import Core
 import Node
+import Operations
 
 /// The nodes as cards that hang from the log which they share. They keep their places at a failover.
 struct ClusterPicture {

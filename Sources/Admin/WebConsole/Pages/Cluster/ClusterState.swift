@@ -1,6 +1,7 @@
 import AdminGateway
 import CommandLine
 import Node
+import Operations
 
 /// A cluster as this node sees it: who replicates the log now, and what the tables record about nodes and disks.
 struct ClusterState {

@@ -1,5 +1,6 @@
 import AdminGateway
 import Node
+import Operations
 
 /// The steps that add or replace a node. They are commands, because a join token opens all data and keys, and only the owner of a
 /// data directory can create one.

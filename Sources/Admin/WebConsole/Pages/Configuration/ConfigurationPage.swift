@@ -1,6 +1,7 @@
 import AdminGateway
 import JSON
 import Node
+import Operations
 import Runtime
 
 enum ConfigurationPage {

@@ -3,6 +3,7 @@ import CommandLine
 import Core
 import KafkaGateway
 import Node
+import Operations
 
 /// The consumers of the log and the groups of Kafka clients, with their lag.
 enum ConsumersPage {

@@ -3,6 +3,7 @@ import CommandLine
 import Core
 import JSON
 import Node
+import Operations
 
 /// The forms of the file browser.
 enum FileActions {

@@ -2,6 +2,7 @@ import AdminGateway
 import CommandLine
 import Core
 import Node
+import Operations
 import Runtime
 
 /// The snapshots in the file browser: their list, and the forms.

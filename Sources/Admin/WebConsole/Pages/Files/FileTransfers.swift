@@ -5,6 +5,7 @@ import HTTP
 import HTTPServer
 import JSON
 import Node
+import Operations
 import Runtime
 
 /// Downloads and uploads, which translate between the plain bytes of a browser and the lines of the operations.

@@ -1,6 +1,7 @@
 import AdminGateway
 import Core
 import Node
+import Operations
 import RecordStreams
 import Runtime
 

@@ -3,6 +3,7 @@ import CommandLine
 import Core
 import JSON
 import Node
+import Operations
 import Runtime
 
 enum IntegrityPage {

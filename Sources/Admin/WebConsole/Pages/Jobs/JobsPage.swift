@@ -1,7 +1,9 @@
 import AdminGateway
 import CommandLine
 import JSON
+import Lifecycle
 import Node
+import Operations
 import Runtime
 
 enum JobsPage {

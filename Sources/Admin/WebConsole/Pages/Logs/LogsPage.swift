@@ -1,5 +1,6 @@
 import AdminGateway
 import Node
+import Operations
 import Runtime
 
 enum LogsPage {

@@ -2,6 +2,7 @@ import AdminGateway
 import CommandLine
 import Core
 import Node
+import Operations
 
 enum PoliciesPage {
   static let section = Section(.policies, routes: [.page("/policies", list)], actions: [set, remove])

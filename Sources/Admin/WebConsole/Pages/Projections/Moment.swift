@@ -1,6 +1,7 @@
 import Core
 import Log
 import Node
+import Operations
 import Projections
 import Runtime
 

@@ -2,6 +2,7 @@ import AdminGateway
 import Declarations
 import DeclaredProjections
 import Node
+import Operations
 
 enum ProjectionActions {
   static let all = [verify, rebuild, skip, dropGeneration, declare, drop, sendRejects]

@@ -2,6 +2,7 @@ import AdminGateway
 import Core
 import JSON
 import Node
+import Operations
 import Runtime
 
 /// The parts of a projection's page that are about the projection itself, and not about its rows.

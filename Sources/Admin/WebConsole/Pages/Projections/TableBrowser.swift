@@ -3,6 +3,7 @@ import Core
 import HTTP
 import JSON
 import Node
+import Operations
 import Runtime
 
 /// The tabs of a projection that show rows: those of a table, the differences between two moments, or the result of SQL.

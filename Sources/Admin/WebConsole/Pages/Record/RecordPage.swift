@@ -5,6 +5,7 @@ import HTTP
 import HTTPServer
 import JSON
 import Node
+import Operations
 import RecordStreams
 
 /// One record, with its value as fields, text and bytes.

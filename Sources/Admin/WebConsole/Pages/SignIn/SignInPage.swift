@@ -4,6 +4,7 @@ import HTTP
 import HTTPServer
 import Node
 import Observability
+import Operations
 
 /// The page for those who are not signed in, and signing out.
 enum SignInPage {

@@ -3,6 +3,7 @@ import CommandLine
 import Core
 import FileService
 import Node
+import Operations
 
 enum StripesPage {
   static let section = Section(

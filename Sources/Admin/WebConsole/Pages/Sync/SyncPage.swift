@@ -1,6 +1,7 @@
 import AdminGateway
 import Core
 import Node
+import Operations
 import Runtime
 
 /// The spaces of the sync server, and the other servers that it trusts.

@@ -4,6 +4,7 @@ import Core
 import JSON
 import Log
 import Node
+import Operations
 
 /// The form that appends a record. Given an event as a model, it has a field for each of that event's fields.
 enum AppendForm {

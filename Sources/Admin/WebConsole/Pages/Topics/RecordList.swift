@@ -4,6 +4,7 @@ import HTTP
 import HTTPServer
 import JSON
 import Node
+import Operations
 import RecordStreams
 import Runtime
 

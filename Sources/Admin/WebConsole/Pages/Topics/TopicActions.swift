@@ -4,6 +4,7 @@ import Configuration
 import Core
 import Log
 import Node
+import Operations
 
 /// The forms that create, change and delete a topic.
 enum TopicActions {

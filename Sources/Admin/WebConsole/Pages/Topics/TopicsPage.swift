@@ -3,6 +3,7 @@ import CommandLine
 import Core
 import Log
 import Node
+import Operations
 import Runtime
 
 /// The list of topics, and the page of one topic with its tabs.

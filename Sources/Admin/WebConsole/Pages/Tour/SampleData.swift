@@ -4,6 +4,7 @@ import Core
 import JSON
 import Log
 import Node
+import Operations
 import Projections
 import Runtime
 

@@ -4,6 +4,7 @@ import HTTP
 import JSON
 import Log
 import Node
+import Operations
 import Projections
 
 /// A newcomer's first steps, on the sample data. The browser remembers which of them are done.

@@ -2,6 +2,7 @@ import AdminGateway
 import CommandLine
 import Core
 import Node
+import Operations
 
 /// The volume map, and the maintenance of single volumes.
 enum VolumesPage {

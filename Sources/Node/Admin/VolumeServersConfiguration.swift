@@ -1,0 +1,16 @@
+package import Configuration
+package import Core
+
+package struct VolumeServersConfiguration: ConfigurationSection {
+  package var urls: [String] = []
+  package var token: Secret?
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.list(
+      "urls", \.urls, of: .string(bytes: 1...2048), count: 0...100,
+      "URLs of their metrics ports. Without any, the node shows the map in its own log.")
+    section.key("token", \.token, .secret(bytes: 16...4096), "The token in their -adminTokenFile.")
+  }
+}

@@ -1,0 +1,64 @@
+import ClusterCalls
+import Core
+package import Log
+
+/// The events that the leader of a partition has decided, on their way to the leader of the cluster.
+package struct ForwardedAppend: Codable, Sendable {
+  package enum Outcome: Codable, Sendable {
+    case appended
+    case conflict(next: Int64)
+    case refused(reason: String)
+  }
+
+  let partition: String
+  /// A record batch, whose base offset must be the end of the partition.
+  let batch: ByteBuffer
+}
+
+extension ForwardedAppend {
+  fileprivate init(_ events: [Record], to partition: PartitionID, at first: LogOffset) throws(LogError) {
+    let records = zip(first.value..., events).map {
+      StoredRecord(offset: $0, timestamp: $1.timestamp ?? 0, record: $1)
+    }
+    self.partition = partition.description
+    batch = try RecordBatch(read: records, before: first.value + Int64(events.count)).bytes
+  }
+
+  package func execute(in log: EventLog, partitionedTopics: Set<String>) async throws -> Outcome? {
+    let batch = try RecordBatch(validating: batch)
+    guard let id = PartitionID(directoryName: partition), partitionedTopics.contains(id.topic.text),
+      batch.header.baseOffset >= 0
+    else { return .refused(reason: "only the leader of the cluster appends to \(partition)") }
+    let (events, first) = (try batch.records().map(\.record), LogOffset(batch.header.baseOffset))
+    do throws(LogError) {
+      try await log.partition(id).append(events, AppendOptions(expectedNext: first))
+      return .appended
+    } catch {
+      switch error {
+      case .conflict(_, _, let next): return .conflict(next: next.value)
+      case .notLeader: return nil
+      case .batchTooLarge, .recordTooLarge: return .refused(reason: "\(error)")
+      default: throw error
+      }
+    }
+  }
+}
+
+extension PeerMethod<ForwardedAppend, ForwardedAppend.Outcome> {
+  package func forward(_ events: [Record], to partition: PartitionID, at first: LogOffset)
+    async throws(LogError) -> LogOffset
+  {
+    let request = try ForwardedAppend(events, to: partition, at: first)
+    let sent: Outcome
+    // The offset keeps a repetition from appending the events twice.
+    do { sent = try await callLeader(request, isRepeatable: true) } catch {
+      throw error.isCertain ? .notLeader : .remote(error.reason)
+    }
+    switch sent.response {
+    case .appended: return first.advanced(by: events.count)
+    case _ where sent.isRepetition: throw .remote("the leader of the cluster has not confirmed an append")
+    case .conflict(let next): throw .conflict(partition, expectedNext: first, next: LogOffset(max(0, next)))
+    case .refused(let reason): throw .notAllowed(reason)
+    }
+  }
+}
