@@ -184,7 +184,6 @@ let log: [Target] = [
   library(
     "Log/Log", .speed, on: "CLz4", "Crypto", "CSnappy", "CZlib", "CZstd", "Disk", "Observability", "Protobuf"),
   library("Log/LogReplication", .size, on: "LibP2P", "Log"),
-  library("Log/LogClient", .size, on: "GRPC", "Log"),
   library("Log/KafkaClient", .size, on: "CRdkafka", "Log"),
   library("Log/KafkaLog", .size, on: "KafkaClient", "LogReplication"),
   library("Log/KafkaBridge", .size, on: "KafkaClient"),
@@ -223,9 +222,9 @@ let projections: [Target] = [
 let services: [Target] = [
   library("Services/Backup", .size, on: "CommandLine", "CXXHash", "Log", "Needles", "S3"),
   library("Services/AccessService", .off, on: "Access", "NodeTables"),
-  library("Services/Damage", .size, on: "Disk", "Observability"),
+  library("Services/Damage", .size, on: "Lifecycle"),
   library("Services/FileInterface", .speed, on: "Namespace", "Topology"),
-  library("Services/FileService", .speed, on: "Chunks", "CommandLine", "Damage", "FileInterface"),
+  library("Services/FileService", .speed, on: "Chunks", "Damage", "FileInterface"),
   library("Services/FilesOnCluster", .size, on: "FileService", "Membership"),
   library("Services/BangumiStore", .size, on: "Bangumi", "KafkaClient", "MySQL"),
   library("Services/BangumiWorkers", .size, on: "Bangumi", "KafkaClient", "MySQL", "Redis", "S3"),
@@ -235,7 +234,8 @@ let services: [Target] = [
 
 let gateways: [Target] = [
   library("Gateways/Admin/AdminGateway", .size, on: "CommandLine", "HTTPClient", "HTTPServer", "Log"),
-  library("Gateways/Log/LogGateway", .size, on: "ClusterCalls", "LogClient"),
+  library("Gateways/Log/LogProtocol", .size, on: "GRPC", "Log"),
+  library("Gateways/Log/LogGateway", .size, on: "ClusterCalls", "LogProtocol"),
   library("Gateways/Kafka/KafkaProtocol", .speed, on: "Core"),
   library("Gateways/Kafka/KafkaGateway", .speed, on: "CPcre2", "Identity", "KafkaProtocol", "Log"),
   library("Gateways/Kafka/KafkaOnCluster", .off, on: "AccessService", "KafkaGateway"),

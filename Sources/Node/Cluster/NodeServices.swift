@@ -1,6 +1,7 @@
 import AdminGateway
 import CommandLine
 import Core
+import Damage
 import Database
 import FileService
 import FilesOnCluster

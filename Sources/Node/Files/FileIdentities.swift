@@ -1,6 +1,7 @@
 import Core
 import Crypto
 package import Disk
+import FileService
 import FilesOnCluster
 import FilesProtocol
 import Glibc

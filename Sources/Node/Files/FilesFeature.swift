@@ -1,6 +1,7 @@
 package import Chunks
 import CommandLine
 import Core
+import Damage
 import Database
 import Disk
 package import FileService

@@ -1,4 +1,5 @@
 import CommandLine
+import Damage
 import Disk
 package import Lifecycle
 package import Log

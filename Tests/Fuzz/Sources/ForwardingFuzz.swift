@@ -1,12 +1,16 @@
 import Bangumi
 import Core
+import FilesOnCluster
 import LogGateway
+import NodeTables
 import Protobuf
 import Sync
 import SyncGateway
+import SyncOnCluster
 
 @testable import ClusterCalls
 @testable import Node
+@testable import Operations
 
 /// The requests that followers forward, their responses, and presence. The first byte selects the type.
 let forwardedMessageFuzz = FuzzTarget(name: "forwarded-message") { bytes in

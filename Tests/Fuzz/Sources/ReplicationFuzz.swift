@@ -2,12 +2,15 @@ import Core
 import Crypto
 import Disk
 import LibP2P
+import Lifecycle
 import Log
 import LogReplication
 import Protobuf
 import Runtime
 
+@testable import Membership
 @testable import Node
+@testable import Operations
 
 /// The messages between a leader and its followers, and what the rules make of them. The first byte selects the message.
 let replicationFuzz = FuzzTarget(name: "replication") { bytes in

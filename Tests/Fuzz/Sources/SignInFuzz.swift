@@ -1,6 +1,7 @@
 import Crypto
 
 @testable import Node
+@testable import Operations
 
 /// Cookies, with and without a valid signature, and rows of the kernel's table of sockets.
 let signInFuzz = FuzzTarget(name: "sign-in") { bytes in

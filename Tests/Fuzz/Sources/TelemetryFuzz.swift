@@ -1,6 +1,7 @@
 import Core
 import Node
 import Observability
+import Operations
 import Runtime
 import TestKit
 

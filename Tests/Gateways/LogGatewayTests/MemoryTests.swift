@@ -2,7 +2,7 @@ import Core
 import GRPC
 import HTTPServer
 import Log
-import LogClient
+import LogProtocol
 import Runtime
 import TestKit
 import Testing

@@ -3,8 +3,8 @@ import Foundation
 import GRPC
 import HTTPServer
 import Log
-import LogClient
 import LogGateway
+import LogProtocol
 import Runtime
 import TestKit
 import Testing

@@ -1,24 +1,30 @@
 import Foundation
 import Testing
 
-/// SwiftPM accepts an import of any module that was built already, so the sources are checked as well as the
-/// manifest.
+/// SwiftPM accepts an import of any module that was built already, so the sources are checked.
 @Suite("Import rules") struct ImportRuleTests {
-  @Test func manifestHasOnlyAllowedDependencies() throws {
+  /// Whatever handles a request needs one of these types.
+  @Test func nodeIsOnlyConfigurationAndWiring() throws {
     let package = try PackageGraph.shared.get()
-    #expect(package.targets.count > 30, "the manifest was read only in part")
-    for target in package.targets where target.layer != .tests {
-      for name in target.dependencies {
-        let dependency = try #require(
-          package.target(named: name), "\(target.name) depends on unknown \(name)")
-        if let reason = ImportRules.objection(to: target, importing: dependency) {
-          Issue.record("\(target.name) depends on \(name): \(reason)")
+    let handling: Set<Substring> = [
+      "AdminOperation", "Connection", "Exchange", "GRPCStatus", "HTTPRequest", "PeerStream",
+    ]
+    var lines = 0
+    for file in try #require(package.target(named: "Node")).swiftFiles(in: package.root) {
+      for line in try String(contentsOf: file, encoding: .utf8).split(
+        separator: "\n", omittingEmptySubsequences: false)
+      {
+        lines += 1
+        let words = line.prefix { $0 != "/" && $0 != "\"" }.split { !$0.isLetter }
+        if !handling.isDisjoint(with: words) {
+          Issue.record("\(file.lastPathComponent) handles requests: \(line)")
         }
       }
     }
+    #expect((1000..<13_000).contains(lines))
   }
 
-  @Test func sourcesImportOnlyDeclaredDependencies() throws {
+  @Test func sourcesImportOnlyDeclaredAndAllowedModules() throws {
     let package = try PackageGraph.shared.get()
     // Compiling the pattern takes longer than reading a file.
     let importLine = Self.importLine
@@ -34,6 +40,11 @@ import Testing
           #expect(
             declared, "\(file.lastPathComponent) in \(target.name) imports \(name), which it does not declare"
           )
+          if let imported = package.target(named: name),
+            let reason = ImportRules.objection(to: target, importing: imported)
+          {
+            Issue.record("\(file.lastPathComponent) in \(target.name) imports \(name): \(reason)")
+          }
         }
       }
     }
@@ -56,8 +67,9 @@ import Testing
       ("FileService", "Services/FileService", "FilesProtocol", "Gateways/Files/FilesProtocol"),
       ("FileService", "Services/FileService", "GRPC", "Platform/GRPC"),
       ("Namespace", "Projections/Namespace", "FileService", "Services/FileService"),
-      ("Node", "Node", "varve", "varve"),
-      ("Node", "Node", "Commands", "Commands"),
+      ("Node", "Node", "Operations", "Admin/Operations"),
+      ("Membership", "Cluster/Membership", "Topology", "Projections/Domains/Topology"),
+      ("Node", "Node", "Commands", "Program/Commands"),
     ])
   func rejectsForbiddenImports(from: String, fromPath: String, to: String, toPath: String) {
     let source = PackageTarget(name: from, path: "Sources/\(fromPath)", dependencies: [])
@@ -74,14 +86,14 @@ import Testing
 
   @Test(
     arguments: [
-      ("varve", "varve", "Commands", "Commands"),
-      ("Commands", "Commands", "Node", "Node"),
+      ("varve", "Program/varve", "Commands", "Program/Commands"),
+      ("Commands", "Program/Commands", "Node", "Node"),
       ("Node", "Node", "AdminGateway", "Gateways/Admin/AdminGateway"),
       ("SyncGateway", "Gateways/Sync/SyncGateway", "Sync", "Projections/Sync"),
       ("SyncGateway", "Gateways/Sync/SyncGateway", "HTTPServer", "Platform/HTTPServer"),
       ("Sync", "Projections/Sync", "Log", "Log/Log"),
       ("Log", "Log/Log", "Disk", "Platform/Disk"),
-      ("LogClient", "Log/LogClient", "GRPC", "Platform/GRPC"),
+      ("Membership", "Cluster/Membership", "Etcd", "Platform/Etcd"),
       ("VolumeGateway", "Gateways/Volume/VolumeGateway", "Needles", "DataPlane/Needles"),
       ("VolumeGateway", "Gateways/Volume/VolumeGateway", "VolumeProtocol", "Gateways/Volume/VolumeProtocol"),
       ("HTTPServer", "Platform/HTTPServer", "Runtime", "Platform/Runtime"),

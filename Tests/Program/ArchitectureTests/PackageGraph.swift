@@ -2,9 +2,8 @@ import Foundation
 import TestKit
 
 /// The layers of the source tree, from the lowest.
-enum Layer {
-  case system, platform, log, cluster, dataPlane, projections, services, gateways, node, commands,
-    executables, tests
+enum Layer: Comparable {
+  case system, platform, log, cluster, dataPlane, projections, services, gateways, node, admin, program, tests
 }
 
 /// One target of the manifest.
@@ -29,8 +28,8 @@ struct PackageTarget {
     case "Services": .services
     case "Gateways": .gateways
     case "Node": .node
-    case "Commands", "WebConsole", "WebConsoleAssets": .commands
-    default: .executables
+    case "Admin": .admin
+    default: .program
     }
   }
 
@@ -111,24 +110,18 @@ enum ImportRules {
     ["Etcd"],
   ]
 
-  /// Targets that serve clients. Below the gateways only LogClient imports them.
+  /// Targets that serve clients. Nothing between the platform and the gateways imports them.
   static let serverTargets: Set<String> = ["HTTPServer", "WebSocket", "GRPC"]
-  /// Clients of other servers. Services may import them too.
+  /// Clients of other servers. The cluster and the services may import them too.
   static let clientTargets: Set<String> = ["TLS", "HTTPClient", "MySQL", "Redis", "S3", "Identity", "Etcd"]
 
   /// The reason why an import is forbidden; nil when it is allowed.
   static func objection(to source: PackageTarget, importing destination: PackageTarget) -> String? {
-    if destination.layer == .executables { return "nothing imports an executable" }
-    if destination.layer == .commands && ![.commands, .executables].contains(source.layer) {
-      return "only the program imports its commands"
-    }
-    if destination.layer == .tests { return "only tests import tests" }
+    if destination.layer > source.layer { return "imports go to lower layers" }
     if source.path == destination.path || destination.layer == .system { return nil }
     switch source.layer {
-    case .system: return "a C library imports no Swift target"
-    case .node, .commands, .executables, .tests: return nil
+    case .system, .node, .admin, .program, .tests: return nil
     case .platform:
-      guard destination.layer == .platform else { return "Platform imports nothing above it" }
       guard let from = level(of: source), let to = level(of: destination) else {
         return "both need a level in ImportRules.platformLevels"
       }
@@ -137,15 +130,14 @@ enum ImportRules {
     case .cluster: return objection(to: source, importing: destination, from: [.platform, .log, .cluster])
     case .dataPlane: return objection(to: source, importing: destination, from: [.platform, .dataPlane])
     case .projections:
-      return objection(to: source, importing: destination, from: [.platform, .log, .projections])
+      return objection(to: source, importing: destination, from: [.platform, .log, .cluster, .projections])
     case .services:
       return objection(
-        to: source, importing: destination, from: [.platform, .log, .dataPlane, .projections, .services])
+        to: source, importing: destination,
+        from: [.platform, .log, .cluster, .dataPlane, .projections, .services])
     case .gateways:
-      if destination.layer == .node { return "gateways import only lower layers" }
-      guard destination.layer == .gateways else { return nil }
-      let isOwnProtocol = source.family == destination.family && destination.name.hasSuffix("Protocol")
-      return isOwnProtocol ? nil : "gateways import their protocol module, never another gateway"
+      let isForeign = destination.layer == .gateways && source.family != destination.family
+      return isForeign ? "a gateway imports no gateway of another protocol" : nil
     }
   }
 
@@ -156,11 +148,11 @@ enum ImportRules {
   private static func objection(
     to source: PackageTarget, importing destination: PackageTarget, from allowed: [Layer]
   ) -> String? {
-    if serverTargets.contains(destination.name) && source.name != "LogClient" {
+    if serverTargets.contains(destination.name) {
       return "layers below the gateways do not serve clients"
     }
-    if clientTargets.contains(destination.name) && source.layer != .services {
-      return "layers below the services do not use the network"
+    if clientTargets.contains(destination.name) && ![.cluster, .services].contains(source.layer) {
+      return "the log, the data plane and the projections use no other servers"
     }
     return allowed.contains(destination.layer) ? nil : "imports go to lower layers"
   }

@@ -1,4 +1,5 @@
 import CommandLine
+import Commands
 import Configuration
 import Core
 import Foundation

@@ -1,4 +1,6 @@
 import CommandLine
+import Lifecycle
+import LogReplication
 import Node
 import Observability
 import Runtime
@@ -28,10 +30,36 @@ import Testing
     func start(_ scope: FeatureScope) async throws -> Int { try await scope.need(Counting.self) * 2 }
   }
 
-  private func withFeatures(_ list: [any Feature], _ body: (Features) async throws -> Void) async throws {
+  /// Notes its phases.
+  private struct Phased: Feature {
+    static let name = "phased"
+    let steps: LockedValue<[String]>
+
+    func start(_ scope: FeatureScope) async throws {
+      steps.withLock { $0.append("start") }
+      try await scope.whenLeading { steps.withLock { $0.append("lead") } }
+    }
+  }
+
+  private struct LeaderOnly: Feature {
+    static let name = "leader-only"
+    let steps: LockedValue<[String]>
+
+    func start(_ scope: FeatureScope) async throws {
+      steps.withLock { $0.append("prepare") }
+      scope.onStop { _ in steps.withLock { $0.append("undo") } }
+      try await scope.waitUntilLeading()
+      steps.withLock { $0.append("serve") }
+    }
+  }
+
+  private func withFeatures(
+    _ list: [any Feature], isInCluster: Bool = false, _ body: (Features) async throws -> Void
+  ) async throws {
     var logging = LoggingConfiguration()
     logging.level = LogLevels(.critical)
-    let context = try NodeContext(logging: logging, loops: EventLoopGroup.Configuration(loops: 1))
+    let context = try NodeContext(
+      logging: logging, loops: EventLoopGroup.Configuration(loops: 1), isInCluster: isInCluster)
     try await withCleanup {
       try await body(Features(list, in: context))
     } cleanup: {
@@ -69,9 +97,30 @@ import Testing
       try await doubling.start()
       #expect(health.state == .notReady(reason: "waiting for counting"))
       try await counting.start()
-      try await doubling.start()
+      try await waitUntil { health.state == .ready }
       #expect(try await features.running(Doubling.self) == 84)
-      #expect(health.state == .ready)
+    }
+  }
+
+  @Test(arguments: [
+    (false, false, "start lead prepare serve undo"), (true, true, "start prepare lead serve undo"),
+    (true, false, "start prepare undo"),
+  ])
+  func eachPhaseRunsOnceAndInTheOrderOfTheFeatures(isInCluster: Bool, isElected: Bool, expected: String)
+    async throws
+  {
+    let steps = LockedValue<[String]>([])
+    try await withFeatures([Phased(steps: steps), LeaderOnly(steps: steps)], isInCluster: isInCluster) {
+      features in
+      for service in features.services { try await service.start() }
+      #expect((features.started(LeaderOnly.self) == nil) == isInCluster)
+      if isElected {
+        features.attach(try SoloReplicator(name: "a"))
+        features.wakeWaiting()
+        try await waitUntil { features.started(LeaderOnly.self) != nil }
+      }
+      for service in features.services.reversed() { await service.stop(deadline: .never) }
+      #expect(steps.withLock { $0 }.joined(separator: " ") == expected)
     }
   }
 

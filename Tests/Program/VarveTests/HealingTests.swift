@@ -4,6 +4,7 @@ import Runtime
 import TestKit
 import Testing
 
+@testable import Membership
 @testable import Node
 
 private let start = SystemTime().monotonic

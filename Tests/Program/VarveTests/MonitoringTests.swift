@@ -4,6 +4,7 @@ import Runtime
 import Testing
 
 @testable import Node
+@testable import Operations
 
 @Suite struct SamplesTests {
   private func samples(seconds: Int, step: Int = 10, _ value: (Int) -> Int) -> Samples {

@@ -2,6 +2,7 @@ import Runtime
 import Testing
 
 @testable import Node
+@testable import Operations
 
 @Suite("Sessions of the console") struct SessionTests {
   @Test(arguments: [(0, 0, true), (100, 11, true), (100, 12, false), (719, 0, true), (720, 0, false)])

@@ -5,6 +5,7 @@ import Node
 import Runtime
 import Testing
 import VolumeGateway
+import VolumeServerNode
 
 @testable import Commands
 

@@ -8,6 +8,7 @@ import Runtime
 import TestKit
 import Testing
 import VolumeGateway
+import VolumeServerNode
 
 @testable import Commands
 

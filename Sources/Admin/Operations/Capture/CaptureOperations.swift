@@ -100,7 +100,7 @@ package enum CaptureOperations {
     else {
       throw CommandFailure(.usage, "tables takes up to 10000 names of the form database.table")
     }
-    let topics = try await call.node.logCatalog().topicDescriptions()
+    let topics = try await call.node.logListing().topicDescriptions()
     let topic = call.node.configuration.captureTopic(
       hasSeparateTopic: topics.contains { $0.name.text == CaptureTopic.separate.rawValue })
     let partition = PartitionID(try CaptureProjection(topic).topic, 0)
@@ -112,7 +112,7 @@ package enum CaptureOperations {
     let type = try EventTypeName(of: Varve_Canal_V1_SnapshotRequested.self).description
     let record = Record(
       value: try event.serializedBytes(), headers: [RecordHeader(key: "ce_type", value: ByteBuffer(type))])
-    _ = try await call.node.logWriter().append([record], to: partition, .durable)
+    _ = try await call.node.segments().partition(partition).append([record], .durable)
     return Nothing()
   }
 

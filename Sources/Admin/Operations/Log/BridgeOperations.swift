@@ -105,7 +105,7 @@ package enum BridgeOperations {
     example: example, subject: ["bridge", "topic", "position"]
   ) { request, call in
     let (bridge, id) = (try call.node.configuration.bridges(named: [request.bridge])[0], try request.id())
-    let catalog = try await call.node.logCatalog()
+    let catalog = try await call.node.logListing()
     let offset = try await BridgeInspection.with(bridge, topics: try await catalog.topicDescriptions()) {
       inspection in
       guard bridge.direction == .in else {
@@ -120,12 +120,13 @@ package enum BridgeOperations {
       }
       let extent = try await inspection.extent(of: id)
       let (offset, log) = (
-        try request.offset(first: extent.first, end: extent.end), try await call.node.logWriter()
+        try request.offset(first: extent.first, end: extent.end), try await call.node.segments()
       )
-      let next = try await log.offset(
+      let next = try log.offset(
         of: .end, in: PartitionID(TopicName(bridge.topics.target(of: id.topic)), id.index))
       let positions = PartitionID(try TopicName(BridgeNames.positions), 0)
-      _ = try await log.append([inspection.record(id, source: offset, next: next)], to: positions, .durable)
+      _ = try await log.partition(positions).append(
+        [inspection.record(id, source: offset, next: next)], .durable)
       return offset
     }
     return LogAPI.Position(position: offset)

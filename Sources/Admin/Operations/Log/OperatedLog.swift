@@ -27,14 +27,10 @@ extension OperatedNode {
     return try await log(mayCreate: true)
   }
 
-  func logWriter(mayCreate: Bool = false) async throws -> LocalLog {
-    LocalLog(log: try await segments(mayCreate: mayCreate), broker: nil)
-  }
-
   /// Returns the topics and consumers. Without a running node that takes no lock.
-  func logCatalog() async throws -> any LogCatalog {
+  func logListing() async throws -> any LogListing {
     if serving == nil { return try segmentFiles() }
-    return LocalLog(log: try await segments(), broker: broker)
+    return OpenLog(log: try await segments(), broker: broker)
   }
 
   var broker: KafkaBroker? { serving?.started(KafkaFeature.self) }
@@ -83,67 +79,17 @@ extension PartitionID {
   }
 }
 
-// MARK: Writing
-
-/// A log that this process has open.
-struct LocalLog: Sendable {
-  let log: EventLog
-  let broker: KafkaBroker?
-
-  var topicDefaults: TopicSettings { log.topicDefaults }
-
-  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws {
-    try await log.createTopic(name, settings)
-  }
-
-  func alterTopic(_ name: TopicName, applying change: @escaping @Sendable (inout TopicSettings) -> Void)
-    async throws
-  {
-    _ = try await log.alterTopic(name, change)
-  }
-
-  func deleteTopic(_ name: TopicName) async throws { try await log.deleteTopic(name) }
-
-  func partitionCount(of topic: TopicName) async throws -> Int {
-    try log.topic(topic).partitions.count
-  }
-
-  func append(
-    _ records: [Record], to partition: PartitionID, _ options: AppendOptions
-  ) async throws -> AppendReceipt {
-    try await log.partition(partition).append(records, options)
-  }
-
-  func sync(_ partition: PartitionID) async throws { try await log.partition(partition).sync() }
-
-  func offset(of bound: ReadBound, in partition: PartitionID) async throws -> LogOffset {
+extension EventLog {
+  func offset(of bound: ReadBound, in id: PartitionID) throws -> LogOffset {
     // A reader resolves every kind of bound to an offset.
-    try log.partition(partition).reader(from: bound.start(now: SystemTime().wall)).nextOffset
-  }
-
-  func commit(
-    _ consumer: ConsumerName, _ partition: PartitionID, position: LogOffset, kind: ConsumerKind
-  ) async throws {
-    try await log.commit(consumer, partition, position: position, kind: kind)
-  }
-
-  func removeConsumer(
-    _ consumer: ConsumerName, topic: TopicName?, partition: Int?
-  ) async throws -> Int {
-    let positions = log.consumers.filter {
-      $0.name == consumer && (topic == nil || $0.partition.topic == topic)
-        && (partition == nil || $0.partition.index == partition)
-    }
-    if positions.isEmpty { throw LogError.unknownConsumer(consumer.text) }
-    for position in positions { try await log.removeConsumer(consumer, position.partition) }
-    return positions.count
+    try partition(id).reader(from: bound.start(now: SystemTime().wall)).nextOffset
   }
 }
 
 // MARK: Reading
 
 /// The topics and consumers of a log, wherever it is.
-protocol LogCatalog: Sendable {
+protocol LogListing: Sendable {
   func topicDescriptions() async throws -> [TopicDescription]
   func topicState(_ name: TopicName) async throws -> TopicState
   func consumerStates() async throws -> [ConsumerState]
@@ -155,7 +101,11 @@ struct TopicState: Sendable {
   let extents: [(id: PartitionID, extent: OffsetRange)]
 }
 
-extension LocalLog: LogCatalog {
+/// A log that this process has open.
+private struct OpenLog: LogListing {
+  let log: EventLog
+  let broker: KafkaBroker?
+
   func topicDescriptions() -> [TopicDescription] {
     log.topics.map { TopicDescription(name: $0.name, id: $0.id, settings: $0.settings) }
   }
@@ -170,7 +120,7 @@ extension LocalLog: LogCatalog {
   func consumerStates() async throws -> [ConsumerState] { try await ConsumerList.read(log, broker: broker) }
 }
 
-extension LogDirectory: LogCatalog {
+extension LogDirectory: LogListing {
   func topicDescriptions() async throws -> [TopicDescription] { try topics() }
 
   func topicState(_ name: TopicName) async throws -> TopicState {

@@ -36,15 +36,17 @@ package enum RecordOperations {
     let records = try await records(of: call, in: memory)
     var appended = LogAPI.Appended(topic: name.text)
     if records.isEmpty {
-      for index in 0..<partitions where !request.skipSync { try await log.sync(PartitionID(name, index)) }
+      for index in 0..<partitions where !request.skipSync {
+        try await log.partition(PartitionID(name, index)).sync()
+      }
       return appended
     }
     let keyless = Int((request.turn ?? 0).magnitude % UInt(partitions))
     for (index, batch) in request.partition.map({ [($0, records)] })
       ?? records.grouped(partitions: partitions, keyless: keyless)
     {
-      let receipt = try await log.append(
-        batch, to: PartitionID(name, index), request.skipSync ? .written : .durable)
+      let receipt = try await log.partition(PartitionID(name, index)).append(
+        batch, request.skipSync ? .written : .durable)
       appended.records += receipt.count
       appended.partitions.append(
         .init(partition: index, firstOffset: receipt.first.value, nextOffset: receipt.next.value))
@@ -54,18 +56,18 @@ package enum RecordOperations {
 
   /// Returns the log and the number of the topic's partitions. Throws if clients may not append to it.
   static func writer(of name: TopicName, partition: Int?, _ call: NodeCall) async throws -> (
-    LocalLog, Int
+    EventLog, Int
   ) {
     if call.node.configuration.reservedNames.isWrittenByNode(name) {
       throw CommandFailure(
         .usage, "only the node writes the topic \(name): a record that is not one of its events would stop it"
       )
     }
-    let log = try await call.node.logWriter()
+    let log = try await call.node.segments()
     if call.node.startedLog?.changeSources(of: name.text) != nil {
       throw CommandFailure(.usage, "only the node writes the topic \(name), which has the changes of a table")
     }
-    let partitions = try await log.partitionCount(of: name)
+    let partitions = try log.topic(name).partitions.count
     if let index = partition, !(0..<partitions).contains(index) {
       throw LogError.unknownPartition(try PartitionID(name, requested: index))
     }

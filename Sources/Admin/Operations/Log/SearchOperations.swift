@@ -190,7 +190,7 @@ package enum SearchOperations {
       }
     }
     let index = request.partition ?? [record].grouped(partitions: partitions, keyless: 0)[0].partition
-    let receipt = try await log.append([record], to: PartitionID(name, index), .durable)
+    let receipt = try await log.partition(PartitionID(name, index)).append([record], .durable)
     return SearchAPI.Address(topic: name.text, partition: index, offset: receipt.first.value)
   }
 }

@@ -22,7 +22,7 @@ package enum TopicOperations {
     "log topic list", .get, "/topics", right: .describe, scope: .checkedByWork, "List the topics.",
     example: ListRequest()
   ) { request, call in
-    let topics = try await call.node.logCatalog().topicDescriptions()
+    let topics = try await call.node.logListing().topicDescriptions()
     try await UnfinishedImport.warn(of: nil, call)
     let visible = topics.filter { call.caller.allows(.describe, on: .topic($0.name.text)) }
     return try Page(count: visible.count, request, sortedBy: { visible[$0].name.text }) { index, member in
@@ -41,7 +41,7 @@ package enum TopicOperations {
     if request.ifMatch != nil {
       throw CommandFailure(.usage, "a new topic has nothing that If-Match could match")
     }
-    let log = try await call.node.logWriter(mayCreate: true)
+    let log = try await call.node.segments(mayCreate: true)
     var settings = log.topicDefaults
     if call.node.separateLog == nil {
       settings = call.node.configuration.reservedNames.settings(ofNew: name, defaults: settings)
@@ -54,7 +54,7 @@ package enum TopicOperations {
     do {
       try await log.createTopic(name, settings)
     } catch LogError.topicExists where request.ifMissing {
-      return LogAPI.CreatedTopic(isNew: false, partitions: try await log.partitionCount(of: name))
+      return LogAPI.CreatedTopic(isNew: false, partitions: try log.topic(name).partitions.count)
     }
     return LogAPI.CreatedTopic(isNew: true, partitions: settings.partitions)
   }
@@ -64,7 +64,7 @@ package enum TopicOperations {
     "Show the settings, partitions and consumers of a topic.", example: LogAPI.TopicRequest(topic: "jobs")
   ) { request, call in
     let name = try TopicName(allowingInternal: request.topic)
-    let state = try await call.node.logCatalog().topicState(name)
+    let state = try await call.node.logListing().topicState(name)
     try await UnfinishedImport.warn(of: name.text, call)
     return LogAPI.TopicDetails(state, try await consumers(call).filter { $0.topic == name.text })
   }
@@ -75,21 +75,19 @@ package enum TopicOperations {
   ) { request, call in
     let (name, change) = (try TopicName(request.topic), try request.change())
     try change.requireWritableAudit(ifAppliedTo: name)
-    let log = try await call.node.logWriter()
+    let log = try await call.node.segments()
     if call.caller.rights != nil {
       var settings = TopicSettings()
       change.apply(to: &settings)
-      try settings.validateGrowth(topic: name.text, from: try await log.partitionCount(of: name))
+      try settings.validateGrowth(topic: name.text, from: try log.topic(name).partitions.count)
     }
     // The comparison is a part of the change, so that no other change can come between them.
     let isStale = LockedValue(false)
-    try await log.alterTopic(
-      name,
-      applying: { settings in
-        let matches = settings.tag.satisfies(request.ifMatch)
-        isStale.withLock { $0 = !matches }
-        if matches { change.apply(to: &settings) }
-      })
+    try await log.alterTopic(name) { settings in
+      let matches = settings.tag.satisfies(request.ifMatch)
+      isStale.withLock { $0 = !matches }
+      if matches { change.apply(to: &settings) }
+    }
     if isStale.withLock({ $0 }) { throw CommandFailure.changed("the settings of \(name)") }
     return Nothing()
   }
@@ -102,7 +100,7 @@ package enum TopicOperations {
     try call.node.requireStopped(toChange: name)
     try call.node.requireNoPublisher(of: name)
     try await call.node.passOnSources(of: name)
-    try await call.node.logWriter().deleteTopic(name)
+    try await call.node.segments().deleteTopic(name)
     return Nothing()
   }
 
@@ -159,8 +157,8 @@ package enum TopicOperations {
     try call.caller.require(.append, on: resource)
     if !request.force { try requireForeign(consumer) }
     let bound = try ReadBound(request.position, member: "position")
-    let log = try await call.node.logWriter()
-    let offset = try await log.offset(of: bound, in: partition)
+    let log = try await call.node.segments()
+    let offset = try log.offset(of: bound, in: partition)
     try await log.commit(
       consumer, partition, position: offset, kind: request.isSnapshot ? .snapshot : .consumer)
     await call.caller.rights?.claim(resource)
@@ -182,9 +180,14 @@ package enum TopicOperations {
       }
     }
     if !request.force { try requireForeign(consumer) }
-    let log = try await call.node.logWriter()
-    return LogAPI.RemovedPositions(
-      partitions: try await log.removeConsumer(consumer, topic: topic, partition: request.partition))
+    let log = try await call.node.segments()
+    let positions = log.consumers.filter {
+      $0.name == consumer && (topic == nil || $0.partition.topic == topic)
+        && (request.partition == nil || $0.partition.index == request.partition)
+    }
+    if positions.isEmpty { throw LogError.unknownConsumer(consumer.text) }
+    for position in positions { try await log.removeConsumer(consumer, position.partition) }
+    return LogAPI.RemovedPositions(partitions: positions.count)
   }
 
   /// Throws if a position decides what the node does next. That of a bridge only holds back retention.
@@ -209,7 +212,7 @@ package enum TopicOperations {
   }
 
   static func visibleConsumers(_ call: NodeCall) async throws -> [ConsumerState] {
-    try await call.node.logCatalog().consumerStates().filter { state in
+    try await call.node.logListing().consumerStates().filter { state in
       let topic = state.partition?.topic.text
       guard state.kind == ConsumerState.groupKind else {
         return call.caller.allows(.describe, on: .position(consumer: state.name, topic: topic ?? ""))

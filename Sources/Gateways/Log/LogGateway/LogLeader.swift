@@ -2,7 +2,7 @@ import CBOR
 public import Core
 public import GRPC
 import Log
-import LogClient
+import LogProtocol
 import Protobuf
 public import Runtime
 

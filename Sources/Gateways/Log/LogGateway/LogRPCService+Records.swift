@@ -1,7 +1,7 @@
 import Core
 public import GRPC
 import Log
-public import LogClient
+public import LogProtocol
 import Protobuf
 import Runtime
 

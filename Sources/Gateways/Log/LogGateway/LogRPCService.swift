@@ -1,7 +1,7 @@
 import Core
 public import GRPC
 public import Log
-public import LogClient
+public import LogProtocol
 import Runtime
 
 /// The gRPC service of an event log, defined in Schemas/varve/log.proto.

@@ -1,18 +1,19 @@
 import Core
-public import GRPC
-public import Log
+import GRPC
+import Log
+import LogProtocol
 import Protobuf
 import Runtime
 
 /// A client for the event log of another process, with the methods and errors of `EventLog`.
-public struct RemoteLog: Sendable {
+struct RemoteLog: Sendable {
   /// Timeout of unary calls.
-  public var timeout = Duration.seconds(30)
+  var timeout = Duration.seconds(30)
   let client: Varve_Log_V1_LogServiceClient
   /// The restore epoch of each topic that was used, and the error since one of them has risen.
   private let restores = LockedValue<(epochs: [TopicName: Int32], failure: LogError?)>(([:], nil))
 
-  public init(_ transport: any GRPCTransport) { client = Varve_Log_V1_LogServiceClient(transport) }
+  init(_ transport: any GRPCTransport) { client = Varve_Log_V1_LogServiceClient(transport) }
 
   /// Options of unary calls.
   private var options: GRPCCallOptions {
@@ -26,22 +27,22 @@ public struct RemoteLog: Sendable {
 
   // MARK: Topics
 
-  public struct Topic: Sendable {
-    public let description: TopicDescription
-    public var name: TopicName { description.name }
-    public let restoreEpoch: Int32
+  struct Topic: Sendable {
+    let description: TopicDescription
+    var name: TopicName { description.name }
+    let restoreEpoch: Int32
     /// By index. `trouble` is the reason why a partition refuses appends.
-    public let partitions: [(extent: OffsetRange, trouble: String?)]
+    let partitions: [(extent: OffsetRange, trouble: String?)]
   }
 
-  public func topics() async throws(LogError) -> [Topic] {
+  func topics() async throws(LogError) -> [Topic] {
     try await mapError { () throws(GRPCStatus) in
       try await client.topics(Varve_Log_V1_TopicsRequest(), options)
     }.topics.map { listing throws(LogError) in try Topic(listing) }
   }
 
   /// Throws `LogError.unknownTopic` if there is none.
-  public func topic(_ name: TopicName) async throws(LogError) -> Topic {
+  func topic(_ name: TopicName) async throws(LogError) -> Topic {
     try Topic(try await listing(name))
   }
 
@@ -71,12 +72,12 @@ public struct RemoteLog: Sendable {
   }
 
   /// Throws once the log is known to have been restored while this client was using it.
-  public func requireNoRestore() throws(LogError) {
+  func requireNoRestore() throws(LogError) {
     if let failure = restores.withLock({ $0.failure }) { throw failure }
   }
 
   @discardableResult
-  public func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError) -> Topic {
+  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError) -> Topic {
     var request = Varve_Log_V1_CreateTopicRequest()
     request.name = name.text
     request.settings = settings.event
@@ -91,7 +92,7 @@ public struct RemoteLog: Sendable {
 
   /// Applies `change` to the topic's current settings.
   @discardableResult
-  public func alterTopic(
+  func alterTopic(
     _ name: TopicName, _ change: (inout TopicSettings) -> Void
   ) async throws(LogError) -> Topic {
     for attempt in 1... {
@@ -115,7 +116,7 @@ public struct RemoteLog: Sendable {
   }
 
   /// Deletes a topic with its records.
-  public func deleteTopic(_ name: TopicName) async throws(LogError) {
+  func deleteTopic(_ name: TopicName) async throws(LogError) {
     var request = Varve_Log_V1_DeleteTopicRequest()
     request.name = name.text
     _ = try await mapError { () throws(GRPCStatus) in try await client.deleteTopic(request, options) }
@@ -127,7 +128,7 @@ public struct RemoteLog: Sendable {
   ///
   /// After an error the records may have been appended. Retries need a `producer` in the options, which makes
   /// them idempotent.
-  public func append(
+  func append(
     _ records: [Record], to partition: PartitionID, _ options: AppendOptions = .durable
   ) async throws(LogError) -> AppendReceipt {
     try requireNoRestore()
@@ -152,14 +153,14 @@ public struct RemoteLog: Sendable {
       isDuplicate: response.isDuplicate)
   }
 
-  public func extent(of partition: PartitionID) async throws(LogError) -> OffsetRange {
+  func extent(of partition: PartitionID) async throws(LogError) -> OffsetRange {
     let topic = try await topic(partition.topic)
     guard topic.partitions.indices.contains(partition.index) else { throw .unknownPartition(partition) }
     return topic.partitions[partition.index].extent
   }
 
   /// The offset of the first record at or after a time; the end if there is none.
-  public func offset(notBefore time: Int64, in partition: PartitionID) async throws(LogError) -> LogOffset {
+  func offset(notBefore time: Int64, in partition: PartitionID) async throws(LogError) -> LogOffset {
     var request = Varve_Log_V1_FindOffsetRequest()
     request.topic = partition.topic.text
     request.partition = UInt32(partition.index)
@@ -176,7 +177,7 @@ public struct RemoteLog: Sendable {
   /// - Parameters:
   ///   - lossesMaximum: consecutive failed calls without a batch before the error is thrown; nil for any number.
   ///   - controlBatches: true to get the markers of transactions too.
-  public func subscribe(
+  func subscribe(
     to partition: PartitionID, from offset: LogOffset, lossesMaximum: Int? = nil, controlBatches: Bool = false
   ) async throws(LogError) -> RemoteSubscription {
     // Checks the offset here, so that an invalid one is reported at once.
@@ -191,9 +192,9 @@ public struct RemoteLog: Sendable {
   // MARK: Positions
 
   /// A consumer's position and its lag; the lag is nil if the partition cannot be read.
-  public typealias ConsumerStatus = (position: ConsumerPosition, lag: Int?)
+  typealias ConsumerStatus = (position: ConsumerPosition, lag: Int?)
 
-  public func consumers() async throws(LogError) -> [ConsumerStatus] {
+  func consumers() async throws(LogError) -> [ConsumerStatus] {
     let response = try await mapError { () throws(GRPCStatus) in
       try await client.positions(Varve_Log_V1_PositionsRequest(), options)
     }
@@ -207,7 +208,7 @@ public struct RemoteLog: Sendable {
     }
   }
 
-  public func commit(
+  func commit(
     _ consumer: ConsumerName, _ partition: PartitionID, position: LogOffset, kind: ConsumerKind = .consumer
   ) async throws(LogError) {
     var request = Varve_Log_V1_CommitPositionRequest()
@@ -222,7 +223,7 @@ public struct RemoteLog: Sendable {
   /// Removes a consumer's positions in all topics, in one topic or in one partition.
   ///
   /// - Returns: the number of removed positions.
-  public func removeConsumer(
+  func removeConsumer(
     _ consumer: ConsumerName, topic: TopicName? = nil, partition: Int? = nil
   ) async throws(LogError) -> Int {
     var request = Varve_Log_V1_RemovePositionRequest()
@@ -264,21 +265,6 @@ extension OffsetRange {
     self.init(
       first: try LogOffset(received: extent.first),
       end: try LogOffset(received: max(extent.end, extent.first)))
-  }
-}
-
-extension Varve_Log_V1_Record {
-  public init(_ record: Record) {
-    self.init()
-    if let key = record.key { self.key = key }
-    if let value = record.value { self.value = value }
-    headers = record.headers.map { header in
-      var message = Varve_Log_V1_RecordHeader()
-      message.name = header.key
-      if let value = header.value { message.value = value }
-      return message
-    }
-    if let timestamp = record.timestamp { timestampMs = timestamp }
   }
 }
 

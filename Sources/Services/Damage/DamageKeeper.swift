@@ -1,10 +1,9 @@
 import ClusterCalls
 import Core
-import Damage
 import Disk
 import LibP2P
-import Lifecycle
-import Log
+package import Lifecycle
+package import Log
 import LogReplication
 import Observability
 import Runtime
@@ -13,10 +12,10 @@ import Runtime
 ///
 /// It stores the list, enters the findings of the log, and has the log examine them again after a start. In a cluster, the leader sends
 /// the entries of the file system to the other nodes, so that its successor has them.
-final class DamageKeeper: Sendable {
+package final class DamageKeeper: Sendable {
   private static let interval = Duration.seconds(1)
 
-  let store: DamageStore
+  package let store: DamageStore
   private let log: EventLog
   private let features: Features
   private let logger: Logger
@@ -24,7 +23,7 @@ final class DamageKeeper: Sendable {
   /// The listed segments that have not been read again since the start, by their partitions.
   private let unchecked = LockedValue<[String: Set<Int64>]>([:])
 
-  init(beside log: EventLog, _ scope: FeatureScope) async {
+  package init(beside log: EventLog, _ scope: FeatureScope) async {
     store = await DamageStore(at: scope.data / "damage", in: scope.context.fileSystem, logger: scope.logger)
     (self.log, features, logger) = (log, scope.features, scope.logger)
     scope.context.provide(self)
@@ -48,7 +47,7 @@ final class DamageKeeper: Sendable {
   // MARK: The log
 
   /// A partition that was damaged before the start, and has not been read again yet.
-  var uncheckedPartition: String? { unchecked.withLock { $0.keys.min() } }
+  package var uncheckedPartition: String? { unchecked.withLock { $0.keys.min() } }
 
   private func recheckSegments() async {
     let segments = unchecked.withLock { $0 }
@@ -112,5 +111,5 @@ final class DamageKeeper: Sendable {
 
 extension Features {
   /// Nil until the log is open.
-  var damage: DamageKeeper? { context.provided(DamageKeeper.self).last }
+  package var damage: DamageKeeper? { context.provided(DamageKeeper.self).last }
 }

@@ -1,11 +1,12 @@
 import Core
 import GRPC
-public import Log
+import Log
+import LogProtocol
 import Runtime
 
 /// A subscription to a partition of another process's log. After a lost connection it continues at the next
 /// offset, without gaps and duplicates.
-public struct RemoteSubscription: Sendable {
+struct RemoteSubscription: Sendable {
   private static let backoff = Backoff(.milliseconds(100), upTo: .seconds(10))
 
   private let log: RemoteLog
@@ -13,9 +14,9 @@ public struct RemoteSubscription: Sendable {
   private let lossesMaximum: Int?
   private let controlBatches: Bool
   /// The offset of the next batch, or an offset inside it.
-  public private(set) var nextOffset: LogOffset
+  private(set) var nextOffset: LogOffset
   /// The end of the partition in the last response.
-  public private(set) var knownEnd: LogOffset
+  private(set) var knownEnd: LogOffset
   private var responses: GRPCResponseStream<Varve_Log_V1_ReadResponse>?
   private var buffer = ByteBuffer()
   private var losses = 0
@@ -35,7 +36,7 @@ public struct RemoteSubscription: Sendable {
   /// Waits for the next batch.
   ///
   /// - Throws: `LogError.cancelled` if the task is cancelled, and errors that a retry cannot resolve.
-  public mutating func next() async throws(LogError) -> RecordBatch {
+  mutating func next() async throws(LogError) -> RecordBatch {
     while true {
       if let batch = try nextBuffered() { return batch }
       try await receive()
@@ -43,7 +44,7 @@ public struct RemoteSubscription: Sendable {
   }
 
   /// The next batch; nil at the current end of the partition.
-  public mutating func nextIfAny() async throws(LogError) -> RecordBatch? {
+  mutating func nextIfAny() async throws(LogError) -> RecordBatch? {
     var hasReceived = false
     while true {
       if let batch = try nextBuffered() { return batch }
