@@ -83,25 +83,13 @@ struct PostgresFailureTests {
     try await fixture.withAccounts { accounts, log in
       try await accounts.submit(.open("a", balance: 1))
       let schema = try await schema(fixture)
-      let key = Int32.random(in: 1...Int32.max)
-      _ = try server.psql(
-        """
-        SET search_path TO \(schema);
-        CREATE FUNCTION wait() RETURNS trigger AS $$
-        BEGIN PERFORM pg_advisory_xact_lock_shared(\(key)); RETURN NULL; END $$ LANGUAGE plpgsql;
-        \(moment.trigger(calling: "\(schema).wait"))
-        """)
-      let holder = try await AdvisoryLock(key, server, fixture.pool)
-      async let outcome = Result.of { () async throws(CommandError<AccountError>) in
+      // The sleep keeps the statement from ending before the signal arrives.
+      try strike(
+        "PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(600)", times: 1,
+        moment.trigger(calling: "\(schema).strike"), in: schema, server)
+      let result = await Result.of { () async throws(CommandError<AccountError>) in
         try await accounts.submit(.open("b", balance: 2), id: ByteBuffer("b"))
       }
-      let waiting = """
-        SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid = \(key) AND NOT granted
-        """
-      try await waitUntil { try !server.psql(waiting).isEmpty }
-      #expect(try server.psql("SELECT pg_terminate_backend(pid) FROM (\(waiting)) AS waiting") == "t")
-      try await holder.release()
-      let result = await outcome
       switch moment {
       case .beforeAppend:
         guard case .failure(.unavailable(.database(.disconnected), isCertain: true)) = result else {
@@ -169,7 +157,7 @@ struct PostgresFailureTests {
     try await fixture.withAccounts { accounts, log in
       try await accounts.submit(.open("a", balance: 1))
       let schema = try await schema(fixture)
-      try strike(state, times: 2, moment.trigger(calling: "\(schema).strike"), in: schema, server)
+      try strike(raising(state), times: 2, moment.trigger(calling: "\(schema).strike"), in: schema, server)
       var accepted: AcceptedCommand<Varve_Testing_V1_AccountReply>?
       var patience = Patience()
       while accepted == nil {
@@ -199,7 +187,7 @@ struct PostgresFailureTests {
       let totals = try await engine.follow(MoveTotals(topic: fixture.topic))
       let schema = "\(try #require(fixture.postgresSettings().schema))_move_totals_1"
       try strike(
-        state, times: 2,
+        raising(state), times: 2,
         "CREATE TRIGGER strike AFTER INSERT ON totals FOR EACH ROW EXECUTE FUNCTION \(schema).strike()",
         in: schema, server)
       try await accounts.submit(.open("a", balance: 100))
@@ -212,9 +200,11 @@ struct PostgresFailureTests {
     }
   }
 
-  /// Makes the server fail a number of times.
+  private func raising(_ state: String) -> String { "RAISE EXCEPTION 'struck' USING ERRCODE = '\(state)'" }
+
+  /// Makes the server run a failing statement a number of times.
   private func strike(
-    _ state: String, times: Int, _ trigger: String, in schema: String, _ server: PostgresServer
+    _ fault: String, times: Int, _ trigger: String, in schema: String, _ server: PostgresServer
   ) throws {
     // A sequence keeps its value when the transaction is rolled back.
     _ = try server.psql(
@@ -224,7 +214,7 @@ struct PostgresFailureTests {
       CREATE FUNCTION strike() RETURNS trigger AS $$
       BEGIN
         IF nextval('\(schema).strikes') <= \(times) THEN
-          RAISE EXCEPTION 'struck' USING ERRCODE = '\(state)';
+          \(fault);
         END IF;
         RETURN NULL;
       END $$ LANGUAGE plpgsql;
@@ -242,41 +232,4 @@ extension Result where Failure == CommandError<AccountError> {
 /// A shared server for tests that need many connections or disturb other sessions.
 enum FaultTestServer {
   static let shared = Result { try PostgresServer() }
-}
-
-/// An advisory lock held by another session.
-private final class AdvisoryLock {
-  private let store: Store
-  private let held: Task<Void, any Error>
-  private let end: AsyncStream<Void>.Continuation
-  private let loop: EventLoop
-
-  init(_ key: Int32, _ server: PostgresServer, _ pool: BlockingPool) async throws {
-    var settings = try PostgresSettings(server.address())
-    settings.schema = "public"
-    let loop = try EventLoop.start(name: "holder", pool: pool)
-    let store = try await Store.openPostgres(settings, on: loop)
-    let (start, started) = AsyncStream.makeStream(of: Void.self)
-    let (ended, end) = AsyncStream.makeStream(of: Void.self)
-    held = Task {
-      try await store.read { tables throws(DatabaseError) in
-        try await tables.stream(dynamic: "SELECT 1 FROM pg_advisory_xact_lock(\(key)) AS held") {
-          _ throws(DatabaseError) in
-        }
-        started.finish()
-        for await _ in ended {}
-      }
-    }
-    self.store = store
-    self.end = end
-    self.loop = loop
-    for await _ in start {}
-  }
-
-  func release() async throws {
-    end.finish()
-    try await held.value
-    try await store.close()
-    await loop.shutdown()
-  }
 }

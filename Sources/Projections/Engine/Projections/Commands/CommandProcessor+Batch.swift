@@ -37,6 +37,8 @@ extension CommandProcessor {
     var commands = batch
     while !commands.isEmpty {
       let lastError = await resolve(commands)
+      // A caller that has got the error must not find the domain ready, only to have the next command refused too.
+      if let lastError { halt(lastError) }
       deliver(commands)
       let postponed = commands.filter { pending($0).outcome.isPostponed }
       precondition(postponed.count < commands.count, "each round decides at least its first command")
