@@ -14,7 +14,6 @@ public final class DeclarationRegistry: TableRegistry {
     var running: [ProjectionName: DeclaredProjection] = [:]
     /// The drops that this process has carried out.
     var dropped: [ProjectionName: DeclarationHistory.Entry] = [:]
-    var decisionsEnd = LogOffset.zero
     var failure: (any Error)?
     var isClosed = false
   }
@@ -117,7 +116,7 @@ public final class DeclarationRegistry: TableRegistry {
       try? await context.log.confirmSettings()
     }
     context.history.withLock { $0 = history }
-    if !history.entries.isEmpty { try await readDecisions() }
+    if !history.entries.isEmpty { try await context.engine.decisions.update(from: context.log) }
     // A drop that fails must not delay the others.
     for (name, entry) in history.entries.sorted(by: { !$0.value.isDropped && $1.value.isDropped }) {
       if let running = self[name] {
@@ -142,16 +141,6 @@ public final class DeclarationRegistry: TableRegistry {
         state.withLock { $0.running[name] = started }
       }
     }
-  }
-
-  private func readDecisions() async throws {
-    guard context.log.hasTopic(OperatorDecision.topic) else { return }
-    let end = try context.log.partition(PartitionID(OperatorDecision.topic, 0)).extent().end
-    guard state.withLock({ $0.decisionsEnd != end }) else { return }
-    let decisions = Dictionary(
-      grouping: try await OperatorDecision.all(in: context.log.events), by: \.projection)
-    context.decisions.withLock { $0 = decisions }
-    state.withLock { $0.decisionsEnd = end }
   }
 
   /// Removes what a dropped projection has left on this node.

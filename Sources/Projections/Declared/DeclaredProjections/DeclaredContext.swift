@@ -36,7 +36,6 @@ final class DeclaredContext: Sendable {
   /// Builds take turns, a transaction at a time, so that together they use one core for writing.
   let buildTurns = AsyncSemaphore(permits: 1)
   let history = LockedValue(DeclarationHistory())
-  let decisions = LockedValue<[ProjectionName: [OperatorDecision]]>([:])
 
   init(
     _ settings: DeclaredSettings, log: EventLog, engine: ProjectionEngine, loop: EventLoop, logger: Logger,
@@ -59,7 +58,7 @@ final class DeclaredContext: Sendable {
 
   /// The decisions about events that still exist, and not about those of a deleted topic of the same name.
   func decisions(about projection: ProjectionName) -> [OperatorDecision] {
-    decisions.withLock { $0[projection] ?? [] }.filter {
+    engine.decisions.about(projection).filter {
       $0.topicID == (try? log.topic($0.partition.topic))?.id.description
     }
   }
@@ -139,4 +138,18 @@ final class DeclaredCounts: Sendable {
         ])
     }
   }
+}
+
+extension Error {
+  var engineError: EngineError {
+    switch self {
+    case let error as EngineError: error
+    case let error as DatabaseError: .database(error)
+    case let error as LogError: .log(error)
+    case let failure as ProjectionFailure: .stopped(failure)
+    default: .database(.inconsistent(reason: "\(self)"))
+    }
+  }
+
+  var showsDamage: Bool { engineError.isDamageOfTables }
 }

@@ -13,7 +13,10 @@ extension DeclaredProjection {
   func fallBack(from target: Revision, after error: any Error) async throws -> Bool {
     guard error.isStop || context.log.hasDeleted(from: target.start, of: target) else { return false }
     let (active, intact) = state.withLock { state in
-      (state.entry.revisions.last { $0.number == state.active }, state.isDamaged ? nil : state.live.tables)
+      (
+        state.entry.revisions.last { $0.number == state.active },
+        state.lifeCycle.damage == nil ? state.live.tables : nil
+      )
     }
     guard let active, active.number < target.number, intact?.state.revision.number != active.number else {
       return false
@@ -23,7 +26,8 @@ extension DeclaredProjection {
     guard active.topics.allSatisfy({ known.contains($0) || !context.isWrittenByNode($0) }) else {
       return false
     }
-    if let intact, try await revise(intact, to: active) { return true }
+    let step = try await revise(to: active)
+    guard step == .rebuild else { return step == .revise }
     var generation = try await snapshots?.restore(active)
     if generation == nil && !context.log.hasDeleted(from: active.start, of: active) {
       generation = try await context.models.newGeneration(of: name, version: active.number)
@@ -33,23 +37,13 @@ extension DeclaredProjection {
     return true
   }
 
-  private func revise(_ tables: OpenGeneration, to revision: Revision) async throws -> Bool {
-    let declaration = try revision.parse()
-    if case .rebuild = tables.state.change(from: tables.declaration, to: declaration, of: revision) {
-      return false
-    }
-    guard try await paused({ try await tables.adopt(revision, declaration) }) else { return false }
-    try await publish(tables)
-    return true
-  }
-
   /// Fills a new generation beside the stopped build, and swaps it in. It is deleted if that fails.
   private func use(_ generation: Generation, of revision: Revision) async throws {
     var opened: OpenGeneration?
     do {
       let tables = try await open(generation, creating: revision)
       opened = tables
-      if tables.state.revision != revision { _ = try await tables.adopt(revision, try revision.parse()) }
+      if tables.state.revision != revision { _ = try await tables.adopt(revision) }
       do { try await fill(tables) } catch let stop as ProjectionFailure {
         guard hasNothingBetter(than: tables) else { throw stop }
       }

@@ -336,7 +336,7 @@ extension DeclaredProjection {
       try Task.checkCancellation()
       _ = await wait(atMost: .seconds(1)) { state in
         if let building = state.build.tables?.state { progress(building.progress(to: goal)) }
-        if state.isClosed {
+        if state.lifeCycle.isClosed {
           outcome = .failure(DeclaredProjectionError("\(name) was dropped, or the node is stopping"))
         }
         var failure = state.build.failure

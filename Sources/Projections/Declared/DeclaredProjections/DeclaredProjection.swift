@@ -32,8 +32,7 @@ public final class DeclaredProjection: Sendable {
     var newestUsed = 0
     /// True from the time when a database server seems to have lost tables until they are checked.
     var suspectsRestore = false
-    var isDamaged = false
-    var isClosed = false
+    var lifeCycle = TablesLifeCycle()
     var holdsLog = true
     var sizeBytes = 0
     var lags: [PartitionID: LagTracker] = [:]
@@ -88,7 +87,7 @@ public final class DeclaredProjection: Sendable {
   }
 
   func close(isDropped: Bool = false) async {
-    update { $0.isClosed = true }
+    update { $0.lifeCycle.close() }
     for side in [\State.maintenance, \.snapshots, \.build, \.live] { await endTask(side) }
     if isDropped, let live {
       do {
@@ -181,7 +180,8 @@ public final class DeclaredProjection: Sendable {
     let isLeftBehind =
       snapshots != nil && error is DeclaredProjectionError
       && (live?.state).map { context.log.hasDeleted(from: $0.positions, of: $0.revision) } == true
-    guard error.showsDamage || isLeftBehind, state.withLock({ !exchange(&$0.isDamaged, with: true) }) else {
+    guard error.showsDamage || isLeftBehind, state.withLock({ $0.lifeCycle.recordDamage(error.engineError) })
+    else {
       return
     }
     counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
@@ -245,7 +245,10 @@ public final class DeclaredProjection: Sendable {
     if try await wasRestored() {
       await endTask(\.live)
       let open = state.withLock { [$0.live.tables.take(), $0.build.tables.take()] }
-      update { ($0.live.failure, $0.isDamaged, $0.runningRevision) = (nil, false, 0) }
+      update {
+        ($0.live.failure, $0.runningRevision) = (nil, 0)
+        $0.lifeCycle.recordReplacement()
+      }
       for tables in open { await context.close(tables) }
     }
     update { $0.suspectsRestore = false }
@@ -272,14 +275,14 @@ public final class DeclaredProjection: Sendable {
   }
 
   /// Runs `body` while no events are applied to the tables in use. Queries go on.
-  func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
+  private func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
     await endTask(\.live)
     update { $0.live.failure = nil }
     defer { resume() }
     return try await body()
   }
 
-  func publish(_ tables: OpenGeneration) async throws {
+  private func publish(_ tables: OpenGeneration) async throws {
     try await context.models.publish(
       tables.generation, tables.declaration.schema.relations, in: tables.store, at: context.time.wall)
   }
@@ -288,7 +291,7 @@ public final class DeclaredProjection: Sendable {
 
   private func supervise() {
     update { state in
-      if state.isClosed { return }
+      if state.lifeCycle.isClosed { return }
       let (former, entry) = (state.build.task, state.entry)
       state.build.failure = nil
       state.build.task = context.loop.spawn { [self] in
@@ -305,22 +308,23 @@ public final class DeclaredProjection: Sendable {
     try await openCurrent(of: entry)
     let target = entry.latest
     if entry.activated > target.number { throw removal(of: entry.activated, from: entry) }
-    if let live, !state.withLock({ $0.isDamaged }) {
-      var isReached = live.state.revision.number == target.number
-      if !isReached {
-        let declaration = try target.parse()
-        if case .rebuild = live.state.change(from: live.declaration, to: declaration, of: target) {
-          return try await build(target)
-        }
-        isReached = try await paused { try await live.adopt(target, declaration) }
-      }
-      if isReached {
-        try await publish(live)
-        try await dropBuilds(keeping: nil)
-        return clearFailure(\.build)
-      }
+    switch try await revise(to: target) {
+    case .stop: return
+    case .rebuild, .swap: try await build(target)
+    case .keep, .revise:
+      try await dropBuilds(keeping: nil)
+      clearFailure(\.build)
     }
-    try await build(target)
+  }
+
+  /// Returns the step that brings the tables in use to a revision, and takes the step if it needs no other generation.
+  func revise(to target: Revision) async throws -> TablesLifeCycle.Step {
+    guard let live else { return .rebuild }
+    let goal = try live.goal(target)
+    let step = state.withLock { $0.lifeCycle.step(towards: goal) }
+    if step == .revise, try await !paused({ try await live.adopt(target) }) { return .rebuild }
+    if step == .keep || step == .revise { try await publish(live) }
+    return step
   }
 
   /// Deletes unfinished generations, and returns the one of a revision that is to be resumed.
@@ -404,7 +408,7 @@ public final class DeclaredProjection: Sendable {
     let tables = try await open(generation, creating: target)
     update { $0.build.tables = tables }
     if isRestored && tables.state.revision != target {
-      _ = try await tables.adopt(target, try target.parse())
+      _ = try await tables.adopt(target)
     }
     guard tables.state.revision == target else {
       throw DatabaseError.damaged(target: "\(generation)", findings: ["it was built from another log"])
@@ -438,7 +442,10 @@ public final class DeclaredProjection: Sendable {
         try await publish(tables)
         try await context.models.makeCurrent(tables.generation)
       }
-      update { ($0.live.tables, $0.build.tables, $0.build.failure, $0.isDamaged) = (tables, nil, nil, false) }
+      update {
+        ($0.live.tables, $0.build.tables, $0.build.failure) = (tables, nil, nil)
+        $0.lifeCycle.recordReplacement()
+      }
     }
     counts.logger.info("switched to rebuilt read model", ["tables": .describing(tables.generation)])
     await context.close(old)
@@ -456,7 +463,7 @@ public final class DeclaredProjection: Sendable {
     var pause = Duration.zero
     while true {
       try await context.time.sleep(for: .seconds(1) + exchange(&pause, with: .zero))
-      guard let live, !state.withLock({ $0.isDamaged }) else { continue }
+      guard let live, state.withLock({ $0.lifeCycle.damage == nil }) else { continue }
       let began = context.time.monotonic
       do {
         // Copying takes a tenth of the time at most.
@@ -577,18 +584,4 @@ extension EventLog {
       }
     }
   }
-}
-
-extension Error {
-  var engineError: EngineError {
-    switch self {
-    case let error as EngineError: error
-    case let error as DatabaseError: .database(error)
-    case let error as LogError: .log(error)
-    case let failure as ProjectionFailure: .stopped(failure)
-    default: .database(.inconsistent(reason: "\(self)"))
-    }
-  }
-
-  var showsDamage: Bool { engineError.isDamageOfTables }
 }

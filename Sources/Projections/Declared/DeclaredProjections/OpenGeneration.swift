@@ -102,10 +102,18 @@ final class OpenGeneration: Sendable {
     }
   }
 
+  func goal(_ target: Revision) throws -> TablesLifeCycle.Goal {
+    if state.revision.number == target.number { return .reached }
+    if case .rebuild = state.change(from: declaration, to: try target.parse(), of: target) {
+      return .otherRows
+    }
+    return .sameRows
+  }
+
   /// Brings the tables to another revision if that leaves their rows as they are. No follower may be running.
-  func adopt(_ revision: Revision, _ new: Declaration) async throws -> Bool {
+  func adopt(_ revision: Revision) async throws -> Bool {
     try recordCommit(try await store.state())
-    let old = declaration
+    let (old, new) = (declaration, try revision.parse())
     let change = state.change(from: old, to: new, of: revision)
     if case .rebuild = change { return false }
     try await store.change { tables in

@@ -171,7 +171,7 @@ extension CommandProcessor {
 
   func refuse(_ commands: [PendingCommand], _ error: EngineError, isCertain: Bool) {
     // Noted before the callers get the error, so that they see it in the domain's state too.
-    damage.note(error)
+    lifeCycle.note(error)
     for command in commands {
       pending(command).outcome = .refused(.unavailable(error, isCertain: isCertain))
     }

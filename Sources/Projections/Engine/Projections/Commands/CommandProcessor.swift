@@ -65,8 +65,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   let logger: Logger
   let metrics: ProjectionCounts
   private let state: LockedValue<State>
-  /// The damage of the tables. No command is decided on damaged tables, as its events could be wrong.
-  let damage: LockedValue<EngineError?>
+  /// No command is decided on damaged tables, as its events could be wrong.
+  let lifeCycle: LockedValue<TablesLifeCycle>
   /// Used on the store's event loop only.
   let follower: ThreadConfined<PartitionApplier<Decider>>
   /// The local partition if batches may overlap; nil if each batch is synced before the next is decided.
@@ -83,12 +83,12 @@ final class CommandProcessor<Decider: Domain>: Sendable {
 
   init(
     _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionApplier<Decider>,
-    damage: LockedValue<EngineError?>, limits: Limits, overlaps: Bool, replicated: EventLog? = nil,
+    lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, overlaps: Bool, replicated: EventLog? = nil,
     sharedPositions: SharedPositions? = nil, time: any TimeSource, random: any RandomSource, logger: Logger,
     metrics: ProjectionCounts
   ) {
     precondition(!overlaps || !partition.isShared, "another writer could take the offsets of unsynced events")
-    self.damage = damage
+    self.lifeCycle = lifeCycle
     self.domain = domain
     self.partition = partition
     self.limits = limits
@@ -112,7 +112,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     if let id, !(1...Self.identifierBytesMaximum).contains(id.count) {
       throw .badIdentifier(bytes: id.count, maximum: Self.identifierBytesMaximum)
     }
-    if let damage = damage.withLock({ $0 }) { throw .unavailable(damage, isCertain: true) }
+    if let damage = lifeCycle.damage { throw .unavailable(damage, isCertain: true) }
     if replicated?.acceptsAppends == false && sharedPositions == nil {
       throw .unavailable(.log(.notLeader), isCertain: true)
     }
@@ -240,7 +240,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       do throws(EngineError) {
         try await catchUp()
       } catch {
-        damage.note(error)
+        lifeCycle.note(error)
         state.withLock { $0.refusal = error }
       }
     }
@@ -285,7 +285,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// Rejects commands until a retry is due; false if the processor is closed.
   private func waitForRetry(after retryState: inout RetryState) async -> Bool {
     let error = retryState.cause
-    damage.note(error)
+    lifeCycle.note(error)
     let waiting = state.withLock { state in
       state.refusal = error
       return state.commandQueue.drain()

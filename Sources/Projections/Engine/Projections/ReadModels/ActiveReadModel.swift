@@ -23,8 +23,9 @@ final class ActiveReadModel: Sendable {
   let topicID: UUID?
   /// The ends of the log when the tables were opened.
   let initialEnds: [PartitionID: LogOffset]
-  /// The error that has shown the current tables to be damaged, or that has prevented their rebuild since.
-  let damage = LockedValue<EngineError?>(nil)
+  let lifeCycle = LockedValue(TablesLifeCycle())
+  /// Serializes swaps, pauses and the shutdown.
+  let mutex = AsyncMutex()
   /// The error of the last attempt to publish the views.
   let publicationFailure = LockedValue<EngineError?>(nil)
   private let current: LockedValue<Storage>
@@ -138,7 +139,7 @@ final class ActiveReadModel: Sendable {
         // The tables were swapped. The new ones are at least as recent.
         continue
       } catch {
-        if store === self.store { damage.note(.database(error)) }
+        if store === self.store { lifeCycle.note(.database(error)) }
         throw .database(error)
       }
       guard let missing = await awaitDurable() else { return output }
@@ -179,7 +180,7 @@ final class ActiveReadModel: Sendable {
 
   /// Tables that lack acknowledged events would hide a client's own write, or grant a right that was revoked.
   func requireCurrent() throws(QueryError) {
-    if let cause = damage.withLock({ $0 }), store.isShared { throw .outdated(partitions[0], cause: cause) }
+    if let cause = lifeCycle.damage, store.isShared { throw .outdated(partitions[0], cause: cause) }
     for (partition, notifier) in notifiers {
       if let cause = notifier.causeOfMissing { throw .outdated(partition, cause: cause) }
     }
@@ -190,7 +191,7 @@ final class ActiveReadModel: Sendable {
     let store = store
     guard store.isShared else { return }
     do { try await readChecked(store) { _ in } } catch {
-      if store === self.store { damage.note(.database(error)) }
+      if store === self.store { lifeCycle.note(.database(error)) }
     }
   }
 
@@ -254,7 +255,7 @@ final class ActiveReadModel: Sendable {
         }
         unused = storage.store
         current.withLock { $0 = Storage(generation: generation, store: store) }
-        damage.withLock { $0 = nil }
+        lifeCycle.withLock { $0.recordReplacement() }
       } catch {
         await resume()
         throw error
@@ -306,12 +307,5 @@ final class ActiveReadModel: Sendable {
     for task in maintenance { await task.value }
     do { try await store.close() } catch { throw .database(error) }
     await loop.shutdown()
-  }
-}
-
-extension LockedValue<EngineError?> {
-  /// Keeps the first error that shows damage. A retry may not touch the damaged page, and would hide it.
-  func note(_ error: EngineError) {
-    if error.isDamageOfTables { withLock { $0 = $0 ?? error } }
   }
 }

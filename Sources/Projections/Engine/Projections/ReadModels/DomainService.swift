@@ -17,21 +17,17 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     var tasks: [Task<Void, Never>] = []
     /// Callers waiting for the end of a swap or a pause; nil if there is none.
     var waiting: [Waiter<Void>]?
-    var isClosed = false
   }
 
   public var name: ProjectionName { domain.name }
-  var version: Int { domain.version }
   var definition: any Projection { domain }
   /// Empty: a domain catches up before it is open.
   var initialEnds: [PartitionID: LogOffset] { [:] }
   public let domain: Decider
-  private let source: any EventSource
+  let source: any EventSource
   let tables: ActiveReadModel
   private let makeProcessors: @Sendable () -> [CommandProcessor<Decider>]
   private let state = LockedValue(State())
-  /// Serializes swaps, pauses and the shutdown.
-  private let mutex = AsyncMutex()
 
   /// - Parameter makeProcessors: creates a command processor per partition, on the current tables.
   init(
@@ -62,8 +58,9 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     for waiter in waiting { waiter.resume() }
   }
 
-  /// Stops the command processors after their queued commands.
-  private func endProcessors() async {
+  /// Stops the command processors after their queued commands. Later commands wait for `start`, unless the domain is closed.
+  func stop() async {
+    if !tables.lifeCycle.isClosed { state.withLock { $0.waiting = [] } }
     let (processors, tasks) = state.withLock { state in
       defer { state.tasks = [] }
       return (state.processors, state.tasks)
@@ -113,7 +110,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
       let processor = await processor(for: command)
       do throws(CommandError<Decider.DomainError>) {
         return try await processor.submit(command, id: id)
-      } catch .unavailable(.closed, isCertain: true) where !state.withLock({ $0.isClosed }) {
+      } catch .unavailable(.closed, isCertain: true) where !tables.lifeCycle.isClosed {
         // The tables are being swapped, and a new processor will follow.
         continue
       }
@@ -150,11 +147,10 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   ///
   /// It is no error if the tables cannot take the events yet, since these are in the log: `refusal` has the reason then.
   public func withCommandsPaused<Output: Sendable>(_ body: () async throws -> Output) async throws -> Output {
-    await mutex.lock()
-    defer { mutex.unlock() }
-    if state.withLock({ $0.isClosed }) { throw EngineError.closed }
-    state.withLock { $0.waiting = [] }
-    await endProcessors()
+    await tables.mutex.lock()
+    defer { tables.mutex.unlock() }
+    if tables.lifeCycle.isClosed { throw EngineError.closed }
+    await stop()
     let result = await Result<Output, any Error> { try await body() }
     await tables.loop.runUncancelled { [self] in await start() }
     return try result.get()
@@ -224,35 +220,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
 
   /// The error of the first partition that rejects commands; nil if all accept them.
   public var refusal: EngineError? {
-    tables.damage.withLock { $0 } ?? lastErrors.min { $0.key < $1.key }?.value
-  }
-
-  // MARK: Swapping and shutdown
-
-  func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)
-    -> Generation
-  {
-    try await engine.rebuild(domain, from: source, on: tables.loop, because: damage)
-  }
-
-  func swap(for generation: Generation, in models: any ReadModels) async throws(EngineError) {
-    await mutex.lock()
-    defer { mutex.unlock() }
-    if state.withLock({ $0.isClosed }) { return }
-    try await tables.swap(for: generation, in: models, of: domain, from: source) {
-      state.withLock { $0.waiting = [] }
-      await endProcessors()
-    } resume: {
-      await start()
-    }
-  }
-
-  func close() async throws(EngineError) {
-    await mutex.lock()
-    defer { mutex.unlock() }
-    state.withLock { $0.isClosed = true }
-    await endProcessors()
-    try await tables.close()
+    tables.lifeCycle.damage ?? lastErrors.min { $0.key < $1.key }?.value
   }
 }
 

@@ -31,13 +31,10 @@ public final class ProjectionEngine: Sendable {
   /// The statuses of declared projections, which appear in the same gauges.
   package let declared = LockedValue(DeclaredStatuses { [] })
   let running: LockedValue<[any RunningProjection]>
-  /// The last generation that each projection failed to swap to, and when.
-  private let failedSwaps = LockedValue<[ProjectionName: (Generation, MonotonicInstant)]>([:])
+  package let decisions = OperatorDecisions()
   /// The projections whose rebuild was logged and has not succeeded yet.
   private let rebuilding = LockedValue<Set<ProjectionName>>([])
 
-  /// The delay after a failed swap.
-  private static let swapRetryInterval = Duration.seconds(30)
   /// The time for which a node that hangs can keep other nodes from the tables of a partition.
   private static let silenceMaximum = Duration.seconds(2)
 
@@ -193,7 +190,8 @@ public final class ProjectionEngine: Sendable {
     // could not tell which events are durable.
     let overlaps = !partition.isShared && !tables.store.isShared && tables.partitions.count == 1
     return CommandProcessor(
-      domain, of: partition, following: follower, damage: tables.damage, limits: limits, overlaps: overlaps,
+      domain, of: partition, following: follower, lifeCycle: tables.lifeCycle, limits: limits,
+      overlaps: overlaps,
       replicated: tables.replicated, sharedPositions: sharedPositions, time: time, random: random,
       logger: logger,
       metrics: metrics.counts(of: domain.name))
@@ -225,7 +223,7 @@ public final class ProjectionEngine: Sendable {
   }
 
   /// Builds a new generation, and makes it current unless the log has lost events.
-  func rebuild(
+  private func rebuild(
     _ projection: some Projection, from source: any EventSource, on loop: EventLoop,
     because cause: EngineError?
   ) async throws(EngineError) -> Generation {
@@ -378,33 +376,42 @@ public final class ProjectionEngine: Sendable {
       // Tables that are about to be replaced may contain events that an operator has given up.
       if current == inUse || current?.version != service.version { recordAppliedRanges(of: service) }
       guard let current, current.version == service.version else { continue }
-      if let (failed, at) = failedSwaps.withLock({ $0[service.name] }), failed == current,
-        time.monotonic.since(at) < Self.swapRetryInterval
-      {
-        continue
-      }
-      if current == inUse { await service.tables.checkPositions() }
-      let damage = service.tables.damage.withLock { $0 }
-      // If it only lacks space or descriptors, the log retries the events later.
-      let isStalled =
-        service.tables.isStalled && !service.lastErrors.values.contains(where: \.isOutOfResources)
-      if current == inUse && damage == nil && !isStalled {
-        await publish(service)
-        continue
-      }
+      let lifeCycle = service.tables.lifeCycle
+      if lifeCycle.withLock({ $0.isBackingOff(from: current, at: time.monotonic) }) { continue }
       do {
-        let next = current == inUse ? try await service.rebuild(in: self, because: damage) : current
-        try await service.swap(for: next, in: readModels)
-        await publish(service)
-        logger.info("switched to rebuilt read model", ["tables": .string(next.description)])
+        try await advance(service, to: current)
       } catch {
-        failedSwaps.withLock { $0[service.name] = (current, time.monotonic) }
-        if damage != nil { service.tables.damage.withLock { $0 = $0.map { _ in error } } }
+        lifeCycle.withLock { $0.recordFailure(error, with: current, at: time.monotonic) }
         logger.warning(
           "switching to rebuilt read model failed",
           ["tables": .string(current.description), "cause": .error(error)])
       }
     }
+  }
+
+  /// Takes the next step in the life cycle of a projection's tables.
+  private func advance(_ service: any RunningProjection, to current: Generation) async throws(EngineError) {
+    let tables = service.tables
+    var goal = TablesLifeCycle.Goal.built
+    if current == tables.storage.generation {
+      await tables.checkPositions()
+      // If it only lacks space or descriptors, the log retries the events later.
+      let isStalled = tables.isStalled && !service.lastErrors.values.contains(where: \.isOutOfResources)
+      goal = isStalled ? .otherRows : .reached
+    }
+    let lifeCycle = tables.lifeCycle.withLock { $0 }
+    let next: Generation
+    switch lifeCycle.step(towards: goal) {
+    case .stop: return
+    case .keep, .revise: return await publish(service)
+    case .swap: next = current
+    case .rebuild:
+      next = try await rebuild(
+        service.definition, from: service.source, on: tables.loop, because: lifeCycle.damage)
+    }
+    try await service.swap(for: next, in: readModels)
+    await publish(service)
+    logger.info("switched to rebuilt read model", ["tables": .string(next.description)])
   }
 
   /// Takes the tables of a partition from a node that hangs in a transaction on them, once another node waits for them. Every
@@ -421,7 +428,8 @@ public final class ProjectionEngine: Sendable {
     guard service.lastErrors.values.contains(where: { if case .stopped = $0 { true } else { false } }) else {
       return
     }
-    for decision in try await OperatorDecision.all(in: log.events) where decision.projection == service.name {
+    try await decisions.update(from: log)
+    for decision in decisions.about(service.name) {
       service.tables.skips.add(decision.partition, decision.offset.value)
     }
   }
@@ -437,7 +445,7 @@ public final class ProjectionEngine: Sendable {
       failure = error
     }
     guard try await readModels.generations(of: service.name).contains(inUse) else {
-      service.tables.damage.note(.database(.damaged(target: "\(inUse)", findings: ["it was deleted"])))
+      service.tables.lifeCycle.note(.database(.damaged(target: "\(inUse)", findings: ["it was deleted"])))
       return inUse
     }
     if let failure { throw failure }

@@ -6,17 +6,13 @@ import Runtime
 /// A running projection without commands, which only applies events.
 public final class ProjectionService<Followed: Projection>: RunningProjection, Sendable {
   var name: ProjectionName { projection.name }
-  var version: Int { projection.version }
   var definition: any Projection { projection }
   var initialEnds: [PartitionID: LogOffset] { tables.initialEnds }
   public let projection: Followed
-  private let source: any EventSource
+  let source: any EventSource
   let tables: ActiveReadModel
   private let failures: LockedValue<[PartitionID: EngineError]> = LockedValue([:])
   private let tasks = LockedValue<[Task<Void, Never>]>([])
-  private let isClosed = LockedValue(false)
-  /// Serializes swaps and the shutdown.
-  private let mutex = AsyncMutex()
   private let time: any TimeSource
   private let logger: Logger
   private let metrics: ProjectionCounts
@@ -48,7 +44,7 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
     }
   }
 
-  private func endFollowers() async {
+  func stop() async {
     let tasks = tasks.withLock { tasks in
       defer { tasks = [] }
       return tasks
@@ -81,7 +77,7 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
           if await follower.lacksEvents(after: error) { follower.notifier.recordMissing(because: error) }
         }
         failures.withLock { $0[follower.partition] = error }
-        tables.damage.note(error)
+        tables.lifeCycle.note(error)
         var next = RetryState(error, after: retryState)
         if next.isNewCause {
           metrics.failures.increment()
@@ -134,31 +130,4 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
 
   /// The errors of stopped partitions; empty if all are running.
   public var lastErrors: [PartitionID: EngineError] { failures.withLock { $0 } }
-
-  // MARK: Swapping and shutdown
-
-  func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)
-    -> Generation
-  {
-    try await engine.rebuild(projection, from: source, on: tables.loop, because: damage)
-  }
-
-  func swap(for generation: Generation, in models: any ReadModels) async throws(EngineError) {
-    await mutex.lock()
-    defer { mutex.unlock() }
-    if isClosed.withLock({ $0 }) { return }
-    try await tables.swap(for: generation, in: models, of: projection, from: source) {
-      await endFollowers()
-    } resume: {
-      await start()
-    }
-  }
-
-  func close() async throws(EngineError) {
-    await mutex.lock()
-    defer { mutex.unlock() }
-    isClosed.withLock { $0 = true }
-    await endFollowers()
-    try await tables.close()
-  }
 }

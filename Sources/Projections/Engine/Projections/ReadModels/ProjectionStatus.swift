@@ -116,25 +116,42 @@ extension ProjectionPartitionStatus {
 /// A running projection, with or without commands.
 protocol RunningProjection: Sendable {
   var name: ProjectionName { get }
-  var version: Int { get }
   var definition: any Projection { get }
   var tables: ActiveReadModel { get }
+  var source: any EventSource { get }
   /// The ends of the log at the start, for a projection that is open before it has caught up.
   var initialEnds: [PartitionID: LogOffset] { get }
   /// The errors of stopped partitions; empty if all are running.
   var lastErrors: [PartitionID: EngineError] { get }
-  /// Builds a new generation beside the tables in use.
-  func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)
-    -> Generation
-  /// Replaces the tables with those of another generation. Callers wait meanwhile.
-  func swap(for generation: Generation, in models: any ReadModels) async throws(EngineError)
-  func close() async throws(EngineError)
+  /// Starts the writers on the current tables.
+  func start() async
+  /// Returns once nothing writes to the tables.
+  func stop() async
 }
 
 extension RunningProjection {
+  var version: Int { definition.version }
+
+  /// Replaces the tables with those of another generation. Callers wait meanwhile.
+  func swap(for generation: Generation, in models: any ReadModels) async throws(EngineError) {
+    await tables.mutex.lock()
+    defer { tables.mutex.unlock() }
+    if tables.lifeCycle.isClosed { return }
+    try await tables.swap(
+      for: generation, in: models, of: definition, from: source, pause: stop, resume: start)
+  }
+
+  func close() async throws(EngineError) {
+    await tables.mutex.lock()
+    defer { tables.mutex.unlock() }
+    tables.lifeCycle.withLock { $0.close() }
+    await stop()
+    try await tables.close()
+  }
+
   /// Returns the status of each partition, in order.
   func statuses(in log: EventLog) -> [ProjectionPartitionStatus] {
-    let (lastErrors, damage) = (lastErrors, tables.damage.withLock { $0 })
+    let (lastErrors, damage) = (lastErrors, tables.lifeCycle.damage)
     return tables.partitions.map { partition in
       let position = LogOffset(tables.notifier(partition).next)
       return ProjectionPartitionStatus(

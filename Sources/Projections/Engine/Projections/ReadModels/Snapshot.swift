@@ -194,7 +194,7 @@ extension ProjectionEngine {
       }
     } catch {
       // A copy reads every page, also those that no request needs, and would fail on the same one each time.
-      if storage.store === service.tables.store { service.tables.damage.note(error) }
+      if storage.store === service.tables.store { service.tables.lifeCycle.note(error) }
       throw error
     }
     do {

@@ -76,7 +76,7 @@ public struct OperatorDecision: Hashable, Sendable {
   }
 
   /// All decisions in a log, in their order.
-  public static func all(in source: any EventSource) async throws(EngineError) -> [OperatorDecision] {
+  static func all(in source: any EventSource) async throws(EngineError) -> [OperatorDecision] {
     let partitions: [PartitionID]
     do {
       partitions = try await source.partitionList(of: topic)
@@ -101,6 +101,28 @@ public struct OperatorDecision: Hashable, Sendable {
     }
     if let failure { throw .event(failure) }
     return decisions
+  }
+}
+
+/// The decisions that a running node has read from its log, for all kinds of projections.
+package final class OperatorDecisions: Sendable {
+  private let known = LockedValue<(end: LogOffset, decisions: [ProjectionName: [OperatorDecision]])>(
+    (.zero, [:]))
+  private let updating = AsyncMutex()
+
+  package func about(_ projection: ProjectionName) -> [OperatorDecision] {
+    known.withLock { $0.decisions[projection] ?? [] }
+  }
+
+  /// Reads the decisions again if their topic has changed.
+  package func update(from log: EventLog) async throws(EngineError) {
+    await updating.lock()
+    defer { updating.unlock() }
+    guard let end = log.durableEnd(of: PartitionID(OperatorDecision.topic, 0)),
+      known.withLock({ $0.end != end })
+    else { return }
+    let decisions = Dictionary(grouping: try await OperatorDecision.all(in: log.events), by: \.projection)
+    known.withLock { $0 = (end, decisions) }
   }
 }
 

@@ -100,7 +100,7 @@ package final class ViewReader: Sendable {
       } catch .closed where storage.store !== tables.store {
         continue
       } catch {
-        if storage.store === tables.store { tables.damage.note(.database(error)) }
+        if storage.store === tables.store { tables.lifeCycle.note(.database(error)) }
         throw .database(error)
       }
     }
