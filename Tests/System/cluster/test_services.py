@@ -214,6 +214,11 @@ def test_a_new_node_fetches_the_tables_that_a_log_with_a_gap_cannot_give(folder)
             wait("the newest principal", lambda node=node: "new" in succeed(node, "access", "list").stdout)
             assert "kept" in succeed(node, "access", "list").stdout
 
+        # A loss that is accepted through any node holds for all nodes.
+        succeed(first, "replay", "--projection=access", "--accept-loss")
+        for node in cluster.nodes:
+            wait("the rebuild", lambda node=node: "kept" not in succeed(node, "access", "list").stdout)
+
 
 @pytest.mark.any_engine
 def test_a_declared_projection_goes_on_under_the_next_leader(folder):

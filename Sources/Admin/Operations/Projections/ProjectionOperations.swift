@@ -181,11 +181,15 @@ package enum ProjectionOperations {
     }
     if request.acceptLoss { try requireRightToGiveUpEvents(of: request.projection, call) }
     let rebuilt = try await replay(request.projection, .full, call) { projection, stored, progress in
-      let rebuilt = try await stored.models.rebuild(
-        projection, from: stored.log, on: stored.loop,
-        start: request.acceptLoss ? .beginningAcceptingLoss : .beginning,
-        progress: progress)
-      if request.acceptLoss, let warning = consequenceOfLoss(in: projection) { call.warn(warning) }
+      guard request.acceptLoss else {
+        return try await stored.models.rebuild(
+          projection, from: stored.log, on: stored.loop, progress: progress)
+      }
+      let rebuilt = try await stored.models.acceptLoss(
+        of: projection, from: stored.log, on: stored.loop, mayDecide: call.node.notLeader == nil,
+        progress: progress
+      ) { try await call.node.log() }
+      if let warning = consequenceOfLoss(in: projection) { call.warn(warning) }
       return rebuilt
     }
     return ProjectionAPI.Built(

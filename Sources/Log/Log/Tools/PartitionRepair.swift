@@ -112,7 +112,7 @@ public struct PartitionRepair: Sendable {
       + "that uses it, unless a principal lists it",
     "varve.access":
       "the lost records are changes of principals: a principal whose revocation is lost has access again once the tables are rebuilt. "
-      + "Before the node starts, run `varve replay --projection access --accept-loss`, and then check `varve access list`",
+      + "Run `varve replay --projection access --accept-loss` before the node starts, or in a cluster right afterwards. Then check `varve access list`",
     "__transaction_state":
       "the lost records are states of transactions: the next start aborts each open transaction with records that it no longer "
       + "knows, and fences its producer",

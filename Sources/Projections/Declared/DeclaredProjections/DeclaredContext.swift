@@ -58,7 +58,7 @@ final class DeclaredContext: Sendable {
 
   /// The decisions about events that still exist, and not about those of a deleted topic of the same name.
   func decisions(about projection: ProjectionName) -> [OperatorDecision] {
-    engine.decisions.about(projection).filter {
+    engine.decisions.skips(of: projection).filter {
       $0.topicID == (try? log.topic($0.partition.topic))?.id.description
     }
   }

@@ -35,6 +35,26 @@ extension EngineFixture {
     }
   }
 
+  fileprivate func acceptLoss(mayDecide: Bool = true) async throws {
+    try await withEngine { engine, log in
+      _ = try await withLoop {
+        try await engine.readModels.acceptLoss(of: domain, from: log.events, on: $0, mayDecide: mayDecide) {
+          log
+        }
+      }
+    }
+  }
+
+  /// The accounts and the generation after the engine has had the chance to replace its tables twice.
+  fileprivate func settledAccounts() async throws -> ([String], Int) {
+    try await withEngine { engine, _ in
+      let accounts = try await engine.open(domain)
+      for _ in 0..<2 { try await engine.adoptCurrentTables() }
+      let names = try await accounts.balances().keys.sorted()
+      return (names, accounts.generation.number)
+    }
+  }
+
   fileprivate func copy(_ source: String, to target: String) throws {
     let files = FileManager.default
     if files.fileExists(atPath: folder.path(target)) { try files.removeItem(at: folder.url(target)) }
@@ -59,7 +79,7 @@ extension EngineFixture {
   }
 
   /// Removes the second batch, as a repair does.
-  fileprivate func removeSecondBatch() throws {
+  fileprivate func removeSecondBatch(gapEnd: LogOffset = 2) throws {
     let directory = SegmentDirectory(
       files: LocalFileSystem(), path: FilePath(folder.path("log/accounts-0")), partition: partition)
     try change("log/accounts-0/\(directory.log(0).name)") { segment in
@@ -69,7 +89,7 @@ extension EngineFixture {
       let first = end(of: 0)
       segment.removeSubrange(first..<end(of: first))
     }
-    try KnownGaps([LogOffset(1)..<LogOffset(2)]).store(in: directory)
+    try KnownGaps([LogOffset(1)..<gapEnd]).store(in: directory)
   }
 }
 
@@ -94,7 +114,7 @@ private let firstTables = "projections/accounts/1-v1.sqlite"
     try fixture.copy("short", to: "log")
     // Without an applied range, this waits for seconds in case that a running node is still syncing.
     if kind == .sqlite { await #expect(throws: loss) { try await fixture.rebuildTables(.beginning) } }
-    try await fixture.rebuildTables(.beginningAcceptingLoss)
+    try await fixture.acceptLoss(mayDecide: false)
     try await fixture.openAccounts("c", "d")
     // The snapshot with the lost account is not ahead of the log any more.
     try await fixture.rebuildTables(.snapshot)
@@ -110,7 +130,7 @@ private let firstTables = "projections/accounts/1-v1.sqlite"
     await #expect(throws: EngineError.lost("accounts", .replaced(fixture.topic))) {
       try await fixture.accountNames()
     }
-    try await fixture.rebuildTables(.beginningAcceptingLoss)
+    try await fixture.acceptLoss()
     #expect(try await fixture.accountNames() == ["x", "y"])
   }
 
@@ -146,14 +166,44 @@ private let firstTables = "projections/accounts/1-v1.sqlite"
     try fixture.change(firstTables) { $0[0] ^= 1 }
     for _ in 0..<2 { await #expect(throws: loss) { try await fixture.accountNames() } }
     #expect(try fixture.directory.generations(of: "accounts").count == 2, "attempts share a generation")
-    try await fixture.rebuildTables(.beginningAcceptingLoss)
+    try await fixture.acceptLoss()
     #expect(try await fixture.accountNames() == ["a", "c"])
     try await fixture.rebuildTables(.beginning)
   }
 
-  @Test(arguments: [[], [0..<5], [0..<5, 7..<9], [3..<5, 7..<9]] as [[Range<LogOffset>]])
-  func appliedRangeRefusesEveryFlippedBit(gaps: [Range<LogOffset>]) {
-    let range = AppliedRange(topicID: .urls, end: 1234, acceptedGaps: KnownGaps(gaps))
+  @Test func acceptedGapHoldsForTheTablesOfOtherNodes() async throws {
+    let fixture = try EngineFixture()
+    try await fixture.openAccounts("a", "b", "c", "d", takesSnapshot: true)
+    try fixture.removeSecondBatch()
+    try fixture.copy("projections", to: "other")
+    await #expect(throws: LogError.notLeader) { try await fixture.acceptLoss(mayDecide: false) }
+    #expect(try await fixture.settledAccounts() == (["a", "b", "c", "d"], 1))
+    try await fixture.acceptLoss()
+    #expect(try await fixture.settledAccounts() == (["a", "c", "d"], 2))
+
+    try fixture.copy("other", to: "projections")
+    #expect(try await fixture.settledAccounts() == (["a", "c", "d"], 2))
+    try await fixture.rebuildTables(.snapshot)
+    #expect(try await fixture.accountNames() == ["a", "c", "d"])
+
+    // These tables are now the only copy of an event that nobody has given up.
+    try fixture.copy("other", to: "projections")
+    try fixture.removeSecondBatch(gapEnd: 3)
+    #expect(try await fixture.settledAccounts() == (["a", "b", "c", "d"], 1))
+  }
+
+  @Test(arguments: StoreKind.tested)
+  func laterRebuildsPassAnAcceptedGap(_ kind: StoreKind) async throws {
+    let fixture = try EngineFixture(kind)
+    try await fixture.openAccounts("a", "b", "c")
+    try fixture.removeSecondBatch()
+    try await fixture.acceptLoss()
+    try await fixture.rebuildTables(.beginning)
+    #expect(try await fixture.accountNames() == ["a", "c"])
+  }
+
+  @Test func appliedRangeRefusesEveryFlippedBit() {
+    let range = AppliedRange(topicID: .urls, end: 1234, offsetsGivenUp: 5)
     #expect(AppliedRange(parsing: range.bytes) == range)
     for bit in 0..<8 * range.bytes.count {
       var bytes = range.bytes

@@ -254,6 +254,9 @@ enum EventComments {
     varve.projections.v1.EventSkipped.cause The error that the projection had reported.
     varve.projections.v1.EventSkipped.topic_id The ID of the topic. Only declared projections have it, since their topics can be deleted and created again.
     varve.projections.v1.EventSkipped.rows_fingerprint Set if the event has exceeded a limit of time or memory. Declarations with this fingerprint reject it without trying.
+    varve.projections.v1.LossAccepted An operator gave up events that a partition has lost, for the tables of one projection on all nodes. Stored in the topic varve.projections. It replaces the earlier events of this type for the same projection and partition.
+    varve.projections.v1.LossAccepted.topic_id The decision does not hold for another topic of the same name.
+    varve.projections.v1.LossAccepted.gaps Two numbers for each gap: its first offset, and the offset after its last.
     varve.projections.v1.BaselineRows A piece of a table in a baseline, which takes the place of a domain's deleted events. Stored in the topic varve.baseline.TOPIC.
     varve.projections.v1.BaselineRows.previous The offset of the last BaselineCompleted before this record; -1 if there is none.
     varve.projections.v1.BaselineRows.data Encoded rows. A row may continue in the next record.

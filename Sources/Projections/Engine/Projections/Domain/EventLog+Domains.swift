@@ -1,4 +1,6 @@
+import Core
 public import Log
+import Protobuf
 
 extension EventLog {
   public var events: any EventSource { LocalEventSource(self) }
@@ -35,7 +37,15 @@ extension EventLog {
 
   /// Stores an operator's decision as an event. A running projection learns of it only through `ProjectionEngine.skip`.
   public func record(_ decision: OperatorDecision) async throws(LogError) {
-    try await topic(OperatorDecision.topic, creating: TopicSettings()).partitions[0].append([decision.record])
+    try await record(.skipped(decision.event), about: decision.projection)
+  }
+
+  func record(_ event: OperatorEvent, about projection: ProjectionName) async throws(LogError) {
+    let record: Record
+    do { record = try EncodedCommand.record(ByteBuffer(projection.text), event.message) } catch {
+      preconditionFailure("encoding an event failed: \(error)")
+    }
+    try await topic(OperatorDecision.topic, creating: TopicSettings()).partitions[0].append([record])
   }
 
   /// Returns the partitions of a topic, in order, for conditional appends.

@@ -57,6 +57,34 @@ public struct Varve_Projections_V1_EventSkipped: Protobuf.Message {
   ])
 }
 
+/// An operator gave up events that a partition has lost, for the tables of one projection on all nodes. Stored in the topic
+/// varve.projections. It replaces the earlier events of this type for the same projection and partition.
+public struct Varve_Projections_V1_LossAccepted: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var projection: String = ""
+
+  public var topic: String = ""
+
+  public var partition: UInt32 = 0
+
+  /// The decision does not hold for another topic of the same name.
+  public var topicID: String = ""
+
+  /// Two numbers for each gap: its first offset, and the offset after its last.
+  public var gaps: [Int64] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.projections.v1.LossAccepted", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.topic)),
+    .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.partition)),
+    .plain(4, .string, MemoryLayout<Self>.offset(of: \.topicID)),
+    .packed(5, .int64, MemoryLayout<Self>.offset(of: \.gaps)),
+  ])
+}
+
 /// A piece of a table in a baseline, which takes the place of a domain's deleted events. Stored in the topic varve.baseline.TOPIC.
 public struct Varve_Projections_V1_BaselineRows: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()

@@ -48,51 +48,37 @@ public struct AppliedRange: Hashable, Sendable {
   var topicID: UUID
   /// The offset after the last such event.
   var end: Int64
-  /// The offsets whose loss an operator has accepted.
-  var acceptedGaps: KnownGaps
+  /// The number of offsets in the accepted loss for which the tables were last rebuilt.
+  var offsetsGivenUp: Int64
 
   /// `VAR1`.
   private static let magic: UInt32 = 0x5641_5231
-  private static let bytesMinimum = 40
-  static let bytesMaximum = bytesMinimum + 16 * KnownGaps.rangesMaximum
+  static let byteCount = 40
 
-  init(topicID: UUID, end: Int64, acceptedGaps: KnownGaps = .none) {
-    self.topicID = topicID
-    self.end = end
-    // More gaps than the file can list are accepted as a whole.
-    let fits = acceptedGaps.ranges.count <= KnownGaps.rangesMaximum
-    self.acceptedGaps = fits ? acceptedGaps : KnownGaps([.zero..<LogOffset(end)])
+  init(topicID: UUID, end: Int64, offsetsGivenUp: Int64 = 0) {
+    (self.topicID, self.end, self.offsetsGivenUp) = (topicID, end, offsetsGivenUp)
   }
 
   /// The format of docs/reference/formats/read-models.md.
   public var bytes: [UInt8] {
-    var bytes = ByteBuffer(capacity: Self.bytesMinimum)
+    var bytes = ByteBuffer(capacity: Self.byteCount)
     bytes.append(bigEndian: Self.magic)
     topicID.append(to: &bytes)
     bytes.append(bigEndian: end)
-    let gaps = acceptedGaps.ranges
-    bytes.append(bigEndian: gaps.first { $0.lowerBound == .zero }?.upperBound.value ?? 0)
-    for gap in gaps where gap.lowerBound != .zero {
-      bytes.append(bigEndian: gap.lowerBound.value)
-      bytes.append(bigEndian: gap.upperBound.value)
-    }
+    bytes.append(bigEndian: offsetsGivenUp)
     bytes.append(bigEndian: bytes.withReadableBytes { CRC32C.checksum(of: $0) })
     return bytes.withReadableBytes { Array($0) }
   }
 
   /// Parses the format of `bytes`; nil for anything else.
   public init?(parsing found: [UInt8]) {
-    guard found.count >= Self.bytesMinimum else { return nil }
+    guard found.count == Self.byteCount else { return nil }
     func number(at start: Int) -> UInt64 { found[start..<start + 8].reduce(0) { $0 << 8 | UInt64($1) } }
     func offset(at start: Int) -> Int64 { Int64(bitPattern: number(at: start)) }
-    let later = stride(from: 36, through: found.count - 20, by: 16).map {
-      (offset(at: $0), offset(at: $0 + 8))
-    }
-    let gaps = [(0, offset(at: 28))] + later
-    guard offset(at: 20) >= 0, gaps.allSatisfy({ 0 <= $0 && $0 <= $1 }) else { return nil }
+    guard offset(at: 20) >= 0, offset(at: 28) >= 0 else { return nil }
     self.init(
       topicID: UUID(high: number(at: 4), low: number(at: 12)), end: offset(at: 20),
-      acceptedGaps: KnownGaps(gaps.map { LogOffset($0)..<LogOffset($1) }))
+      offsetsGivenUp: offset(at: 28))
     // The format is unique, so this also verifies the magic number and the checksum.
     if bytes != found { return nil }
   }
@@ -108,7 +94,7 @@ extension ReadModelDirectory {
   ) throws(EngineError) -> AppliedRange? {
     do {
       let content = try files.contents(
-        of: appliedFile(projection, partition), bytesMaximum: AppliedRange.bytesMaximum)
+        of: appliedFile(projection, partition), bytesMaximum: AppliedRange.byteCount)
       return AppliedRange(parsing: content.withReadableBytes { Array($0) })
     } catch .fileTooLarge {
       return nil
@@ -126,7 +112,7 @@ extension ReadModelDirectory {
     let path = appliedFile(projection, partition)
     let content = ByteBuffer(range.bytes)
     try EngineError.wrapFileErrors { () throws(FileError) in
-      guard let before, before.topicID == range.topicID, before.acceptedGaps == range.acceptedGaps,
+      guard let before, before.topicID == range.topicID, before.offsetsGivenUp == range.offsetsGivenUp,
         before.end < range.end
       else { return try files.replace(atomically: path, with: content) }
       // An earlier end is still true after a power failure, so this frequent case needs neither a sync nor free space.
@@ -142,10 +128,7 @@ struct LossCheck {
   private struct Part {
     let applied: AppliedRange?
     let history: PartitionHistory?
-
-    func accepts(_ gap: Range<LogOffset>) -> Bool {
-      applied?.acceptedGaps.allow(gap.upperBound, after: gap.lowerBound) ?? false
-    }
+    let accepted: KnownGaps
   }
 
   let partitions: [PartitionID]
@@ -161,10 +144,15 @@ struct LossCheck {
     needsCompleteTopic = projection.needsCompleteTopic
     self.source = source
     partitions = try await source.partitionList(of: projection.topic)
+    // Decisions that cannot be read accept nothing. Whatever applies events reads them too, and reports the error.
+    let decisions =
+      (try? await ProjectionDecisions.all(in: source))?[projection.name] ?? ProjectionDecisions()
     for partition in partitions {
       let applied = try models.appliedRange(of: projection.name, in: partition)
       do {
-        parts[partition] = Part(applied: applied, history: try await source.history(of: partition))
+        let history = try await source.history(of: partition)
+        let accepted = decisions.acceptedGaps(in: partition, ofTopic: history?.topicID)
+        parts[partition] = Part(applied: applied, history: history, accepted: accepted)
       } catch {
         throw .log(error)
       }
@@ -180,11 +168,17 @@ struct LossCheck {
   /// Passes the gaps that an operator has accepted. Missing offsets say nothing in a topic that may be compacted.
   var gapRule: GapRule {
     guard needsCompleteTopic, topicID != nil else { return .passAll }
-    return GapRule { [parts] gap, partition in parts[partition]?.accepts(gap) ?? false }
+    return GapRule { [parts] gap, partition in parts[partition]?.accepted.covers(gap) ?? false }
   }
 
   /// The gaps that the log itself lists. Only reading finds them all, since that list can be lost.
   func listedGaps(of partition: PartitionID) -> [Range<LogOffset>] { parts[partition]?.history?.gaps ?? [] }
+
+  func acceptedGaps(of partition: PartitionID) -> KnownGaps { parts[partition]?.accepted ?? KnownGaps.none }
+
+  var acceptsListedGaps: Bool {
+    parts.allSatisfy { listedGaps(of: $0.key).allSatisfy($0.value.accepted.covers) }
+  }
 
   /// Throws the error of a damaged partition.
   func requireIntactLog() throws(EngineError) {
@@ -225,7 +219,7 @@ struct LossCheck {
   func requireEvents(after positions: [PartitionID: Int64]) throws(EngineError) {
     for (partition, part) in parts {
       let start = positions[partition] ?? 0
-      for gap in listedGaps(of: partition) where gap.upperBound.value > start && !part.accepts(gap) {
+      for gap in listedGaps(of: partition) where gap.upperBound.value > start && !part.accepted.covers(gap) {
         throw .lost(projection, .gap(partition, gap))
       }
     }

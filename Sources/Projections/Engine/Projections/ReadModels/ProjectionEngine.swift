@@ -403,7 +403,10 @@ public final class ProjectionEngine: Sendable {
     let next: Generation
     switch lifeCycle.step(towards: goal) {
     case .stop: return
-    case .keep, .revise: return await publish(service)
+    case .keep, .revise:
+      await publish(service)
+      guard try await hasLossToFollow(service) else { return }
+      next = try await followLoss(of: service)
     case .swap: next = current
     case .rebuild:
       next = try await rebuild(
@@ -429,7 +432,7 @@ public final class ProjectionEngine: Sendable {
       return
     }
     try await decisions.update(from: log)
-    for decision in decisions.about(service.name) {
+    for decision in decisions.skips(of: service.name) {
       service.tables.skips.add(decision.partition, decision.offset.value)
     }
   }
@@ -463,7 +466,7 @@ public final class ProjectionEngine: Sendable {
           before.topicID == topicID
         {
           // Earlier tables may have been further than these.
-          (range.end, range.acceptedGaps) = (max(range.end, before.end), before.acceptedGaps)
+          (range.end, range.offsetsGivenUp) = (max(range.end, before.end), before.offsetsGivenUp)
         }
         try readModels.record(range, of: service.name, in: partition)
       }

@@ -18,8 +18,6 @@ public enum RebuildStart: Sendable {
   case beginning
   /// The newest snapshot if it is usable, and otherwise the first event.
   case snapshot
-  /// The first event, even if the log has lost events. Only an operator may choose this.
-  case beginningAcceptingLoss
 }
 
 extension ReadModels {
@@ -39,45 +37,31 @@ extension ReadModels {
     guard case .replaced = status.loss,
       try status.parts.allSatisfy({ try $0.position <= log.partition($0.partition).extent().end })
     else { return }
-    _ = try await rebuild(projection, from: source, on: loop, start: .beginningAcceptingLoss)
+    _ = try await acceptLoss(of: projection, from: source, on: loop, mayDecide: log.acceptsAppends) { log }
   }
 
   /// Rebuilds a projection's tables next to the current ones, and makes them current once they are complete. An
   /// interrupted rebuild resumes.
   ///
-  /// Throws `EngineError.lost` if the new tables would lack events, unless `start` accepts that.
+  /// Throws `EngineError.lost` if the new tables would lack events that no operator has given up.
   public func rebuild(
     _ projection: some Projection, from source: any EventSource, on loop: EventLoop,
     start: RebuildStart = .beginning, progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
   ) async throws(EngineError) -> RebuiltTables {
     let name = projection.name
-    let replaced: Generation?
-    do { replaced = try await current(of: name) } catch .damagedCatalogue {
-      replaced = nil
-    }
+    let replaced = try await generationToReplace(of: name)
     let check = try await LossCheck(of: projection, in: self, against: source)
-    let acceptsLoss = start == .beginningAcceptingLoss
     try check.requireIntactLog()
-    // An unfinished generation may contain events that are now given up.
-    var unfinished: Generation?
-    if !acceptsLoss {
-      try await check.requireAppliedRanges()
-      unfinished = try await generations(of: name).last {
-        $0.number > (replaced?.number ?? 0) && $0.version == projection.version
-      }
-      if !check.hasAppliedRanges, let newest = replaced ?? unfinished {
-        let applied = try await positions(in: newest, of: check.partitions, on: loop)
-        try await check.requireEvents(before: applied, waitsForSync: true)
-      }
-      // Refusing here leaves no empty generation, which a later rebuild would resume instead of a snapshot.
-      if start == .beginning && unfinished == nil { try check.requireEvents(after: [:]) }
+    try await check.requireAppliedRanges()
+    var unfinished = try await generations(of: name).last {
+      $0.number > (replaced?.number ?? 0) && $0.version == projection.version
     }
-    let passed = LockedValue<[PartitionID: [Range<LogOffset>]]>([:])
-    let hasHistory = check.topicID != nil
-    let accepting = GapRule { gap, partition in
-      if hasHistory { passed.withLock { $0[partition, default: []].append(gap) } }
-      return true
+    if !check.hasAppliedRanges, let newest = replaced ?? unfinished {
+      let applied = try await positions(in: newest, of: check.partitions, on: loop)
+      try await check.requireEvents(before: applied, waitsForSync: true)
     }
+    // Refusing here leaves no empty generation, which a later rebuild would resume instead of a snapshot.
+    if start == .beginning && unfinished == nil { try check.requireEvents(after: [:]) }
     var snapshots = start == .snapshot ? snapshotStore : nil
     while true {
       let generation: Generation
@@ -92,11 +76,9 @@ extension ReadModels {
       do {
         let store = try await open(generation, on: loop)
         positions = try await store.closing { () throws(EngineError) in
-          if !acceptsLoss { try await store.requireUsable(for: projection, from: source, check) }
-          return try await Replay(projection, from: source).stopping(
-            by: acceptsLoss ? accepting : check.gapRule
-          )
-          .run(into: store, progress: progress)
+          try await store.requireUsable(for: projection, from: source, check)
+          return try await Replay(projection, from: source).stopping(by: check.gapRule)
+            .run(into: store, progress: progress)
         }
       } catch {
         // The next attempt begins with less, and the last one with nothing.
@@ -107,18 +89,13 @@ extension ReadModels {
         if start == .beginning, case .lost = error { try await drop(generation) }
         throw error
       }
-      // Once the log has grown again, a snapshot with the lost events would look like a valid one.
-      if acceptsLoss { try snapshotStore?.setAsideSnapshots(before: generation) }
       try await makeCurrent(generation)
-      if acceptsLoss, let topicID = check.topicID {
-        for (partition, end) in positions {
-          let gaps = KnownGaps(passed.withLock { $0[partition] ?? [] } + check.listedGaps(of: partition))
-          try record(
-            AppliedRange(topicID: topicID, end: end.value, acceptedGaps: gaps), of: name, in: partition)
-        }
-      }
       return RebuiltTables(generation: generation, replaced: replaced, positions: positions)
     }
+  }
+
+  func generationToReplace(of name: ProjectionName) async throws(EngineError) -> Generation? {
+    do { return try await current(of: name) } catch .damagedCatalogue { return nil }
   }
 
   /// Returns the positions of a generation's tables; none if they are unreadable, as such tables preserve nothing.

@@ -255,13 +255,14 @@ extension ProjectionEngine {
     }
   }
 
-  /// True if a projection has neither tables nor a snapshot, and the log lacks events that a replay would need.
+  /// True if a projection has neither tables nor a snapshot, and the log lacks events that no operator has given up.
   public func needsSnapshot(of projection: some Projection) async throws -> Bool {
     guard let store = readModels.snapshotStore, try await readModels.generations(of: projection.name).isEmpty,
       try !store.snapshotList(of: projection.name).contains(where: { $0.version == projection.version }),
       try await log.events.contains(projection.topic)
     else { return false }
-    return try await !gapEnds(in: log.events.partitionList(of: projection.topic)).isEmpty
+    let check = try await LossCheck(of: projection, in: readModels, against: log.events)
+    return try await !gapEnds(in: check.partitions, except: check.acceptedGaps).isEmpty
   }
 
   /// Returns the newest snapshot that contains all events which the log lacks.
@@ -272,10 +273,13 @@ extension ProjectionEngine {
 
   /// The offset after the last gap of each partition that has one. In a cluster, a start that is missing without a baseline
   /// counts as a gap, since new nodes need a snapshot for that too.
-  func gapEnds(in partitions: [PartitionID]) async throws(LogError) -> [PartitionID: LogOffset] {
+  func gapEnds(in partitions: [PartitionID], except accepted: (PartitionID) -> KnownGaps = { _ in .none })
+    async throws(LogError) -> [PartitionID: LogOffset]
+  {
     var ends: [PartitionID: LogOffset] = [:]
     for partition in partitions {
-      var end = try await log.events.history(of: partition)?.gaps.last?.upperBound ?? .zero
+      let gaps = try await log.events.history(of: partition)?.gaps ?? []
+      var end = gaps.last { !accepted(partition).covers($0) }?.upperBound ?? .zero
       let first = try await log.events.extent(of: partition).first
       if log.replicated?.hasBaselines(of: partition.topic) == false { end = max(end, first) }
       if end > .zero { ends[partition] = end }

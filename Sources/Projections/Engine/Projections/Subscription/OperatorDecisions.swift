@@ -6,13 +6,16 @@ import Runtime
 /// The events of operators' decisions about projections.
 enum OperatorEvent: DomainEvent {
   case skipped(Varve_Projections_V1_EventSkipped)
+  case lossAccepted(Varve_Projections_V1_LossAccepted)
 
   static let types = EventTypes(
-    .init(Varve_Projections_V1_EventSkipped.self) { OperatorEvent.skipped($0) })
+    .init(Varve_Projections_V1_EventSkipped.self) { OperatorEvent.skipped($0) },
+    .init(Varve_Projections_V1_LossAccepted.self) { OperatorEvent.lossAccepted($0) })
 
   var message: any Message {
     switch self {
     case .skipped(let message): message
+    case .lossAccepted(let message): message
     }
   }
 }
@@ -50,8 +53,7 @@ public struct OperatorDecision: Hashable, Sendable {
     }
   }()
 
-  /// The decision as an event for its topic.
-  public var record: Record {
+  var event: Varve_Projections_V1_EventSkipped {
     var event = Varve_Projections_V1_EventSkipped()
     event.projection = projection.text
     event.topic = partition.topic.text
@@ -60,11 +62,7 @@ public struct OperatorDecision: Hashable, Sendable {
     event.reason = reason
     event.cause = cause
     (event.topicID, event.rowsFingerprint) = (topicID, rowsFingerprint)
-    do {
-      return try EncodedCommand.record(ByteBuffer(projection.text), event)
-    } catch {
-      preconditionFailure("encoding an event failed: \(error)")
-    }
+    return event
   }
 
   fileprivate init?(_ event: Varve_Projections_V1_EventSkipped) throws(LogError) {
@@ -74,17 +72,28 @@ public struct OperatorDecision: Hashable, Sendable {
       offset: LogOffset(event.offset), reason: event.reason, cause: event.cause)
     (topicID, rowsFingerprint) = (event.topicID, event.rowsFingerprint)
   }
+}
 
-  /// All decisions in a log, in their order.
-  static func all(in source: any EventSource) async throws(EngineError) -> [OperatorDecision] {
+/// The decisions of operators about one projection.
+struct ProjectionDecisions: Sendable {
+  var skips: [OperatorDecision] = []
+  var losses: [PartitionID: AcceptedLoss] = [:]
+
+  func acceptedGaps(in partition: PartitionID, ofTopic id: UUID?) -> KnownGaps {
+    guard let loss = losses[partition], loss.topicID == id?.description else { return .none }
+    return loss.gaps
+  }
+
+  /// All decisions in a log.
+  static func all(in source: any EventSource) async throws(EngineError) -> [ProjectionName: Self] {
     let partitions: [PartitionID]
     do {
-      partitions = try await source.partitionList(of: topic)
+      partitions = try await source.partitionList(of: OperatorDecision.topic)
     } catch .log(.unknownTopic) {
       // The topic is created with the first decision.
-      return []
+      return [:]
     }
-    var decisions: [OperatorDecision] = []
+    var decisions: [ProjectionName: Self] = [:]
     var failure: EventError?
     for partition in partitions {
       do {
@@ -93,7 +102,14 @@ public struct OperatorDecision: Hashable, Sendable {
         try await reader.read(into: &events, maximum: .max, waiting: false)
         failure = failure ?? events.failure
         for case .skipped(let event) in events.events {
-          if let decision = try OperatorDecision(event) { decisions.append(decision) }
+          if let decision = try OperatorDecision(event) {
+            decisions[decision.projection, default: Self()].skips.append(decision)
+          }
+        }
+        for case .lossAccepted(let event) in events.events {
+          if let loss = try AcceptedLoss(event) {
+            decisions[loss.projection, default: Self()].losses[loss.partition] = loss
+          }
         }
       } catch {
         throw .log(error)
@@ -106,13 +122,15 @@ public struct OperatorDecision: Hashable, Sendable {
 
 /// The decisions that a running node has read from its log, for all kinds of projections.
 package final class OperatorDecisions: Sendable {
-  private let known = LockedValue<(end: LogOffset, decisions: [ProjectionName: [OperatorDecision]])>(
+  private let known = LockedValue<(end: LogOffset, decisions: [ProjectionName: ProjectionDecisions])>(
     (.zero, [:]))
   private let updating = AsyncMutex()
 
-  package func about(_ projection: ProjectionName) -> [OperatorDecision] {
-    known.withLock { $0.decisions[projection] ?? [] }
+  subscript(projection: ProjectionName) -> ProjectionDecisions {
+    known.withLock { $0.decisions[projection] ?? ProjectionDecisions() }
   }
+
+  package func skips(of projection: ProjectionName) -> [OperatorDecision] { self[projection].skips }
 
   /// Reads the decisions again if their topic has changed.
   package func update(from log: EventLog) async throws(EngineError) {
@@ -121,7 +139,7 @@ package final class OperatorDecisions: Sendable {
     guard let end = log.durableEnd(of: PartitionID(OperatorDecision.topic, 0)),
       known.withLock({ $0.end != end })
     else { return }
-    let decisions = Dictionary(grouping: try await OperatorDecision.all(in: log.events), by: \.projection)
+    let decisions = try await ProjectionDecisions.all(in: log.events)
     known.withLock { $0 = (end, decisions) }
   }
 }
@@ -147,7 +165,7 @@ final class SkippedEvents: Sendable {
     of projection: ProjectionName, from source: any EventSource
   ) async throws(EngineError) -> SkippedEvents {
     let list = SkippedEvents()
-    for decision in try await OperatorDecision.all(in: source) where decision.projection == projection {
+    for decision in try await ProjectionDecisions.all(in: source)[projection]?.skips ?? [] {
       list.add(decision.partition, decision.offset.value)
     }
     return list
