@@ -158,17 +158,4 @@ extension SpaceEntry {
       #expect(event.deletedFiles.map(\.recordID) == [UUID.test(1).bytes])
     }
   }
-
-  @Test func changeFeedNamesSpacesAndMailboxes() async throws {
-    try await SyncFixture().withSync { sync in
-      let start = try #require(sync.positions.first)
-      try await sync.create(.one)
-      try await sync.submit(.invite(mailbox: "m", payload: "p", by: RateLimitKey("a")))
-      try await sync.push(.put(1))
-      var (feed, delivered) = (try sync.changes(from: start), [ReadModelChange]())
-      while delivered.count < 3 { delivered += try await feed.next().map(\.change) }
-      let space = ReadModelChange(kind: "space", key: SpaceID.one.description)
-      #expect(delivered == [space, ReadModelChange(kind: "mailbox", key: "m"), space])
-    }
-  }
 }

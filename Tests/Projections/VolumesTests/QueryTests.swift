@@ -65,20 +65,4 @@ import Volumes
     let verification = try await fixture.verify()
     #expect(verification.holds, "\(verification.tables.compactMap(\.difference))")
   }
-
-  @Test func changeFeedNamesVolumes() async throws {
-    try await DomainFixture().withDomain { volumes, _ in
-      let start = try await volumes.submit(.has(.plain(1))).position
-      try await volumes.submit(.has(.plain(1, seals: .marked), .plain(2)))
-      try await volumes.submit(.forget(server: "a:1"))
-      var feed = try volumes.changes(from: start)
-      var found: [ReadModelChange] = []
-      while found.count < 3 { found += try await feed.next().map(\.change) }
-      #expect(
-        found == [
-          ReadModelChange(kind: "volume", key: "1"), ReadModelChange(kind: "volume", key: "2"),
-          ReadModelChange(kind: "server", key: "a:1"),
-        ])
-    }
-  }
 }

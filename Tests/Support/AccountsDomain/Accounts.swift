@@ -168,15 +168,6 @@ public struct Accounts: Domain {
     case .renamed(let event): throw .inconsistent(reason: "\(event.account) cannot be renamed")
     }
   }
-
-  /// The changed accounts.
-  public func changes(of event: AccountEvent, at position: EventPosition) -> [ReadModelChange] {
-    switch event {
-    case .opened(let event): [ReadModelChange(kind: "account", key: event.account)]
-    case .moved(let event): [event.from, event.to].map { ReadModelChange(kind: "account", key: $0) }
-    case .renamed: []
-    }
-  }
 }
 
 extension DomainService<Accounts> {

@@ -2,9 +2,6 @@ public import Log
 
 /// The caller that adds or revokes a principal. Nobody can grant more than they have, or revoke a principal that has more.
 public struct Grantor: Sendable {
-  /// The name under which nodes record the owner of the data directory.
-  static let ownerName = "owner"
-
   /// The name that events record.
   public let name: String
   /// Nil for the owner of the data directory, who could change its files anyway.

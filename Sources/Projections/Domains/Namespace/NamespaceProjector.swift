@@ -55,14 +55,6 @@ extension NamespaceDomain {
     case .snapshotsPruned(let event): for inode in event.inodes { try projector.prune(InodeNumber(inode)) }
     }
   }
-
-  /// Returns the inodes and names that the event changes, for the caches of clients.
-  public func changes(of event: NamespaceEvent, at position: EventPosition) -> [ReadModelChange] {
-    if case .diskNumbered(let event) = event {
-      return [ReadModelChange(kind: "disk", key: "\(event.number)")]
-    }
-    return event.changedInodes.map { ReadModelChange(kind: "inode", key: "\($0)") }
-  }
 }
 
 extension NamespaceEvent {

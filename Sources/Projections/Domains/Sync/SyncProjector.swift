@@ -61,17 +61,6 @@ extension SyncDomain {
     default: try projector.applyOther(event)
     }
   }
-
-  /// Returns the changed space or mailbox, for subscribers of the read model.
-  public func changes(of event: SyncEvent, at position: EventPosition) -> [ReadModelChange] {
-    switch event {
-    case .invitationCreated(let event): [ReadModelChange(kind: "mailbox", key: event.mailboxID)]
-    case .invitationDeleted(let event): [ReadModelChange(kind: "mailbox", key: event.mailboxID)]
-    default:
-      event.changedSpace.map { [ReadModelChange(kind: "space", key: UUID(bytes: $0.readable)?.text() ?? "")] }
-        ?? []
-    }
-  }
 }
 
 extension SyncEvent {

@@ -30,29 +30,6 @@ extension TopologyDomain {
       try tables.write("DELETE FROM policies WHERE scope_path = ?1", event.scopePath)
     }
   }
-
-  /// Returns the changed nodes and policies, for subscribers of the read model.
-  public func changes(of event: TopologyEvent, at position: EventPosition) -> [ReadModelChange] {
-    switch event {
-    case .created:
-      [ReadModelChange(kind: "cluster", key: "cluster"), ReadModelChange(kind: "policy", key: "/")]
-    case .joined(let event): [Self.nodeChange(event.nodeID)]
-    case .updated(let event): [Self.nodeChange(event.nodeID)]
-    case .livenessChanged(let event): [Self.nodeChange(event.nodeID)]
-    case .draining(let event): [Self.nodeChange(event.nodeID)]
-    case .reactivated(let event): [Self.nodeChange(event.nodeID)]
-    case .removed(let event): [Self.nodeChange(event.nodeID)]
-    case .diskAdded(let event): [Self.nodeChange(event.nodeID)]
-    case .diskUpdated(let event): [Self.nodeChange(event.nodeID)]
-    case .diskRetired(let event): [Self.nodeChange(event.nodeID)]
-    case .policySet(let event): [ReadModelChange(kind: "policy", key: event.scopePath)]
-    case .policyRemoved(let event): [ReadModelChange(kind: "policy", key: event.scopePath)]
-    }
-  }
-
-  private static func nodeChange(_ id: ByteBuffer) -> ReadModelChange {
-    ReadModelChange(kind: "node", key: NodeID(sqlValue: .bytes(id))?.description ?? "")
-  }
 }
 
 /// The projector of cluster events.

@@ -42,32 +42,6 @@ extension VolumesDomain {
       try tables.write("DELETE FROM shards WHERE server = ?1", event.server)
     }
   }
-
-  /// Returns the changed volume or server, for subscribers of the read model.
-  public func changes(of event: VolumesEvent, at position: EventPosition) -> [ReadModelChange] {
-    let id: UInt32
-    switch event {
-    case .created(let event): id = event.volume.volumeID
-    case .received(let event): id = event.volume.volumeID
-    case .mounted(let event): id = event.volume.volumeID
-    case .configured(let event): id = event.volume.volumeID
-    case .sealed(let event): id = event.volumeID
-    case .unsealed(let event): id = event.volumeID
-    case .vacuumed(let event): id = event.volumeID
-    case .scrubbed(let event): id = event.volumeID
-    case .unmounted(let event): id = event.volumeID
-    case .deleted(let event): id = event.volumeID
-    case .decoded(let event): id = event.volume.volumeID
-    case .encoded(let event): id = event.shards.volumeID
-    case .shardsReceived(let event): id = event.shards.volumeID
-    case .shardsRebuilt(let event): id = event.shards.volumeID
-    case .shardsMounted(let event): id = event.shards.volumeID
-    case .shardsUnmounted(let event): id = event.shards.volumeID
-    case .shardsDeleted(let event): id = event.shards.volumeID
-    case .forgotten(let event): return [ReadModelChange(kind: "server", key: event.server)]
-    }
-    return [ReadModelChange(kind: "volume", key: "\(id)")]
-  }
 }
 
 /// The projector of volume events.

@@ -64,10 +64,10 @@ import Testing
         }
         let moves = try await group.reduce(0, +)
         #expect(try await accounts.balances()["b"] == Int64(moves))
-        var feed = try accounts.changes(from: start)
+        var feed = try accounts.events(from: start)
         var entries = 0
-        while entries < 2 * moves { entries += try await feed.next().count }
-        #expect(entries == 2 * moves)
+        while entries < moves { entries += try await feed.next().count }
+        #expect(entries == moves)
       }
     }
     #expect(try await fixture.verify().holds)
@@ -149,7 +149,10 @@ import Testing
       try await accounts.submit(.move(from: "a", to: "b", cents: 3))
       try await waitUntil { !totals.lastErrors.isEmpty }
       try await waitUntil { engine.statuses.map(\.backlog) == [0, 2] }
-      try await engine.skip("move_totals", past: 3, of: PartitionID(fixture.topic, 0), reason: "a test")
+      try await engine.skip(
+        OperatorDecision(
+          projection: "move_totals", partition: PartitionID(fixture.topic, 0), offset: 3, reason: "a test",
+          cause: ""))
       try await waitUntil { engine.statuses.map(\.backlog) == [0, 0] }
     }
   }

@@ -66,7 +66,9 @@ import Testing
       let totals = try await engine.follow(MoveTotals(topic: fixture.topic))
       try await waitUntil { !totals.lastErrors.isEmpty }
       #expect(totals.stoppedAt(partition)?.offset == 3)
-      try await engine.skip("move_totals", past: 3, of: partition, reason: "known to be wrong")
+      try await engine.skip(
+        OperatorDecision(
+          projection: "move_totals", partition: partition, offset: 3, reason: "known to be wrong", cause: ""))
       let last = try await accounts.submit(.move(from: "a", to: "b", cents: 8))
       #expect(try await totals.totals(atLeast: last.position) == ["a": 15])
       try await waitUntil { totals.lastErrors.isEmpty }
@@ -105,8 +107,12 @@ import Testing
       await #expect(throws: CommandError<AccountError>.self) {
         try await accounts.submit(.open("b", balance: 1))
       }
-      try await engine.skip("move_totals", past: 1, of: partition, reason: "not ours")
-      try await engine.skip("accounts", past: 1, of: partition, reason: "not ours")
+      try await engine.skip(
+        OperatorDecision(
+          projection: "move_totals", partition: partition, offset: 1, reason: "not ours", cause: ""))
+      try await engine.skip(
+        OperatorDecision(
+          projection: "accounts", partition: partition, offset: 1, reason: "not ours", cause: ""))
       try await waitUntil { accounts.refusal == nil }
       let opened = try await accounts.submit(.open("b", balance: 1))
       #expect(try await accounts.tables.storedFailure(partition) == nil)
@@ -131,48 +137,15 @@ extension ActiveReadModel {
   }
 }
 
-@Suite struct ChangeFeedTests {
-  @Test func deliversChangesInOrderFromAnyPosition() async throws {
-    let fixture = try EngineFixture()
-    let start = ConsistencyToken(PartitionID(fixture.topic, 0), next: 0)
-    let seen = try await fixture.withAccounts { accounts, _ in
-      for name in ["a", "b"] { try await accounts.submit(.open(name, balance: 10)) }
-      let moved = try await accounts.submit(.move(from: "a", to: "b", cents: 3))
-      var feed = try accounts.changes(from: start)
-      var seen: [FeedEntry] = []
-      while seen.count < 4 { seen += try await feed.next() }
-      #expect(seen.map(\.change.key) == ["a", "b", "a", "b"])
-      #expect(seen.last?.position == moved.position)
-      // Later changes resume a waiting reader.
-      async let later = Self.first(&feed)
-      try await accounts.submit(.ensure("a"), id: ByteBuffer("nothing"))
-      try await accounts.submit(.open("c", balance: 1))
-      #expect(try await later.map(\.change.key) == ["c"])
-      return seen
-    }
-    // After a restart, from the middle.
-    try await fixture.withAccounts { accounts, _ in
-      var feed = try accounts.changes(from: seen[1].position)
-      var rest: [FeedEntry] = []
-      while rest.count < 3 { rest += try await feed.next() }
-      #expect(rest.map(\.change.key) == ["a", "b", "c"])
-    }
-  }
-
-  private static func first(_ feed: inout ChangeFeed<Accounts>) async throws -> [FeedEntry] {
-    try await feed.next()
-  }
-
+@Suite("Event feed") struct EventFeedTests {
   @Test func rejectsPositionOfOtherTopic() async throws {
     let fixture = try EngineFixture()
     try await fixture.withAccounts { accounts, _ in
       let foreign = ConsistencyToken(PartitionID(try TopicName("other"), 0), next: 0)
-      #expect(throws: QueryError.foreignPosition(foreign)) { _ = try accounts.changes(from: foreign) }
+      #expect(throws: QueryError.foreignPosition(foreign)) { _ = try accounts.events(from: foreign) }
     }
   }
-}
 
-@Suite("Event feed") struct EventFeedTests {
   @Test func deliversEventsInOrderFromAnyPosition() async throws {
     let fixture = try EngineFixture()
     let start = ConsistencyToken(PartitionID(fixture.topic, 0), next: 0)
@@ -195,6 +168,15 @@ extension ActiveReadModel {
     try await fixture.withAccounts { accounts, _ in
       var feed = try accounts.events(from: middle)
       #expect(try await feed.next().map(\.eventPosition.offset) == [3])
+      // Later events resume a waiting reader.
+      async let later = Self.first(&feed)
+      try await accounts.submit(.ensure("a"), id: ByteBuffer("nothing again"))
+      try await accounts.submit(.open("c", balance: 1))
+      #expect(try await later.map(\.eventPosition.offset) == [5])
     }
+  }
+
+  private static func first(_ feed: inout EventFeed<AccountEvent>) async throws -> [FeedEvent<AccountEvent>] {
+    try await feed.next()
   }
 }

@@ -132,14 +132,6 @@ import Testing
       "NodeRemoved", "DiskAdded", "DiskUpdated", "DiskRetired", "PolicySet", "PolicyRemoved",
     ]
     #expect(TopologyEvent.types.names == names.map { "varve.cluster.\($0).v1" }.sorted())
-    var joined = Varve_Cluster_V1_NodeJoined()
-    joined.nodeID = NodeID.test(3).bytes
-    let position = EventPosition(partition: 0, offset: 0, time: 0)
-    let domain = try TopologyDomain()
-    #expect(
-      domain.changes(of: .joined(joined), at: position) == [
-        ReadModelChange(kind: "node", key: "\(NodeID.test(3))")
-      ])
   }
 
   @Test func invalidEventStopsDomain() async throws {

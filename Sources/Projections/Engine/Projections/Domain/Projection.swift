@@ -55,9 +55,6 @@ public protocol Projection: Sendable {
   /// Starts to follow the topic. Only the engine calls it. It is a requirement for the same reason: the callers of the
   /// engine are not optimized, so they would not specialize the service.
   func start(_ tables: OpenTables) async -> ProjectionService<Self>
-
-  /// Returns the changes of the read model that the event causes, for subscribers.
-  func changes(of event: Event, at position: EventPosition) -> [ReadModelChange]
 }
 
 extension Projection {
@@ -91,9 +88,6 @@ extension Projection {
     throws(DatabaseError) -> Bool
   { false }
 
-  /// No changes.
-  public func changes(of event: Event, at position: EventPosition) -> [ReadModelChange] { [] }
-
   @inlinable
   public func apply(_ batch: borrowing EventBatch<Event>, _ events: Range<Int>, to tables: TableWriter)
     throws(DatabaseError) -> Int
@@ -108,18 +102,6 @@ extension Projection {
         return events.upperBound
       }
     }
-  }
-}
-
-/// A change of one item in a read model.
-public struct ReadModelChange: Hashable, Sendable {
-  /// The kind of item, such as `node` or `policy`.
-  public let kind: String
-  public let key: String
-
-  public init(kind: String, key: String) {
-    self.kind = kind
-    self.key = key
   }
 }
 

@@ -94,37 +94,3 @@ public struct EventFeed<Event: DomainEvent>: Sendable {
     }
   }
 }
-
-/// A read model change with its position.
-public struct FeedEntry: Hashable, Sendable {
-  public let change: ReadModelChange
-  /// The position after the change, from which to resume. Changes of one event share it, so a consumer that
-  /// stops between them receives all of them again.
-  public let position: ConsistencyToken
-}
-
-/// A stream of one partition's read model changes, in order and at least once. A change is delivered once the
-/// tables contain it.
-public struct ChangeFeed<Followed: Projection> {
-  private let projection: Followed
-  private var events: EventFeed<Followed.Event>
-
-  init(_ projection: Followed, _ events: EventFeed<Followed.Event>) {
-    self.projection = projection
-    self.events = events
-  }
-
-  /// Waits for changes, and returns those of one log batch, at least one. Throws
-  /// `EngineError.log(.cancelled)` if the task is cancelled.
-  public mutating func next() async throws(EngineError) -> [FeedEntry] {
-    while true {
-      var entries: [FeedEntry] = []
-      for event in try await events.next() {
-        for change in projection.changes(of: event.event, at: event.eventPosition) {
-          entries.append(FeedEntry(change: change, position: event.position))
-        }
-      }
-      if !entries.isEmpty { return entries }
-    }
-  }
-}

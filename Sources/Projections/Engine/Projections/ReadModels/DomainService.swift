@@ -188,11 +188,6 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   /// `read` does this itself.
   public func passBarrier() async throws(QueryError) { try await tables.passBarrier() }
 
-  /// Returns the changes of the read model from `position` on.
-  public func changes(from position: ConsistencyToken) throws(QueryError) -> ChangeFeed<Decider> {
-    ChangeFeed(domain, try events(from: position))
-  }
-
   /// Returns the events from `position` on, each once the tables contain it.
   public func events(from position: ConsistencyToken) throws(QueryError) -> EventFeed<Decider.Event> {
     try tables.events(from: position, in: source)

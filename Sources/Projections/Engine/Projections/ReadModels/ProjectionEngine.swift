@@ -106,26 +106,7 @@ public final class ProjectionEngine: Sendable {
   }
 
   /// Makes a projection skip an event that it cannot apply. The decision is stored as an event, so that
-  /// rebuilds skip the same event.
-  public func skip(
-    _ projection: ProjectionName, past offset: LogOffset, of partition: PartitionID, reason: String
-  ) async throws(EngineError) {
-    let cause: String
-    let service = running.withLock { $0.first { $0.name == projection } }
-    do {
-      cause =
-        try await service?.tables.store.read { tables throws(DatabaseError) in
-          try await EngineTables.failure(partition, tables)?.cause ?? ""
-        } ?? ""
-    } catch {
-      throw .database(error)
-    }
-    try await skip(
-      OperatorDecision(
-        projection: projection, partition: partition, offset: offset, reason: reason, cause: cause))
-  }
-
-  /// Records a decision whose cause is known. The projection need not be open.
+  /// rebuilds skip the same event. The projection need not be open.
   public func skip(_ decision: OperatorDecision) async throws(EngineError) {
     do { try await log.record(decision) } catch { throw .log(error) }
     let service = running.withLock { $0.first { $0.name == decision.projection } }

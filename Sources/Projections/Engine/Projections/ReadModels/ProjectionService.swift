@@ -115,11 +115,6 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
     try await tables.read(atLeast: position, timeout: timeout, body)
   }
 
-  /// Returns the changes of the read model from `position` on.
-  public func changes(from position: ConsistencyToken) throws(QueryError) -> ChangeFeed<Followed> {
-    ChangeFeed(projection, try events(from: position))
-  }
-
   /// Returns the events from `position` on, each once the tables contain it.
   public func events(from position: ConsistencyToken) throws(QueryError) -> EventFeed<Followed.Event> {
     try tables.events(from: position, in: source)
