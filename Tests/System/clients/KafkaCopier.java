@@ -30,7 +30,9 @@ class KafkaCopier {
     Map<String, Object> reading = Map.of(
       "bootstrap.servers", servers, "group.id", "copier", "group.protocol", arguments[2], "enable.auto.commit", false,
       "isolation.level", "read_committed", "auto.offset.reset", "earliest", "max.poll.records", 20);
-    Map<String, Object> writing = Map.of("bootstrap.servers", servers, "transactional.id", "copier");
+    // The test decides how long an outage may last. On a busy machine, the restart of all nodes can exceed the default of a minute.
+    Map<String, Object> writing = Map.of(
+      "bootstrap.servers", servers, "transactional.id", "copier", "max.block.ms", 300_000, "transaction.timeout.ms", 300_000);
     try (var consumer = new KafkaConsumer<>(reading, new StringDeserializer(), new StringDeserializer());
          var producer = new KafkaProducer<>(writing, new StringSerializer(), new StringSerializer())) {
       producer.initTransactions();
