@@ -222,6 +222,7 @@ let projections: [Target] = [
 let services: [Target] = [
   library("Services/Backup", .size, on: "CommandLine", "CXXHash", "Log", "Needles", "S3"),
   library("Services/AccessService", .off, on: "Access", "NodeTables"),
+  library("Services/ClusterSettings", .off, on: "DeclaredProjections", "Lifecycle"),
   library("Services/Damage", .size, on: "Lifecycle"),
   library("Services/FileInterface", .speed, on: "Namespace", "Topology"),
   library("Services/FileService", .speed, on: "Chunks", "Damage", "FileInterface"),
@@ -258,7 +259,7 @@ let gateways: [Target] = [
 
 let node: [Target] = [
   library(
-    "Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "DeclaredProjections", "FilesClient",
+    "Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "ClusterSettings", "FilesClient",
     "FilesGateway", "FilesHTTP", "KafkaBridge", "KafkaOnCluster", "LogGateway", "Mount", "MySQLCapture",
     "RelayGateway", "SyncOnCluster", "TablesGateway", "Volumes")
 ]
@@ -351,6 +352,7 @@ let suites: [Target] = [
   tests("Projections/VolumesTests", on: "DomainTestKit", "Volumes"),
   tests("Services/BackupTests", on: "Backup", "SimulatedDisk"),
   tests("Services/BangumiWorkersTests", on: "BangumiWorkers", "DomainTestKit"),
+  tests("Services/ClusterSettingsTests", on: "ClusterSettings"),
   tests("Services/FileServiceTests", on: "DomainTestKit", "FileService", "FilesTestKit", "SimulatedDisk"),
   tests("Services/MySQLCaptureTests", on: "MySQLCapture", "TestKit"),
   support("TestKit", .size, on: "Log"),

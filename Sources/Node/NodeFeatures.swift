@@ -18,6 +18,8 @@ extension Features {
     ClockFeature.self,
     LeaderFeature.self,
     RelayFeature.self,
+    // Topics get their configured settings before tables open them.
+    SettingsFeature.self,
     PartitionsFeature.self,
     ProjectionsFeature.self,
     TopologyFeature.self,
@@ -108,7 +110,7 @@ extension Features {
       return Set(
         try projections.filter(\.needsCompleteTopic).map(\.topic.text) + [
           OperatorDecision.topic.text, DeclarationHistory.topicText,
-        ] + HistoryConfiguration().limits.keys.map { TopicName.baselinePrefix + $0 })
+        ] + HistoryConfiguration.keys.keys.map { TopicName.baselinePrefix + $0 })
     } catch {
       preconditionFailure("the topics of projections have valid names: \(error)")
     }

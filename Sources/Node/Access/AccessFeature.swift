@@ -1,6 +1,7 @@
 import Access
 package import AccessService
 import AdminGateway
+import ClusterSettings
 import CommandLine
 import Core
 import DeclaredProjections
@@ -188,7 +189,7 @@ extension NodeConfiguration {
   package var reservedNames: ReservedNames {
     var reserved = ReservedNames()
     reserved.topics = Features.completeTopics.union([
-      ResourceOwners.topicName, AuditTopic.text, ConsoleConfiguration.sessionsTopic,
+      ResourceOwners.topicName, AuditTopic.text, ConsoleConfiguration.sessionsTopic, SharedSettings.topicText,
       BangumiConfiguration.canalDeadLetterTopic,
       BangumiConfiguration.timelineDeadLetterTopic,
     ])

@@ -49,7 +49,7 @@ package struct NodeConfiguration: ConfigurationSection {
     section.section("log", \.log, "Logging.")
     section.sections(
       "topics", \.topicEntries, by: .configuredTopic, placeholder: "<topic>", count: 0...topicsMaximum,
-      "Topics by name. At start, missing topics are created and existing ones get these settings. Other topics are neither changed nor deleted. The entry \"*\" has the defaults of new topics, whichever client or command creates them, apart from the node's own topics."
+      "Topics by name. At start, missing topics are created and existing ones get the settings that you have changed here. Other topics are neither changed nor deleted. The entry \"*\" has the defaults of new topics, whichever client or command creates them, apart from the node's own topics."
     )
     section.section("event_log", \.eventLog, "The event log.")
     section.section("projections", \.projections, "Storage of the read models.")
@@ -102,14 +102,6 @@ extension NodeConfiguration {
 
   /// The setting that selects the engine of the log.
   package var logSetting: String { "event_log.engine: \(isOnKafka ? "kafka" : "segments")" }
-
-  package var topics: [TopicName: TopicChange] {
-    var topics: [TopicName: TopicChange] = [:]
-    for (entry, change) in topicEntries {
-      if case .topic(let name) = entry { topics[name] = change }
-    }
-    return topics
-  }
 
   /// The settings of new topics. Throws if they contradict each other.
   package func defaultTopicSettings() throws -> TopicSettings {

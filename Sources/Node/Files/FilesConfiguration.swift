@@ -171,9 +171,6 @@ package struct FilesConfiguration: ConfigurationSection {
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
     service.mergeDelay = mergeDelay
-    service.snapshotSchedules = snapshots.sorted { $0.key.text < $1.key.text }.map {
-      SnapshotSchedule(name: $0.key.text, every: $0.value.interval, keep: $0.value.keep)
-    }
     service.owner = .process
     service.owner.needsCheck = false
     (service.checkpointInterval, service.gracePeriod) = (checkpointInterval, lease)

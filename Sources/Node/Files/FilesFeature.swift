@@ -42,12 +42,12 @@ package struct FilesFeature: NodeFeature {
   private static let scheduleInterval = Duration.seconds(10)
 
   private let configuration: FilesConfiguration
-  /// The copied topics whose history is limited.
+  /// The copied topics whose history is limited, on a single node.
   private let limitedTopics: [CopiedTopic]
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) {
     configuration = node.effectiveFiles
-    limitedTopics = CopiedTopic.allCases.filter { node.history.limits[$0.rawValue]?.amount != nil }
+    limitedTopics = CopiedTopic.allCases.filter { node.history.isLimited($0.rawValue) }
     if node.isInCluster { return }
     context.provide(RecoveryAdvice(projections: ["cluster", "files"], text: Self.recoveryAdvice))
   }
@@ -55,6 +55,7 @@ package struct FilesFeature: NodeFeature {
   package func start(_ scope: FeatureScope) async throws -> Running {
     let (logger, time) = (scope.logger, scope.time)
     let log = try await scope.need(LogFeature.self)
+    let shared = try await scope.need(SettingsFeature.self)
     let cluster = try await scope.open(try TopologyDomain())
     let namespace = try await scope.open(
       try NamespaceDomain(time: time, isReplicated: scope.features.isInCluster))
@@ -102,8 +103,11 @@ package struct FilesFeature: NodeFeature {
     if scope.isServing {
       if !chunks.isInCluster { scope.every(.seconds(1), "files-packs") { try await chunks.maintainPacks() } }
       scope.every(configuration.mergeDelay, "files-merge") { try await service.mergePatches() }
-      let pause = configuration.snapshots.values.map { $0.interval / 10 }.reduce(Self.scheduleInterval, min)
-      scope.every(pause, "files-snapshots") { try await service.followSchedules() }
+      // The job reports settings that cannot be read.
+      let schedules = (try? await shared.inForce()?.snapshotSchedules) ?? []
+      scope.every(schedules.map { $0.interval / 10 }.reduce(Self.scheduleInterval, min), "files-snapshots") {
+        try await service.follow(try await shared.inForce()?.snapshotSchedules ?? [])
+      }
       scope.spawn { await service.heal() }
       scope.spawn { await Scrubber(service).run() }
       scope.spawn { await Rebuilder(service).run() }

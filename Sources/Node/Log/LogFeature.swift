@@ -7,13 +7,11 @@ import Membership
 import Observability
 import Runtime
 
-/// The event log in the data directory. It applies the topics of the configuration, scrubs the log, and reports the health of the
-/// partitions.
+/// The event log in the data directory. It scrubs the log, and reports the health of the partitions.
 package struct LogFeature: NodeFeature {
   package static let name = "log"
 
   private var configuration: EventLog.Configuration
-  private let topics: [TopicName: TopicChange]
   private let reserved: ReservedNames
   private let scrub: LogScrubConfiguration
   private let cluster: ClusterDirectory?
@@ -25,7 +23,7 @@ package struct LogFeature: NodeFeature {
     configuration.maintenanceInterval = node.eventLog.maintenanceInterval
     configuration.openFilesMaximum = context.loops.descriptors.log
     configuration.topicDefaults = try node.defaultTopicSettings()
-    (topics, reserved, scrub) = (node.topics, node.reservedNames, node.eventLog.scrub)
+    (reserved, scrub) = (node.reservedNames, node.eventLog.scrub)
     cluster = node.isInCluster ? ClusterDirectory(in: node.dataPath) : nil
   }
 
@@ -70,7 +68,7 @@ package struct LogFeature: NodeFeature {
       logger.warning(
         "import is not finished", ["topic": .string(found.topic.text), "hint": .string(found.remedy)])
     }
-    try await scope.whenLeading { try await applyTopics(in: log, logger) }
+    try await scope.whenLeading { try await log.restoreCompleteTopics() }
     if scrub.rate > 0 {
       let control = ScrubControl(bytesPerSecond: scrub.rate, time: scope.time)
       scope.context.provide(control)
@@ -103,64 +101,6 @@ package struct LogFeature: NodeFeature {
         try await scope.time.sleep(for: .seconds(1))
       }
     }
-  }
-
-  // MARK: Topics of the configuration
-
-  private func applyTopics(in log: EventLog, _ logger: Logger) async throws {
-    try await log.restoreCompleteTopics()
-    for (name, change) in topics.sorted(by: { $0.key < $1.key }) {
-      do {
-        try await apply(change, to: name, in: log, logger)
-      } catch let error where cluster != nil {
-        // Otherwise one leader after another would end.
-        logger.error(
-          "applying a configured topic failed", ["topic": .string(name.text), "cause": .error(error)])
-      } catch LogError.invalidSetting(_, let key, let reason) {
-        throw CommandFailure(
-          .configuration, "topics.\(name).\(key) is refused: \(reason)", hint: "nothing of it was stored")
-      }
-    }
-  }
-
-  /// Creates the topic, or on a single node alters the existing one.
-  private func apply(
-    _ change: TopicChange, to name: TopicName, in log: EventLog, _ logger: Logger
-  ) async throws {
-    try change.requireWritableAudit(ifAppliedTo: name)
-    @Sendable func update(_ settings: inout TopicSettings) {
-      let stored = settings
-      change.apply(to: &settings)
-      // A client may have added some.
-      settings.partitions = max(settings.partitions, stored.partitions)
-      do { try settings.validate(topic: name.text) } catch {
-        // These limit each other, and a client may have changed one that the configuration does not name.
-        settings.recordBytesMaximum = stored.recordBytesMaximum
-        settings.batchBytesMaximum = stored.batchBytesMaximum
-        settings.queueBytesMaximum = stored.queueBytesMaximum
-        logger.warning(
-          "topic keeps its size limits, because the configured settings do not fit",
-          ["topic": .string(name.text), "cause": .error(error), "hint": "varve log topic alter"])
-      }
-    }
-    if let existing = log.topics.first(where: { $0.name == name })?.settings {
-      if cluster == nil {
-        try await log.alterTopic(name, update)
-        return
-      }
-      // An election can happen at any time, and must not undo a change such as a longer retention.
-      var configured = existing
-      update(&configured)
-      if configured == existing { return }
-      return logger.warning(
-        "topic differs from the configuration, and keeps its settings",
-        ["topic": .string(name.text), "hint": "varve log topic alter"])
-    }
-    var settings = reserved.settings(ofNew: name, defaults: log.topicDefaults)
-    change.apply(to: &settings)
-    try await log.createTopic(name, settings)
-    logger.info(
-      "topic created", ["topic": .string(name.text), "partitions": .int(settings.partitions)])
   }
 
   // MARK: Health

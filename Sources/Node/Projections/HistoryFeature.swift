@@ -36,29 +36,31 @@ struct HistoryConfiguration: ConfigurationSection {
     section.key("access", \.access, format, "History of the principals that were added and revoked.")
   }
 
-  /// The topics whose history can be limited.
+  /// The topics whose history can be limited, and their keys.
+  static let keys = [
+    SyncDomain.topicText: "sync", NamespaceDomain.topicText: "files", CaptureTopic.canal.rawValue: "canal",
+    CaptureTopic.separate.rawValue: "canal", TimelineDomain.topicText: "timeline",
+    VolumesDomain.topicText: "volumes", TopologyDomain.topicText: "cluster", AccessDomain.topicText: "access",
+  ]
+
   var limits: [String: Limit<Duration>] {
     [
-      SyncDomain.topicText: sync, NamespaceDomain.topicText: files, CaptureTopic.canal.rawValue: canal,
-      CaptureTopic.separate.rawValue: canal, TimelineDomain.topicText: timeline,
-      VolumesDomain.topicText: volumes, TopologyDomain.topicText: cluster, AccessDomain.topicText: access,
+      "sync": sync, "files": files, "canal": canal, "timeline": timeline, "volumes": volumes,
+      "cluster": cluster, "access": access,
     ]
   }
 
-  var isLimited: Bool { limits.values.contains { $0 != .unlimited } }
+  func isLimited(_ topic: String) -> Bool { Self.keys[topic].flatMap { limits[$0]?.amount } != nil }
 }
 
-/// Deletes the events that are older than `history` allows, and their traces in the tables. It also runs without that setting,
-/// because the leader of its cluster may have it.
+/// Deletes the events that are older than the `history` in force allows, and their traces in the tables.
 package struct HistoryFeature: NodeFeature {
   package static let name = "history"
   package static let loggingModule = "projections"
 
-  private let configuration: NodeConfiguration
   private let histories = LockedValue<[TopicHistory]>([])
 
   package init(_ configuration: NodeConfiguration, _ context: NodeContext) {
-    self.configuration = configuration
     context.metrics.gauge(
       "varve_history_held_back",
       help: "1 while events or tables are kept beyond the limit of a topic's history.",
@@ -70,13 +72,20 @@ package struct HistoryFeature: NodeFeature {
   package func start(_ scope: FeatureScope) async throws -> Hold {
     let trims = Hold()
     guard scope.isServing else { return trims }
-    let all = try configuration.history.limits.sorted { $0.key < $1.key }.map { topic, limit in
-      TopicHistory(of: try TopicName(topic), limit: limit.amount.map(HistoryLimit.init), trims: trims, scope)
+    let settings = try await scope.need(SettingsFeature.self)
+    let all = try HistoryConfiguration.keys.keys.sorted().map { try TopicName($0) }.map { topic in
+      TopicHistory(
+        of: topic, trims: trims, scope,
+        projections: { try Features.projections.filter { $0.topic == topic } },
+        prepare: { try await Self.prepareTrim(of: topic, $0, scope) })
     }
     histories.withLock { $0 = all }
     scope.every(.seconds(1), "history") {
       guard let projections = scope.features.started(ProjectionsFeature.self) else { return }
-      for history in all { await history.maintain(projections) }
+      for history in all {
+        let age = try await settings.inForce()?.history(of: history.topic.text)
+        await history.maintain(projections, limit: age.map(HistoryLimit.init))
+      }
     }
     scope.reportHealth {
       let problems = all.flatMap(\.problems)
@@ -84,95 +93,14 @@ package struct HistoryFeature: NodeFeature {
     }
     return trims
   }
-}
 
-/// The schedule of the work on one topic.
-private final class TopicHistory: Sendable {
-  private enum Work: CaseIterable {
-    case check, trim, renewal
-  }
-
-  private struct Failure {
-    let reason: String
-    let count: Int
-    let retry: MonotonicInstant
-  }
-
-  let topic: TopicName
-  private let limit: HistoryLimit?
-  private let trims: Hold
-  private let scope: FeatureScope
-  private let failures = LockedValue<[Work: Failure]>([:])
-  /// The start of the log for which all tables are renewed.
-  private let renewed = LockedValue(LogOffset.zero)
-
-  init(of topic: TopicName, limit: HistoryLimit?, trims: Hold, _ scope: FeatureScope) {
-    (self.topic, self.limit, self.trims, self.scope) = (topic, limit, trims, scope)
-  }
-
-  var problems: [String] {
-    failures.withLock { failures in Work.allCases.compactMap { failures[$0]?.reason } }
-  }
-
-  @Sendable private func projections() throws -> [any Projection] {
-    try Features.projections.filter { $0.topic == topic }
-  }
-
-  func maintain(_ open: OpenProjections) async {
-    let log = open.engine.log
-    if let limit, scope.mayLead, log.hasTopic(topic) {
-      await trim(
-        HistoryTrimmer(of: topic, to: limit, in: log, engine: open.engine, projections: projections), open)
-    }
-    // The projections report a log that cannot be read.
-    guard open.engine.statuses.contains(where: { $0.partition.topic == topic }),
-      let start = try? await log.events.boundedStart(of: topic), start != renewed.withLock({ $0 })
-    else { return }
-    await attempt(.renewal, Backoff(.seconds(1), upTo: .seconds(600))) {
-      for projection in try projections() { try await renew(projection, from: start, open) }
-      renewed.withLock { $0 = start }
-    }
-  }
-
-  /// It takes all steps before the next trim, or former tables would pile up on a node that trims all the time.
-  private func renew(_ projection: some Projection, from start: LogOffset, _ open: OpenProjections)
-    async throws
+  private static func prepareTrim(of topic: TopicName, _ open: OpenProjections, _ scope: FeatureScope)
+    async throws -> (any HistoryDependent)?
   {
-    // An operator's rebuild may be waiting for its swap; then come this rebuild, and the removal of the former tables.
-    for _ in 0..<3 {
-      if try await onOwnThread({ try await open.engine.renewTables(of: projection, from: start, on: $0) }) {
-        return
-      }
-      try await open.maintain()
-      // Other nodes that share tables in PostgreSQL look for new ones every second.
-      if open.engine.readModels.snapshotStore == nil { try await scope.time.sleep(for: .seconds(2)) }
+    // No feature opens this domain before a volume server reports.
+    if topic.text == VolumesDomain.topicText {
+      _ = try await open.open(try VolumesDomain(), isShared: true)
     }
-    throw HistoryObstacle("\(projection.name) has not switched to its rebuilt tables")
-  }
-
-  private func trim(_ trimmer: HistoryTrimmer, _ open: OpenProjections) async {
-    var due: HistoryTrimmer.Work?
-    await attempt(.check, Backoff(.seconds(1), upTo: .seconds(4))) {
-      // No feature opens this domain before a volume server reports.
-      if topic.text == VolumesDomain.topicText {
-        _ = try await open.open(try VolumesDomain(), isShared: true)
-      }
-      due = try await trimmer.due(dependent: dependent())
-      if case .trim? = due, trims.isHeld {
-        due = nil
-        throw HistoryObstacle("a backup is copying the log")
-      }
-      if due == nil { failures.withLock { $0[.trim] = nil } }
-    }
-    guard let due else { return }
-    // An attempt reads all rows several times, and may leave records behind.
-    await attempt(.trim, Backoff(trimmer.limit.step / 8, upTo: trimmer.limit.age)) {
-      let dependent = try dependent()
-      try await onOwnThread { try await trimmer.run(due, dependent: dependent, on: $0) }
-    }
-  }
-
-  private func dependent() throws -> (any HistoryDependent)? {
     let isFiles = topic.text == NamespaceDomain.topicText
     let isCopied =
       topic.text == TopologyDomain.topicText
@@ -182,28 +110,5 @@ private final class TopicHistory: Sendable {
       throw HistoryObstacle("the file system is not running")
     }
     return isFiles ? files.service : files.service.logCopies
-  }
-
-  private func onOwnThread<Output: Sendable>(_ body: @escaping @Sendable (EventLoop) async throws -> Output)
-    async throws
-    -> Output
-  {
-    try await TemporaryEventLoop.with { loop in try await loop.run { try await body(loop) } }
-  }
-
-  private func attempt(_ work: Work, _ backoff: Backoff, _ body: () async throws -> Void) async {
-    let earlier = failures.withLock { $0[work] }
-    if let earlier, scope.time.monotonic < earlier.retry { return }
-    do {
-      try await body()
-      failures.withLock { $0[work] = nil }
-    } catch {
-      if Task.isCancelled { return }
-      let reason = "old \(work == .renewal ? "tables" : "events") of \(topic) are kept: \(error)"
-      let count = (earlier?.count ?? 0) + 1
-      let retry = scope.time.monotonic.advanced(by: backoff.delay(after: count))
-      failures.withLock { $0[work] = Failure(reason: reason, count: count, retry: retry) }
-      if reason != earlier?.reason { scope.logger.warning("history held back", ["cause": .string(reason)]) }
-    }
   }
 }

@@ -41,7 +41,6 @@ public final class FileService: Sendable {
     public var rebuildDelay = Duration.seconds(1800)
     /// The time without a change of a file after which its patches are merged.
     public var mergeDelay = Duration.seconds(600)
-    public var snapshotSchedules: [SnapshotSchedule] = []
     /// Returns true while the last space for the log is kept for deletions.
     public var isLogShortOfSpace: @Sendable () -> Bool = { false }
 

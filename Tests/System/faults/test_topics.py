@@ -89,6 +89,6 @@ def test_a_limit_that_contradicts_a_configured_one_does_not_stop_the_start(folde
     with Node(folder, {"topics": {"jobs": {"batch_bytes_maximum": "2MiB"}}}).start() as node:
         node.run("log", "topic", "alter", "jobs", "--batch-bytes-maximum=4MiB", "--record-bytes-maximum=4MiB")
         node.stop()
-        node.settings["topics"]["jobs"]["partitions"] = 2
+        node.settings["topics"]["jobs"] = {"batch_bytes_maximum": "3MiB", "partitions": 2}
         assert "keeps its size limits" in node.start().process.output()
         node.run("log", "append", "jobs", "--partition=1", input="x" * (3 << 20))

@@ -37,10 +37,11 @@ struct BackupFeature: NodeFeature {
     scope.every(.seconds(1), "backup-health") { [state] in
       scope.health.state = state.problem.map { .degraded(reason: $0) } ?? .ready
     }
-    guard let interval = configuration.backup.interval else { return state }
+    let settings = try await scope.need(SettingsFeature.self)
     let node = OperatedNode(configuration, on: scope.loops.next(), serving: scope.features)
     let observer = BackupObserver(warn: { scope.logger.warning("backup warning", ["cause": .string($0)]) })
     scope.every(.seconds(1), "backup") { [state] in
+      guard let interval = try await settings.inForce()?.backupInterval else { return }
       let age = Duration.milliseconds(abs(scope.time.wall.milliseconds - (state.last ?? 0)))
       guard age >= interval, node.notLeader == nil, scope.features.firstOnStandby == nil, !state.isRunning
       else { return }
@@ -53,7 +54,7 @@ struct BackupFeature: NodeFeature {
         state.hasScheduleFailed.withLock { $0 = true }
         return try await scope.time.sleep(for: min(interval, Self.retryInterval))
       }
-      guard let count = configuration.backup.keep else { return }
+      guard let count = try await settings.inForce()?.backupsKept else { return }
       do {
         _ = try await configuration.backup.withRepository(at: nil, observer) {
           try await $0.prune(keeping: count)

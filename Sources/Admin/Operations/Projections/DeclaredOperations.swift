@@ -1,4 +1,5 @@
 package import AdminGateway
+import ClusterSettings
 import CommandLine
 import Core
 import Database
@@ -224,7 +225,8 @@ package enum DeclaredOperations {
 
   static func statuses(_ call: NodeCall, _ stored: StoredProjections) async throws -> [ProjectionAPI.Status] {
     let running = call.node.serving?.started(DeclaredFeature.self)
-    var (lines, fileErrors) = ([ProjectionAPI.Status](), running?.folder?.errors ?? [:])
+    let folder = call.node.serving?.started(SettingsFeature.self)?.folder
+    var (lines, fileErrors) = ([ProjectionAPI.Status](), folder?.errors ?? [:])
     for latest in await stored.declared(call) {
       let projection = running?.catalogue[latest.name]
       var warnings = [projection?.warning, fileErrors.removeValue(forKey: latest.name.text)].compactMap { $0 }

@@ -61,6 +61,8 @@ public final class EventLog: Sendable {
     var deleting: [TopicName: TopicEntry] = [:]
     /// Topics whose retention and compaction a repair has suspended.
     var held: Set<TopicName> = []
+    /// Replaces the defaults with which the log was opened.
+    var topicDefaults: TopicSettings?
     var isClosed = false
   }
 
@@ -209,7 +211,10 @@ public final class EventLog: Sendable {
   }
 
   /// The settings that new topics of users start from.
-  public var topicDefaults: TopicSettings { configuration.topicDefaults }
+  public var topicDefaults: TopicSettings {
+    get { state.withLock { $0.topicDefaults } ?? configuration.topicDefaults }
+    set { state.withLock { $0.topicDefaults = newValue } }
+  }
 
   /// The directory of the log.
   public var path: FilePath { configuration.path }

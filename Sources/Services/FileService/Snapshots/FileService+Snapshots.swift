@@ -83,11 +83,11 @@ extension FileService {
   }
 
   /// Takes the snapshots that are due, and deletes those that their schedules no longer keep.
-  public func followSchedules() async throws(FileOperationError) {
+  public func follow(_ schedules: [SnapshotSchedule]) async throws(FileOperationError) {
     var existing = try await snapshots()
     guard refusal == nil else { return }
     var failure: FileOperationError?
-    for schedule in configuration.snapshotSchedules {
+    for schedule in schedules {
       do {
         if let name = schedule.due(among: existing, at: time.wall) {
           existing.append(try await createSnapshot(name, schedule: schedule.name))

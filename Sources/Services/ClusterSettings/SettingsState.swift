@@ -1,0 +1,54 @@
+/// The values that the files of one node have for the settings of the whole cluster. A setting that has its default is left out.
+package struct SettingsReport: Codable, Equatable, Sendable {
+  package var node: String
+  package var values: [String: String]
+  /// True if the node has just joined, so its files were never part of the cluster.
+  package var isJoining = false
+  /// True if a missing key says nothing, instead of asking for the default.
+  package var isPartial = false
+  /// The texts of the values that are digests. The leader needs them to apply a change, and does not store them here.
+  var contents: [String: String] = [:]
+
+  package init(node: String, values: [String: String]) { (self.node, self.values) = (node, values) }
+}
+
+/// The settings in force, and the rule by which they change.
+///
+/// A setting changes only when a node reports another value than the same node has reported before. So an edit counts on any node,
+/// while elections, restarts and changes of membership change nothing. The first values come from the node with which the cluster
+/// begins, also after a restore.
+package struct SettingsState: Codable, Equatable, Sendable {
+  package private(set) var inForce: [String: String] = [:]
+  /// The last values of each node, by its name.
+  private var reported: [String: [String: String]] = [:]
+
+  package init() {}
+
+  /// Returns the state after a report.
+  ///
+  /// - Parameters:
+  ///   - members: the nodes of the cluster. Other nodes are forgotten.
+  ///   - refused: the keys whose change could not be applied. The next report proposes them again.
+  package func after(_ report: SettingsReport, members: Set<String>, refused: Set<String> = []) -> Self {
+    if reported.isEmpty && report.values.isEmpty { return self }
+    var next = self
+    next.reported = reported.filter { members.contains($0.key) }
+    let isFirst = next.reported.isEmpty && !report.isJoining
+    var last = reported[report.node] ?? (isFirst ? inForce : report.values)
+    for key in Self.keys(of: report, differingFrom: last) where !refused.contains(key) {
+      (last[key], next.inForce[key]) = (report.values[key], report.values[key])
+    }
+    next.reported[report.node] = last
+    return next
+  }
+
+  /// The keys for which a node has other values than those in force, sorted.
+  package func differences(of report: SettingsReport) -> [String] {
+    Self.keys(of: report, differingFrom: inForce)
+  }
+
+  private static func keys(of report: SettingsReport, differingFrom other: [String: String]) -> [String] {
+    Set(report.values.keys).union(report.isPartial ? [] : Array(other.keys))
+      .filter { report.values[$0] != other[$0] }.sorted()
+  }
+}

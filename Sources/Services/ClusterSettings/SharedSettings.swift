@@ -1,0 +1,209 @@
+import ClusterCalls
+import Core
+package import Lifecycle
+package import Log
+import LogReplication
+import Observability
+import Runtime
+
+/// A group of settings of the whole cluster. Each node reports its own values, and the leader keeps the `SettingsState` in the log.
+///
+/// It is not a domain, because topics get their settings before any tables open. docs/reference/formats/settings.md has the format.
+package final class SharedSettings: Sendable {
+  package static let topicText = "varve.settings"
+  private static let recordBytesMaximum = 16 << 20
+
+  package struct Change: Sendable {
+    /// The settings that get a new value, and all settings after the change.
+    package let changed, all: [String: String]
+    let contents: [String: String]
+  }
+
+  package struct Refusal: Codable, Sendable {
+    let reason: String
+    /// True if trying again is of no use.
+    let isFinal: Bool
+
+    package init(_ reason: String, isFinal: Bool) { (self.reason, self.isFinal) = (reason, isFinal) }
+  }
+
+  /// Carries out a change on the leader before the change is stored, and so perhaps twice. Returns the keys that it refuses.
+  package typealias Applier = @Sendable (Change) async throws -> [String: Refusal]
+
+  private struct Response: Codable, Sendable {
+    var refusals: [String: Refusal] = [:]
+    var differences: [String] = []
+  }
+
+  /// A report is repeated when one of these has changed.
+  private struct Occasion: Equatable {
+    let values: [String: String]
+    let members: Set<String>
+    let end: LogOffset?
+  }
+
+  private struct State {
+    var log: EventLog?
+    var features: Features?
+    var node = ""
+    var isJoining: Bool
+    var applier: Applier?
+    var stored = SettingsState()
+    var storedEnd: LogOffset?
+    var answered: Occasion?
+    var response = Response()
+    var failure: String?
+  }
+
+  private let group: String
+  private let method: PeerMethod<SettingsReport, Response>
+  private let logger: Logger
+  private let state: LockedValue<State>
+  private let (reporting, deciding) = (AsyncMutex(), AsyncMutex())
+
+  /// - Parameter isJoining: true if the node starts without a copy of the log.
+  package init(_ group: String, isJoining: Bool, _ context: NodeContext) {
+    self.group = group
+    method = PeerMethod("settings/\(group)", context.calls)
+    logger = context.logger("node")
+    state = LockedValue(State(isJoining: isJoining))
+  }
+
+  /// - Parameter node: the name of this node; empty for a single node.
+  package func open(in log: EventLog, as node: String, _ scope: FeatureScope) {
+    state.withLock { ($0.log, $0.features, $0.node) = (log, scope.features, node) }
+  }
+
+  /// Lets this node decide on reports from its own next report on, until the scope stops.
+  package func lead(_ scope: FeatureScope, applying applier: @escaping Applier) {
+    state.withLock { ($0.applier, $0.isJoining, $0.answered) = (applier, false, nil) }
+    scope.onStop { [method] in await method.close(by: $0) }
+  }
+
+  // MARK: Reading
+
+  /// The settings in force. They are unknown, and nil, while the node's own report has no response, since the report may change them.
+  package func inForce() async throws -> [String: String]? {
+    state.withLock { $0.answered == nil } ? nil : try await read().state.inForce
+  }
+
+  /// The keys for which this node has other values than those in force, apart from the refused keys.
+  package var differences: [String] { state.withLock { $0.response.differences } }
+  /// The reasons why changes of this node were refused, by their keys.
+  package var refusals: [String: String] { state.withLock { $0.response.refusals.mapValues(\.reason) } }
+  /// The reason why the last report has failed.
+  package var failure: String? { state.withLock { $0.failure } }
+
+  private var log: EventLog {
+    guard let log = state.withLock({ $0.log }) else { preconditionFailure("the settings are open") }
+    return log
+  }
+
+  private var members: Set<String> {
+    let (features, node) = state.withLock { ($0.features, $0.node) }
+    return Set(features?.clusterStatus?.leadership.roster.dataNodes.map(\.name) ?? [node])
+  }
+
+  private func read() async throws -> (state: SettingsState, end: LogOffset?) {
+    let topic = try TopicName(Self.topicText)
+    guard log.hasTopic(topic) else {
+      state.withLock { $0.storedEnd = nil }
+      return (SettingsState(), nil)
+    }
+    let partition = try log.partition(PartitionID(topic, 0))
+    if let damage = partition.damage { throw damage }
+    let end = partition.extent().end
+    if let known = state.withLock({ $0.storedEnd == end ? $0.stored : nil }) { return (known, end) }
+    var latest: ByteBuffer?
+    var subscription = try await partition.subscribe(from: .beginning)
+    while let batch = try await subscription.nextIfAny() {
+      for stored in try batch.records() where stored.record.key == ByteBuffer(group) {
+        latest = stored.record.value
+      }
+    }
+    let found = try latest.map { try CallBody.decode(SettingsState.self, from: $0) } ?? SettingsState()
+    state.withLock { ($0.stored, $0.storedEnd) = (found, end) }
+    return (found, end)
+  }
+
+  // MARK: Reporting
+
+  /// Tells the leader the values of this node, unless nothing has changed since the last response. Call it regularly.
+  package func report(_ values: [String: String], isPartial: Bool = false, contents: [String: String] = [:])
+    async throws
+  {
+    await reporting.lock()
+    defer { reporting.unlock() }
+    let known = state.withLock { $0 }
+    // The leader's own report comes first, because the first values of a cluster are those of its founder.
+    defer {
+      if let applier = known.applier, !method.isLeading {
+        method.serve(asLeader: true) { [self] report, _ in try await decide(on: report, applier) }
+      }
+    }
+    var report = SettingsReport(node: known.node, values: values)
+    (report.isJoining, report.isPartial, report.contents) = (known.isJoining, isPartial, contents)
+    do {
+      let occasion = Occasion(values: values, members: members, end: try await read().end)
+      if occasion == known.answered && known.response.refusals.values.allSatisfy(\.isFinal) { return }
+      var response = Response()
+      if let applier = known.applier {
+        response = try await decide(on: report, applier)
+      } else if occasion.end != nil || !values.isEmpty {
+        response = try await method.callLeader(report, isRepeatable: true, waits: false).response
+        if known.answered?.values != values { logger.info("settings reported", ["group": .string(group)]) }
+      }
+      state.withLock { [response] in
+        ($0.answered, $0.response, $0.failure, $0.isJoining) = (occasion, response, nil, false)
+      }
+    } catch let error as CallError where error.kind == .declined {
+      // The health of the replication says that there is no leader.
+      state.withLock { $0.failure = nil }
+    } catch {
+      state.withLock { ($0.answered, $0.failure) = (nil, "\(error)") }
+      throw error
+    }
+  }
+
+  // MARK: Deciding
+
+  private func decide(on report: SettingsReport, _ apply: Applier) async throws -> Response {
+    await deciding.lock()
+    defer { deciding.unlock() }
+    let (before, members) = (try await read().state, members)
+    let proposed = before.after(report, members: members).inForce
+    let changed = proposed.filter { before.inForce[$0.key] != $0.value }
+    let refusals = try await apply(Change(changed: changed, all: proposed, contents: report.contents))
+    let after = before.after(report, members: members, refused: Set(refusals.keys))
+    if after != before { try await store(after) }
+    let keys = before.differences(of: SettingsReport(node: report.node, values: after.inForce))
+    if !keys.isEmpty {
+      logger.info(
+        "settings changed",
+        ["group": .string(group), "node": .string(report.node), "keys": .string(Self.list(keys))])
+    }
+    return Response(
+      refusals: refusals, differences: after.differences(of: report).filter { refusals[$0] == nil })
+  }
+
+  private func store(_ new: SettingsState) async throws {
+    let value = try CallBody.encode(new)
+    // A state beyond the limits of the decoder could never be replaced.
+    _ = try CallBody.decode(SettingsState.self, from: value)
+    var settings = TopicSettings()
+    settings.cleanup = .compact
+    settings.preallocation = .none
+    settings.recordBytesMaximum = Self.recordBytesMaximum
+    settings.batchBytesMaximum = Self.recordBytesMaximum
+    settings.queueBytesMaximum = 2 * Self.recordBytesMaximum
+    let topic = try await log.topic(try TopicName(Self.topicText), creating: settings)
+    try await topic.partitions[0].append([Record(key: ByteBuffer(group), value: value)])
+  }
+
+  /// Joins the first few items for a message.
+  package static func list(_ items: [String]) -> String {
+    let shown = items.prefix(10)
+    return shown.joined(separator: ", ")
+      + (items.count > shown.count ? " and \(items.count - shown.count) more" : "")
+  }
+}

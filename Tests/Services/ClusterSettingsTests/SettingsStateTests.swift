@@ -1,0 +1,43 @@
+import ClusterSettings
+import Testing
+
+struct SettingsStateTests {
+  /// A step `a=1` is a report of node a, and `a=` is one without the setting. `+` marks a joining node, `?` a partial report, and `!` a
+  /// refusal. `-a` removes the node from the cluster.
+  @Test(arguments: [
+    ("the first node decides", "a=1", "1"),
+    ("another node changes nothing", "a=1 b=2 c=", "1"),
+    ("a joining node sets no first limit", "a= b=1+ a= b=1", ""),
+    ("a first edit counts on any node", "a= b=+ b=1 a=", "1"),
+    ("an edit counts on any node", "a=1 b=1 b=2", "2"),
+    ("a restart changes nothing", "a=1 b=1 b=2 a=1", "2"),
+    ("removing a key is an edit", "a=1 b=1 b= a=1", ""),
+    ("a known node may start with an empty directory", "a=1 b=1+ b=2+", "2"),
+    ("removing the edited node changes nothing", "a=1 b=1 b=2 -b a=1", "2"),
+    ("a removed node joins as a new one", "a=1 b=1 -b a=1 b=2+", "1"),
+    ("a restored log follows its new node", "a=1 -a b=", ""),
+    ("a refused edit changes nothing", "a=1 a=2!", "1"),
+    ("a refused edit is proposed again", "a=1 a=2! a=2", "2"),
+    ("taking back a refused edit is no edit", "a=1 b=1 b=2 a=3! a=1", "2"),
+    ("a file that was missing for a while is no edit", "a=1? b=1? b=2? a=? a=1?", "2"),
+  ])
+  func aSettingChangesOnlyByAnEdit(_ name: String, _ steps: String, _ expected: String) {
+    var (state, members) = (SettingsState(), Set<String>())
+    for step in steps.split(separator: " ") {
+      let (node, value) = (String(step.filter(\.isLetter)), String(step.filter(\.isNumber)))
+      if step.first == "-" {
+        members.remove(node)
+        continue
+      }
+      members.insert(node)
+      var report = SettingsReport(node: node, values: value.isEmpty ? [:] : ["key": value])
+      (report.isJoining, report.isPartial) = (step.last == "+", step.last == "?")
+      state = state.after(report, members: members, refused: step.last == "!" ? ["key"] : [])
+    }
+    #expect(state.inForce["key", default: ""] == expected, "\(name)")
+  }
+
+  @Test func aNodeWithoutSettingsStoresNothing() {
+    #expect(SettingsState().after(SettingsReport(node: "a", values: [:]), members: ["a"]) == SettingsState())
+  }
+}
