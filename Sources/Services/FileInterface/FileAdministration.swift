@@ -19,26 +19,6 @@ public protocol FileAdministration: Sendable {
   func uploads() async throws(FileOperationError) -> [InodeNumber]
   /// True if the caller may search all directories on a path to an inode.
   func isReachable(_ inode: InodeNumber, by caller: Caller) async throws(FileOperationError) -> Bool
-  func totals() async throws(FileOperationError) -> NamespaceTotals
-
-  /// Returns deleted files that can be restored, the oldest first.
-  ///
-  /// - Parameter last: the last one that the caller has; nil for the beginning.
-  func deletedFiles(after last: DeletedFile?, maximum: Int) async throws(FileOperationError)
-    -> [DeletedFileSummary]
-  /// Gives a deleted file a name again, and returns its path.
-  ///
-  /// - Parameter path: nil for the last one, whose deleted directories are restored too.
-  func restore(_ fileID: UUID, as path: String?) async throws(FileOperationError) -> String
-  /// Restores what was deleted at and below a path.
-  ///
-  /// - Parameter report: called at least once, with the totals so far and the problems since the last call.
-  func restore(_ request: RestoreRequest, report: (RestoreReport) async -> Void)
-    async throws(FileOperationError)
-  /// Examines the chunks of files, and repairs them if that is wanted.
-  func check(
-    _ options: FileCheckOptions, found: (FileIssue) async -> Void, progress: (FileCheckReport) async -> Void
-  ) async throws(FileOperationError) -> FileCheckReport
 
   // MARK: Durability
 
@@ -61,17 +41,6 @@ public protocol FileAdministration: Sendable {
   /// Records that a client is about to hold locks, so that it can reclaim them after a restart of the node.
   func addLockHolder(_ client: UUID) async throws(FileOperationError)
   func update(_ change: LockHolderChange, ofLockHolder client: UUID) async
-
-  // MARK: Disks
-
-  /// Adds a disk to the node, or prepares a new one in the place of a known one.
-  func addDisk(_ disk: NewDisk) async throws(FileOperationError)
-  /// Moves all chunks of a disk to others, and stops using it.
-  ///
-  /// - Parameter isForced: gives up the chunks that cannot be moved.
-  func retireDisk(
-    named name: String, isForced: Bool, progress: (FileCheckReport) async -> Void
-  ) async throws(FileOperationError) -> FileCheckReport
 
   // MARK: Stripes
 

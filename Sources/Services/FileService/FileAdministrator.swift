@@ -85,6 +85,7 @@ public struct FileAdministrator: FileAdministration {
     try await service.read(isBrief: false) { queries throws(DatabaseError) in try await queries.totals() }
   }
 
+  /// Returns deleted files that can be restored, the oldest first.
   public func deletedFiles(
     after last: DeletedFile?, maximum: Int
   ) async throws(FileOperationError) -> [DeletedFileSummary] {
@@ -103,10 +104,12 @@ public struct FileAdministrator: FileAdministration {
     }
   }
 
+  /// Gives a deleted file a name again, and returns its path. Without a path, the file gets its last one.
   public func restore(_ fileID: UUID, as path: String?) async throws(FileOperationError) -> String {
     try await FileRestorer(service, as: Self.client).restore(fileID, as: path)
   }
 
+  /// Restores what was deleted at and below a path. Each report has the totals so far, and the problems since the last report.
   public func restore(
     _ request: RestoreRequest, report: (RestoreReport) async -> Void
   ) async throws(FileOperationError) {
@@ -176,6 +179,7 @@ public struct FileAdministrator: FileAdministration {
     RedundancyMonitor(service).suspectEmptiedDisk()
   }
 
+  /// Moves all chunks of a disk to others, and stops using it. Force gives up the chunks that cannot be moved.
   public func retireDisk(
     named name: String, isForced: Bool, progress: (FileCheckReport) async -> Void
   ) async throws(FileOperationError) -> FileCheckReport {

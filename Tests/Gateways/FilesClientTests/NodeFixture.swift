@@ -231,31 +231,6 @@ struct TestAdministration: FileAdministration {
 
   func isReachable(_ inode: InodeNumber, by caller: Caller) -> Bool { true }
 
-  func totals() -> NamespaceTotals { .zero }
-
-  /// The model keeps no deleted files, and has no chunks to check.
-  func deletedFiles(after last: DeletedFile?, maximum: Int) async throws(FileOperationError)
-    -> [DeletedFileSummary]
-  {
-    []
-  }
-
-  func restore(_ request: RestoreRequest, report: (RestoreReport) async -> Void)
-    async throws(FileOperationError)
-  {
-    throw FileOperationError(.notFound)
-  }
-
-  func restore(_ fileID: Core.UUID, as path: String?) async throws(FileOperationError) -> String {
-    throw FileOperationError(.notFound)
-  }
-
-  func check(
-    _ options: FileCheckOptions, found: (FileIssue) async -> Void, progress: (FileCheckReport) async -> Void
-  ) async throws(FileOperationError) -> FileCheckReport {
-    FileCheckReport()
-  }
-
   /// The model has no log, so clients go by the boot id.
   var mark: LogMark? { nil }
 
@@ -267,14 +242,6 @@ struct TestAdministration: FileAdministration {
   func addLockHolder(_ client: Core.UUID) async throws(FileOperationError) {}
 
   func update(_ change: LockHolderChange, ofLockHolder client: Core.UUID) async {}
-
-  func addDisk(_ disk: NewDisk) async throws(FileOperationError) { throw FileOperationError(.notSupported) }
-
-  func retireDisk(
-    named name: String, isForced: Bool, progress: (FileCheckReport) async -> Void
-  ) async throws(FileOperationError) -> FileCheckReport {
-    throw FileOperationError(.notFound)
-  }
 
   func stripe(_ index: UInt64, of fileID: Core.UUID) async throws(FileOperationError) -> FileStripeContent {
     let opened = try await files.open(try await inode(of: fileID), .read, as: .root)

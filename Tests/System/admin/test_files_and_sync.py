@@ -36,11 +36,7 @@ def test_files_commands_find_the_node_and_print_the_same_on_every_way(folder):
         node.run("files", "delete", "/wormfs")
         assert "stop the node" in node.command("files", "recover", code=TRY_LATER).stderr
 
-        ways = [
-            node.run,
-            lambda *words, **options: node.run(*words, "--user", "local", **options),
-            lambda *words, **options: afar(node, *words, name="peer", **options),
-        ]
+        ways = [node.run, lambda *words, **options: peer(node, *words, **options)]
         for words, code in ((["restore", "--json"], 0), (["verify", "--json"], 0), (["restore", "/nope"], BAD_DATA)):
             outputs = {(result.stdout, result.stderr) for result in (way("files", *words, code=code) for way in ways)}
             assert len(outputs) == 1, outputs

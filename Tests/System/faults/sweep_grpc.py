@@ -132,9 +132,8 @@ class Log(Service):
 class Files(Service):
     """As a user who is not root, or as an administrator."""
 
-    OMITTED = ("CloseSession", "RetireDisk", "AddDisk")
-    ADMINISTRATION = ("ListFiles", "GetTotals", "ListDeletedFiles", "RestoreFile", "CheckFiles", "ReadStripe", "WriteStripe")
-    ADMINISTRATION += ("RestoreTree", "SetStoragePolicy", "GetClusterStatus", "GetNodeHealth")
+    OMITTED = ("CloseSession",)
+    ADMINISTRATION = ("ListFiles", "ReadStripe", "WriteStripe", "SetStoragePolicy", "GetClusterStatus", "GetNodeHealth")
 
     def __init__(self, node, user, uid):
         self.client, self.uid = Client(node, user), uid
@@ -186,8 +185,6 @@ class Files(Service):
             lock["lock_id"] = self.call("AcquireLock", ref=ref, lock=lock).lock.lock_id
         if name == "GetNodeHealth":
             return {"node_id": self.call("ListNodes").nodes[0].node_id}
-        if name == "RestoreFile":
-            self.client.outcome("DeleteFile", {"ref": ref})
         return ref | {
             **dict.fromkeys(["parent", "old_parent", "new_parent", "ReadDirRequest.ino"], self.home),
             **dict.fromkeys(["uid", "gid"], self.uid),
@@ -212,7 +209,6 @@ class Files(Service):
             "groups": [self.uid],
             "mode": 0o644,
             "FallocateRequest.mode": 0,
-            "CheckFilesRequest.mode": 0,
             "MknodRequest.kind": 4,
             "open_flags": os.O_RDWR,
             # All attributes that the owner of a file may set.

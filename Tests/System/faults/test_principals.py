@@ -161,7 +161,7 @@ def test_rights_on_the_log_and_on_files_are_separate(node):
     node.add("guest", "--files=read", "--uid=1000")
     assert node.status("guest", "PUT", "/new", b"") == 403
     with Client(node, "guest") as files:
-        assert files.outcome("RetireDisk", {})[1] == errno.EPERM
+        assert files.outcome("SetStoragePolicy", {})[1] == errno.EPERM
     node.add("stranger", "--files=append", "--uid=1001")
     assert node.status("stranger", "PUT", "/new", b"") == 403
 

@@ -201,11 +201,6 @@ def test_handles_and_sessions_belong_to_their_client(alice, bob, home):
 def test_administration_needs_the_admin_role(alice, home):
     for method in (
         "ListFiles",
-        "GetTotals",
-        "ListDeletedFiles",
-        "RestoreFile",
-        "RestoreTree",
-        "CheckFiles",
         "ReadStripe",
         "WriteStripe",
         "SetStoragePolicy",
@@ -343,7 +338,7 @@ def test_listings_cope_with_odd_names_and_deep_trees(node, root):
     root.Rmdir(parent=directory, name=b"directory")
     root.StoreFile(path="/listed/deleted", data=b"x")
     root.DeleteFile(ref={"path": "/listed/deleted"})
-    deleted = [file.path for page in root.stream("ListDeletedFiles", [{}]) for file in page.files]
+    deleted = [file["path"] for file in node.objects("restore")]
     assert deleted.count("/listed/deleted") == 1, "a file deleted after a directory"
 
 

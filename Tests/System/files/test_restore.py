@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ..harness import wait
-from .client import Client
+from ..harness import VARVE, Process, wait
 from .files_node import BAD_DATA, ISSUES_FOUND, USAGE, FilesNode, read, write
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -97,17 +96,16 @@ def test_tree_returns_as_it_was_also_while_a_program_is_in_it(node, mnt):
 
 
 def test_tree_returns_on_a_stopped_node_and_after_an_interruption(node, mnt):
-    # Each level of directories needs a response of its own, so the call can be cancelled in the middle.
+    # Each level of directories needs a commit of its own, so the job can be stopped in the middle.
     write(mnt / "p" / ("d/" * 30) / "file", b"deep")
     for number in range(150):
         os.mkfifo(mnt / f"p/{number}")
     before, time = describe(mnt / "p"), now()
     shutil.rmtree(mnt / "p")
-    with Client(node, "local") as root:
-        call = root.stream("RestoreTree", [{"path": "/p"}])
-        next(response for response in call if response.restored)
-        call.cancel()
+    command = Process([VARVE, "files", "restore", "/p"], node.folder / "restore.log", cwd=node.folder)
+    wait("the first name", (mnt / "p").exists)
     node.stop()
+    command.kill()
     problems, totals = restore(node, "/p", "--as-of", time)
     assert (problems, sum(totals.values())) == ({}, len(before))
     node.start()

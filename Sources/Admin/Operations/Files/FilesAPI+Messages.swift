@@ -7,8 +7,6 @@ package import GRPC
 import Namespace
 import Runtime
 
-// Operations and the gRPC API describe the file system with the same messages, so a command prints the same on both ways.
-
 extension FilesAPI.ListedFile {
   package init(_ file: Wormfs_FileInfo) {
     self.init(
@@ -37,13 +35,14 @@ extension Wormfs_StoreFileRequest {
 }
 
 extension FilesAPI.Statistics {
-  package init(
-    _ status: Wormfs_ClusterStatusResponse, _ space: Wormfs_StatFsResponse, _ totals: Wormfs_TotalsResponse,
+  init(
+    _ status: Wormfs_ClusterStatusResponse, _ space: Wormfs_StatFsResponse, _ totals: NamespaceTotals,
     _ policy: Wormfs_Policy
   ) {
     self.init(
-      nodeId: status.master, files: totals.files, stripes: totals.stripes, chunks: totals.chunks,
-      bytes: totals.bytes, freeBytes: space.bavail &* UInt64(space.bsize),
+      nodeId: status.master, files: UInt64(totals.files), stripes: UInt64(totals.stripes),
+      chunks: UInt64(totals.chunks),
+      bytes: UInt64(totals.bytes), freeBytes: space.bavail &* UInt64(space.bsize),
       totalBytes: space.blocks &* UInt64(space.bsize), dataShards: UInt64(policy.dataShards),
       parityShards: UInt64(policy.parityShards), stripeSize: policy.stripeSize,
       repairBacklog: status.repairBacklog, degradedStripes: status.degradedStripes,
@@ -56,7 +55,7 @@ extension FilesAPI.Statistics {
 }
 
 extension FilesAPI.Disks {
-  package init(_ status: Wormfs_ClusterStatusResponse) {
+  init(_ status: Wormfs_ClusterStatusResponse) {
     disks = status.nodes.flatMap(\.disks).map {
       Disk(
         name: $0.name, state: $0.state, totalBytes: $0.totalBytes, freeBytes: $0.freeBytes, path: $0.path,
@@ -66,11 +65,11 @@ extension FilesAPI.Disks {
 }
 
 extension FilesAPI.Issue {
-  package init(_ issue: Wormfs_CheckFilesResponse.Issue) {
+  init(_ issue: FileIssue) {
     self.init(
-      type: issue.kind, severity: issue.severity, fileId: UUID(bytes: issue.fileID.readable)?.description,
-      path: issue.path, stripe: issue.stripeIndex, chunk: UInt64(issue.chunkIndex),
-      description: issue.description_p, repaired: issue.isRepaired)
+      type: issue.kind.rawValue, severity: issue.severity.rawValue, fileId: issue.file?.description,
+      path: issue.path ?? "", stripe: issue.stripe ?? 0, chunk: UInt64(issue.chunk ?? 0),
+      description: issue.description, repaired: issue.isRepaired)
   }
 
   /// The stripe or the patch, in words.
@@ -79,7 +78,7 @@ extension FilesAPI.Issue {
 
 extension FilesAPI.CheckResult {
   /// Counts an issue without listing it.
-  package mutating func count(_ issue: FilesAPI.Issue) {
+  mutating func count(_ issue: FilesAPI.Issue) {
     summary.issues += 1
     if issue.repaired { summary.repaired += 1 }
     if issue.type == FileIssue.Kind.unreadableLog.rawValue { logIsUnreadable = true }
@@ -87,10 +86,10 @@ extension FilesAPI.CheckResult {
 }
 
 extension FilesAPI.DeletedFile {
-  package init(_ file: Wormfs_ListDeletedFilesResponse.File) {
+  init(_ summary: DeletedFileSummary) {
     self.init(
-      fileId: UUID(bytes: file.fileID.readable)?.description ?? "", path: file.path.isEmpty ? nil : file.path,
-      size: file.size, deleted: Timestamp(file.deleted) ?? Timestamp(nanoseconds: 0))
+      fileId: summary.file.fileID.description, path: summary.path, size: UInt64(summary.file.size),
+      deleted: Timestamp(nanoseconds: summary.file.deleted * 1_000_000))
   }
 }
 

@@ -87,8 +87,6 @@ package enum FilesAPI {
 
   package struct ChangedFiles: Codable, Sendable {
     package let changed: Int
-
-    package init(changed: Int) { self.changed = changed }
   }
 
   // MARK: State
@@ -96,8 +94,6 @@ package enum FilesAPI {
   package struct Health: Codable, Sendable {
     /// The reasons why files are less safe than their policies demand, or cannot be stored.
     package let problems: [String]
-
-    package init(problems: [String]) { self.problems = problems }
   }
 
   package struct Statistics: Codable, Sendable {
@@ -147,10 +143,6 @@ package enum FilesAPI {
 
   package struct RetiredDisk: Codable, Sendable {
     package let movedChunks, lostChunks: Int
-
-    package init(movedChunks: Int, lostChunks: Int) {
-      (self.movedChunks, self.lostChunks) = (movedChunks, lostChunks)
-    }
   }
 
   // MARK: Checks
@@ -190,8 +182,6 @@ package enum FilesAPI {
     package var logIsUnreadable = false
     /// At most 1000; critical ones displace others.
     package var issues: [Issue] = []
-
-    package init() {}
   }
 
   // MARK: Deleted files
@@ -213,8 +203,6 @@ package enum FilesAPI {
 
   package struct RestoredFile: Codable, Sendable {
     package let path: String
-
-    package init(path: String) { self.path = path }
   }
 
   package struct TreeRestore: Codable, Sendable {
@@ -230,10 +218,6 @@ package enum FilesAPI {
 
   package struct RestoreProblem: Codable, Sendable {
     package let problem, path, description: String
-
-    package init(problem: String, path: String, description: String) {
-      (self.problem, self.path, self.description) = (problem, path, description)
-    }
   }
 
   package struct RestoredTree: Codable, Sendable {
@@ -249,7 +233,5 @@ package enum FilesAPI {
     package var problemCounts: [String: Int] = [:]
     /// The first 1000.
     package var problems: [RestoreProblem] = []
-
-    package init() {}
   }
 }

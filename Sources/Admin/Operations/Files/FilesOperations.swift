@@ -63,7 +63,7 @@ package enum FilesOperations {
       FilesAPI.Statistics(
         Wormfs_ClusterStatusResponse(try await files.administrator.clusterStatus()),
         Wormfs_StatFsResponse(try await files.client.statistics()),
-        Wormfs_TotalsResponse(try await files.administrator.totals()),
+        try await files.administrator.totals(),
         Wormfs_Policy(try await files.administrator.policy(of: .root)))
     }
   }
@@ -109,7 +109,7 @@ package enum FilesOperations {
     + "see \"If a replaced disk returns\" in docs/guides/files/overview.md"
 
   /// - Parameter absent: the disks that were not online before.
-  package static func warning(ofAdding name: String, absent: [String]) -> String? {
+  private static func warning(ofAdding name: String, absent: [String]) -> String? {
     guard absent.contains(name) else { return nil }
     return "disk \(name) was replaced, with \(absent.count.counted("disk")) missing. Parity may not cover "
       + "the loss, so keep the former disk until `varve files repair` succeeds; \(mergeHint)"
@@ -160,7 +160,7 @@ package enum FilesOperations {
     var result = FilesAPI.CheckResult()
     let report = try await call.withFiles { files in
       try await files.administrator.check(options) { found in
-        let issue = FilesAPI.Issue(Wormfs_CheckFilesResponse.Issue(found))
+        let issue = FilesAPI.Issue(found)
         result.count(issue)
         if result.issues.count < findingsMaximum {
           result.issues.append(issue)
@@ -193,7 +193,7 @@ package enum FilesOperations {
         page = try await files.administrator.deletedFiles(after: page.last?.file, maximum: 500)
         var lines = ""
         for summary in page {
-          let file = FilesAPI.DeletedFile(Wormfs_ListDeletedFilesResponse.File(summary))
+          let file = FilesAPI.DeletedFile(summary)
           lines += try JSONValue(encoding: file).text() + "\n"
         }
         try await call.write(ByteBuffer(lines))
@@ -252,9 +252,7 @@ package enum FilesOperations {
 
   private static func warnOfUnlisted(_ count: Int, _ name: String, _ call: NodeCall) {
     if count <= findingsMaximum { return }
-    call.warn(
-      "only \(findingsMaximum) of \(count) \(name) are listed; with --user \(FileIdentities.localUser) the command lists all that it finds"
-    )
+    call.warn("only \(findingsMaximum) of \(count) \(name) are listed")
   }
 }
 

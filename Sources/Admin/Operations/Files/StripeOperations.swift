@@ -5,8 +5,6 @@ import Database
 import Disk
 import FileInterface
 package import FileService
-import FilesGateway
-import FilesProtocol
 import HTTP
 import Namespace
 import Node
@@ -69,7 +67,7 @@ package enum StripeOperations {
     let entries = try await call.withFiles { try await $0.service.findings() }
     let findings = entries.values.flatMap { entry in
       entry.issues.map {
-        StripeAPI.Finding(foundAt: entry.time, issue: .init(Wormfs_CheckFilesResponse.Issue($0)))
+        StripeAPI.Finding(foundAt: entry.time, issue: FilesAPI.Issue($0))
       }
     }
     return try Page(findings, request) { finding in

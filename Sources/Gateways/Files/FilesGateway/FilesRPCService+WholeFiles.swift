@@ -3,7 +3,7 @@ import Disk
 import FileInterface
 public import FilesProtocol
 public import GRPC
-public import Namespace
+import Namespace
 import Observability
 import Runtime
 
@@ -100,14 +100,6 @@ extension FilesRPCService {
     }
   }
 
-  public func getTotals(
-    _ request: Wormfs_Empty, _ call: GRPCCall
-  ) async throws(GRPCStatus) -> Wormfs_TotalsResponse {
-    try await respond(to: call, .administration) { _ throws(FileOperationError) in
-      Wormfs_TotalsResponse(try await administration.totals())
-    }
-  }
-
   // MARK: Stripes
 
   public func readStripe(
@@ -186,13 +178,5 @@ extension Wormfs_StripeResponse {
     stripeIndex = index
     generation = stripe.generation
     stripeSize = UInt64(stripe.stripeBytes)
-  }
-}
-
-extension Wormfs_TotalsResponse {
-  public init(_ totals: NamespaceTotals) {
-    self.init()
-    (files, bytes) = (UInt64(totals.files), UInt64(totals.bytes))
-    (stripes, chunks) = (UInt64(totals.stripes), UInt64(totals.chunks))
   }
 }

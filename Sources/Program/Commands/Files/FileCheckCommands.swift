@@ -2,8 +2,6 @@ import CommandLine
 import Configuration
 import Core
 import FileService
-import FilesProtocol
-import GRPC
 import Node
 import Observability
 import Operations
@@ -186,7 +184,7 @@ struct FileRecoverCommand: DataCommand {
 
 /// The options of a check, and its run.
 struct FileCheckRun: ArgumentGroup {
-  var options = FilesOptions()
+  var options = ReportOptions()
   var isQuick = false
   var isShallow = false
   var isDeep = false
@@ -208,9 +206,7 @@ struct FileCheckRun: ArgumentGroup {
     (check.file, check.removesOrphans) = (file, removesOrphans)
     check.depth = isDeep ? .deep : isQuick ? .quick : .shallow
     let operation = repairs ? FilesOperations.repair : FilesOperations.verify
-    let result = try await options.perform(operation, check, console) { [check] client in
-      try await call(check, repairs: repairs, client, console)
-    }
+    let result = try await options.node.call(operation, check, console)
     for issue in result.issues { try print(issue, console) }
     let last = result.summary
     if options.isJSON {
@@ -247,31 +243,6 @@ struct FileCheckRun: ArgumentGroup {
     throw CommandFailure(
       .found, repairs ? unrepaired.counted("issue remains", "issues remain") : unrepaired.counted("issue"),
       hint: hint)
-  }
-
-  /// Checks through the gRPC API, and prints the issues as they are found.
-  private func call(_ check: FilesAPI.Check, repairs: Bool, _ client: FilesOptions.Client, _ console: Console)
-    async throws -> FilesAPI.CheckResult
-  {
-    var (request, result) = (Wormfs_CheckFilesRequest(), FilesAPI.CheckResult())
-    request.mode = isDeep ? .deep : isQuick ? .quick : .shallow
-    (request.repair, request.removeOrphans) = (repairs, check.removesOrphans)
-    if let file { request.fileID = try FilesOperations.fileID(file).bytes }
-    let progress = ProgressReporter(
-      ProgressState("checking", unit: .items("files"), total: nil), console: console)
-    defer { progress.stop() }
-    for try await response in try await client.checkFiles(request) {
-      for issue in response.issues.map({ FilesAPI.Issue($0) }) {
-        result.count(issue)
-        try print(issue, console)
-      }
-      result.summary.files = Int(clamping: response.files)
-      result.summary.stripes = Int(clamping: response.stripes)
-      result.summary.chunks = Int(clamping: response.chunks)
-      result.summary.lostStripes = Int(clamping: response.lostStripes)
-      progress.advance(to: result.summary.files)
-    }
-    return result
   }
 
   private func print(_ issue: FilesAPI.Issue, _ console: Console) throws {

@@ -1,18 +1,15 @@
+import AdminGateway
 import CommandLine
 import Configuration
 import Core
-import FilesProtocol
-import GRPC
-import Namespace
 import Node
 import Operations
 
-/// Changes owners through the API, where the role admin is enough. In a mount only root can do that.
 struct FileChownCommand: DataCommand {
   static let about = CommandDescription(
     "chown", "Change the owner and group of a file or directory.",
     purpose: """
-      With a key of the role admin, it needs neither a mount nor root. Like chown(1), it clears the set-user-id bit \
+      It needs neither a mount nor root. Like chown(1), it clears the set-user-id bit \
       and the capabilities of programs.
       """,
     examples: [
@@ -20,7 +17,7 @@ struct FileChownCommand: DataCommand {
       CommandExample("varve files chown --recursive 1000:1000 /", "Give all files to a user."),
     ], exitCodes: ExitCodes.projections)
 
-  var options = FilesOptions()
+  var options = ReportOptions()
   var isRecursive = false
   var owner = ""
   var file = ""
@@ -40,48 +37,8 @@ struct FileChownCommand: DataCommand {
         .usage, "\(owner) is not a user and a group", hint: "use numbers, such as 1000:1000")
     }
     let request = FilesAPI.NewOwner(file: file, user: numbers[0], group: numbers[1], recursive: isRecursive)
-    let result =
-      options.node.hasURL
-      ? try await options.node.call(ContentOperations.changeOwner, request, console)
-      : try await change(to: numbers, console)
-    if options.isJSON { return try console.printJSON(result) }
-    try console.print("Files and directories changed: \(result.changed)")
-  }
-
-  /// Makes the changes through the gRPC API.
-  private func change(to numbers: [UInt32], _ console: Console) async throws -> FilesAPI.ChangedFiles {
-    try await options.connect(console, about: file) { client in
-      var lookup = Wormfs_GetAttrRequest()
-      lookup.ref = try Wormfs_Ref(naming: file)
-      var (remaining, count) = ([try await client.getAttr(lookup).attr], 0)
-      while let next = remaining.popLast() {
-        if next.uid != numbers[0] || next.gid != numbers[1] {
-          var request = Wormfs_SetAttrRequest(AttributeChange(user: numbers[0], group: numbers[1]))
-          request.ref.ino = next.ino
-          _ = try await client.setAttr(request)
-          count += 1
-        }
-        if isRecursive && next.kind == .dir { remaining += try await Self.members(of: next.ino, client) }
-      }
-      return FilesAPI.ChangedFiles(changed: count)
+    try await options.report(ContentOperations.changeOwner, request, console) {
+      "Files and directories changed: \($0.changed)"
     }
-  }
-
-  private static func members(
-    of directory: UInt64, _ client: Wormfs_WormFSServiceClient
-  ) async throws -> [Wormfs_Attr] {
-    var request = Wormfs_ReadDirRequest()
-    (request.ino, request.withAttrs) = (directory, true)
-    let isRoot = directory == InodeNumber.root.rawValue
-    var members: [Wormfs_Attr] = []
-    for try await response in try await client.readDir(request) {
-      for entry in response.entries where !isRoot || entry.name != FileName.staging {
-        var lookup = Wormfs_GetAttrRequest()
-        lookup.ref.ino = entry.ino
-        // If the node withholds the attributes, its refusal says why.
-        members.append(entry.hasAttr ? entry.attr : try await client.getAttr(lookup).attr)
-      }
-    }
-    return members
   }
 }

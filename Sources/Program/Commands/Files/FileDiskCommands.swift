@@ -2,8 +2,6 @@ import AdminGateway
 import CommandLine
 import Configuration
 import Disk
-import FilesProtocol
-import GRPC
 import Lifecycle
 import Node
 import Operations
@@ -23,14 +21,12 @@ struct FileDiskListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List the disks with their state and space.", exitCodes: ExitCodes.projections)
 
-  var options = FilesOptions()
+  var options = ReportOptions()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let disks = try await options.perform(FilesOperations.listDisks, Nothing(), console) { client in
-      FilesAPI.Disks(try await client.getClusterStatus(Wormfs_Empty()))
-    }.disks
+    let disks = try await options.node.call(FilesOperations.listDisks, Nothing(), console).disks
     var table = TextTable(
       .text("NAME"), .text("STATE"), .number("SIZE"), .number("FREE"), .text("PATH"), .text("ERROR"))
     for disk in disks {
@@ -54,7 +50,7 @@ struct FileDiskAddCommand: DataCommand {
     examples: [CommandExample("varve files disk add d /mnt/d/chunks", "Add a disk.")],
     exitCodes: ExitCodes.projections)
 
-  var options = FilesOptions()
+  var options = ReportOptions()
   var minFreeBytes = FileDiskConfiguration().minFreeBytes
   var name = ""
   var path = ""
@@ -70,20 +66,8 @@ struct FileDiskAddCommand: DataCommand {
     let disk = FilesAPI.NewDisk(
       name: name, path: options.node.url == nil ? try FilePath(absolute: path).string : path,
       minFreeBytes: minFreeBytes)
-    try await options.perform(FilesOperations.addDisk, disk, console) { client in
-      // gRPC has no warnings. The list serves only this one, and the next call reports a node that refuses.
-      let before = try? FilesAPI.Disks(await client.getClusterStatus(Wormfs_Empty()))
-      let absent = (before?.disks ?? []).filter { $0.state != "online" }.map(\.name)
-      var request = Wormfs_AddDiskRequest()
-      (request.name, request.path, request.minFreeBytes) = (name, disk.path, UInt64(minFreeBytes))
-      _ = try await client.addDisk(request)
-      if let warning = FilesOperations.warning(ofAdding: name, absent: absent) {
-        try console.note("warning: \(warning)")
-      }
-      return Nothing()
-    }
+    _ = try await options.node.call(FilesOperations.addDisk, disk, console)
     if !options.isJSON { try console.print("disk \(name) added") }
-
   }
 }
 
@@ -94,7 +78,7 @@ struct FileDiskRetireCommand: DataCommand {
     examples: [CommandExample("varve files disk retire b", "Drain a disk that is to be removed.")],
     exitCodes: ExitCodes.projections)
 
-  var options = FilesOptions()
+  var options = ReportOptions()
   var isForced = false
   var name = ""
 
@@ -108,21 +92,9 @@ struct FileDiskRetireCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     let retirement = FilesAPI.Retirement(name: name, force: isForced)
-    let disk = try await options.perform(FilesOperations.retireDisk, retirement, console) { client in
-      var (request, last) = (Wormfs_RetireDiskRequest(), Wormfs_CheckFilesResponse())
-      (request.name, request.force) = (name, isForced)
-      let progress = ProgressReporter(ProgressState("draining", unit: .bytes, total: nil), console: console)
-      defer { progress.stop() }
-      for try await response in try await client.retireDisk(request) {
-        progress.advance(to: Int(clamping: response.bytes))
-        last = response
-      }
-      return FilesAPI.RetiredDisk(
-        movedChunks: Int(clamping: last.stripes), lostChunks: Int(clamping: last.lostStripes))
+    try await options.report(FilesOperations.retireDisk, retirement, console) {
+      "disk \(name) retired: \($0.movedChunks.counted("chunk")) moved, \($0.lostChunks) given up"
     }
-    if options.isJSON { return try console.printJSON(disk) }
-    try console.print(
-      "disk \(name) retired: \(disk.movedChunks.counted("chunk")) moved, \(disk.lostChunks) given up")
   }
 }
 

@@ -2,7 +2,6 @@ import AdminGateway
 import CommandLine
 import Core
 import FilesProtocol
-import GRPC
 import Lifecycle
 import Node
 import Operations
@@ -25,7 +24,7 @@ struct FileRestoreCommand: DataCommand {
         "varve files restore /notes.txt --path /notes.old", "Restore the file that a rename has replaced."),
     ], exitCodes: [.found] + ExitCodes.projections)
 
-  var options = FilesOptions()
+  var options = ReportOptions()
   var destination: String?
   var asOf: ReadBound?
   var file: String?
@@ -45,17 +44,13 @@ struct FileRestoreCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     guard let file else { return try await list(console) }
-    guard case .fileID(let id) = try Wormfs_Ref(naming: file).target else {
+    guard case .fileID = try Wormfs_Ref(naming: file).target else {
       return try await restoreTree(file, console)
     }
     let restore = FilesAPI.FileRestore(file: file, destination: destination)
-    let restored = try await options.perform(FilesOperations.restoreFile, restore, console) { client in
-      var request = Wormfs_RestoreFileRequest()
-      (request.fileID, request.path) = (id, destination ?? "")
-      return FilesAPI.RestoredFile(path: try await client.restoreFile(request).path)
+    try await options.report(FilesOperations.restoreFile, restore, console) {
+      "restored: \(TerminalText.sanitized($0.path))"
     }
-    if options.isJSON { return try console.printJSON(restored) }
-    try console.print("restored: \(TerminalText.sanitized(restored.path))")
   }
 
   private func list(_ console: Console) async throws {
@@ -65,16 +60,8 @@ struct FileRestoreCommand: DataCommand {
       table.append(
         file.fileId, file.size.sizeText, file.deleted.brief, TerminalText.sanitized(file.path ?? ""))
     }
-    if options.usesOperations {
-      try await options.node.with(console) {
-        try await $0.receiveItems(FilesOperations.listDeleted, Nothing(), each: show)
-      }
-    } else {
-      try await options.connect(console) { client in
-        for try await response in try await client.listDeletedFiles(Wormfs_Empty()) {
-          for file in response.files { try show(FilesAPI.DeletedFile(file)) }
-        }
-      }
+    try await options.node.with(console) {
+      try await $0.receiveItems(FilesOperations.listDeleted, Nothing(), each: show)
     }
     if !options.isJSON { try console.print(table) }
   }
@@ -84,9 +71,7 @@ struct FileRestoreCommand: DataCommand {
   private func restoreTree(_ path: String, _ console: Console) async throws {
     let restore = FilesAPI.TreeRestore(
       path: path, destination: destination, asOf: asOf?.time(now: SystemTime().wall))
-    let tree = try await options.perform(FilesOperations.restoreTree, restore, console) { client in
-      try await call(restore, client, console)
-    }
+    let tree = try await options.node.call(FilesOperations.restoreTree, restore, console)
     for problem in tree.problems { try print(problem, console) }
     let problems = tree.problemCounts
     if tree.total == 0 && tree.summary.restoredBefore == 0 && problems.isEmpty {
@@ -102,37 +87,6 @@ struct FileRestoreCommand: DataCommand {
     throw CommandFailure(
       .found, problems.values.reduce(0, +).counted("path is not as it was", "paths are not as they were"),
       hint: problems["exists"] == nil ? nil : "to restore the skipped ones to another path, add --path PATH")
-  }
-
-  /// Restores through the gRPC API, and prints the problems as they appear.
-  private func call(_ restore: FilesAPI.TreeRestore, _ client: FilesOptions.Client, _ console: Console)
-    async throws -> FilesAPI.RestoredTree
-  {
-    var (request, tree) = (Wormfs_RestoreTreeRequest(), FilesAPI.RestoredTree())
-    (request.path, request.destination) = (restore.path, restore.destination ?? "")
-    if let time = restore.asOf { request.asOf = Wormfs_Time(time) }
-    var progress: ProgressReporter?
-    defer { progress?.stop() }
-    for try await response in try await client.restoreTree(request) {
-      for found in response.problems {
-        tree.problemCounts[found.kind, default: 0] += 1
-        try print(
-          FilesAPI.RestoreProblem(problem: found.kind, path: found.path, description: found.description_p),
-          console)
-      }
-      tree.total = Int(clamping: response.total)
-      tree.summary.since = Timestamp(response.since)
-      tree.summary.restored = Int(clamping: response.restored)
-      tree.summary.skipped = Int(clamping: response.skipped)
-      tree.summary.restoredBefore = Int(clamping: response.restoredBefore)
-      tree.summary.older = Int(clamping: response.older)
-      progress =
-        progress
-        ?? ProgressReporter(
-          ProgressState("restoring", unit: .items("names"), total: tree.total), console: console)
-      progress?.advance(to: Int(clamping: response.restored &+ response.skipped))
-    }
-    return tree
   }
 
   private func print(_ found: FilesAPI.RestoreProblem, _ console: Console) throws {

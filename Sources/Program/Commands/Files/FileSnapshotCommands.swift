@@ -20,24 +20,13 @@ enum FileSnapshotCommands {
     ])
 }
 
-/// The options of these commands, which are operations of the admin API only.
-struct SnapshotOptions: ArgumentGroup {
-  var node = NodeOptions()
-  var isJSON = false
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.node)
-    arguments.flag("json", \.isJSON, "Print JSON, one object per line.")
-  }
-}
-
 struct FileSnapshotCreateCommand: DataCommand {
   static let about = CommandDescription(
     "create", "Take a snapshot of all files.", purpose: "It is durable when the command returns.",
     examples: [CommandExample("varve files snapshot create before-upgrade", "Take a snapshot with a name.")],
     exitCodes: ExitCodes.projections)
 
-  var options = SnapshotOptions()
+  var options = ReportOptions()
   var name: String?
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -61,7 +50,7 @@ struct FileSnapshotListCommand: DataCommand {
       snapshot has, and that its deletion frees unless a copy of the file has it too. Neither includes parity.
       """, exitCodes: ExitCodes.projections)
 
-  var options = SnapshotOptions()
+  var options = ReportOptions()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
@@ -85,7 +74,7 @@ struct FileSnapshotDeleteCommand: DataCommand {
     examples: [CommandExample("varve files snapshot delete before-upgrade", "Delete a snapshot for good.")],
     exitCodes: ExitCodes.projections)
 
-  var options = SnapshotOptions()
+  var options = ReportOptions()
   var name = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -114,7 +103,7 @@ struct FileSnapshotRestoreCommand: DataCommand {
         "varve files snapshot restore before-upgrade /app --path /app.old", "Put its former state beside it."),
     ], exitCodes: ExitCodes.projections)
 
-  var options = SnapshotOptions()
+  var options = ReportOptions()
   var destination: String?
   var name = ""
   var path = ""

@@ -79,16 +79,12 @@ struct FileHealthCommand: DataCommand {
     "health-check", "Print OK if the file system responds and all files have their parity.",
     exitCodes: [.found] + ExitCodes.projections)
 
-  var options = FilesOptions()
+  var options = ReportOptions()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let health = try await options.perform(FilesOperations.health, Nothing(), console) { client in
-      let health = try await client.healthCheck(Wormfs_Empty())
-      if health.status != .serving { throw CommandFailure(.unavailable, "the node is shutting down") }
-      return FilesAPI.Health(problems: health.problems)
-    }
+    let health = try await options.node.call(FilesOperations.health, Nothing(), console)
     if !health.problems.isEmpty {
       try console.print(options.isJSON ? "{\"status\":\"DEGRADED\"}" : "DEGRADED")
       throw CommandFailure(.found, health.problems.joined(separator: "; "))
@@ -102,18 +98,12 @@ struct FileStatsCommand: DataCommand {
     "stats", "Show the number of files, their space, and the disk failures that they survive.",
     exitCodes: ExitCodes.projections)
 
-  var options = FilesOptions()
+  var options = ReportOptions()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let status = try await options.perform(FilesOperations.statistics, Nothing(), console) { client in
-      var root = Wormfs_StoragePolicyRequest()
-      root.scopePath = "/"
-      return FilesAPI.Statistics(
-        try await client.getClusterStatus(Wormfs_Empty()), try await client.statFs(Wormfs_Empty()),
-        try await client.getTotals(Wormfs_Empty()), try await client.getStoragePolicy(root).policy)
-    }
+    let status = try await options.node.call(FilesOperations.statistics, Nothing(), console)
     if options.isJSON { return try console.printJSON(status) }
     try console.print(
       """

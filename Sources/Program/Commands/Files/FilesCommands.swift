@@ -6,8 +6,8 @@ enum FilesCommands {
     "files", "Store, list and check the files of the file system.",
     purpose: """
       With --data they find the running node, or open the file system themselves if none runs. From afar, \
-      --node takes the URL of the admin port, or HOST:PORT of files.listen with --user and --key-file. To use files with \
-      other programs, mount them: `varve mount`.
+      --node takes the URL of the admin port. The commands store, retrieve, list, delete and import also take HOST:PORT \
+      of files.listen with --user and --key-file. To use files with other programs, mount them: `varve mount`.
       """,
     [
       .command(FileStoreCommand.self), .command(FileRetrieveCommand.self), .command(FileListCommand.self),

@@ -53,20 +53,16 @@ struct FileUserOptions: ArgumentGroup {
   }
 }
 
-/// The options of all commands of the file system.
+/// The options of the commands that store, read, list and delete files.
 ///
 /// The contents and names of files go through the gRPC API at `files.listen`, where they have the owner of a key, unless the command
-/// has the URL of an admin port. Everything else is an operation, unless the command names a user or the address of that API.
+/// has the URL of an admin port.
 struct FilesOptions: ArgumentGroup {
   typealias Client = Wormfs_WormFSServiceClient
 
   var node = NodeOptions()
   var identity = FileUserOptions()
   var isJSON = false
-
-  var usesOperations: Bool {
-    node.hasURL || node.url == nil && identity.name == nil && identity.keyFile == nil
-  }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.node)
@@ -75,15 +71,6 @@ struct FilesOptions: ArgumentGroup {
     arguments.rule("--user and --key-file are for --node HOST:PORT, not for a URL") {
       !$0.node.hasURL || $0.identity.name == nil && $0.identity.keyFile == nil
     }
-  }
-
-  /// Runs an operation, or the calls of the gRPC API that do the same.
-  @discardableResult
-  func perform<Request, Response>(
-    _ operation: NodeOperation<Request, Response>, _ request: Request, _ console: Console,
-    orCall body: (Client) async throws -> Response
-  ) async throws -> Response {
-    usesOperations ? try await node.call(operation, request, console) : try await connect(console, body)
   }
 
   /// Runs `body` with the way to the contents of files.

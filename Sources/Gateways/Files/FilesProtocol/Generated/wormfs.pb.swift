@@ -1941,343 +1941,6 @@ public struct Wormfs_ListFilesResponse: Protobuf.Message {
   ])
 }
 
-/// Deleted files are not counted.
-public struct Wormfs_TotalsResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var files: UInt64 = 0
-
-  public var bytes: UInt64 = 0
-
-  public var stripes: UInt64 = 0
-
-  public var chunks: UInt64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.TotalsResponse", [
-    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.files)),
-    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.bytes)),
-    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.stripes)),
-    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.chunks)),
-  ])
-}
-
-/// The message `wormfs.ListDeletedFilesResponse`.
-public struct Wormfs_ListDeletedFilesResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var files: [Wormfs_ListDeletedFilesResponse.File] = []
-
-  public init() {}
-
-  /// The message `wormfs.ListDeletedFilesResponse.File`.
-  public struct File: Protobuf.Message {
-    public var unknownFields = Protobuf.UnknownStorage()
-
-    public var fileID: ByteBuffer {
-      get { self._fileID ?? ByteBuffer() }
-      set { self._fileID = newValue.isEmpty ? nil : newValue }
-    }
-
-    /// The last path; empty if a directory on it was removed for good.
-    public var path: String = ""
-
-    public var size: UInt64 = 0
-
-    public var deleted: Wormfs_Time {
-      get { self._deleted ?? Wormfs_Time() }
-      set { self._deleted = newValue }
-    }
-    public var hasDeleted: Bool { self._deleted != nil }
-    public mutating func clearDeleted() { self._deleted = nil }
-
-    private var _fileID: ByteBuffer?
-    private var _deleted: Wormfs_Time?
-
-    public init() {}
-
-    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.ListDeletedFilesResponse.File", [
-      .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._fileID)),
-      .plain(2, .string, MemoryLayout<Self>.offset(of: \.path)),
-      .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.size)),
-      .optional(4, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._deleted)),
-    ])
-  }
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.ListDeletedFilesResponse", [
-    .repeated(1, Wormfs_ListDeletedFilesResponse.File.self, MemoryLayout<Self>.offset(of: \.files)),
-  ])
-}
-
-/// The message `wormfs.RestoreFileRequest`.
-public struct Wormfs_RestoreFileRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var fileID: ByteBuffer {
-    get { self._fileID ?? ByteBuffer() }
-    set { self._fileID = newValue.isEmpty ? nil : newValue }
-  }
-
-  /// Empty for the last path.
-  public var path: String = ""
-
-  private var _fileID: ByteBuffer?
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RestoreFileRequest", [
-    .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._fileID)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.path)),
-  ])
-}
-
-/// The message `wormfs.RestoreFileResponse`.
-public struct Wormfs_RestoreFileResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var path: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RestoreFileResponse", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.path)),
-  ])
-}
-
-/// The message `wormfs.RestoreTreeRequest`.
-public struct Wormfs_RestoreTreeRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var path: String = ""
-
-  /// Restores what existed at this time. Without it: the last deletion.
-  public var asOf: Wormfs_Time {
-    get { self._asOf ?? Wormfs_Time() }
-    set { self._asOf = newValue }
-  }
-  public var hasAsOf: Bool { self._asOf != nil }
-  public mutating func clearAsOf() { self._asOf = nil }
-
-  /// The path to restore to; empty for `path`.
-  public var destination: String = ""
-
-  private var _asOf: Wormfs_Time?
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RestoreTreeRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.path)),
-    .optional(2, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._asOf)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.destination)),
-  ])
-}
-
-/// New problems, and the totals so far.
-public struct Wormfs_RestoreTreeResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var problems: [Wormfs_RestoreTreeResponse.Problem] = []
-
-  /// The time from which on deletions are undone; absent if there are none.
-  public var since: Wormfs_Time {
-    get { self._since ?? Wormfs_Time() }
-    set { self._since = newValue }
-  }
-  public var hasSince: Bool { self._since != nil }
-  public mutating func clearSince() { self._since = nil }
-
-  /// The names to restore.
-  public var total: UInt64 = 0
-
-  /// Those that exist again.
-  public var restored: UInt64 = 0
-
-  /// Those that stay deleted because of a problem.
-  public var skipped: UInt64 = 0
-
-  /// The names that an earlier call has restored.
-  public var restoredBefore: UInt64 = 0
-
-  /// The names that stay deleted because they are older than the last deletion.
-  public var older: UInt64 = 0
-
-  private var _since: Wormfs_Time?
-
-  public init() {}
-
-  /// A file or directory that is not as it was.
-  public struct Problem: Protobuf.Message {
-    public var unknownFields = Protobuf.UnknownStorage()
-
-    /// exists, expired, overwritten or failed.
-    public var kind: String = ""
-
-    public var path: String = ""
-
-    public var description_p: String = ""
-
-    public init() {}
-
-    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RestoreTreeResponse.Problem", [
-      .plain(1, .string, MemoryLayout<Self>.offset(of: \.kind)),
-      .plain(2, .string, MemoryLayout<Self>.offset(of: \.path)),
-      .plain(3, .string, MemoryLayout<Self>.offset(of: \.description_p)),
-    ])
-  }
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RestoreTreeResponse", [
-    .repeated(1, Wormfs_RestoreTreeResponse.Problem.self, MemoryLayout<Self>.offset(of: \.problems)),
-    .optional(2, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._since)),
-    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.total)),
-    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.restored)),
-    .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.skipped)),
-    .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.restoredBefore)),
-    .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.older)),
-  ])
-}
-
-/// The message `wormfs.CheckFilesRequest`.
-public struct Wormfs_CheckFilesRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var mode: Wormfs_CheckFilesRequest.Mode = .shallow
-
-  /// Empty for all files.
-  public var fileID: ByteBuffer {
-    get { self._fileID ?? ByteBuffer() }
-    set { self._fileID = newValue.isEmpty ? nil : newValue }
-  }
-
-  public var repair: Bool = false
-
-  public var removeOrphans: Bool = false
-
-  private var _fileID: ByteBuffer?
-
-  public init() {}
-
-  /// The enum `wormfs.CheckFilesRequest.Mode`.
-  public enum Mode: Protobuf.Enum, CaseIterable {
-    public typealias RawValue = Int
-    case shallow // = 0
-    case quick // = 1
-    case deep // = 2
-    case UNRECOGNIZED(Int)
-
-    public init() { self = .shallow }
-
-    public init(number: Int32) {
-      switch number {
-      case 0: self = .shallow
-      case 1: self = .quick
-      case 2: self = .deep
-      default: self = .UNRECOGNIZED(Int(number))
-      }
-    }
-
-    public var number: Int32 {
-      switch self {
-      case .shallow: 0
-      case .quick: 1
-      case .deep: 2
-      case .UNRECOGNIZED(let number): Int32(truncatingIfNeeded: number)
-      }
-    }
-
-    public static var allCases: [Self] { [.shallow, .quick, .deep] }
-  }
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.CheckFilesRequest", [
-    .plain(1, Wormfs_CheckFilesRequest.Mode.self, MemoryLayout<Self>.offset(of: \.mode)),
-    .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._fileID)),
-    .plain(3, .bool, MemoryLayout<Self>.offset(of: \.repair)),
-    .plain(4, .bool, MemoryLayout<Self>.offset(of: \.removeOrphans)),
-  ])
-}
-
-/// The message `wormfs.CheckFilesResponse`.
-public struct Wormfs_CheckFilesResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var issues: [Wormfs_CheckFilesResponse.Issue] = []
-
-  public var files: UInt64 = 0
-
-  public var stripes: UInt64 = 0
-
-  public var chunks: UInt64 = 0
-
-  public var bytes: UInt64 = 0
-
-  public var orphans: UInt64 = 0
-
-  public var lostStripes: UInt64 = 0
-
-  /// The check has ended.
-  public var end: Bool = false
-
-  /// Why it ended before everything was examined.
-  public var stopped: String = ""
-
-  public init() {}
-
-  /// The message `wormfs.CheckFilesResponse.Issue`.
-  public struct Issue: Protobuf.Message {
-    public var unknownFields = Protobuf.UnknownStorage()
-
-    public var kind: String = ""
-
-    public var severity: String = ""
-
-    public var fileID: ByteBuffer {
-      get { self._fileID ?? ByteBuffer() }
-      set { self._fileID = newValue.isEmpty ? nil : newValue }
-    }
-
-    public var path: String = ""
-
-    /// Meaningful if the issue is one of a stripe.
-    public var stripeIndex: UInt64 = 0
-
-    public var chunkIndex: UInt32 = 0
-
-    public var description_p: String = ""
-
-    public var canRepair: Bool = false
-
-    public var isRepaired: Bool = false
-
-    private var _fileID: ByteBuffer?
-
-    public init() {}
-
-    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.CheckFilesResponse.Issue", [
-      .plain(1, .string, MemoryLayout<Self>.offset(of: \.kind)),
-      .plain(2, .string, MemoryLayout<Self>.offset(of: \.severity)),
-      .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._fileID)),
-      .plain(4, .string, MemoryLayout<Self>.offset(of: \.path)),
-      .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.stripeIndex)),
-      .plain(6, .uint32, MemoryLayout<Self>.offset(of: \.chunkIndex)),
-      .plain(7, .string, MemoryLayout<Self>.offset(of: \.description_p)),
-      .plain(8, .bool, MemoryLayout<Self>.offset(of: \.canRepair)),
-      .plain(9, .bool, MemoryLayout<Self>.offset(of: \.isRepaired)),
-    ])
-  }
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.CheckFilesResponse", [
-    .repeated(1, Wormfs_CheckFilesResponse.Issue.self, MemoryLayout<Self>.offset(of: \.issues)),
-    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.files)),
-    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.stripes)),
-    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.chunks)),
-    .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.bytes)),
-    .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.orphans)),
-    .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.lostStripes)),
-    .plain(8, .bool, MemoryLayout<Self>.offset(of: \.end)),
-    .plain(9, .string, MemoryLayout<Self>.offset(of: \.stopped)),
-  ])
-}
-
 /// The message `wormfs.StoreFileRequest`.
 public struct Wormfs_StoreFileRequest: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -2501,43 +2164,6 @@ public struct Wormfs_NodeHealthRequest: Protobuf.Message {
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.NodeHealthRequest", [
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.nodeID)),
-  ])
-}
-
-/// The message `wormfs.AddDiskRequest`.
-public struct Wormfs_AddDiskRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var name: String = ""
-
-  /// An absolute path on the node.
-  public var path: String = ""
-
-  public var minFreeBytes: UInt64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.AddDiskRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.path)),
-    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.minFreeBytes)),
-  ])
-}
-
-/// The message `wormfs.RetireDiskRequest`.
-public struct Wormfs_RetireDiskRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var name: String = ""
-
-  /// Gives up the chunks that cannot be moved.
-  public var force: Bool = false
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RetireDiskRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
-    .plain(2, .bool, MemoryLayout<Self>.offset(of: \.force)),
   ])
 }
 
@@ -2838,7 +2464,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      CrN1ChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CuFjChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIs8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2939,106 +2565,76 @@ public enum Wormfs_WormFSService {
       YXRoEhIKBHNpemUYAyABKARSBHNpemUSIQoMc3RyaXBlX2NvdW50GAQgASgEUgtzdHJpcGVDb3VudBIfCgtjaHVua19jb3VudBgF\
       IAEoBFIKY2h1bmtDb3VudBImCgdjcmVhdGVkGAYgASgLMgwud29ybWZzLlRpbWVSB2NyZWF0ZWQSGgoIY2hlY2tzdW0YByABKAdS\
       CGNoZWNrc3VtIm4KEUxpc3RGaWxlc1Jlc3BvbnNlEiYKBWZpbGVzGAEgAygLMhAud29ybWZzLkZpbGVJbmZvUgVmaWxlcxIfCgtu\
-      ZXh0X2N1cnNvchgCIAEoDFIKbmV4dEN1cnNvchIQCgNlbmQYAyABKAhSA2VuZCJuCg5Ub3RhbHNSZXNwb25zZRIUCgVmaWxlcxgB\
-      IAEoBFIFZmlsZXMSFAoFYnl0ZXMYAiABKARSBWJ5dGVzEhgKB3N0cmlwZXMYAyABKARSB3N0cmlwZXMSFgoGY2h1bmtzGAQgASgE\
-      UgZjaHVua3MiyAEKGExpc3REZWxldGVkRmlsZXNSZXNwb25zZRI7CgVmaWxlcxgBIAMoCzIlLndvcm1mcy5MaXN0RGVsZXRlZEZp\
-      bGVzUmVzcG9uc2UuRmlsZVIFZmlsZXMabwoERmlsZRIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0\
-      aBISCgRzaXplGAMgASgEUgRzaXplEiYKB2RlbGV0ZWQYBCABKAsyDC53b3JtZnMuVGltZVIHZGVsZXRlZCJBChJSZXN0b3JlRmls\
-      ZVJlcXVlc3QSFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHBhdGgYAiABKAlSBHBhdGgiKQoTUmVzdG9yZUZpbGVSZXNwb25z\
-      ZRISCgRwYXRoGAEgASgJUgRwYXRoIm0KElJlc3RvcmVUcmVlUmVxdWVzdBISCgRwYXRoGAEgASgJUgRwYXRoEiEKBWFzX29mGAIg\
-      ASgLMgwud29ybWZzLlRpbWVSBGFzT2YSIAoLZGVzdGluYXRpb24YAyABKAlSC2Rlc3RpbmF0aW9uItoCChNSZXN0b3JlVHJlZVJl\
-      c3BvbnNlEj8KCHByb2JsZW1zGAEgAygLMiMud29ybWZzLlJlc3RvcmVUcmVlUmVzcG9uc2UuUHJvYmxlbVIIcHJvYmxlbXMSIgoF\
-      c2luY2UYAiABKAsyDC53b3JtZnMuVGltZVIFc2luY2USFAoFdG90YWwYAyABKARSBXRvdGFsEhoKCHJlc3RvcmVkGAQgASgEUghy\
-      ZXN0b3JlZBIYCgdza2lwcGVkGAUgASgEUgdza2lwcGVkEicKD3Jlc3RvcmVkX2JlZm9yZRgGIAEoBFIOcmVzdG9yZWRCZWZvcmUS\
-      FAoFb2xkZXIYByABKARSBW9sZGVyGlMKB1Byb2JsZW0SEgoEa2luZBgBIAEoCVIEa2luZBISCgRwYXRoGAIgASgJUgRwYXRoEiAK\
-      C2Rlc2NyaXB0aW9uGAMgASgJUgtkZXNjcmlwdGlvbiLJAQoRQ2hlY2tGaWxlc1JlcXVlc3QSMgoEbW9kZRgBIAEoDjIeLndvcm1m\
-      cy5DaGVja0ZpbGVzUmVxdWVzdC5Nb2RlUgRtb2RlEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIWCgZyZXBhaXIYAyABKAhSBnJl\
-      cGFpchIlCg5yZW1vdmVfb3JwaGFucxgEIAEoCFINcmVtb3ZlT3JwaGFucyIoCgRNb2RlEgsKB1NIQUxMT1cQABIJCgVRVUlDSxAB\
-      EggKBERFRVAQAiKiBAoSQ2hlY2tGaWxlc1Jlc3BvbnNlEjgKBmlzc3VlcxgBIAMoCzIgLndvcm1mcy5DaGVja0ZpbGVzUmVzcG9u\
-      c2UuSXNzdWVSBmlzc3VlcxIUCgVmaWxlcxgCIAEoBFIFZmlsZXMSGAoHc3RyaXBlcxgDIAEoBFIHc3RyaXBlcxIWCgZjaHVua3MY\
-      BCABKARSBmNodW5rcxIUCgVieXRlcxgFIAEoBFIFYnl0ZXMSGAoHb3JwaGFucxgGIAEoBFIHb3JwaGFucxIhCgxsb3N0X3N0cmlw\
-      ZXMYByABKARSC2xvc3RTdHJpcGVzEhAKA2VuZBgIIAEoCFIDZW5kEhgKB3N0b3BwZWQYCSABKAlSB3N0b3BwZWQaigIKBUlzc3Vl\
-      EhIKBGtpbmQYASABKAlSBGtpbmQSGgoIc2V2ZXJpdHkYAiABKAlSCHNldmVyaXR5EhcKB2ZpbGVfaWQYAyABKAxSBmZpbGVJZBIS\
-      CgRwYXRoGAQgASgJUgRwYXRoEiEKDHN0cmlwZV9pbmRleBgFIAEoBFILc3RyaXBlSW5kZXgSHwoLY2h1bmtfaW5kZXgYBiABKA1S\
-      CmNodW5rSW5kZXgSIAoLZGVzY3JpcHRpb24YByABKAlSC2Rlc2NyaXB0aW9uEh0KCmNhbl9yZXBhaXIYCCABKAhSCWNhblJlcGFp\
-      chIfCgtpc19yZXBhaXJlZBgJIAEoCFIKaXNSZXBhaXJlZCLOAgoQU3RvcmVGaWxlUmVxdWVzdBISCgRwYXRoGAEgASgJUgRwYXRo\
-      EhIKBG1vZGUYAiABKA1SBG1vZGUSJgoGcG9saWN5GAMgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5EhIKBGRhdGEYBCABKAxS\
-      BGRhdGESHAoJZXhjbHVzaXZlGAUgASgIUglleGNsdXNpdmUSFwoHZmlsZV9pZBgGIAEoDFIGZmlsZUlkEiIKBW10aW1lGAcgASgL\
-      Mgwud29ybWZzLlRpbWVSBW10aW1lEhcKBHNpemUYCCABKARIAFIEc2l6ZYgBARIZCgVjcmMzMhgJIAEoB0gBUgVjcmMzMogBARIk\
-      Cgtzb3VyY2VfbW9kZRgKIAEoDUgCUgpzb3VyY2VNb2RliAEBQgcKBV9zaXplQggKBl9jcmMzMkIOCgxfc291cmNlX21vZGUiVgoR\
-      U3RvcmVGaWxlUmVzcG9uc2USFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHNpemUYAiABKARSBHNpemUSFAoFY3JjMzIYAyAB\
-      KAdSBWNyYzMyIjQKE1JldHJpZXZlRmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIioKFFJldHJpZXZl\
-      RmlsZVJlc3BvbnNlEhIKBGRhdGEYASABKAxSBGRhdGEiMgoRRGVsZXRlRmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZz\
-      LlJlZlIDcmVmIl0KFFN0b3JhZ2VQb2xpY3lSZXF1ZXN0Eh0KCnNjb3BlX3BhdGgYASABKAlSCXNjb3BlUGF0aBImCgZwb2xpY3kY\
-      AiABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiPwoVU3RvcmFnZVBvbGljeVJlc3BvbnNlEiYKBnBvbGljeRgBIAEoCzIOLndv\
-      cm1mcy5Qb2xpY3lSBnBvbGljeSIsChFOb2RlSGVhbHRoUmVxdWVzdBIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQiXgoOQWRkRGlz\
-      a1JlcXVlc3QSEgoEbmFtZRgBIAEoCVIEbmFtZRISCgRwYXRoGAIgASgJUgRwYXRoEiQKDm1pbl9mcmVlX2J5dGVzGAMgASgEUgxt\
-      aW5GcmVlQnl0ZXMiPQoRUmV0aXJlRGlza1JlcXVlc3QSEgoEbmFtZRgBIAEoCVIEbmFtZRIUCgVmb3JjZRgCIAEoCFIFZm9yY2Ui\
-      uQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlza0lkEhIKBHBhdGgYAiABKAlSBHBhdGgSHwoLdG90YWxfYnl0ZXMY\
-      AyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEoBFIJZnJlZUJ5dGVzEhQKBXN0YXRlGAUgASgJUgVzdGF0ZRIUCgVl\
-      cnJvchgGIAEoCVIFZXJyb3ISEgoEbmFtZRgHIAEoCVIEbmFtZSL7AQoKTm9kZVN0YXR1cxIXCgdub2RlX2lkGAEgASgJUgZub2Rl\
-      SWQSFwoHcGVlcl9pZBgCIAEoCVIGcGVlcklkEhQKBXN0YXRlGAMgASgJUgVzdGF0ZRIpCglsYXN0X3NlZW4YBCABKAsyDC53b3Jt\
-      ZnMuVGltZVIIbGFzdFNlZW4SFQoGcnR0X21zGAUgASgNUgVydHRNcxIfCgthcHBsaWVkX3NlcRgGIAEoBFIKYXBwbGllZFNlcRIo\
-      CgVkaXNrcxgHIAMoCzISLndvcm1mcy5EaXNrU3RhdHVzUgVkaXNrcxIYCgd2ZXJzaW9uGAggASgJUgd2ZXJzaW9uIp4EChVDbHVz\
-      dGVyU3RhdHVzUmVzcG9uc2USEgoEdGVybRgBIAEoBFIEdGVybRIWCgZtYXN0ZXIYAiABKAlSBm1hc3RlchIoCgVub2RlcxgDIAMo\
-      CzISLndvcm1mcy5Ob2RlU3RhdHVzUgVub2RlcxIpChBkZWdyYWRlZF9zdHJpcGVzGAQgASgEUg9kZWdyYWRlZFN0cmlwZXMSIQoM\
-      bG9zdF9zdHJpcGVzGAUgASgEUgtsb3N0U3RyaXBlcxIlCg5yZXBhaXJfYmFja2xvZxgGIAEoBFINcmVwYWlyQmFja2xvZxJICgpy\
-      ZWR1bmRhbmN5GAcgAygLMigud29ybWZzLkNsdXN0ZXJTdGF0dXNSZXNwb25zZS5SZWR1bmRhbmN5UgpyZWR1bmRhbmN5EiUKDm5h\
-      cnJvd19zdHJpcGVzGAggASgEUg1uYXJyb3dTdHJpcGVzEhoKCGFjdGl2aXR5GAkgASgJUghhY3Rpdml0eRIpChBleGFtaW5lZF9z\
-      dHJpcGVzGAogASgEUg9leGFtaW5lZFN0cmlwZXMSIwoNdG90YWxfc3RyaXBlcxgLIAEoBFIMdG90YWxTdHJpcGVzGl0KClJlZHVu\
-      ZGFuY3kSHwoLc3BhcmVfZGlza3MYASABKA1SCnNwYXJlRGlza3MSGAoHc3RyaXBlcxgCIAEoBFIHc3RyaXBlcxIUCgVieXRlcxgD\
-      IAEoBFIFYnl0ZXMiiAEKEUxpc3ROb2Rlc1Jlc3BvbnNlEjQKBW5vZGVzGAEgAygLMh4ud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNl\
-      Lk5vZGVSBW5vZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhwKCWFkZHJlc3NlcxgCIAMoCVIJYWRkcmVzc2Vz\
-      IqIBChNIZWFsdGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1cxgBIAEoDjIiLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlLlN0YXR1\
-      c1IGc3RhdHVzEhoKCHByb2JsZW1zGAIgAygJUghwcm9ibGVtcyIzCgZTdGF0dXMSCwoHVU5LTk9XThAAEgsKB1NFUlZJTkcQARIP\
-      CgtOT1RfU0VSVklORxACIt4BCglNZXRhRXZlbnQSEAoDc2VxGAEgASgEUgNzZXESKgoEa2luZBgCIAEoDjIWLndvcm1mcy5NZXRh\
-      RXZlbnQuS2luZFIEa2luZBIQCgNpbm8YAyABKARSA2lubxIWCgZwYXJlbnQYBCABKARSBnBhcmVudBIeCgpnZW5lcmF0aW9uGAUg\
-      ASgEUgpnZW5lcmF0aW9uEhIKBG5hbWUYBiABKAxSBG5hbWUiNQoES2luZBIPCgtVTlNQRUNJRklFRBAAEgkKBUlOT0RFEAESCAoE\
-      TkFNRRACEgcKA0FMTBADMugZCg1Xb3JtRlNTZXJ2aWNlEjUKBkxvb2t1cBIVLndvcm1mcy5Mb29rdXBSZXF1ZXN0GhQud29ybWZz\
-      LkF0dHJSZXNwb25zZRI3CgdHZXRBdHRyEhYud29ybWZzLkdldEF0dHJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI3CgdT\
-      ZXRBdHRyEhYud29ybWZzLlNldEF0dHJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI5CghUcnVuY2F0ZRIXLndvcm1mcy5U\
-      cnVuY2F0ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rZGlyEhQud29ybWZzLk1rZGlyUmVxdWVzdBoULndvcm1m\
-      cy5BdHRyUmVzcG9uc2USLQoFUm1kaXISFS53b3JtZnMuVW5saW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIuCgZVbmxpbmsSFS53\
-      b3JtZnMuVW5saW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIuCgZSZW5hbWUSFS53b3JtZnMuUmVuYW1lUmVxdWVzdBoNLndvcm1m\
-      cy5FbXB0eRI3CgdTeW1saW5rEhYud29ybWZzLlN5bWxpbmtSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CghSZWFkTGlu\
-      axIXLndvcm1mcy5SZWFkTGlua1JlcXVlc3QaGC53b3JtZnMuUmVhZExpbmtSZXNwb25zZRIxCgRMaW5rEhMud29ybWZzLkxpbmtS\
-      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa25vZBIULndvcm1mcy5Na25vZFJlcXVlc3QaFC53b3JtZnMuQXR0clJl\
-      c3BvbnNlEjwKB1JlYWREaXISFi53b3JtZnMuUmVhZERpclJlcXVlc3QaFy53b3JtZnMuUmVhZERpclJlc3BvbnNlMAESOgoIR2V0\
-      WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghgud29ybWZzLkdldFhhdHRyUmVzcG9uc2USLwoIU2V0WGF0dHISFC53b3JtZnMu\
-      WGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjwKCUxpc3RYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGS53b3JtZnMuTGlz\
-      dFhhdHRyUmVzcG9uc2USMgoLUmVtb3ZlWGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei8KBlN0YXRG\
-      cxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5TdGF0RnNSZXNwb25zZRI3CgZDcmVhdGUSFS53b3JtZnMuQ3JlYXRlUmVxdWVzdBoW\
-      Lndvcm1mcy5DcmVhdGVSZXNwb25zZRIxCgRPcGVuEhMud29ybWZzLk9wZW5SZXF1ZXN0GhQud29ybWZzLk9wZW5SZXNwb25zZRIz\
-      CgRSZWFkEhMud29ybWZzLlJlYWRSZXF1ZXN0GhQud29ybWZzLlJlYWRSZXNwb25zZTABEjYKBVdyaXRlEhQud29ybWZzLldyaXRl\
-      UmVxdWVzdBoVLndvcm1mcy5Xcml0ZVJlc3BvbnNlKAESOwoJRmFsbG9jYXRlEhgud29ybWZzLkZhbGxvY2F0ZVJlcXVlc3QaFC53\
-      b3JtZnMuQXR0clJlc3BvbnNlEjQKBVNoYXJlEhQud29ybWZzLlNoYXJlUmVxdWVzdBoVLndvcm1mcy5TaGFyZVJlc3BvbnNlEjQK\
-      BUZsdXNoEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjQKBUZzeW5jEhUud29ybWZzLkhhbmRs\
-      ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjYKB1JlbGVhc2USFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5B\
-      dHRyUmVzcG9uc2USPQoKUmVhZFN0cmlwZRIVLndvcm1mcy5TdHJpcGVSZXF1ZXN0GhYud29ybWZzLlN0cmlwZVJlc3BvbnNlMAES\
-      PgoLV3JpdGVTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVSZXNwb25zZSgBEjgKC0FjcXVpcmVM\
-      b2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI2CglSZW5ld0xvY2sSEy53b3JtZnMuTG9ja1Jl\
-      cXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjgKC1JlbGVhc2VMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxv\
-      Y2tSZXNwb25zZRI1CghUZXN0TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USRgoLT3BlblNl\
-      c3Npb24SGi53b3JtZnMuT3BlblNlc3Npb25SZXF1ZXN0Ghsud29ybWZzLk9wZW5TZXNzaW9uUmVzcG9uc2USLAoMQ2xvc2VTZXNz\
-      aW9uEg0ud29ybWZzLkVtcHR5Gg0ud29ybWZzLkVtcHR5EkAKCUNoZWNrTWFyaxIYLndvcm1mcy5DaGVja01hcmtSZXF1ZXN0Ghku\
-      d29ybWZzLkNoZWNrTWFya1Jlc3BvbnNlEkkKDENoZWNrUmVxdWVzdBIbLndvcm1mcy5DaGVja1JlcXVlc3RSZXF1ZXN0Ghwud29y\
-      bWZzLkNoZWNrUmVxdWVzdFJlc3BvbnNlEkIKCUxpc3RGaWxlcxIYLndvcm1mcy5MaXN0RmlsZXNSZXF1ZXN0Ghkud29ybWZzLkxp\
-      c3RGaWxlc1Jlc3BvbnNlMAESMgoJR2V0VG90YWxzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlRvdGFsc1Jlc3BvbnNlEkIKCVN0\
-      b3JlRmlsZRIYLndvcm1mcy5TdG9yZUZpbGVSZXF1ZXN0Ghkud29ybWZzLlN0b3JlRmlsZVJlc3BvbnNlKAESSwoMUmV0cmlldmVG\
-      aWxlEhsud29ybWZzLlJldHJpZXZlRmlsZVJlcXVlc3QaHC53b3JtZnMuUmV0cmlldmVGaWxlUmVzcG9uc2UwARI2CgpEZWxldGVG\
-      aWxlEhkud29ybWZzLkRlbGV0ZUZpbGVSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EkUKEExpc3REZWxldGVkRmlsZXMSDS53b3JtZnMu\
-      RW1wdHkaIC53b3JtZnMuTGlzdERlbGV0ZWRGaWxlc1Jlc3BvbnNlMAESRgoLUmVzdG9yZUZpbGUSGi53b3JtZnMuUmVzdG9yZUZp\
-      bGVSZXF1ZXN0Ghsud29ybWZzLlJlc3RvcmVGaWxlUmVzcG9uc2USSAoLUmVzdG9yZVRyZWUSGi53b3JtZnMuUmVzdG9yZVRyZWVS\
-      ZXF1ZXN0Ghsud29ybWZzLlJlc3RvcmVUcmVlUmVzcG9uc2UwARJFCgpDaGVja0ZpbGVzEhkud29ybWZzLkNoZWNrRmlsZXNSZXF1\
-      ZXN0Ghoud29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZTABEjAKB0FkZERpc2sSFi53b3JtZnMuQWRkRGlza1JlcXVlc3QaDS53b3Jt\
-      ZnMuRW1wdHkSRQoKUmV0aXJlRGlzaxIZLndvcm1mcy5SZXRpcmVEaXNrUmVxdWVzdBoaLndvcm1mcy5DaGVja0ZpbGVzUmVzcG9u\
-      c2UwARJPChBTZXRTdG9yYWdlUG9saWN5Ehwud29ybWZzLlN0b3JhZ2VQb2xpY3lSZXF1ZXN0Gh0ud29ybWZzLlN0b3JhZ2VQb2xp\
-      Y3lSZXNwb25zZRJPChBHZXRTdG9yYWdlUG9saWN5Ehwud29ybWZzLlN0b3JhZ2VQb2xpY3lSZXF1ZXN0Gh0ud29ybWZzLlN0b3Jh\
-      Z2VQb2xpY3lSZXNwb25zZRJAChBHZXRDbHVzdGVyU3RhdHVzEg0ud29ybWZzLkVtcHR5Gh0ud29ybWZzLkNsdXN0ZXJTdGF0dXNS\
-      ZXNwb25zZRJJCg1HZXROb2RlSGVhbHRoEhkud29ybWZzLk5vZGVIZWFsdGhSZXF1ZXN0Gh0ud29ybWZzLkNsdXN0ZXJTdGF0dXNS\
-      ZXNwb25zZRI1CglMaXN0Tm9kZXMSDS53b3JtZnMuRW1wdHkaGS53b3JtZnMuTGlzdE5vZGVzUmVzcG9uc2USOQoLSGVhbHRoQ2hl\
-      Y2sSDS53b3JtZnMuRW1wdHkaGy53b3JtZnMuSGVhbHRoQ2hlY2tSZXNwb25zZRIxCgtXYXRjaEV2ZW50cxINLndvcm1mcy5FbXB0\
-      eRoRLndvcm1mcy5NZXRhRXZlbnQwAWIGcHJvdG8z
+      ZXh0X2N1cnNvchgCIAEoDFIKbmV4dEN1cnNvchIQCgNlbmQYAyABKAhSA2VuZCLOAgoQU3RvcmVGaWxlUmVxdWVzdBISCgRwYXRo\
+      GAEgASgJUgRwYXRoEhIKBG1vZGUYAiABKA1SBG1vZGUSJgoGcG9saWN5GAMgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5EhIK\
+      BGRhdGEYBCABKAxSBGRhdGESHAoJZXhjbHVzaXZlGAUgASgIUglleGNsdXNpdmUSFwoHZmlsZV9pZBgGIAEoDFIGZmlsZUlkEiIK\
+      BW10aW1lGAcgASgLMgwud29ybWZzLlRpbWVSBW10aW1lEhcKBHNpemUYCCABKARIAFIEc2l6ZYgBARIZCgVjcmMzMhgJIAEoB0gB\
+      UgVjcmMzMogBARIkCgtzb3VyY2VfbW9kZRgKIAEoDUgCUgpzb3VyY2VNb2RliAEBQgcKBV9zaXplQggKBl9jcmMzMkIOCgxfc291\
+      cmNlX21vZGUiVgoRU3RvcmVGaWxlUmVzcG9uc2USFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHNpemUYAiABKARSBHNpemUS\
+      FAoFY3JjMzIYAyABKAdSBWNyYzMyIjQKE1JldHJpZXZlRmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVm\
+      IioKFFJldHJpZXZlRmlsZVJlc3BvbnNlEhIKBGRhdGEYASABKAxSBGRhdGEiMgoRRGVsZXRlRmlsZVJlcXVlc3QSHQoDcmVmGAEg\
+      ASgLMgsud29ybWZzLlJlZlIDcmVmIl0KFFN0b3JhZ2VQb2xpY3lSZXF1ZXN0Eh0KCnNjb3BlX3BhdGgYASABKAlSCXNjb3BlUGF0\
+      aBImCgZwb2xpY3kYAiABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiPwoVU3RvcmFnZVBvbGljeVJlc3BvbnNlEiYKBnBvbGlj\
+      eRgBIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSIsChFOb2RlSGVhbHRoUmVxdWVzdBIXCgdub2RlX2lkGAEgASgJUgZub2Rl\
+      SWQiuQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlza0lkEhIKBHBhdGgYAiABKAlSBHBhdGgSHwoLdG90YWxfYnl0\
+      ZXMYAyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEoBFIJZnJlZUJ5dGVzEhQKBXN0YXRlGAUgASgJUgVzdGF0ZRIU\
+      CgVlcnJvchgGIAEoCVIFZXJyb3ISEgoEbmFtZRgHIAEoCVIEbmFtZSL7AQoKTm9kZVN0YXR1cxIXCgdub2RlX2lkGAEgASgJUgZu\
+      b2RlSWQSFwoHcGVlcl9pZBgCIAEoCVIGcGVlcklkEhQKBXN0YXRlGAMgASgJUgVzdGF0ZRIpCglsYXN0X3NlZW4YBCABKAsyDC53\
+      b3JtZnMuVGltZVIIbGFzdFNlZW4SFQoGcnR0X21zGAUgASgNUgVydHRNcxIfCgthcHBsaWVkX3NlcRgGIAEoBFIKYXBwbGllZFNl\
+      cRIoCgVkaXNrcxgHIAMoCzISLndvcm1mcy5EaXNrU3RhdHVzUgVkaXNrcxIYCgd2ZXJzaW9uGAggASgJUgd2ZXJzaW9uIp4EChVD\
+      bHVzdGVyU3RhdHVzUmVzcG9uc2USEgoEdGVybRgBIAEoBFIEdGVybRIWCgZtYXN0ZXIYAiABKAlSBm1hc3RlchIoCgVub2RlcxgD\
+      IAMoCzISLndvcm1mcy5Ob2RlU3RhdHVzUgVub2RlcxIpChBkZWdyYWRlZF9zdHJpcGVzGAQgASgEUg9kZWdyYWRlZFN0cmlwZXMS\
+      IQoMbG9zdF9zdHJpcGVzGAUgASgEUgtsb3N0U3RyaXBlcxIlCg5yZXBhaXJfYmFja2xvZxgGIAEoBFINcmVwYWlyQmFja2xvZxJI\
+      CgpyZWR1bmRhbmN5GAcgAygLMigud29ybWZzLkNsdXN0ZXJTdGF0dXNSZXNwb25zZS5SZWR1bmRhbmN5UgpyZWR1bmRhbmN5EiUK\
+      Dm5hcnJvd19zdHJpcGVzGAggASgEUg1uYXJyb3dTdHJpcGVzEhoKCGFjdGl2aXR5GAkgASgJUghhY3Rpdml0eRIpChBleGFtaW5l\
+      ZF9zdHJpcGVzGAogASgEUg9leGFtaW5lZFN0cmlwZXMSIwoNdG90YWxfc3RyaXBlcxgLIAEoBFIMdG90YWxTdHJpcGVzGl0KClJl\
+      ZHVuZGFuY3kSHwoLc3BhcmVfZGlza3MYASABKA1SCnNwYXJlRGlza3MSGAoHc3RyaXBlcxgCIAEoBFIHc3RyaXBlcxIUCgVieXRl\
+      cxgDIAEoBFIFYnl0ZXMiiAEKEUxpc3ROb2Rlc1Jlc3BvbnNlEjQKBW5vZGVzGAEgAygLMh4ud29ybWZzLkxpc3ROb2Rlc1Jlc3Bv\
+      bnNlLk5vZGVSBW5vZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhwKCWFkZHJlc3NlcxgCIAMoCVIJYWRkcmVz\
+      c2VzIqIBChNIZWFsdGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1cxgBIAEoDjIiLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlLlN0\
+      YXR1c1IGc3RhdHVzEhoKCHByb2JsZW1zGAIgAygJUghwcm9ibGVtcyIzCgZTdGF0dXMSCwoHVU5LTk9XThAAEgsKB1NFUlZJTkcQ\
+      ARIPCgtOT1RfU0VSVklORxACIt4BCglNZXRhRXZlbnQSEAoDc2VxGAEgASgEUgNzZXESKgoEa2luZBgCIAEoDjIWLndvcm1mcy5N\
+      ZXRhRXZlbnQuS2luZFIEa2luZBIQCgNpbm8YAyABKARSA2lubxIWCgZwYXJlbnQYBCABKARSBnBhcmVudBIeCgpnZW5lcmF0aW9u\
+      GAUgASgEUgpnZW5lcmF0aW9uEhIKBG5hbWUYBiABKAxSBG5hbWUiNQoES2luZBIPCgtVTlNQRUNJRklFRBAAEgkKBUlOT0RFEAES\
+      CAoETkFNRRACEgcKA0FMTBADMpsWCg1Xb3JtRlNTZXJ2aWNlEjUKBkxvb2t1cBIVLndvcm1mcy5Mb29rdXBSZXF1ZXN0GhQud29y\
+      bWZzLkF0dHJSZXNwb25zZRI3CgdHZXRBdHRyEhYud29ybWZzLkdldEF0dHJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI3\
+      CgdTZXRBdHRyEhYud29ybWZzLlNldEF0dHJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI5CghUcnVuY2F0ZRIXLndvcm1m\
+      cy5UcnVuY2F0ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rZGlyEhQud29ybWZzLk1rZGlyUmVxdWVzdBoULndv\
+      cm1mcy5BdHRyUmVzcG9uc2USLQoFUm1kaXISFS53b3JtZnMuVW5saW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIuCgZVbmxpbmsS\
+      FS53b3JtZnMuVW5saW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIuCgZSZW5hbWUSFS53b3JtZnMuUmVuYW1lUmVxdWVzdBoNLndv\
+      cm1mcy5FbXB0eRI3CgdTeW1saW5rEhYud29ybWZzLlN5bWxpbmtSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CghSZWFk\
+      TGluaxIXLndvcm1mcy5SZWFkTGlua1JlcXVlc3QaGC53b3JtZnMuUmVhZExpbmtSZXNwb25zZRIxCgRMaW5rEhMud29ybWZzLkxp\
+      bmtSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa25vZBIULndvcm1mcy5Na25vZFJlcXVlc3QaFC53b3JtZnMuQXR0\
+      clJlc3BvbnNlEjwKB1JlYWREaXISFi53b3JtZnMuUmVhZERpclJlcXVlc3QaFy53b3JtZnMuUmVhZERpclJlc3BvbnNlMAESOgoI\
+      R2V0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghgud29ybWZzLkdldFhhdHRyUmVzcG9uc2USLwoIU2V0WGF0dHISFC53b3Jt\
+      ZnMuWGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjwKCUxpc3RYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGS53b3JtZnMu\
+      TGlzdFhhdHRyUmVzcG9uc2USMgoLUmVtb3ZlWGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei8KBlN0\
+      YXRGcxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5TdGF0RnNSZXNwb25zZRI3CgZDcmVhdGUSFS53b3JtZnMuQ3JlYXRlUmVxdWVz\
+      dBoWLndvcm1mcy5DcmVhdGVSZXNwb25zZRIxCgRPcGVuEhMud29ybWZzLk9wZW5SZXF1ZXN0GhQud29ybWZzLk9wZW5SZXNwb25z\
+      ZRIzCgRSZWFkEhMud29ybWZzLlJlYWRSZXF1ZXN0GhQud29ybWZzLlJlYWRSZXNwb25zZTABEjYKBVdyaXRlEhQud29ybWZzLldy\
+      aXRlUmVxdWVzdBoVLndvcm1mcy5Xcml0ZVJlc3BvbnNlKAESOwoJRmFsbG9jYXRlEhgud29ybWZzLkZhbGxvY2F0ZVJlcXVlc3Qa\
+      FC53b3JtZnMuQXR0clJlc3BvbnNlEjQKBVNoYXJlEhQud29ybWZzLlNoYXJlUmVxdWVzdBoVLndvcm1mcy5TaGFyZVJlc3BvbnNl\
+      EjQKBUZsdXNoEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjQKBUZzeW5jEhUud29ybWZzLkhh\
+      bmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjYKB1JlbGVhc2USFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1m\
+      cy5BdHRyUmVzcG9uc2USPQoKUmVhZFN0cmlwZRIVLndvcm1mcy5TdHJpcGVSZXF1ZXN0GhYud29ybWZzLlN0cmlwZVJlc3BvbnNl\
+      MAESPgoLV3JpdGVTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVSZXNwb25zZSgBEjgKC0FjcXVp\
+      cmVMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI2CglSZW5ld0xvY2sSEy53b3JtZnMuTG9j\
+      a1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjgKC1JlbGVhc2VMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZz\
+      LkxvY2tSZXNwb25zZRI1CghUZXN0TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USRgoLT3Bl\
+      blNlc3Npb24SGi53b3JtZnMuT3BlblNlc3Npb25SZXF1ZXN0Ghsud29ybWZzLk9wZW5TZXNzaW9uUmVzcG9uc2USLAoMQ2xvc2VT\
+      ZXNzaW9uEg0ud29ybWZzLkVtcHR5Gg0ud29ybWZzLkVtcHR5EkAKCUNoZWNrTWFyaxIYLndvcm1mcy5DaGVja01hcmtSZXF1ZXN0\
+      Ghkud29ybWZzLkNoZWNrTWFya1Jlc3BvbnNlEkkKDENoZWNrUmVxdWVzdBIbLndvcm1mcy5DaGVja1JlcXVlc3RSZXF1ZXN0Ghwu\
+      d29ybWZzLkNoZWNrUmVxdWVzdFJlc3BvbnNlEkIKCUxpc3RGaWxlcxIYLndvcm1mcy5MaXN0RmlsZXNSZXF1ZXN0Ghkud29ybWZz\
+      Lkxpc3RGaWxlc1Jlc3BvbnNlMAESQgoJU3RvcmVGaWxlEhgud29ybWZzLlN0b3JlRmlsZVJlcXVlc3QaGS53b3JtZnMuU3RvcmVG\
+      aWxlUmVzcG9uc2UoARJLCgxSZXRyaWV2ZUZpbGUSGy53b3JtZnMuUmV0cmlldmVGaWxlUmVxdWVzdBocLndvcm1mcy5SZXRyaWV2\
+      ZUZpbGVSZXNwb25zZTABEjYKCkRlbGV0ZUZpbGUSGS53b3JtZnMuRGVsZXRlRmlsZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSTwoQ\
+      U2V0U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9u\
+      c2USTwoQR2V0U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5\
+      UmVzcG9uc2USQAoQR2V0Q2x1c3RlclN0YXR1cxINLndvcm1mcy5FbXB0eRodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2US\
+      SQoNR2V0Tm9kZUhlYWx0aBIZLndvcm1mcy5Ob2RlSGVhbHRoUmVxdWVzdBodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2US\
+      NQoJTGlzdE5vZGVzEg0ud29ybWZzLkVtcHR5Ghkud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlEjkKC0hlYWx0aENoZWNrEg0ud29y\
+      bWZzLkVtcHR5Ghsud29ybWZzLkhlYWx0aENoZWNrUmVzcG9uc2USMQoLV2F0Y2hFdmVudHMSDS53b3JtZnMuRW1wdHkaES53b3Jt\
+      ZnMuTWV0YUV2ZW50MAFiBnByb3RvMw==
       """
 
   /// The service's methods.
@@ -3199,10 +2795,6 @@ public enum Wormfs_WormFSService {
     public static let listFiles = GRPC.GRPCMethod<Wormfs_ListFilesRequest, Wormfs_ListFilesResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "ListFiles"), .serverStreaming)
 
-    /// Returns the number and the size of all files. Needs the role admin.
-    public static let getTotals = GRPC.GRPCMethod<Wormfs_Empty, Wormfs_TotalsResponse>(
-      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "GetTotals"), .unary)
-
     /// Creates or replaces a file. The first request has all fields, the others only data. After the response the file survives a
     /// power failure; a failed call leaves nothing behind.
     public static let storeFile = GRPC.GRPCMethod<Wormfs_StoreFileRequest, Wormfs_StoreFileResponse>(
@@ -3215,31 +2807,6 @@ public enum Wormfs_WormFSService {
     /// The method `DeleteFile`.
     public static let deleteFile = GRPC.GRPCMethod<Wormfs_DeleteFileRequest, Wormfs_Empty>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "DeleteFile"), .unary)
-
-    /// Lists deleted files that can be restored, the oldest first. Needs the role admin.
-    public static let listDeletedFiles = GRPC.GRPCMethod<Wormfs_Empty, Wormfs_ListDeletedFilesResponse>(
-      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "ListDeletedFiles"), .serverStreaming)
-
-    /// Restores a file, and the deleted directories on its last path. Needs the role admin.
-    public static let restoreFile = GRPC.GRPCMethod<Wormfs_RestoreFileRequest, Wormfs_RestoreFileResponse>(
-      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "RestoreFile"), .unary)
-
-    /// Restores what was deleted at and below a path. Nothing that exists is replaced, and a repeated call continues an
-    /// interrupted one. Needs the role admin.
-    public static let restoreTree = GRPC.GRPCMethod<Wormfs_RestoreTreeRequest, Wormfs_RestoreTreeResponse>(
-      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "RestoreTree"), .serverStreaming)
-
-    /// Examines the chunks of files, and repairs them if that is wanted. Needs the role admin.
-    public static let checkFiles = GRPC.GRPCMethod<Wormfs_CheckFilesRequest, Wormfs_CheckFilesResponse>(
-      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "CheckFiles"), .serverStreaming)
-
-    /// Adds a disk to the node, or prepares a new one in the place of a known one. Needs the role admin.
-    public static let addDisk = GRPC.GRPCMethod<Wormfs_AddDiskRequest, Wormfs_Empty>(
-      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "AddDisk"), .unary)
-
-    /// Moves all chunks of a disk to others, and stops using it. Responses have the totals of what was moved. Needs the role admin.
-    public static let retireDisk = GRPC.GRPCMethod<Wormfs_RetireDiskRequest, Wormfs_CheckFilesResponse>(
-      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "RetireDisk"), .serverStreaming)
 
     /// Needs the role admin.
     public static let setStoragePolicy = GRPC.GRPCMethod<Wormfs_StoragePolicyRequest, Wormfs_StoragePolicyResponse>(
@@ -3389,9 +2956,6 @@ public enum Wormfs_WormFSService {
         .serverStreaming(Methods.listFiles) { request, responses, call throws(GRPC.GRPCStatus) in
           try await provider.listFiles(request, responses, call)
         },
-        .unary(Methods.getTotals) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.getTotals(request, call)
-        },
         .clientStreaming(Methods.storeFile) { requests, call throws(GRPC.GRPCStatus) in
           try await provider.storeFile(requests, call)
         },
@@ -3400,24 +2964,6 @@ public enum Wormfs_WormFSService {
         },
         .unary(Methods.deleteFile) { request, call throws(GRPC.GRPCStatus) in
           try await provider.deleteFile(request, call)
-        },
-        .serverStreaming(Methods.listDeletedFiles) { request, responses, call throws(GRPC.GRPCStatus) in
-          try await provider.listDeletedFiles(request, responses, call)
-        },
-        .unary(Methods.restoreFile) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.restoreFile(request, call)
-        },
-        .serverStreaming(Methods.restoreTree) { request, responses, call throws(GRPC.GRPCStatus) in
-          try await provider.restoreTree(request, responses, call)
-        },
-        .serverStreaming(Methods.checkFiles) { request, responses, call throws(GRPC.GRPCStatus) in
-          try await provider.checkFiles(request, responses, call)
-        },
-        .unary(Methods.addDisk) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.addDisk(request, call)
-        },
-        .serverStreaming(Methods.retireDisk) { request, responses, call throws(GRPC.GRPCStatus) in
-          try await provider.retireDisk(request, responses, call)
         },
         .unary(Methods.setStoragePolicy) { request, call throws(GRPC.GRPCStatus) in
           try await provider.setStoragePolicy(request, call)
@@ -3648,11 +3194,6 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
     _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus)
 
-  /// Returns the number and the size of all files. Needs the role admin.
-  func getTotals(
-    _ request: Wormfs_Empty, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> Wormfs_TotalsResponse
-
   /// Creates or replaces a file. The first request has all fields, the others only data. After the response the file survives a
   /// power failure; a failed call leaves nothing behind.
   func storeFile(
@@ -3670,45 +3211,6 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
   func deleteFile(
     _ request: Wormfs_DeleteFileRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty
-
-  /// Lists deleted files that can be restored, the oldest first. Needs the role admin.
-  func listDeletedFiles(
-    _ request: Wormfs_Empty,
-    _ responses: GRPC.GRPCResponseWriter<Wormfs_ListDeletedFilesResponse>,
-    _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus)
-
-  /// Restores a file, and the deleted directories on its last path. Needs the role admin.
-  func restoreFile(
-    _ request: Wormfs_RestoreFileRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> Wormfs_RestoreFileResponse
-
-  /// Restores what was deleted at and below a path. Nothing that exists is replaced, and a repeated call continues an
-  /// interrupted one. Needs the role admin.
-  func restoreTree(
-    _ request: Wormfs_RestoreTreeRequest,
-    _ responses: GRPC.GRPCResponseWriter<Wormfs_RestoreTreeResponse>,
-    _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus)
-
-  /// Examines the chunks of files, and repairs them if that is wanted. Needs the role admin.
-  func checkFiles(
-    _ request: Wormfs_CheckFilesRequest,
-    _ responses: GRPC.GRPCResponseWriter<Wormfs_CheckFilesResponse>,
-    _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus)
-
-  /// Adds a disk to the node, or prepares a new one in the place of a known one. Needs the role admin.
-  func addDisk(
-    _ request: Wormfs_AddDiskRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty
-
-  /// Moves all chunks of a disk to others, and stops using it. Responses have the totals of what was moved. Needs the role admin.
-  func retireDisk(
-    _ request: Wormfs_RetireDiskRequest,
-    _ responses: GRPC.GRPCResponseWriter<Wormfs_CheckFilesResponse>,
-    _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus)
 
   /// Needs the role admin.
   func setStoragePolicy(
@@ -4026,13 +3528,6 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.listFiles, request, options)
   }
 
-  /// Returns the number and the size of all files. Needs the role admin.
-  public func getTotals(
-    _ request: Wormfs_Empty, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> Wormfs_TotalsResponse {
-    try await self.caller.unary(Wormfs_WormFSService.Methods.getTotals, request, options)
-  }
-
   /// Creates or replaces a file. The first request has all fields, the others only data. After the response the file survives a
   /// power failure; a failed call leaves nothing behind.
   public func storeFile(
@@ -4054,49 +3549,6 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     _ request: Wormfs_DeleteFileRequest, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty {
     try await self.caller.unary(Wormfs_WormFSService.Methods.deleteFile, request, options)
-  }
-
-  /// Lists deleted files that can be restored, the oldest first. Needs the role admin.
-  public func listDeletedFiles(
-    _ request: Wormfs_Empty, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCResponseStream<Wormfs_ListDeletedFilesResponse> {
-    try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.listDeletedFiles, request, options)
-  }
-
-  /// Restores a file, and the deleted directories on its last path. Needs the role admin.
-  public func restoreFile(
-    _ request: Wormfs_RestoreFileRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> Wormfs_RestoreFileResponse {
-    try await self.caller.unary(Wormfs_WormFSService.Methods.restoreFile, request, options)
-  }
-
-  /// Restores what was deleted at and below a path. Nothing that exists is replaced, and a repeated call continues an
-  /// interrupted one. Needs the role admin.
-  public func restoreTree(
-    _ request: Wormfs_RestoreTreeRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCResponseStream<Wormfs_RestoreTreeResponse> {
-    try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.restoreTree, request, options)
-  }
-
-  /// Examines the chunks of files, and repairs them if that is wanted. Needs the role admin.
-  public func checkFiles(
-    _ request: Wormfs_CheckFilesRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCResponseStream<Wormfs_CheckFilesResponse> {
-    try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.checkFiles, request, options)
-  }
-
-  /// Adds a disk to the node, or prepares a new one in the place of a known one. Needs the role admin.
-  public func addDisk(
-    _ request: Wormfs_AddDiskRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty {
-    try await self.caller.unary(Wormfs_WormFSService.Methods.addDisk, request, options)
-  }
-
-  /// Moves all chunks of a disk to others, and stops using it. Responses have the totals of what was moved. Needs the role admin.
-  public func retireDisk(
-    _ request: Wormfs_RetireDiskRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCResponseStream<Wormfs_CheckFilesResponse> {
-    try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.retireDisk, request, options)
   }
 
   /// Needs the role admin.
