@@ -141,17 +141,6 @@ public struct FileAdministrator: FileAdministration {
 
   // MARK: Disks
 
-  /// Refuses a mere record of a disk for a node that stores chunks, since the node would write to its path.
-  public func requireNoChunks(on node: NodeID) throws(FileOperationError) {
-    guard disks.clusterDisks == nil else {
-      throw FileOperationError(
-        .invalid, "the nodes of this cluster add their disks themselves: see files.disks")
-    }
-    if node == disks.node {
-      throw FileOperationError(.invalid, "this node stores files: run `varve files disk add` on its machine")
-    }
-  }
-
   public func checkedDisks() async -> [DiskInfo] {
     await service.chunks.checkDisks()
     return service.chunks.disks

@@ -82,12 +82,6 @@ package struct FileDisks {
     let registry = DiskRegistry(
       cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id,
       configured: configuration.disks, places: configuration.places, time: time)
-    for disk in try await registry.disks() where configuration.paths[disk.name] == nil {
-      if try await wasPrepared(disk) { continue }
-      try await cluster.change(.retireDisk(disk.node, disk.id, reason: "never prepared"))
-      logger.warning(
-        "disk retired, since it was never prepared", ["disk": .string(disk.name), "path": .string(disk.path)])
-    }
     await cluster.record(
       configured.reduce(into: [:]) { $0[$1.name] = $1.path }, of: try await registry.disks(), logger: logger)
     let known = try await registry.disks(includingRetired: true)
@@ -164,8 +158,6 @@ package struct FileDisks {
         if try await DiskLabel.isDisk(disk, at: path, ratherThan: retired) { continue }
         listed[disk.name] = nil
         warnOfRetired(disk.name, hint: "set its path to \(disk.path), where the disk with this name is now")
-      } else if try await !wasPrepared(disk) {
-        continue
       }
       unlisted[disk.name] = FilePath(disk.path)
     }
@@ -210,15 +202,6 @@ package struct FileDisks {
       }
     }
     return hasChunks(in: root, depth: 2)
-  }
-
-  /// False for a record that only `cluster disk add` or `cluster node join` has made, whose callers may not choose where the node
-  /// writes.
-  private func wasPrepared(_ disk: ClusterDisk) async throws -> Bool {
-    let lineage = DiskLineage(try await allDisks(), numbered: try await namespace.numberedDisks())
-    if lineage.number(of: disk) != nil { return true }
-    let marker = try await DiskMarker.read(on: FilePath(disk.path))
-    return marker?.diskID == disk.name && marker?.nodeID == "\(disk.node.uuid)"
   }
 
   /// Refuses a retired disk where the log expects chunks. It has no copy of the log that would show an outdated data directory.

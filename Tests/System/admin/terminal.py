@@ -31,5 +31,12 @@ class Terminal(Node):
         return Process([VARVE, *shlex.split(line), *self.arguments()], self.log, cwd=self.folder, text=True, **options)
 
 
+def create_lake(node):
+    """Gives a stopped node the cluster lake. Opening the file system once records the member alpha with its disk main."""
+    settings = ["files.cluster=lake", "files.node=alpha", "files.disks={main: {path: main, min_free: 0}}"]
+    node.run("files", "disk", "list", *(f"--set={setting}" for setting in settings))
+    return node
+
+
 def column(objects, name):
     return [item.get(name) for item in objects]

@@ -8,6 +8,7 @@ import pytest
 from ..harness import VARVE, Node, get, run
 from ..harness.disks import LoopDisk
 from .api import PREFIX, operations, principals, send, token
+from .terminal import create_lake
 
 TOKENS = principals(ops={"right": "manage"}, reader={"right": "read"}, shop={"right": "manage", "topics": ["other.*"]})
 
@@ -17,7 +18,6 @@ def node(module_folder):
     # No token may gain what other ports grant to everybody.
     node = Node(module_folder, {"access.tokens": TOKENS, "access.anonymous": "manage"}).start()
     node.run("cluster", "init", "lake")
-    node.run("cluster", "node", "join", "alpha", "--address", "/ip4/10.0.0.1/tcp/4001")
     return node
 
 
@@ -44,8 +44,7 @@ def test_every_way_gives_the_same_output_and_exit_code(folder):
         return [(result.returncode, result.stdout, result.stderr) for result in (call(*line, code=None) for line in lines)]
 
     with Node(folder, {"access.tokens": TOKENS}) as node:
-        node.run("cluster", "init", "lake")
-        node.run("cluster", "node", "join", "alpha", "--address", "/ip4/10.0.0.1/tcp/4001")
+        create_lake(node)
         alone = outcomes(node.run)
         assert [code for code, _, _ in alone] == [0, 0, 0, 65, 65, 64]
         node.start()
@@ -151,15 +150,14 @@ def test_lists_are_paged_and_reads_wait_for_a_position(node):
 
 @pytest.mark.basic
 def test_an_idempotency_key_holds_across_a_restart(folder):
-    def join(node):
-        body = {"name": "alpha", "addresses": ["/ip4/10.0.0.1/tcp/4001"]}
-        return send(node.admin_port, "POST", f"{PREFIX}/nodes", "ops", body, {"Idempotency-Key": "one"}).json
+    def set_policy(node):
+        return send(node.admin_port, "PUT", f"{PREFIX}/policy", "ops", {"path": "/a"}, {"Idempotency-Key": "one"}).json
 
     with Node(folder, {"access.tokens": TOKENS}).start() as node:
         node.run("cluster", "init", "lake")
-        first = join(node)
+        first = set_policy(node)
         node.kill()
-        assert first["changed"] and join(node.start()) == first
+        assert first["changed"] and set_policy(node.start()) == first
 
 
 @pytest.mark.needs("loop")

@@ -90,8 +90,7 @@ def test_the_commands_for_the_log_and_the_cluster_have_examples():
     groups = {
         "log": "append cat tail stat verify repair dump export import retention compact",
         "cluster": "init status",
-        "cluster node": "join list show update drain reactivate remove",
-        "cluster disk": "add list update",
+        "cluster node": "list show update drain reactivate remove",
         "cluster policy": "set get list remove",
     }
     commands = [f"{group} {name}" for group, names in groups.items() for name in names.split()]

@@ -287,18 +287,3 @@ def test_the_first_signing_key_needs_no_restart(folder):
         node.stop()
         node.start().wait_for_lines("federation signing key loaded")
         node.stop()
-
-
-def test_disks_whose_sizes_add_up_to_more_than_64_bits_stop_nothing(folder):
-    disks = [{"name": f"m{number}", "path": f"/m{number}", "total_bytes": 2**60, "free_bytes": 2**60} for number in range(17)]
-    member = {"name": "huge", "addresses": ["/ip4/10.0.1.1/tcp/1"], "disks": disks}
-    with FilesNode.with_disks(folder, 3, TOKENS).start() as node:
-        node.store("/file", "content")
-        assert send(node.admin_port, "POST", f"{PREFIX}/nodes", "ops", member).status < 300
-        summary = send(node.admin_port, "GET", f"{PREFIX}/cluster", "ops").json
-        assert summary["total_bytes"] == summary["free_bytes"] == 2**63 - 1
-        assert "8.00 EiB" in node.run("cluster", "node", "list").stdout
-        node.stop()
-        assert "8.00 EiB" in node.command("cluster", "status").stdout
-        assert node.start().retrieve("/file") == b"content"
-        node.stop()

@@ -169,16 +169,16 @@ def test_a_running_node_keeps_its_own_topics(folder):
 @pytest.mark.parametrize("deleted", ["cluster", "cluster/1-v1.sqlite"])
 @pytest.mark.basic
 def test_tables_that_are_deleted_beside_the_node_are_replayed(folder, deleted):
-    def names():
-        return [row["name"] for row in objects(node.run("projections", "show", "cluster", "nodes", "--json"))]
+    def paths():
+        return [row["scope_path"] for row in objects(node.run("projections", "show", "cluster", "policies", "--json"))]
 
     with Node(folder).start() as node:
         node.run("cluster", "init", "lake")
-        node.run("cluster", "node", "join", "alpha", "--address", "/ip4/10.0.0.1/tcp/4001")
+        node.run("cluster", "policy", "set", "/alpha")
         path = node.data / "projections" / deleted
         shutil.rmtree(path) if path.is_dir() else path.unlink()
         node.run("replay", "--projection", "cluster")
-        node.run("cluster", "node", "join", "beta", "--address", "/ip4/10.0.0.2/tcp/4001")
-        assert sorted(names()) == ["alpha", "beta"]
+        node.run("cluster", "policy", "set", "/beta")
+        assert sorted(paths()) == ["/", "/alpha", "/beta"]
         node.run("replay", "--verify")
         assert json.loads(node.run("cluster", "status", "--json").stdout)

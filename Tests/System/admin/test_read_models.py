@@ -32,8 +32,8 @@ def lake(varve, postgres):
 
 def create_cluster(varve):
     varve.enter("cluster init lake")
-    varve.enter("cluster node join alpha --address /ip4/10.0.0.1/tcp/4001")
-    varve.enter("cluster node join beta --address /ip4/10.0.0.2/tcp/4001")
+    varve.enter("cluster policy set /alpha")
+    varve.enter("cluster policy set /beta")
     return varve
 
 
@@ -63,14 +63,14 @@ def wait_until_alive_but_not_ready(node, reason):
 
 
 def test_the_tables_are_only_in_postgres_unless_those_of_a_moment_are_written_to_a_file(lake, postgres, folder):
-    lake.enter("cluster node drain beta")
-    assert column(lake.objects("cluster node list"), "state") == ["active", "draining"]
+    lake.enter("cluster policy remove /beta")
+    assert column(lake.objects("cluster policy list"), "path") == ["/", "/alpha"]
     assert lake.objects("cluster status")[0]["name"] == "lake"
     assert lake.objects("projections list")[0].items() >= {"position": 4, "lag": 0, "generation": 1}.items()
     assert not (lake.data / "projections").exists()
     lake.enter("replay --projection cluster --as-of 2 --output then.sqlite")
     with contextlib.closing(sqlite3.connect(folder / "then.sqlite")) as then:
-        assert then.execute("SELECT name FROM nodes").fetchall() == [("alpha",)]
+        assert then.execute("SELECT scope_path FROM policies ORDER BY 1").fetchall() == [("/",), ("/alpha",)]
     assert schemas(postgres, lake) == FIRST_GENERATION
 
 
@@ -84,15 +84,15 @@ def test_looking_creates_nothing(varve, postgres):
 
 
 def test_a_rebuild_keeps_the_old_tables_until_they_are_dropped(lake, postgres):
-    before, report = lake.objects("cluster node list"), lake.output("replay")
+    before, report = lake.objects("cluster policy list"), lake.output("replay")
     assert "rebuilt as generation 2" in report and "varve projections drop cluster 1" in report
     assert schemas(postgres, lake) == [*FIRST_GENERATION, "_cluster_2"]
-    assert lake.objects("cluster node list") == before
+    assert lake.objects("cluster policy list") == before
     assert "is in use" in lake.errors("projections drop cluster 2", 65)
     lake.enter("projections drop cluster 1")
     assert schemas(postgres, lake) == ["", "_cluster", "_cluster_2"]
     assert "has no generation 1" in lake.errors("projections drop cluster 1", 65)
-    assert lake.objects("cluster node list") == before
+    assert lake.objects("cluster policy list") == before
 
 
 def test_a_verification_compares_with_tables_that_it_removes(lake, postgres):
@@ -100,9 +100,9 @@ def test_a_verification_compares_with_tables_that_it_removes(lake, postgres):
     postgres.query(f"CREATE SCHEMA {prefix(lake)}_cluster_verify CREATE TABLE nodes (a INT)")
     assert "cluster.nodes" in lake.output("replay --verify")
     assert schemas(postgres, lake) == FIRST_GENERATION
-    postgres.query(f"UPDATE {prefix(lake)}_cluster_1.nodes SET name = 'gamma' WHERE name = 'beta'")
+    postgres.query(f"UPDATE {prefix(lake)}_cluster_1.policies SET data_shards = 9 WHERE scope_path = '/beta'")
     report = lake.output("replay --verify", code=65)
-    assert "first difference, in cluster.nodes" in report and "name='gamma'" in report and "name='beta'" in report
+    assert "first difference, in cluster.policies" in report and "data_shards=9" in report and "data_shards=4" in report
     assert schemas(postgres, lake) == FIRST_GENERATION
 
 
@@ -165,7 +165,7 @@ def test_the_certificate_of_the_server_is_checked_as_configured(varve, folder):
 
 def test_a_node_is_not_ready_while_postgres_is_away(lake, postgres):
     lake.start().wait_until("the node to be ready", lake.is_ready)
-    assert len(lake.objects("cluster node list")) == 2
+    assert len(lake.objects("cluster policy list")) == 3
     postgres.stop()
     try:
         wait_until_alive_but_not_ready(lake, "the read models are unavailable")
@@ -181,13 +181,13 @@ def test_a_running_node_takes_rebuilt_tables_over(varve, postgres, store):
     create_cluster(varve).start().enter("replay")
     varve.wait_for_lines("switched to rebuilt read model", tables="cluster generation 2")
     varve.enter("projections drop cluster 1")
-    assert len(varve.objects("cluster node list")) == 2
+    assert len(varve.objects("cluster policy list")) == 3
     varve.wait_until("the node to be ready", varve.is_ready)
     metrics = varve.settle().metrics()
     assert (metrics[f"varve_projection_position{LABELS}"], metrics[f"varve_projection_stopped{LABELS}"]) == (3, 0)
     varve.enter("replay --verify")
     varve.stop()
-    varve.enter("cluster node drain beta")
+    varve.enter("cluster policy remove /beta")
 
 
 def test_a_stopped_projection_makes_the_node_unready(varve):

@@ -214,13 +214,13 @@ def test_the_moment_of_an_event_has_the_older_events_of_other_partitions(node):
     assert [row[2] for row in spread.get(as_of="spread-1@1", tab="changes", table="items").rows] == ["b"]
 
 
-def test_the_cluster_of_an_earlier_time_lacks_a_later_node(node):
-    client, path = Client(node), "/projections/cluster?table=cluster_nodes"
+def test_the_cluster_of_an_earlier_time_lacks_a_later_policy(node):
+    client, path = Client(node), "/projections/cluster?table=storage_policies"
     node.run("cluster", "init", "lake")
-    node.run("cluster", "node", "join", "alpha", "--address=/dns4/alpha/tcp/4001")
+    node.run("cluster", "policy", "set", "/alpha")
     until(client, path, lambda page: "alpha" in page.text)
     between = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d+%H:%M:%S.%f")
-    node.run("cluster", "node", "join", "beta", "--address=/dns4/beta/tcp/4001")
+    node.run("cluster", "policy", "set", "/beta")
     until(client, path, lambda page: "beta" in page.text)
     past = until(client, f"{path}&as_of={between}", lambda page: page.rows)
     assert "alpha" in past.text and "beta" not in past.text and f"as of {between[:10]}" in past.text

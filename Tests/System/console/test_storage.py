@@ -7,6 +7,7 @@ import re
 import pytest
 
 from ..admin.api import PREFIX, principals, send, token
+from ..admin.terminal import create_lake
 from ..admin.test_jobs import finished_job
 from ..faults.test_tables import flip
 from ..files.files_node import BAD_DATA, FilesNode, delete_disk, read, write
@@ -52,15 +53,15 @@ def flip_bit(path):
     write(path, content)
 
 
-def test_nodes_disks_and_policies_are_recorded_as_events_and_audited(node):
+def test_nodes_and_policies_are_recorded_as_events_and_audited(node):
     client = Client(node)
     showing(client, "/cluster", "No cluster yet")
     assert "files.disks" in client.get("/stripes").text and "No volume map" in client.get("/volumes").text
     client.act("create-cluster", name="lake")
-    client.act("record-node", name="alpha", address="/ip4/10.0.0.1/tcp/4001")
+    node.stop()
+    client = Client(create_lake(node).start())
+    showing(client, "/cluster", "alpha:main")
     assert "The last member" in client.get("/actions/remove-node?node=alpha").text
-    page = client.act("add-disk", {"node": "alpha"}, **{"disk.name": "main", "disk.path": "/srv/<b>"})
-    assert page.rows[0][:3] == ["alpha:main", "online", "/srv/<b>"]
     assert "rack1" in client.act("set-failure-domain", {"node": "alpha"}, failure_domain="rack1").text
 
     client.act("set-policy", status=400, path="/photos", data_shards=0)
@@ -69,19 +70,12 @@ def test_nodes_disks_and_policies_are_recorded_as_events_and_audited(node):
     assert client.act("set-policy", {"of": "/photos"}, parity_shards=0).rows[1][1:3] == ["6+0", "no disk"]
     assert len(client.act("remove-policy", {"path": "/photos"}).rows) == 1
 
-    client.act("record-node", name="beta", address="/dns4/beta/tcp/4001")
-    for name, release in {"alpha": "1.0", "beta": "1.1"}.items():
-        node.run("cluster", "node", "update", name, "--release", release)
-    assert "different releases: 1.0, 1.1" in client.get("/cluster").text
-    client.act("remove-node", {"node": "beta"}, status=422, _confirmation="beta")
-    client.act("drain-node", {"node": "beta"})
-    client.act("remove-node", {"node": "beta"}, _confirmation="beta")
     client.get("/cluster/nodes/beta", status=404)
 
     events = set(re.findall(r"varve\.cluster\.(\w+)", node.run("log", "cat", "cluster", "--json").stdout))
-    assert events >= {"NodeJoined", "DiskAdded", "PolicySet", "PolicyRemoved", "NodeDraining", "NodeRemoved"}
+    assert events >= {"NodeUpdated", "PolicySet", "PolicyRemoved"}
     audited = {json.loads(line)["operation"] for line in node.run("audit", "--json", "--limit=100").stdout.splitlines()}
-    assert audited >= {"cluster node join", "cluster disk add", "cluster policy set", "cluster node remove"}
+    assert audited >= {"cluster init", "cluster node update", "cluster policy set"}
 
 
 def test_only_the_right_node_sees_the_paths_of_stripes(full_node):
@@ -294,9 +288,9 @@ def test_a_browser_adds_only_the_disks_that_were_set_aside(folder):
     with files_node(folder, 3, {"files.disk_root": root}).start() as node:
         client = Client(node)
         for path in ("used", "used/1", "link", "../outside", "missing"):
-            showing(client, client.act("add-file-disk", name="d", path=f"{root}/{path}").url, "not that of an empty directory")
+            showing(client, client.act("add-disk", name="d", path=f"{root}/{path}").url, "not that of an empty directory")
         assert not os.listdir(folder / "outside")
-        showing(client, client.act("add-file-disk", name="d", path=root / "new").url, "succeeded")
+        showing(client, client.act("add-disk", name="d", path=root / "new").url, "succeeded")
         replace = next(link for link in showing(client, "/cluster", ":d online").links if "replace-disk?disk=d" in link)
         delete_disk(root / "new")
         showing(client, client.submit(client.get(replace), {"_confirmation": "d"}).url, "disk d was replaced")

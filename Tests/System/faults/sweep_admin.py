@@ -24,9 +24,6 @@ class Admin(Gateway):
         if call != self.prepared:
             self.prepared = call
             self.call("POST", "/cluster", {"name": "lake"})
-            for name in ("alpha", "beta"):
-                disks = [{"name": "main", "path": f"/srv/{name}"}]
-                self.call("POST", "/nodes", {"name": name, "addresses": [f"/dns4/{name}/tcp/4001"], "disks": disks})
             if topic := request["path"].get("topic"):
                 self.call("POST", "/topics", {"topic": topic})
         return request

@@ -9,6 +9,7 @@ import itertools
 import pytest
 
 from ..admin.api import PREFIX, principals, send
+from ..admin.terminal import create_lake
 from ..files.files_node import FilesNode
 from ..harness import PATIENCE, ROOT, VARVE, Node, Process, free_port, get, wait
 from ..harness.clock import Clock
@@ -141,7 +142,7 @@ class AdministeredNode(Node):
 
 
 def test_admin_api(folder, long, seed):
-    with AdministeredNode(folder, {"access.tokens": principals(sweeper={"right": "node"})}).start() as node:
+    with create_lake(AdministeredNode(folder, {"access.tokens": principals(sweeper={"right": "node"})})).start() as node:
         sweep(node, lambda: Admin(node.admin_port, "sweeper", lambda _: True), PAIRS * long // 10, seed)
         node.kill()
         node.start().stop()

@@ -230,9 +230,7 @@ def test_cluster_init_takes_the_coding_from_the_configuration(folder):
     node = FilesNode.with_disks(folder, 3, CODING | {"files.node": "alpha"})
     node.command("cluster", "init", "lake")
     assert node.retrieve(node.store("/file", "content")) == b"content"
-    node.command("cluster", "node", "join", "beta", "--address=/dns4/beta/tcp/4001")
     assert "holds chunks" in node.command("cluster", "node", "remove", "alpha", "--force", code=BAD_DATA).stderr
-    node.command("cluster", "disk", "retire", "alpha", "d0", code=USAGE)
 
 
 def test_disks_that_were_retired_with_their_chunks_come_back(folder):

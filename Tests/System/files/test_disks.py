@@ -252,18 +252,6 @@ def test_a_sync_fails_if_the_directories_of_its_disks_were_swapped(folder):
             os.fsync(file.fileno())
 
 
-def test_a_record_in_the_cluster_does_not_become_a_disk(folder):
-    """The right `manage` can make such records, but may not choose where the node writes."""
-    node = FilesNode.with_disks(folder, 3, SETTINGS | {"files.mounts": [], "files.node": "alpha"})
-    node.command("cluster", "init", "lake")
-    node.command("cluster", "node", "join", "alpha", "--address=/dns4/alpha/tcp/4001")
-    # Without its configuration, the node has no file system yet.
-    node.run("cluster", "disk", "add", "alpha", "early", folder / "early")
-    refused = node.command("cluster", "disk", "add", "alpha", "late", folder / "late", code=None)
-    assert set(states(node)) == {"d0", "d1", "d2"}
-    assert "varve files disk add" in refused.stderr
-
-
 def fits(path, content):
     try:
         write(path, content)

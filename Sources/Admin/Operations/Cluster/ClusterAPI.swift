@@ -3,7 +3,7 @@ import Core
 package import Runtime
 import Topology
 
-/// The requests and responses of `ClusterOperations`. A node or disk is named by its name or its id.
+/// The requests and responses of `ClusterOperations`. A node is named by its name or its id.
 package enum ClusterAPI {
   package struct Creation: Codable, Sendable {
     package var name: String
@@ -17,23 +17,6 @@ package enum ClusterAPI {
     package init(name: String, dataShards: Int? = nil, parityShards: Int? = nil, stripeBytes: Int? = nil) {
       (self.name, self.dataShards, self.parityShards) = (name, dataShards, parityShards)
       self.stripeBytes = stripeBytes
-    }
-  }
-
-  package struct Joining: Codable, Sendable {
-    package var id: String?
-    package var name: String
-    package var addresses: [String]
-    package var failureDomain: String?
-    package var release: String?
-    package var disks: [NewDisk]
-
-    package init(
-      id: String? = nil, name: String, addresses: [String] = [], failureDomain: String? = nil,
-      release: String? = nil, disks: [NewDisk] = []
-    ) {
-      (self.id, self.name, self.addresses) = (id, name, addresses)
-      (self.failureDomain, self.release, self.disks) = (failureDomain, release, disks)
     }
   }
 
@@ -88,68 +71,6 @@ package enum ClusterAPI {
 
     package init(node: String, reason: String? = nil, force: Bool = false) {
       (self.node, self.reason, self.force) = (node, reason, force)
-    }
-  }
-
-  package struct NewDisk: Codable, Sendable {
-    package var id: String?
-    package var name: String
-    package var path: String
-    package var totalBytes: Int?
-    package var freeBytes: Int?
-    package var minFreeBytes: Int?
-
-    package init(
-      id: String? = nil, name: String, path: String, totalBytes: Int? = nil, freeBytes: Int? = nil,
-      minFreeBytes: Int? = nil
-    ) {
-      (self.id, self.name, self.path) = (id, name, path)
-      (self.totalBytes, self.freeBytes, self.minFreeBytes) = (totalBytes, freeBytes, minFreeBytes)
-    }
-  }
-
-  package struct DiskAddition: Codable, Sendable {
-    package var node: String
-    package var disk: NewDisk
-
-    package init(node: String, disk: NewDisk) {
-      (self.node, self.disk) = (node, disk)
-    }
-  }
-
-  package struct DiskFilter: PageRequest {
-    package var node: String?
-    package var all: Bool
-    package var limit: Int?
-    package var cursor, filter, order: String?
-
-    package init(node: String? = nil, all: Bool = false) {
-      (self.node, self.all) = (node, all)
-    }
-  }
-
-  /// Members that are nil stay as they are.
-  package struct DiskUpdate: Codable, Sendable {
-    /// The states of a disk in use.
-    package enum State: String, Codable, CaseIterable, Sendable {
-      case online, suspect, offline
-    }
-
-    package var node: String
-    package var disk: String
-    package var totalBytes: Int?
-    package var freeBytes: Int?
-    package var minFreeBytes: Int?
-    package var state: State?
-    package var error: String?
-
-    package init(
-      node: String, disk: String, totalBytes: Int? = nil, freeBytes: Int? = nil, minFreeBytes: Int? = nil,
-      state: State? = nil, error: String? = nil
-    ) {
-      (self.node, self.disk, self.totalBytes) = (node, disk, totalBytes)
-      (self.freeBytes, self.minFreeBytes, self.state) = (freeBytes, minFreeBytes, state)
-      self.error = error
     }
   }
 

@@ -16,12 +16,11 @@ import Node
 import Projections
 import Topology
 
-/// The operations on the nodes, disks and storage policies of the cluster.
+/// The operations on the nodes and storage policies of the cluster.
 package enum ClusterOperations {
   static let all: [AnyNodeOperation] = [
-    create, status, joinNode, listNodes, showNode, updateNode, drainNode, reactivateNode, removeNode, addDisk,
-    listDisks,
-    updateDisk, setPolicy, getPolicy, listPolicies, removePolicy,
+    create, status, listNodes, showNode, updateNode, drainNode, reactivateNode, removeNode, setPolicy,
+    getPolicy, listPolicies, removePolicy,
   ]
 
   package static let create = NodeOperation(
@@ -51,18 +50,6 @@ package enum ClusterOperations {
   }
 
   // MARK: Nodes
-
-  package static let joinNode = NodeOperation(
-    "cluster node join", .post, "/nodes", right: .manage, "Add a node to the cluster.",
-    example: ClusterAPI.Joining(name: "alpha", addresses: ["/ip4/10.0.0.1/tcp/4001"]), subject: ["name"]
-  ) { request, call in
-    try await call.submit(
-      .join(
-        NewNode(
-          id: try identifier(request.id), name: request.name, addresses: request.addresses,
-          failureDomain: request.failureDomain ?? "", softwareRelease: request.release ?? "",
-          disks: try request.disks.map(newDisk))))
-  }
 
   package static let listNodes = NodeOperation(
     "cluster node list", .get, "/nodes", right: .describe, "List the nodes.", example: ClusterAPI.NodeFilter()
@@ -172,59 +159,6 @@ package enum ClusterOperations {
     return try await call.submit(.remove(id, reason: request.reason ?? "", isForced: request.force))
   }
 
-  // MARK: Disks
-
-  package static let addDisk = NodeOperation(
-    "cluster disk add", .post, "/nodes/{node}/disks", right: .manage, "Add a disk to a node.",
-    example: ClusterAPI.DiskAddition(node: "alpha", disk: ClusterAPI.NewDisk(name: "main", path: "/srv/main"))
-  ) { request, call in
-    let (node, disk) = (try await call.target(request.node).id, try newDisk(request.disk))
-    if call.node.configuration.files.isEnabled {
-      try await call.withFiles { try $0.administrator.requireNoChunks(on: node) }
-    }
-    return try await call.submit(.addDisk(node, disk))
-  }
-
-  package static let listDisks = NodeOperation(
-    "cluster disk list", .get, "/disks", right: .describe, "List the disks of one or all nodes.",
-    example: ClusterAPI.DiskFilter()
-  ) { request, call in
-    let id = if let node = request.node { try await call.member(node).id } else { NodeID?.none }
-    let disks = try await call.query { queries throws(DatabaseError) in
-      let names = Dictionary(
-        uniqueKeysWithValues: try await queries.nodes(includingRemoved: true).map { ($0.id, $0.name) })
-      return try await queries.disks(of: id, includingRetired: request.all).map {
-        ClusterAPI.Disk($0, nodeName: names[$0.node] ?? "")
-      }
-    }
-    return try Page(disks, request) { "\($0.nodeName) \($0.name) \($0.id)" }
-  }
-
-  package static let updateDisk = NodeOperation(
-    "cluster disk update", .patch, "/nodes/{node}/disks/{disk}", right: .manage, "Update a disk.",
-    example: ClusterAPI.DiskUpdate(node: "alpha", disk: "main", totalBytes: 1 << 40, freeBytes: 1 << 39)
-  ) { request, call in
-    let node = try await call.target(request.node)
-    let disks = try await call.query { queries throws(DatabaseError) in
-      try await queries.disks(of: node.id, includingRetired: true)
-    }
-    // A retired disk is found by its id only.
-    let id = DiskID(request.disk)
-    guard
-      let disk = disks.first(where: {
-        id == nil ? $0.name == request.disk && $0.state != .retired : $0.id == id
-      })
-    else {
-      throw CommandFailure.notFound(
-        "node \(node.name) has no disk \(request.disk)",
-        hint: "`varve cluster disk list \(node.name)` lists its disks")
-    }
-    let change = DiskChange(
-      totalBytes: request.totalBytes, freeBytes: request.freeBytes, minFreeBytes: request.minFreeBytes,
-      state: DiskState.allCases.first { $0.description == request.state?.rawValue }, error: request.error)
-    return try await call.submit(.updateDisk(node.id, disk.id, change))
-  }
-
   // MARK: Policies
 
   package static let setPolicy = NodeOperation(
@@ -263,23 +197,6 @@ package enum ClusterOperations {
     example: ClusterAPI.PolicyPath(path: "/photos"), subject: ["path"]
   ) { request, call in
     try await call.submit(.removePolicy(try ScopePath(request.path)))
-  }
-
-  // MARK: Conversions
-
-  private static func identifier<Kind>(_ text: String?) throws -> Identifier<Kind>? {
-    try text.map { text in
-      guard let id = Identifier<Kind>(text) else {
-        throw InvalidValue("id", text, accepted: "a UUID with hyphens")
-      }
-      return id
-    }
-  }
-
-  private static func newDisk(_ disk: ClusterAPI.NewDisk) throws -> NewDisk {
-    NewDisk(
-      id: try identifier(disk.id), name: disk.name, path: disk.path, totalBytes: disk.totalBytes ?? 0,
-      freeBytes: disk.freeBytes ?? 0, minFreeBytes: disk.minFreeBytes ?? NewDisk.minFreeBytesStandard)
   }
 }
 

@@ -208,7 +208,7 @@ extension CommandFailure {
     case .notDrained:
       "`varve cluster node drain` moves its data to other nodes; --force loses data that only this node has"
     case .unknownDisk, .diskExists, .diskNameTaken, .diskPathTaken, .diskRetired:
-      "`varve cluster disk list --all` lists the disks"
+      "`varve cluster node show NODE` lists the disks of a node"
     case .noPolicy: "`varve cluster policy get` shows the effective policy"
     case .rootPolicy: "`varve cluster policy set /` changes it"
     case .invalid, .full, .lastNode: nil

@@ -9,10 +9,10 @@ import Topology
 /// The commands under `varve cluster`.
 enum ClusterCommands {
   static let node = CommandNode.group(
-    "cluster", "Manage the cluster: replication, nodes, disks and storage policies.",
+    "cluster", "Manage the cluster: replication, nodes and storage policies.",
     purpose: """
       `init --advertise`, `token` and `join` make a cluster whose nodes all have the event log. Nodes, disks and \
-      policies are events in the topic `cluster` of that log.
+      policies are events in the topic `cluster` of that log. `varve files disk` manages the disks.
       """,
     [
       .command(ClusterInitCommand.self), .command(ClusterTokenCommand.self),
@@ -20,16 +20,12 @@ enum ClusterCommands {
       .command(ClusterStatusCommand.self), .command(ClusterTransferCommand.self),
       .command(ClusterRecoverCommand.self),
       .group(
-        "node", "Add, list, update, drain and remove nodes.",
+        "node", "List, update, drain and remove nodes.",
         [
-          .command(NodeJoinCommand.self), .command(NodeListCommand.self), .command(NodeShowCommand.self),
+          .command(NodeListCommand.self), .command(NodeShowCommand.self),
           .command(NodeUpdateCommand.self), .command(NodeDrainCommand.self),
           .command(NodeReactivateCommand.self), .command(NodeRemoveCommand.self),
         ]),
-      .group(
-        "disk", "Add, list and update disks.",
-        purpose: "`varve files disk retire` retires a disk, after it has moved its chunks to others.",
-        [.command(DiskAddCommand.self), .command(DiskListCommand.self), .command(DiskUpdateCommand.self)]),
       .group(
         "policy", "Set, show and remove storage policies of paths.",
         [

@@ -4,55 +4,6 @@ import Node
 import Operations
 import Topology
 
-struct NodeJoinCommand: DataCommand {
-  static let about = CommandDescription(
-    "join", "Add a node to the cluster.",
-    purpose: """
-      It only records the node; `varve cluster join` adds one that replicates the log. Without --id the node gets a new id. Repeating the command with the same id and description has no \
-      effect; the id of a removed node cannot be used again.
-      """,
-    examples: [
-      CommandExample(
-        "varve cluster node join alpha --address /ip4/10.0.0.1/tcp/4001 --disk main=/srv/main",
-        "Add a node with one disk."),
-      CommandExample(
-        "varve cluster node join beta --address /dns4/beta/tcp/4001 --failure-domain rack2",
-        "Add a node in another rack; add its disks with `varve cluster disk add`."),
-    ],
-    exitCodes: ExitCodes.projections)
-
-  var options = ReportOptions()
-  var id: NodeID?
-  var addresses: [String] = []
-  var failureDomain = ""
-  var release = ""
-  var disks: [NewDisk] = []
-  var minFree = ByteSize(bytes: NewDisk.minFreeBytesStandard)
-  var name = ""
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.options)
-    arguments.option("id", \.id, .clusterID, "Id of the node; default: a new one.")
-    arguments.repeatedOption(
-      "address", \.addresses, .address, "Address, the preferred one first.")
-    arguments.option("failure-domain", \.failureDomain, .failureDomain, "Failure domain, for example a rack.")
-    arguments.option("release", \.release, .release, "Software release of the node.")
-    arguments.repeatedOption("disk", \.disks, .newDisk, "Name and directory of a disk.")
-    arguments.option("min-free", \.minFree, .diskSize, "Reserved space on each disk.")
-    arguments.argument("NAME", \.name, .clusterName, "Name of the node.")
-    arguments.rule("a node needs at least one --address") { !$0.addresses.isEmpty }
-  }
-
-  func execute(_ console: Console) async throws {
-    let request = ClusterAPI.Joining(
-      id: id?.description, name: name, addresses: addresses, failureDomain: failureDomain, release: release,
-      disks: disks.map { ClusterAPI.NewDisk(name: $0.name, path: $0.path, minFreeBytes: minFree.bytes) })
-    try await options.report(ClusterOperations.joinNode, request, console) {
-      $0.text("node \(name) joined: \($0.node ?? "")")
-    }
-  }
-}
-
 struct NodeListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List the nodes.",
@@ -241,45 +192,4 @@ extension ValueFormat where Value == String {
   static var failureDomain: ValueFormat { .string(bytes: 0...TopologyLimits.failureDomainBytesMaximum) }
   static var release: ValueFormat { .string(bytes: 0...TopologyLimits.releaseBytesMaximum) }
   static var reason: ValueFormat { .string(bytes: 0...TopologyLimits.reasonBytesMaximum) }
-}
-
-extension ValueFormat {
-  fileprivate static func identifier<Kind>() -> ValueFormat<Identifier<Kind>>
-  where Value == Identifier<Kind> {
-    ValueFormat<Identifier<Kind>>(
-      name: "id", accepted: "a UUID with hyphens", placeholder: "UUID",
-      read: { text throws(ValueFormatError) in
-        guard let id = Identifier<Kind>(text) else { throw .malformed("is not a UUID") }
-        return id
-      },
-      write: \.description)
-  }
-}
-
-extension ValueFormat where Value == NodeID {
-  static var clusterID: ValueFormat { .identifier() }
-}
-
-extension ValueFormat where Value == DiskID {
-  static var clusterID: ValueFormat { .identifier() }
-}
-
-extension ValueFormat where Value == ByteSize {
-  /// The size of a disk or of a part of it.
-  static var diskSize: ValueFormat { .byteSize(.bytes(0) ... .bytes(TopologyLimits.diskBytesMaximum)) }
-}
-
-extension ValueFormat where Value == NewDisk {
-  /// A disk's name, an equals sign, and its path.
-  static var newDisk: ValueFormat {
-    ValueFormat(
-      name: "disk", accepted: "a name, = and an absolute path", placeholder: "NAME=PATH",
-      read: { text throws(ValueFormatError) in
-        guard let equals = text.firstIndex(of: "="), equals != text.startIndex else {
-          throw .malformed("has no name and =")
-        }
-        return NewDisk(name: String(text[..<equals]), path: String(text[text.index(after: equals)...]))
-      },
-      write: { "\($0.name)=\($0.path)" })
-  }
 }

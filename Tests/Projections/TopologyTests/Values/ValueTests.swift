@@ -45,6 +45,10 @@ import Topology
     #expect(ErasureCoding(dataShards: 255, parityShards: 0, stripeBytes: 4096).dataBytes(of: .max) == .max)
   }
 
+  @Test func sizesOfDisksAddUpWithoutOverflow() {
+    #expect([Int](repeating: 1 << 60, count: 17).saturatingSum == Int.max)
+  }
+
   /// Commands with one invalid value, and the name of its field.
   static let invalidCommands: [(TopologyCommand, String)] = {
     let id = NodeID.test(1)

@@ -9,9 +9,7 @@ import Operations
 /// The changes of nodes and disks. Those that move or give up data show their consequences first.
 enum ClusterActions {
   static let all = [
-    create, recordNode, setFailureDomain, transfer, drain, reactivate, remove, recordDisk, addFileDisk,
-    replaceDisk,
-    retireDisk,
+    create, setFailureDomain, transfer, drain, reactivate, remove, addDisk, replaceDisk, retireDisk,
   ]
 
   static func buttons(
@@ -33,7 +31,7 @@ enum ClusterActions {
       buttons.append(request.button(drain, parameters, style: style))
     }
     return buttons + [
-      request.button(cluster.members.count > 1 ? remove : addDisk(in: cluster), parameters, style: style)
+      request.button(cluster.members.count > 1 ? remove : addDisk, parameters, style: style)
     ]
   }
 
@@ -43,26 +41,6 @@ enum ClusterActions {
     form.fields = [.text("name", "Name", placeholder: "lake", isRequired: true)]
     form.command = "cluster init {name}"
     form.done = { _ in Done("The cluster has been created.") }
-  }
-
-  private static let failureDomainHelp = "A label for nodes that may fail together, such as a rack."
-
-  static let recordNode = Action("record-node", "Record a node", ClusterOperations.joinNode) {
-    request, form in
-    form.text =
-      "<p>This adds a member to the cluster's tables. It starts nothing, and the node gets no data.</p>"
-    form.fields = [
-      .text("name", "Name", isRequired: true),
-      .text("address", "Address", placeholder: "/ip4/10.0.0.2/tcp/4001", isRequired: true),
-      .text("failure_domain", "Failure domain", help: failureDomainHelp),
-    ]
-    form.command = "cluster node join {name} --address={address} --failure-domain={failure_domain}"
-    form.request = {
-      ClusterAPI.Joining(
-        name: try request.required("name"), addresses: [try request.required("address")],
-        failureDomain: request["failure_domain"])
-    }
-    form.done = { _ in Done("The node has been recorded.", at: Link("cluster")) }
   }
 
   static let setFailureDomain = Action(
@@ -76,7 +54,7 @@ enum ClusterActions {
       .hidden("node", value: member.recordedName),
       .text(
         "failure_domain", "Failure domain of \(member.name)", value: member.record?.failureDomain,
-        help: failureDomainHelp),
+        help: "A label for nodes that may fail together, such as a rack."),
     ]
     (form.command, form.detectsChanges) = (
       "cluster node update {node} --failure-domain={failure_domain}", true
@@ -167,12 +145,7 @@ enum ClusterActions {
 
   // MARK: Disks
 
-  static func addDisk(in cluster: ClusterState) -> Action {
-    cluster.hasFiles && cluster.replication == nil ? addFileDisk : recordDisk
-  }
-
-  private static let addFileDisk = Action("add-file-disk", "Add a disk", FilesOperations.addDisk) {
-    request, form in
+  static let addDisk = Action("add-disk", "Add a disk", FilesOperations.addDisk) { request, form in
     let entries = try await request.call(NodeOperations.configuration, .init(format: nil)).entries
     guard let root = entries.first(where: { $0.key == "files.disk_root" })?.value.string else {
       let data = try await request.call(NodeOperations.overview, Nothing()).data.quotedForShell
@@ -190,28 +163,6 @@ enum ClusterActions {
       .text("path", "Path", placeholder: "\(root)/d", isRequired: true),
     ]
     form.command = "files disk add {name} {path}"
-  }
-
-  private static let recordDisk = Action("add-disk", "Add a disk", ClusterOperations.addDisk) {
-    request, form in
-    let cluster = try await ClusterState(request)
-    let member = try await cluster.member(of: request)
-    form.title = "Add a disk to \(member.name)"
-    if cluster.replication != nil {
-      form.instructions = """
-        <p>Mount the disk, add it to the configuration of \(member.name), and restart that node. Chunks then spread to the disk by \
-        themselves.</p>\(Markup.block("files:\n  disks:\n    NAME: {path: /srv/NAME/chunks}"))
-        """
-    }
-    form.text = .when(
-      form.instructions == nil,
-      "<p>This adds the disk to the cluster's tables. Only disks in <code>files.disks</code> get chunks.</p>")
-    form.fields = [
-      .hidden("node", value: member.recordedName), .text("disk.name", "Name", isRequired: true),
-      .text("disk.path", "Path", placeholder: "/srv/main", isRequired: true),
-    ]
-    form.command = "cluster disk add {node} {disk.name} {disk.path}"
-    form.done = { _ in Done("The disk has been added.", at: member.link) }
   }
 
   static let replaceDisk = Action("replace-disk", "Replace", FilesOperations.addDisk) { request, form in

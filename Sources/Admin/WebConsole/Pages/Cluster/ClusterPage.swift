@@ -245,7 +245,7 @@ enum ClusterPage {
     view.body += .columns(panels)
     view.body += .panel(
       "Disks", cluster.problem.map(Markup.problem) ?? table(of: member.disks, in: cluster, request),
-      actions: [request.button(ClusterActions.addDisk(in: cluster), parameters, style: .small)])
+      actions: [request.button(ClusterActions.addDisk, parameters, style: .small)])
     return view
   }
 

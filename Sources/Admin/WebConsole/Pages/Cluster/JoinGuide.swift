@@ -18,7 +18,6 @@ enum JoinGuide {
             + .block("varve cluster init CLUSTER --name NAME --advertise HOST --config FILE --data \(data)"),
           "<p>Start it again, and return to this page.</p>",
         ])
-      view.actions = [request.button(ClusterActions.recordNode, label: "Only record a node")]
       return view
     }
     let cluster = try await ClusterState(request)
