@@ -56,7 +56,7 @@ package struct FilesConfiguration: ConfigurationSection {
       "Disks by name. The file system runs if there is one.")
     section.key(
       "disk_root", \.diskRoot, .directory,
-      "Directory whose empty subdirectories may become disks through the console and the admin port. Not in a cluster."
+      "Directory whose empty subdirectories may become disks through the console and the admin port."
     )
     section.key(
       "cluster", \.cluster, .string(bytes: 1...63), "Name of the cluster that the first start creates.")
@@ -151,6 +151,7 @@ package struct FilesConfiguration: ConfigurationSection {
       }, mounts: try mounts.map { try FilePath(absolute: $0) }, adoptsDisks: adoptsDisks)
     let data = try FilePath(absolute: data.string)
     configuration.reserved = [data / DataDirectory.logDirectoryName, data / ReadModelStorage.directoryName]
+    configuration.root = try diskRoot.map { try FilePath(absolute: $0) }
     return configuration
   }
 

@@ -10,9 +10,56 @@ struct DiskPlaces: Sendable {
   let mounts: [FilePath]
   /// The directories whose content other parts of the node manage.
   let reserved: [FilePath]
+  /// The directory of `files.disk_root`.
+  let root: FilePath?
+
+  /// Refuses a directory that must not become a disk of this node, alone or in a cluster.
+  ///
+  /// - Parameters:
+  ///   - others: the node's other disks; nil for a disk that exists already, and may be replaced wherever it is.
+  ///   - isRestricted: true if the path comes from a caller on the network.
+  func admit(_ path: FilePath, beside others: [(name: String, path: FilePath)]?, isRestricted: Bool)
+    async throws(FileOperationError)
+  {
+    if isRestricted { try await requireOffered(path) }
+    try await requireOutsideMounts(path)
+    try await Self.requireMounted(path)
+    guard let others else { return }
+    try await Self.requireOutsideRemoteMounts(path)
+    try await requireApart(path, from: others)
+  }
+
+  /// Throws unless the administrator of the machine has set the directory aside. The node writes and deletes files in a disk, so a
+  /// remote caller must not choose any other.
+  private func requireOffered(_ path: FilePath) async throws(FileOperationError) {
+    let hint = "on the node's machine, `varve files disk add` takes any path"
+    guard let root else {
+      throw FileOperationError(.accessDenied, "adding a disk over the network needs files.disk_root; \(hint)")
+    }
+    let isOffered: Bool?
+    do {
+      isOffered = try await readUnlessStalled { Result { try Self.isEmptyDirectory(path, in: root) } }?.get()
+    } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+    guard let isOffered else {
+      throw FileOperationError(.inputOutput, "\(root) or the disk in it does not respond")
+    }
+    if !isOffered {
+      throw FileOperationError(
+        .accessDenied, "the path is not that of an empty directory in \(root); \(hint)")
+    }
+  }
+
+  /// Blocks. The entries of the root include neither `..` nor the targets of symbolic links.
+  private static func isEmptyDirectory(_ path: FilePath, in root: FilePath) throws -> Bool {
+    let files = LocalFileSystem()
+    return try files.list(root).contains { $0.kind == .directory && root / $0.name == path }
+      && files.list(path).allSatisfy { $0.name == "lost+found" }
+  }
 
   /// Refuses a disk whose chunks would be files of the file system itself.
-  func requireOutsideMounts(_ path: FilePath) async throws(FileOperationError) {
+  private func requireOutsideMounts(_ path: FilePath) async throws(FileOperationError) {
     if mounts.isEmpty { return }
     let place = try await Place(path)
     for mount in mounts where try await Place(mount).contains(place) {
@@ -23,7 +70,7 @@ struct DiskPlaces: Sendable {
   }
 
   /// Refuses a disk in a mount of `varve mount`. The kernel does not show whose files that has, and they may be this node's own.
-  static func requireOutsideRemoteMounts(_ path: FilePath) async throws(FileOperationError) {
+  private static func requireOutsideRemoteMounts(_ path: FilePath) async throws(FileOperationError) {
     let devices: [UInt64]?
     do { devices = try await readUnlessStalled { devicesOfMounts() } } catch {
       throw FileOperationError(error)
@@ -100,7 +147,7 @@ struct DiskPlaces: Sendable {
   }
 
   /// Refuses a disk that would take the files of another for its own, or the other way round.
-  func requireApart(_ path: FilePath, from disks: [(name: String, path: FilePath)])
+  private func requireApart(_ path: FilePath, from disks: [(name: String, path: FilePath)])
     async throws(FileOperationError)
   {
     let place = try await Place(path)

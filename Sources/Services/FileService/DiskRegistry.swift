@@ -58,9 +58,14 @@ public struct DiskRegistry: Sendable {
   ///
   /// - Parameter adopts: takes over a disk of another node or cluster.
   @discardableResult
-  public func add(_ disk: NewDisk, adopts: Bool = false) async throws(FileOperationError) -> ClusterDisk {
+  public func add(_ disk: NewDisk, adopts: Bool = false, isRestricted: Bool = false)
+    async throws(FileOperationError) -> ClusterDisk
+  {
     let marker = DiskMarker(diskID: disk.name, nodeID: "\(node.uuid)", clusterID: "\(clusterID.uuid)")
-    try await check(disk, adopts: adopts)
+    do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
+    let used = try await disks().map { (name: $0.name, path: FilePath($0.path)) }
+    let isNew = !adopts && !used.contains { $0.name == disk.name }
+    try await places.admit(FilePath(disk.path), beside: isNew ? used : nil, isRestricted: isRestricted)
     let prepared: Result<Void, FileOperationError>?
     do {
       prepared = try await writeUnlessStalled {
@@ -83,20 +88,6 @@ public struct DiskRegistry: Sendable {
       }
       try await cluster.change(.addDisk(node, disk))
     }
-  }
-
-  /// Refuses a disk that is invalid, or in a place where it cannot be. Every way of adding a disk to this node passes here.
-  private func check(_ disk: NewDisk, adopts: Bool = false) async throws(FileOperationError) {
-    do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
-    let (path, known) = (FilePath(disk.path), try await disks())
-    try await places.requireOutsideMounts(path)
-    try await DiskPlaces.requireMounted(path)
-    if !adopts && !known.contains(where: { $0.path == disk.path }) {
-      try await DiskPlaces.requireOutsideRemoteMounts(path)
-    }
-    // A disk that exists already may be replaced and recovered, wherever it is.
-    if adopts || known.contains(where: { $0.name == disk.name }) { return }
-    try await places.requireApart(path, from: known.map { ($0.name, FilePath($0.path)) })
   }
 
   /// Blocks.

@@ -146,11 +146,15 @@ public struct FileAdministrator: FileAdministration {
     return service.chunks.disks
   }
 
-  public func addDisk(_ disk: NewDisk) async throws(FileOperationError) {
+  /// Adds a disk, or prepares a new one in the place of a known one.
+  ///
+  /// - Parameter isRestricted: a new disk must be an empty directory in `files.disk_root` of its node.
+  public func addDisk(_ disk: NewDisk, isRestricted: Bool) async throws(FileOperationError) {
     if let clusterDisks = disks.clusterDisks {
-      try await clusterDisks.replace(disk)
+      try await clusterDisks.add(disk, isRestricted: isRestricted)
       return RedundancyMonitor(service).suspectEmptiedDisk()
     }
+    do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
     let used = service.chunks.disks
     let known = used.first { $0.id == disk.name || $0.configuration.path == FilePath(disk.path) }
     if let known, known.id != disk.name || known.configuration.path != FilePath(disk.path) {
@@ -158,7 +162,8 @@ public struct FileAdministrator: FileAdministration {
     }
     // A replacement, also of a retired disk, would keep the next start from rolling back what is torn on the former disk.
     if let refusal = service.refusal { throw refusal }
-    let configuration = try await disks.configuration(of: try await disks.add(disk))
+    let record = try await disks.add(disk, isRestricted: isRestricted && known == nil)
+    let configuration = try await disks.configuration(of: record)
     do {
       if known == nil { try await service.chunks.add(configuration) }
       try await service.chunks.initialize(configuration.number)

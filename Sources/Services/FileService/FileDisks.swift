@@ -26,6 +26,8 @@ package struct FileDisks {
     let mounts: [FilePath]
     /// The absolute paths of the log and the tables.
     package var reserved: [FilePath] = []
+    /// The absolute path of `files.disk_root`.
+    package var root: FilePath?
     /// Takes over the disks of a lost data directory.
     let adoptsDisks: Bool
 
@@ -42,13 +44,12 @@ package struct FileDisks {
       Dictionary(uniqueKeysWithValues: disks.map { ($0.name, FilePath($0.path)) })
     }
 
-    fileprivate var places: DiskPlaces { DiskPlaces(mounts: mounts, reserved: reserved) }
+    fileprivate var places: DiskPlaces { DiskPlaces(mounts: mounts, reserved: reserved, root: root) }
 
-    /// Refuses one of the disks if it is in a place where a cluster must not prepare it.
-    package func checkPlace(of disk: DiskConfiguration) async throws {
-      try await DiskPlaces.requireMounted(disk.path)
-      try await places.requireApart(
-        disk.path, from: paths.filter { $0.key != disk.id }.map { ($0.key, $0.value) })
+    /// Refuses a directory that the node's holder must not prepare.
+    package func checkPlace(of disk: ChunkHolder.Candidate) async throws {
+      try await places.admit(
+        disk.path, beside: disk.otherDisks.map { ($0.id, $0.path) }, isRestricted: disk.isRestricted)
       try await readUnlessStalled { Result { try DiskPlaces.requireNoChunksOfWormFS(disk.path) } }?.get()
     }
   }

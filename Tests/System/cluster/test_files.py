@@ -503,6 +503,42 @@ def test_the_path_of_a_moved_disk_is_recorded(cluster):
     cluster.wait_for_disks()
 
 
+def test_a_running_node_takes_a_disk_and_keeps_it_after_a_restart_and_a_failover(cluster, folder):
+    def add(name, path, code=0):
+        return other.run("files", "disk", "add", name, path, "--min-free=0", code=code).stderr
+
+    def online():
+        return {disk["name"] for disk in cluster.objects("disk", "list") if disk["state"] == "online"}
+
+    leader, (node, other), before = cluster.leader(), cluster.followers(), online()
+    name, path, content = f"{node.name}:c", node.data / "disks/c", os.urandom(16 * STRIPE)
+    marker = '{"disk_id": "c", "node_id": "1", "cluster_id": "2", "layout_version": 2}'
+    foreign = write(folder / "foreign/.wormfs_disk.json", marker)
+    assert "NODE:DISK" in add("c", path, BAD_DATA)
+    assert "is at" in add(name, node.data / "disks/a", BAD_DATA)
+    assert "is inside" in add(name, node.data / "log/chunks", BAD_DATA)
+    assert "belongs to another configuration" in add(name, foreign.parent, BAD_DATA)
+    assert list(foreign.parent.iterdir()) == [foreign] and foreign.read_text() == marker
+    token = write(folder / "token", other.run("access", "add", "remote", "--right=node").stdout)
+    remote = [f"--node=http://127.0.0.1:{other.admin_port}", "--token-file", token]
+    assert "needs files.disk_root" in other.run("files", "disk", "add", name, path, *remote, code=os.EX_NOPERM).stderr
+    assert not path.exists()
+
+    add(name, path)
+    cluster.store("/file", content)
+    assert any(chunk.startswith(str(path)) for chunk in cluster.chunks(node))
+    for restarted in (node, leader):
+        restarted.stop()
+        restarted.launch()
+        cluster.settle()
+        wait("the disks", lambda: online() == before | {name})
+    assert "no issues" in cluster.command("files", "verify", "--deep")
+    cluster.command("files", "disk", "retire", name)
+    assert name not in online()
+    cluster.command("files", "disk", "add", name, path)
+    assert name in online() and cluster.retrieve("/file") == content
+
+
 def test_damage_counts_for_a_removal_and_after_a_failover_and_a_dead_node_is_rebuilt(folder):
     def status_has(*texts):
         wait(texts[0], lambda: all(text in cluster.command("cluster", "status") for text in texts))

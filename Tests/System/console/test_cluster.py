@@ -99,6 +99,7 @@ def test_disks_stay_with_their_node_when_it_takes_the_name_of_another(cluster):
     showing(client, "/cluster", f"{lost.name}:a online")
     replace = next(target for target in client.get(f"/cluster/nodes/{kept.name}").links if "replace-disk" in target)
     assert f"Replace the disk {lost.name}:a" in client.get(replace).text
+    assert f"files disk add {lost.name}:NAME PATH" in client.get(f"/actions/add-disk?node={kept.name}").text
 
 
 @pytest.mark.any_engine

@@ -287,8 +287,9 @@ def test_a_browser_adds_only_the_disks_that_were_set_aside(folder):
     (root / "link").symlink_to(folder / "outside")
     with files_node(folder, 3, {"files.disk_root": root}).start() as node:
         client = Client(node)
-        for path in ("used", "used/1", "link", "../outside", "missing"):
+        for path in ("used", "used/1", "link", "missing"):
             showing(client, client.act("add-disk", name="d", path=f"{root}/{path}").url, "not that of an empty directory")
+        showing(client, client.act("add-disk", name="d", path=f"{root}/../outside").url, "is not an absolute path")
         assert not os.listdir(folder / "outside")
         showing(client, client.act("add-disk", name="d", path=root / "new").url, "succeeded")
         replace = next(link for link in showing(client, "/cluster", ":d online").links if "replace-disk?disk=d" in link)

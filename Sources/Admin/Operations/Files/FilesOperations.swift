@@ -91,12 +91,7 @@ package enum FilesOperations {
       minFreeBytes: request.minFreeBytes ?? FileDiskConfiguration().minFreeBytes)
     try await call.withFiles { files in
       let before = await files.administrator.checkedDisks()
-      let isKnown = before.contains { $0.id == disk.name && $0.configuration.path.string == disk.path }
-      // The nodes of a cluster accept only the paths of their own configurations.
-      if call.caller.rights != nil && !isKnown && !call.node.configuration.isInCluster {
-        try await call.node.configuration.files.requireOffered(disk.path)
-      }
-      try await files.administrator.addDisk(disk)
+      try await files.administrator.addDisk(disk, isRestricted: call.caller.rights != nil)
       if let warning = warning(ofAdding: disk.name, absent: before.filter { $0.state != .online }.map(\.id)) {
         call.warn(warning)
       }
@@ -272,31 +267,6 @@ extension NodeCall {
 }
 
 extension FilesConfiguration {
-  /// Throws unless the administrator of the machine has set a directory aside for a disk. The node writes and deletes files in a disk,
-  /// so a remote caller must not choose any other.
-  fileprivate func requireOffered(_ path: String) async throws {
-    let hint = "on the node's machine, `varve files disk add` takes any path"
-    guard let root = try diskRoot.map({ try FilePath(absolute: $0) }) else {
-      throw CommandFailure(.permission, "adding a disk over the network needs files.disk_root", hint: hint)
-    }
-    let isOffered = try await readUnlessStalled {
-      Result {
-        let files = LocalFileSystem()
-        // The entries of the root include neither `..` nor the targets of symbolic links.
-        guard
-          try files.list(root).contains(where: { $0.kind == .directory && (root / $0.name).string == path })
-        else { return false }
-        return try files.list(FilePath(path)).allSatisfy { $0.name == "lost+found" }
-      }
-    }?.get()
-    guard let isOffered else {
-      throw CommandFailure(.inputOutput, "\(root) or the disk in it does not respond")
-    }
-    if !isOffered {
-      throw CommandFailure(.permission, "the path is not that of an empty directory in \(root)", hint: hint)
-    }
-  }
-
   package func requireEnabled() throws {
     if !isEnabled { throw CommandFailure(.configuration, "there is no file system", hint: "set files.disks") }
   }

@@ -6,11 +6,19 @@ public import Runtime
 
 /// The disks of a node in a cluster. It stores, reads and deletes chunk files for the leader, and decides nothing itself.
 ///
-/// It needs neither the log nor tables, so a node serves its chunks while it is still catching up. It touches only the disks of its
-/// own configuration, whatever a request says.
+/// It needs neither the log nor tables, so a node serves its chunks while it is still catching up. It has the disks of its
+/// configuration, and the disks that the leader's heartbeats assign to it.
 public final class ChunkHolder: Sendable {
   /// Throws if a directory must not become a new disk.
-  public typealias PlaceCheck = @Sendable (DiskConfiguration) async throws -> Void
+  public typealias PlaceCheck = @Sendable (Candidate) async throws -> Void
+
+  /// A directory that is about to be prepared for chunks.
+  public struct Candidate: Sendable {
+    public let path: FilePath
+    public let otherDisks: [DiskConfiguration]
+    /// True if the path comes from a caller who may not choose just any directory.
+    public let isRestricted: Bool
+  }
 
   private struct Entry: Sendable {
     let configuration: DiskConfiguration
@@ -22,8 +30,20 @@ public final class ChunkHolder: Sendable {
     let failure = LockedValue<ChunkError?>(nil)
   }
 
-  private let entries: [Entry]
+  private struct Assigned: Sendable {
+    var version: (epoch: UInt32, change: UInt64) = (0, 0)
+    var entries: [Entry] = []
+  }
+
+  private static let assignedMaximum = 255
+
+  private let configured: [Entry]
+  private let assigned = LockedValue(Assigned())
+  private let makeEntry: @Sendable (DiskConfiguration) throws -> Entry
   private let checkPlace: PlaceCheck
+  private let log: Logger
+
+  private var entries: [Entry] { configured + assigned.withLock { $0.entries } }
 
   /// Blocks.
   ///
@@ -38,7 +58,8 @@ public final class ChunkHolder: Sendable {
     (settings.threadsPerDisk, settings.packsChunks) = (threadsPerDisk, packsChunks)
     let epoch = try StoredEpoch(at: epochFile, files: files, pool: pool, log: log)
     self.checkPlace = checkPlace
-    entries = try disks.map { configuration in
+    self.log = log
+    makeEntry = { [settings] configuration in
       let isStalled = LockedValue(false)
       let disk = try LocalChunkDisk(
         configuration, of: settings, isInCluster: true, files: files, time: time, random: SystemRandom(),
@@ -46,6 +67,7 @@ public final class ChunkHolder: Sendable {
       ) { stalls in isStalled.withLock { $0 = stalls } }
       return Entry(configuration: configuration, disk: disk, fence: ChunkFence(epoch), isStalled: isStalled)
     }
+    configured = try disks.map(makeEntry)
   }
 
   /// The counts of the disks, by their names.
@@ -82,18 +104,23 @@ public final class ChunkHolder: Sendable {
   {
     var reply = ChunkReply()
     if request.operation == .heartbeat {
-      reply.response.disks = entries.map(Self.describe)
+      if request.hasAssignment { follow(request.assignment, of: request.epoch) }
+      reply.response.disks = entries.map(describe)
       return reply
     }
     guard let entry = entries.first(where: { $0.configuration.id == request.disk }) else {
-      throw .holder("its node does not have it in files.disks")
+      throw .holder("its node has not opened it")
     }
     let marker = DiskMarker(diskID: request.disk, nodeID: request.nodeID, clusterID: request.clusterID)
     switch request.operation {
     case .readMarker: reply.content = try await entry.disk.readMarker()?.encoded() ?? ByteBuffer()
     case .checkMarker: reply.response.isMarkerLost = try await entry.disk.hasLostMarker()
     case .initialize:
-      do { try await checkPlace(entry.configuration) } catch { throw .holder("\(error)") }
+      let candidate = Candidate(
+        path: entry.configuration.path,
+        otherDisks: entries.map(\.configuration).filter { $0.id != request.disk },
+        isRestricted: request.isRestricted)
+      do { try await checkPlace(candidate) } catch { throw .holder("\(error)") }
       try await entry.fence.admit(request.token) { () throws(ChunkError) in
         try await entry.disk.initialize(with: marker)
       }
@@ -105,6 +132,34 @@ public final class ChunkHolder: Sendable {
       return try await accessChunks(request, content, on: entry)
     }
     return reply
+  }
+
+  /// Takes the disks that the leader assigns, and releases the former ones. The configuration has precedence for names and paths.
+  private func follow(_ assignment: Varve_Chunk_V1_Assignment, of epoch: UInt32) {
+    let wanted = assignment.disks.prefix(Self.assignedMaximum).filter { disk in
+      disk.path.utf8.starts(with: "/".utf8) && !disk.path.utf8.contains(0)
+        && !configured.contains {
+          $0.configuration.id == disk.name || $0.configuration.path.string == disk.path
+        }
+    }
+    // The former disks close their files when they are released, which must not happen under the lock.
+    _ = assigned.withLock { assigned -> [Entry] in
+      let former = assigned.entries
+      if (epoch, assignment.version) < assigned.version { return former }
+      assigned.version = (epoch, assignment.version)
+      assigned.entries = wanted.compactMap { entry(for: $0, among: former) }
+      return former
+    }
+  }
+
+  /// Returns nil if the disk gets no threads. The next heartbeat tries again.
+  private func entry(for disk: ChunkResponse.Disk, among known: [Entry]) -> Entry? {
+    let configuration = DiskConfiguration(
+      number: DiskNumber(0), id: disk.name, path: FilePath(disk.path), minFreeBytes: disk.minFreeBytes)
+    do { return try known.first { $0.configuration == configuration } ?? makeEntry(configuration) } catch {
+      log.error("opening a disk failed", ["disk": .string(disk.name), "cause": .string("\(error)")])
+      return nil
+    }
   }
 
   private func accessChunks(_ request: ChunkRequest, _ content: [ByteBuffer], on entry: Entry)
@@ -180,10 +235,11 @@ public final class ChunkHolder: Sendable {
     }
   }
 
-  private static func describe(_ entry: Entry) -> ChunkResponse.Disk {
+  private func describe(_ entry: Entry) -> ChunkResponse.Disk {
     var disk = ChunkResponse.Disk()
     (disk.name, disk.path) = (entry.configuration.id, entry.configuration.path.string)
     (disk.minFreeBytes, disk.isStalled) = (entry.configuration.minFreeBytes, entry.isStalled.withLock { $0 })
+    disk.isConfigured = configured.contains { $0.disk === entry.disk }
     return disk
   }
 }

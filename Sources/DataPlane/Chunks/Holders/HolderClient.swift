@@ -13,6 +13,7 @@ public final class HolderClient: Sendable {
     /// Nil while the holder responds.
     var unreachableSince: MonotonicInstant?
     var disks: [ChunkResponse.Disk] = []
+    var assignment: Varve_Chunk_V1_Assignment?
     /// The names of the disks that the last heartbeat or a later response has reported as stalled.
     var stalled: Set<String> = []
   }
@@ -39,7 +40,7 @@ public final class HolderClient: Sendable {
   }
 
   /// The disks of the holder's configuration, as of its last heartbeat.
-  public var disks: [ChunkResponse.Disk] { state.withLock { $0.disks } }
+  public var disks: [ChunkResponse.Disk] { state.withLock { $0.disks }.filter(\.isConfigured) }
 
   public func isStalled(_ disk: String) -> Bool {
     state.withLock { $0.unreachableSince != nil || $0.stalled.contains(disk) }
@@ -51,10 +52,24 @@ public final class HolderClient: Sendable {
 
   var isBusy: Bool { bytesInFlight.withLock { $0 } > ChunkProtocol.bytesInFlightMaximum / 16 }
 
+  /// Sets the disks that the holder has apart from its configuration. Every heartbeat repeats them, since the holder may restart.
+  public func assign(_ disks: [ChunkResponse.Disk]) async {
+    let isUrgent = state.withLock { state in
+      if state.assignment?.disks == disks { return false }
+      var assignment = state.assignment ?? Varve_Chunk_V1_Assignment()
+      assignment.version += 1
+      assignment.disks = disks
+      state.assignment = assignment
+      return state.unreachableSince == nil
+    }
+    if isUrgent { await sendHeartbeat() }
+  }
+
   /// Finds out whether the holder responds, and which disks it has.
   public func sendHeartbeat() async {
     var request = ChunkRequest()
     (request.operation, request.epoch) = (.heartbeat, epoch)
+    if let assignment = state.withLock({ $0.assignment }) { request.assignment = assignment }
     do {
       let disks = try await transport.send(request, content: [], within: Self.heartbeatTimeout).response.disks
       let stalled = Set(disks.filter(\.isStalled).map(\.name))
@@ -72,8 +87,10 @@ public final class HolderClient: Sendable {
   }
 
   /// Prepares a new disk, see `DiskMarker.initialize`.
-  public func initialize(_ marker: DiskMarker) async throws(ChunkError) {
-    _ = try await call(ChunkRequest(.initialize, on: marker), on: DiskNumber(0))
+  public func initialize(_ marker: DiskMarker, isRestricted: Bool = false) async throws(ChunkError) {
+    var request = ChunkRequest(.initialize, on: marker)
+    request.isRestricted = isRestricted
+    _ = try await call(request, on: DiskNumber(0))
   }
 
   // MARK: Calls

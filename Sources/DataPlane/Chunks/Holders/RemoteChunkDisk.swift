@@ -218,7 +218,7 @@ extension ChunkStore {
         if isStalled != info?.isStalled || info?.isUnreachable == true { recordStall(of: number, isStalled) }
       } else {
         let reason =
-          disk.holder == nil ? "no node of the cluster has it in files.disks" : "its node does not respond"
+          disk.holder == nil ? "no node of the cluster has it" : "its node does not respond"
         report(state.withLock { $0.monitor.setUnreachable(number, reason: reason) })
       }
     }

@@ -44,8 +44,8 @@ struct FileDiskAddCommand: DataCommand {
     purpose: """
       The node remembers the disk, so files.disks need not name it. With the name and path of a known disk, the \
       directory is prepared as its replacement. Missing chunks are then written in the background. A retired \
-      disk that is added under its old name comes back with the chunks that it has. In a cluster, a new disk \
-      is added to files.disks of its node instead.
+      disk that is added under its old name comes back with the chunks that it has. In a cluster, the command \
+      works on any node, and PATH is a directory of the node that NAME begins with.
       """,
     examples: [CommandExample("varve files disk add d /mnt/d/chunks", "Add a disk.")],
     exitCodes: ExitCodes.projections)

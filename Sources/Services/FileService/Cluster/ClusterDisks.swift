@@ -13,7 +13,8 @@ public import Topology
 ///
 /// Each node reports the disks of its configuration with its heartbeat. A disk that the `cluster` domain lacks is added to it: as a
 /// new one, or by its marker as one that the cluster has had before. The store gets the disks of the domain, so that it also knows
-/// those of the nodes that are away.
+/// those of the nodes that are away. Each node is assigned its disks of the domain, so that a disk that a command has added
+/// needs no line in a configuration.
 public final class ClusterDisks: Sendable {
   /// The nodes that belong to the cluster now.
   public struct Membership: Sendable {
@@ -38,6 +39,20 @@ public final class ClusterDisks: Sendable {
 
     func records(of disk: String, on node: NodeID) -> [ClusterDisk] {
       lineage.disks.filter { $0.node == node && $0.name == disk }
+    }
+
+    /// The disks that the domain has in use on a node.
+    func assignment(of node: NodeID) -> [ChunkResponse.Disk] {
+      lineage.disks.filter { $0.node == node && $0.state != .retired }.map {
+        ChunkResponse.Disk(name: $0.name, path: $0.path, minFreeBytes: $0.minFreeBytes)
+      }
+    }
+
+    /// The disks of a node's configuration, and its other disks in use.
+    func disks(of node: NodeID) -> [ChunkResponse.Disk] {
+      let configured = membership.holders[node]?.disks ?? []
+      return configured
+        + assignment(of: node).filter { disk in !configured.contains { $0.name == disk.name } }
     }
   }
 
@@ -75,7 +90,8 @@ public final class ClusterDisks: Sendable {
       await cluster.record(
         holder.disks.reduce(into: [:]) { $0[$1.name] = $1.path },
         of: snapshot.lineage.disks.filter { $0.node == node && $0.state != .retired }, logger: logger)
-      for offered in holder.disks where !holder.isStalled(offered.name) {
+      await holder.assign(snapshot.assignment(of: node))
+      for offered in snapshot.disks(of: node) where !holder.isStalled(offered.name) {
         let known = snapshot.records(of: offered.name, on: node)
         let isUnprepared = known.contains { $0.state != .retired && snapshot.lineage.number(of: $0) == nil }
         guard known.isEmpty || isUnprepared else { continue }
@@ -92,31 +108,46 @@ public final class ClusterDisks: Sendable {
     await chunks.setDisks(held(in: snapshot), nodesMinimum: snapshot.membership.nodesMinimum)
   }
 
-  /// Brings a retired disk back, or prepares the empty replacement of a known one.
-  func replace(_ disk: NewDisk) async throws(FileOperationError) {
-    try await addAgain(disk)
+  /// Adds a disk with the name NODE:DISK, brings a retired one back, or prepares the empty replacement of a known one.
+  func add(_ disk: NewDisk, isRestricted: Bool) async throws(FileOperationError) {
+    try await record(disk, isRestricted: isRestricted)
     try await refresh()
-    guard let number = chunks.disks.first(where: { $0.id == disk.name })?.number else { return }
+    guard let number = chunks.disks.first(where: { $0.id == disk.name })?.number else {
+      throw FileOperationError(
+        .inputOutput, refusals.withLock { $0[disk.name] } ?? "its node does not respond")
+    }
     do { try await chunks.initialize(number) } catch { throw FileOperationError(error) }
   }
 
-  private func addAgain(_ disk: NewDisk) async throws(FileOperationError) {
+  private func record(_ named: NewDisk, isRestricted: Bool) async throws(FileOperationError) {
     await mutex.lock()
     defer { mutex.unlock() }
-    let snapshot = try await read()
-    for (node, holder) in snapshot.membership.holders {
-      for offered in holder.disks where snapshot.name(of: offered.name, on: node) == disk.name {
-        guard FilePath(disk.path).string == offered.path else {
-          throw FileOperationError(.exists, "disk \(disk.name) is at \(offered.path)")
-        }
-        if snapshot.records(of: offered.name, on: node).contains(where: { $0.state != .retired }) { return }
-        return try await add(offered, of: node, holder, snapshot)
-      }
+    let (snapshot, parts) = (try await read(), named.name.split(separator: ":").map { String($0) })
+    guard parts.count == 2,
+      let (node, holder) = snapshot.membership.holders.first(where: {
+        snapshot.nodes[$0.key]?.name == parts[0]
+      })
+    else {
+      throw FileOperationError(
+        .notFound, "\(named.name) names no data node: in a cluster, the name of a disk is NODE:DISK")
     }
-    throw FileOperationError(
-      .notFound,
-      "no node has the disk \(disk.name): in a cluster its name is NODE:DISK, and a new one is added to files.disks of its node"
-    )
+    let disk = NewDisk(name: parts[1], path: named.path, minFreeBytes: named.minFreeBytes)
+    do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
+    if holder.isStalled(disk.name) {
+      throw FileOperationError(.inputOutput, "\(named.name) or its node does not respond")
+    }
+    guard let known = snapshot.disks(of: node).first(where: { $0.name == disk.name || $0.path == disk.path })
+    else {
+      let offered = ChunkResponse.Disk(name: disk.name, path: disk.path, minFreeBytes: disk.minFreeBytes)
+      // If the disk is refused, the next refresh takes it away again.
+      await holder.assign(snapshot.assignment(of: node) + [offered])
+      return try await add(offered, of: node, holder, snapshot, isRestricted: isRestricted)
+    }
+    guard known.name == disk.name && known.path == disk.path else {
+      throw FileOperationError(.exists, "disk \(snapshot.name(of: known.name, on: node)) is at \(known.path)")
+    }
+    if snapshot.records(of: disk.name, on: node).contains(where: { $0.state != .retired }) { return }
+    try await add(known, of: node, holder, snapshot)
   }
 
   private func read() async throws(FileOperationError) -> Snapshot {
@@ -160,20 +191,26 @@ public final class ClusterDisks: Sendable {
 
   /// The next leader can continue after any of its steps.
   private func add(
-    _ offered: ChunkResponse.Disk, of node: NodeID, _ holder: HolderClient, _ snapshot: Snapshot
-  )
-    async throws(FileOperationError)
-  {
+    _ offered: ChunkResponse.Disk, of node: NodeID, _ holder: HolderClient, _ snapshot: Snapshot,
+    isRestricted: Bool = false
+  ) async throws(FileOperationError) {
     var disk = NewDisk(
       name: offered.name, path: offered.path, minFreeBytes: Int(clamping: offered.minFreeBytes))
     do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
     let found: DiskMarker?
-    do { found = try await holder.marker(of: disk.name) } catch { throw FileOperationError(error) }
+    // A restricted caller can add only an empty directory, and must learn nothing about any other.
+    do { found = isRestricted ? nil : try await holder.marker(of: disk.name) } catch {
+      throw FileOperationError(error)
+    }
     let owner = found.flatMap { NodeID($0.nodeID) } ?? node
     let former = snapshot.lineage.latest(named: disk.name, markedBy: owner)
     // This changes nothing on a disk with the right marker, and refuses one with another.
-    do { try await holder.initialize(marker(of: disk.name, on: former == nil ? node : owner)) } catch {
-      throw FileOperationError(error)
+    do {
+      try await holder.initialize(
+        marker(of: disk.name, on: former == nil ? node : owner), isRestricted: isRestricted)
+    } catch {
+      guard case .holder(let reason) = error else { throw FileOperationError(error) }
+      throw FileOperationError(isRestricted ? .accessDenied : .invalid, reason)
     }
     if !snapshot.records(of: disk.name, on: node).contains(where: { $0.state != .retired }) {
       if let former, former.state != .retired { try await release(former, snapshot) }
@@ -201,5 +238,12 @@ public final class ClusterDisks: Sendable {
       isLast
         ? .remove(disk.node, reason: "its disks have moved", isForced: true)
         : .retireDisk(disk.node, disk.id, reason: "moved"))
+  }
+}
+
+extension ChunkResponse.Disk {
+  fileprivate init(name: String, path: String, minFreeBytes: Int) {
+    self.init()
+    (self.name, self.path, self.minFreeBytes) = (name, path, UInt64(clamping: minFreeBytes))
   }
 }

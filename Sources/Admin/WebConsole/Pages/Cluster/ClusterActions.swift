@@ -146,12 +146,14 @@ enum ClusterActions {
   // MARK: Disks
 
   static let addDisk = Action("add-disk", "Add a disk", FilesOperations.addDisk) { request, form in
+    let cluster = try await ClusterState(request)
+    let prefix = cluster.replication == nil ? "" : "\(try await cluster.member(of: request).recordedName):"
     let entries = try await request.call(NodeOperations.configuration, .init(format: nil)).entries
     guard let root = entries.first(where: { $0.key == "files.disk_root" })?.value.string else {
       let data = try await request.call(NodeOperations.overview, Nothing()).data.quotedForShell
       form.instructions = """
-        <p>Mount the empty disk, and run this command on the machine of this node.</p>\
-        \(Markup.block("varve files disk add NAME PATH --data \(data)"))\
+        <p>Mount the empty disk, and run this command on the machine that serves this console.</p>\
+        \(Markup.block("varve files disk add \(prefix)NAME PATH --data \(data)"))\
         <p>To add disks here instead, set <code>files.disk_root</code> to the directory in which you mount them.</p>
         """
       return
@@ -159,7 +161,7 @@ enum ClusterActions {
     form.text =
       "<p>Mount the empty disk at a directory in \(Markup.code(root)). It then gets its chunks in the background.</p>"
     form.fields = [
-      .text("name", "Name", isRequired: true),
+      .text("name", "Name", value: prefix, isRequired: true),
       .text("path", "Path", placeholder: "\(root)/d", isRequired: true),
     ]
     form.command = "files disk add {name} {path}"

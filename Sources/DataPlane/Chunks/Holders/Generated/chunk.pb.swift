@@ -40,7 +40,7 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
 
   public var session: UInt64 = 0
 
-  /// The name of the disk in the holder's configuration, and the IDs that its marker must have.
+  /// The name of the disk on its node, and the IDs that its marker must have.
   public var disk: String = ""
 
   public var nodeID: String = ""
@@ -65,13 +65,26 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
 
   public var dataBytes: UInt32 = 0
 
+  /// Absent until the leader has read its tables.
+  public var assignment: Varve_Chunk_V1_Assignment {
+    get { self._assignment ?? Varve_Chunk_V1_Assignment() }
+    set { self._assignment = newValue }
+  }
+  public var hasAssignment: Bool { self._assignment != nil }
+  public mutating func clearAssignment() { self._assignment = nil }
+
+  /// INITIALIZE accepts only an empty directory in the holder's files.disk_root.
+  public var isRestricted: Bool = false
+
+  private var _assignment: Varve_Chunk_V1_Assignment?
+
   public init() {}
 
   /// The enum `varve.chunk.v1.Request.Operation`.
   public enum Operation: Protobuf.Enum, CaseIterable {
     public typealias RawValue = Int
     case unspecified // = 0
-    /// Returns `disks`, without touching any of them.
+    /// Tells the holder its `assignment`, and returns its `disks`, without touching any of them.
     case heartbeat // = 1
     /// Returns the content of the disk's marker; none if it is missing.
     case readMarker // = 2
@@ -172,6 +185,25 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     .plain(12, .uint32, MemoryLayout<Self>.offset(of: \.offset)),
     .plain(13, .uint32, MemoryLayout<Self>.offset(of: \.length)),
     .plain(14, .uint32, MemoryLayout<Self>.offset(of: \.dataBytes)),
+    .optional(15, Varve_Chunk_V1_Assignment.self, MemoryLayout<Self>.offset(of: \._assignment)),
+    .plain(16, .bool, MemoryLayout<Self>.offset(of: \.isRestricted)),
+  ])
+}
+
+/// The disks that the log has for a node, which holds them in addition to the disks of its configuration.
+public struct Varve_Chunk_V1_Assignment: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// Rises with each change within an epoch, so that a late heartbeat takes no disk away.
+  public var version: UInt64 = 0
+
+  public var disks: [Varve_Chunk_V1_Response.Disk] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.chunk.v1.Assignment", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.version)),
+    .repeated(2, Varve_Chunk_V1_Response.Disk.self, MemoryLayout<Self>.offset(of: \.disks)),
   ])
 }
 
@@ -261,7 +293,7 @@ public struct Varve_Chunk_V1_Response: Protobuf.Message {
     public static var allCases: [Self] { [.none, .other, .systemCall, .stalled, .fenced, .tooLong] }
   }
 
-  /// A disk of the holder's configuration.
+  /// A disk of the holder.
   public struct Disk: Protobuf.Message {
     public var unknownFields = Protobuf.UnknownStorage()
 
@@ -273,6 +305,9 @@ public struct Varve_Chunk_V1_Response: Protobuf.Message {
 
     public var isStalled: Bool = false
 
+    /// False if only the assignment has the disk.
+    public var isConfigured: Bool = false
+
     public init() {}
 
     public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.chunk.v1.Response.Disk", [
@@ -280,6 +315,7 @@ public struct Varve_Chunk_V1_Response: Protobuf.Message {
       .plain(2, .string, MemoryLayout<Self>.offset(of: \.path)),
       .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.minFreeBytes)),
       .plain(4, .bool, MemoryLayout<Self>.offset(of: \.isStalled)),
+      .plain(5, .bool, MemoryLayout<Self>.offset(of: \.isConfigured)),
     ])
   }
 
