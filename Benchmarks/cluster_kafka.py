@@ -53,7 +53,7 @@ def measure(folder, options, seconds_without_writes, faults):
 
     def settings(node):
         node.grpc, node.sync = f"{node.host}:{free_port()}", free_port()
-        own = {"grpc.listen": node.grpc, "access.anonymous": "manage", "topics": {TOPIC: {}}, "sync.files.store": "none"}
+        own = {"grpc.listen": node.grpc, "access.anonymous": "manage", "topics": {TOPIC: {}}, "sync.blobs.store": "none"}
         return own | {"sync.http.listen": f"127.0.0.1:{node.sync}", "sync.issuers": [provider.url]}
 
     def pushes(cluster):

@@ -20,7 +20,7 @@ extension NodeContext {
     loops.poolThreads = configuration.runtime.blockingThreads
     loops.poolQueueLimit = RuntimeConfiguration.blockingQueue
     try self.init(
-      logging: configuration.log, loops: loops, data: FilePath(configuration.data),
+      logging: configuration.logging, loops: loops, data: FilePath(configuration.data),
       isInCluster: configuration.isInCluster)
   }
 
@@ -66,7 +66,7 @@ extension NodeContext {
       return try LoggingPipeline(sink: try FileSink(path: file), format: format, levels: configuration.level)
     } catch let error as LoggingSinkError {
       throw CommandFailure(
-        .cannotCreate, "opening the log file failed: \(error)", hint: "see the key log.file")
+        .cannotCreate, "opening the log file failed: \(error)", hint: "see the key logging.file")
     }
   }
 }

@@ -71,7 +71,7 @@ extension Features {
     try configuration.logDirectories.requireOwnFormat()
     try configuration.checkCombinations()
     var configuration = configuration
-    configuration.log.level = LogLevels(.warning)
+    configuration.logging.level = LogLevels(.warning)
     let lock = LockedValue<DataDirectory?>(
       try DataDirectory(LocalFileSystem(), at: configuration.dataPath, time: SystemTime()))
     try self.init([], in: NodeContext(configuration), source: configuration) {

@@ -46,7 +46,7 @@ package struct BetterbaseEnvironment {
     ("EPOCH_CONFLICT_TAG", "sync.epoch_conflict_tag"),
     ("MAX_CONNECTIONS_PER_MAILBOX", "sync.connections_per_mailbox_maximum"),
     ("OUTBOUND_QUEUE_FRAMES", "sync.waiting_frames_maximum"), ("METRICS_ADDR", "admin.listen"),
-    ("LOG_LEVEL", "log.level"), ("FEDERATION_FST_SECRET", "sync.federation.token_secret"),
+    ("LOG_LEVEL", "logging.level"), ("FEDERATION_FST_SECRET", "sync.federation.token_secret"),
     ("FEDERATION_FST_PREVIOUS_SECRET", "sync.federation.previous_token_secret"),
     ("FEDERATION_MAX_CONNECTIONS", "sync.federation.connections_maximum"),
     ("FEDERATION_MAX_SPACES", "sync.federation.spaces_maximum"),
@@ -64,11 +64,11 @@ package struct BetterbaseEnvironment {
   private func files() throws -> [ConfigurationFlag] {
     let name = text("FILE_STORAGE_BACKEND") == nil ? "FILE_STORAGE" : "FILE_STORAGE_BACKEND"
     switch text(name) ?? "none" {
-    case "none": return [flag(name, "sync.files.store", "none")]
+    case "none": return [flag(name, "sync.blobs.store", "none")]
     case "local", "fs":
       let path = text("FILE_STORAGE_PATH") ?? text("FILE_FS_PATH") ?? "./data/files"
-      return [flag(name, "sync.files.store", "disk"), flag("FILE_STORAGE_PATH", "sync.files.path", path)]
-    case "s3": return try [flag(name, "sync.files.store", "s3")] + bucket()
+      return [flag(name, "sync.blobs.store", "disk"), flag("FILE_STORAGE_PATH", "sync.blobs.path", path)]
+    case "s3": return try [flag(name, "sync.blobs.store", "s3")] + bucket()
     case let other:
       throw CommandFailure(
         .configuration, "\(name) is \"\(other)\"", hint: "accepted: none, local, fs, s3")
@@ -85,10 +85,10 @@ package struct BetterbaseEnvironment {
       if key == "endpoint", !value.contains("://") {
         value = (variables["FILE_S3_USE_SSL"] == "false" ? "http://" : "https://") + value
       }
-      flags.append(flag(name, "sync.files.\(key)", value))
+      flags.append(flag(name, "sync.blobs.\(key)", value))
     }
     if let region = text("FILE_S3_REGION") {
-      flags.append(flag("FILE_S3_REGION", "sync.files.region", region))
+      flags.append(flag("FILE_S3_REGION", "sync.blobs.region", region))
     }
     return flags
   }

@@ -32,7 +32,7 @@ extension NodeConfiguration {
   private var conflictsInCluster: [String] {
     [
       (
-        "sync.files.store: disk", sync.isEnabled && sync.files.store == .disk && !isOnKafka,
+        "sync.blobs.store: disk", sync.isEnabled && sync.blobs.store == .disk && !isOnKafka,
         "the next leader would not find the files; leave it unset, and they move into the cluster"
       ),
       (

@@ -16,7 +16,7 @@ package struct NodeConfiguration: ConfigurationSection {
     reservedEnvironment: [ConfigurationOptions.fileVariable, ConfigurationOptions.tokenVariable])
 
   package var data = defaultData
-  package var log = LoggingConfiguration()
+  package var logging = LoggingConfiguration()
   var topicEntries: [ConfiguredTopic: TopicChange] = [:]
   package var eventLog = EventLogConfiguration()
   package var projections = ProjectionsConfiguration()
@@ -46,7 +46,7 @@ package struct NodeConfiguration: ConfigurationSection {
     section.key(
       "data", \.data, .directory,
       "Data directory. It is created if missing, and locked while the node runs.")
-    section.section("log", \.log, "Logging.")
+    section.section("logging", \.logging, "Logging.")
     section.sections(
       "topics", \.topicEntries, by: .configuredTopic, placeholder: "<topic>", count: 0...topicsMaximum,
       "Topics by name. At start, missing topics are created and existing ones get the settings that you have changed here. Other topics are neither changed nor deleted. The entry \"*\" has the defaults of new topics, whichever client or command creates them, apart from the node's own topics."

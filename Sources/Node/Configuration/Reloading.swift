@@ -207,7 +207,7 @@ extension NodeConfiguration {
     secrets["projections.postgres.connection"] = projections.postgres.connection
     secrets["sync.federation.previous_token_secret"] = sync.federation.previousTokenSecret
     secrets["sync.federation.token_secret"] = sync.federation.tokenSecret
-    secrets["sync.files.secret_key"] = sync.files.secretKey
+    secrets["sync.blobs.secret_key"] = sync.blobs.secretKey
     for (name, bridge) in bridges { secrets["bridges.\(name.text).password"] = bridge.cluster.password }
     return secrets
   }
@@ -216,7 +216,7 @@ extension NodeConfiguration {
     let tokens = [
       "alerts.token": alerts.token, "bangumi.search_key": bangumi.searchKey,
       "volume_servers.token": volumeServers.token, "backup.access_key": backup.accessKey,
-      "bangumi.images.access_key": bangumi.images.accessKey, "sync.files.access_key": sync.files.accessKey,
+      "bangumi.images.access_key": bangumi.images.accessKey, "sync.blobs.access_key": sync.blobs.accessKey,
     ]
     return tokens.compactMapValues { $0 }
   }

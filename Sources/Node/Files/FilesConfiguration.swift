@@ -190,7 +190,7 @@ extension NodeConfiguration {
     var files = files
     // Writes go on while a node is away. Blobs alone are stored on as few nodes as the log's records.
     files.parityChunksMinimum = files.parityChunksMinimum ?? (files.isEnabled ? 1 : 0)
-    if !files.isEnabled && sync.isEnabled && sync.files.store ?? .cluster == .cluster {
+    if !files.isEnabled && sync.isEnabled && sync.blobs.store ?? .cluster == .cluster {
       var disk = FileDiskConfiguration()
       disk.path = (dataPath / "chunks").string
       files.disks = [EntryName(text: "data"): disk]

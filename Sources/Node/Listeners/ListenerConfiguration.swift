@@ -98,7 +98,7 @@ package struct ListenersConfiguration: ConfigurationSection {
     }
     section.key(
       "access_log", \.accessLog, .choice,
-      "Log level of HTTP requests; log.level decides which levels are written.")
+      "Log level of HTTP requests; logging.level decides which levels are written.")
     section.key(
       "body_bytes_maximum", \.bodyBytesMaximum, .bytes(0...1 << 60),
       "Maximum size of a request body on the ports grpc, tables and bangumi. The ports that take files and imports have a limit for each route."

@@ -30,7 +30,7 @@ package struct SyncConfiguration: ConfigurationSection {
   package var waitingFramesMaximum = ConnectionLimits().outputFrames
   package var partitions = 1
   package var disabledWorkarounds: [Workaround] = []
-  package var files = SyncFilesConfiguration()
+  package var blobs = BlobsConfiguration()
   package var federation = SyncFederationConfiguration()
 
   package init() {}
@@ -90,7 +90,7 @@ package struct SyncConfiguration: ConfigurationSection {
       "partitions", \.partitions, .integer(1...256),
       "Partitions of the topic sync, among which the spaces are divided. In a cluster with PostgreSQL, different nodes lead them. It cannot be changed once the topic exists."
     )
-    section.section("files", \.files, "Storage of file contents.")
+    section.section("blobs", \.blobs, "Storage of file contents.")
     section.section("federation", \.federation, "Federation with other sync servers.")
     section.constraint("the sync server requires issuers", \.http.addresses, \.issuers) {
       $0.http.addresses.isEmpty || !$0.issuers.isEmpty || $0.hasTrialAccounts
@@ -148,7 +148,7 @@ package struct SyncConfiguration: ConfigurationSection {
 }
 
 /// Storage of the sync server's files.
-package struct SyncFilesConfiguration: ConfigurationSection {
+package struct BlobsConfiguration: ConfigurationSection {
   package enum Store: String, CaseIterable, Sendable {
     case none, disk, cluster, s3
   }
@@ -186,7 +186,7 @@ package struct SyncFilesConfiguration: ConfigurationSection {
 }
 
 extension NodeConfiguration {
-  package var blobStore: SyncFilesConfiguration.Store { sync.files.store ?? (isInCluster ? .cluster : .disk) }
+  package var blobStore: BlobsConfiguration.Store { sync.blobs.store ?? (isInCluster ? .cluster : .disk) }
 }
 
 extension ValueFormat where Value == TrustedIssuer {

@@ -41,7 +41,7 @@ package struct SyncFeature: NodeFeature {
   private let hasNeighbors: Bool
   /// Nil unless the followers of a cluster serve their clients themselves.
   private let cluster: (proposals: Proposals<SyncDomain>, presence: PresenceExchange)?
-  private let blobStore: SyncFilesConfiguration.Store
+  private let blobStore: BlobsConfiguration.Store
   /// Nil outside a cluster.
   private let blobRequests: ClusterBlobStore.Requests?
 
@@ -215,7 +215,7 @@ package struct SyncFeature: NodeFeature {
   }
 
   private func openFiles(_ scope: FeatureScope) async throws -> (any BlobStore)? {
-    let files = configuration.files
+    let files = configuration.blobs
     let path = files.directory(in: scope.data)
     if blobStore == .cluster { return try await openClusterBlobs(formerlyAt: path, scope) }
     if blobStore == .disk && files.path != nil { scope.logger.warnIfExposed(path) }
@@ -227,7 +227,7 @@ package struct SyncFeature: NodeFeature {
   {
     guard let blobRequests else {
       throw CommandFailure(
-        .configuration, "sync.files.store is cluster, but this node is not part of one",
+        .configuration, "sync.blobs.store is cluster, but this node is not part of one",
         hint: "leave the key unset")
     }
     let pool = scope.loops.pool
@@ -287,7 +287,7 @@ package struct SyncFeature: NodeFeature {
   }
 }
 
-extension SyncFilesConfiguration {
+extension BlobsConfiguration {
   fileprivate func directory(in data: FilePath) -> FilePath { path.map { FilePath($0) } ?? data / "files" }
 
   /// Returns nil unless the store is a directory or a bucket.

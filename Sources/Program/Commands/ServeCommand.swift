@@ -19,7 +19,7 @@ struct ServeCommand: Command {
     examples: [
       CommandExample("varve serve --data ./data", "Run a node with the default configuration."),
       CommandExample(
-        "varve serve -c /etc/varve.yaml --set log.level=info,net=debug",
+        "varve serve -c /etc/varve.yaml --set logging.level=info,net=debug",
         "Use a configuration file and override a key."),
       CommandExample(
         "varve serve --set admin.listen=unix:/run/varve.sock", "Serve the admin port on a Unix socket."),

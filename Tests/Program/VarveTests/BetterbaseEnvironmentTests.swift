@@ -32,7 +32,7 @@ import Testing
     #expect(node.sync.http.addresses.map(\.description) == ["0.0.0.0:5379"])
     #expect(node.sync.issuers.map(\.keysURL) == ["https://accounts.example.com/.well-known/jwks.json"])
     #expect(
-      node.sync.files.store == .some(.none) && node.sync.audiences.isEmpty
+      node.sync.blobs.store == .some(.none) && node.sync.audiences.isEmpty
         && node.projections.store == .sqlite)
     let other = try load(["DATABASE_URL": "postgres://db/sync"])
     #expect(other.projections.store == .postgres)
@@ -57,27 +57,27 @@ import Testing
 
   @Test("Files on a disk") func disk() throws {
     for variables in [["FILE_STORAGE_BACKEND": "local"], ["FILE_STORAGE": "fs"]] {
-      let files = try load(variables).sync.files
+      let files = try load(variables).sync.blobs
       #expect(files.store == .disk && files.path == "./data/files")
     }
     #expect(
-      try load(["FILE_STORAGE": "fs", "FILE_STORAGE_PATH": "/srv/files"]).sync.files.path == "/srv/files")
-    #expect(try load(["FILE_STORAGE": "fs", "FILE_FS_PATH": "/srv/old"]).sync.files.path == "/srv/old")
+      try load(["FILE_STORAGE": "fs", "FILE_STORAGE_PATH": "/srv/files"]).sync.blobs.path == "/srv/files")
+    #expect(try load(["FILE_STORAGE": "fs", "FILE_FS_PATH": "/srv/old"]).sync.blobs.path == "/srv/old")
     #expect(try complaint(["FILE_STORAGE_BACKEND": "gcs"]).contains("FILE_STORAGE_BACKEND is \"gcs\""))
   }
 
   @Test("Files in a bucket") func bucket() throws {
-    let files = try load(Self.bucket).sync.files
+    let files = try load(Self.bucket).sync.blobs
     #expect(files.store == .s3 && files.endpoint == "https://minio:9000" && files.region == "us-east-1")
     #expect(
       files.bucket == "files" && files.accessKey?.reveal() == "id" && files.secretKey?.reveal() == "secret")
     func endpoint(_ changes: [String: String]) throws -> String? {
-      try load(Self.bucket.merging(changes) { $1 }).sync.files.endpoint
+      try load(Self.bucket.merging(changes) { $1 }).sync.blobs.endpoint
     }
     #expect(try endpoint(["FILE_S3_USE_SSL": "false"]) == "http://minio:9000")
     #expect(try endpoint(["FILE_S3_USE_SSL": "no"]) == "https://minio:9000")
     #expect(try endpoint(["FILE_S3_ENDPOINT": "http://minio", "FILE_S3_USE_SSL": "true"]) == "http://minio")
-    #expect(try load(Self.bucket.merging(["FILE_S3_REGION": "eu"]) { $1 }).sync.files.region == "eu")
+    #expect(try load(Self.bucket.merging(["FILE_S3_REGION": "eu"]) { $1 }).sync.blobs.region == "eu")
     for name in Self.bucket.keys where name.hasPrefix("FILE_S3") {
       #expect(try complaint(Self.bucket.merging([name: " "]) { $1 }).contains(name))
     }

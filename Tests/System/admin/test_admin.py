@@ -134,7 +134,7 @@ def test_status_and_configuration_are_those_of_the_running_node(node):
     for shown in (node.run("config", "show"), afar(node, "config", "show", "--format", "yaml")):
         assert f"127.0.0.1:{node.admin_port}" in shown.stdout and token("ops") not in shown.stdout
     assert token("ops") not in json.dumps(send(node.admin_port, "GET", f"{PREFIX}/configuration", "ops").json)
-    assert "127.0.0.1:7070" in node.run("config", "show", "--set", "log.level=debug").stdout
+    assert "127.0.0.1:7070" in node.run("config", "show", "--set", "logging.level=debug").stdout
     assert objects(node.run("jobs", "periodic", "--json"))
 
 

@@ -65,7 +65,7 @@ def test_a_mistake_is_answered_with_what_was_meant(varve, line, expected):
 
 @pytest.mark.parametrize("command", ["config show", "serve"])
 def test_every_mistake_in_the_file_is_reported_with_its_line_and_what_is_accepted(varve, folder, command):
-    (folder / "varve.yaml").write_text("admin:\n  listn: 127.0.0.1:1\nlog:\n  format: xml\nruntime: {loops: many}\n")
+    (folder / "varve.yaml").write_text("admin:\n  listn: 127.0.0.1:1\nlogging:\n  format: xml\nruntime: {loops: many}\n")
     errors = varve.errors(f"{command} --config varve.yaml", 78)
     for line, hint in {2: r"did you mean (admin\.)?listen\?", 4: "logfmt, json", 5: "an integer from 0 to 1024"}.items():
         assert re.search(rf"varve\.yaml:{line}:.*{hint}", errors)

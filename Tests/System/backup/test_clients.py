@@ -78,14 +78,14 @@ def blobs():
 
 @pytest.mark.parametrize("store", ["disk", "s3"])
 def test_blobs_return_and_cursors_are_renewed(folder, blobs, store):
-    node = Node(folder / "node", {"sync.files.store": store})
+    node = Node(folder / "node", {"sync.blobs.store": store})
     node.settings |= blobs.settings(node)
     if store == "s3":
         s3 = S3(folder / "s3").start()
         for bucket in ("old", "new"):
             s3.client.create_bucket(Bucket=bucket)
-        node.settings |= {"sync.files.endpoint": s3.url, "sync.files.bucket": "old"}
-        node.settings |= {"sync.files.access_key": s3.access_key, "sync.files.secret_key": s3.secret_key}
+        node.settings |= {"sync.blobs.endpoint": s3.url, "sync.blobs.bucket": "old"}
+        node.settings |= {"sync.blobs.access_key": s3.access_key, "sync.blobs.secret_key": s3.secret_key}
 
     def cursor():
         with contextlib.closing(node.tables("sync")) as tables:
@@ -99,7 +99,7 @@ def test_blobs_return_and_cursors_are_renewed(folder, blobs, store):
     seen = cursor()
     if store == "s3":
         backup(Node(folder / "drill", node.settings), "restore", folder / "backups", code=NOT_EMPTY)
-        node.settings["sync.files.bucket"] = "new"
+        node.settings["sync.blobs.bucket"] = "new"
     lose_and_restore(node, folder / "backups")
     blobs.check(node.start())
     assert cursor() > seen

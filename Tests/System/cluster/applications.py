@@ -113,7 +113,7 @@ class Applications:
         self.provider.open()
         for node in cluster.nodes:
             node.machine.forward(self.provider.port, self.shop.mysql.port)
-            node.settings |= self.shop.settings | {"sync.files.store": "none", "sync.issuers": [self.provider.url]}
+            node.settings |= self.shop.settings | {"sync.blobs.store": "none", "sync.issuers": [self.provider.url]}
             node.settings |= {"sync.http.listen": f"{node.host}:{SYNC_PORT}", "bangumi.requests.maximum": MANY_REQUESTS}
             node.settings |= {"bangumi.http.listen": f"{node.host}:{BANGUMI_PORT}", "sync.partitions": partitions}
         import_catalogue(cluster.nodes[0])

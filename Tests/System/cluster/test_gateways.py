@@ -41,7 +41,7 @@ def cluster(module_folder):
             "bangumi.http.listen": f"127.0.0.1:{node.bangumi.port}",
             "bangumi.requests.maximum": MANY_REQUESTS,
             "sync.http.listen": f"127.0.0.1:{node.sync}",
-            "sync.files.store": "none",
+            "sync.blobs.store": "none",
             "sync.issuers": [provider.url],
         }
 

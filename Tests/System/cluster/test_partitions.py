@@ -62,7 +62,7 @@ def sync_settings(node, provider):
     node.sync = free_port()
     return {
         "sync.http.listen": f"127.0.0.1:{node.sync}",
-        "sync.files.store": "none",
+        "sync.blobs.store": "none",
         "sync.issuers": [provider.url],
         "sync.partitions": PARTITIONS,
     }

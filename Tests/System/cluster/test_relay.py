@@ -15,7 +15,7 @@ def settings(node):
     node.sync = (node.host, free_port())
     return {
         "sync.http.listen": "{}:{}".format(*node.sync),
-        "sync.files.store": "none",
+        "sync.blobs.store": "none",
         "sync.trial_accounts": True,
         "listeners.access_log": "info",
     }

@@ -66,7 +66,7 @@ def curl(address, *options, prefix=()):
 
 
 def test_the_printed_address_signs_the_owner_in_and_a_link_signs_a_guest_in(folder, page):
-    server = Process([VARVE, "serve", "--set=admin.listen=127.0.0.1:0", "--set=log.level=error"], folder / "log", cwd=folder)
+    server = Process([VARVE, "serve", "--set=admin.listen=127.0.0.1:0", "--set=logging.level=error"], folder / "log", cwd=folder)
     page.goto(server.wait_until("the banner", lambda: re.search(r"\nconsole  (\S+)\n$", server.output()))[1])
     expect(page.locator(".visitor")).to_contain_text("owner")
     # A page that refreshes itself could notice the end of the session before the form's response arrives.

@@ -36,7 +36,7 @@ def node(folder):
         "files.identities": "identities",
         "files.open_files_maximum": OPEN_FILES,
         "files.sessions_maximum": SESSIONS,
-        "log.level": "debug",
+        "logging.level": "debug",
     }
     node = FilesNode.with_disks(folder, 3, settings)
     for name, properties in USERS.items():

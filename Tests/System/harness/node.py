@@ -55,7 +55,7 @@ class Node:
     def launch(self, prefix=(), env=None):
         """Starts the process and does not wait. `prefix` is a command that runs it, such as `taskset`."""
         assert not self.is_running, "the node is running already"
-        defaults = {"admin.listen": f"{self.admin_host}:{self.admin_port}", "log.format": "json", "log.level": "info"}
+        defaults = {"admin.listen": f"{self.admin_host}:{self.admin_port}", "logging.format": "json", "logging.level": "info"}
         command = [*self.launcher, *prefix, self.program, "serve", "--quiet", *self.arguments(defaults)]
         self.process = Process(command, self.log, cwd=self.folder, env=env)
         return self

@@ -377,7 +377,7 @@ def test_a_client_may_change_nodes_although_markers_are_late(folder, proxied, st
         provider, ports = IdentityProvider(), {"n1": free_port(), "n2": free_port()}
         provider.open()
         stack.callback(provider.close)
-        settings = {"sync.issuers": [provider.url], "sync.files.store": "none"}
+        settings = {"sync.issuers": [provider.url], "sync.blobs.store": "none"}
         if store == "postgres":
             postgres = stack.enter_context(Postgres(folder / "postgres"))
             settings |= {"projections.store": "postgres", "projections.postgres.connection": postgres.address}

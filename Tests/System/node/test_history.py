@@ -79,7 +79,7 @@ class Notes(SyncClient):
 
     def __init__(self, node):
         self.address, self.expected, self.cursors = f"localhost:{free_port()}", {}, {}
-        node.settings |= {"sync.http.listen": self.address, "sync.trial_accounts": True, "sync.files.store": "none"}
+        node.settings |= {"sync.http.listen": self.address, "sync.trial_accounts": True, "sync.blobs.store": "none"}
 
     def sign_in(self):
         self.token = run([sys.executable, EXAMPLES / "sync-login.py", self.address, "alice"]).stdout.strip()

@@ -105,7 +105,7 @@ def check_access(cell):
 class SyncClient:
     def __init__(self, cell, files):
         self.address = f"localhost:{free_port()}"
-        settings = {"sync.http.listen": self.address, "sync.trial_accounts": True, "sync.files.store": files}
+        settings = {"sync.http.listen": self.address, "sync.trial_accounts": True, "sync.blobs.store": files}
         cell.prepare(Node(cell.folder / "node", settings))
         cell.start()
         self.token = run([sys.executable, EXAMPLES / "sync-login.py", self.address, "alice"]).stdout.strip()
@@ -291,7 +291,7 @@ def test_the_documented_combinations_are_refused_with_their_reasons(folder):
     settings = {
         "kafka.listen": "127.0.0.1:0",
         "sync.http.listen": "127.0.0.1:0",
-        "sync.files.store": "disk",
+        "sync.blobs.store": "disk",
         "sync.partitions": 2,
         "sync.trial_accounts": True,
         "files.disks": {"a": {"path": "a"}},

@@ -145,7 +145,7 @@ def test_units_work_in_their_sandbox(machine, folder):
 
 
 def test_rotation_under_load_keeps_each_line_once(machine, folder):
-    settings = {"data": "/var/lib/varve", "log": {"file": "/var/log/varve/node.log"}, "listeners": {"access_log": "info"}}
+    settings = {"data": "/var/lib/varve", "logging": {"file": "/var/log/varve/node.log"}, "listeners": {"access_log": "info"}}
     (machine.root / "etc/varve/varve.yaml").write_text(json.dumps(settings))
     machine.run("apt-get install -y logrotate; systemctl restart varve")
     requests = 'n=0; until test -e stop; do curl -s "127.0.0.1:7070/line-$n-[0-99]" > /dev/null; n=$((n + 1)); done; echo $n'

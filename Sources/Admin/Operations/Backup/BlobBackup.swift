@@ -31,7 +31,7 @@ struct BlobBackup {
   init(in features: Features, _ configuration: NodeConfiguration) async throws {
     guard features.isServing && SyncFeature.isEnabled(in: configuration) else {
       spaces = try await features.running(ProjectionsFeature.self).open(try configuration.sync.domain)
-      store = try await configuration.sync.files.open(
+      store = try await configuration.sync.blobs.open(
         configuration.blobStore, in: features.context, metrics: nil)
       return
     }
@@ -83,7 +83,7 @@ struct BlobBackup {
         content.bytes == blob.file?.size ?? content.bytes
       else {
         if blob.file != nil {
-          writer.omit("the \(blob.key) is missing or truncated in the store of sync.files")
+          writer.omit("the \(blob.key) is missing or truncated in the store of sync.blobs")
         }
         continue
       }
@@ -100,7 +100,7 @@ struct BlobBackup {
     let (blobs, entries) = (try await list().filter { $0.file != nil }, source.entries(of: .blob))
     if blobs.isEmpty { return }
     guard let store else {
-      return try source.lose("the sync server's blobs: sync.files.store must be disk or s3")
+      return try source.lose("the sync server's blobs: sync.blobs.store must be disk or s3")
     }
     let advance = source.repository.observer.begin(
       "restoring blobs", blobs.reduce(0) { $0 + ($1.file?.size ?? 0) })

@@ -52,7 +52,7 @@ package struct NodeRestore {
     }
     let others =
       configuration.files.disks.values.map(\.path).sorted()
-      + [configuration.sync.files.path].compactMap(\.self)
+      + [configuration.sync.blobs.path].compactMap(\.self)
     let target = try RestoreTarget([data] + others.map { try FilePath(absolute: $0) })
     try await requireNoTables()
     try await target.fill(observer) {
@@ -125,11 +125,11 @@ package struct NodeRestore {
   /// The restored server would delete the later blobs as orphans, although the original server may still be using them.
   private func requireEmptyBucket(_ context: NodeContext) async throws {
     guard configuration.blobStore == .s3,
-      let store = try await configuration.sync.files.open(.s3, in: context, metrics: nil),
+      let store = try await configuration.sync.blobs.open(.s3, in: context, metrics: nil),
       try await !store.list(storedBefore: Timestamp(nanoseconds: .max), from: nil).blobs.isEmpty
     else { return }
     throw CommandFailure(
-      .cannotCreate, "the bucket of sync.files is not empty", hint: "set sync.files.bucket to a new one")
+      .cannotCreate, "the bucket of sync.blobs is not empty", hint: "set sync.blobs.bucket to a new one")
   }
 
   // MARK: Parts

@@ -304,7 +304,7 @@ final class Monitor: Sendable {
 
   /// - Parameter levels: nil for those of the configuration.
   func setLevels(_ levels: LogLevels?, forSeconds seconds: Int) {
-    let (logs, time, configured) = (context.logs, context.time, node.configuration.log.level)
+    let (logs, time, configured) = (context.logs, context.time, node.configuration.logging.level)
     state.withLock { state in
       state.levelsReset.take()?.task.cancel()
       logs.levels = levels ?? configured

@@ -164,14 +164,14 @@ package enum MonitoringOperations {
 
     fileprivate init(_ node: OperatedNode) throws {
       let features = try node.requireRunning()
-      (self.node, configured) = (features.nodeName, node.configuration.log.level.description)
+      (self.node, configured) = (features.nodeName, node.configuration.logging.level.description)
       (levels, modules) = (features.context.logs.levels.description, features.context.logs.modules)
       until = try node.monitor().levelsResetAt
     }
   }
 
   package struct LevelsChange: Codable, Sendable {
-    /// In the syntax of `log.level`. Without it, the configured levels return at once.
+    /// In the syntax of `logging.level`. Without it, the configured levels return at once.
     let levels: String?
     let seconds: Int?
 

@@ -106,7 +106,7 @@ public struct ReplicaRecord: Hashable, Sendable {
     for entry in snapshots {
       body += "snapshot \(entry.name) \(entry.partition) \(entry.position) \(entry.committedAt)\n"
     }
-    return body + "crc32c \(ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) })\n"
+    return body + TextLines.checksumLine(of: body)
   }
 
   /// Parses the format of `text`; nil for anything else.

@@ -118,7 +118,7 @@ private struct LoggingSetCommand: DataCommand {
     arguments.group(\.options)
     arguments.option(
       "levels", \.levels, .string(bytes: 1...4096),
-      "Levels as in log.level. Without it, the configured ones return.")
+      "Levels as in logging.level. Without it, the configured ones return.")
     arguments.option(
       "seconds", \.seconds, .integer(1...86_400), "Time after which the configured levels return.")
   }

@@ -29,7 +29,7 @@ struct BangumiSettings {
     "RATE_LIMIT_LONG_TIME rate-limit.long-time": "bangumi.requests.refusal",
     "TRUSTED_PROXIES_FIELD": "listeners.proxies.field",
     "disable-words": "bangumi.disabled_words",
-    "RUST_LOG": "log.level",
+    "RUST_LOG": "logging.level",
   ]
 
   /// The settings that are given.
@@ -44,7 +44,7 @@ struct BangumiSettings {
     self.file = file
     for (names, key) in Self.table { translate(names, to: key) }
     translate("CHII_SEARCH_INIT", to: "bangumi.search_rebuild") { "\($0 == "true")" }
-    translate("RUST_LOG_JSON", to: "log.format") { ["1", "true"].contains($0) ? "json" : "logfmt" }
+    translate("RUST_LOG_JSON", to: "logging.format") { ["1", "true"].contains($0) ? "json" : "logfmt" }
     translate("RUST_KAFKA_TOPICS KAFKA_TOPICS kafka.topics", to: "bangumi.kafka.topics") {
       ConfigurationFlag.list(Self.words($0))
     }

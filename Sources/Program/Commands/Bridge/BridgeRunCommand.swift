@@ -41,7 +41,7 @@ struct BridgeRunCommand: DataCommand {
   func execute(_ console: Console) async throws {
     let configuration = try options.load(console).value
     let logs = try LoggingPipeline(
-      sink: DescriptorSink.standardError(), format: .logfmt, levels: configuration.log.level)
+      sink: DescriptorSink.standardError(), format: .logfmt, levels: configuration.logging.level)
     let logger = logs.logger("bridge")
     let bridges = try configuration.bridges(named: names.map(\.text), logger: logger)
     let directories = LogDirectories(data: FilePath(configuration.data))

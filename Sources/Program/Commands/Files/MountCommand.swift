@@ -64,6 +64,6 @@ struct MountCommand: Command {
         configuration.options.kernelOptions.append(String(option))
       }
     }
-    try MountNode(configuration, logging: node.log).run()
+    try MountNode(configuration, logging: node.logging).run()
   }
 }

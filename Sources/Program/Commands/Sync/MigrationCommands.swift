@@ -9,7 +9,7 @@ struct SyncImportCommand: DataCommand {
     purpose: """
       Reads its PostgreSQL database without changing it. Stop that server first, because later changes are \
       not imported. Clients continue without changes. File contents are not copied: configure the same \
-      directory or bucket in sync.files. Repeat an interrupted import. Let clients connect \
+      directory or bucket in sync.blobs. Repeat an interrupted import. Let clients connect \
       only afterwards, because a space that exists here is skipped. With --node, the node connects to the database, \
       which must ask for the password in the URL.
       """,

@@ -22,7 +22,7 @@ admin: 7070
 {{/* The configuration that follows from the values, apart from the listeners. */}}
 {{- define "varve.baseConfig" -}}
 data: /var/lib/varve/data
-log: {format: json}
+logging: {format: json}
 shutdown:
   drain_delay: {{ .Values.shutdown.drainDelaySeconds }}s
   deadline: {{ .Values.shutdown.deadlineSeconds }}s
