@@ -128,7 +128,7 @@ package final class SharedSettings: Sendable {
 
   // MARK: Reporting
 
-  /// Tells the leader the values of this node, unless nothing has changed since the last response. Call it regularly.
+  /// Sends the values of this node to the leader, unless nothing has changed since the last response. Call it regularly.
   package func report(_ values: [String: String], isPartial: Bool = false, contents: [String: String] = [:])
     async throws
   {
