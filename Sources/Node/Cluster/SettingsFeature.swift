@@ -1,6 +1,7 @@
 package import ClusterSettings
 import CommandLine
 import Disk
+import LibP2P
 package import Lifecycle
 import Log
 import LogReplication
@@ -41,8 +42,8 @@ package struct SettingsFeature: NodeFeature {
 
   package func start(_ scope: FeatureScope) async throws -> Running {
     let log = try await scope.need(LogFeature.self)
-    let name = scope.features.started(ReplicationFeature.self)??.node.name ?? ""
-    for group in [keys, declarations] { group.open(in: log, as: name, scope) }
+    let id = scope.features.started(ReplicationFeature.self)??.node.id.description ?? ""
+    for group in [keys, declarations] { group.open(in: log, as: id, scope) }
     let running = Running(folder: folder(scope), shared: keys, sole: scope.features.isInCluster ? nil : own)
     // A command changes nothing but what it was asked to, and its configuration need not be the node's.
     guard scope.isServing else { return running }

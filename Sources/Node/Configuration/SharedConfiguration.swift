@@ -19,7 +19,8 @@ package struct SharedConfiguration: Sendable {
     values["backup.interval"] = node.backup.interval.map(Self.durations.write)
     values["backup.keep"] = node.backup.keep.map(Self.counts.write)
     for (name, schedule) in node.files.snapshots {
-      values["files.snapshots.\(name.text)"] = "\(schedule.keep) × \(Self.durations.write(schedule.interval))"
+      values["files.snapshots.\(name.text).every"] = Self.durations.write(schedule.interval)
+      values["files.snapshots.\(name.text).keep"] = Self.counts.write(schedule.keep)
     }
     for (topic, change) in node.topicEntries {
       let name = ValueFormat<ConfiguredTopic>.configuredTopic.write(topic)
@@ -39,23 +40,25 @@ package struct SharedConfiguration: Sendable {
 
   var snapshotSchedules: [SnapshotSchedule] {
     get throws {
-      try entries(under: "files.snapshots.").map { name, text in
-        let keep = text.prefix { $0 != " " }
+      try sections(under: "files.snapshots.").sorted { $0.key < $1.key }.compactMap { name, keys in
+        // One node may have removed the schedule before another node has edited one of its keys.
+        guard let every = keys["every"], let keep = keys["keep"] else { return nil }
         return SnapshotSchedule(
-          name: name, every: try Self.durations.read(String(text.dropFirst(keep.count + " × ".count))),
-          keep: try Self.counts.read(String(keep)))
+          name: name, every: try Self.durations.read(every), keep: try Self.counts.read(keep))
       }
     }
   }
 
   /// The settings of each entry under `topics`, including `*`.
-  var topics: [String: [String: String]] {
-    var topics: [String: [String: String]] = [:]
-    for (key, text) in entries(under: "topics.") {
+  var topics: [String: [String: String]] { sections(under: "topics.") }
+
+  private func sections(under prefix: String) -> [String: [String: String]] {
+    var sections: [String: [String: String]] = [:]
+    for (key, text) in entries(under: prefix) {
       guard let dot = key.lastIndex(of: ".") else { continue }
-      topics[String(key[..<dot]), default: [:]][String(key[dot...].dropFirst())] = text
+      sections[String(key[..<dot]), default: [:]][String(key[dot...].dropFirst())] = text
     }
-    return topics
+    return sections
   }
 
   /// The settings of new topics. Throws if they contradict each other.

@@ -5,6 +5,7 @@ package import FileService
 package import FilesGateway
 import FilesOnCluster
 import Lifecycle
+import Membership
 import Namespace
 import NodeTables
 import Runtime
@@ -150,7 +151,8 @@ package struct FilesConfiguration: ConfigurationSection {
           name: name.text, path: try FilePath(absolute: disk.path).string, minFreeBytes: disk.minFreeBytes)
       }, mounts: try mounts.map { try FilePath(absolute: $0) }, adoptsDisks: adoptsDisks)
     let data = try FilePath(absolute: data.string)
-    configuration.reserved = [data / DataDirectory.logDirectoryName, data / ReadModelStorage.directoryName]
+    let own = ClusterDirectory(in: data)
+    configuration.reserved = [own.log, own.path, own.etcd, data / ReadModelStorage.directoryName]
     configuration.root = try diskRoot.map { try FilePath(absolute: $0) }
     return configuration
   }

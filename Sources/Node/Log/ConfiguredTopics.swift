@@ -66,7 +66,7 @@ struct ConfiguredTopics: Sendable {
   }
 
   private func create(_ name: TopicName, _ change: TopicChange, _ defaults: TopicSettings) async throws {
-    try change.requireWritableAudit(ifAppliedTo: name)
+    try change.requireHarmless(ifAppliedTo: name)
     var settings = reserved.settings(ofNew: name, defaults: defaults)
     change.apply(to: &settings)
     try await log.createTopic(name, settings)
@@ -74,7 +74,7 @@ struct ConfiguredTopics: Sendable {
   }
 
   private func alter(_ name: TopicName, _ change: TopicChange) async throws {
-    try change.requireWritableAudit(ifAppliedTo: name)
+    try change.requireHarmless(ifAppliedTo: name)
     try await log.alterTopic(name) { settings in
       let stored = settings
       settings = Self.settings(stored, after: change)

@@ -1,4 +1,5 @@
 import AdminGateway
+import ClusterSettings
 package import CommandLine
 package import Configuration
 package import Log
@@ -345,8 +346,11 @@ extension ValueFormat where Value == ConfiguredTopic {
 }
 
 extension TopicChange {
-  /// Throws if the topic is the audit, and would refuse entries after this change.
-  package func requireWritableAudit(ifAppliedTo topic: TopicName) throws(LogError) {
+  /// Throws if the change could make the node lose its settings, or make the audit refuse entries.
+  package func requireHarmless(ifAppliedTo topic: TopicName) throws(LogError) {
+    if topic.text == SharedSettings.topicText {
+      throw .notAllowed("only the node creates and changes the topic \(topic)")
+    }
     guard topic.text == AuditTopic.text else { return }
     if cleanup?.compacts == true {
       throw .invalidSetting(

@@ -1,5 +1,6 @@
 /// The values that the files of one node have for the settings of the whole cluster. A setting that has its default is left out.
 package struct SettingsReport: Codable, Equatable, Sendable {
+  /// The peer ID, which a replacement of the node does not inherit; empty for a single node.
   package var node: String
   package var values: [String: String]
   /// True if the node has just joined, so its files were never part of the cluster.
@@ -16,13 +17,22 @@ package struct SettingsReport: Codable, Equatable, Sendable {
 ///
 /// A setting changes only when a node reports another value than the same node has reported before. So an edit counts on any node,
 /// while elections, restarts and changes of membership change nothing. The first values come from the node with which the cluster
-/// begins, also after a restore.
+/// begins. A single node has nobody to disagree with, so its values always count.
 package struct SettingsState: Codable, Equatable, Sendable {
   package private(set) var inForce: [String: String] = [:]
-  /// The last values of each node, by its name.
+  /// The last values of each node, by its ID.
   private var reported: [String: [String: String]] = [:]
+  /// True once there have been settings, so that no further node counts as the first.
+  private var hasBegun = false
 
   package init() {}
+
+  /// The state after a repair has given up the latest record. An older limit may have been lifted, and the defaults delete nothing.
+  package static var lost: Self {
+    var state = Self()
+    state.hasBegun = true
+    return state
+  }
 
   /// Returns the state after a report.
   ///
@@ -30,11 +40,13 @@ package struct SettingsState: Codable, Equatable, Sendable {
   ///   - members: the nodes of the cluster. Other nodes are forgotten.
   ///   - refused: the keys whose change could not be applied. The next report proposes them again.
   package func after(_ report: SettingsReport, members: Set<String>, refused: Set<String> = []) -> Self {
-    if reported.isEmpty && report.values.isEmpty { return self }
+    if !hasBegun && report.values.isEmpty { return self }
     var next = self
     next.reported = reported.filter { members.contains($0.key) }
-    let isFirst = next.reported.isEmpty && !report.isJoining
-    var last = reported[report.node] ?? (isFirst ? inForce : report.values)
+    next.hasBegun = true
+    // A single node that founds a cluster reports first, and for the first time under an ID.
+    let asFounder = report.node.isEmpty || !hasBegun ? inForce : reported[""]
+    var last = reported[report.node] ?? (report.isJoining ? nil : asFounder) ?? report.values
     for key in Self.keys(of: report, differingFrom: last) where !refused.contains(key) {
       (last[key], next.inForce[key]) = (report.values[key], report.values[key])
     }

@@ -1,5 +1,6 @@
 import ClusterCalls
 import Core
+import LibP2P
 package import Lifecycle
 package import Log
 import LogReplication
@@ -69,7 +70,7 @@ package final class SharedSettings: Sendable {
     state = LockedValue(State(isJoining: isJoining))
   }
 
-  /// - Parameter node: the name of this node; empty for a single node.
+  /// - Parameter node: the peer ID of this node; empty for a single node.
   package func open(in log: EventLog, as node: String, _ scope: FeatureScope) {
     state.withLock { ($0.log, $0.features, $0.node) = (log, scope.features, node) }
   }
@@ -99,10 +100,12 @@ package final class SharedSettings: Sendable {
     return log
   }
 
-  private var members: Set<String> {
-    let (features, node) = state.withLock { ($0.features, $0.node) }
-    return Set(features?.clusterStatus?.leadership.roster.dataNodes.map(\.name) ?? [node])
+  /// Nil on a single node.
+  private var nodes: [Roster.Node]? {
+    state.withLock { $0.features }?.clusterStatus?.leadership.roster.dataNodes
   }
+
+  private var members: Set<String> { Set(nodes?.map(\.id.description) ?? [state.withLock { $0.node }]) }
 
   private func read() async throws -> (state: SettingsState, end: LogOffset?) {
     let topic = try TopicName(Self.topicText)
@@ -114,14 +117,17 @@ package final class SharedSettings: Sendable {
     if let damage = partition.damage { throw damage }
     let end = partition.extent().end
     if let known = state.withLock({ $0.storedEnd == end ? $0.stored : nil }) { return (known, end) }
+    let lostEnd = try KnownGaps.load(partition.directory).gaps.ranges.last?.upperBound.value
     var latest: ByteBuffer?
     var subscription = try await partition.subscribe(from: .beginning)
     while let batch = try await subscription.nextIfAny() {
       for stored in try batch.records() where stored.record.key == ByteBuffer(group) {
-        latest = stored.record.value
+        if stored.offset >= lostEnd ?? 0 { latest = stored.record.value }
       }
     }
-    let found = try latest.map { try CallBody.decode(SettingsState.self, from: $0) } ?? SettingsState()
+    let found =
+      try latest.map { try CallBody.decode(SettingsState.self, from: $0) }
+      ?? (lostEnd == nil ? SettingsState() : .lost)
     state.withLock { ($0.stored, $0.storedEnd) = (found, end) }
     return (found, end)
   }
@@ -178,9 +184,10 @@ package final class SharedSettings: Sendable {
     if after != before { try await store(after) }
     let keys = before.differences(of: SettingsReport(node: report.node, values: after.inForce))
     if !keys.isEmpty {
+      let name = nodes?.first { $0.id.description == report.node }?.name ?? ""
       logger.info(
         "settings changed",
-        ["group": .string(group), "node": .string(report.node), "keys": .string(Self.list(keys))])
+        ["group": .string(group), "node": .string(name), "keys": .string(Self.list(keys))])
     }
     return Response(
       refusals: refusals, differences: after.differences(of: report).filter { refusals[$0] == nil })

@@ -3,7 +3,7 @@ import Testing
 
 struct SettingsStateTests {
   /// A step `a=1` is a report of node a, and `a=` is one without the setting. `+` marks a joining node, `?` a partial report, and `!` a
-  /// refusal. `-a` removes the node from the cluster.
+  /// refusal. `-a` removes the node from the cluster, and `#` loses the record. A single node has no letter.
   @Test(arguments: [
     ("the first node decides", "a=1", "1"),
     ("another node changes nothing", "a=1 b=2 c=", "1"),
@@ -12,10 +12,14 @@ struct SettingsStateTests {
     ("an edit counts on any node", "a=1 b=1 b=2", "2"),
     ("a restart changes nothing", "a=1 b=1 b=2 a=1", "2"),
     ("removing a key is an edit", "a=1 b=1 b= a=1", ""),
-    ("a known node may start with an empty directory", "a=1 b=1+ b=2+", "2"),
+    ("a replacement has another ID", "a=1 b=1 b=2 -b c=1", "2"),
     ("removing the edited node changes nothing", "a=1 b=1 b=2 -b a=1", "2"),
     ("a removed node joins as a new one", "a=1 b=1 -b a=1 b=2+", "1"),
-    ("a restored log follows its new node", "a=1 -a b=", ""),
+    ("a recovered cluster keeps its settings", "a=1 -a b=2", "1"),
+    ("a single node follows its files", "a=1 -a =2", "2"),
+    ("an edit counts across the founding", "=1 - a=2 b=3", "2"),
+    ("no limit outlasts a loss", "a=1 b=1 # a=1 b=1", ""),
+    ("an edit counts after a loss", "a=1 # a=1 a=2", "2"),
     ("a refused edit changes nothing", "a=1 a=2!", "1"),
     ("a refused edit is proposed again", "a=1 a=2! a=2", "2"),
     ("taking back a refused edit is no edit", "a=1 b=1 b=2 a=3! a=1", "2"),
@@ -25,6 +29,10 @@ struct SettingsStateTests {
     var (state, members) = (SettingsState(), Set<String>())
     for step in steps.split(separator: " ") {
       let (node, value) = (String(step.filter(\.isLetter)), String(step.filter(\.isNumber)))
+      if step == "#" {
+        state = .lost
+        continue
+      }
       if step.first == "-" {
         members.remove(node)
         continue

@@ -66,3 +66,4 @@ def test_a_setting_changes_by_an_edit_on_any_node_and_not_by_a_failover(folder):
         assert retentions(outdated)["jobs"] == "30d"
         wait("the warning", lambda: has_reported(first, "topics.jobs.retention_age is 7d here and 30d in the cluster"))
         assert len(outdated.lines("declaration applied")) == 1
+        assert "only the node" in first.run("log", "topic", "alter", "varve.settings", "--cleanup=delete", code=None).stderr

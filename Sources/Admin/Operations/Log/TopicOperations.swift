@@ -37,7 +37,7 @@ package enum TopicOperations {
     example: LogAPI.TopicSettingsRequest(topic: "jobs", TopicChange()), subject: ["topic"]
   ) { request, call in
     let (name, change) = (try TopicName(request.topic), try request.change())
-    try change.requireWritableAudit(ifAppliedTo: name)
+    try change.requireHarmless(ifAppliedTo: name)
     if request.ifMatch != nil {
       throw CommandFailure(.usage, "a new topic has nothing that If-Match could match")
     }
@@ -74,7 +74,7 @@ package enum TopicOperations {
     example: LogAPI.TopicSettingsRequest(topic: "jobs", TopicChange()), audit: .attempted
   ) { request, call in
     let (name, change) = (try TopicName(request.topic), try request.change())
-    try change.requireWritableAudit(ifAppliedTo: name)
+    try change.requireHarmless(ifAppliedTo: name)
     let log = try await call.node.segments()
     if call.caller.rights != nil {
       var settings = TopicSettings()
