@@ -191,7 +191,7 @@ let log: [Target] = [
 
 let cluster: [Target] = [
   library("Cluster/ClusterCalls", .speed, on: "CBOR", "LogReplication"),
-  library("Cluster/Lifecycle", .off, on: "ClusterCalls", "CommandLine", "Projections"),
+  library("Cluster/Lifecycle", .off, on: "ClusterCalls", "CommandLine"),
   library("Cluster/Membership", .off, on: "Configuration", "Etcd", "KafkaLog", "Lifecycle"),
 ]
 
@@ -206,7 +206,7 @@ let projections: [Target] = [
   library("Projections/Engine/Projections", .speed, on: "Database", "Log"),
   library("Projections/Engine/EventFields", .speed, on: "Database", "Log"),
   library("Projections/Engine/Publishing", .size, on: "EventFields", "Projections"),
-  library("Projections/Engine/NodeTables", .size, on: "Lifecycle"),
+  library("Projections/Engine/NodeTables", .size, on: "Lifecycle", "Projections"),
   library("Projections/Domains/Capture", .speed, on: "CBOR", "Projections"),
   library("Projections/Domains/Bangumi", .size, on: "Capture", "CUtf8proc"),
   library("Projections/Domains/Access", .off, on: "Projections"),
@@ -254,7 +254,7 @@ let gateways: [Target] = [
   library("Gateways/Sync/SyncGateway", .speed, on: "Identity", "S3", "SyncProtocol", "WebSocket"),
   library("Gateways/Sync/SyncOnCluster", .off, on: "FilesOnCluster", "SyncGateway"),
   library("Gateways/Tables/TablesGateway", .speed, on: "HTTPServer", "Publishing", "SQLSubset"),
-  library("Gateways/Relay/RelayGateway", .size, on: "HTTPServer", "Lifecycle"),
+  library("Gateways/Relay/RelayGateway", .size, on: "HTTPServer", "Lifecycle", "Projections"),
 ]
 
 let node: [Target] = [

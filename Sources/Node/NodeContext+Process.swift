@@ -3,6 +3,7 @@ package import Disk
 import Lifecycle
 import Membership
 package import Observability
+import Projections
 package import Runtime
 
 extension NodeContext {
@@ -11,7 +12,9 @@ extension NodeContext {
     logging: LoggingConfiguration, loops: EventLoopGroup.Configuration = .server,
     data: FilePath = FilePath("."), isInCluster: Bool = false
   ) throws {
-    try self.init(logs: Self.pipeline(logging), loops: loops, data: data, isInCluster: isInCluster)
+    try self.init(
+      logs: Self.pipeline(logging), loops: loops, data: data, isInCluster: isInCluster,
+      leaderPatience: Failover.waitMaximum)
   }
 
   package init(_ configuration: NodeConfiguration) throws {

@@ -1,7 +1,6 @@
 package import ClusterCalls
 package import Disk
 package import Observability
-import Projections
 package import Runtime
 
 /// The parts that all features of a process share. A node, a volume server, a worker, a mount and a command each have one.
@@ -21,7 +20,12 @@ package struct NodeContext: Sendable {
   private let contributions = LockedValue<[any Sendable]>([])
 
   /// Starts the event loops.
-  package init(logs: LoggingPipeline, loops: EventLoopGroup.Configuration, data: FilePath, isInCluster: Bool)
+  ///
+  /// - Parameter leaderPatience: the time for which a call waits for a leader.
+  package init(
+    logs: LoggingPipeline, loops: EventLoopGroup.Configuration, data: FilePath, isInCluster: Bool,
+    leaderPatience: Duration
+  )
     throws
   {
     (self.logs, self.isInCluster) = (logs, isInCluster)
@@ -29,7 +33,7 @@ package struct NodeContext: Sendable {
     var loops = loops
     loops.time = clock
     self.loops = try EventLoopGroup(loops)
-    calls = CallRouter(on: self.loops, metrics: metrics, patience: Failover.waitMaximum)
+    calls = CallRouter(on: self.loops, metrics: metrics, patience: leaderPatience)
     self.data = data
     _ = ProcessMetrics(registry: metrics)
     metrics.gauge(
