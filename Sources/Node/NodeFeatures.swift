@@ -20,7 +20,6 @@ extension Features {
     RelayFeature.self,
     // Topics get their configured settings before tables open them.
     SettingsFeature.self,
-    PartitionsFeature.self,
     ProjectionsFeature.self,
     TopologyFeature.self,
     AccessFeature.self,

@@ -46,8 +46,7 @@ package struct AccessFeature: NodeFeature {
     var portRules = rules
     portRules.changeSources = { log.changeSources(of: $0) }
     let principals = Principals(
-      portRules, log: log, tables: scope.features.reference(to: ProjectionsFeature.self) { $0 },
-      shared: configuration.sharesTablesInCluster ? try ReadModelStorage(configuration) : nil, scope)
+      portRules, log: log, tables: scope.features.reference(to: ProjectionsFeature.self) { $0 }, scope)
     try await scope.whenLeading {
       guard log.hasTopic(try AccessDomain().topic) else { return }
       rules.owners.setRead(.principals, false)

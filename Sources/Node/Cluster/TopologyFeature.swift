@@ -1,6 +1,7 @@
 import Database
 import FilesOnCluster
 import Lifecycle
+import Log
 import LogReplication
 import Projections
 import Runtime
@@ -32,6 +33,8 @@ struct TopologyFeature: NodeFeature {
     let domain = try await scope.open(try TopologyDomain())
     if let creation {
       try await scope.whenLeading {
+        // A node that takes over while PostgreSQL is down must not end for a command that has no effect.
+        guard domain.positions[0].next == .zero else { return }
         do { try await domain.submit(creation) } catch CommandError<TopologyError>.refused(.clusterExists) {
           return
         }

@@ -9,7 +9,7 @@ import Projections
 import Publishing
 import Runtime
 
-/// The declared projections. With SQLite they run on every node of a cluster, and with PostgreSQL on its leader.
+/// The declared projections. Every node of a cluster serves them.
 package struct DeclaredFeature: NodeFeature {
   package struct Running: Sendable {
     package let catalogue: DeclarationRegistry
@@ -58,6 +58,7 @@ package struct DeclaredFeature: NodeFeature {
     let folder = try await scope.need(SettingsFeature.self).folder
     // Topics that a file creates must not precede those of the configuration, which the leader's earlier steps create.
     try await scope.whenLeading {
+      await catalogue.waitUntilOpen()
       folder.lead(scope, with: catalogue) { try configuration.eventSchemas() }
       scope.every(.seconds(1), "declaration-folder", after: .zero, on: loop) { try await folder.scan() }
     }

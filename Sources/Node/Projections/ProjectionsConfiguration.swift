@@ -162,12 +162,6 @@ extension ReadModelStorage {
 }
 
 extension NodeConfiguration {
-  /// True if the nodes of a cluster have one set of tables, which only the leader writes unless `spreadsSync`.
+  /// True if the nodes of a cluster have one set of tables.
   package var sharesTablesInCluster: Bool { projections.store == .postgres && isInCluster }
-
-  /// True if the nodes lead different partitions of the sync server. With SQLite they would gain nothing, since each applies all
-  /// events anyway.
-  var spreadsSync: Bool {
-    sharesTablesInCluster && sync.isEnabled && sync.partitions > 1 && !sync.needsOneNode
-  }
 }

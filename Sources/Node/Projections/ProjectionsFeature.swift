@@ -1,3 +1,4 @@
+import ClusterCalls
 import CommandLine
 package import Lifecycle
 import Log
@@ -14,13 +15,15 @@ package struct ProjectionsFeature: NodeFeature {
   package static let name = "projections"
   private static let maintenanceInterval = Duration.seconds(1)
 
-  private let configuration: NodeConfiguration
   private let storage: ReadModelStorage
   /// Nil outside a cluster, and with PostgreSQL.
   private let snapshots: SnapshotTransfer?
+  /// Carries the events that a follower has decided to the leader's log: docs/internals/partitions.md. Nil unless the nodes of a
+  /// cluster share their tables.
+  private let appends: PeerMethod<ForwardedAppend, ForwardedAppend.Outcome>?
 
   package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    self.configuration = configuration
+    appends = configuration.sharesTablesInCluster ? PeerMethod("append", context.calls) : nil
     storage = try ReadModelStorage(configuration)
     if case .directory(let path) = storage, configuration.isInCluster {
       snapshots = SnapshotTransfer(path, builtIn: try Features.projections, context)
@@ -31,42 +34,16 @@ package struct ProjectionsFeature: NodeFeature {
 
   package func start(_ scope: FeatureScope) async throws -> OpenProjections {
     let log = try await scope.need(LogFeature.self)
-    // On a follower, every feature that needs tables is then on standby too.
-    if configuration.sharesTablesInCluster { try await scope.waitUntilLeading() }
-    if scope.isServing {
-      scope.every(Self.maintenanceInterval, "volume-map") {
-        try await openVolumeMap(in: scope.features)
-      }
+    // The log of a stopped node is behind the shared tables.
+    if appends != nil && !scope.isServing { try await scope.waitUntilLeading() }
+    try await appends?.start(scope) { request, _ in
+      try await request.execute(in: log, partitionedTopics: Features.partitionedTopics)
     }
-    guard configuration.spreadsSync else { return try await open(beside: log, scope, nil) }
-    let projections = try await scope.need(PartitionsFeature.self)
-    do { try await storage.takeOver(projections.engine.readModels, asLeaderOf: log) } catch {
-      throw Postponement(reason: OpenProjections.describe(unavailability: error), cause: error)
-    }
-    scope.reportHealth { projections.health }
-    return projections
-  }
-
-  /// A periodic job that opens the map once its topic exists, so that the nodes which take no reports have current tables too.
-  private func openVolumeMap(in features: Features) async throws {
-    let domain = try VolumesDomain()
-    guard let projections = features.started(Self.self), projections.canOpen(domain) else { return }
-    _ = try await projections.open(domain, isShared: true)
-    // This ends the job.
-    throw CancellationError()
-  }
-
-  /// Opens the engine for the lifetime of a feature.
-  ///
-  /// - Parameter forwarder: for an engine that runs on a follower too, and so does not take over the tables.
-  func open(beside log: EventLog, _ scope: FeatureScope, _ forwarder: AppendForwarder?) async throws
-    -> OpenProjections
-  {
     // It runs the connections to the catalogue of read models.
     let loop = try EventLoop.start(name: "read-models", pool: scope.loops.pool, time: scope.time)
     scope.onStop { _ in await loop.shutdown() }
     let engine: ProjectionEngine
-    do { engine = try await openEngine(beside: log, on: loop, scope, forwarder) } catch {
+    do { engine = try await openEngine(beside: log, on: loop, scope) } catch {
       throw Postponement(
         reason: OpenProjections.describe(unavailability: error), cause: error,
         isPermanent: error is CommandFailure)
@@ -79,25 +56,39 @@ package struct ProjectionsFeature: NodeFeature {
     guard scope.isServing else { return projections }
     // A rebuild may take long, and must not delay the health reports.
     scope.every(Self.maintenanceInterval, "read-models", on: loop) { try await projections.maintain() }
+    scope.every(Self.maintenanceInterval, "volume-map") { try await openVolumeMap(in: projections) }
+    if appends != nil {
+      scope.every(Self.maintenanceInterval, "silent-writers") { try await engine.endSilentWriters() }
+    }
     scope.reportHealth { projections.health }
     return projections
   }
 
-  private func openEngine(
-    beside log: EventLog, on loop: EventLoop, _ scope: FeatureScope, _ forwarder: AppendForwarder?
-  ) async throws
+  /// A periodic job that opens the map once its topic exists, so that the nodes which take no reports have current tables too.
+  private func openVolumeMap(in projections: OpenProjections) async throws {
+    let domain = try VolumesDomain()
+    guard projections.canOpen(domain) else { return }
+    _ = try await projections.open(domain, isShared: true)
+    // This ends the job.
+    throw CancellationError()
+  }
+
+  private func openEngine(beside log: EventLog, on loop: EventLoop, _ scope: FeatureScope) async throws
     -> ProjectionEngine
   {
     let logger = scope.logger
-    let available = forwarder == nil ? try await storage.takenOver(byLeaderOf: log, on: loop) : storage
-    let models = try await available.open(.full, on: loop)
+    let models = try await storage.open(.full, on: loop)
     scope.onStop { _ in
       do { try await models.close() } catch {
         logger.error("closing read models failed", ["cause": .error(error)])
       }
     }
     var options = ProjectionEngine.Configuration(readModels: models)
-    options.appendForwarder = forwarder
+    if let appends {
+      options.appendForwarder = { events, partition, first throws(LogError) in
+        try await appends.forward(events, to: partition, at: first)
+      }
+    }
     let engine = ProjectionEngine(
       options, log: log, pool: scope.loops.pool, time: scope.time,
       logger: logger, registry: scope.metrics)
@@ -139,21 +130,25 @@ extension FeatureScope {
   )
     async throws -> Opened
   {
-    let (name, isSpread) = (
-      projection.name, projection.allowsPartitions && features.configuration?.spreadsSync == true
-    )
-    let projections =
-      isSpread ? try await need(PartitionsFeature.self) : try await need(ProjectionsFeature.self)
-    try await waitForLog { projections.engine.log.hasTopic(projection.topic) }
+    let (name, projections) = (projection.name, try await need(ProjectionsFeature.self))
     @Sendable func postponement(for error: any Error) -> Postponement {
       Postponement(
         reason: projections.describe(error, of: name), cause: error, isPermanent: Self.isPermanent(error))
     }
-    let service: Opened
-    do { service = try await open(projections) } catch { throw postponement(for: error) }
+    var service: Opened?
+    try await standBy {
+      try await waitForLog { projections.engine.log.hasTopic(projection.topic) }
+      do { service = try await open(projections) } catch {
+        // The leader has yet to create the shared tables, or runs another release. The relay serves the clients meanwhile.
+        guard error as? EngineError == .log(.notLeader) else { throw postponement(for: error) }
+      }
+      return service != nil
+    }
+    guard let service else { preconditionFailure("the standby ends with open tables") }
     if features.isInCluster {
-      // A follower cannot raise the limits of the topic.
       try await whenLeading {
+        await projections.engine.takeOverTables(retries: false)
+        // A follower cannot raise the limits of the topic.
         do { try await projections.engine.log.prepareTopic(of: projection) } catch {
           throw postponement(for: error)
         }

@@ -36,7 +36,7 @@ package struct SyncFeature: NodeFeature {
 
   private let configuration: SyncConfiguration
   private let http: HTTPServer.Configuration
-  private let isSpread: Bool
+  private let replicator = LockedValue<(any ClusterReplicator)?>(nil)
   /// True if the node has ports for other clients.
   private let hasNeighbors: Bool
   /// Nil unless the followers of a cluster serve their clients themselves.
@@ -54,10 +54,18 @@ package struct SyncFeature: NodeFeature {
     hasNeighbors = Features.ofNode.contains {
       $0.listener != nil && $0.name != Self.name && $0.isEnabled(in: node)
     }
-    isSpread = node.spreadsSync
     cluster =
       node.isInCluster && !configuration.needsOneNode
       ? (Proposals(of: "sync", context), PresenceExchange(context)) : nil
+    guard cluster != nil, node.sharesTablesInCluster, configuration.partitions > 1 else { return }
+    context.metrics.gauge(
+      "varve_sync_led_partitions", help: "Partitions of the sync server that are assigned to the node."
+    ) { [replicator, partitions = configuration.partitions] in
+      guard let replicator = replicator.withLock({ $0 }), case let status = replicator.status,
+        status.activeLeader != nil
+      else { return 0 }
+      return Double((0..<partitions).count { status.leadership.leader(ofPartition: $0) == replicator.id })
+    }
   }
 
   package func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
@@ -67,8 +75,10 @@ package struct SyncFeature: NodeFeature {
     // This reads the tables, so it comes before anything that could not be repeated after their failure.
     let signer = try await openSigner(spaces, scope)
     let accounts = try await openTrialAccounts(scope)
-    let fitness = try await scope.need(ReplicationFeature.self)?.control.fitness
-    try await cluster?.proposals.connect(spaces, scope, isSpread: isSpread) { fitness?.lacksDatabase == true }
+    let replication = try await scope.need(ReplicationFeature.self)
+    replicator.withLock { $0 = replication?.replicator }
+    let fitness = replication?.control.fitness
+    try await cluster?.proposals.connect(spaces, scope) { fitness?.lacksDatabase == true }
     let (logger, time, fileSystem) = (scope.logger, scope.time, scope.context.fileSystem)
     var limits = ConnectionHub.Configuration()
     limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum
@@ -161,7 +171,7 @@ package struct SyncFeature: NodeFeature {
       return try await pool.perform { try file.load() }
     }
     // Without federation nothing is signed. And a node that takes over while PostgreSQL is down must not end for that.
-    if !isSpread { try await scope.whenLeading { try await check(signer, scope) } }
+    if cluster == nil { try await check(signer, scope) }
     return signer
   }
 

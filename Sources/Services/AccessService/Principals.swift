@@ -17,8 +17,8 @@ import Runtime
 /// The domain is opened only once its topic exists, so a node that has never had such a principal pays nothing for it.
 package final class Principals: Sendable {
 
-  /// The principals of the log before an offset, and the events from there on if this node has opened the tables.
-  private typealias Loaded = (principals: [StoredPrincipal], end: LogOffset, changes: EventFeed<AccessEvent>?)
+  /// The principals of the log before an offset, and the events from there on.
+  private typealias Loaded = (principals: [StoredPrincipal], end: LogOffset, changes: EventFeed<AccessEvent>)
 
   package static let keyFileName = "access.key"
   package static let keyAdvice =
@@ -32,8 +32,6 @@ package final class Principals: Sendable {
   private let log: EventLog
   private let tables: FeatureReference<OpenProjections>
   private let features: Features
-  /// Nil unless the nodes of a cluster share their tables.
-  private let leaderTables: LeaderPrincipals?
   private let logger: Logger
   private let health: HealthComponent
   /// Keeps an older snapshot of the table from replacing a newer one, and two keys from being created.
@@ -50,13 +48,10 @@ package final class Principals: Sendable {
   private let loadedThrough = LockedValue<LogOffset?>(nil)
   private let hasCaughtUp = LockedValue(false)
 
-  /// - Parameter shared: the place of the tables if only the leader opens them.
   package init(
-    _ rules: LogAccess, log: EventLog, tables: FeatureReference<OpenProjections>, shared: ReadModelStorage?,
-    _ scope: FeatureScope
+    _ rules: LogAccess, log: EventLog, tables: FeatureReference<OpenProjections>, _ scope: FeatureScope
   ) {
     (self.rules, self.log, self.tables) = (rules, log, tables)
-    leaderTables = shared.map(LeaderPrincipals.init)
     (features, logger, health) = (scope.features, scope.logger, scope.health)
   }
 
@@ -211,7 +206,7 @@ package final class Principals: Sendable {
   /// the tables fail, revocations still take effect.
   package func follow() async {
     if features.isInCluster {
-      while !canOpenTables && leaderTables == nil {
+      while !canOpenTables {
         do { try await features.context.time.sleep(for: Self.topicInterval) } catch { return }
       }
     } else {
@@ -220,15 +215,12 @@ package final class Principals: Sendable {
     var lastCause: String?
     while !Task.isCancelled {
       do {
-        while let leaderTables, !canOpenTables {
-          if let end = try committedEnd, !leaderTables.hasRead(before: end) { try await refresh() }
-          if lastCause.take() != nil { health.state = .ready }
-          try await features.context.time.sleep(for: Self.topicInterval)
-        }
         while var changes = try await load()?.changes {
           if lastCause.take() != nil { health.state = .ready }
           _ = try await changes.nextAppended()
         }
+      } catch EngineError.log(.notLeader) {
+        logger.debug("waiting for the leader to prepare the tables of the principals")
       } catch {
         if Task.isCancelled { return }
         if lastCause != "\(error)" { logger.warning("reading principals failed", ["cause": .error(error)]) }
@@ -242,17 +234,6 @@ package final class Principals: Sendable {
   private var canOpenTables: Bool {
     guard let domain = try? AccessDomain() else { return false }
     return tables.started()?.canOpen(domain) == true
-  }
-
-  /// The end of the topic on a node of a cluster; nil if it does not exist, or the node has not caught up.
-  private var committedEnd: LogOffset? {
-    get throws {
-      let topic = try AccessDomain().topic
-      guard features.hasCaughtUp,
-        log.hasTopic(topic)
-      else { return nil }
-      return try log.partition(PartitionID(topic, 0)).extent().end
-    }
   }
 
   package func startFollowing() { topicFound.continuation.yield() }
@@ -299,14 +280,6 @@ package final class Principals: Sendable {
   }
 
   private func read() async throws -> Loaded? {
-    if let leaderTables, tables.started() == nil {
-      guard features.hasCaughtUp else { throw features.notLeader }
-      guard let end = try committedEnd else { return nil }
-      do { return (try await leaderTables.read(before: end), end, nil) } catch {
-        if !Task.isCancelled { removeAll() }
-        throw error
-      }
-    }
     let (domain, projections) = (try AccessDomain(), try await tables.running())
     let (events, partition) = (projections.engine.log.events, PartitionID(domain.topic, 0))
     guard try await events.contains(domain.topic) else { return nil }

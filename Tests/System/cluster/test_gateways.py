@@ -1,4 +1,4 @@
-"""Followers serve Bangumi's API, the log's gRPC port and the sync server themselves, and forward what changes something."""
+"""Followers serve Bangumi's API, the tables, the log's gRPC port and the sync server themselves, and forward changes."""
 
 import asyncio
 import contextlib
@@ -13,11 +13,13 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
+from ..admin.api import send
 from ..bangumi.servers import MANY_REQUESTS, Client
 from ..bangumi.writers import ADD_USERS
 from ..clients import sync_client_peer as sync
 from ..harness import PATIENCE, ROOT, free_port, wait
 from ..harness.cluster import Cluster
+from ..harness.postgres import Postgres
 from ..node.test_tracing import header_values, new_trace
 from ..sync.accounts import IdentityProvider
 from .history import TOPIC, LogClient
@@ -26,15 +28,18 @@ from .history import TOPIC, LogClient
 
 CALLS, COMMANDS, PUSHES = "log-call", "propose/catalogue", "propose/sync"
 COLLECTION = "/v0/users/-/collections/1"
+VOTES = "-- @from votes\ncreate table votes (id text primary key);\n-- @on * (id text)\ninsert into votes values ({});\n"
 
 
-@pytest.fixture(scope="module")
-def cluster(module_folder):
-    provider = IdentityProvider()
+@pytest.fixture(scope="module", params=["sqlite", "postgres"])
+def cluster(request, module_folder):
+    provider, store = IdentityProvider(), {}
 
     def settings(node):
         node.grpc, node.bangumi, node.sync = f"{node.host}:{free_port()}", Client(free_port()), free_port()
-        return {
+        node.tables_port = free_port()
+        return store | {
+            "projections.http.listen": f"127.0.0.1:{node.tables_port}",
             "grpc.listen": node.grpc,
             "access.anonymous": "manage",
             "topics": {TOPIC: {}},
@@ -46,7 +51,11 @@ def cluster(module_folder):
         }
 
     provider.open()
-    with contextlib.closing(provider), Cluster(module_folder, 3, settings, fails_over=True) as cluster:
+    with contextlib.closing(provider), contextlib.ExitStack() as stack:
+        if request.param == "postgres":
+            postgres = stack.enter_context(Postgres(module_folder / "server"))
+            store |= {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
+        cluster = stack.enter_context(Cluster(module_folder / request.param, 3, settings, fails_over=True))
         first, users = cluster.nodes[0], module_folder / "users.sql"
         users.write_text("".join(f"{statement};\n" for statement in ADD_USERS))
         first.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql", users, *first.arguments())
@@ -55,7 +64,7 @@ def cluster(module_folder):
         with contextlib.ExitStack() as clients:
             for node in cluster.nodes:
                 # Until then the relay has the ports.
-                node.wait_for_lines("listening", 4)
+                node.wait_for_lines("listening", 5)
                 node.client = clients.enter_context(contextlib.closing(LogClient(node.grpc, PATIENCE)))
             yield cluster
 
@@ -133,6 +142,64 @@ def test_a_change_of_the_catalogue_shows_on_every_node(cluster):
 
         assert wait("the follower's search index", search) == [4]
         assert other.metrics()["varve_relay_connections"] == 0
+
+    under_one_leader(cluster, check)
+
+
+def rows(node, projection, table, token=None):
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    response = send(node.tables_port, "GET", f"/projections/{projection}/tables/{table}", headers=headers)
+    return response.json["rows"] if response.status == 200 else None
+
+
+def vote(node):
+    choice = f"for-{uuid.uuid4().hex}"
+    node.client.call("Append", topic="votes", records=[{"value": json.dumps({"id": choice}).encode()}])
+    return choice
+
+
+def declare_votes(node, expression):
+    (node.folder / "poll.sql").write_text(VOTES.format(expression))
+    node.run("projections", "apply", "poll.sql")
+
+
+@pytest.mark.any_engine
+def test_the_leader_serves_no_read_of_a_follower(cluster):
+    def served(node):
+        counts = node.metrics().items()
+        return sum(count for name, count in counts if name.startswith("varve_http_request_seconds_count") and "admin" not in name)
+
+    def barriers_of_a_read(node):
+        before = node.metrics()["varve_log_barriers_total"]
+        assert rows(node, "poll", "votes")
+        return node.metrics()["varve_log_barriers_total"] - before
+
+    def check(leader, one, other):
+        name = f"user-{uuid.uuid4().hex[:8]}"
+        token = leader.run("access", "add", name, "--right=manage", "--topic=cluster").stdout.strip()
+        declare_votes(leader, ":id")
+        wait("the tables", lambda: rows(one, "poll", "votes") is not None and rows(one, "cluster", "cluster_nodes", token))
+        there, here = served(leader), served(one)
+        for _ in range(5):
+            assert {"id": vote(other)} in rows(one, "poll", "votes")
+            assert rows(one, "cluster", "cluster_nodes", token)
+            finished(one)
+        wait("the counts", lambda: served(one) >= here + 15)
+        assert served(leader) == there
+        # The node's own jobs pass barriers too, so only a request in a quiet moment shows the count.
+        wait("a read with one barrier", lambda: barriers_of_a_read(one) == 1)
+
+        leader.run("access", "revoke", name)
+        assert rows(one, "cluster", "cluster_nodes", token) is None
+        declare_votes(leader, "'new ' || :id")
+        assert {"id": f"new {vote(leader)}"} in rows(one, "poll", "votes")
+
+        switches = len(one.settle().lines("switched to rebuilt read model", tables="catalogue"))
+        leader.run("replay", "--projection=catalogue")
+        if "projections.store" in one.settings:
+            one.wait_for_lines("switched to rebuilt read model", switches + 1, tables="catalogue")
+        collect(leader, 2)
+        assert finished(one) == finished(leader)
 
     under_one_leader(cluster, check)
 
@@ -276,6 +343,7 @@ def test_requests_that_the_death_of_the_leader_interrupts_are_reported_truthfull
     cluster.settle()
     leader, (alice, _), value = cluster.leader(), new_users(cluster), uuid.uuid4().hex
     one, other = (node for node in cluster.nodes if node is not leader)
+    declare_votes(leader, ":id")
     push = {"space": alice.space, "changes": [sync.change(0, b"once")], "op_id": os.urandom(16)}
 
     async def send_push():
@@ -313,6 +381,8 @@ def test_requests_that_the_death_of_the_leader_interrupts_are_reported_truthfull
     for writer, reader, state in ((one, other, 5), (other, one, 2)):
         wait("a change", lambda: writer.bangumi("POST", COLLECTION, {"type": state}, token="t100")[0] == 202)  # noqa: B023
         assert reader.bangumi.status(200, "GET", "/v0/users/u100/collections/1", token="t100")["type"] == state
+        row = {"id": wait("a vote", lambda: vote(writer), ignoring=(grpc.RpcError,))}  # noqa: B023
+        assert row in wait("the tables", lambda: rows(reader, "poll", "votes"))  # noqa: B023
 
     # A node that is alone cannot know what it lacks.
     last = cluster.followers()[0]

@@ -179,6 +179,14 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
             postgres.start()
             cluster.settle()
 
+            # The database loses a commit, and the followers go over to the tables that the leader rebuilds.
+            postgres.query(
+                "UPDATE varve_cluster_1.varve_positions SET next_offset = next_offset - 1;"
+                "UPDATE varve_cluster_1.policies SET scope_path = '/outdated' WHERE scope_path = '/after'"
+            )
+            for node in cluster.followers():
+                assert "/after" in policies(node)
+
             # Only the leader loses the database.
             former, followers = cluster.leader(), cluster.followers()
             postgres.query(f"ALTER ROLE {former.name} NOLOGIN")

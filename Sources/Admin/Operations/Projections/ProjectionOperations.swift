@@ -386,16 +386,15 @@ struct StoredProjections {
       try? await call.node.serving?.started(ProjectionsFeature.self)?.maintain()
     }
     let configuration = call.node.configuration
-    var available = try ReadModelStorage(configuration)
-    if access == .full && configuration.sharesTablesInCluster {
-      if let refusal = call.node.notLeader { throw refusal }
-      available = try await available.takenOver(byLeaderOf: try await call.node.log(), on: call.node.loop)
-    }
-    let (storage, writer) = (available, call.node.startedLog)
+    let needsFence = access == .full && configuration.sharesTablesInCluster
+    if needsFence, let refusal = call.node.notLeader { throw refusal }
+    let leaderLog = needsFence ? try await call.node.log() : nil
+    let (storage, writer) = (try ReadModelStorage(configuration), call.node.startedLog)
     return try await TemporaryEventLoop.with { loop in
       let log = try configuration.storedEvents(on: loop, writer: writer)
       return try await storage.with(access, on: loop) {
-        try await body(StoredProjections(log: log, models: $0, loop: loop))
+        if let leaderLog { try await $0.takeOver(asLeaderOf: leaderLog) }
+        return try await body(StoredProjections(log: log, models: $0, loop: loop))
       }
     }
   }

@@ -68,7 +68,17 @@ public final class DeclarationRegistry: TableRegistry {
   /// Opens the tables that exist, and compares them with the log. They catch up in the background.
   public func start() async {
     await refreshReportingFailure()
-    for projection in projections { _ = await projection.wait(atMost: .seconds(30)) { $0.hasOpened } }
+    await waitUntilOpen()
+  }
+
+  /// A new leader calls this again before clients append, since it has not compared the tables that it has observed with the log.
+  public func waitUntilOpen() async {
+    let isFollower = !context.log.acceptsAppends
+    for projection in projections {
+      _ = await projection.wait(atMost: .seconds(30)) {
+        $0.hasOpened || $0.build.failure != nil || isFollower && $0.hasObserved
+      }
+    }
   }
 
   /// Follows the declarations and the operators' decisions until the task is cancelled. Call it on the loop.
@@ -146,7 +156,9 @@ public final class DeclarationRegistry: TableRegistry {
   /// Removes what a dropped projection has left on this node.
   private func clear(_ entry: DeclarationHistory.Entry) async throws {
     let (name, log, models) = (entry.latest.name, context.log, context.models)
-    guard state.withLock({ $0.dropped[name] != entry }) else { return }
+    guard state.withLock({ $0.dropped[name] != entry }), try await context.engine.claimTables() else {
+      return
+    }
     try await log.release(try DeclaredProjection.consumer(of: name))
     try await log.release(try DeadLetterSender.consumer(of: name))
     for topic in Set(entry.revisions.map(\.orderTopic)) where log.acceptsAppends && log.hasTopic(topic) {

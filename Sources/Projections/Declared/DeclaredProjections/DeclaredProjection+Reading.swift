@@ -283,7 +283,7 @@ extension DeclaredProjection {
       statuses.append(
         DeclaredStatus(
           live.generation, live.state, isBuild: false, failure: current.live.failure,
-          sizeBytes: current.sizeBytes))
+          sizeBytes: live.isObserved ? nil : current.sizeBytes))
     }
     if statuses.isEmpty || current.build.tables != nil || current.build.failure != nil {
       statuses.append(

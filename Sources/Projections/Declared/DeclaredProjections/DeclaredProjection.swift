@@ -26,6 +26,7 @@ public final class DeclaredProjection: Sendable {
     var buildStart: (time: MonotonicInstant, positions: Positions)?
     /// True once the first attempt to open the tables has ended.
     var hasOpened = false
+    var hasObserved = false
     /// The revision with which the tables in use have last worked.
     var runningRevision = 0
     /// The newest revision that this process has had in use.
@@ -104,7 +105,7 @@ public final class DeclaredProjection: Sendable {
 
   // MARK: Tasks
 
-  private func update(_ change: (inout State) -> Void = { _ in }) {
+  func update(_ change: (inout State) -> Void = { _ in }) {
     let count = state.withLock { state in
       change(&state)
       state.newestUsed = max(state.newestUsed, state.live.tables?.state.revision.number ?? 0)
@@ -171,7 +172,7 @@ public final class DeclaredProjection: Sendable {
     }
   }
 
-  private func clearFailure(_ side: WritableKeyPath<State, Side>) {
+  func clearFailure(_ side: WritableKeyPath<State, Side>) {
     if state.withLock({ $0[keyPath: side].failure != nil }) { update { $0[keyPath: side].failure = nil } }
   }
 
@@ -206,7 +207,9 @@ public final class DeclaredProjection: Sendable {
   private func openCurrent(of entry: DeclarationHistory.Entry) async throws {
     defer { update { $0.hasOpened = true } }
     do {
-      guard live == nil, let generation = try await context.models.current(of: name) else { return }
+      guard live?.isObserved ?? true, let generation = try await context.models.current(of: name) else {
+        return
+      }
       let tables = try await open(generation)
       if entry.lostRecords > 0 && tables.state.revision.number > entry.latest.number {
         await context.close(tables)
@@ -304,8 +307,14 @@ public final class DeclaredProjection: Sendable {
   }
 
   private func converge(on entry: DeclarationHistory.Entry) async throws {
+    try await observe(entry)
     try await closeIfRestored()
+    let former = live
     try await openCurrent(of: entry)
+    if let former, former.isObserved {
+      update { if $0.live.tables === former { ($0.live.tables, $0.live.failure) = (nil, nil) } }
+      await context.close(former)
+    }
     let target = entry.latest
     if entry.activated > target.number { throw removal(of: entry.activated, from: entry) }
     switch try await revise(to: target) {
@@ -490,6 +499,7 @@ public final class DeclaredProjection: Sendable {
     var seen = Positions()
     while true {
       try await context.time.sleep(for: .seconds(1))
+      if context.engine.observesTables || live?.isObserved == true { continue }
       // The other tasks report a database that cannot be reached.
       if (try? await wasRestored()) == true, state.withLock({ !exchange(&$0.suspectsRestore, with: true) }) {
         supervise()

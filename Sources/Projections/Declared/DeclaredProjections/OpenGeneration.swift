@@ -23,6 +23,8 @@ final class OpenGeneration: Sendable {
 
   let generation: Generation
   let store: Store
+  /// True if this node only reads the tables, which the leader of its cluster writes.
+  let isObserved: Bool
   private let last: LockedValue<(commit: Commit, isOutdated: Bool)>
   private let onCommit: @Sendable () -> Void
 
@@ -31,16 +33,18 @@ final class OpenGeneration: Sendable {
   var declaration: Declaration { commit.declaration }
 
   init(
-    _ generation: Generation, creating revision: Revision?, _ context: DeclaredContext,
+    _ generation: Generation, creating revision: Revision?, isObserved: Bool = false,
+    _ context: DeclaredContext,
     onCommit: @escaping @Sendable () -> Void
   ) async throws {
     let loop = try context.startLoop("tables-\(generation.projection)")
+    self.isObserved = isObserved
     var opened: Store?
     do {
       let store = try await context.models.withCache(bytes: context.cacheBytesPerStore).open(
         generation, on: loop)
       opened = store
-      try await store.prepare(creating: revision)
+      if !isObserved { try await store.prepare(creating: revision) }
       let state = try await store.state()
       let declaration = try await loop.run { try state.revision.parse() }
       last = LockedValue((Commit(state, declaration, generation), false))
@@ -90,6 +94,17 @@ final class OpenGeneration: Sendable {
     let positions = try await tables.positions(since: known.revision)
     guard positions.reaches(known.positions) else { throw .lostCommits(of: known.revision.name) }
     return positions
+  }
+
+  /// Learns how far another node has brought the tables. Returns true if they have moved.
+  func observePositions() async throws -> Bool {
+    let known = state
+    var new = known
+    new.positions = try await store.change { try await Self.positions(in: $0.reader, notBefore: known) }
+    if new.positions == known.positions { return false }
+    new.failure = nil
+    try recordCommit(new)
+    return true
   }
 
   func hasLostCommits() async throws -> Bool {

@@ -63,6 +63,17 @@ public struct CaptureProjection: Projection {
     }
   }
 
+  /// A stored description changes only by gaining or losing a failure, which its size shows.
+  public func observe(reading tables: TableReader) async throws(DatabaseError) {
+    let sizes = try await tables.rows("SELECT length(description) FROM varve_canal_tables ORDER BY table_id")
+    {
+      row throws(DatabaseError) in try row.take(Int.self)
+    }
+    if sizes == self.tables.observedSizes { return }
+    try await prepare(reading: tables)
+    self.tables.observedSizes = sizes
+  }
+
   /// The source's tables that are mirrored now, and have not failed.
   public func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {
     try await mirrors(reading: tables).map(\.table.shape)

@@ -47,6 +47,7 @@ final class DescribedTables: Sendable {
     /// The number of the latest description of each mirrored table.
     var current: [String: UInt32] = [:]
     var failures: [UInt32: Failure] = [:]
+    var observedSizes: [Int] = []
 
     /// The failure that holds at an event.
     mutating func failure(of id: UInt32, at offset: Int64) -> Failure? {
@@ -67,6 +68,12 @@ final class DescribedTables: Sendable {
   private let state = LockedValue(State())
 
   init(_ selected: IndexedTables?) { self.selected = selected }
+
+  /// The sizes of the descriptions that were last loaded from tables which another node writes.
+  var observedSizes: [Int] {
+    get { state.withLock { $0.observedSizes } }
+    set { state.withLock { $0.observedSizes = newValue } }
+  }
 
   func add(_ description: Varve_Canal_V1_TableDescribed) {
     var mirror = description.mirror

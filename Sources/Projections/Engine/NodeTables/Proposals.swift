@@ -23,13 +23,12 @@ where Decider.Command: Codable, Decider.DomainError: Codable {
 
   /// Lets clients use the domain on this node, whether or not it leads.
   ///
-  /// - Parameters:
-  ///   - isSpread: true if the nodes lead different partitions.
-  ///   - lacksDatabase: returns true while this node could not decide the commands of such a partition.
+  /// - Parameter lacksDatabase: returns true while this node could not decide the commands of a partition that it leads.
   package func connect(
-    _ service: DomainService<Decider>, _ scope: FeatureScope, isSpread: Bool = false,
+    _ service: DomainService<Decider>, _ scope: FeatureScope,
     lacksDatabase: @escaping @Sendable () -> Bool = { false }
   ) async throws {
+    let isSpread = service.isSpread
     try await forwarding.start(scope, onFollowers: isSpread) { proposal, _ in
       // The leader of the cluster then stands in at once, instead of after a timeout.
       if !forwarding.isLeading && lacksDatabase() { return nil }

@@ -50,7 +50,7 @@ package final class TopicHistory: Sendable {
         HistoryTrimmer(of: topic, to: limit, in: log, engine: open.engine, projections: projections), open)
     }
     // The projections report a log that cannot be read.
-    guard open.engine.statuses.contains(where: { $0.partition.topic == topic }),
+    guard !open.engine.observesTables, open.engine.statuses.contains(where: { $0.partition.topic == topic }),
       let start = try? await log.events.boundedStart(of: topic), start != renewed.withLock({ $0 })
     else { return }
     await attempt(.renewal, Backoff(.seconds(1), upTo: .seconds(600))) {

@@ -57,6 +57,10 @@ public struct BangumiDomain: Domain {
     try await projection.prepare(reading: tables)
   }
 
+  public func observe(reading tables: TableReader) async throws(DatabaseError) {
+    try await projection.observe(reading: tables)
+  }
+
   public func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {
     try await projection.dynamicTables(reading: tables)
   }

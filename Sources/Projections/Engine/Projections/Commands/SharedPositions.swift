@@ -3,23 +3,22 @@ import Database
 import Log
 import Runtime
 
-/// The positions of tables in PostgreSQL that several nodes write, each for the partitions that it leads.
-///
-/// A node applies the events of another one only if that has failed to. Otherwise it just learns that the tables have them, with one
-/// query for all partitions.
+/// The positions of tables in PostgreSQL that other nodes write. One query serves all partitions.
 final class SharedPositions: Sendable {
   /// The shortest time between two queries.
   private static let interval = Duration.milliseconds(5)
   /// The time that a node gets to commit its tables after its append.
   private static let patience = Duration.milliseconds(250)
 
+  private let projection: any Projection
   private let store: Store
   private let partitions: [PartitionID]
   private let time: any TimeSource
   private let mutex = AsyncMutex()
   private let last = LockedValue<(began: MonotonicInstant, positions: [PartitionID: LogOffset])?>(nil)
 
-  init(of partitions: [PartitionID], in store: Store, time: any TimeSource) {
+  init(of projection: any Projection, _ partitions: [PartitionID], in store: Store, time: any TimeSource) {
+    self.projection = projection
     (self.partitions, self.store, self.time) = (partitions, store, time)
   }
 
@@ -32,7 +31,7 @@ final class SharedPositions: Sendable {
     }
   }
 
-  private func read() async throws(DatabaseError) -> [PartitionID: LogOffset] {
+  func read() async throws(DatabaseError) -> [PartitionID: LogOffset] {
     let asked = time.monotonic
     await mutex.lock()
     defer { mutex.unlock() }
@@ -42,7 +41,8 @@ final class SharedPositions: Sendable {
     }
     let began = time.monotonic
     let positions = try await store.read { tables throws(DatabaseError) in
-      try await EngineTables.positions(of: self.partitions, tables)
+      try await self.projection.observe(reading: tables)
+      return try await EngineTables.positions(of: self.partitions, tables)
     }
     last.withLock { $0 = (began, positions) }
     return positions

@@ -28,6 +28,9 @@ public protocol Projection: Sendable {
   /// Loads what `apply` needs to know of earlier events, before events are applied to these tables.
   func prepare(reading tables: TableReader) async throws(DatabaseError)
 
+  /// Keeps what `prepare` loads up to date while another node applies the events. It runs often, so it has to be cheap.
+  func observe(reading tables: TableReader) async throws(DatabaseError)
+
   /// The tables that events have created, in addition to those of the schema.
   func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table]
 
@@ -74,6 +77,8 @@ extension Projection {
 
   /// Nothing.
   public func prepare(reading tables: TableReader) async throws(DatabaseError) {}
+
+  public func observe(reading tables: TableReader) async throws(DatabaseError) {}
 
   /// None.
   public func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {

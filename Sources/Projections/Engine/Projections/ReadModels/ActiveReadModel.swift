@@ -9,6 +9,8 @@ final class ActiveReadModel: Sendable {
   struct Storage: Sendable {
     let generation: Generation
     let store: Store
+    /// True if this node only reads the tables, which the leader of its cluster writes.
+    var isObserved = false
   }
 
   /// The event loop that writes the tables.
@@ -28,6 +30,8 @@ final class ActiveReadModel: Sendable {
   let mutex = AsyncMutex()
   /// The error of the last attempt to publish the views.
   let publicationFailure = LockedValue<EngineError?>(nil)
+  /// The error that keeps a new leader from writing the tables that it has observed.
+  let takeoverFailure = LockedValue<EngineError?>(nil)
   private let current: LockedValue<Storage>
   private let notifiers: [PartitionID: PositionNotifier]
   private let lagTrackers = LockedValue<[PartitionID: LagTracker]>([:])
@@ -53,6 +57,8 @@ final class ActiveReadModel: Sendable {
   var storage: Storage { current.withLock { $0 } }
 
   var store: Store { storage.store }
+
+  var isObserved: Bool { storage.isObserved }
 
   /// Returns the position of a partition in the projection's topic.
   func notifier(_ partition: PartitionID) -> PositionNotifier {
@@ -133,7 +139,7 @@ final class ActiveReadModel: Sendable {
       do {
         // Another node may act on the result, with tables that it has rebuilt already.
         output =
-          store.isShared && notifiers.count > 1
+          store.isShared && (notifiers.count > 1 || isObserved)
           ? try await readChecked(store, body) : try await store.read(isBrief: isBrief, body)
       } catch .closed where store !== self.store {
         // The tables were swapped. The new ones are at least as recent.
@@ -160,7 +166,7 @@ final class ActiveReadModel: Sendable {
     do throws(LogError) {
       try await replicated.passBarrierWaitingForLeader(time: time)
       // A new leader waits too, because it goes on serving while its tables take the last events of the former one.
-      for partition in notifiers.keys where isServedOnFollowers {
+      for partition in notifiers.keys where isServedOnFollowers || isObserved {
         ends.append(ConsistencyToken(partition, next: try replicated.partition(partition).extent().end))
       }
     } catch {
@@ -249,13 +255,7 @@ final class ActiveReadModel: Sendable {
           throw EngineError.ahead(
             partition, tables: LogOffset(notifier(partition).next), log: LogOffset(next))
         }
-        for (partition, next) in reached {
-          notifier(partition).retreat()
-          notifier(partition).advance(to: next)
-        }
-        unused = storage.store
-        current.withLock { $0 = Storage(generation: generation, store: store) }
-        lifeCycle.withLock { $0.recordReplacement() }
+        unused = replace(with: Storage(generation: generation, store: store), at: reached)
       } catch {
         await resume()
         throw error
@@ -274,6 +274,16 @@ final class ActiveReadModel: Sendable {
     // An error of the swap is more relevant than one of closing.
     try outcome.get()
     try closed.get()
+  }
+
+  /// Puts other tables into use while no writer runs, and returns the former store.
+  func replace(with storage: Storage, at positions: [PartitionID: Int64]) -> Store {
+    // In this order, a reader that has waited for one of the new positions cannot get the former tables.
+    for notifier in notifiers.values { notifier.retreat() }
+    let former = current.withLock { exchange(&$0, with: storage) }
+    lifeCycle.withLock { $0.recordReplacement() }
+    for (partition, next) in positions { notifier(partition).advance(to: next) }
+    return former.store
   }
 
   /// Applies the log to a store's tables, and returns their positions.

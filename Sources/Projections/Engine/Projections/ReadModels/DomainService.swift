@@ -40,10 +40,10 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     self.makeProcessors = makeProcessors
   }
 
-  /// Starts the command processors, and waits until their tables have caught up.
+  /// Starts the command processors, and waits until their tables have caught up. Observed tables have no processors.
   func start() async {
-    let processors = makeProcessors()
-    var tasks: [Task<Void, Never>] = []
+    let processors = tables.isObserved ? [] : makeProcessors()
+    var tasks = tables.isObserved ? tables.startObserving(domain) : []
     for processor in processors {
       await processor.begin()
       tasks.append(tables.loop.spawn { await processor.run() })
@@ -66,6 +66,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
       return (state.processors, state.tasks)
     }
     for processor in processors { processor.close() }
+    for task in tasks where tables.isObserved { task.cancel() }
     for task in tasks { await task.value }
   }
 
@@ -75,6 +76,11 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     precondition(tables.replicated != nil, "the log is part of a cluster")
     state.withLock { $0.forwarder = forwarder }
     tables.isServedOnFollowers.withLock { $0 = true }
+  }
+
+  /// True if the nodes of a cluster lead different partitions. With SQLite they would gain nothing, since each applies all events.
+  public var isSpread: Bool {
+    tables.replicated != nil && tables.store.isShared && tables.partitions.count > 1
   }
 
   // MARK: Commands
@@ -107,7 +113,9 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     _ command: Decider.Command, id: ByteBuffer?
   ) async throws(CommandError<Decider.DomainError>) -> AcceptedCommand<Decider.Reply> {
     while true {
-      let processor = await processor(for: command)
+      guard let processor = await processor(for: command) else {
+        throw .unavailable(tables.takeoverFailure.withLock { $0 } ?? .log(.notLeader), isCertain: true)
+      }
       do throws(CommandError<Decider.DomainError>) {
         return try await processor.submit(command, id: id)
       } catch .unavailable(.closed, isCertain: true) where !tables.lifeCycle.isClosed {
@@ -124,7 +132,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     }
   }
 
-  private func processor(for command: Decider.Command) async -> CommandProcessor<Decider> {
+  private func processor(for command: Decider.Command) async -> CommandProcessor<Decider>? {
     await suspend { (waiter: Waiter<Void>) in
       let mustWait = state.withLock { state in
         state.waiting?.append(waiter)
@@ -133,7 +141,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
       if !mustWait { waiter.resume() }
     }
     let processors = state.withLock { $0.processors }
-    if processors.count == 1 { return processors[0] }
+    if processors.count <= 1 { return processors.first }
     return processors[domain.partition(of: command, among: processors.count)]
   }
 

@@ -143,7 +143,7 @@ public final class ProjectionEngine: Sendable {
     guard let forward = configuration.appendForwarder, let log = tables.replicated, partitions.count > 1,
       tables.store.isShared
     else { return partitions.map { processor(of: domain, $0, source, tables, nil) } }
-    let positions = SharedPositions(of: tables.partitions, in: tables.store, time: time)
+    let positions = SharedPositions(of: domain, tables.partitions, in: tables.store, time: time)
     return partitions.map {
       processor(
         of: domain, ClusterPartitionAppender(local: $0, log: log, forward: forward), source, tables, positions
@@ -180,6 +180,8 @@ public final class ProjectionEngine: Sendable {
 
   /// Opens the current generation of a projection's tables, or creates the first. Tables are rebuilt if they are
   /// damaged, or if they contain events that the log had not synced at a power failure.
+  ///
+  /// Throws `LogError.notLeader` if the tables are left to the leader of a cluster, and are not those that this program needs.
   private func openTables(of projection: some Projection) async throws(EngineError) -> ActiveReadModel {
     let source = log.events
     let loop: EventLoop
@@ -191,6 +193,10 @@ public final class ProjectionEngine: Sendable {
     do throws(EngineError) {
       let check = try await LossCheck(of: projection, in: readModels, against: source)
       try await check.requireAppliedRanges()
+      // All nodes write the tables of a domain with several partitions.
+      if try await !claimTables(), !projection.allowsPartitions || check.partitions.count == 1 {
+        return try await currentTables(of: projection, check, from: source, on: loop, isObserved: true)
+      }
       do {
         return try await currentTables(of: projection, check, from: source, on: loop)
       } catch let cause where cause.isDamageOfTables || cause.isAheadOfLog || cause.isBehindLog {
@@ -224,9 +230,11 @@ public final class ProjectionEngine: Sendable {
 
   /// Opens the current generation, or the first, and migrates its tables.
   private func currentTables(
-    of projection: some Projection, _ check: LossCheck, from source: any EventSource, on loop: EventLoop
+    of projection: some Projection, _ check: LossCheck, from source: any EventSource, on loop: EventLoop,
+    isObserved: Bool = false
   ) async throws(EngineError) -> ActiveReadModel {
     let current = try await readModels.current(of: projection.name)
+    if isObserved && current?.version != projection.version { throw .log(.notLeader) }
     let (partition, start) = (check.partitions[0], try await source.boundedStart(of: projection.topic))
     if current == nil, let start { throw .behind(partition, tables: .zero, log: start) }
     let generation: Generation
@@ -243,9 +251,9 @@ public final class ProjectionEngine: Sendable {
     }
     let store = try await readModels.open(generation, on: loop)
     do throws(EngineError) {
-      try await Self.migrate(store, for: projection)
+      let storage = ActiveReadModel.Storage(generation: generation, store: store, isObserved: isObserved)
+      let positions = try await prepare(storage, for: projection, check.partitions)
       if current == nil { try await readModels.makeCurrent(generation) }
-      let positions = try await Self.positions(in: store, of: check.partitions)
       if let start, let position = positions[partition], position < start.value {
         throw EngineError.behind(partition, tables: LogOffset(position), log: start)
       }
@@ -259,7 +267,7 @@ public final class ProjectionEngine: Sendable {
       try check.requireEvents(after: positions)
       let skips = try await SkippedEvents.load(of: projection.name, from: log.events)
       return ActiveReadModel(
-        ActiveReadModel.Storage(generation: generation, store: store), positions: positions,
+        storage, positions: positions,
         initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
         gaps: check.gapRule, replicated: log.replicated, time: time)
     } catch let failure {
@@ -350,6 +358,7 @@ public final class ProjectionEngine: Sendable {
   ///
   /// Throws if the current generations cannot be determined.
   public func adoptCurrentTables() async throws(EngineError) {
+    await takeOverTables(retries: true)
     for service in running.withLock({ $0 }) {
       if log.replicated != nil { try await adoptDecisions(for: service) }
       let inUse = service.tables.storage.generation
@@ -357,6 +366,10 @@ public final class ProjectionEngine: Sendable {
       // Tables that are about to be replaced may contain events that an operator has given up.
       if current == inUse || current?.version != service.version { recordAppliedRanges(of: service) }
       guard let current, current.version == service.version else { continue }
+      if service.tables.isObserved && observesTables {
+        try await observe(current, of: service)
+        continue
+      }
       let lifeCycle = service.tables.lifeCycle
       if lifeCycle.withLock({ $0.isBackingOff(from: current, at: time.monotonic) }) { continue }
       do {
@@ -409,9 +422,8 @@ public final class ProjectionEngine: Sendable {
   }
 
   private func adoptDecisions(for service: any RunningProjection) async throws(EngineError) {
-    guard service.lastErrors.values.contains(where: { if case .stopped = $0 { true } else { false } }) else {
-      return
-    }
+    let hasStopped = service.lastErrors.values.contains { if case .stopped = $0 { true } else { false } }
+    guard hasStopped || service.tables.isObserved else { return }
     try await decisions.update(from: log)
     for decision in decisions.skips(of: service.name) {
       service.tables.skips.add(decision.partition, decision.offset.value)

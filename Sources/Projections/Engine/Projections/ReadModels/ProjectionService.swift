@@ -33,6 +33,7 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
   func start() async {
     precondition(tasks.withLock { $0.isEmpty }, "the followers of the former tables have ended")
     failures.withLock { $0 = [:] }
+    if tables.isObserved { return tasks.withLock { $0 = tables.startObserving(projection) } }
     for partition in tables.partitions {
       let follower = ThreadConfined(
         // Used on the store's loop only, by its own task.

@@ -152,6 +152,7 @@ extension RunningProjection {
   /// Returns the status of each partition, in order.
   func statuses(in log: EventLog) -> [ProjectionPartitionStatus] {
     let (lastErrors, damage) = (lastErrors, tables.lifeCycle.damage)
+    let takeoverFailure = tables.isObserved ? tables.takeoverFailure.withLock { $0 } : nil
     return tables.partitions.map { partition in
       let position = LogOffset(tables.notifier(partition).next)
       return ProjectionPartitionStatus(
@@ -159,7 +160,7 @@ extension RunningProjection {
         lag: log.durableEnd(of: partition).map { end in
           ProjectionPartitionStatus.Lag(
             events: max(0, end.value - position.value), time: tables.lag(of: partition, behind: end))
-        }, lastError: damage ?? lastErrors[partition],
+        }, lastError: damage ?? takeoverFailure ?? lastErrors[partition],
         isOutdated: tables.notifier(partition).causeOfMissing != nil,
         backlog: max(0, (initialEnds[partition] ?? position).value - position.value))
     }

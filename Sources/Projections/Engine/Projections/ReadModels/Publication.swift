@@ -98,7 +98,7 @@ extension ProjectionEngine {
   func publish(_ service: any RunningProjection) async {
     let storage = service.tables.storage
     // The views of shared tables are left to the leader of a cluster.
-    if storage.store.isShared && log.replicated?.acceptsAppends == false { return }
+    if storage.isObserved || storage.store.isShared && log.replicated?.acceptsAppends == false { return }
     var failure: EngineError?
     do throws(EngineError) {
       let views = try await storage.store.createViews { tables throws(DatabaseError) in

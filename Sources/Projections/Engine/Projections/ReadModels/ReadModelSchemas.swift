@@ -1,3 +1,4 @@
+import Core
 public import Database
 public import Log
 public import Runtime
@@ -36,6 +37,8 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   private let prefix: String
   /// The table of generations.
   private let catalogue: Catalogue
+  /// The same table behind the fence of a cluster's leader, for its changes.
+  private let fencedCatalogue = LockedValue<Store?>(nil)
 
   /// - Parameters:
   ///   - settings: the server and database. Their schema, `varve` by default, contains the table of
@@ -55,12 +58,17 @@ public final class ReadModelSchemas: ReadModels, Sendable {
           reason: "the schema name \(prefix) must have 1 to \(Self.prefixBytesMaximum) bytes"))
     }
     connecting = LockedValue(settings)
-    settings.statementTimeout = Self.catalogueTimeout
-    settings.answerTimeout = Self.catalogueTimeout * 2
+    settings = Self.withCatalogueTimeouts(settings)
     switch access {
     case .full: catalogue = .full(try await Self.opened(settings, on: loop))
     case .reading: catalogue = .reading(try await Self.openedForReading(settings, on: loop))
     }
+  }
+
+  private static func withCatalogueTimeouts(_ settings: PostgresSettings) -> PostgresSettings {
+    var settings = settings
+    (settings.statementTimeout, settings.answerTimeout) = (catalogueTimeout, catalogueTimeout * 2)
+    return settings
   }
 
   private static let schemas = [Schema("generations", GenerationMigrations.migrations)]
@@ -76,6 +84,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     }
     do {
       try await loop.run { () throws(MigrationError) in _ = try await store.migrate(schemas) }
+      await loop.run { await store.disconnectWriter() }
       return store
     } catch {
       do { try await store.close() } catch { throw .database(error) }
@@ -109,6 +118,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
 
   public func close() async throws(EngineError) {
     do {
+      try await fencedCatalogue.withLock { $0 }?.close()
       switch catalogue {
       case .full(let store): try await store.close()
       case .reading(let store): try await store?.close()
@@ -118,11 +128,24 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     }
   }
 
-  /// Raises a fence, which the tables that are opened from now on are behind.
-  public func raise(_ fence: PostgresFence) async throws(EngineError) {
-    do { try await fence.raise(in: settings, on: writableCatalogue.loop) } catch { throw .database(error) }
-    connecting.withLock { $0.fence = fence }
+  /// Raises a fence, which changes of generations and the tables that are opened from now on are behind.
+  public func takeOver(asLeaderOf log: EventLog) async throws(EngineError) {
+    guard let replica = log.replica else { return }
+    guard let epoch = log.topicList.leaderEpoch else { throw .log(.notLeader) }
+    let fence = PostgresFence(schema: prefix, cluster: replica.cluster.description, epoch: epoch)
+    do throws(DatabaseError) {
+      try await fence.raise(in: settings, on: writableCatalogue.loop)
+      connecting.withLock { $0.fence = fence }
+      let store = try await Store.openPostgres(
+        Self.withCatalogueTimeouts(settings), on: writableCatalogue.loop)
+      fencedCatalogue.withLock { $0 = $0 ?? store }
+      if store !== writableCatalogue { try await store.close() }
+    } catch {
+      throw .database(error)
+    }
   }
+
+  var isTakenOver: Bool { fencedCatalogue.withLock { $0 != nil } }
 
   public var location: String { "\(settings.target), schema \(prefix)" }
 
@@ -363,7 +386,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     guard case .full(let store) = catalogue else {
       preconditionFailure("read models opened read-only cannot be changed")
     }
-    return store
+    return fencedCatalogue.withLock { $0 } ?? store
   }
 
   private func read<Output: Sendable>(

@@ -50,12 +50,19 @@ public protocol ReadModels: Sendable {
     -> AppliedRange?
   func record(_ range: AppliedRange, of projection: ProjectionName, in partition: PartitionID)
     throws(EngineError)
+  /// Locks the former leaders of a cluster out of tables that its nodes share. It can be repeated.
+  func takeOver(asLeaderOf log: EventLog) async throws(EngineError)
   /// The store of snapshots; nil for PostgreSQL, which has its own backups.
   var snapshotStore: (any SnapshotStore)? { get }
   /// The location for logs, without a password.
   var location: String { get }
   /// Closes the connections to the table of generations.
   func close() async throws(EngineError)
+}
+
+extension ReadModelDirectory {
+  /// No other node uses these files.
+  public func takeOver(asLeaderOf log: EventLog) {}
 }
 
 /// A store of snapshots, which are copies of projections' tables.

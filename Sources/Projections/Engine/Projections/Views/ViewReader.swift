@@ -86,10 +86,14 @@ package final class ViewReader: Sendable {
   ) async throws(QueryError) -> Output {
     try tables.requireCurrent()
     while true {
+      let known = tables.positions
       let (storage, readers) = try await connect()
       do {
         return try await readers.read { reader throws(DatabaseError) in
           let stored = try await EngineTables.positions(of: self.tables.partitions, reader)
+          if storage.store.isShared, known.contains(where: { stored[$0.key] ?? .zero < $0.value }) {
+            throw EngineTables.lostCommits(of: self.projection.topic)
+          }
           if await self.tables.awaitDurable() != nil {
             throw Task.isCancelled
               ? .cancelled : .storage(target: "\(self.projection.topic)", reason: "its sync has failed")

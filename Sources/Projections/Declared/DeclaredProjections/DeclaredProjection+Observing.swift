@@ -1,0 +1,59 @@
+import Core
+import Database
+import Log
+import Projections
+import Runtime
+
+/// With PostgreSQL, a follower in a cluster serves the tables that the leader writes.
+extension DeclaredProjection {
+  /// The longest time for which a new role of the node, or progress after a long standstill, goes unnoticed.
+  private static let pauseMaximum = Duration.milliseconds(250)
+  /// The time between two looks at the whole state, which costs much more than the positions.
+  private static let stateInterval = Duration.seconds(1)
+
+  /// Returns when this node may write the tables.
+  func observe(_ entry: DeclarationHistory.Entry) async throws {
+    var backoff = Backoff(.milliseconds(5), upTo: Self.pauseMaximum)
+    var due = context.time.monotonic
+    while try await !context.engine.claimTables() {
+      if context.time.monotonic >= due {
+        try await observeState(of: entry)
+        due = context.time.monotonic.advanced(by: Self.stateInterval)
+        update { ($0.hasObserved, $0.live.failure) = (true, $0.live.tables?.state.failure) }
+      }
+      let watch = AppendWatch(try live?.state.revision.partitions(in: context.log) ?? [])
+      guard let live, try !live.state.positions.reaches(live.state.revision.ends(in: context.log)) else {
+        clearFailure(\.build)
+        try await watch.wait(on: context.loop, atMost: Self.pauseMaximum)
+        continue
+      }
+      if try await live.observePositions() { backoff.reset() }
+      clearFailure(\.build)
+      try await context.time.sleep(for: backoff.next())
+    }
+  }
+
+  private func observeState(of entry: DeclarationHistory.Entry) async throws {
+    guard let generation = try await context.models.current(of: name) else { return }
+    let old = live
+    func isUsable(_ new: TablesState) -> Bool {
+      // The tables may belong to a dropped projection of the same name, or to a revision that has yet to arrive in this node's log.
+      guard entry.revisions.contains(new.revision) else { return false }
+      // After a loss of commits, the known positions make queries fail until the leader has applied the events again.
+      guard let known = old?.state, new.revision.number <= known.revision.number else { return true }
+      return new.revision == known.revision && (new.failure != nil || new.positions.reaches(known.positions))
+    }
+    if let old, old.generation == generation {
+      let new = try await old.store.state()
+      if isUsable(new) { try old.recordCommit(new) }
+      return
+    }
+    let tables = try await OpenGeneration(generation, creating: nil, isObserved: true, context) {
+      [weak self] in
+      self?.update()
+    }
+    guard isUsable(tables.state) else { return await context.close(tables) }
+    update { $0.live.tables = tables }
+    await context.close(old)
+  }
+}

@@ -1,0 +1,151 @@
+import Core
+import Database
+import Log
+import Observability
+import Runtime
+
+/// The nodes of a cluster share their tables in PostgreSQL. The leader writes the tables, and a follower observes them: it applies no
+/// event, and takes its positions from the database. All that waits for a position then works as with tables of the node's own.
+extension ProjectionEngine {
+  /// True until this node has taken over the tables that it shares with other nodes.
+  public var observesTables: Bool {
+    log.replicated != nil && (readModels as? ReadModelSchemas)?.isTakenOver == false
+  }
+
+  /// Returns false if the tables are left to another node. A new leader locks the former leaders out first.
+  package func claimTables() async throws(EngineError) -> Bool {
+    if observesTables && log.acceptsAppends { try await readModels.takeOver(asLeaderOf: log) }
+    return !observesTables
+  }
+
+  /// Makes a leader the writer of the tables that it has observed. A failure becomes the error of the projection.
+  ///
+  /// - Parameter retries: false to leave out the projections for which an attempt has failed.
+  public func takeOverTables(retries: Bool) async {
+    let observed = running.withLock { $0 }.filter {
+      $0.tables.isObserved && (retries || $0.tables.takeoverFailure.withLock { $0 } == nil)
+    }
+    if observed.isEmpty { return }
+    func record(_ error: EngineError, of service: any RunningProjection) {
+      service.tables.lifeCycle.note(error)
+      if service.tables.takeoverFailure.withLock({ exchange(&$0, with: error) }) == error { return }
+      logger.error("projection stopped", ["projection": .string(service.name.text), "cause": .error(error)])
+    }
+    do { guard try await claimTables() else { return } } catch {
+      for service in observed { record(error, of: service) }
+      return
+    }
+    for service in observed {
+      do { try await reopen(service, at: service.tables.storage.generation, isObserved: false) } catch {
+        record(error, of: service)
+      }
+    }
+  }
+
+  /// Follows the leader to rebuilt tables, or back to tables that had lost commits.
+  func observe(_ current: Generation, of service: any RunningProjection) async throws(EngineError) {
+    if current == service.tables.storage.generation {
+      await service.tables.checkPositions()
+      if service.tables.lifeCycle.damage == nil { return }
+    }
+    do { try await reopen(service, at: current, isObserved: true) } catch {
+      // The leader is still working on these tables.
+      if error.isDamageOfTables || error == .log(.notLeader) { return }
+      throw error
+    }
+    logger.info("switched to rebuilt read model", ["tables": .string(current.description)])
+  }
+
+  /// Makes a store ready for a projection, and returns its positions. Throws `LogError.notLeader` if observed tables need a migration.
+  func prepare(
+    _ storage: ActiveReadModel.Storage, for projection: some Projection, _ partitions: [PartitionID]
+  )
+    async throws(EngineError) -> [PartitionID: Int64]
+  {
+    guard storage.isObserved else {
+      try await Self.migrate(storage.store, for: projection)
+      return try await Self.positions(in: storage.store, of: partitions)
+    }
+    let store = try await readModels.openForReading(
+      storage.generation, on: storage.store.loop, allowsLongQueries: false)
+    try await store.closing { () throws(EngineError) in
+      do throws(MigrationError) {
+        try await store.requireMigrated([EngineTables.schema, projection.schema])
+      } catch {
+        if case .database(let cause) = error { throw .database(cause) }
+        throw .log(.notLeader)
+      }
+    }
+    let positions = SharedPositions(of: projection, partitions, in: storage.store, time: time)
+    do { return try await positions.read().mapValues(\.value) } catch { throw .database(error) }
+  }
+
+  /// Replaces the store of observed tables, unless readers have seen later positions than the new store has.
+  private func reopen(_ service: any RunningProjection, at generation: Generation, isObserved: Bool)
+    async throws(EngineError)
+  {
+    let tables = service.tables
+    await tables.mutex.lock()
+    defer { tables.mutex.unlock() }
+    guard tables.isObserved, !tables.lifeCycle.isClosed else { return }
+    let storage = ActiveReadModel.Storage(
+      generation: generation, store: try await readModels.open(generation, on: tables.loop),
+      isObserved: isObserved)
+    var unused = storage.store
+    var failure: EngineError?
+    await service.stop()
+    do throws(EngineError) {
+      let positions = try await prepare(storage, for: service.definition, tables.partitions)
+      if positions.contains(where: { $0.value < tables.notifier($0.key).next }) {
+        throw .database(EngineTables.lostCommits(of: service.definition.topic))
+      }
+      try await service.source.requireEnds(positions)
+      unused = tables.replace(with: storage, at: positions)
+    } catch {
+      failure = error
+    }
+    await service.start()
+    do { try await unused.close() } catch { failure = failure ?? .database(error) }
+    if let failure { throw failure }
+  }
+}
+
+extension ActiveReadModel {
+  /// The pause after a failure, and while the leader makes no progress.
+  private static let observingPause = Duration.milliseconds(250)
+
+  /// Starts tasks that keep the positions of observed tables up to date until they are cancelled. They ask the database only while
+  /// the node's log is ahead of the positions.
+  func startObserving(_ projection: any Projection) -> [Task<Void, Never>] {
+    guard let log = replicated else { preconditionFailure("only a node of a cluster observes tables") }
+    let stored = SharedPositions(of: projection, partitions, in: store, time: time)
+    return partitions.map { id in loop.spawn { [self] in await observe(id, in: log, stored) } }
+  }
+
+  private func observe(_ id: PartitionID, in log: EventLog, _ stored: SharedPositions) async {
+    let notifier = notifier(id)
+    notifier.recordCaughtUp()
+    while !Task.isCancelled {
+      let known = notifier.next
+      do throws(EngineError) {
+        let (end, reached): (Int64, Int64)
+        do throws(LogError) {
+          end = try await log.partition(id).awaitRecords(from: LogOffset(known)).value
+        } catch {
+          throw .log(error)
+        }
+        do throws(DatabaseError) { reached = try await stored.wait(for: known + 1, in: id) } catch {
+          throw .database(error)
+        }
+        notifier.recordCaughtUp()
+        // Feeds start at these positions, and read the node's own log.
+        notifier.advance(to: min(reached, log.durableEnd(of: id)?.value ?? end))
+      } catch {
+        if Task.isCancelled { return }
+        notifier.recordMissing(because: error)
+      }
+      if notifier.next > known { continue }
+      do { try await time.sleep(for: Self.observingPause) } catch { return }
+    }
+  }
+}
