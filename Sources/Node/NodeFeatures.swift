@@ -37,6 +37,7 @@ extension Features {
     FilesAPIFeature.self,
     MountsFeature.self,
     FilesHTTPFeature.self,
+    FilesPortFeature.self,
     QueriesFeature.self,
     TablesHTTPFeature.self,
     GRPCFeature.self,

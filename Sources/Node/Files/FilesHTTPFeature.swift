@@ -1,20 +1,29 @@
 import AccessService
+import ClusterCalls
 import CommandLine
 import Core
+import FileInterface
 import FileService
 import FilesHTTP
+import FilesOnCluster
 import FilesProtocol
 import HTTP
 import HTTPServer
 import Lifecycle
 import Log
+import Namespace
+import NodeTables
 import Observability
+import Projections
+import RelayGateway
 import Runtime
 
 /// The file system over HTTP and WebDAV.
 struct FilesHTTPFeature: NodeFeature {
   static let name = "files-http"
   static let listener: ListenerStatus? = ListenerStatus("webdav")
+  /// At a stop, the file system needs the rest of the time to store what was written.
+  fileprivate static let drainShare = 0.45
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.files.http.addresses.isEmpty ? "files.http.listen" : nil
@@ -33,7 +42,7 @@ struct FilesHTTPFeature: NodeFeature {
       of: .webdav, in: node, reportsHealth: true, relayedAs: Self.listener)
   }
 
-  func start(_ scope: FeatureScope) async throws {
+  func start(_ scope: FeatureScope) async throws -> FilesHTTPHandler {
     let service = try await scope.need(FilesFeature.self).service
     let principals = try await scope.need(AccessFeature.self).rules.principals
     var random = SystemRandomNumberGenerator()
@@ -47,8 +56,47 @@ struct FilesHTTPFeature: NodeFeature {
     scope.every(FilesConfiguration.uploadExpiryInterval, "upload-expiry", after: .zero) {
       await handler.removeExpiredUploads()
     }
-    // The file system needs the rest of the time to store what was written.
-    try await scope.listen(http, as: Self.listener, share: 0.45, handler: handler)
+    if let relay = scope.features.started(RelayFeature.self) ?? nil {
+      try relay.serveRequests(of: http, with: handler, scope)
+    } else {
+      try await scope.listen(http, as: Self.listener, share: Self.drainShare, handler: handler)
+    }
+    return handler
+  }
+}
+
+/// The port of `FilesHTTPFeature` in a cluster. A node takes the port over from its relay once it has the tables of the files.
+struct FilesPortFeature: NodeFeature {
+  static let name = "files-port"
+  static let roles: Set<NodeRole> = [.member]
+
+  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    FilesHTTPFeature.keyToEnable(in: configuration)
+  }
+
+  private let calls: FollowerReads.Calls
+
+  init(_ node: NodeConfiguration, _ context: NodeContext) { calls = PeerMethod("files-state", context.calls) }
+
+  func start(_ scope: FeatureScope) async throws {
+    let port = scope.context.provided(RelayedPort.self).first { $0.server.name == ClientPort.webdav.section }
+    guard let port, let relay = try await scope.need(RelayFeature.self) else {
+      preconditionFailure("a member of a cluster has a relay with this port")
+    }
+    let principals = try await scope.need(AccessFeature.self).rules.principals
+    let content = try await scope.need(HolderFeature.self).reads
+    let namespace = try await scope.open(try NamespaceDomain(time: scope.time, isReplicated: true))
+    let reads = try await FollowerReads(
+      calls, namespace, content, log: try await scope.need(LogFeature.self),
+      service: scope.features.reference(to: FilesFeature.self) { $0.service },
+      identity: { principals.user($0)?.identity }, scope)
+    let handler = ClusterFilesHandler(
+      time: scope.time, users: { principals.user($0) },
+      leading: scope.features.reference(to: FilesHTTPFeature.self) { $0 }.started,
+      files: { await reads.begin(for: $0.name, identity: $0.identity, unlessLocked: $1) },
+      forward: { exchange throws(HTTPError) in try await relay.forward(&exchange, of: port.server.name) })
+    try await scope.listen(
+      port.server, as: port.listener, share: FilesHTTPFeature.drainShare, handler: handler)
   }
 }
 

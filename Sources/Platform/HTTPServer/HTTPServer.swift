@@ -8,7 +8,7 @@ public final class HTTPServer: Sendable {
   public struct Configuration: Sendable {
     /// The name in metrics and logs.
     public var name: String
-    /// One or more addresses.
+    /// Empty for a server that is reached only by `connect`.
     public var addresses: [SocketAddress]
     /// The file mode of the Unix sockets among them.
     public var socketMode: UInt32 = 0o660

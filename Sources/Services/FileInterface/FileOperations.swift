@@ -2,19 +2,40 @@ public import Core
 public import Namespace
 import Runtime
 
-/// The operations of the file system, as gateways and mounts use them: on the node itself, or through its gRPC service.
-///
-/// Names are bytes without `/` and NUL. Errors are those of the POSIX calls. Changes that returned survive a crash of the
-/// node; those before a `sync` also a power failure. Writes need a `flush` or `close` for that, and so does a truncation to zero
-/// through a handle that is open for writing.
-public protocol FileOperations: Sendable {
-  // MARK: Names and attributes
-
+/// The operations that a reader of files needs. A follower of a cluster has only these.
+public protocol FileReading: Sendable {
   /// The name `..` gives the parent of the directory, and the root for the root.
   func lookUp(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   /// A deleted inode has no links. It fails with ESTALE once it is removed for good, which it is not while it is open.
   func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes
+  /// Returns entries in the order of their cookies, `.` and `..` not included; none at the end.
+  ///
+  /// - Parameter cookie: that of the last entry that the caller has; 0 for the beginning.
+  func entries(
+    of directory: InodeNumber, after cookie: UInt64, maximum: Int, keepsAccessTime: Bool, as caller: Caller
+  )
+    async throws(FileOperationError) -> [DirectoryEntry]
+  func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
+    -> OpenedFile
+  /// Returns fewer bytes than `count` only at the end of the file.
+  func read(_ handle: FileHandle, at offset: UInt64, count: Int) async throws(FileOperationError)
+    -> ByteBuffer
+  /// Closes the handle, after its last descriptor.
+  func close(_ handle: FileHandle) async throws(FileOperationError)
+  func extendedAttribute(_ name: ByteBuffer, of inode: InodeNumber) async throws(FileOperationError)
+    -> ByteBuffer
+  func statistics() async throws(FileOperationError) -> FileSystemStatistics
+}
+
+/// The operations of the file system, as gateways and mounts use them: on the node itself, or through its gRPC service.
+///
+/// Names are bytes without `/` and NUL. Errors are those of the POSIX calls. Changes that returned survive a crash of the
+/// node; those before a `sync` also a power failure. Writes need a `flush` or `close` for that, and so does a truncation to zero
+/// through a handle that is open for writing.
+public protocol FileOperations: FileReading {
+  // MARK: Names and attributes
+
   /// - Parameter handle: an open file through which the size is changed, which needs no permission for the inode.
   func setAttributes(
     _ change: AttributeChange, of inode: InodeNumber, through handle: FileHandle?, as caller: Caller
@@ -34,25 +55,12 @@ public protocol FileOperations: Sendable {
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller) async throws(FileOperationError)
 
-  /// Returns entries in the order of their cookies, `.` and `..` not included; none at the end.
-  ///
-  /// - Parameter cookie: that of the last entry that the caller has; 0 for the beginning.
-  func entries(
-    of directory: InodeNumber, after cookie: UInt64, maximum: Int, keepsAccessTime: Bool, as caller: Caller
-  )
-    async throws(FileOperationError) -> [DirectoryEntry]
-
   // MARK: Open files
 
   /// Creates and opens a file. An existing one is opened, unless `mode` is exclusive.
   func createAndOpen(
     _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
   ) async throws(FileOperationError) -> OpenedFile
-  func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
-    -> OpenedFile
-  /// Returns fewer bytes than `count` only at the end of the file.
-  func read(_ handle: FileHandle, at offset: UInt64, count: Int) async throws(FileOperationError)
-    -> ByteBuffer
   /// Writes all bytes. A file opened for appending gets them at its end.
   func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64) async throws(FileOperationError)
   /// Allocates, zeroes or removes a range, as fallocate(2) does with the same mode. Space is checked, but not reserved.
@@ -66,15 +74,11 @@ public protocol FileOperations: Sendable {
   func flush(_ handle: FileHandle) async throws(FileOperationError)
   /// Stores what was written so that it survives a power failure.
   func sync(_ handle: FileHandle) async throws(FileOperationError)
-  /// Closes the handle, after its last descriptor.
-  func close(_ handle: FileHandle) async throws(FileOperationError)
   /// Makes all changes of names and attributes survive a power failure.
   func syncDirectory(_ inode: InodeNumber) async throws(FileOperationError)
 
   // MARK: Extended attributes
 
-  func extendedAttribute(_ name: ByteBuffer, of inode: InodeNumber) async throws(FileOperationError)
-    -> ByteBuffer
   func extendedAttributes(of inode: InodeNumber) async throws(FileOperationError) -> [ByteBuffer]
   func setExtendedAttribute(
     _ name: ByteBuffer, to value: ByteBuffer, _ mode: ExtendedAttributeMode, of inode: InodeNumber,
@@ -95,7 +99,6 @@ public protocol FileOperations: Sendable {
 
   // MARK: The file system
 
-  func statistics() async throws(FileOperationError) -> FileSystemStatistics
   /// Delivers the changes that others make, for caches, until the task is cancelled or the node cannot be reached.
   func watch(_ deliver: @escaping @Sendable (FileSystemChange) async -> Void) async throws(FileOperationError)
 }
@@ -114,7 +117,9 @@ extension FileOperations {
     let keepsSize: Int32 = 0x01
     try await allocate(0..<bytes, mode: keepsSize, of: handle)
   }
+}
 
+extension FileReading {
   /// Returns entries, and records the access to the directory.
   public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
     async throws(FileOperationError) -> [DirectoryEntry]
@@ -289,7 +294,7 @@ public struct RangeLock: Hashable, Sendable {
 }
 
 /// Capacity and usage, in bytes of content: parity is not counted.
-public struct FileSystemStatistics: Hashable, Sendable {
+public struct FileSystemStatistics: Codable, Hashable, Sendable {
   public var totalBytes: UInt64
   public var freeBytes: UInt64
   public var files: UInt64

@@ -1,24 +1,22 @@
 import Core
 import FileInterface
-import Namespace
+package import Namespace
 import Observability
-import Runtime
+package import Runtime
 
 /// Access times wait in memory and are stored together, so that the first read of a file does not wait for the log.
 extension FileService {
   static let accessTimesMaximum = 256
 
-  /// Sets the time of the last access as the mount option `relatime` does: after a change, and once a day.
+  /// Sets the time of the last access, if that is due.
   func recordAccess(_ attributes: FileAttributes) async {
-    let (inode, now) = (attributes.inode, clock.now())
-    let last = state.withLock { $0.accessTimes[inode] } ?? attributes.accessed
-    let isDue =
-      last <= attributes.modified || last <= attributes.changed
-      || last.nanoseconds < now.nanoseconds - 86_400_000_000_000
-    // Otherwise each read of a file from the future would be an event.
-    guard isDue, attributes.modified <= now, !inode.isInSnapshot else {
-      return
-    }
+    var attributes = attributes
+    if let time = state.withLock({ $0.accessTimes[attributes.inode] }) { attributes.accessed = time }
+    if attributes.isAccessDue(at: clock.now()) { await recordAccess(to: attributes.inode) }
+  }
+
+  package func recordAccess(to inode: InodeNumber) async {
+    let now = clock.now()
     openFile(inode)?.withBuffer { $0.recordAccess(at: now) }
     let count = state.withLock { state in
       state.accessTimes[inode] = now
@@ -43,5 +41,14 @@ extension FileService {
     state.withLock { state in
       for (inode, time) in times where state.accessTimes[inode] == time { state.accessTimes[inode] = nil }
     }
+  }
+}
+
+extension FileAttributes {
+  /// True if a read sets the time of the last access, as with the mount option `relatime`: after a change, and once a day.
+  package func isAccessDue(at now: Timestamp) -> Bool {
+    // Otherwise each read of a file from the future would be an event.
+    guard modified <= now, !inode.isInSnapshot else { return false }
+    return accessed <= max(modified, changed) || accessed.nanoseconds < now.nanoseconds - 86_400_000_000_000
   }
 }

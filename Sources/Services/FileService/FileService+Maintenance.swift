@@ -2,8 +2,8 @@ import Chunks
 import Core
 import Database
 import Disk
-import FileInterface
-import Namespace
+package import FileInterface
+package import Namespace
 import Observability
 import Projections
 import Runtime
@@ -237,7 +237,7 @@ extension FileService {
   // MARK: Capacity
 
   /// Capacity and usage in bytes of content, with the coding of new files.
-  func statistics() async throws(FileOperationError) -> FileSystemStatistics {
+  package func statistics() async throws(FileOperationError) -> FileSystemStatistics {
     let files = try await read { queries throws(DatabaseError) in try await queries.inodeCount() }
     let capacity = chunks.placement.capacity(for: policies.standard, on: chunks.disks)
     return FileSystemStatistics(

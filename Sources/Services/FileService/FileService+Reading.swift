@@ -1,8 +1,8 @@
-import Chunks
+package import Chunks
 import Core
 import Database
 import Disk
-import Namespace
+package import Namespace
 import Observability
 import Runtime
 import Synchronization
@@ -184,7 +184,7 @@ extension FileService {
 }
 
 extension StoredStripe {
-  init(_ stripe: FileStripe, of origin: FileStripe.Origin, stripeBytes: Int) {
+  package init(_ stripe: FileStripe, of origin: FileStripe.Origin, stripeBytes: Int) {
     self.init(
       fileID: origin.fileID, folder: origin.chunkFolder, index: stripe.index, version: stripe.version,
       offset: StripeIndex.offset(of: stripe.index, stripeBytes: UInt64(stripeBytes)),

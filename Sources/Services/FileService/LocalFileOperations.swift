@@ -1,6 +1,6 @@
 import Chunks
 public import Core
-import Database
+package import Database
 import Disk
 public import FileInterface
 public import Namespace
@@ -57,19 +57,10 @@ public final class LocalFileOperations: FileOperations {
   public func lookUp(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    let isParent = name == FileName.parent
-    if !isParent { try FileName.check(name) }
     let found = try await service.read { queries throws(DatabaseError) in
-      let inode =
-        isParent ? try await queries.parent(of: directory) : try await queries.lookUp(name, in: directory)
-      let attributes = try await queries.inode(directory)?.attributes
-      return (inode, attributes)
+      try await queries.lookUp(name, in: directory, as: caller)
     }
-    guard let attributes = found.1 else { throw FileOperationError(.stale) }
-    if attributes.kind != .directory { throw FileOperationError(.notDirectory) }
-    try Permissions.check(.execute, of: attributes, for: caller)
-    guard let inode = found.0 else { throw FileOperationError(.notFound) }
-    return service.current(inode.attributes)
+    return service.current(try found.get())
   }
 
   public func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
@@ -536,6 +527,23 @@ public final class LocalFileOperations: FileOperations {
 
   func publish(_ changes: FileSystemChange...) {
     if service.changes.isWatched(except: id) { service.changes.publish(changes, from: id) }
+  }
+}
+
+extension NamespaceQueries {
+  /// The stored attributes for `FileReading.lookUp`, or its error.
+  package func lookUp(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
+    async throws(DatabaseError) -> Result<FileAttributes, FileOperationError>
+  {
+    let isParent = name == FileName.parent
+    do { if !isParent { try FileName.check(name) } } catch { return .failure(error) }
+    guard let attributes = try await inode(directory)?.attributes else {
+      return .failure(FileOperationError(.stale))
+    }
+    if attributes.kind != .directory { return .failure(FileOperationError(.notDirectory)) }
+    do { try Permissions.check(.execute, of: attributes, for: caller) } catch { return .failure(error) }
+    let found = isParent ? try await parent(of: directory) : try await lookUp(name, in: directory)
+    return found.map { .success($0.attributes) } ?? .failure(FileOperationError(.notFound))
   }
 }
 

@@ -24,7 +24,7 @@ package struct ClusterReads: Sendable {
   package enum Source: Codable, Sendable {
     /// A file that a client of the API has open.
     case handle(ByteBuffer, user: String, session: String)
-    /// A file that the node reads for itself.
+    /// A file that the node reads for itself. The file may have been deleted since the node found it.
     case inode(UInt64)
   }
 
@@ -67,14 +67,20 @@ package struct ClusterReads: Sendable {
     var request = Request(
       source: source, offset: offset, count: UInt32(clamping: count), isDirect: !requests.isLeading)
     let parts = try await locate(request)
+    if let content = await content(of: parts) { return content }
+    request.isDirect = false
+    return try await reader.content(of: try await locate(request))
+  }
+
+  /// Returns nil if a chunk is damaged or out of reach.
+  func content(of parts: [ReadPart]) async -> ByteBuffer? {
     do {
       let content = try await reader.content(of: parts)
       for case .stripe(_, let range) in parts { directBytes.increment(by: UInt64(range.count)) }
       return content
     } catch {
       logger.debug("direct read failed", ["cause": .error(error)])
-      request.isDirect = false
-      return try await reader.content(of: try await locate(request))
+      return nil
     }
   }
 
@@ -97,8 +103,10 @@ package struct ClusterReads: Sendable {
       let open = try sessions(user, session, handle)
       return try await read(open.handle, of: open.files)
     case .inode(let number):
-      let handle = try await client.open(InodeNumber(number), [.read, .keepsAccessTime], as: .administrator)
-        .handle
+      let handle = try await client.open(
+        InodeNumber(number), [.read, .keepsAccessTime, .reopen], as: .administrator
+      )
+      .handle
       return try await withCleanup(
         { try await read(handle, of: client) }, cleanup: { try await client.close(handle) })
     }

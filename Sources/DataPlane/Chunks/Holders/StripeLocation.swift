@@ -4,30 +4,49 @@ import Runtime
 
 public typealias StripeLocation = Varve_Chunk_V1_StripeLocation
 
+/// The way to a disk from any node of a cluster.
+public struct DiskRoute: Codable, Sendable {
+  let number: UInt32
+  let holder: String
+  let disk: String
+  let node: String
+  let cluster: String
+}
+
 extension ChunkStore {
-  /// Returns what another node of the cluster needs to read a stripe; nil if that would take parity.
-  public func locate(_ stripe: StoredStripe) -> StripeLocation? {
-    guard stripe.isValid else { return nil }
-    var location = StripeLocation()
-    (location.contentBytes, location.checksum) = (UInt32(clamping: stripe.contentBytes), stripe.checksum)
-    location.fileID = stripe.fileID.text()
-    for (index, number) in stripe.disks.prefix(stripe.dataChunks).enumerated() {
-      let found = state.withLock { state in
-        number.flatMap { state.monitor[$0]?.state == .online ? state.disks[$0] : nil }
-      }
-      guard let disk = found as? RemoteChunkDisk, let holder = disk.holder else { return nil }
-      var chunk = StripeLocation.Chunk()
-      chunk.holder = holder.id
-      chunk.request = ChunkRequest(.read, on: disk.marker, [stripe.fileName(ofChunk: index)])
-      chunk.request.fileBytesMaximum = UInt32(clamping: stripe.shardBytes + ChunkHeader.bytesMaximum)
-      location.chunks.append(chunk)
+  /// The routes to the disks that are online.
+  public var routes: [DiskRoute] {
+    let online = state.withLock { state in state.disks.filter { state.monitor[$0.key]?.state == .online } }
+    return online.compactMap { number, disk in
+      guard let disk = disk as? RemoteChunkDisk, let holder = disk.holder else { return nil }
+      return DiskRoute(
+        number: number.rawValue, holder: holder.id, disk: disk.marker.diskID, node: disk.marker.nodeID,
+        cluster: disk.marker.clusterID)
     }
-    return location
   }
 }
 
 extension StripeLocation {
   private static let timeout = Duration.seconds(2)
+  /// Longer stripes would miss the timeout.
+  private static let stripeBytesMaximum = 16 << 20
+
+  /// Describes a stripe so that any node can read it; nil if the stripe is too long, or if the read would take parity.
+  public init?(_ stripe: StoredStripe, on routes: [DiskRoute]) {
+    guard stripe.isValid, stripe.contentBytes <= Self.stripeBytesMaximum else { return nil }
+    self.init()
+    (contentBytes, checksum) = (UInt32(clamping: stripe.contentBytes), stripe.checksum)
+    fileID = stripe.fileID.text()
+    for (index, number) in stripe.disks.prefix(stripe.dataChunks).enumerated() {
+      guard let route = routes.first(where: { $0.number == number?.rawValue }) else { return nil }
+      let marker = DiskMarker(diskID: route.disk, nodeID: route.node, clusterID: route.cluster)
+      var chunk = Chunk()
+      chunk.holder = route.holder
+      chunk.request = ChunkRequest(.read, on: marker, [stripe.fileName(ofChunk: index)])
+      chunk.request.fileBytesMaximum = UInt32(clamping: stripe.shardBytes + ChunkHeader.bytesMaximum)
+      chunks.append(chunk)
+    }
+  }
 
   /// Reads and verifies the content. Damage is left to the leader, which has the parity and can repair it.
   ///

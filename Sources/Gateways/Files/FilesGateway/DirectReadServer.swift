@@ -33,7 +33,7 @@ public final class DirectReadServer: Sendable {
 
   public init(read: @escaping Reader) { self.read = read }
 
-  /// Returns the server to which the relay passes connections. Clients do not need its own port.
+  /// Returns the server to which the relay passes connections.
   public func open(
     for principals: PrincipalTable, on group: EventLoopGroup, time: any TimeSource, metrics: MetricRegistry,
     logger: Logger
@@ -46,7 +46,7 @@ public final class DirectReadServer: Sendable {
       [GRPCService(name: method.path.service, handlers: [handler])],
       GRPCRouter.Configuration(name: Self.name),
       metrics: metrics, logger: logger)
-    let http = try FilesServer.Configuration(addresses: [try SocketAddress("127.0.0.1:0")]).http(
+    let http = try FilesServer.Configuration(addresses: []).http(
       name: Self.name, principals: principals, time: time, logger: logger)
     return try HTTPServer(http, on: group, time: time, metrics: metrics, logger: logger, handler: router)
   }

@@ -9,6 +9,8 @@ import Runtime
 /// The amounts that a request holds in memory.
 enum Batch {
   static let contentBytes = 1 << 20
+  /// Of all requests together.
+  static let totalContentBytes = 64 << 20
   static let entries = 256
   static let responseBytes = 32 << 10
 }
@@ -20,7 +22,7 @@ func uncancelled(_ body: @escaping @Sendable () async throws -> Void) async -> R
   return await Result { try await loop.runUncancelled { try await provenance.bind(body) } }
 }
 
-extension FileOperations {
+extension FileReading {
   /// Nil if there is no such name.
   func find(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller) async throws -> FileAttributes?
   {

@@ -8,22 +8,22 @@ import Namespace
 import Runtime
 
 /// GET and HEAD.
-extension FileRequest {
+extension ReadingRequest {
   /// Attempts to open a file that is replaced again and again.
-  private static let openAttemptsMaximum = 16
-  private static let listedStandard = 1000
-  private static let listedMaximum = 10_000
+  private static var openAttemptsMaximum: Int { 16 }
+  private static var listedStandard: Int { 1000 }
+  private static var listedMaximum: Int { 10_000 }
 
   func get(_ exchange: inout Exchange) async throws {
     for _ in 0..<Self.openAttemptsMaximum {
       let resource = try await resource()
       if resource.isDirectory { return try await exchange.respond(try await listing(of: resource)) }
       let file: OpenedFile
-      do { file = try await files.open(resource.inode, .read, as: caller) } catch {
+      do { file = try await reader.open(resource.inode, .read, as: caller) } catch {
         if error.number == .stale { continue }
         throw error
       }
-      return try await files.closing(file) { try await send(file, &exchange) }
+      return try await reader.closing(file) { try await send(file, &exchange) }
     }
     throw HTTPError.unavailable("the file is being replaced")
   }
@@ -64,7 +64,7 @@ extension FileRequest {
     if head.method == .head { return }
     for (index, part) in parts.enumerated() {
       if let framing { try await exchange.write(framing.head(of: index)) }
-      try await files.read(part, of: file, into: contentMemory()) { bytes, _ in
+      try await reader.read(part, of: file, into: contentMemory()) { bytes, _ in
         try server.checkNotRevoked(user)
         try await exchange.write(bytes)
       }
@@ -84,7 +84,7 @@ extension FileRequest {
     }
     try Permissions.check([.read, .execute], of: directory, for: caller)
     guard try await checkConditions(directory) else { return HTTPResponse(304) }
-    let page = try await files.entries(of: directory.inode, after: cookie, maximum: limit + 1, as: caller)
+    let page = try await reader.entries(of: directory.inode, after: cookie, maximum: limit + 1, as: caller)
     let next = page.count > limit ? page[limit - 1].cookie : nil
     let entries = page.prefix(limit).filter { isListed($0.name) }
     let accepted = head.fields.list(of: "accept")?.split(separator: ",") ?? []

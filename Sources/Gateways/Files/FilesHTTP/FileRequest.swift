@@ -6,38 +6,23 @@ import HTTP
 import Namespace
 import Runtime
 
-/// A request of an authenticated user, with the checks that all methods share.
-struct FileRequest: Sendable {
-  /// A name in a directory, which need not exist.
-  struct Entry {
-    let path: ResourcePath
-    let directory: FileAttributes
-    let existing: FileAttributes?
-  }
+/// A request of an authenticated user, as far as the request only reads.
+protocol ReadingRequest: Sendable {
+  associatedtype Server: FilesResponder
 
-  let head: HTTPRequestHead
-  let path: ResourcePath
-  let user: FileUser
-  let server: FilesHTTPHandler
-  let ifHeader: IfHeader
+  var head: HTTPRequestHead { get }
+  var path: ResourcePath { get }
+  var user: FileUser { get }
+  var caller: Caller { get }
+  var server: Server { get }
+  var ifHeader: IfHeader { get }
+  var reader: any FileReading { get }
+  func locks(on path: ResourcePath) -> [PathLock]
+}
 
-  init(_ head: HTTPRequestHead, path: ResourcePath, user: FileUser, server: FilesHTTPHandler)
-    throws(HTTPError)
-  {
-    (self.head, self.path, self.user, self.server) = (head, path, user, server)
-    let values = head.fields.values(of: "if")
-    ifHeader = try IfHeader(parsing: values.isEmpty ? nil : values.joined(separator: " "))
-  }
-
-  var files: any WebDAVOperations { server.files }
+extension ReadingRequest {
   /// A new, empty reservation for the content that this request reads.
   func contentMemory() -> MemoryBudget.Reservation { .init(server.contentMemory, user: user.name) }
-
-  var caller: Caller {
-    var caller = user.caller
-    caller.needsCheck = server.configuration.checksPermissions
-    return caller
-  }
 
   /// The value of Depth; nil for infinity, which is the default.
   func depth(allowing allowed: [Int]) throws(HTTPError) -> Int? {
@@ -48,15 +33,13 @@ struct FileRequest: Sendable {
     return depth
   }
 
-  // MARK: Paths
-
   /// Symbolic links are not followed, so that no path leads around a lock.
   func find(_ path: ResourcePath) async throws -> FileAttributes? {
-    if path.isRoot { return try await files.attributes(of: .root) }
+    if path.isRoot { return try await reader.attributes(of: .root) }
     if path.isStaging { throw HTTPError.forbidden("the name is reserved for uploads") }
     var found: FileAttributes?
     for name in path.names {
-      found = try await files.find(name, in: found?.inode ?? .root, as: caller)
+      found = try await reader.find(name, in: found?.inode ?? .root, as: caller)
       if found == nil { break }
     }
     return found
@@ -69,37 +52,9 @@ struct FileRequest: Sendable {
     return found
   }
 
-  /// - Throws: 409 without the parent directory, or 404 if the entry `mustExist`.
-  func entry(at path: ResourcePath, mustExist: Bool = false) async throws -> Entry {
-    if path.isRoot || path.isStaging { throw HTTPError.forbidden("the path cannot be changed") }
-    guard let directory = try await find(path.parent), directory.isDirectory else {
-      throw mustExist ? HTTPError.notFound() : HTTPError.conflict("the parent directory does not exist")
-    }
-    let existing = try await files.find(path.name, in: directory.inode, as: caller)
-    return Entry(path: path, directory: directory, existing: existing)
-  }
-
   /// False for entries that no URL reaches.
   func isListed(_ name: ByteBuffer) -> Bool {
     String(validating: name) != nil && !(path.isRoot && name == StagingDirectory.name)
-  }
-
-  // MARK: Checks
-
-  /// Checks the permission to create, replace or remove an entry, before the first step of doing so.
-  func checkChange(of entry: Entry) throws(FileOperationError) {
-    // Otherwise a MOVE would fail only after its destination is gone, and a PUT after its upload.
-    if (entry.existing ?? entry.directory).inode.isInSnapshot { throw .snapshotIsReadOnly }
-    guard let existing = entry.existing else {
-      return try Permissions.check(.changeNames, of: entry.directory, for: caller)
-    }
-    try Permissions.checkRemoval(of: existing, from: entry.directory, by: caller)
-    try checkRangeLocks(of: existing)
-  }
-
-  /// A program that has locked a file would not notice that it was replaced or removed, and would go on writing to the old one.
-  func checkRangeLocks(of file: FileAttributes) throws(FileOperationError) {
-    if files.hasRangeLocks(file.inode) { throw FileOperationError(.busy, "a program has locked the file") }
   }
 
   /// Evaluates If and the conditions of RFC 9110. Returns false for 304.
@@ -132,6 +87,67 @@ struct FileRequest: Sendable {
       case .entityTag(let other): (tag?.matchesStrongly(other) == true) != condition.isNegated
       }
     }
+  }
+}
+
+/// A request on the node that runs the file system, with the checks that all changes share.
+struct FileRequest: ReadingRequest {
+  /// A name in a directory, which need not exist.
+  struct Entry {
+    let path: ResourcePath
+    let directory: FileAttributes
+    let existing: FileAttributes?
+  }
+
+  let head: HTTPRequestHead
+  let path: ResourcePath
+  let user: FileUser
+  let server: FilesHTTPHandler
+  let ifHeader: IfHeader
+
+  init(_ head: HTTPRequestHead, path: ResourcePath, user: FileUser, server: FilesHTTPHandler)
+    throws(HTTPError)
+  {
+    (self.head, self.path, self.user, self.server) = (head, path, user, server)
+    let values = head.fields.values(of: "if")
+    ifHeader = try IfHeader(parsing: values.isEmpty ? nil : values.joined(separator: " "))
+  }
+
+  var files: any WebDAVOperations { server.files }
+  var reader: any FileReading { server.files }
+
+  var caller: Caller {
+    var caller = user.caller
+    caller.needsCheck = server.configuration.checksPermissions
+    return caller
+  }
+
+  /// - Throws: 409 without the parent directory, or 404 if the entry `mustExist`.
+  func entry(at path: ResourcePath, mustExist: Bool = false) async throws -> Entry {
+    if path.isRoot || path.isStaging { throw HTTPError.forbidden("the path cannot be changed") }
+    guard let directory = try await find(path.parent), directory.isDirectory else {
+      throw mustExist ? HTTPError.notFound() : HTTPError.conflict("the parent directory does not exist")
+    }
+    let existing = try await files.find(path.name, in: directory.inode, as: caller)
+    return Entry(path: path, directory: directory, existing: existing)
+  }
+
+  // MARK: Checks
+
+  /// Checks the permission to create, replace or remove an entry, before the first step of doing so.
+  func checkChange(of entry: Entry) throws(FileOperationError) {
+    // Otherwise a MOVE would fail only after its destination is gone, and a PUT after its upload.
+    if (entry.existing ?? entry.directory).inode.isInSnapshot { throw .snapshotIsReadOnly }
+    guard let existing = entry.existing else {
+      return try Permissions.check(.changeNames, of: entry.directory, for: caller)
+    }
+    try Permissions.checkRemoval(of: existing, from: entry.directory, by: caller)
+    try checkRangeLocks(of: existing)
+  }
+
+  /// A program that has locked a file would not notice that it was replaced or removed, and would go on writing to the old one.
+  func checkRangeLocks(of file: FileAttributes) throws(FileOperationError) {
+    if files.hasRangeLocks(file.inode) { throw FileOperationError(.busy, "a program has locked the file") }
   }
 
   func locks(on path: ResourcePath) -> [PathLock] {

@@ -11,7 +11,7 @@ public import Runtime
 import XML
 
 /// The file system over HTTP: downloads, listings, WebDAV (RFC 4918) and resumable uploads (tus 1.0).
-public final class FilesHTTPHandler: HTTPHandler {
+public final class FilesHTTPHandler: HTTPHandler, FilesResponder {
   public struct Configuration: Sendable {
     /// Larger uploads are refused before their content is sent.
     public var fileBytesMaximum: UInt64
@@ -36,9 +36,8 @@ public final class FilesHTTPHandler: HTTPHandler {
   let staging: StagingDirectory
   /// Held from the evaluation of a request's conditions to its change.
   let paths = KeyedMutex<ResourcePath>()
-  /// The content that downloads and copies hold. Beyond it they go on in small parts.
-  let contentMemory = MemoryBudget(bytesMaximum: 64 << 20)
-  private let users: @Sendable (String) -> FileUser?
+  let contentMemory = MemoryBudget(bytesMaximum: Batch.totalContentBytes)
+  let users: @Sendable (String) -> FileUser?
 
   /// - Parameter users: returns the user of a name. It is called for each request.
   public init(
@@ -58,22 +57,8 @@ public final class FilesHTTPHandler: HTTPHandler {
   public func removeExpiredUploads() async { await staging.removeExpired() }
 
   public func respond(to exchange: inout Exchange) async throws(HTTPError) {
-    // Browsers run no scripts of users' files, and shared caches keep nothing.
-    var fields: HTTPFields = [
-      "Content-Security-Policy": "sandbox", "X-Content-Type-Options": "nosniff",
-      "Cache-Control": "private, no-cache",
-    ]
-    if exchange.request.fields.contains("tus-resumable") { fields.append("Tus-Resumable", Upload.version) }
-    exchange.fields.append(fields)
-    do {
-      let response = try await RequestBarrier.scope { try await route(&exchange) }
-      if let response { try await exchange.respond(response) }
-    } catch {
-      // Operations of a cancelled request fail, which is not a fault of the server.
-      if Task.isCancelled { throw .connectionLost(.cancelled) }
-      var failure = HTTPError(mapping: error)
-      failure.fields.append(fields)
-      throw failure
+    try await RequestBarrier.scope { () async throws(HTTPError) in
+      try await answer(&exchange) { try await route(&$0) }
     }
   }
 
@@ -110,7 +95,54 @@ public final class FilesHTTPHandler: HTTPHandler {
     return nil
   }
 
-  private func authenticate(_ head: HTTPRequestHead) throws(HTTPError) -> FileUser {
+  private var options: HTTPResponse {
+    HTTPResponse(
+      fields: [
+        "Allow": (Self.readingMethods + Self.changingMethods).joined(separator: ", "), "DAV": "1, 2, 3",
+        "MS-Author-Via": "DAV", "Tus-Version": Upload.version,
+        "Tus-Extension": "creation,termination,expiration",
+        "Tus-Max-Size": "\(configuration.fileBytesMaximum)",
+      ])
+  }
+
+  static func notAllowed(_ method: HTTPMethod) -> HTTPError {
+    .methodNotAllowed(
+      (readingMethods + changingMethods).compactMap { HTTPMethod($0) }.filter { $0 != method })
+  }
+}
+
+/// The part of the port that a follower has too.
+protocol FilesResponder: Sendable {
+  var time: any TimeSource { get }
+  var users: @Sendable (String) -> FileUser? { get }
+  /// The content that downloads and copies hold. Beyond it they go on in small parts.
+  var contentMemory: MemoryBudget { get }
+}
+
+extension FilesResponder {
+  /// - Parameter route: returns nil if it has sent the response.
+  func answer(_ exchange: inout Exchange, route: (inout Exchange) async throws -> HTTPResponse?)
+    async throws(HTTPError)
+  {
+    // Browsers run no scripts of users' files, and shared caches keep nothing.
+    var fields: HTTPFields = [
+      "Content-Security-Policy": "sandbox", "X-Content-Type-Options": "nosniff",
+      "Cache-Control": "private, no-cache",
+    ]
+    if exchange.request.fields.contains("tus-resumable") { fields.append("Tus-Resumable", Upload.version) }
+    exchange.fields.append(fields)
+    do {
+      if let response = try await route(&exchange) { try await exchange.respond(response) }
+    } catch {
+      // Operations of a cancelled request fail, which is not a fault of the server.
+      if Task.isCancelled { throw .connectionLost(.cancelled) }
+      var failure = HTTPError(mapping: error)
+      failure.fields.append(fields)
+      throw failure
+    }
+  }
+
+  func authenticate(_ head: HTTPRequestHead) throws(HTTPError) -> FileUser {
     guard let credentials = head.fields["authorization"].flatMap({ BasicCredentials(parsing: $0) }),
       let user = users(credentials.name), credentials.authenticate(user)
     else { throw Self.unauthorized }
@@ -126,21 +158,6 @@ public final class FilesHTTPHandler: HTTPHandler {
     HTTPError(
       401, code: "unauthorized", "a user's name and key are required",
       fields: ["WWW-Authenticate": "Basic realm=\"Varve\", charset=\"UTF-8\""])
-  }
-
-  private var options: HTTPResponse {
-    HTTPResponse(
-      fields: [
-        "Allow": (Self.readingMethods + Self.changingMethods).joined(separator: ", "), "DAV": "1, 2, 3",
-        "MS-Author-Via": "DAV", "Tus-Version": Upload.version,
-        "Tus-Extension": "creation,termination,expiration",
-        "Tus-Max-Size": "\(configuration.fileBytesMaximum)",
-      ])
-  }
-
-  static func notAllowed(_ method: HTTPMethod) -> HTTPError {
-    .methodNotAllowed(
-      (readingMethods + changingMethods).compactMap { HTTPMethod($0) }.filter { $0 != method })
   }
 }
 

@@ -1,4 +1,5 @@
 import Core
+package import HTTP
 package import HTTPServer
 import LibP2P
 package import Lifecycle
@@ -17,6 +18,7 @@ package final class Relay: Sendable {
   /// Silent connections must not keep the descriptors from other clients.
   private static let helloTimeout = Duration.seconds(2)
   private static let helloBytesMaximum = 1024
+  private static let requestsSuffix = "/requests"
 
   private struct State {
 
@@ -122,20 +124,27 @@ package final class Relay: Sendable {
     do { local = try await diversion(of: &client, on: name) } catch {
       return logger.debug("connection not relayed", ["port": .string(name), "cause": .error(error)])
     }
-    relayed.increment()
-    defer { relayed.decrement() }
-    var request = Varve_Replication_V1_Relay()
-    (request.server, request.client) = (
-      name, client.peerAddress.flatMap { $0.ip == nil ? nil : "\($0)" } ?? ""
-    )
-    let ((near, far), loop) = (RelayPipe.pair(), client.loop)
-    async let _: Void = forward(request, far, to: local, on: loop)
+    let ((near, far), loop, peer) = (RelayPipe.pair(), client.loop, client.peerAddress)
+    async let _: Void = forward(far, of: peer, to: name, or: local, on: loop)
     await near.run(client, isClient: true)
   }
 
+  /// Has the leader answer one request that a server of this node has received. Both bodies are streamed.
+  package func forward(_ exchange: inout Exchange, of port: String) async throws(HTTPError) {
+    let ((near, far), loop, peer) = (RelayPipe.pair(), exchange.loop, exchange.peer)
+    async let _: Void = forward(far, of: peer, to: port + Self.requestsSuffix, or: nil, on: loop)
+    defer { near.abort() }
+    var request = RelayedRequest(near, method: exchange.request.method)
+    do { try await request.run(&exchange) } catch { throw .response(to: error) }
+  }
+
   private func forward(
-    _ request: Varve_Replication_V1_Relay, _ pipe: RelayPipe, to local: HTTPServer?, on loop: EventLoop
+    _ pipe: RelayPipe, of client: SocketAddress?, to name: String, or local: HTTPServer?, on loop: EventLoop
   ) async {
+    relayed.increment()
+    defer { relayed.decrement() }
+    var request = Varve_Replication_V1_Relay()
+    (request.server, request.client) = (name, client.flatMap { $0.ip == nil ? nil : "\($0)" } ?? "")
     var deadline = loop.deadline(in: Failover.waitMaximum)
     let latest = loop.deadline(in: Self.handoverMaximum)
     // Until a leader has taken the connection, none of its bytes are sent, so another may get it instead.
@@ -148,7 +157,8 @@ package final class Relay: Sendable {
           return try await connect(pipe, to: server, for: request)
         }
         if let leader = replicator.status.activeLeader, leader != replicator.id {
-          return try await network.withStream(to: leader, protocol: Self.protocolName) { [deadline] stream in
+          return try await network.withStream(to: leader, protocol: Self.protocolName) {
+            [deadline, request] stream in
             try await stream.send(request)
             guard try await stream.receive(Varve_Replication_V1_Relay.self, until: deadline) != nil else {
               throw ReplicationError(
@@ -174,6 +184,18 @@ package final class Relay: Sendable {
   }
 
   // MARK: On the leader
+
+  /// Answers the single requests that nodes forward from a port, until the feature stops. These nodes have ended TLS.
+  package func serveRequests(
+    of port: HTTPServer.Configuration, with handler: some HTTPHandler, _ scope: FeatureScope
+  ) throws {
+    var inner = port
+    (inner.addresses, inner.tls) = ([], nil)
+    let server = try HTTPServer(
+      inner, on: loops, time: scope.time, metrics: scope.metrics, logger: scope.logger, handler: handler)
+    state.withLock { $0.servers[port.name + Self.requestsSuffix] = server }
+    scope.onStop { _ in await server.drain(within: Self.drainMaximum) }
+  }
 
   private func accept(_ stream: PeerStream) async throws {
     let deadline = stream.loop.deadline(in: Failover.waitMaximum)

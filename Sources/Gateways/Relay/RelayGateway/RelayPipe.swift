@@ -30,6 +30,16 @@ struct RelayPipe: Sendable {
     outgoing.end()
   }
 
+  /// Returns false if the other end takes nothing more.
+  func send(_ data: ByteBuffer) async -> Bool {
+    await withTaskCancellationHandler(operation: { await outgoing.send(data) }, onCancel: abort)
+  }
+
+  /// Returns nil if the other end sends nothing more.
+  func receive() async -> ByteBuffer? {
+    await withTaskCancellationHandler(operation: { await incoming.receive() }, onCancel: abort)
+  }
+
   /// Connects this end with a socket, until both directions have ended.
   ///
   /// - Parameter isClient: true ends the connection when the server has, whether or not the client closes it.

@@ -60,7 +60,7 @@ public final class SocketServer: Sendable {
   private let permits: ConnectionLimit
   private let handler: Handler
 
-  /// Starts listening.
+  /// Starts listening. A server without addresses is reached only by `connect`.
   ///
   /// An IP address gets one socket per loop, and the kernel spreads connections over them. For a Unix socket
   /// or an `InheritedSocket`, the first loop accepts and distributes the connections round-robin.
@@ -73,7 +73,6 @@ public final class SocketServer: Sendable {
     precondition(
       limits.connectionsMaximum > 0 && limits.connectionsPerAddressMaximum > 0,
       "connection limits are positive")
-    precondition(!addresses.isEmpty, "a server needs an address")
     var sockets: [[ListeningSocket]] = []
     for address in addresses {
       sockets.append(try Self.listen(at: address, options, count: group.loops.count))

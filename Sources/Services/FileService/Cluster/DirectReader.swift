@@ -23,13 +23,13 @@ extension LocalFileOperations {
     let (size, stripeBytes) = file.withBuffer { ($0.attributes.size, $0.stripeBytes) }
     if offset >= size || count <= 0 { return [] }
     let end = offset + min(UInt64(count), size - offset)
+    let routes = service.chunks.routes
     var (position, parts) = (offset, [ReadPart]())
     while position < end {
       let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
       let length = Int(min(end - position, stripeBytes - UInt64(start)))
       if let stripe = try await service.stripe(index, with: start..<start + length, of: file),
-        stripe.contentBytes <= DirectReader.stripeBytesMaximum,
-        let location = service.chunks.locate(file.location(of: stripe))
+        let location = StripeLocation(file.location(of: stripe), on: routes)
       {
         parts.append(.stripe(location, start..<start + length))
       } else {
@@ -46,9 +46,6 @@ extension LocalFileOperations {
 
 /// Reads content on any node of a cluster, so that it does not pass the leader.
 public final class DirectReader: Sendable {
-  /// Longer stripes would miss the timeout of a direct read.
-  static let stripeBytesMaximum = 16 << 20
-
   private let transport: @Sendable (String) throws -> any ChunkTransport
   private let cache: ContentCache
   private let memory = StripeMemory()

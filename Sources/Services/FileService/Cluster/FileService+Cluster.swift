@@ -1,6 +1,6 @@
-import Chunks
+package import Chunks
 import CommandLine
-import Core
+package import Core
 import Database
 import Disk
 import FileInterface
@@ -47,6 +47,27 @@ extension FileService {
       throw FileOperationError(.interrupted, "\(error)")
     }
   }
+
+  /// A file with writes that only the leader's memory has.
+  package struct WrittenFile: Codable, Sendable {
+    package let inode: UInt64
+    package let size: UInt64
+    package let modifiedNanoseconds: Int64
+  }
+
+  private static let writtenFilesMaximum = 256
+
+  /// Returns nil if there are too many such files, or if a lock of WebDAV is above, on or below `path`.
+  package func writtenFiles(unlessLocked path: [ByteBuffer]?) -> [WrittenFile]? {
+    if let path, !locks.paths.protecting(path, changesName: true, at: time.monotonic).isEmpty { return nil }
+    let written = state.withLock { Array($0.files.values) }.filter(\.isModified).map(\.attributes)
+    guard written.count <= Self.writtenFilesMaximum else { return nil }
+    return written.map {
+      WrittenFile(inode: $0.inode.rawValue, size: $0.size, modifiedNanoseconds: $0.modified.nanoseconds)
+    }
+  }
+
+  package var routes: [DiskRoute] { chunks.routes }
 
   /// The name in the root directory that a cluster keeps for the blobs of its sync server.
   public static let blobDirectory = ".sync"

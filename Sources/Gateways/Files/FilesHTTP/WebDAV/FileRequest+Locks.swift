@@ -120,7 +120,9 @@ extension FileRequest {
     let seconds = first.hasPrefix("second-") ? Int(first.dropFirst(7)) : nil
     return .seconds(max(1, min(seconds ?? .max, Self.lockSecondsMaximum)))
   }
+}
 
+extension ReadingRequest {
   /// The property `lockdiscovery`.
   func discovery(_ locks: [PathLock], at now: MonotonicInstant) -> XMLNode {
     let active = locks.map { lock in

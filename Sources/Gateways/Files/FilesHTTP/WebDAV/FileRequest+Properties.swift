@@ -50,10 +50,10 @@ private struct PropertyQuery {
   }
 }
 
-/// PROPFIND and PROPPATCH.
-extension FileRequest {
+/// PROPFIND.
+extension ReadingRequest {
   /// All dead properties of a resource as one XML document, so that PROPPATCH is atomic.
-  private static let propertiesAttribute = ByteBuffer("user.webdav.properties")
+  fileprivate static var propertiesAttribute: ByteBuffer { ByteBuffer("user.webdav.properties") }
 
   func findProperties(_ exchange: inout Exchange) async throws {
     let query = try PropertyQuery(try await exchange.xmlBody())
@@ -65,12 +65,12 @@ extension FileRequest {
     }
     try await checkConditions(resource)
     let needsQuota = query.names.contains { LiveProperty($0)?.isQuota == true }
-    let usage = needsQuota ? try await files.statistics() : nil
+    let usage = needsQuota ? try await reader.statistics() : nil
     var buffer = ByteBuffer(XMLNode.declaration + "<D:multistatus xmlns:D=\"DAV:\">")
     try await properties(query, of: resource, at: path, usage).write(to: &buffer)
     try await exchange.start(HTTPResponseHead(207, fields: ["Content-Type": XMLNode.contentType]))
     if listsMembers {
-      try await files.forEachEntry(of: resource.inode, as: caller) { member in
+      try await reader.forEachEntry(of: resource.inode, as: caller) { member in
         guard member.attributes.isServed, isListed(member.name) else { return }
         try await properties(query, of: member.attributes, at: path.appending(member.name), usage)
           .write(to: &buffer)
@@ -132,15 +132,16 @@ extension FileRequest {
   }
 
   /// A mount can write anything into the attribute; that must not break the listing of its directory.
-  private func deadProperties(of resource: FileAttributes) async throws -> [XMLNode] {
-    guard let stored = try await files.findAttribute(Self.propertiesAttribute, of: resource.inode) else {
+  fileprivate func deadProperties(of resource: FileAttributes) async throws -> [XMLNode] {
+    guard let stored = try await reader.findAttribute(Self.propertiesAttribute, of: resource.inode) else {
       return []
     }
     return (try? XMLNode(parsing: stored))?.children.filter { LiveProperty($0.name) == nil } ?? []
   }
+}
 
-  // MARK: Changes
-
+/// PROPPATCH.
+extension FileRequest {
   func patchProperties(_ body: XMLNode?) async throws -> HTTPResponse {
     let changes = try Self.changes(in: body)
     return try await server.paths.withLock(path) {
