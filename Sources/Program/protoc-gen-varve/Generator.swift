@@ -2,7 +2,7 @@ import Protobuf
 
 /// Converts a CodeGeneratorRequest into a CodeGeneratorResponse.
 enum Generator {
-  /// Google_Protobuf_Compiler_CodeGeneratorResponse.Feature.proto3Optional, as a bit set.
+  /// The bit that announces support for `optional` in proto3.
   private static let features: UInt64 = 1
 
   /// Errors are part of the response.

@@ -203,7 +203,7 @@ final class Schema {
     case .enum:
       guard let type = enums[field.typeName] else { throw .unknownType(field.typeName, field: place) }
       return .enumeration(type)
-    case .group, .UNRECOGNIZED: throw .group(field: place)
+    case .group, .unspecified, .UNRECOGNIZED: throw .group(field: place)
     case .double: return .scalar(.double)
     case .float: return .scalar(.float)
     case .int64: return .scalar(.int64)

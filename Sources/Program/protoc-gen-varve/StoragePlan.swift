@@ -1,3 +1,5 @@
+import Protobuf
+
 /// Decides which nested messages are stored inline and which in a ProtobufBox. Inline storage saves an allocation but
 /// enlarges the struct; recursive messages need a box.
 enum StoragePlan {

@@ -138,14 +138,13 @@ struct ReflectionIndex: Sendable {
   }
 
   mutating func addFiles(_ base64: String, of service: String) throws(GRPCReflectionError) {
-    for bytes in try Self.files(in: base64, of: service) {
-      let outline: Varve_Grpc_FileOutline = try Self.decoded(bytes, of: service)
-      if let existing = files[outline.name] {
-        guard existing.bytes == bytes else { throw .filesDiffer(outline.name, service: service) }
+    for (file, bytes) in try Self.files(in: base64, of: service) {
+      if let existing = files[file.name] {
+        guard existing.bytes == bytes else { throw .filesDiffer(file.name, service: service) }
         continue
       }
-      files[outline.name] = File(bytes: bytes, imports: outline.dependency)
-      try add(outline)
+      files[file.name] = File(bytes: bytes, imports: file.dependency)
+      try add(file)
     }
   }
 
@@ -158,28 +157,16 @@ struct ReflectionIndex: Sendable {
 
   private static func files(
     in base64: String, of service: String
-  ) throws(GRPCReflectionError) -> [ByteBuffer] {
-    let set: ByteBuffer
-    do throws(TextError) {
-      set = try Base64.standard.decode(base64)
-    } catch {
-      throw .descriptors(service: service, reason: "\(error)")
-    }
-    let outline: Varve_Grpc_SetOutline = try decoded(set, of: service)
-    return outline.file
-  }
-
-  private static func decoded<Outline: Message>(
-    _ bytes: ByteBuffer, of service: String
-  ) throws(GRPCReflectionError) -> Outline {
-    do throws(ProtobufError) {
-      return try Outline(serializedBytes: bytes)
+  ) throws(GRPCReflectionError) -> [(Google_Protobuf_FileDescriptorProto, ByteBuffer)] {
+    do {
+      let set = try Google_Protobuf_FileDescriptorSet(serializedBytes: try Base64.standard.decode(base64))
+      return try set.file.map { ($0, try $0.serializedBytes()) }
     } catch {
       throw .descriptors(service: service, reason: "\(error)")
     }
   }
 
-  private mutating func add(_ file: Varve_Grpc_FileOutline) throws(GRPCReflectionError) {
+  private mutating func add(_ file: Google_Protobuf_FileDescriptorProto) throws(GRPCReflectionError) {
     let scope = Scope(file: file.name, prefix: file.package.isEmpty ? "" : file.package + ".")
     for message in file.messageType { try add(message, scope) }
     for type in file.enumType { try add(type, scope) }
@@ -191,7 +178,7 @@ struct ReflectionIndex: Sendable {
   }
 
   private mutating func add(
-    _ message: Varve_Grpc_MessageOutline, _ scope: Scope
+    _ message: Google_Protobuf_DescriptorProto, _ scope: Scope
   ) throws(GRPCReflectionError) {
     try declare(message.name, scope)
     messages.insert(scope.prefix + message.name)
@@ -203,14 +190,16 @@ struct ReflectionIndex: Sendable {
     for field in message.extension { try addExtension(field, inner) }
   }
 
-  private mutating func add(_ type: Varve_Grpc_EnumOutline, _ scope: Scope) throws(GRPCReflectionError) {
+  private mutating func add(_ type: Google_Protobuf_EnumDescriptorProto, _ scope: Scope)
+    throws(GRPCReflectionError)
+  {
     try declare(type.name, scope)
     // Enum values are siblings of their type (C++ scoping rules).
     for value in type.value { try declare(value.name, scope) }
   }
 
   private mutating func addExtension(
-    _ field: Varve_Grpc_FieldOutline, _ scope: Scope
+    _ field: Google_Protobuf_FieldDescriptorProto, _ scope: Scope
   ) throws(GRPCReflectionError) {
     try declare(field.name, scope)
     let extended = field.extendee.hasPrefix(".") ? String(field.extendee.dropFirst()) : field.extendee

@@ -33,8 +33,8 @@ struct ReadEnum {
   var values: [(name: String, number: Int32)] = []
 }
 
-/// Parser for google.protobuf.FileDescriptorSet that reads only the fields needed for decoding and JSON. The types
-/// generated from descriptor.proto would add three thousand lines, mostly for unused options. The result is unchecked
+/// Parser for google.protobuf.FileDescriptorSet that reads only the fields needed for decoding and JSON. Unlike the
+/// generated types, the parser keeps no comments and options, so its limits concern only declarations. The result is unchecked
 /// until DescriptorLinker has validated it.
 enum DescriptorReader {
   static func files(

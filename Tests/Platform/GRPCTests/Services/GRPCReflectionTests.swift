@@ -7,24 +7,24 @@ import Testing
 
 private typealias ReflectionRequest = Grpc_Reflection_V1_ServerReflectionRequest
 private typealias ReflectionResponse = Grpc_Reflection_V1_ServerReflectionResponse
-private typealias FileOutline = Varve_Grpc_FileOutline
+private typealias ProtoFile = Google_Protobuf_FileDescriptorProto
 
 /// A service without methods, described by `files`.
-private func service(_ name: String, _ files: [FileOutline]) throws -> GRPCService {
-  var set = Varve_Grpc_SetOutline()
-  set.file = try files.map { try $0.serializedBytes() }
+private func service(_ name: String, _ files: [ProtoFile]) throws -> GRPCService {
+  var set = Google_Protobuf_FileDescriptorSet()
+  set.file = files
   let bytes = try set.serializedBytes()
   return GRPCService(name: name, handlers: [], descriptors: Base64.standard.encode(bytes.readable))
 }
 
 private func file(
   _ name: String, package: String = "", imports: [String] = [], services: [String] = [],
-  _ change: (inout FileOutline) -> Void = { _ in }
-) -> FileOutline {
-  var file = FileOutline()
+  _ change: (inout ProtoFile) -> Void = { _ in }
+) -> ProtoFile {
+  var file = ProtoFile()
   (file.name, file.package, file.dependency) = (name, package, imports)
   file.service = services.map { name in
-    var service = Varve_Grpc_ServiceOutline()
+    var service = Google_Protobuf_ServiceDescriptorProto()
     service.name = name
     return service
   }
@@ -32,28 +32,27 @@ private func file(
   return file
 }
 
-private func field(_ name: String, number: Int32 = 1, extends: String = "") -> Varve_Grpc_FieldOutline {
-  var field = Varve_Grpc_FieldOutline()
+private func field(_ name: String, number: Int32 = 1, extends: String = "")
+  -> Google_Protobuf_FieldDescriptorProto
+{
+  var field = Google_Protobuf_FieldDescriptorProto()
   (field.name, field.number, field.extendee) = (name, number, extends)
   return field
 }
 
-private func named(_ names: String...) -> [Varve_Grpc_NameOutline] {
-  names.map { name in
-    var outline = Varve_Grpc_NameOutline()
-    outline.name = name
-    return outline
-  }
+/// Every descriptor has its name in field 1.
+private func named<Descriptor: Message>(_ name: String) -> [Descriptor] {
+  [try! Descriptor(serializedBytes: ByteBuffer([0x0a, UInt8(name.utf8.count)] + name.utf8))]
 }
 
 /// A file with a declaration of every kind.
 private let everyKind = file("kinds.proto", package: "a.b", services: ["S"]) { file in
-  var kind = Varve_Grpc_EnumOutline()
+  var kind = Google_Protobuf_EnumDescriptorProto()
   (kind.name, kind.value) = ("E", named("ONE"))
-  var inner = Varve_Grpc_MessageOutline()
+  var inner = Google_Protobuf_DescriptorProto()
   inner.name = "Inner"
   inner.extension = [field("inner_extra", number: 200, extends: ".a.b.M")]
-  var message = Varve_Grpc_MessageOutline()
+  var message = Google_Protobuf_DescriptorProto()
   (message.name, message.field, message.oneofDecl) = ("M", [field("f")], named("choice"))
   (message.nestedType, message.enumType) = ([inner], [kind])
   file.messageType = [message]
@@ -94,7 +93,7 @@ private let everyKind = file("kinds.proto", package: "a.b", services: ["S"]) { f
   private func files(_ response: ReflectionResponse) throws -> [String]? {
     if response.errorResponse.errorCode == Int32(GRPCCode.notFound.rawValue) { return nil }
     return try response.fileDescriptorResponse.fileDescriptorProto.map {
-      try FileOutline(serializedBytes: $0).name
+      try ProtoFile(serializedBytes: $0).name
     }
   }
 
@@ -185,8 +184,8 @@ private let everyKind = file("kinds.proto", package: "a.b", services: ["S"]) { f
   @Test func descriptorsSufficeToDecodeMessages() async throws {
     let reflection = try GRPCReflection(of: [echo])
     let files = try await sendRequest(reflection, [.fileContainingSymbol("varve.testing.v1.Echo.Chat")])[0]
-    var set = Varve_Grpc_SetOutline()
-    set.file = files.fileDescriptorResponse.fileDescriptorProto
+    var set = Google_Protobuf_FileDescriptorSet()
+    set.file = try files.fileDescriptorResponse.fileDescriptorProto.map { try ProtoFile(serializedBytes: $0) }
     let bytes = try set.serializedBytes()
     let types = try ProtobufDescriptors(fileDescriptorSet: bytes.readable)
     var message = Varve_Testing_V1_EchoRequest()
