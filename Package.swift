@@ -38,7 +38,8 @@ enum Optimization: String {
 /// The targets that tests import with `@testable`. Tests link the same modules as the program, so that everything is compiled
 /// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
 let testable: Set = [
-  "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "ClusterCalls", "Commands", "Crypto", "Database",
+  "Bangumi", "BangumiGateway", "BangumiWorkers", "CBOR", "Chunks", "ClusterCalls", "Commands", "Crypto",
+  "Database",
   "DeclaredProjections", "FileService", "FilesHTTP", "FilesOnCluster", "GRPC", "HTTPClient", "Images", "JSON",
   "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P", "Lifecycle", "Log", "log-crash-probe", "Membership",
   "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Operations", "Projections", "Protobuf",
@@ -299,7 +300,7 @@ let suites: [Target] = [
   tests("Gateways/LogGatewayTests", on: "LogGateway", "TestKit"),
   tests("Gateways/MountTests", on: "FilesTestKit", "Mount", "mount-probe"),
   tests("Gateways/SyncGatewayTests", on: "BucketTestKit", "DomainTestKit", "SimulatedDisk", "TokenTestKit"),
-  tests("Gateways/SyncProtocolTests", on: "SyncProtocol"),
+  tests("Gateways/SyncProtocolTests", on: "CBORTestKit", "SyncProtocol"),
   tests("Gateways/TablesGatewayTests", on: "TablesGateway"),
   tests("Gateways/VolumeGatewayTests", on: "DomainTestKit", "SimulatedDisk", "VolumeGateway"),
   tests("Log/KafkaBridgeTests", on: "KafkaBridge", "TestKit"),
@@ -307,7 +308,7 @@ let suites: [Target] = [
   tests("Log/LogReplicationTests", on: "LogReplication", "SimulatedDisk"),
   tests("Log/LogTests", on: "log-crash-probe", "SimulatedDisk"),
   tests("Log/ReplicationRulesTests", on: "LogReplication", "TestKit"),
-  tests("Platform/CBORTests", on: "CBOR", "TestKit"),
+  tests("Platform/CBORTests", on: "CBORTestKit", "TestKit"),
   tests("Platform/CommandLineTests", on: "CommandLine", "TestKit"),
   tests("Platform/ConfigurationTests", on: "Configuration"),
   tests("Platform/CoreTests", on: "TestKit"),
@@ -322,7 +323,7 @@ let suites: [Target] = [
   tests("Platform/ImagesTests", on: "Images"),
   tests("Platform/JSONTests", on: "CBOR", "TestKit"),
   tests("Platform/LibP2PTests", on: "LibP2P", "TestKit"),
-  tests("Platform/MySQLTests", on: "CBOR", "MySQL", "TestKit"),
+  tests("Platform/MySQLTests", on: "CBORTestKit", "MySQL", "TestKit"),
   tests("Platform/ObservabilityTests", on: "lifecycle-probe", "TestKit"),
   tests("Platform/ProtobufTests", on: "TestKit"),
   tests("Platform/RedisTests", on: "Redis"),
@@ -359,6 +360,7 @@ let suites: [Target] = [
   support("EchoService", .speed, on: "GRPC"),
   support("AccountsDomain", .off, on: "Projections", "TestKit"),
   support("BucketTestKit", .off, on: "S3", "TestKit"),
+  support("CBORTestKit", .off, on: "CBOR"),
   support("DomainTestKit", .off, on: "Projections", "TestKit"),
   support("SimulatedDisk", .size, on: "TestKit"),
   support("FilesTestKit", .speed, on: "FileInterface", "TestKit"),
@@ -375,7 +377,7 @@ let suites: [Target] = [
   probe("needle-crash-probe", "NeedleCrashProbe", .off, on: "Needles"),
   probe("projection-crash-probe", "ProjectionCrashProbe", .off, on: "AccountsDomain"),
   probe("websocket-probe", "WebSocketProbe", .off, on: "WebSocket"),
-  fuzzTargets(on: "SimulatedDisk", "WebConsole"),
+  fuzzTargets(on: "CBORTestKit", "SimulatedDisk", "WebConsole"),
 ]
 
 let layers = platform + log + cluster + dataPlane + projections + services + gateways + node

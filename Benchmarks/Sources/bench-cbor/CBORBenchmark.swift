@@ -11,18 +11,17 @@ import Protobuf
   static let operations = 20_000
 
   static func main() throws {
-    let message = try encodedExample()
-    let value = try CBORValue(decoding: message)
+    let message = encodedExample()
     let request = try CBORDecoder().decode(Request.self, from: message)
     precondition(request == .example, "the streaming writer and Codable disagree")
-    print("a request of \(message.count) bytes: \(value)\n")
+    print("a request of \(message.count) bytes\n")
     decoding(message)
-    encoding(request, value, message)
+    encoding(request, message)
   }
 
-  static func encodedExample() throws(CBORError) -> ByteBuffer {
+  static func encodedExample() -> ByteBuffer {
     var writer = CBORWriter(capacity: 256)
-    try Request.example.write(to: &writer)
+    Request.example.write(to: &writer)
     return writer.finish()
   }
 
@@ -30,12 +29,8 @@ import Protobuf
 
   static func decoding(_ message: ByteBuffer) {
     let peer = { loadAndFree(message) }
-    var lenient = CBORReadingOptions(duplicateKeys: .allowed)
-    lenient.byteStrings = .shared
     let comparisons: [(String, () -> Void)] = [
       ("decode to struct, streaming", { repeated { try stream(message, CBORReadingOptions()) } }),
-      ("decode to struct, keys unchecked", { repeated { try stream(message, lenient) } }),
-      ("decode to CBORValue", { repeated { keep(try CBORValue(decoding: message)) } }),
       ("decode to struct, Codable", { repeated { try decodable(message) } }),
     ]
     for (name, ours) in comparisons where isWanted(name) {
@@ -68,7 +63,7 @@ import Protobuf
 
   // MARK: Encoding
 
-  static func encoding(_ request: Request, _ value: CBORValue, _ message: ByteBuffer) {
+  static func encoding(_ request: Request, _ message: ByteBuffer) {
     var result = cbor_load_result()
     var item = message.withReadableBytes { cbor_load($0.baseAddress, $0.count, &result) }
     let peer = {
@@ -88,13 +83,11 @@ import Protobuf
           repeated {
             output.clear()
             var writer = CBORWriter(appendingTo: &output)
-            try request.write(to: &writer)
+            request.write(to: &writer)
             writer.finish(into: &output)
           }
         }
       ),
-      ("encode CBORValue", { repeated { keep(try value.encoded()) } }),
-      ("encode CBORValue, deterministic", { repeated { keep(try value.encoded(.deterministic)) } }),
       ("encode struct, Codable", { repeated { keep(try encoder.encode(request)) } }),
     ]
     for (name, ours) in comparisons where isWanted(name) {
@@ -161,7 +154,7 @@ struct Request: Codable, Equatable {
     return request
   }
 
-  func write(to writer: inout CBORWriter) throws(CBORError) {
+  func write(to writer: inout CBORWriter) {
     writer.beginMap(count: 10)
     writer.write(literal: "id")
     writer.write(id)
@@ -182,9 +175,9 @@ struct Request: Codable, Equatable {
     writer.write(literal: "shards")
     writer.beginArray(count: shards.count)
     for shard in shards { writer.write(shard) }
-    try writer.end()
+    writer.end()
     writer.write(literal: "clock")
     writer.write(clock)
-    try writer.end()
+    writer.end()
   }
 }

@@ -19,26 +19,3 @@ extension ByteBuffer: Codable {
     }
   }
 }
-
-extension CBORValue: Codable {
-  /// Any item. Only `CBORDecoder` can decode one.
-  public init(from decoder: any Decoder) throws {
-    guard let item = decoder as? CBORItem else {
-      throw DecodingError.dataCorrupted(
-        DecodingError.Context(
-          codingPath: decoder.codingPath, debugDescription: "a CBORValue can only be decoded by CBORDecoder"))
-    }
-    self = try item.value(at: nil)
-  }
-
-  /// Only `CBOREncoder` can encode one.
-  public func encode(to encoder: any Encoder) throws {
-    guard let treeEncoder = encoder as? CBORTreeEncoder else {
-      throw EncodingError.invalidValue(
-        self,
-        EncodingError.Context(
-          codingPath: encoder.codingPath, debugDescription: "a CBORValue can only be encoded by CBOREncoder"))
-    }
-    try treeEncoder.encode(self)
-  }
-}

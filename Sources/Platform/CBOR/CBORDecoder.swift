@@ -3,22 +3,18 @@ public import Core
 /// Decodes values of `Decodable` types.
 ///
 /// Structs and classes are maps keyed by text; keys that a type does not ask for are ignored. `ByteBuffer` is
-/// a byte string, `CBORValue` any item at all. Null and undefined are nil. Tags are skipped, except in a
-/// `CBORValue`. Numbers decode to any type that holds them: integers exactly, floats to the nearest `Float`,
+/// a byte string. Null and undefined are nil. Tags are skipped.
+/// Numbers decode to any type that holds them: integers exactly, floats to the nearest `Float`,
 /// and integers to floats where nothing is lost.
 ///
 /// The whole message is checked before the type's `init(from:)` is called.
 public struct CBORDecoder: Sendable {
-  /// Options of the reader. The last of several duplicate keys counts, where they are not refused.
   public var options: CBORReadingOptions
-  /// `Decoder.userInfo` for the `init(from:)` of the decoded types.
-  public var userInfo: [CodingUserInfoKey: any Sendable]
 
   public init(
-    options: CBORReadingOptions = CBORReadingOptions(), userInfo: [CodingUserInfoKey: any Sendable] = [:]
+    options: CBORReadingOptions = CBORReadingOptions()
   ) {
     self.options = options
-    self.userInfo = userInfo
   }
 
   /// Every error is a `DecodingError`; where the message itself is malformed, it is `dataCorrupted` with the
@@ -35,12 +31,6 @@ public struct CBORDecoder: Sendable {
     return try CBORItem(tape: tape, index: 0, path: nil).decode(type)
   }
 
-  /// Decodes from a copy of `message`.
-  public func decode<Value: Decodable>(
-    _ type: Value.Type = Value.self, from message: RawSpan
-  ) throws -> Value {
-    try decode(type, from: ByteBuffer(copying: message))
-  }
 }
 
 extension DecodingError {
@@ -139,14 +129,6 @@ struct CBORItem {
     throw mismatch(ByteBuffer.self, key)
   }
 
-  func value(at key: (any CodingKey)?) throws -> CBORValue {
-    do throws(CBORError) {
-      return try tape.value(at: tape.nodes[index])
-    } catch {
-      throw DecodingError.malformed(error, keys(key))
-    }
-  }
-
   /// Decodes any type. `key`, if given, extends the coding path.
   func decode<Value: Decodable>(_ type: Value.Type, at key: (any CodingKey)? = nil) throws -> Value {
     // The `init(from:)` of these types would call back here through three existentials, and that of arrays
@@ -154,7 +136,6 @@ struct CBORItem {
     if type == String.self { return unsafeBitCast(try string(at: key), to: type) }
     if type == Int.self { return unsafeBitCast(try integer(Int.self, at: key), to: type) }
     if type == ByteBuffer.self { return unsafeBitCast(try bytes(at: key), to: type) }
-    if type == CBORValue.self { return unsafeBitCast(try value(at: key), to: type) }
     if type == UInt64.self { return unsafeBitCast(try integer(UInt64.self, at: key), to: type) }
     if type == UInt8.self { return unsafeBitCast(try integer(UInt8.self, at: key), to: type) }
     if type == Double.self { return unsafeBitCast(try double(at: key), to: type) }
@@ -215,7 +196,7 @@ struct CBORItem {
 extension CBORItem: Decoder {
   var codingPath: [any CodingKey] { path?.keys ?? [] }
 
-  var userInfo: [CodingUserInfoKey: Any] { tape.userInfo }
+  var userInfo: [CodingUserInfoKey: Any] { [:] }
 
   func container<Key: CodingKey>(keyedBy type: Key.Type) throws -> KeyedDecodingContainer<Key> {
     KeyedDecodingContainer(try CBORKeyedDecodingContainer<Key>(self, at: nil))

@@ -229,7 +229,7 @@ struct CBORUnkeyedDecodingContainer: UnkeyedDecodingContainer {
 /// The text keys of one map on a tape, for lookup by coding key.
 ///
 /// Types mostly ask for their keys in the order in which they were written, so each search begins after the
-/// last hit. Maps of more than `scannedMaximum` keys, and maps that may have a key twice, get a dictionary
+/// last hit. Maps of more than `scannedMaximum` keys, and maps with a key in chunks, get a dictionary
 /// instead.
 final class CBORKeyIndex {
   private static let scannedMaximum = 24
@@ -249,7 +249,7 @@ final class CBORKeyIndex {
     let count = Int(tape.nodes[map].argument)
     var keyNodes: [Int32] = []
     keyNodes.reserveCapacity(count)
-    var needsDictionary = count > Self.scannedMaximum || tape.options.duplicateKeys != .refused
+    var needsDictionary = count > Self.scannedMaximum
     var key = map + 1
     for _ in 0..<count {
       keyNodes.append(Int32(truncatingIfNeeded: key))

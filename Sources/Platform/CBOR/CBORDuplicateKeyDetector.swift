@@ -1,10 +1,10 @@
 import Core
 
-/// The keys of the open maps, innermost map last, for finding duplicate and unordered keys.
+/// The keys of the open maps, innermost map last, for finding duplicate keys.
 ///
-/// Keys are compared by their bytes, which is right when there is only one way to write each. A key with any
-/// irregularity (a long head, an indefinite length, a wide float, a map with its free order) is compared in
-/// its deterministic encoding instead. Up to `scannedMaximum` keys are compared as they are read; those of a
+/// Keys are compared by their bytes. An integer or a string with an irregularity (a long head, an indefinite
+/// length) is compared in its shortest encoding instead. No message of ours has keys of other types.
+/// Up to `scannedMaximum` keys are compared as they are read; those of a
 /// larger map are sorted at its end, so that no map costs more than n log n.
 struct CBORDuplicateKeyDetector {
   /// The range of a key's bytes, and the first eight of them, padded with zeros.
@@ -21,19 +21,18 @@ struct CBORDuplicateKeyDetector {
   static let scannedMaximum = 24
 
   var entries: [Entry] = []
-  /// The deterministic encodings of irregular keys.
+  /// The shortest encodings of irregular keys.
   var normalized = ByteBuffer()
 
   var count: Int { entries.count }
 }
 
 extension CBORReader {
-  private var tracksKeys: Bool { options.duplicateKeys == .refused || options.keyOrder != nil }
 
   /// Called before each item of a map: records where a key begins, and the key when its value begins.
   @_lifetime(self: copy self)
   mutating func keyOrValueStarts() throws(CBORError) {
-    guard tracksKeys else { return }
+    guard options.checksKeys else { return }
     // The item is counted already, so an odd number left means that it is a key.
     if frame.remaining & 1 == 1 {
       frame.keyStart = offset
@@ -46,26 +45,16 @@ extension CBORReader {
   @_lifetime(self: copy self)
   private mutating func recordKey(from start: Int, to end: Int) throws(CBORError) {
     let entry: CBORDuplicateKeyDetector.Entry
-    if irregularities == frame.keyIrregularities {
+    let isIntegerOrString = byte(at: start) >> 5 <= 3
+    if irregularities == frame.keyIrregularities || !isIntegerOrString {
       entry = CBORDuplicateKeyDetector.Entry(
         prefix: prefix(from: start, to: end), start: start, count: end - start, isNormalized: false,
         position: start)
     } else {
       entry = try normalizedKey(from: start, to: end)
     }
-    if let order = options.keyOrder, keys.count > frame.firstKey {
-      // Greater than the previous key means greater than all before it.
-      let previous = keys.entries[keys.count - 1]
-      let comparison = compare(previous, entry, by: order)
-      if comparison > 0 || comparison == 0 && options.duplicateKeys != .refused {
-        throw .unorderedKey(at: start)
-      }
-      if comparison == 0 { throw .duplicateKey(at: start) }
-      keys.entries[keys.count - 1] = entry
-      return
-    }
     if keys.entries.isEmpty { keys.entries.reserveCapacity(16) }
-    if options.keyOrder == nil && keys.count - frame.firstKey < CBORDuplicateKeyDetector.scannedMaximum {
+    if keys.count - frame.firstKey < CBORDuplicateKeyDetector.scannedMaximum {
       for index in frame.firstKey..<keys.count {
         let other = keys.entries[index]
         if other.prefix == entry.prefix && other.count == entry.count && areEqual(other, entry) {
@@ -79,12 +68,12 @@ extension CBORReader {
   /// Called at the end of a map: finds duplicates among many keys, and drops its keys.
   @_lifetime(self: copy self)
   mutating func finishKeys() throws(CBORError) {
-    guard tracksKeys else { return }
+    guard options.checksKeys else { return }
     if keys.count - frame.firstKey > CBORDuplicateKeyDetector.scannedMaximum {
       var sorted = Array(keys.entries[frame.firstKey...])
       sorted.sort { left, right in
         left.prefix != right.prefix
-          ? left.prefix < right.prefix : compare(left, right, by: .bytewise) < 0
+          ? left.prefix < right.prefix : compare(left, right) < 0
       }
       for index in 1..<sorted.count where areEqual(sorted[index - 1], sorted[index]) {
         throw .duplicateKey(at: max(sorted[index - 1].position, sorted[index].position))
@@ -98,11 +87,11 @@ extension CBORReader {
     -> Bool
   {
     if left.count != right.count || left.prefix != right.prefix { return false }
-    return left.count <= 8 || compare(left, right, by: .bytewise) == 0
+    return left.count <= 8 || compare(left, right) == 0
   }
 
   private func compare(
-    _ left: CBORDuplicateKeyDetector.Entry, _ right: CBORDuplicateKeyDetector.Entry, by order: CBORKeyOrder
+    _ left: CBORDuplicateKeyDetector.Entry, _ right: CBORDuplicateKeyDetector.Entry
   ) -> Int {
     keys.normalized.withReadableBytes { normalized in
       func bytes(of entry: CBORDuplicateKeyDetector.Entry) -> UnsafeRawBufferPointer {
@@ -110,7 +99,7 @@ extension CBORReader {
           ? UnsafeRawBufferPointer(rebasing: normalized[entry.start..<entry.start + entry.count])
           : self.bytes(from: entry.start, to: entry.start + entry.count)
       }
-      return order.compare(bytes(of: left), bytes(of: right))
+      return compareBytewise(bytes(of: left), bytes(of: right))
     }
   }
 
@@ -133,20 +122,13 @@ extension CBORReader {
   private mutating func normalizedKey(from start: Int, to end: Int) throws(CBORError)
     -> CBORDuplicateKeyDetector.Entry
   {
-    // The key's contents were checked when they were read. They are read again here, once a level when keys
-    // are nested in keys: their items count every time, so that the limit bounds this work too.
-    var lenient = CBORReadingOptions(limits: options.limits, duplicateKeys: .allowed)
-    lenient.limits.itemsMaximum = itemsLeft
-    let encoded: ByteBuffer
-    do {
-      var reader = try CBORReader(RawSpan(_unsafeBytes: bytes(from: start, to: end)), options: lenient)
-      encoded = try reader.readValue().encoded(CBORWritingOptions(keyOrder: .bytewise))
-      itemsLeft = reader.itemsLeft
-    } catch .duplicateKey {
-      // Only where duplicates are allowed can a map inside a key have one.
-      throw .duplicateKey(at: start)
-    } catch .tooManyItems {
-      throw .tooManyItems(maximum: options.limits.itemsMaximum, at: start)
+    var reader = try CBORReader(RawSpan(_unsafeBytes: bytes(from: start, to: end)), options: options)
+    let head = try reader.readHead()
+    var encoded = ByteBuffer()
+    switch head.major {
+    case 2: encoded.appendCBOR(try reader.takeBytes(head, at: 0))
+    case 3: encoded.appendCBOR(try reader.takeText(head, at: 0))
+    default: encoded.appendCBORHead(head.major, head.argument)
     }
     var prefix: UInt64 = 0
     for index in 0..<min(8, encoded.count) { prefix |= UInt64(encoded[index]) << UInt64(56 - 8 * index) }

@@ -2,20 +2,11 @@ public import Core
 
 /// Encodes values of `Encodable` types.
 ///
-/// Structs and classes become maps keyed by text, `ByteBuffer` a byte string, `CBORValue` the item it is. nil
+/// Structs and classes become maps keyed by text, `ByteBuffer` a byte string. nil
 /// becomes null where a type encodes it (the compiler's `encode(to:)` leaves it out). All lengths are
 /// definite.
 public struct CBOREncoder: Sendable {
-  public var options: CBORWritingOptions
-  /// `Encoder.userInfo` for the `encode(to:)` of the encoded types.
-  public var userInfo: [CodingUserInfoKey: any Sendable]
-
-  public init(
-    options: CBORWritingOptions = CBORWritingOptions(), userInfo: [CodingUserInfoKey: any Sendable] = [:]
-  ) {
-    self.options = options
-    self.userInfo = userInfo
-  }
+  public init() {}
 
   /// A key that is encoded twice is an `EncodingError`.
   public func encode(_ value: some Encodable) throws -> ByteBuffer {
@@ -26,9 +17,9 @@ public struct CBOREncoder: Sendable {
 
   /// Appends the message. On an error `target` is unchanged.
   public func encode(_ value: some Encodable, into target: inout ByteBuffer) throws {
-    let state = CBOREncodingState(self)
+    let state = CBOREncodingState()
     try CBORTreeEncoder(state: state, index: 0, path: nil).encode(value)
-    try state.tree.write(into: &target, keyOrder: options.keyOrder)
+    try state.tree.write(into: &target)
   }
 }
 
@@ -50,7 +41,7 @@ struct CBORTreeEncoder {
 
   /// Encodes any type. `key`, if given, extends the coding path.
   func encode<Value: Encodable>(_ value: Value, at key: (any CodingKey)? = nil) throws {
-    if try CBORScalar.append(value, putting: { try put(value, $0) }, options: state.options) { return }
+    if try CBORScalar.append(value, putting: { try put(value, $0) }) { return }
     try value.encode(
       to: key.map { CBORTreeEncoder(state: state, index: index, path: CBORPath($0, under: path)) } ?? self)
   }
@@ -67,7 +58,7 @@ enum CBORScalar {
   /// Passes `put` a closure that appends the value; false for other types.
   @inline(__always)
   static func append<Value: Encodable>(
-    _ value: Value, putting put: ((inout ByteBuffer) -> Void) throws -> Void, options: CBORWritingOptions
+    _ value: Value, putting put: ((inout ByteBuffer) -> Void) throws -> Void
   ) throws -> Bool {
     if Value.self == String.self {
       let text = unsafeBitCast(value, to: String.self)
@@ -86,17 +77,8 @@ enum CBORScalar {
       try put { $0.appendCBOR(integer) }
     } else if Value.self == Double.self {
       let number = unsafeBitCast(value, to: Double.self)
-      try put { $0.appendCBOR(number, floats: options.floats) }
-    } else if Value.self == CBORValue.self {
-      let encoded: ByteBuffer
-      do throws(CBORError) {
-        encoded = try unsafeBitCast(value, to: CBORValue.self).encoded(options)
-      } catch {
-        throw EncodingError.invalidValue(
-          value,
-          EncodingError.Context(codingPath: [], debugDescription: error.description, underlyingError: error))
-      }
-      try put { $0.append(encoded) }
+      try put { $0.appendCBOR(number) }
+
     } else {
       return false
     }
@@ -107,7 +89,7 @@ enum CBORScalar {
 extension CBORTreeEncoder: Encoder {
   var codingPath: [any CodingKey] { path?.keys ?? [] }
 
-  var userInfo: [CodingUserInfoKey: Any] { state.userInfo }
+  var userInfo: [CodingUserInfoKey: Any] { [:] }
 
   func container<Key: CodingKey>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> {
     open(.map)
@@ -127,9 +109,9 @@ extension CBORTreeEncoder: SingleValueEncodingContainer {
   func encode(_ value: Bool) throws { try put(value) { $0.append(value ? 0xf5 : 0xf4) } }
   func encode(_ value: String) throws { try put(value) { $0.appendCBOR(value) } }
   func encode(_ value: Double) throws {
-    try put(value) { $0.appendCBOR(value, floats: state.options.floats) }
+    try put(value) { $0.appendCBOR(value) }
   }
-  func encode(_ value: Float) throws { try put(value) { $0.appendCBOR(value, floats: state.options.floats) } }
+  func encode(_ value: Float) throws { try put(value) { $0.appendCBOR(value) } }
   func encode(_ value: Int) throws { try put(value) { $0.appendCBOR(value) } }
   func encode(_ value: Int8) throws { try put(value) { $0.appendCBOR(value) } }
   func encode(_ value: Int16) throws { try put(value) { $0.appendCBOR(value) } }
@@ -165,10 +147,10 @@ struct CBORKeyedEncodingContainer<Key: CodingKey>: KeyedEncodingContainerProtoco
   func encode(_ value: Bool, forKey key: Key) { put(key) { $0.append(value ? 0xf5 : 0xf4) } }
   func encode(_ value: String, forKey key: Key) { put(key) { $0.appendCBOR(value) } }
   func encode(_ value: Double, forKey key: Key) {
-    put(key) { $0.appendCBOR(value, floats: state.options.floats) }
+    put(key) { $0.appendCBOR(value) }
   }
   func encode(_ value: Float, forKey key: Key) {
-    put(key) { $0.appendCBOR(value, floats: state.options.floats) }
+    put(key) { $0.appendCBOR(value) }
   }
   func encode(_ value: Int, forKey key: Key) { put(key) { $0.appendCBOR(value) } }
   func encode(_ value: Int8, forKey key: Key) { put(key) { $0.appendCBOR(value) } }
@@ -223,8 +205,8 @@ struct CBORUnkeyedEncodingContainer: UnkeyedEncodingContainer {
   func encodeNil() { put { $0.append(0xf6) } }
   func encode(_ value: Bool) { put { $0.append(value ? 0xf5 : 0xf4) } }
   func encode(_ value: String) { put { $0.appendCBOR(value) } }
-  func encode(_ value: Double) { put { $0.appendCBOR(value, floats: state.options.floats) } }
-  func encode(_ value: Float) { put { $0.appendCBOR(value, floats: state.options.floats) } }
+  func encode(_ value: Double) { put { $0.appendCBOR(value) } }
+  func encode(_ value: Float) { put { $0.appendCBOR(value) } }
   func encode(_ value: Int) { put { $0.appendCBOR(value) } }
   func encode(_ value: Int8) { put { $0.appendCBOR(value) } }
   func encode(_ value: Int16) { put { $0.appendCBOR(value) } }
@@ -237,7 +219,7 @@ struct CBORUnkeyedEncodingContainer: UnkeyedEncodingContainer {
   func encode(_ value: UInt64) { put { $0.appendCBOR(value) } }
 
   func encode<Value: Encodable>(_ value: Value) throws {
-    if try CBORScalar.append(value, putting: { put($0) }, options: state.options) { return }
+    if try CBORScalar.append(value, putting: { put($0) }) { return }
     try value.encode(to: elementEncoder())
   }
 

@@ -3,13 +3,7 @@ import Core
 /// State shared by the encoders of one value.
 final class CBOREncodingState {
   var tree = CBOREncodingTree()
-  let options: CBORWritingOptions
-  let userInfo: [CodingUserInfoKey: any Sendable]
 
-  init(_ encoder: CBOREncoder) {
-    options = encoder.options
-    userInfo = encoder.userInfo
-  }
 }
 
 /// The items encoded so far: scalars and keys as bytes in one buffer, and nodes that arrange them.
@@ -116,13 +110,13 @@ struct CBOREncodingTree {
   // MARK: Writing
 
   /// On an error `target` is unchanged.
-  func write(into target: inout ByteBuffer, keyOrder: CBORKeyOrder?) throws {
+  func write(into target: inout ByteBuffer) throws {
     let before = target.count
     // Besides the collected bytes only heads of containers are written.
     target.reserve(scratch.count + nodes.count)
     do {
       try scratch.withReadableBytes { source in
-        try write(0, from: source, into: &target, keyOrder: keyOrder)
+        try write(0, from: source, into: &target)
       }
     } catch {
       target.truncate(to: before)
@@ -131,7 +125,7 @@ struct CBOREncodingTree {
   }
 
   private func write(
-    _ index: Int, from source: UnsafeRawBufferPointer, into target: inout ByteBuffer, keyOrder: CBORKeyOrder?
+    _ index: Int, from source: UnsafeRawBufferPointer, into target: inout ByteBuffer
   ) throws {
     let node = nodes[index]
     switch node.kind {
@@ -140,22 +134,20 @@ struct CBOREncodingTree {
       target.appendCBORHead(4, UInt64(node.count))
       var child = node.firstChild
       while child != 0 {
-        try write(child, from: source, into: &target, keyOrder: keyOrder)
+        try write(child, from: source, into: &target)
         child = nodes[child].sibling
       }
     case .map:
       target.appendCBORHead(5, UInt64(node.count))
-      if keyOrder == nil && node.count <= Self.scannedMaximum {
+      if node.count <= Self.scannedMaximum {
         try checkKeys(of: node, source)
-        var child = node.firstChild
-        while child != 0 {
-          try writePair(child, from: source, into: &target, keyOrder: keyOrder)
-          child = nodes[child].sibling
-        }
       } else {
-        for child in try pairs(of: node, source, keyOrder) {
-          try writePair(child, from: source, into: &target, keyOrder: keyOrder)
-        }
+        try checkManyKeys(of: node, source)
+      }
+      var child = node.firstChild
+      while child != 0 {
+        try writePair(child, from: source, into: &target)
+        child = nodes[child].sibling
       }
     // A type that encodes nothing at all is a struct without fields.
     case .empty: target.appendCBORHead(5, 0)
@@ -163,14 +155,14 @@ struct CBOREncodingTree {
   }
 
   private func writePair(
-    _ index: Int, from source: UnsafeRawBufferPointer, into target: inout ByteBuffer, keyOrder: CBORKeyOrder?
+    _ index: Int, from source: UnsafeRawBufferPointer, into target: inout ByteBuffer
   ) throws {
     let node = nodes[index]
     if node.kind == .scalars && node.content == node.key + node.keyCount {
       target.append(bytes(source, node.key, node.keyCount + node.contentCount))
     } else {
       target.append(bytes(source, node.key, node.keyCount))
-      try write(index, from: source, into: &target, keyOrder: keyOrder)
+      try write(index, from: source, into: &target)
     }
   }
 
@@ -201,10 +193,7 @@ struct CBOREncodingTree {
     return compareBytewise(bytes(source, nodes[left].key, count), bytes(source, nodes[right].key, count)) == 0
   }
 
-  /// The pairs in the order to write them.
-  private func pairs(of map: Node, _ source: UnsafeRawBufferPointer, _ keyOrder: CBORKeyOrder?) throws
-    -> [Int]
-  {
+  private func checkManyKeys(of map: Node, _ source: UnsafeRawBufferPointer) throws {
     var children: [Int] = []
     children.reserveCapacity(map.count)
     var child = map.firstChild
@@ -213,19 +202,18 @@ struct CBOREncodingTree {
       child = nodes[child].sibling
     }
     let key = { (child: Int) in bytes(source, nodes[child].key, nodes[child].keyCount) }
-    let order = keyOrder ?? .lengthFirst
-    let sorted = children.sorted { order.compare(key($0), key($1)) < 0 }
+    let sorted = children.sorted { compareBytewise(key($0), key($1)) < 0 }
     for index in sorted.indices.dropFirst()
-    where order.compare(key(sorted[index - 1]), key(sorted[index])) == 0 {
+    where compareBytewise(key(sorted[index - 1]), key(sorted[index])) == 0 {
       throw duplicate(sorted[index], source)
     }
-    return keyOrder == nil ? children : sorted
   }
 
   private func duplicate(_ child: Int, _ source: UnsafeRawBufferPointer) -> any Error {
     let encoded = ByteBuffer(copying: bytes(source, nodes[child].key, nodes[child].keyCount))
     do throws(CBORError) {
-      let key = try CBORValue(decoding: encoded)
+      var reader = try CBORReader(encoded)
+      let key = try reader.readText()
       return EncodingError.invalidValue(
         key, EncodingError.Context(codingPath: [], debugDescription: "the key \(key) was encoded twice"))
     } catch {

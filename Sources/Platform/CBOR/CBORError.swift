@@ -1,6 +1,6 @@
 import Core
 
-/// A failure to read CBOR, or, for `duplicateKey`, to write a sorted map.
+/// A failure to read CBOR.
 ///
 /// `at` is an offset in the message: that of the first byte of the item at fault, unless a case says
 /// otherwise.
@@ -30,17 +30,6 @@ public enum CBORError: Error, Equatable, Hashable, Sendable {
   case invalidUTF8(at: Int)
   /// A map has this key twice; `at` is the second (in a large map: one of the later ones).
   case duplicateKey(at: Int)
-
-  // MARK: Refused by the options
-
-  /// A key is not greater than the key before it in the required order.
-  case unorderedKey(at: Int)
-  /// A shorter serialization of the same value exists.
-  case notPreferred(at: Int)
-  /// An indefinite-length item, where only definite lengths are accepted.
-  case indefiniteRefused(at: Int)
-  /// A tag that is not among the accepted ones.
-  case tagRefused(UInt64, at: Int)
 
   // MARK: Over a limit
 
@@ -84,10 +73,6 @@ extension CBORError: CustomStringConvertible {
     case .trailingBytes(let count, let at): "CBOR at byte \(at): \(count) bytes after the end of the item"
     case .invalidUTF8(let at): "CBOR at byte \(at): text is not UTF-8"
     case .duplicateKey(let at): "CBOR at byte \(at): the map has this key already"
-    case .unorderedKey(let at): "CBOR at byte \(at): map keys are not in the required order"
-    case .notPreferred(let at): "CBOR at byte \(at): not the shortest serialization"
-    case .indefiniteRefused(let at): "CBOR at byte \(at): indefinite lengths are not accepted"
-    case .tagRefused(let tag, let at): "CBOR at byte \(at): tag \(tag) is not accepted"
     case .depthExceeded(let maximum, let at): "CBOR at byte \(at): nested deeper than \(maximum)"
     case .stringTooLong(let count, let maximum, let at):
       "CBOR at byte \(at): a string of \(count) bytes, at most \(maximum) are accepted"

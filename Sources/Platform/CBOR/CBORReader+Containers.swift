@@ -105,8 +105,7 @@ extension CBORReader {
       if items > itemsLeft { throw .tooManyItems(maximum: limits.itemsMaximum, at: start) }
       opened.remaining = items
     }
-    // A map inside a key can be written in as many ways as its pairs can be ordered.
-    if isMap { irregularities &+= 1 }
+
     outer.append(frame)
     frame = opened
   }

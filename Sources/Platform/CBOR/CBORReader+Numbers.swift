@@ -72,26 +72,13 @@ extension CBORReader {
   /// Counts a tag in the depth, with the tags that were pending before it.
   @_lifetime(self: copy self)
   mutating func openTag(_ head: CBORHead, after tagsBefore: Int, at start: Int) throws(CBORError) {
-    if case .only(let accepted) = options.tags, !accepted.contains(head.argument) {
-      throw .tagRefused(head.argument, at: start)
-    }
     depth &+= tagsBefore &+ 1
     pendingTags = tagsBefore &+ 1
     if depth > options.limits.depthMaximum {
       throw .depthExceeded(maximum: options.limits.depthMaximum, at: start)
     }
-    if head.argument == 2 || head.argument == 3 { try checkBignumForm() }
   }
 
-  /// A bignum's preferred form has no leading zero, and is an integer item whenever that can hold it.
-  @_lifetime(self: copy self)
-  private mutating func checkBignumForm() throws(CBORError) {
-    guard options.requiresPreferredSerialization, offset < limit, byte(at: offset) >> 5 == 2 else { return }
-    let start = offset
-    let head = try readHead()
-    if head.argument <= 8 || offset < limit && byte(at: offset) == 0 { throw .notPreferred(at: start) }
-    offset = start
-  }
 }
 
 /// Exact conversions between float widths, on their bits, so that NaN payloads, signs of zero and subnormal

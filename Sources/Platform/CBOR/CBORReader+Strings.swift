@@ -163,20 +163,6 @@ public struct CBORText: ~Escapable {
     self.count = count
   }
 
-  public var utf8: RawSpan {
-    @_lifetime(copy self)
-    get {
-      let span = RawSpan(_unsafeStart: base, byteCount: count)
-      return _overrideLifetime(span, copying: self)
-    }
-  }
-
-  public var string: String {
-    String(
-      decoding: UnsafeBufferPointer(start: base.assumingMemoryBound(to: UInt8.self), count: count),
-      as: UTF8.self)
-  }
-
   /// Equality byte for byte.
   @inlinable
   public func equals(_ literal: StaticString) -> Bool {

@@ -150,7 +150,6 @@ extension CBORReader {
     let start = offset
     if info == CBORHead.indefinite {
       if major < 2 || major == 6 { throw .indefiniteWithoutLength(at: start) }
-      if major < 6 && !options.allowsIndefiniteLength { throw .indefiniteRefused(at: start) }
       irregularities &+= 1
       offset &+= 1
       return CBORHead(major: major, info: info, argument: 0)
@@ -176,31 +175,9 @@ extension CBORReader {
       isPreferred = argument > UInt64(UInt32.max)
     }
     offset = start &+ 1 &+ width
-    let head = CBORHead(major: major, info: info, argument: argument)
-    if major == 7 {
-      if info == 24 {
-        if argument < 32 { throw .invalidSimple(UInt8(argument), at: start) }
-        return head
-      }
-      try recordIrregular(unless: Self.isShortest(head), at: start)
-    } else {
-      try recordIrregular(unless: isPreferred, at: start)
-    }
-    return head
-  }
-
-  @inline(__always)
-  @_lifetime(self: copy self)
-  private mutating func recordIrregular(unless isPreferred: Bool, at start: Int) throws(CBORError) {
-    if isPreferred { return }
-    if options.requiresPreferredSerialization { throw .notPreferred(at: start) }
-    irregularities &+= 1
-  }
-
-  private static func isShortest(_ head: CBORHead) -> Bool {
-    if head.info == 25 { return true }
-    let value = double(head)
-    return CBORFloat.half(value) == nil && (head.info == 26 || CBORFloat.single(value) == nil)
+    if major == 7 && info == 24 && argument < 32 { throw .invalidSimple(UInt8(argument), at: start) }
+    if !isPreferred { irregularities &+= 1 }
+    return CBORHead(major: major, info: info, argument: argument)
   }
 
   static func double(_ head: CBORHead) -> Double {

@@ -1,23 +1,8 @@
 import Core
 import Glibc
 
-/// Checks of a CBOR reader beyond that a message is well-formed and valid.
+/// The limits of a CBOR reader, and how the reader stores byte strings.
 public struct CBORReadingOptions: Hashable, Sendable {
-  /// Treatment of duplicate keys. Keys are compared as values, not as bytes: `1` in one byte and `1` in nine
-  /// are the same key.
-  public enum DuplicateKeys: Hashable, Sendable {
-    case refused
-    /// The last value counts. (`CBORReader` still returns all of them, in order.)
-    case lastWins
-    /// All pairs are kept. (`CBORDecoder` takes the last.)
-    case allowed
-  }
-
-  public enum Tags: Hashable, Sendable {
-    case all
-    /// Tags not listed are refused.
-    case only([UInt64])
-  }
 
   /// Storage of the byte strings that are read.
   public enum ByteStrings: Hashable, Sendable {
@@ -28,32 +13,17 @@ public struct CBORReadingOptions: Hashable, Sendable {
   }
 
   public var limits: CBORLimits
-  public var duplicateKeys: DuplicateKeys
-  public var allowsIndefiniteLength: Bool
-  /// Requires integers, lengths, tags, floats and bignums in their shortest form.
-  public var requiresPreferredSerialization: Bool
-  /// The required order of map keys; nil for any.
-  public var keyOrder: CBORKeyOrder?
-  public var tags: Tags
   public var byteStrings: ByteStrings
+  /// False saves the search for duplicate keys, in bytes that have been checked before.
+  public var checksKeys = true
 
   public init(
-    limits: CBORLimits = CBORLimits(), duplicateKeys: DuplicateKeys = .refused,
-    allowsIndefiniteLength: Bool = true, requiresPreferredSerialization: Bool = false,
-    keyOrder: CBORKeyOrder? = nil, tags: Tags = .all, byteStrings: ByteStrings = .copied
+    limits: CBORLimits = CBORLimits(), byteStrings: ByteStrings = .copied
   ) {
     self.limits = limits
-    self.duplicateKeys = duplicateKeys
-    self.allowsIndefiniteLength = allowsIndefiniteLength
-    self.requiresPreferredSerialization = requiresPreferredSerialization
-    self.keyOrder = keyOrder
-    self.tags = tags
     self.byteStrings = byteStrings
   }
 
-  /// Core deterministic encoding (RFC 8949, 4.2.1) only: one serialization a value.
-  public static let deterministic = CBORReadingOptions(
-    allowsIndefiniteLength: false, requiresPreferredSerialization: true, keyOrder: .bytewise)
 }
 
 /// Limits of a CBOR message, each checked before anything is allocated for the item.
@@ -92,20 +62,6 @@ public struct CBORLimits: Hashable, Sendable {
   func checked(_ text: String, at start: Int) throws(CBORError) -> String {
     if limitsMarks, CombiningMarks.exceedLimit(in: text) { throw .tooManyMarks(at: start) }
     return text
-  }
-}
-
-/// The order in which deterministic CBOR sorts encoded map keys.
-public enum CBORKeyOrder: Hashable, Sendable {
-  /// Bytewise lexicographic order of the encoded keys: core deterministic encoding (RFC 8949, 4.2.1).
-  case bytewise
-  /// Shorter encoded keys first, then bytewise: length-first deterministic encoding (RFC 8949, 4.2.3).
-  case lengthFirst
-
-  /// Below zero when `left` sorts first, zero when the encoded keys are the same.
-  func compare(_ left: UnsafeRawBufferPointer, _ right: UnsafeRawBufferPointer) -> Int {
-    if self == .lengthFirst && left.count != right.count { return left.count - right.count }
-    return compareBytewise(left, right)
   }
 }
 

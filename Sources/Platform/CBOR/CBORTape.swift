@@ -29,13 +29,11 @@ final class CBORTape {
   let base: UnsafeRawPointer
   let nodes: [CBORNode]
   let options: CBORReadingOptions
-  let userInfo: [CodingUserInfoKey: any Sendable]
 
   init(_ message: ByteBuffer, for decoder: CBORDecoder) throws(CBORError) {
     self.message = message
     base = message.withReadableBytes { $0.baseAddress ?? UnsafeRawPointer(bitPattern: 16)! }
     options = decoder.options
-    userInfo = decoder.userInfo
     var reader = try CBORReader(message, options: decoder.options)
     var nodes: [CBORNode] = []
     // Most items have three bytes or more.
@@ -75,10 +73,6 @@ final class CBORTape {
     case .chunkedBytes: try read(at: node) { (reader) throws(CBORError) in try reader.readBytes() }
     default: nil
     }
-  }
-
-  func value(at node: CBORNode) throws(CBORError) -> CBORValue {
-    try read(at: node) { (reader) throws(CBORError) in try reader.readValue() }
   }
 
   private func read<Result>(

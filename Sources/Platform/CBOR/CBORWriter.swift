@@ -6,36 +6,24 @@ public import Core
 /// and traps.
 public struct CBORWriter: ~Copyable {
   var buffer: ByteBuffer
-  public let options: CBORWritingOptions
-  var frame = Frame(remaining: 1)
-  var outer: [Frame] = []
-  var isTagPending = false
-  /// Offsets of the keys and values of the open maps that will be sorted.
-  var marks: [Int] = []
+  /// The items that the innermost open container still lacks.
+  private var remaining = 1
+  /// The same count for each container around the innermost one.
+  private var outer: [Int] = []
 
-  /// Writing state of one open container.
-  struct Frame {
-    var remaining: Int
-    var isMap = false
-    /// Index of this map's first key in `marks`.
-    var firstMark = 0
-  }
-
-  public init(capacity: Int = 64, options: CBORWritingOptions = CBORWritingOptions()) {
+  public init(capacity: Int = 64) {
     buffer = ByteBuffer(capacity: capacity)
-    self.options = options
   }
 
   /// Writes behind the bytes of `target`, and holds them until `finish(into:)` returns them.
-  public init(appendingTo target: inout ByteBuffer, options: CBORWritingOptions = CBORWritingOptions()) {
+  public init(appendingTo target: inout ByteBuffer) {
     buffer = ByteBuffer()
     swap(&buffer, &target)
-    self.options = options
   }
 
   /// Returns the message, behind the bytes that the buffer held before.
   public consuming func finish() -> ByteBuffer {
-    precondition(outer.isEmpty && frame.remaining == 0 && !isTagPending, "the CBOR item is not complete")
+    precondition(outer.isEmpty && remaining == 0, "the CBOR item is not complete")
     return buffer
   }
 
@@ -72,24 +60,9 @@ public struct CBORWriter: ~Copyable {
     buffer.append(0xf6)
   }
 
-  public mutating func writeUndefined() {
-    startItem()
-    buffer.append(0xf7)
-  }
-
-  public mutating func write(_ value: CBORSimple) {
-    startItem()
-    buffer.appendCBORHead(7, UInt64(value.value))
-  }
-
   public mutating func write(_ value: Double) {
     startItem()
-    buffer.appendCBOR(value, floats: options.floats)
-  }
-
-  public mutating func write(_ value: Float) {
-    startItem()
-    buffer.appendCBOR(value, floats: options.floats)
+    buffer.appendCBOR(value)
   }
 
   public mutating func write(_ text: String) {
@@ -118,23 +91,11 @@ public struct CBORWriter: ~Copyable {
     buffer.append(bytes)
   }
 
-  /// Writes a tag; the item it applies to is next.
-  public mutating func write(tag: UInt64) {
-    startItem()
-    buffer.appendCBORHead(6, tag)
-    isTagPending = true
-  }
-
   /// Counts the next item in the open container.
   @inline(__always)
   mutating func startItem() {
-    if isTagPending {
-      isTagPending = false
-      return
-    }
-    precondition(frame.remaining > 0, "more items than the CBOR container was said to have")
-    frame.remaining &-= 1
-    if frame.isMap && options.keyOrder != nil { marks.append(buffer.count) }
+    precondition(remaining > 0, "more items than the CBOR container was said to have")
+    remaining &-= 1
   }
 }
 
@@ -169,16 +130,14 @@ extension ByteBuffer {
     append(text)
   }
 
-  mutating func appendCBOR(_ value: Double, floats: CBORWritingOptions.Floats) {
-    if floats == .shortest {
-      if let half = CBORFloat.half(value) { return appendFloat(0xf9, half) }
-      if let single = CBORFloat.single(value) { return appendFloat(0xfa, single) }
-    }
+  mutating func appendCBOR(_ value: Double) {
+    if let half = CBORFloat.half(value) { return appendFloat(0xf9, half) }
+    if let single = CBORFloat.single(value) { return appendFloat(0xfa, single) }
     appendFloat(0xfb, value.bitPattern)
   }
 
-  mutating func appendCBOR(_ value: Float, floats: CBORWritingOptions.Floats) {
-    if floats == .shortest, let half = CBORFloat.half(CBORFloat.double(single: value.bitPattern)) {
+  mutating func appendCBOR(_ value: Float) {
+    if let half = CBORFloat.half(CBORFloat.double(single: value.bitPattern)) {
       return appendFloat(0xf9, half)
     }
     appendFloat(0xfa, value.bitPattern)
@@ -202,84 +161,18 @@ extension CBORWriter {
     open(5, count: count, items: count * 2)
   }
 
-  /// A sorted map with the same key twice is an error, whose position counts from the beginning of the
-  /// buffer.
-  public mutating func end() throws(CBORError) {
+  public mutating func end() {
     precondition(!outer.isEmpty, "no CBOR container is open")
-    precondition(!isTagPending, "a tag was written, the item it applies to was not")
-    precondition(frame.remaining == 0, "fewer items than the CBOR container was said to have")
-    if frame.isMap, let order = options.keyOrder {
-      try sortPairs(by: order)
-      marks.removeSubrange(frame.firstMark...)
-    }
-    frame = outer.removeLast()
+    precondition(remaining == 0, "fewer items than the CBOR container was said to have")
+    remaining = outer.removeLast()
   }
 
   private mutating func open(_ major: UInt8, count: Int, items: Int) {
     precondition(count >= 0, "negative count")
     startItem()
     buffer.appendCBORHead(major, UInt64(count))
-    outer.append(frame)
-    frame = Frame(remaining: items, isMap: major == 5, firstMark: marks.count)
+    outer.append(remaining)
+    remaining = items
   }
 
-  private mutating func sortPairs(by order: CBORKeyOrder) throws(CBORError) {
-    let first = frame.firstMark
-    let count = (marks.count - first) / 2
-    if count < 2 { return }
-    let end = buffer.count
-    let pairs = (0..<count).map { index in
-      Pair(
-        start: marks[first + 2 * index], value: marks[first + 2 * index + 1],
-        end: index + 1 < count ? marks[first + 2 * index + 2] : end)
-    }
-    try buffer.withMutableReadableBytes { (bytes) throws(CBORError) in
-      let source = UnsafeRawBufferPointer(bytes)
-      let compare = { (left: Pair, right: Pair) in
-        order.compare(
-          UnsafeRawBufferPointer(rebasing: source[left.start..<left.value]),
-          UnsafeRawBufferPointer(rebasing: source[right.start..<right.value]))
-      }
-      if (1..<count).allSatisfy({ compare(pairs[$0 - 1], pairs[$0]) < 0 }) { return }
-      let sorted = pairs.sorted { compare($0, $1) < 0 }
-      for index in 1..<count where compare(sorted[index - 1], sorted[index]) == 0 {
-        throw .duplicateKey(at: max(sorted[index - 1].start, sorted[index].start))
-      }
-      var moved = ByteBuffer(capacity: end - pairs[0].start)
-      for pair in sorted { moved.append(UnsafeRawBufferPointer(rebasing: source[pair.start..<pair.end])) }
-      moved.withReadableBytes { bytes[pairs[0].start..<end].copyBytes(from: $0) }
-    }
-  }
-
-  /// Offsets of a pair in the buffer.
-  private struct Pair {
-    let start: Int
-    let value: Int
-    let end: Int
-  }
-}
-
-/// Choices that CBOR leaves to the writer.
-public struct CBORWritingOptions: Hashable, Sendable {
-  public enum Floats: Hashable, Sendable {
-    /// In the narrowest width that holds the value exactly, NaN payloads included.
-    case shortest
-    /// In the width of their Swift type.
-    case asGiven
-  }
-
-  public var floats: Floats
-  /// The order into which the pairs of every map are sorted; nil keeps the order of writing.
-  public var keyOrder: CBORKeyOrder?
-
-  public init(floats: Floats = .shortest, keyOrder: CBORKeyOrder? = nil) {
-    self.floats = floats
-    self.keyOrder = keyOrder
-  }
-
-  /// Core deterministic encoding (RFC 8949, 4.2.1).
-  public static let deterministic = CBORWritingOptions(keyOrder: .bytewise)
-
-  /// Length-first deterministic encoding (RFC 8949, 4.2.3).
-  public static let deterministicLengthFirst = CBORWritingOptions(keyOrder: .lengthFirst)
 }

@@ -1,4 +1,5 @@
 import CBOR
+import CBORTestKit
 import Core
 import SyncProtocol
 import Testing
@@ -17,7 +18,7 @@ import Testing
       parameters[.text(name)] = .undefined
     }
     frame["params"] = .map(parameters)
-    let sent = try CBORValue.map(frame).encoded(.deterministicLengthFirst)
+    let sent = CBORValue.map(frame).canonical.encoded()
     guard case .request("rpc-1", let method, let item) = try Frame(decoding: sent) else {
       Issue.record("no request")
       return

@@ -1,4 +1,5 @@
 import CBOR
+import CBORTestKit
 import Core
 import SyncProtocol
 import Testing

@@ -1,4 +1,5 @@
 import CBOR
+import CBORTestKit
 import Core
 import Protobuf
 import SyncProtocol
@@ -25,15 +26,6 @@ import Testing
     }
     let deleted = SyncRecord { ($0.id, $0.isDeleted) = (record, true) }
     #expect(try roundTrip(deleted).isDeleted)
-  }
-
-  @Test func problemsRoundTripAsJSON() {
-    for words in ["files scope required", "", "\"\u{7}é"] {
-      let problem = HTTPProblem(words)
-      #expect(HTTPProblem(parsing: problem.json) == problem)
-    }
-    #expect(String(validating: HTTPProblem("not found").json) == #"{"error":"not found"}"#)
-    for body in ["", "{}", "[]", #"{"error":7}"#] { #expect(HTTPProblem(parsing: ByteBuffer(body)) == nil) }
   }
 
   @Test func errorsRoundTrip() throws {

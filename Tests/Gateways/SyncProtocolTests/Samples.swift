@@ -1,4 +1,5 @@
 import CBOR
+import CBORTestKit
 import Core
 import Protobuf
 import SyncProtocol
@@ -159,5 +160,5 @@ extension ByteBuffer {
 
 /// The frame with its keys in the order of the clients: sorted, shorter ones first.
 func sorted(_ frame: ByteBuffer) throws -> ByteBuffer {
-  try CBORValue(decoding: frame).encoded(.deterministicLengthFirst)
+  try CBORValue(decoding: frame).canonical.encoded()
 }

@@ -1,4 +1,5 @@
 import CBOR
+import CBORTestKit
 import Core
 import Testing
 
@@ -10,7 +11,7 @@ import Testing
 
   @Test("appendix A encodes", arguments: CBORVector.appendixA)
   func encodes(_ vector: CBORVector) throws {
-    let encoded = try vector.value.encoded()
+    let encoded = vector.value.encoded()
     if vector.isPreferred {
       #expect(cborHex(encoded) == vector.hex)
     } else {
@@ -42,12 +43,6 @@ import Testing
         if case .truncated? = error as? CBORError { true } else { false }
       }
     }
-  }
-
-  @Test("preferred serialization can be required", arguments: CBORVector.appendixA)
-  func requiresPreferred(_ vector: CBORVector) {
-    let accepted = (try? CBORValue(decoding: bytes(cbor: vector.hex), options: .deterministic)) != nil
-    #expect(accepted == vector.isPreferred)
   }
 
   /// Inputs that are not well-formed, with the expected error.
@@ -137,27 +132,28 @@ import Testing
   @Test("every reader refuses appendix F", arguments: appendixF.indices)
   func refuses(_ index: Int) throws {
     let group = Self.appendixF[index]
-    let lenient = CBORReadingOptions(duplicateKeys: .allowed)
     for hex in group.inputs {
-      for options in [CBORReadingOptions(), lenient] {
-        #expect(throws: CBORError.self, "\(hex)") {
-          do throws(CBORError) {
-            _ = try CBORValue(decoding: bytes(cbor: hex), options: options)
-          } catch {
-            #expect(group.isExpected(error), "\(hex): \(error)")
-            throw error
-          }
+      #expect(throws: CBORError.self, "\(hex)") {
+        do throws(CBORError) {
+          _ = try CBORValue(decoding: bytes(cbor: hex))
+        } catch {
+          #expect(group.isExpected(error), "\(hex): \(error)")
+          throw error
         }
-        #expect(throws: CBORError.self, "\(hex)") {
-          let message = bytes(cbor: hex)
-          var reader = try CBORReader(message, options: options)
-          try reader.skip()
-          try reader.finish()
-        }
-        #expect(throws: DecodingError.self, "\(hex)") {
-          try CBORDecoder(options: options).decode(CBORValue.self, from: bytes(cbor: hex))
-        }
+      }
+      #expect(throws: CBORError.self, "\(hex)") {
+        let message = bytes(cbor: hex)
+        var reader = try CBORReader(message)
+        try reader.skip()
+        try reader.finish()
+      }
+      #expect(throws: DecodingError.self, "\(hex)") {
+        try CBORDecoder().decode(AnyItem.self, from: bytes(cbor: hex))
       }
     }
   }
+}
+
+struct AnyItem: Decodable {
+  init(from decoder: any Decoder) {}
 }

@@ -1,8 +1,9 @@
-// Codable types with nested containers and superclasses.
-
 import CBOR
+import CBORTestKit
 import Core
 import Testing
+
+// Codable types with nested containers and superclasses.
 
 @Suite("CBOR: Codable containers") struct CBORCodableContainerTests {
   class Animal: Codable {
@@ -44,13 +45,11 @@ import Testing
     #expect(dog.name == "rex" && dog.tricks == ["sit"])
   }
 
-  /// Fills nested containers alternately, and encodes a value of the coder's userInfo.
+  /// Fills nested containers alternately.
   struct Nested: Codable, Equatable {
     var pairs: [String: Int]
     var rows: [[Int]]
     var note: String
-
-    static let noteKey = CodingUserInfoKey(rawValue: "note")!
 
     enum CodingKeys: CodingKey { case pairs, rows, note }
     enum PairKeys: CodingKey { case x, y }
@@ -68,7 +67,7 @@ import Testing
         var inner = second.nestedUnkeyedContainer()
         for number in row { try inner.encode(number) }
       }
-      try container.encode(encoder.userInfo[Self.noteKey] as? String ?? "", forKey: .note)
+      try container.encode(note, forKey: .note)
       try first.encode(pairs["y"] ?? 0, forKey: .y)
     }
 
@@ -86,19 +85,18 @@ import Testing
         #expect(throws: DecodingError.self) { try inner.decode(Int.self) }
         rows.append(row)
       }
-      note =
-        (decoder.userInfo[Self.noteKey] as? String ?? "") + (try container.decode(String.self, forKey: .note))
+      note = try container.decode(String.self, forKey: .note)
     }
   }
 
-  @Test("nested containers can be filled in any order; userInfo is passed on")
+  @Test("nested containers can be filled in any order")
   func nestedContainers() throws {
-    let nested = Nested(pairs: ["x": 1, "y": 2], rows: [[1, 2], [], [3]], note: "")
-    let message = try CBOREncoder(userInfo: [Nested.noteKey: "out"]).encode(nested)
+    let nested = Nested(pairs: ["x": 1, "y": 2], rows: [[1, 2], [], [3]], note: "out")
+    let message = try CBOREncoder().encode(nested)
     #expect(
       try CBORValue(decoding: message).description
         == #"{"pairs": {"x": 1, "y": 2}, "rows": [[1, 2], [], [3]], "note": "out"}"#)
-    let back = try CBORDecoder(userInfo: [Nested.noteKey: "in"]).decode(Nested.self, from: message)
-    #expect(back.rows == nested.rows && back.pairs == nested.pairs && back.note == "inout")
+    let back = try CBORDecoder().decode(Nested.self, from: message)
+    #expect(back.rows == nested.rows && back.pairs == nested.pairs && back.note == "out")
   }
 }

@@ -1,4 +1,5 @@
 import CBOR
+import CBORTestKit
 import Core
 import JSON
 import Protobuf
@@ -29,25 +30,15 @@ import Testing
     var byName = ["a": [1], "b": [2, 3]]
     var byNumber = [-1: "minus", 300: "many"]
     var numbers: [Double?] = [1, nil, .infinity]
-    var any: CBORValue = ["k": .tagged(1, [1.5, .undefined])]
     var blobs = [ByteBuffer([9]), ByteBuffer()]
   }
 
   @Test(
-    "encoded values round-trip",
-    arguments: [
-      CBORWritingOptions(), .deterministic, .deterministicLengthFirst, CBORWritingOptions(floats: .asGiven),
-    ])
-  func roundTrips(_ options: CBORWritingOptions) throws {
+    "encoded values round-trip")
+  func roundTrips() throws {
     let decoder = CBORDecoder()
-    let message = try CBOREncoder(options: options).encode(Everything())
+    let message = try CBOREncoder().encode(Everything())
     #expect(try decoder.decode(Everything.self, from: message) == Everything())
-    #expect(try decoder.decode(Everything.self, from: message.readable) == Everything())
-    if let order = options.keyOrder {
-      let strict = CBORReadingOptions(
-        allowsIndefiniteLength: false, requiresPreferredSerialization: true, keyOrder: order)
-      _ = try CBORValue(decoding: message, options: strict)
-    }
   }
 
   @Test("structs are encoded as maps with text keys")
@@ -61,8 +52,6 @@ import Testing
     }
     let message = try CBOREncoder().encode(Message())
     #expect(cborHex(message) == "a4626964076464617461" + "41ab626174f93e00646c697374816178")
-    let sorted = try CBOREncoder(options: .deterministic).encode(Message())
-    #expect(try CBORValue(decoding: sorted, options: .deterministic) == CBORValue(decoding: message))
   }
 
   @Test("dictionary keys are encoded as text; integer keys are ignored")
@@ -82,25 +71,13 @@ import Testing
     map["a"] = 1
     map["b"] = 2
     map["c"] = 3
-    let large = try CBORValue.map(map).encoded()
+    let large = CBORValue.map(map).encoded()
     #expect(try CBORDecoder().decode(Three.self, from: large) == Three(c: 3, a: 1, b: 2))
     map["a"] = nil
     map["b"] = nil
     map["c"] = nil
     let numbers = try CBORDecoder().decode([String: Int].self, from: CBORValue.map(map).encoded())
     #expect(numbers.count == 200 && numbers["k150"] == 150)
-  }
-
-  @Test(
-    "the last duplicate key wins where duplicates are allowed",
-    arguments: [
-      CBORReadingOptions.DuplicateKeys.lastWins, .allowed,
-    ])
-  func lastWins(_ policy: CBORReadingOptions.DuplicateKeys) throws {
-    let message = bytes(cbor: "a3 6161 01 6162 02 6161 03")
-    let decoder = CBORDecoder(options: CBORReadingOptions(duplicateKeys: policy))
-    #expect(try decoder.decode([String: Int].self, from: message) == ["a": 3, "b": 2])
-    #expect(throws: DecodingError.self) { try CBORDecoder().decode([String: Int].self, from: message) }
   }
 
   @Test("missing, null and undefined decode as nil")
@@ -114,12 +91,12 @@ import Testing
     #expect(try cborHex(CBOREncoder().encode([1, nil])) == "8201f6")
   }
 
-  @Test("tags are skipped except by CBORValue")
+  @Test("tags are skipped")
   func tags() throws {
-    struct Tagged: Codable { var at: Int, list: [Double], value: CBORValue }
+    struct Tagged: Codable { var at: Int, list: [Double] }
     let message = bytes(cbor: "d9d9f7 a3 626174 c101 646c697374 c1 82 c1f93e00 02 6576616c7565 c102")
     let tagged = try CBORDecoder().decode(Tagged.self, from: message)
-    #expect(tagged.at == 1 && tagged.list == [1.5, 2] && tagged.value == .tagged(1, 2))
+    #expect(tagged.at == 1 && tagged.list == [1.5, 2])
   }
 
   @Test(
@@ -217,21 +194,15 @@ import Testing
   func duplicateKeys() throws {
     let many = (0..<100).map { "k\($0)" }
     for keys in [["a", "a"], ["a", "b", "a"], many + ["k50"]] {
-      for options in [CBORWritingOptions(), .deterministic] {
-        var target = ByteBuffer([7])
-        #expect(throws: EncodingError.self) {
-          try CBOREncoder(options: options).encode(Repeated(keys: keys), into: &target)
-        }
-        #expect(target == ByteBuffer([7]))
+      var target = ByteBuffer([7])
+      #expect(throws: EncodingError.self) {
+        try CBOREncoder().encode(Repeated(keys: keys), into: &target)
       }
+      #expect(target == ByteBuffer([7]))
     }
-    let message = try CBOREncoder(options: .deterministic).encode(Repeated(keys: many))
     #expect(
-      try CBORValue(decoding: message, options: .deterministic).description.hasPrefix("{\"k0\": 1, \"k1\": 1")
-    )
-    #expect(throws: EncodingError.self) {
-      try CBOREncoder(options: .deterministic).encode(CBORValue.map([1: 1, 1: 2]))
-    }
+      try CBORDecoder().decode([String: Int].self, from: CBOREncoder().encode(Repeated(keys: many))).count
+        == 100)
   }
 
   @Test("types without fields are encoded as empty maps")
@@ -247,8 +218,7 @@ import Testing
     arguments: ["00", "20", "f5", "6161", "4100", "f93e00", "8101", "a1616101"])
   func singleValues(_ hex: String) throws {
     let message = bytes(cbor: hex)
-    let value = try CBORDecoder().decode(CBORValue.self, from: message)
-    #expect(try CBOREncoder().encode(value) == message)
+    let value = try CBORValue(decoding: message)
     switch value {
     case .unsigned: #expect(try CBORDecoder().decode(UInt32.self, from: message) == 0)
     case .negative: #expect(try CBORDecoder().decode(Int16.self, from: message) == -1)
@@ -264,23 +234,17 @@ import Testing
 
   @Test("a decoder that escapes init(from:) keeps its message")
   func escapingDecoder() throws {
-    final class Box { var decoder: (any Decoder)? }
     struct Late: Decodable {
-      init(from decoder: any Decoder) throws {
-        (decoder.userInfo[CodingUserInfoKey(rawValue: "box")!] as? Kept)?.box.decoder = decoder
-      }
+      let decoder: any Decoder
+      init(from decoder: any Decoder) { self.decoder = decoder }
     }
-    struct Kept: @unchecked Sendable { let box = Box() }
-    let kept = Kept()
     var message = bytes(cbor: "8263616263f5")
-    _ = try CBORDecoder(userInfo: [CodingUserInfoKey(rawValue: "box")!: kept]).decode(
-      Late.self, from: message)
+    let late = try CBORDecoder().decode(Late.self, from: message)
     message.withMutableReadableBytes { $0[2] = 0xff }
     message = ByteBuffer()
-    var container = try #require(kept.box.decoder).unkeyedContainer()
+    var container = try late.decoder.unkeyedContainer()
     #expect(try container.decode(String.self) == "abc")
     #expect(try container.decode(Bool.self))
-    // Breaks the reference cycle of decoder, userInfo and box.
-    kept.box.decoder = nil
+
   }
 }

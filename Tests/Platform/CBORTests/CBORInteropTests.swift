@@ -1,4 +1,5 @@
 import CBOR
+import CBORTestKit
 import Core
 import Protobuf
 import TestKit
@@ -9,7 +10,7 @@ import Testing
   func peerReadsOurs() throws {
     var random = SeededGenerator(seed: 8949)
     let values = (0..<1000).map { _ in CBORValue.random(depth: 4, using: &random) }
-    let lines = try values.map { try cborHex($0.encoded()) }
+    let lines = values.map { cborHex($0.encoded()) }
     let outputs = try runPeer(
       """
       for line in sys.stdin:
@@ -20,12 +21,7 @@ import Testing
     for (value, output) in zip(values, outputs) {
       let encodings = output.split(separator: " ").map { bytes(cbor: String($0)) }
       #expect(try CBORValue(decoding: encodings[0]) == value)
-      // cbor2's canonical form is the length-first one.
-      let canonical = try cborHex(value.encoded(.deterministicLengthFirst))
-      #expect(canonical == cborHex(encodings[1]))
-      let strict = CBORReadingOptions(
-        allowsIndefiniteLength: false, requiresPreferredSerialization: true, keyOrder: .lengthFirst)
-      #expect(try CBORValue(decoding: encodings[1], options: strict) == value)
+      #expect(try CBORValue(decoding: encodings[1]).encoded() == encodings[1])
     }
   }
 
@@ -65,10 +61,8 @@ import Testing
     for output in outputs {
       let encodings = output.split(separator: " ").map { bytes(cbor: String($0)) }
       let value = try CBORValue(decoding: encodings[0])
-      let canonical = try cborHex(value.encoded(.deterministicLengthFirst))
-      #expect(canonical == cborHex(encodings[1]))
-      #expect(try CBORDecoder().decode(CBORValue.self, from: encodings[0]) == value)
-      #expect(try CBOREncoder(options: .deterministicLengthFirst).encode(value) == encodings[1])
+      let canonical = try CBORValue(decoding: encodings[1])
+      #expect(canonical == value && canonical.encoded() == encodings[1])
     }
   }
 

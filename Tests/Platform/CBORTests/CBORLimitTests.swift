@@ -1,8 +1,9 @@
-// Limits against malicious input, and the stricter options.
-
 import CBOR
+import CBORTestKit
 import Core
 import Testing
+
+// Limits against malicious input, and the stricter options.
 
 @Suite("CBOR: limits and strictness") struct CBORLimitTests {
   /// The error of decoding `hex`.
@@ -78,7 +79,7 @@ import Testing
       try reader.skip()
     } throws: { isDepth($0) }
     #expect(throws: DecodingError.self) {
-      try CBORDecoder(options: options).decode(CBORValue.self, from: message)
+      try CBORDecoder(options: options).decode(AnyItem.self, from: message)
     }
   }
 
@@ -118,48 +119,4 @@ import Testing
     #expect(error("bf0102ff", limited { $0.containerCountMaximum = 1 }) == nil)
   }
 
-  @Test(
-    "indefinite lengths can be refused", arguments: ["9fff", "bfff", "5fff", "7fff", "819fff", "a1007fff"])
-  func refusesIndefinite(_ hex: String) {
-    let at = hex.hasPrefix("81") ? 1 : hex.hasPrefix("a1") ? 2 : 0
-    #expect(error(hex, CBORReadingOptions(allowsIndefiniteLength: false)) == .indefiniteRefused(at: at))
-  }
-
-  @Test(
-    "non-preferred serialization can be refused",
-    arguments: [
-      "1800", "1817", "190018", "1900ff", "1a00000000", "1a0000ffff", "1b00000000ffffffff", "3817", "5800",
-      "590001ff", "7800", "9800", "b800", "d81700", "d9001700", "fa3fc00000", "fb3ff8000000000000",
-      "fb3ff0000020000000", "fa7fc00000", "fb7ff8000000000000", "fa00000000", "fa33800000",
-      "c240", "c24100", "c248ffffffffffffffff", "c24900ffffffffffffffff", "c348ffffffffffffffff",
-    ])
-  func refusesLongForms(_ hex: String) {
-    let options = CBORReadingOptions(requiresPreferredSerialization: true)
-    if case .notPreferred = error(hex, options) {
-    } else {
-      Issue.record("\(hex) was not refused as a long form")
-    }
-    #expect(error(hex, CBORReadingOptions()) == nil)
-  }
-
-  @Test(
-    "preferred serialization is accepted where it is required",
-    arguments: [
-      "1818", "190100", "1a00010000", "1b0000000100000000", "3818",
-      "5818" + String(repeating: "00", count: 24),
-      "fa3f800001", "fb3ff0000000000001", "f90001", "f97e01", "fa7fc00001", "fb7ff8000000000001", "f820",
-      "c249ffffffffffffffffff", "fa33000000",
-    ])
-  func acceptsShortForms(_ hex: String) {
-    #expect(error(hex, CBORReadingOptions(requiresPreferredSerialization: true)) == nil)
-  }
-
-  @Test("tags can be restricted to a set")
-  func tags() {
-    #expect(error("c100", CBORReadingOptions(tags: .only([1]))) == nil)
-    #expect(error("c200", CBORReadingOptions(tags: .only([1]))) == .tagRefused(2, at: 0))
-    #expect(error("81c1c200", CBORReadingOptions(tags: .only([1]))) == .tagRefused(2, at: 2))
-    #expect(error("dbffffffffffffffff00", CBORReadingOptions(tags: .only([]))) == .tagRefused(.max, at: 0))
-    #expect(error("dbffffffffffffffff00", CBORReadingOptions()) == nil)
-  }
 }

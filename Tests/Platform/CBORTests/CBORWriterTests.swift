@@ -1,20 +1,21 @@
 import CBOR
+import CBORTestKit
 import Core
 import Testing
 
 @Suite struct CBORWriterTests {
   private func written(
-    _ options: CBORWritingOptions = CBORWritingOptions(),
-    _ body: (inout CBORWriter) throws(CBORError) -> Void
-  ) throws(CBORError) -> String {
-    var writer = CBORWriter(options: options)
-    try body(&writer)
+
+    _ body: (inout CBORWriter) -> Void
+  ) -> String {
+    var writer = CBORWriter()
+    body(&writer)
     return cborHex(writer.finish())
   }
 
   @Test("every kind of item")
   func items() throws {
-    let hex = try written { (writer) throws(CBORError) in
+    let hex = written { writer in
       writer.beginArray(count: 16)
       writer.write(23 as UInt8)
       writer.write(-25)
@@ -32,8 +33,8 @@ import Testing
       writer.write(tag: 32)
       writer.write("x")
       writer.write(1.5)
-      writer.write(0.1 as Float)
-      try writer.end()
+      writer.write(Double(0.1 as Float))
+      writer.end()
     }
     #expect(
       hex == "9017" + "3818" + "1bffffffffffffffff" + "3b7fffffffffffffff" + "3bffffffffffffffff" + "f5f6f7"
@@ -42,27 +43,27 @@ import Testing
 
   @Test("containers of definite length")
   func containers() throws {
-    let hex = try written { (writer) throws(CBORError) in
+    let hex = written { writer in
       writer.beginMap(count: 2)
       writer.write(1)
       writer.beginArray(count: 1)
       writer.beginArray(count: 0)
-      try writer.end()
-      try writer.end()
+      writer.end()
+      writer.end()
       writer.write(2)
       writer.beginMap(count: 1)
       writer.write("a")
       writer.write(tag: 1)
       writer.beginMap(count: 0)
-      try writer.end()
-      try writer.end()
-      try writer.end()
+      writer.end()
+      writer.end()
+      writer.end()
     }
     #expect(hex == "a201818002a16161c1a0")
   }
 
   @Test(
-    "floats are written in the shortest lossless width, or as given",
+    "floats are written in the shortest lossless width",
     arguments: [
       (1.0, "f93c00", "fb3ff0000000000000"), (65504.0, "f97bff", "fb40effc0000000000"),
       (65536.0, "fa47800000", "fb40f0000000000000"), (-0.0, "f98000", "fb8000000000000000"),
@@ -79,9 +80,7 @@ import Testing
       (Double(bitPattern: 0x7ff8_0000_0000_0001), "fb7ff8000000000001", "fb7ff8000000000001"),
     ])
   func floats(_ value: Double, _ shortest: String, _ given: String) throws {
-    #expect(try written { (writer) throws(CBORError) in writer.write(value) } == shortest)
-    let asGiven = CBORWritingOptions(floats: .asGiven)
-    #expect(try written(asGiven) { (writer) throws(CBORError) in writer.write(value) } == given)
+    #expect(written { writer in writer.write(value) } == shortest)
     for hex in [shortest, given] {
       #expect(try CBORValue(decoding: bytes(cbor: hex)) == .float(value))
     }
@@ -93,7 +92,7 @@ import Testing
       var half = ByteBuffer([0xf9])
       half.append(bigEndian: bits)
       let value = try CBORValue(decoding: half)
-      guard case .float(let number) = value, try value.encoded() == half,
+      guard case .float(let number) = value, value.encoded() == half,
         number.isNaN || number == Double(Float16(bitPattern: bits))
       else {
         Issue.record("half \(bits) became \(value)")
@@ -104,57 +103,23 @@ import Testing
 
   @Test("Float values are written in single or half precision")
   func singles() throws {
-    #expect(try written { (writer) throws(CBORError) in writer.write(1.5 as Float) } == "f93e00")
-    let asGiven = CBORWritingOptions(floats: .asGiven)
-    #expect(try written(asGiven) { (writer) throws(CBORError) in writer.write(1.5 as Float) } == "fa3fc00000")
+    #expect(try cborHex(CBOREncoder().encode([1.5, 0.1] as [Float])) == "82f93e00fa3dcccccd")
   }
 
   @Test("appends to a buffer")
   func appends() throws {
     var output = bytes(cbor: "ffff")
-    var writer = CBORWriter(appendingTo: &output, options: .deterministic)
+    var writer = CBORWriter(appendingTo: &output)
     writer.beginMap(count: 2)
     for key in ["b", "a"] {
       writer.write(key)
       writer.write(0)
     }
-    try writer.end()
+    writer.end()
     writer.finish(into: &output)
-    #expect(cborHex(output) == "ffffa2616100616200")
+    #expect(cborHex(output) == "ffffa2616200616100")
   }
 
-  @Test("sorted maps refuse duplicate keys")
-  func duplicates() throws {
-    #expect(throws: CBORError.duplicateKey(at: 3)) {
-      try written(.deterministic) { (writer) throws(CBORError) in
-        writer.beginMap(count: 2)
-        for _ in 0..<2 {
-          writer.write(1)
-          writer.write(2)
-        }
-        try writer.end()
-      }
-    }
-  }
-
-  @Test("sorted maps accept tagged and nested keys")
-  func sortsTagged() throws {
-    let hex = try written(.deterministic) { (writer) throws(CBORError) in
-      writer.beginMap(count: 2)
-      writer.write(tag: 5)
-      writer.beginMap(count: 1)
-      writer.write(1)
-      writer.write(tag: 6)
-      writer.write(2)
-      try writer.end()
-      writer.write(3)
-      writer.write(7)
-      writer.write(tag: 8)
-      writer.write(9)
-      try writer.end()
-    }
-    #expect(hex == "a207c809c5a101c60203")
-  }
 }
 
 @Suite("CBOR: writer preconditions") struct CBORWriterPreconditionTests {
@@ -171,7 +136,7 @@ import Testing
       var writer = CBORWriter()
       writer.beginArray(count: 2)
       writer.write(1)
-      try writer.end()
+      writer.end()
     }
   }
 

@@ -59,7 +59,7 @@ public enum RowImage {
       case .bytes(let bytes): writer.write(bytes)
       }
     }
-    do { try writer.end() } catch { preconditionFailure("an array of scalars: \(error)") }
+    writer.end()
     return writer.finish()
   }
 }

@@ -59,16 +59,6 @@ public struct HTTPProblem: Error, Equatable, Sendable {
 
   public init(_ error: String) { self.error = error }
 
-  /// Parses a JSON body; nil when it has no `error`.
-  public init?(parsing body: ByteBuffer) {
-    do {
-      guard let error = try JSONValue(parsing: body.readable)["error"]?.string else { return nil }
-      self.error = error
-    } catch {
-      return nil  // not a response of this protocol
-    }
-  }
-
   public var json: ByteBuffer {
     var writer = JSONWriter()
     writer.beginObject()

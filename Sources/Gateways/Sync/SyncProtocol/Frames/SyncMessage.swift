@@ -70,7 +70,7 @@ extension SyncMessage where Self: Codable {
 /// A message that encodes and decodes its fields without `Codable`.
 public protocol StreamedMessage: SyncMessage {
   init(from reader: inout CBORReader) throws(CBORError)
-  func write(to writer: inout CBORWriter) throws(CBORError)
+  func write(to writer: inout CBORWriter)
 }
 
 extension StreamedMessage {
@@ -86,12 +86,7 @@ extension StreamedMessage {
 
   public func append(to buffer: inout ByteBuffer) {
     var writer = CBORWriter(appendingTo: &buffer)
-    do {
-      try write(to: &writer)
-    } catch {
-      // Only a writer that sorts its maps finds duplicate keys.
-      preconditionFailure("encoding \(Self.self) failed: \(error)")
-    }
+    write(to: &writer)
     writer.finish(into: &buffer)
   }
 }
@@ -107,7 +102,7 @@ extension CBORReadingOptions {
   /// For payloads, which `Frame` has already checked for duplicate keys.
   static let parameters = {
     var options = frame
-    options.duplicateKeys = .allowed
+    options.checksKeys = false
     return options
   }()
 }
@@ -178,10 +173,10 @@ extension CBORWriter {
     write(number)
   }
 
-  mutating func field(_ key: StaticString, _ list: [some StreamedMessage]) throws(CBORError) {
+  mutating func field(_ key: StaticString, _ list: [some StreamedMessage]) {
     write(literal: key)
     beginArray(count: list.count)
-    for element in list { try element.write(to: &self) }
-    try end()
+    for element in list { element.write(to: &self) }
+    end()
   }
 }

@@ -45,15 +45,15 @@ public struct RecordsNotification: SyncNotification, StreamedMessage {
     self.records = try reader.required(records)
   }
 
-  public func write(to writer: inout CBORWriter) throws(CBORError) {
+  public func write(to writer: inout CBORWriter) {
     writer.beginMap(5, and: rewrapEpoch != nil)
     writer.field("space", space)
     writer.field("prev", previous.value)
     writer.field("cursor", cursor.value)
     writer.field("key_generation", keyGeneration)
     if let rewrapEpoch { writer.field("rewrap_epoch", rewrapEpoch) }
-    try writer.field("records", records)
-    try writer.end()
+    writer.field("records", records)
+    writer.end()
   }
 }
 

@@ -102,11 +102,11 @@ public struct PulledRecord: SyncChunk, StreamedMessage {
     record = try fields.record(reader)
   }
 
-  public func write(to writer: inout CBORWriter) throws(CBORError) {
+  public func write(to writer: inout CBORWriter) {
     writer.beginMap(3, and: record.blob != nil, record.dek != nil, record.isDeleted)
     writer.field("space", space)
     record.writeFields(to: &writer)
-    try writer.end()
+    writer.end()
   }
 }
 

@@ -36,17 +36,17 @@ public struct PushCall: SyncCall, StreamedMessage {
     self.changes = try reader.required(changes)
   }
 
-  public func write(to writer: inout CBORWriter) throws(CBORError) {
+  public func write(to writer: inout CBORWriter) {
     writer.beginMap(2, and: ucan != nil, operation != nil)
     writer.field("space", space)
     if let ucan { writer.field("ucan", ucan) }
-    try writer.field("changes", changes)
+    writer.field("changes", changes)
     if let operation {
       var id = ByteBuffer(capacity: 16)
       operation.append(to: &id)
       writer.field("op_id", id)
     }
-    try writer.end()
+    writer.end()
   }
 
   public struct Change: StreamedMessage {
@@ -77,13 +77,13 @@ public struct PushCall: SyncCall, StreamedMessage {
       self.expectedCursor = SpaceCursor(try reader.required(expectedCursor))
     }
 
-    public func write(to writer: inout CBORWriter) throws(CBORError) {
+    public func write(to writer: inout CBORWriter) {
       writer.beginMap(2, and: blob != nil, dek != nil)
       writer.field("id", id)
       if let blob { writer.field("blob", blob) }
       writer.field("expected_cursor", expectedCursor.value)
       if let dek { writer.field("dek", dek) }
-      try writer.end()
+      writer.end()
     }
   }
 }
@@ -111,11 +111,11 @@ public struct PushResult: StreamedMessage {
     self.isOK = try reader.required(isOK)
   }
 
-  public func write(to writer: inout CBORWriter) throws(CBORError) {
+  public func write(to writer: inout CBORWriter) {
     writer.beginMap(1, and: cursor != 0, error != nil)
     writer.field("ok", isOK)
     if cursor != 0 { writer.field("cursor", cursor.value) }
     if let error { writer.field("error", error.rawValue) }
-    try writer.end()
+    writer.end()
   }
 }

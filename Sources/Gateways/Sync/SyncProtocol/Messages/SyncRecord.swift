@@ -22,10 +22,10 @@ public struct SyncRecord: StreamedMessage {
     self = try fields.record(reader)
   }
 
-  public func write(to writer: inout CBORWriter) throws(CBORError) {
+  public func write(to writer: inout CBORWriter) {
     writer.beginMap(2, and: blob != nil, dek != nil, isDeleted)
     writeFields(to: &writer)
-    try writer.end()
+    writer.end()
   }
 
   /// Writes the fields into an open map.
@@ -114,12 +114,7 @@ public struct RecordFrames: Sendable {
       writer.write(bytes: key)
     }
     if content == nil { writer.field("deleted", true) }
-    do {
-      try writer.end()
-    } catch {
-      // Only a writer that sorts its maps finds duplicate keys.
-      preconditionFailure("encoding a record failed: \(error)")
-    }
+    writer.end()
     writer.finish(into: &buffer)
     ends.append(buffer.count)
   }

@@ -1,6 +1,8 @@
 public import Core
 
-/// Any CBOR item as a tree, for messages of unknown shape, tests and debugging.
+@testable public import CBOR
+
+/// Any CBOR item as a tree, with which tests build and inspect messages.
 ///
 /// It follows RFC 8949's data model: the width of a number, the chunks of a string and the order of a map's
 /// pairs are not part of the value, and `1` is not `1.0`.
@@ -142,22 +144,6 @@ public struct CBORMap: Sendable {
     }
   }
 
-  /// The map with the last value of each key only, at the position of the key's first pair.
-  func keepingLastValues() -> CBORMap {
-    var indexes: [CBORValue: Int] = [:]
-    indexes.reserveCapacity(pairs.count)
-    var kept: [Pair] = []
-    kept.reserveCapacity(pairs.count)
-    for pair in pairs {
-      if let index = indexes[pair.key] {
-        kept[index].value = pair.value
-      } else {
-        indexes[pair.key] = kept.count
-        kept.append(pair)
-      }
-    }
-    return CBORMap(kept)
-  }
 }
 
 extension CBORMap: Hashable {
@@ -204,10 +190,23 @@ extension CBORValue {
     try reader.finish()
   }
 
-  /// The only error is `duplicateKey`, and only when maps are sorted.
-  public func encoded(_ options: CBORWritingOptions = CBORWritingOptions()) throws(CBORError) -> ByteBuffer {
-    var writer = CBORWriter(options: options)
-    try writer.write(self)
+  /// The value with the keys of all maps in the length-first order of RFC 8949, 4.2.3.
+  public var canonical: CBORValue {
+    switch self {
+    case .array(let elements): return .array(elements.map(\.canonical))
+    case .map(let map):
+      let sorted = map.pairs.sorted {
+        let (left, right) = ([UInt8]($0.key.encoded()), [UInt8]($1.key.encoded()))
+        return left.count == right.count ? left.lexicographicallyPrecedes(right) : left.count < right.count
+      }
+      return .map(CBORMap(sorted.map { CBORMap.Pair($0.key, $0.value.canonical) }))
+    default: return self
+    }
+  }
+
+  public func encoded() -> ByteBuffer {
+    var writer = CBORWriter()
+    writer.write(self)
     return writer.finish()
   }
 }
@@ -253,8 +252,7 @@ extension CBORReader {
       let key = try readValue()
       pairs.append(CBORMap.Pair(key, try readValue()))
     }
-    let map = CBORMap(pairs)
-    return options.duplicateKeys == .lastWins ? map.keepingLastValues() : map
+    return CBORMap(pairs)
   }
 
   private func simpleValue(_ head: CBORHead, at start: Int) throws(CBORError) -> CBORValue {
@@ -274,7 +272,22 @@ extension CBORReader {
 }
 
 extension CBORWriter {
-  public mutating func write(_ value: CBORValue) throws(CBORError) {
+  public mutating func writeUndefined() {
+    startItem()
+    buffer.append(0xf7)
+  }
+
+  public mutating func write(_ value: CBORSimple) {
+    startItem()
+    buffer.appendCBORHead(7, UInt64(value.value))
+  }
+
+  /// Writes a tag; the item it applies to is next.
+  public mutating func write(tag: UInt64) {
+    buffer.appendCBORHead(6, tag)
+  }
+
+  public mutating func write(_ value: CBORValue) {
     switch value {
     case .unsigned(let argument): writeInteger(isNegative: false, argument: argument)
     case .negative(let argument): writeInteger(isNegative: true, argument: argument)
@@ -282,18 +295,18 @@ extension CBORWriter {
     case .text(let text): write(text)
     case .array(let elements):
       beginArray(count: elements.count)
-      for element in elements { try write(element) }
-      try end()
+      for element in elements { write(element) }
+      end()
     case .map(let map):
       beginMap(count: map.count)
       for pair in map.pairs {
-        try write(pair.key)
-        try write(pair.value)
+        write(pair.key)
+        write(pair.value)
       }
-      try end()
+      end()
     case .tagged(let tag, let content):
       write(tag: tag)
-      try write(content)
+      write(content)
     case .float(let value): write(value)
     case .bool(let value): write(value)
     case .null: writeNull()
