@@ -66,7 +66,7 @@ enum CallLimits {
 }
 
 /// The encoding of requests and responses: CBOR, as `Codable` makes it of the types. The names of their cases, labels and properties
-/// are therefore part of the protocol.
+/// are therefore part of the protocol, and a test compares the types with `Schemas/varve/calls.cddl`.
 public enum CallBody {
   /// The largest request of the log's port, and its envelope.
   public static let bytesMaximum = 65 << 20

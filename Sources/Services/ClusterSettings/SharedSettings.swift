@@ -31,7 +31,7 @@ package final class SharedSettings: Sendable {
   /// Carries out a change on the leader before the change is stored, and so perhaps twice. Returns the keys that it refuses.
   package typealias Applier = @Sendable (Change) async throws -> [String: Refusal]
 
-  private struct Response: Codable, Sendable {
+  package struct Response: Codable, Sendable {
     var refusals: [String: Refusal] = [:]
     var differences: [String] = []
   }

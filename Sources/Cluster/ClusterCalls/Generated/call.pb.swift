@@ -23,7 +23,7 @@ struct Varve_Call_V1_Calls: Protobuf.Message {
 
     var method: String = ""
 
-    /// CBOR.
+    /// CBOR, as calls.cddl describes it.
     var request: ByteBuffer {
       get { self._request ?? ByteBuffer() }
       set { self._request = newValue.isEmpty ? nil : newValue }
@@ -64,7 +64,7 @@ struct Varve_Call_V1_Replies: Protobuf.Message {
 
     var outcome: OneOf_Outcome?
 
-    /// CBOR.
+    /// CBOR, as calls.cddl describes it.
     var response: ByteBuffer {
       get { if case .response(let value)? = self.outcome { value } else { ByteBuffer() } }
       set { self.outcome = .response(newValue) }
@@ -89,7 +89,7 @@ struct Varve_Call_V1_Replies: Protobuf.Message {
     }
 
     enum OneOf_Outcome: Protobuf.ProtobufOneof {
-      /// CBOR.
+      /// CBOR, as calls.cddl describes it.
       case response(ByteBuffer)
       /// The reason why nothing was done. The call may succeed later, or on another node.
       case declined(String)
