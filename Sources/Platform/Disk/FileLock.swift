@@ -24,12 +24,14 @@ public struct FileLock: ~Copyable, Sendable {
       throw .locked(path: path, holder: try Self.holder(in: file))
     }
     // Not synced: after a power failure no process holds the lock, whatever the content.
-    try file.truncate(to: 0)
     do {
+      // A process that restarts stays named throughout.
       try file.write(holder.text, at: 0)
+      try file.truncate(to: holder.text.count)
     } catch {
       // The lock works without the text, and the process that wants it may be about to free space.
       guard error.isOutOfSpace else { throw error }
+      try file.truncate(to: 0)
     }
     self.file = file
   }

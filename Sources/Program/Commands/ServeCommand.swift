@@ -68,8 +68,9 @@ struct NodeRun {
     if !isQuiet { printBannerWhenReady(console, node, features, data: data.path, isNew: data.isNew) }
     // `run` blocks the main thread, which receives the signals.
     let end = try node.run()
-    try data.release()
+    // A node that restarts stays named in the lock file, so that commands wait for the node.
     if end == .stopped { features.context.provided(ProcessRestart.self).first?.finishTransfer() }
+    try data.release()
     node.exit(with: end)
   }
 

@@ -4,6 +4,7 @@ import collections
 import json
 import shutil
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -166,7 +167,12 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     cluster = with_data(Cluster(folder, settings={"event_log.maintenance_interval": "1s"})).start()
     old = cluster.leader()
     new, other = cluster.followers()
-    transfer(old, new)
+    with ThreadPoolExecutor() as pool:
+        step_down = pool.submit(transfer, old, new)
+        # The old leader restarts its process. A command waits for the node instead of taking the node for a stopped one.
+        while not step_down.done():
+            assert "only running nodes" not in old.run("log", "topic", "create", "jobs", code=None).stderr
+        step_down.result()
     assert cluster.leader() is new
     old.wait_for_lines("etcd adopted")
     cluster.settle()

@@ -7,6 +7,7 @@ import Glibc
 import HTTP
 import HTTPClient
 import JSON
+import Membership
 import Node
 import Observability
 import Operations
@@ -19,6 +20,8 @@ import Synchronization
 final class OperationSession {
   /// A node opens its socket just after it has taken the lock, and closes it just before it releases the lock.
   private static let lockGap = Duration.seconds(1)
+  /// The longest wait for a leader that steps down, which restarts its process.
+  private static let restartGap = Duration.seconds(10)
   private static let pause = Duration.milliseconds(20)
 
   private enum Way {
@@ -231,7 +234,7 @@ final class OperationSession {
   ) async throws -> JSONValue? {
     if case .local = way { return nil }
     if way == nil, let url = options.url { way = .remote(try options.client(of: url, console, on: group)) }
-    var (deadline, isWaiting) = (time.monotonic.advanced(by: Self.lockGap), false)
+    var (lastSeen, isWaiting) = (time.monotonic, false)
     while true {
       if let client = try client(for: route) {
         do {
@@ -244,7 +247,7 @@ final class OperationSession {
             throw problem.failure
           }
           if !exchange(&isWaiting, with: true) { try console.note("varve: waiting for the node to stop") }
-          deadline = time.monotonic.advanced(by: Self.lockGap)
+          lastSeen = time.monotonic
           try await time.sleep(for: Self.pause)
           continue
         } catch let error as HTTPClientError {
@@ -253,7 +256,7 @@ final class OperationSession {
           guard way == nil, isRepeatable else { throw failure(error, of: route) }
         }
       }
-      guard route.method != .get, time.monotonic < deadline, try isLocked() else { return nil }
+      guard time.monotonic.since(lastSeen) < (try await patience(for: route)) else { return nil }
       try await time.sleep(for: Self.pause)
     }
   }
@@ -270,11 +273,30 @@ final class OperationSession {
     return AdminClient(try HTTPClientURL("http://localhost"), socket: socket.address, on: group)
   }
 
-  private func isLocked() throws -> Bool {
-    let (files, path) = (LocalFileSystem(), try dataPath() / DataDirectory.lockName)
+  /// The time for which a node without a socket may still open one.
+  private func patience(for route: OperationRoute) async throws -> Duration {
+    let (files, data) = (LocalFileSystem(), try dataPath())
+    let path = data / DataDirectory.lockName
+    if (try? ClusterDirectory(in: data).exists) == true {
+      // A restart gives up the lock, but the process lives on. One look could fall into the moment in which the process is replaced.
+      for _ in 0..<2 {
+        if namesLivingProcess(path) { return Self.restartGap }
+        try await time.sleep(for: Self.pause)
+      }
+    }
     // A lock that was released has an empty file, and asking the kernel for locks is slow.
-    guard let status = try? files.status(of: path), status.bytes > 0 else { return false }
-    return (try? FileLock.holder(files, of: path)) != nil
+    guard route.method != .get, let status = try? files.status(of: path), status.bytes > 0 else {
+      return .zero
+    }
+    return (try? FileLock.holder(files, of: path)) == nil ? .zero : Self.lockGap
+  }
+
+  private func namesLivingProcess(_ lock: FilePath) -> Bool {
+    let (files, own) = (LocalFileSystem(), LockHolder.current(time: time))
+    guard let text = try? files.contents(of: lock, bytesMaximum: LockHolder.textBytesMaximum),
+      let holder = LockHolder(parsing: text), holder.host == own.host, holder.processID != own.processID
+    else { return false }
+    return (try? files.exists(FilePath("/proc/\(holder.processID)/exe"))) == true
   }
 
   private func response(_ outcome: OperationOutcome) throws -> JSONValue {
