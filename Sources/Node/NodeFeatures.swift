@@ -54,9 +54,11 @@ extension Features {
   package convenience init(_ list: [any NodeFeature.Type], of configuration: NodeConfiguration) throws {
     try configuration.checkForStart()
     try RestoreTarget.requireFinished(configuration.dataPath)
+    var configuration = configuration
+    let role = try configuration.role
+    configuration.fixedRole = role
     let context = try NodeContext(configuration)
     context.logger("node").warnIfExposed(context.data)
-    let role = try configuration.role
     let features = try list.filter { $0.roles.contains(role) }.compactMap {
       try configuration.create($0, in: context)
     }

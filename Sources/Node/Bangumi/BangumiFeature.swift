@@ -119,10 +119,9 @@ package struct BangumiFeature: NodeFeature {
   {
     var timeline: (any MessageSender)? = log.map { TopicMessageSender($0) }
     if configuration.kafka.isEnabled {
-      var random = SystemRandomNumberGenerator()
       let producer = try TimelineProducer(
         configuration.kafka.cluster.client(name: "server", logger: scope.context.logger("kafka")),
-        topic: configuration.kafka.timelineTopic, name: "bangumi-server-\(UUID(version4: &random))")
+        topic: configuration.kafka.timelineTopic, name: "bangumi-server-\(UUID.random())")
       scope.onStop { _ in await producer.close() }
       try await producer.start()
       timeline = producer

@@ -97,8 +97,9 @@ package struct BootstrapConfiguration: ConfigurationSection {
 extension NodeConfiguration {
   /// True if the data directory belongs to a cluster, or will from its first start on.
   package var isInCluster: Bool {
+    if let fixedRole { return fixedRole != .single }
     // If the directory cannot be searched, opening it reports that.
-    isOnKafka || (try? ClusterDirectory(in: dataPath).exists) == true
+    return isOnKafka || (try? ClusterDirectory(in: dataPath).exists) == true
   }
 
   var role: NodeRole {

@@ -9,13 +9,16 @@ struct DiskFeature: NodeFeature {
   static let roles: Set<NodeRole> = [.member, .witness]
   static let loggingModule = "node"
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) {}
+  private let isSealMoved: Bool
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+    isSealMoved = configuration.sync.federation.keyEncryptionKeyFile != nil
+  }
 
   func start(_ scope: FeatureScope) async throws -> LockedValue<SpaceBudget> {
     let (data, logger, pool) = (scope.data, scope.logger, scope.loops.pool)
     let budget = LockedValue(
       try await pool.perform { try SpaceBudget.adjustReserve(in: data, wasFull: false, logger) })
-    let isSealMoved = scope.features.configuration?.sync.federation.keyEncryptionKeyFile != nil
     try await pool.perform {
       try ClusterDirectory(in: data).repair(
         keys: SharedKey.allCases, forgetting: isSealMoved ? .federation : nil, logger: logger)

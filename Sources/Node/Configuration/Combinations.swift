@@ -23,7 +23,8 @@ extension NodeConfiguration {
     }
     if isOnKafka && KafkaFeature.isEnabled(in: self) {
       conflicts.append(
-        "kafka.listen cannot be set with \(logSetting): Kafka's clients read the topics from that cluster")
+        "kafka.listen cannot be set with \(logSetting): that cluster cannot keep the producers and transactions of another broker, so connect the clients to that cluster"
+      )
     }
     if inCluster { conflicts += conflictsInCluster }
     if !conflicts.isEmpty { throw CommandFailure(.configuration, messages: conflicts) }

@@ -39,6 +39,8 @@ package struct NodeConfiguration: ConfigurationSection {
   package var backup = BackupConfiguration()
   package var alerts = AlertsConfiguration()
   package var shutdown = ShutdownConfiguration()
+  /// Set once the features of a node exist. Until then a command may still change the role.
+  var fixedRole: NodeRole?
 
   package init() {}
 

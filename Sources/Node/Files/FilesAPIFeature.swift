@@ -93,8 +93,7 @@ struct MountsFeature: NodeFeature {
   func start(_ scope: FeatureScope) async throws {
     let service = try await scope.need(FilesFeature.self).service
     for directory in directories {
-      var random = SystemRandomNumberGenerator()
-      let client = service.connect(as: UUID(version4: &random), defersCreations: true)
+      let client = service.connect(as: UUID.random(), defersCreations: true)
       let (user, root) = (Caller.process, try await client.attributes(of: .root))
       // Nobody else may use the mount of a user other than root.
       if (try? Permissions.check(.changeNames, of: root, for: user)) == nil {

@@ -124,9 +124,8 @@ package struct FilesFeature: NodeFeature {
   }
 
   private func openUploads(to service: FileService, _ scope: FeatureScope) -> ResumableUploads {
-    var random = SystemRandomNumberGenerator()
     let uploads = ResumableUploads(
-      configuration.uploads, files: service.connect(as: UUID(version4: &random)), owner: .process,
+      configuration.uploads, files: service.connect(as: UUID.random()), owner: .process,
       time: scope.time,
       logger: scope.logger)
     // Otherwise the HTTP port has this job.

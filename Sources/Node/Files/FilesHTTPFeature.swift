@@ -45,8 +45,7 @@ struct FilesHTTPFeature: NodeFeature {
   func start(_ scope: FeatureScope) async throws -> FilesHTTPHandler {
     let service = try await scope.need(FilesFeature.self).service
     let principals = try await scope.need(AccessFeature.self).rules.principals
-    var random = SystemRandomNumberGenerator()
-    let client = service.connect(as: UUID(version4: &random))
+    let client = service.connect(as: UUID.random())
     scope.onStop { _ in await client.disconnect() }
     let handler = FilesHTTPHandler(
       configuration.uploads, files: client, time: scope.time, logger: scope.logger
