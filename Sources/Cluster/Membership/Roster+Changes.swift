@@ -1,5 +1,5 @@
 import CommandLine
-package import Core
+import Core
 import LibP2P
 import LogReplication
 import Runtime
@@ -81,11 +81,4 @@ extension Leadership {
 
   /// The same holds for versions, by which an operator chooses the node for the next recovery.
   package static let recoveryVersions: UInt64 = 1_000_000
-}
-
-extension UUID {
-  package static func random() -> UUID {
-    var random = SystemRandomNumberGenerator()
-    return UUID(version4: &random)
-  }
 }

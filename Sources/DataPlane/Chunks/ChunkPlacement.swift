@@ -26,26 +26,6 @@ public struct ChunkPlacement: Hashable, Sendable {
 
   public init(_ disks: [DiskNumber]) { self.disks = disks }
 
-  public var distinctDisks: Int { Set(disks).count }
-
-  /// True if a disk has several chunks.
-  public var isDegraded: Bool { distinctDisks < disks.count }
-
-  /// 1 if each chunk has a disk of its own, otherwise at most 0.8.
-  public var quality: Double {
-    isDegraded ? 0.8 * Double(distinctDisks) / Double(disks.count) : 1
-  }
-
-  /// The disk of a chunk; nil when there is no such chunk.
-  public func disk(ofChunk chunk: Int) -> DiskNumber? {
-    disks.indices.contains(chunk) ? disks[chunk] : nil
-  }
-
-  /// Throws if a disk has two chunks, or one of the disks that hold the stripe already.
-  public func validate(occupied: Set<DiskNumber> = []) throws(PlacementError) {
-    var used = occupied
-    for disk in disks where !used.insert(disk).inserted { throw .severalChunks(on: disk) }
-  }
 }
 
 /// Chooses disks for chunks. It does no I/O.

@@ -34,14 +34,6 @@ public struct FolderHash: Hashable, Sendable {
     text = String(repeating: "0", count: Self.digits - digits.utf8.count) + digits
   }
 
-  /// Throws unless the text has ten digits.
-  public init(_ text: String, layout: FolderLayout = .version2) throws(InvalidFolderHash) {
-    let isValid = text.utf8.count == Self.digits && text.utf8.allSatisfy(Self.isDigit)
-    guard isValid else { throw InvalidFolderHash(text: text) }
-    self.text = text
-    self.layout = layout
-  }
-
   static func isDigit(_ byte: UInt8) -> Bool {
     UInt8(ascii: "0")...UInt8(ascii: "9") ~= byte || UInt8(ascii: "a")...UInt8(ascii: "z") ~= byte
   }
@@ -101,14 +93,5 @@ extension FileSystem {
       return true
     }
     return false
-  }
-}
-
-/// A text that is no `FolderHash`.
-public struct InvalidFolderHash: Error, Hashable, Sendable, CustomStringConvertible {
-  public let text: String
-
-  public var description: String {
-    "'\(text)' is not a valid folder hash: it needs \(FolderHash.digits) digits or small letters"
   }
 }

@@ -93,9 +93,6 @@ public struct StoredStripe: Hashable, Sendable {
   /// Chunks that may be lost before content is.
   public var spareChunks: Int { disks.count { $0 != nil } - dataChunks }
 
-  /// The path of a chunk's file, relative to the root of its disk.
-  public func filePath(ofChunk chunk: Int) -> String { fileName(ofChunk: chunk).path }
-
   /// False if `folder` is the beginning of file names in a shared directory: see `FolderHash.prefix`.
   var hasOwnFolder: Bool { !FolderHash.isPrefix(folder) }
 

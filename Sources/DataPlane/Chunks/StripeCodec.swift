@@ -10,10 +10,6 @@ public struct StripeCodec: Sendable {
 
   public var chunks: Int { dataChunks + parityChunks }
 
-  public init(_ coding: StripeCoding) {
-    self.init(dataChunks: coding.dataChunks, parityChunks: coding.parityChunks)
-  }
-
   /// - Parameters: counts that a `StripeCoding` or a `ChunkHeader` allows.
   init(dataChunks: Int, parityChunks: Int) {
     self.dataChunks = dataChunks
@@ -123,37 +119,16 @@ public struct StripeCodec: Sendable {
   @discardableResult
   public func check(_ shards: [ByteBuffer?]) throws(StripeCodecError) -> Int {
     guard shards.count == chunks else { throw .invalidData("\(shards.count) shards, not \(chunks)") }
-    let availability = ChunkAvailability(shards.map { $0 != nil }, dataChunks: dataChunks)
-    guard availability.canReconstruct else {
-      throw .insufficientChunks(needed: dataChunks, available: availability.available)
-    }
     let present = shards.compactMap(\.self)
+    guard present.count >= dataChunks else {
+      throw .insufficientChunks(needed: dataChunks, available: present.count)
+    }
     let expected = present[0].count
     for shard in present where shard.count != expected {
       throw .chunkSizeMismatch(expected: expected, actual: shard.count)
     }
     return expected
   }
-}
-
-/// The chunks of a stripe that are there.
-public struct ChunkAvailability: Hashable, Sendable {
-  public let isPresent: [Bool]
-  public let dataChunks: Int
-
-  public init(_ isPresent: [Bool], dataChunks: Int) {
-    self.isPresent = isPresent
-    self.dataChunks = dataChunks
-  }
-
-  public var total: Int { isPresent.count }
-  public var available: Int { isPresent.count(where: { $0 }) }
-  public var missing: Int { total - available }
-  public var availableData: Int { isPresent.prefix(dataChunks).count(where: { $0 }) }
-  public var availableParity: Int { available - availableData }
-  public var missingIndices: [Int] { isPresent.indices.filter { !isPresent[$0] } }
-  public var availableIndices: [Int] { isPresent.indices.filter { isPresent[$0] } }
-  public var canReconstruct: Bool { available >= dataChunks }
 }
 
 /// Cuts consecutive buffers into shards.

@@ -14,16 +14,6 @@ public struct CodingMatrix: Hashable, Sendable {
 
   public var shards: Int { dataShards + parityShards }
 
-  /// A custom matrix. Its rows decide which shards may be lost.
-  ///
-  /// - Parameter parityRows: for each parity shard a coefficient per data shard.
-  public init(parityRows: [[UInt8]]) throws(ReedSolomonError) {
-    let dataShards = parityRows.first?.count ?? 0
-    try Self.check(dataShards, parityRows.count)
-    guard parityRows.allSatisfy({ $0.count == dataShards }) else { throw .malformedMatrix }
-    self.init(dataShards, parityRows.count, Array(parityRows.joined()))
-  }
-
   /// The matrix of SeaweedFS and WormFS: a Vandermonde matrix (row r is r^0, r^1, r^2, …) multiplied by the
   /// inverse of its upper square, which turns the data rows into the identity. Any `parityShards` shards may
   /// be lost.

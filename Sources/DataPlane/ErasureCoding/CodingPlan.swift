@@ -45,25 +45,6 @@ public struct CodingPlan: Sendable {
     }
   }
 
-  /// Computes targets from sources, all of one length. No target may overlap another shard.
-  public func apply(_ sources: [UnsafeRawBufferPointer], into targets: [UnsafeMutableRawBufferPointer]) {
-    let byteCount = sources.first?.count ?? 0
-    precondition(sources.count == self.sources && targets.count == self.targets, "a range for each shard")
-    precondition(
-      sources.allSatisfy { $0.count == byteCount } && targets.allSatisfy { $0.count == byteCount },
-      "ranges of one length")
-    guard byteCount > 0 else { return }
-    apply(byteCount: byteCount) { index in
-      // ISA-L only reads the sources. None is empty, so each has an address.
-      let start =
-        index < sources.count
-        ? UnsafeMutableRawPointer(mutating: sources[index].baseAddress)
-        : targets[index - sources.count].baseAddress
-      guard let start else { preconditionFailure("a range without an address") }
-      return start
-    }
-  }
-
   /// Calls `encode` with chunks of a length that ISA-L accepts, until it returns the address of an unreadable
   /// byte.
   @inline(__always)

@@ -50,25 +50,6 @@ public struct ReedSolomon: Sendable {
     parity.compute(from: data, byteCount: try commonLength(data, expected: matrix.dataShards))
   }
 
-  /// Updates the parity shards after a change of one data shard, without reading the other data shards.
-  public func parity(
-    _ old: [ByteBuffer], afterChangeOf shard: Int, from before: ByteBuffer, to after: ByteBuffer
-  ) throws(ReedSolomonError) -> [ByteBuffer] {
-    precondition(shard >= 0 && shard < matrix.dataShards, "no data shard \(shard)")
-    guard old.count == matrix.parityShards else {
-      throw .wrongCount(given: old.count, expected: matrix.parityShards)
-    }
-    let sources = old + [before, after]
-    let byteCount = try commonLength(sources, expected: sources.count)
-    // In GF(2^8), adding the old content a second time removes it.
-    let coefficients = old.indices.flatMap { row in
-      let share = matrix.row(of: matrix.dataShards + row)[shard]
-      return old.indices.map { $0 == row ? 1 : 0 } + [share, share]
-    }
-    return CodingPlan(sources: sources.count, targets: old.count, coefficients: coefficients)
-      .compute(from: sources, byteCount: byteCount)
-  }
-
   /// Reconstructs all missing shards.
   public func reconstruct(_ shards: inout [ByteBuffer?]) throws(ReedSolomonError) {
     guard shards.count == matrix.shards else {
@@ -111,11 +92,6 @@ public struct ReedSolomon: Sendable {
 
   /// Limit of combinations that `wrongShards` tries: enough for 32 shards with up to five of them parity.
   static let combinationsMaximum = 50_000
-
-  /// Checks the shards against each other. No more shards than there are data shards are always consistent.
-  public func isConsistent(_ shards: [ByteBuffer?]) throws(ReedSolomonError) -> Bool {
-    try wrongShards(among: shards, countMaximum: 0) != nil
-  }
 
   /// Finds corrupt shards: the smallest set without which the others are consistent.
   ///
@@ -208,7 +184,6 @@ public struct ShardCombinations {
 /// them.
 public enum ReedSolomonError: Error, Equatable, Sendable {
   case unsupportedCounts(data: Int, parity: Int)
-  case malformedMatrix
   case wrongCount(given: Int, expected: Int)
   case unequalLengths(shard: Int, bytes: Int, expected: Int)
   case tooFewShards(present: Int, needed: Int)
@@ -223,7 +198,6 @@ extension ReedSolomonError: CustomStringConvertible {
     case .unsupportedCounts(let data, let parity):
       "unsupported shard counts \(data)+\(parity): at least one of each kind, "
         + "at most \(CodingMatrix.shardsMaximum) in all"
-    case .malformedMatrix: "a coding matrix needs a coefficient for each data shard in every row"
     case .wrongCount(let given, let expected): "\(given) shards given, the code has \(expected)"
     case .unequalLengths(let shard, let bytes, let expected):
       "shard \(shard) has \(bytes) bytes, others have \(expected)"

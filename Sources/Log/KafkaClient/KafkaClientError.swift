@@ -74,8 +74,6 @@ public struct KafkaClientError: Error, Hashable, Sendable {
     ].contains { code == Int($0.rawValue) }
   }
 
-  /// The call was cancelled before it began.
-  public var isCancelled: Bool { self == Self(PoolError.cancelled) }
 }
 
 extension KafkaClientError: CustomStringConvertible {

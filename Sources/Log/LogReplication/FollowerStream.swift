@@ -63,8 +63,7 @@ extension PeerReplicator {
         until: now.advanced(by: timing.blockage * 2))
     else { throw PeerError.streamReset }
     if start.needsNewID {
-      var random = SystemRandomNumberGenerator()
-      let replica = UUID(version4: &random)
+      let replica = UUID.random()
       // Even if storing it fails, the old id must not campaign.
       election.own = Leadership.Member(replica: replica, node: id)
       try await log.updateReplica { $0.replica = replica }

@@ -27,6 +27,12 @@ public struct UUID: Hashable, Sendable {
     self.init(high: high, low: random.next(), version: 4)
   }
 
+  /// A version 4 UUID from the system's generator.
+  public static func random() -> UUID {
+    var random = SystemRandomNumberGenerator()
+    return UUID(version4: &random)
+  }
+
   /// A version 7 UUID, which sorts by time: 48 bits of milliseconds since 1970, and 74 bits of the random `words`.
   public init(version7 milliseconds: Int64, random words: (UInt64, UInt64)) {
     self.init(high: UInt64(bitPattern: milliseconds) << 16 | words.0 & 0x0fff, low: words.1 >> 2, version: 7)

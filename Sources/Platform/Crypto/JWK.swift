@@ -149,9 +149,6 @@ public struct JWKSet: Sendable {
     self.skipped = skipped
   }
 
-  /// The first key with this `kid`.
-  public subscript(keyID: String) -> JWK? { keys.first { $0.keyID == keyID } }
-
   /// The set as a JSON object, secrets included.
   public var json: JSONValue { ["keys": .array(keys.map(\.json))] }
 }

@@ -136,19 +136,6 @@ public enum FileOperation: String, Hashable, Sendable, CaseIterable, CustomStrin
   case lock = "flock"
   case watch = "inotify"
 
-  /// True for calls that can change the disk's content or its durable part. Crash tests skip the other calls,
-  /// since a crash before them leaves the same disk as one before the next changing call.
-  public var changesDisk: Bool {
-    switch self {
-    case .open, .write, .append, .syncData, .sync, .syncFileSystem, .allocate, .truncate, .setModified,
-      .rename, .link,
-      .remove,
-      .createDirectory, .removeDirectory, .copy:
-      true
-    case .close, .read, .readCached, .status, .list, .space, .writeBack, .advise, .map, .lock, .watch: false
-    }
-  }
-
   public var description: String { rawValue }
 }
 

@@ -92,14 +92,6 @@ public struct AlignedBuffer: ~Copyable, @unchecked Sendable {
 
   public static func roundedUp(_ bytes: Int) -> Int { (bytes + alignment - 1) & ~(alignment - 1) }
 
-  public var bytes: RawSpan {
-    @_lifetime(borrow self)
-    borrowing get {
-      // Safe: the span borrows self, which keeps the memory allocated and unwritten.
-      _overrideLifetime(RawSpan(_unsafeStart: UnsafeRawPointer(base), byteCount: count), borrowing: self)
-    }
-  }
-
   /// The pointer is valid only inside `body`.
   public borrowing func withBytes<Result: ~Copyable, Failure: Error>(
     _ body: (UnsafeRawBufferPointer) throws(Failure) -> Result

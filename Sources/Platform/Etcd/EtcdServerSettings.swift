@@ -55,13 +55,6 @@ public struct EtcdServerSettings: Hashable, Sendable {
     "https://\(HostPort(host: host, port: port))"
   }
 
-  /// The TLS settings of a client that uses this member's certificate.
-  public var clientTLS: TLSClientConfiguration {
-    var configuration = TLSClientConfiguration(trust: .authorities(file: authorityFile))
-    configuration.identity = identity
-    return configuration
-  }
-
   /// The file with etcd's standard output and standard error.
   public var outputFile: FilePath { directory / "etcd.log" }
 

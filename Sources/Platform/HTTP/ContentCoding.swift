@@ -291,11 +291,6 @@ public final class ContentEncoder {
     try run(piece, .more, &output)
   }
 
-  /// Appends all delayed output, so that the recipient can decode everything encoded so far.
-  public func flush(into output: inout ByteBuffer) throws(HTTPError) {
-    try run(ByteBuffer(), .flush, &output)
-  }
-
   public func finish(into output: inout ByteBuffer) throws(HTTPError) {
     try run(ByteBuffer(), .end, &output)
     hasFinished = true

@@ -34,9 +34,6 @@ public struct JSONNumber: Hashable, Sendable {
   /// The value, when the text is an integer that an `Int64` holds.
   public var int64: Int64? { decimal.int64 }
 
-  /// The value, when the text is an integer that a `UInt64` holds.
-  public var uint64: UInt64? { decimal.uint64 }
-
   /// The nearest double; nil when the number is too large for any.
   public var double: Double? {
     let value = decimal.fastDouble ?? Double(text)
@@ -143,20 +140,11 @@ public struct JSONDecimal: Equatable, Sendable {
   /// The value, when the text is an integer that an `Int64` holds.
   public var int64: Int64? { isIntegerLiteral ? exactInt64 : nil }
 
-  /// The value, when the text is an integer that a `UInt64` holds (`-0` included).
-  public var uint64: UInt64? { isIntegerLiteral ? exactUInt64 : nil }
-
   /// The value, when it is mathematically an integer that an `Int64` holds: `1.0` and `1e3` are.
   public var exactInt64: Int64? {
     guard let magnitude = wholeMagnitude else { return nil }
     if !isNegative { return Int64(exactly: magnitude) }
     return magnitude <= Int64.min.magnitude ? Int64(truncatingIfNeeded: 0 &- magnitude) : nil
-  }
-
-  /// The value, when it is mathematically an integer that a `UInt64` holds: `1.0` and `1e3` are.
-  public var exactUInt64: UInt64? {
-    guard let magnitude = wholeMagnitude, !isNegative || magnitude == 0 else { return nil }
-    return magnitude
   }
 
   /// The magnitude, when the value is mathematically an integer.

@@ -50,8 +50,6 @@ public struct JSONReader: ~Escapable {
 
   public var depth: Int { nesting.depth }
 
-  public var position: JSONPosition { position(of: offset) }
-
   /// The kind of the next value, which is not consumed.
   @_lifetime(self: copy self)
   public mutating func peek() throws(JSONError) -> JSONKind {

@@ -31,12 +31,6 @@ extension JSONWriter {
     putQuoted(value)
   }
 
-  /// Writes a string from UTF-8 that the caller has validated.
-  public mutating func string(utf8 bytes: RawSpan) {
-    beginValue(4)
-    bytes.withUnsafeBytes { putQuoted($0) }
-  }
-
   /// Writes a string that needs no escaping: a literal of printable characters without `"` and `\`.
   @inlinable
   public mutating func plainString(_ literal: StaticString) {

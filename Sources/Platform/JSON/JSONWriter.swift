@@ -79,14 +79,6 @@ public struct JSONWriter: ~Copyable {
     return taken
   }
 
-  /// Ends the line after a complete document, so that another may follow (JSON lines).
-  public mutating func endLine() {
-    precondition(state == .finished, "the JSON document is not complete")
-    ensure(1)
-    put(UInt8(ascii: "\n"))
-    state = .document
-  }
-
   // MARK: Containers
 
   public mutating func beginObject() {

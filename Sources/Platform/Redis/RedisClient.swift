@@ -47,11 +47,6 @@ public final class RedisClient: @unchecked Sendable {
   private let mutex = AsyncMutex()
   private var transport: Transport?
 
-  /// - Parameter tls: nil for a connection without TLS.
-  public convenience init(_ address: RedisAddress, tls: TLSClientContext? = nil, on loop: EventLoop) {
-    self.init(tls: tls, on: loop) { address }
-  }
-
   /// - Parameter address: called for each connection, since the password may have changed.
   public init(tls: TLSClientContext?, on loop: EventLoop, address: @escaping @Sendable () -> RedisAddress) {
     self.address = address
@@ -144,10 +139,4 @@ public final class RedisClient: @unchecked Sendable {
     return replies
   }
 
-  /// Closes the connection.
-  public func close() async {
-    await mutex.lock()
-    defer { mutex.unlock() }
-    transport.take()?.abort()
-  }
 }

@@ -10,13 +10,6 @@ public enum RedisValue: Hashable, Sendable {
   /// The server refused the command.
   case error(String)
 
-  public var text: String? {
-    switch self {
-    case .bytes(let bytes): String(validating: bytes)
-    case .status(let text): text
-    default: nil
-    }
-  }
 }
 
 /// A parser of replies, as they arrive.

@@ -26,23 +26,6 @@ public struct FileCheckOptions: Sendable {
 
   public init(_ depth: Depth) { self.depth = depth }
 
-  /// The existence and length of chunk files.
-  public static var quick: FileCheckOptions {
-    var options = FileCheckOptions(.quick)
-    (options.issuesMaximum, options.continuesAfterCritical) = (100, false)
-    options.timeout = .seconds(300)
-    return options
-  }
-
-  /// The checksums of chunks.
-  public static let shallow = FileCheckOptions(.shallow)
-
-  /// Also the content and parity of stripes.
-  public static var deep: FileCheckOptions {
-    var options = FileCheckOptions(.deep)
-    options.timeout = .seconds(3600)
-    return options
-  }
 }
 
 /// A finding of a check.

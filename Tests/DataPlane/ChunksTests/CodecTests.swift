@@ -135,26 +135,6 @@ struct CodecTests {
     }
   }
 
-  @Test func `the availability of chunks`() throws {
-    func availability(without lost: Set<Int>) -> ChunkAvailability {
-      ChunkAvailability((0..<6).map { !lost.contains($0) }, dataChunks: 4)
-    }
-    func figures(_ availability: ChunkAvailability) -> [Int] {
-      [
-        availability.total, availability.available, availability.missing, availability.availableData,
-        availability.availableParity,
-      ]
-    }
-    #expect(figures(availability(without: [])) == [6, 6, 0, 4, 2])
-    #expect(figures(availability(without: [1, 4])) == [6, 4, 2, 3, 1])
-    #expect(availability(without: [1, 4]).canReconstruct)
-    #expect(availability(without: [0, 1, 2, 4]).available == 2)
-    #expect(!availability(without: [0, 1, 2, 4]).canReconstruct)
-    let three = availability(without: [1, 3, 5])
-    #expect(
-      three.missingIndices == [1, 3, 5] && three.availableIndices == [0, 2, 4] && !three.canReconstruct)
-  }
-
   @Test(arguments: [
     (StripeCoding.fourPlusTwo, 4, 2, 1 << 20), (.sixPlusThree, 6, 3, 2 << 20),
     (.eightPlusFour, 8, 4, 4 << 20),

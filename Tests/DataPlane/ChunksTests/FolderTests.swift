@@ -33,16 +33,6 @@ struct FolderTests {
     #expect(1...1000 ~= Int(prefix.prefix { $0 != "/" }) ?? 0)
   }
 
-  @Test(arguments: [("abc1234567", 579), ("xyz9876543", 592)])
-  func `top directories of version 1`(hash: String, number: Int) throws {
-    #expect(try FolderHash(hash, layout: .version1).topDirectory == number)
-  }
-
-  @Test(arguments: ["short", "a17characterhash1", "", "ABCDEFGHIJ", "../../../a", "abcdefghi\u{e4}"])
-  func `texts that are no hashes`(text: String) {
-    #expect(throws: InvalidFolderHash.self) { try FolderHash(text) }
-  }
-
   @Test(arguments: [FolderLayout.version1, .version2])
   func `hashes depend on the path alone, and differ`(layout: FolderLayout) {
     let paths = ["/a", "/b", "/a/b", "/test/file.txt", "/test/file2.txt", "/ä", "/a ", "/A"]

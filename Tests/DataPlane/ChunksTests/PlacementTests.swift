@@ -43,15 +43,15 @@ struct PlacementTests {
     var strategy = try Self.strategy()
     let placement = try strategy.place(chunks: 4, on: Self.disks([100, 600, 300, 500, 200, 400]))
     #expect(placement.disks == Self.numbers(2, 4, 6, 3))
-    #expect(placement.quality == 1 && !placement.isDegraded)
-    try placement.validate()
+    #expect(Set(placement.disks).count == 4)
+    #expect(Set(placement.disks).count == placement.disks.count)
   }
 
   @Test func `4 chunks on 2 disks share them`() throws {
     var strategy = try Self.strategy { $0.allowsDegraded = true }
     let placement = try strategy.place(chunks: 4, on: Self.disks([200, 100]))
     #expect(placement.disks == Self.numbers(1, 1, 2, 2))
-    #expect(placement.isDegraded && placement.distinctDisks == 2 && placement.quality == 0.4)
+    #expect(Set(placement.disks).count == 2)
   }
 
   @Test func `too few disks are an error`() throws {
@@ -73,22 +73,6 @@ struct PlacementTests {
     #expect(throws: PlacementError.noDisks) {
       try strategy.place(chunks: 1, on: disks, occupied: Set(Self.numbers(1, 2, 3)))
     }
-  }
-
-  @Test func `two chunks on a disk are a violation`() throws {
-    #expect(throws: PlacementError.severalChunks(on: DiskNumber(1))) {
-      try ChunkPlacement(Self.numbers(1, 2)).validate(occupied: [DiskNumber(1)])
-    }
-    #expect(throws: PlacementError.severalChunks(on: DiskNumber(2))) {
-      try ChunkPlacement(Self.numbers(2, 1, 2)).validate()
-    }
-  }
-
-  @Test func `a placement of 3 chunks on 2 disks`() {
-    let placement = ChunkPlacement(Self.numbers(1, 1, 2))
-    #expect(placement.disks.count == 3 && placement.isDegraded)
-    #expect(placement.quality > 0.533 && placement.quality < 0.534)
-    #expect(placement.disk(ofChunk: 2) == DiskNumber(2) && placement.disk(ofChunk: 3) == nil)
   }
 
   // MARK: Order and free space
@@ -127,7 +111,7 @@ struct PlacementTests {
     var first: [DiskNumber: Int] = [:]
     for _ in 0..<1000 {
       let placement = try strategy.place(chunks: chunks, on: disks)
-      try placement.validate()
+      #expect(Set(placement.disks).count == placement.disks.count)
       for disk in placement.disks { counts[disk, default: 0] += 1 }
       first[placement.disks[0], default: 0] += 1
     }

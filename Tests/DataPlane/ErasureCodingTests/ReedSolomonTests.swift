@@ -72,19 +72,6 @@ import Testing
     }
   }
 
-  @Test func updatesParityWithoutOtherDataShards() throws {
-    let code = try ReedSolomon(dataShards: 10, parityShards: 4)
-    var whole = try shards(of: code, byteCount: 300)
-    for shard in 0..<10 {
-      let changed = try shards(of: code, byteCount: 300, seed: 50 + UInt64(shard))[0]
-      let parity = try code.parity(
-        Array(whole[10...]), afterChangeOf: shard, from: whole[shard], to: changed)
-      whole[shard] = changed
-      #expect(try parity == code.parity(of: Array(whole[..<10])))
-      whole.replaceSubrange(10..., with: parity)
-    }
-  }
-
   @Test func rejectsMissingAndUnequalShards() throws {
     let code = try ReedSolomon(dataShards: 3, parityShards: 2)
     var whole = try shards(of: code, byteCount: 8).map { Optional($0) }
@@ -93,9 +80,6 @@ import Testing
     }
     #expect(throws: ReedSolomonError.unequalLengths(shard: 2, bytes: 2, expected: 1)) {
       try code.parity(of: [ByteBuffer("a"), ByteBuffer("b"), ByteBuffer("cc")])
-    }
-    #expect(throws: ReedSolomonError.wrongCount(given: 1, expected: 2)) {
-      try code.parity([ByteBuffer("a")], afterChangeOf: 0, from: ByteBuffer("a"), to: ByteBuffer("b"))
     }
     var few = Array(whole.dropLast())
     #expect(throws: ReedSolomonError.wrongCount(given: 4, expected: 5)) { try code.reconstruct(&few) }
@@ -164,27 +148,6 @@ import Testing
     }
   }
 
-  @Test func supportsOtherMatrices() throws {
-    var all = [UInt8](repeating: 0, count: 9 * 6)
-    gf_gen_cauchy1_matrix(&all, 9, 6)
-    let code = ReedSolomon(
-      try CodingMatrix(parityRows: (6..<9).map { Array(all[($0 * 6)..<(($0 + 1) * 6)]) }))
-    let whole = try shards(of: code, byteCount: 100)
-    #expect(whole != (try shards(of: ReedSolomon(dataShards: 6, parityShards: 3), byteCount: 100)))
-    var left = whole.map { Optional($0) }
-    for index in [0, 5, 7] { left[index] = nil }
-    try code.reconstruct(&left)
-    #expect(left == whole)
-  }
-
-  @Test func rejectsMalformedMatrices() throws {
-    #expect(throws: ReedSolomonError.unsupportedCounts(data: 0, parity: 0)) {
-      try CodingMatrix(parityRows: [])
-    }
-    #expect(throws: ReedSolomonError.malformedMatrix) { try CodingMatrix(parityRows: [[1, 2], [3]]) }
-    let twice = ReedSolomon(try CodingMatrix(parityRows: [[1, 1], [1, 1]]))
-    #expect(throws: ReedSolomonError.dependentShards([2, 3])) { try twice.recovery(of: [0], from: [2, 3]) }
-  }
 }
 
 @Suite("Detection of corrupt shards") struct WrongShardTests {

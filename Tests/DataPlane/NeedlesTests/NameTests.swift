@@ -67,7 +67,6 @@ import Testing
     let ttl = TimeToLive(parsing: text)
     #expect(ttl.description == canonical)
     #expect(ttl.wireValue == wire)
-    #expect(TimeToLive(wireValue: wire) == ttl)
   }
 
   @Test func strictParserRejectsInvalidTTLs() throws {

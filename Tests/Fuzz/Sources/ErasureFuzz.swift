@@ -33,8 +33,8 @@ let erasureVolumeFuzz = FuzzTarget(name: "erasure-volume") { bytes in
       try parts.files.replace(atomically: paths.path(file), with: content)
     }
     let before = try look(at: paths, parts)
-    try paths.mergeShardJournal(parts)
-    law(try look(at: paths, parts) == before, "other needles are live")
+
+    law(try look(at: paths, parts) == before, "opening the volume has changed its needles")
   } catch {
     // Only the description may be refused, or what it says of the layout.
     switch error {

@@ -42,7 +42,6 @@ private func readNumbers(of value: JSONValue) {
   case .object(let object): for member in object.members { readNumbers(of: member.value) }
   case .number(let number):
     if let integer = number.int64 { precondition(JSONNumber(integer).int64 == integer) }
-    if let integer = number.uint64 { precondition(JSONNumber(integer).uint64 == integer) }
     precondition(JSONNumber(number.text) == number)
     guard let double = number.double else { return }
     precondition(Double(number.text) == double)

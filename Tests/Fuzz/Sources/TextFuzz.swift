@@ -55,8 +55,7 @@ let hexFuzz = FuzzTarget(name: "hex") { bytes in
   }
   let text: String = Hex.encode(decoded.readable)
   precondition(text == String(decoding: bytes, as: UTF8.self).lowercased())
-  var upper = ByteBuffer()
-  Hex.encode(decoded.readable, into: &upper, letters: .upper)
+  let upper = ByteBuffer(text.uppercased())
   var again = ByteBuffer()
   precondition((try? Hex.decode(upper.readable, into: &again, letters: .upper)) != nil && again == decoded)
 }

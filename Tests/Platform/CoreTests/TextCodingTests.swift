@@ -28,15 +28,6 @@ func textError(_ body: () throws(TextError) -> Void) -> TextError? {
     #expect(Hex.encode(ByteBuffer().readable) == "")
   }
 
-  @Test func appendsToABuffer() throws {
-    var text = ByteBuffer("0x")
-    Hex.encode(ByteBuffer([0xbe, 0xef]).readable, into: &text)
-    #expect(text == ByteBuffer("0xbeef"))
-    var bytes = ByteBuffer([1])
-    try Hex.decode(ByteBuffer("0aF0").readable, into: &bytes)
-    #expect(bytes == ByteBuffer([1, 10, 240]))
-  }
-
   @Test(
     arguments: [
       ("0", .invalidLength(position: 1)), ("abc", .invalidLength(position: 3)),

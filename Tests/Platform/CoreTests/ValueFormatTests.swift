@@ -161,7 +161,7 @@ private func read<Value>(_ format: ValueFormat<Value>, _ text: String) -> String
   @Test func secretsAreRedacted() throws {
     let format = ValueFormat<Secret>.secret(bytes: 2...8)
     let secret = try format.read("hunter2")
-    #expect(secret.reveal() == "hunter2" && secret.byteCount == 7)
+    #expect(secret.reveal() == "hunter2")
     var dumped = ""
     dump([secret], to: &dumped)
     for text in [
@@ -173,15 +173,6 @@ private func read<Value>(_ format: ValueFormat<Value>, _ text: String) -> String
     #expect(throws: ValueFormatError.malformed("is empty")) { try format.read("") }
   }
 
-  @Test func mapsToOtherTypes() {
-    let even = ValueFormat<Int>.integer(0...10).map(
-      accepted: "an even integer", { $0 % 2 == 0 ? Int8($0) : nil }
-    ) { Int($0) }
-    #expect(read(even, "4") == "4")
-    #expect(read(even, "5") == "5 is not an accepted integer")
-    #expect(read(even, "x") == "x is not an integer")
-    #expect(even.accepted == "an even integer" && even.role == .bare)
-  }
 }
 
 @Suite struct QuotingTests {

@@ -53,24 +53,6 @@ import Testing
     }
   }
 
-  @Test("Flushed data can be decoded before the end", arguments: coded)
-  func flushing(coding: ContentCoding) throws {
-    let encoder = try ContentEncoder(coding)
-    let decoder = try ContentDecoder(coding, bytesMaximum: 100)
-    var (wire, output) = (ByteBuffer(), ByteBuffer())
-    for word in ["one ", "two ", "three"] {
-      try encoder.encode(ByteBuffer(word), into: &wire)
-      try encoder.flush(into: &wire)
-      while try decoder.decode(&wire, into: &output) {}
-      #expect(String(validating: output)?.hasSuffix(word) == true)
-    }
-    #expect { try decoder.finish() } throws: { ($0 as? HTTPError)?.code == "malformed_coding" }
-    try encoder.finish(into: &wire)
-    while try decoder.decode(&wire, into: &output) {}
-    try decoder.finish()
-    #expect(String(validating: output) == "one two three")
-  }
-
   @Test("Limits the decoded size", arguments: coded)
   func bombs(coding: ContentCoding) throws {
     let bomb = try ContentEncoder.encode(ByteBuffer(repeatElement(0, count: 50_000)), as: coding, level: 9)

@@ -69,16 +69,6 @@ extension Result where Failure == JSONError {
     #expect(JSONNumber(text)?.decimal.exactInt64 == value)
   }
 
-  @Test func convertsUnsignedIntegers() {
-    #expect(JSONNumber("1.8446744073709551615e19")?.decimal.exactUInt64 == .max)
-    #expect(JSONNumber("1.8446744073709551616e19")?.decimal.exactUInt64 == nil)
-    #expect(JSONNumber("-0.0")?.decimal.exactUInt64 == 0)
-    #expect(JSONNumber("-1e0")?.decimal.exactUInt64 == nil)
-    #expect(JSONNumber("1.0")?.uint64 == nil)
-    #expect(JSONNumber("12")?.uint64 == 12)
-    #expect(JSONNumber("12")?.int64 == 12)
-  }
-
   @Test func readsTheNearestDouble() throws {
     let texts = [
       "0", "-0", "1", "0.1", "-0.1", "1e22", "1e23", "9007199254740993", "9007199254740992.5", "5e-324",

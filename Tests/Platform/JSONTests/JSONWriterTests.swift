@@ -109,12 +109,6 @@ private func written(
     }
   }
 
-  @Test func writesStringsGivenAsBytes() {
-    let text = ByteBuffer("a\té")
-    #expect(written { $0.string(utf8: text.readable) } == "\"a\\té\"")
-    #expect(written { $0.string(utf8: ByteBuffer().readable) } == "\"\"")
-  }
-
   @Test func writesBytesAsBase64() {
     for length in 0..<70 {
       let bytes = ByteBuffer((0..<length).map { UInt8($0 * 3) })
@@ -231,18 +225,6 @@ private func written(
       buffer = writer.finish()
       #expect(buffer.capacity == 4096)
     }
-  }
-
-  @Test func writesJSONLines() {
-    let text = written { writer in
-      for number in 0..<3 {
-        if number > 0 { writer.endLine() }
-        writer.beginArray()
-        writer.integer(number)
-        writer.endArray()
-      }
-    }
-    #expect(text == "[0]\n[1]\n[2]")
   }
 
   @Test func streamsWrittenBytes() {

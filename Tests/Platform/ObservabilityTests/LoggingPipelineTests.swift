@@ -357,9 +357,4 @@ final class Semaphore: @unchecked Sendable {
     #expect(try LogLevels(parsing: levels.description) == levels)
   }
 
-  @Test func setsLevelOfOneModule() throws {
-    let levels = try LogLevels(parsing: "info,net=debug").setting("net", to: nil)
-    #expect(levels.level(of: "net") == nil)
-    #expect(levels.level(of: "log") == .info)
-  }
 }

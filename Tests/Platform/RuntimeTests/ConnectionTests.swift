@@ -71,27 +71,6 @@ import Testing
     }
   }
 
-  @Test func setsSocketOptions() async throws {
-    try await withPair { left, _ in
-      let descriptor = left.reader.stream.descriptor
-      func option(_ level: Int32, _ name: Int32) -> Int32 {
-        var value: Int32 = -1
-        var length = socklen_t(MemoryLayout<Int32>.size)
-        getsockopt(descriptor, level, name, &value, &length)
-        return value
-      }
-      let tcp = Int32(IPPROTO_TCP)
-      #expect(option(tcp, TCP_NODELAY) != 0)
-      try left.setNoDelay(false)
-      #expect(option(tcp, TCP_NODELAY) == 0)
-      try left.setKeepAlive(idle: .seconds(60), interval: .seconds(10), probes: 3)
-      #expect(option(SOL_SOCKET, SO_KEEPALIVE) != 0)
-      #expect(option(tcp, TCP_KEEPIDLE) == 60)
-      #expect(option(tcp, TCP_KEEPINTVL) == 10)
-      #expect(option(tcp, TCP_KEEPCNT) == 3)
-    }
-  }
-
   // MARK: Closing
 
   @Test func readsAfterFinishingWrites() async throws {

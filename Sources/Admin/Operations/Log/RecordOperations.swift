@@ -154,10 +154,9 @@ package enum RecordOperations {
         "\(partition.id) has lost records in a repair, the first at offset \(first.lowerBound); no export has them"
       )
     }
-    var random = SystemRandomNumberGenerator()
     let settings = partitions.first?.settings.map { TopicChange($0).texts } ?? []
     let header = ExportHeader(
-      id: UUID(version4: &random), topic: partitions.first?.id.topic ?? .metadata,
+      id: UUID.random(), topic: partitions.first?.id.topic ?? .metadata,
       partitions: (partitions.map(\.id.index).max() ?? 0) + 1, exportedAt: SystemTime().wall.milliseconds,
       settings: settings.map { ExportHeader.Setting(key: $0.key, value: $0.text) })
     try await call.withReadPlace {

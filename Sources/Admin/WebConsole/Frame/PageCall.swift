@@ -70,8 +70,6 @@ struct PageCall: Sendable {
       separator: "\n")
   }
 
-  func values(_ name: String) -> [String] { (posted?.values(of: name) ?? []) + query.values(of: name) }
-
   func required(_ name: String) throws -> String {
     guard let value = self[name] else { throw FieldError(name, "\(name) is required") }
     return value

@@ -91,12 +91,6 @@ public struct TimeToLive: Hashable, Sendable {
   /// The unit's byte in a file; 0 for `none`.
   public var unitByte: UInt8 { count == 0 ? 0 : unit.rawValue }
 
-  /// Decodes the number in messages: the count in the second byte, the unit in the first.
-  public init(wireValue: UInt32) {
-    self.init(
-      count: UInt8(truncatingIfNeeded: wireValue >> 8), unitByte: UInt8(truncatingIfNeeded: wireValue))
-  }
-
   /// The number in messages; 0 for `none`.
   public var wireValue: UInt32 { UInt32(count) << 8 | UInt32(unitByte) }
 

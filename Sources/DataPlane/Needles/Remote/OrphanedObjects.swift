@@ -20,8 +20,6 @@ public final class OrphanedObjects: Sendable {
 
   init() {}
 
-  public var count: Int { waiting.withLock { $0.count } }
-
   func add(_ orphans: [OrphanedObject]) { waiting.withLock { $0.formUnion(orphans) } }
 
   var all: [OrphanedObject] { waiting.withLock { Array($0) } }

@@ -52,8 +52,7 @@ public final class DiskLocation: Sendable {
       let content = try files.contents(of: file, bytesMaximum: 4096)
       if !content.isEmpty { return content.withReadableBytes { String(decoding: $0, as: UTF8.self) } }
     }
-    var random = SystemRandomNumberGenerator()
-    let identifier = UUID(version4: &random).description
+    let identifier = UUID.random().description
     try files.replace(atomically: file, with: ByteBuffer(identifier))
     return identifier
   }

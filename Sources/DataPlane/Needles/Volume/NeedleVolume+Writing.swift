@@ -13,12 +13,6 @@ public enum NeedleWrite: Hashable, Sendable {
   /// The same data was stored already, and nothing was written.
   case unchanged(size: Int32)
 
-  /// Length of the record's body.
-  public var size: Int32 {
-    switch self {
-    case .written(let size), .unchanged(let size): size
-    }
-  }
 }
 
 extension NeedleVolume {

@@ -55,8 +55,7 @@ final class NodeConnector: Sendable {
   ) {
     self.channels = channels
     self.nodes = nodes
-    var random = SystemRandomNumberGenerator()
-    client = "\(UUID(version4: &random))"
+    client = "\(UUID.random())"
     self.loop = loop
     self.logger = logger
     self.recover = recover

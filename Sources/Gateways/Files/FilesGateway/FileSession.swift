@@ -60,8 +60,7 @@ final class FileSession: Sendable {
     self.handlesMaximum = handlesMaximum
     self.quota = quota
     self.logger = logger
-    var random = SystemRandomNumberGenerator()
-    namespace = UUID(version4: &random)
+    namespace = UUID.random()
     lastCall = Atomic(now.nanoseconds)
   }
 

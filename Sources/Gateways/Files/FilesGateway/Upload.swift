@@ -35,8 +35,7 @@ public struct Upload: Sendable {
   {
     (self.request, self.files, self.caller) = (request, files, caller)
     paths = PathResolver(files: files, caller: caller, followsLinks: followsLinks)
-    var random = SystemRandomNumberGenerator()
-    fileID = request.fileID.isEmpty ? UUID(version4: &random) : try FilesRPCService.fileID(request.fileID)
+    fileID = request.fileID.isEmpty ? UUID.random() : try FilesRPCService.fileID(request.fileID)
     modified = request.hasMtime ? Timestamp(request.mtime) : nil
     if request.hasMtime && modified == nil { throw FileOperationError(.invalid, "the time is out of range") }
   }

@@ -57,8 +57,7 @@ public final class Mount: @unchecked Sendable {
     self.options = options
     self.group = group
     self.logger = logger
-    var random = SystemRandomNumberGenerator()
-    client = UUID(version4: &random)
+    client = UUID.random()
     locks = MountLocks(waitsMaximum: options.lockWaitsMaximum)
     cache = KernelCache(options)
     try await runBlocking { () throws(MountError) in try self.attach() }

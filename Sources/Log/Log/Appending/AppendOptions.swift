@@ -71,6 +71,5 @@ public struct AppendReceipt: Hashable, Sendable {
     self.isDuplicate = isDuplicate
   }
 
-  public var last: LogOffset { first.advanced(by: count - 1) }
   public var next: LogOffset { first.advanced(by: count) }
 }

@@ -12,7 +12,6 @@ public enum ReadIsolation: Hashable, Sendable {
 /// directories that it only reads.
 protocol BatchSource: Sendable {
   var directory: SegmentDirectory { get }
-  var batchBytesMaximum: Int { get }
   func extent(_ isolation: ReadIsolation) throws(LogError) -> OffsetRange
   /// The segment that covers `offset`; nil if it was removed.
   func segment(of offset: Int64) throws(LogError) -> ReadableSegment?

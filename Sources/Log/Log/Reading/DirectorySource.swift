@@ -37,8 +37,6 @@ final class DirectorySource: BatchSource {
     self.lockPath = lockPath
   }
 
-  var batchBytesMaximum: Int { RecordLimits.batchBytesMaximum }
-
   // MARK: Segments
 
   /// Lists the directory again.

@@ -92,8 +92,6 @@ final class SegmentTable: BatchSource {
 
   // MARK: For readers
 
-  var batchBytesMaximum: Int { state.withLock { $0.settings.batchBytesMaximum } }
-
   func extent(_ isolation: ReadIsolation) -> OffsetRange {
     state.withLock { state in
       let end = isolation == .durable ? state.highWatermark : state.writtenEnd

@@ -145,7 +145,6 @@ public struct TopicListRepair: Sendable {
 
   /// Describes a topic by its directories alone.
   private func restore(_ name: TopicName, from directories: [TopicDirectories.Found]) -> Restoration {
-    var random = SystemRandomNumberGenerator()
     let ids = directories.compactMap(\.topicID)
     let copy = log.directories.copy(of: name).flatMap { copy in
       let matches = ids.contains {
@@ -154,7 +153,7 @@ public struct TopicListRepair: Sendable {
       return matches || ids.isEmpty ? copy : nil
     }
     var entry =
-      copy ?? TopicEntry(name: name, id: ids.first ?? UUID(version4: &random), settings: TopicSettings())
+      copy ?? TopicEntry(name: name, id: ids.first ?? UUID.random(), settings: TopicSettings())
     for found in directories {
       entry.settings.partitions = max(entry.settings.partitions, found.partition.index + 1)
     }

@@ -324,8 +324,7 @@ extension EventLog {
       try await self.finishDeletion(of: name)
       // A failover may have come between the deletion of an earlier topic and that of its positions.
       if self.shared.replica != nil { try await self.removeConsumers(of: name) }
-      var random = SystemRandomNumberGenerator()
-      let entry = TopicEntry(name: name, id: id ?? UUID(version4: &random), settings: settings)
+      let entry = TopicEntry(name: name, id: id ?? UUID.random(), settings: settings)
       return try await self.set(entry, keeping: [])
     }
   }

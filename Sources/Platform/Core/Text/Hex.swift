@@ -14,14 +14,6 @@ public enum Hex {
 
   // MARK: Encoding
 
-  public static func encode(_ bytes: RawSpan, into buffer: inout ByteBuffer, letters: Letters = .lower) {
-    let count = bytes.byteCount * 2
-    buffer.withWritableBytes(minimum: count) { tail in
-      if let target = tail.baseAddress { bytes.withUnsafeBytes { write($0, to: target, letters: letters) } }
-      return count
-    }
-  }
-
   public static func encode(_ bytes: RawSpan, letters: Letters = .lower) -> String {
     TextCoding.string(count: bytes.byteCount * 2) { target in
       bytes.withUnsafeBytes { write($0, to: target, letters: letters) }

@@ -37,20 +37,6 @@ public struct ValueFormat<Value: Sendable>: Sendable {
       write: write)
   }
 
-  /// A format of another type, by a pair of conversions; `nil` from `convert` refuses the value.
-  public func map<Other: Sendable>(
-    accepted: String? = nil,
-    _ convert: @escaping @Sendable (Value) -> Other?, back: @escaping @Sendable (Other) -> Value
-  ) -> ValueFormat<Other> {
-    let (read, write, name) = (read, write, name)
-    return ValueFormat<Other>(
-      name: name, accepted: accepted ?? self.accepted, placeholder: placeholder, choices: choices, role: role,
-      read: { text throws(ValueFormatError) in
-        guard let other = convert(try read(text)) else { throw .malformed("is not an accepted \(name)") }
-        return other
-      },
-      write: { write(back($0)) })
-  }
 }
 
 /// The role of a value, which decides its quoting in YAML and JSON, masking and completion.
@@ -331,8 +317,6 @@ public struct Secret: Sendable, CustomStringConvertible, CustomDebugStringConver
 
   /// Changes the text in all copies.
   public func rotate(to text: String) { storage.text.withLock { $0 = text } }
-
-  public var byteCount: Int { reveal().utf8.count }
 
   public var description: String { Self.mask }
   public var debugDescription: String { Self.mask }

@@ -1,4 +1,4 @@
-public import Core
+import Core
 public import HTTP
 import JSON
 import Observability
@@ -83,18 +83,6 @@ public struct RouteContext: Sendable {
 
   /// The decoded segment of the parameter `name`. It may contain a slash that was escaped.
   public subscript(name: String) -> String { segments[index(of: name, isRest: false)] }
-
-  /// The value of an `int` parameter.
-  public func integer(_ name: String) -> Int64 {
-    guard let value = Int64(self[name]) else { preconditionFailure("\(name) is not an int parameter") }
-    return value
-  }
-
-  /// The value of a `uuid` parameter.
-  public func uuid(_ name: String) -> UUID {
-    guard let value = UUID(self[name]) else { preconditionFailure("\(name) is not a uuid parameter") }
-    return value
-  }
 
   /// The decoded segments of the last parameter, `{name...}`.
   public func rest(_ name: String) -> ArraySlice<String> { segments[index(of: name, isRest: true)...] }

@@ -56,24 +56,6 @@ public struct Routes: Sendable {
     on(.post, pattern, operation, endpoint: endpoint)
   }
 
-  public mutating func put(
-    _ pattern: RoutePattern, _ operation: Operation = Operation(), endpoint: @escaping Endpoint
-  ) {
-    on(.put, pattern, operation, endpoint: endpoint)
-  }
-
-  public mutating func patch(
-    _ pattern: RoutePattern, _ operation: Operation = Operation(), endpoint: @escaping Endpoint
-  ) {
-    on(.patch, pattern, operation, endpoint: endpoint)
-  }
-
-  public mutating func delete(
-    _ pattern: RoutePattern, _ operation: Operation = Operation(), endpoint: @escaping Endpoint
-  ) {
-    on(.delete, pattern, operation, endpoint: endpoint)
-  }
-
   /// Adds the routes of `group` below a prefix.
   ///
   /// - Parameters:

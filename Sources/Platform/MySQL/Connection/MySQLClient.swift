@@ -68,10 +68,4 @@ public final class MySQLClient: @unchecked Sendable {
     return created
   }
 
-  /// Closes the connection.
-  public func close() async {
-    await mutex.lock()
-    defer { mutex.unlock() }
-    if var last = connection.take() { await last.quit() }
-  }
 }

@@ -85,14 +85,6 @@ public struct LogLevels: Hashable, Sendable, CustomStringConvertible {
     }
   }
 
-  /// Returns a copy with another level for one module and its submodules.
-  public func setting(_ module: String, to level: LogLevel?) -> LogLevels {
-    precondition(Self.isModule(module), "not a module name: \(module)")
-    var copy = self
-    copy.modules[module] = .some(level)
-    return copy
-  }
-
   /// The specification that parses to these levels.
   public var description: String {
     ([Self.name(defaultLevel)]

@@ -12,8 +12,6 @@ public struct Logger: Sendable {
 
   public static let disabled = Logger(channel: LoggingChannel(module: "disabled", core: nil, level: nil))
 
-  public var module: String { channel.module }
-
   /// The current minimum level; nil when the module is off.
   public var level: LogLevel? { LogLevel(rawValue: channel.threshold.load(ordering: .relaxed)) }
 
@@ -51,11 +49,6 @@ public struct Logger: Sendable {
     _ level: LogLevel, _ message: @autoclosure () -> String, _ fields: @autoclosure () -> LoggingFields = [:]
   ) {
     if isEnabled(level) { emit(level, message(), fields()) }
-  }
-
-  @inlinable
-  public func trace(_ message: @autoclosure () -> String, _ fields: @autoclosure () -> LoggingFields = [:]) {
-    if isEnabled(.trace) { emit(.trace, message(), fields()) }
   }
 
   @inlinable

@@ -75,8 +75,6 @@ public struct LoggingFields: Sendable, ExpressibleByDictionaryLiteral {
     entries = elements
   }
 
-  public var count: Int { entries.count }
-
   public mutating func append(_ key: StaticString, _ value: LoggingValue) { entries.append((key, value)) }
 
   public mutating func append(_ other: LoggingFields) { entries += other.entries }

@@ -106,20 +106,6 @@ public struct Connection: ~Copyable {
     reader.stream.origin ?? SocketAddress.of(reader.stream.descriptor, getpeername)
   }
 
-  /// TCP_NODELAY, set for every TCP connection: writers flush related bytes in one call.
-  public func setNoDelay(_ isOn: Bool) throws(NetworkError) {
-    try reader.stream.set(Int32(IPPROTO_TCP), Int32(TCP_NODELAY), isOn ? 1 : 0)
-  }
-
-  /// Enables TCP keepalive: the first probe after `idle`, then every `interval`, `probes` times.
-  public func setKeepAlive(idle: Duration, interval: Duration, probes: Int) throws(NetworkError) {
-    let tcp = Int32(IPPROTO_TCP)
-    try reader.stream.set(SOL_SOCKET, SO_KEEPALIVE, 1)
-    try reader.stream.set(tcp, Int32(TCP_KEEPIDLE), Int32(clamping: max(1, idle.components.seconds)))
-    try reader.stream.set(tcp, Int32(TCP_KEEPINTVL), Int32(clamping: max(1, interval.components.seconds)))
-    try reader.stream.set(tcp, Int32(TCP_KEEPCNT), Int32(clamping: probes))
-  }
-
   /// Makes closing reset the connection and drop unsent bytes, for misbehaving peers.
   public func resetOnClose() throws(NetworkError) {
     var option = linger(l_onoff: 1, l_linger: 0)

@@ -63,10 +63,6 @@ public struct ConnectionReader: ~Copyable {
   /// Shuts down both directions at once; the other half's waits end.
   public func abort() { stream.abort() }
 
-  /// True once the server that accepted this connection drains: finish the current request and start no
-  /// other.
-  public var isDraining: Bool { stream.isDraining }
-
   public var loop: EventLoop { stream.loop }
 }
 

@@ -148,16 +148,6 @@ public struct Transport: ~Copyable {
   /// Nil once the connection is broken.
   public var peerAddress: SocketAddress? { connection.peerAddress }
 
-  /// See `Connection.setNoDelay`.
-  public func setNoDelay(_ isOn: Bool) throws(NetworkError) { try connection.setNoDelay(isOn) }
-
-  /// See `Connection.setKeepAlive`.
-  public func setKeepAlive(idle: Duration, interval: Duration, probes: Int) throws(NetworkError) {
-    try connection.setKeepAlive(idle: idle, interval: interval, probes: probes)
-  }
-
-  /// Closing will reset the connection, and discard what the kernel still has to send.
-  public func resetOnClose() throws(NetworkError) { try connection.resetOnClose() }
 }
 
 extension Transport {
@@ -259,8 +249,6 @@ public struct TransportReader: ~Copyable {
 
   /// Ends the connection in both directions at once; the other half stops waiting.
   public func abort() { connection.abort() }
-
-  public var isDraining: Bool { connection.isDraining }
 
   public var loop: EventLoop { connection.loop }
 }

@@ -8,8 +8,6 @@ struct SourceFile {
     var text: String
     var offset: Int
 
-    var end: Int { offset + text.utf8.count }
-
     /// Runs a parser on the text, and moves its error to the place in the file.
     func parse<Output>(_ parser: (String) throws(SourceError) -> Output) throws(SourceError) -> Output {
       do { return try parser(text) } catch {

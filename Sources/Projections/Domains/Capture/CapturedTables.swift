@@ -238,8 +238,6 @@ public struct CapturedTables: Sendable {
     return event
   }
 
-  /// Counts events that the caller has appended itself.
-  public mutating func advance(to next: LogOffset) { self.next = next }
 }
 
 extension Baseline {

@@ -420,5 +420,4 @@ public struct NamespaceTotals: Hashable, Sendable {
 }
 
 extension NamespaceTotals {
-  public static let zero = NamespaceTotals()
 }

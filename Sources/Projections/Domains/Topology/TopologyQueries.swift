@@ -291,8 +291,6 @@ public struct ClusterDisk: Hashable, Sendable {
   /// The time of the last report, in milliseconds since 1970.
   public let updated: Int64
 
-  /// The space available for writes.
-  public var writableBytes: Int { state == .online ? max(0, freeBytes - minFreeBytes) : 0 }
 }
 
 /// The policy set for a path.

@@ -225,30 +225,6 @@ extension TableWriter {
   public func write<
     A: SQLConvertible, B: SQLConvertible, C: SQLConvertible, D: SQLConvertible, E: SQLConvertible,
     F: SQLConvertible, G: SQLConvertible, H: SQLConvertible, I: SQLConvertible, J: SQLConvertible,
-    K: SQLConvertible
-  >(
-    _ sql: StaticString, _ a: A, _ b: B, _ c: C, _ d: D, _ e: E, _ f: F, _ g: G, _ h: H, _ i: I, _ j: J,
-    _ k: K
-  ) throws(DatabaseError) {
-    var parameters = try parameters(of: sql)
-    a.bind(to: &parameters)
-    b.bind(to: &parameters)
-    c.bind(to: &parameters)
-    d.bind(to: &parameters)
-    e.bind(to: &parameters)
-    f.bind(to: &parameters)
-    g.bind(to: &parameters)
-    h.bind(to: &parameters)
-    i.bind(to: &parameters)
-    j.bind(to: &parameters)
-    k.bind(to: &parameters)
-    try run(sql, parameters)
-  }
-
-  @inlinable
-  public func write<
-    A: SQLConvertible, B: SQLConvertible, C: SQLConvertible, D: SQLConvertible, E: SQLConvertible,
-    F: SQLConvertible, G: SQLConvertible, H: SQLConvertible, I: SQLConvertible, J: SQLConvertible,
     K: SQLConvertible, L: SQLConvertible
   >(
     _ sql: StaticString, _ a: A, _ b: B, _ c: C, _ d: D, _ e: E, _ f: F, _ g: G, _ h: H, _ i: I, _ j: J,
@@ -293,61 +269,6 @@ extension TableWriter {
     k.bind(to: &parameters)
     l.bind(to: &parameters)
     m.bind(to: &parameters)
-    try run(sql, parameters)
-  }
-
-  @inlinable
-  public func write<
-    A: SQLConvertible, B: SQLConvertible, C: SQLConvertible, D: SQLConvertible, E: SQLConvertible,
-    F: SQLConvertible, G: SQLConvertible, H: SQLConvertible, I: SQLConvertible, J: SQLConvertible,
-    K: SQLConvertible, L: SQLConvertible, M: SQLConvertible, N: SQLConvertible
-  >(
-    _ sql: StaticString, _ a: A, _ b: B, _ c: C, _ d: D, _ e: E, _ f: F, _ g: G, _ h: H, _ i: I, _ j: J,
-    _ k: K, _ l: L, _ m: M, _ n: N
-  ) throws(DatabaseError) {
-    var parameters = try parameters(of: sql)
-    a.bind(to: &parameters)
-    b.bind(to: &parameters)
-    c.bind(to: &parameters)
-    d.bind(to: &parameters)
-    e.bind(to: &parameters)
-    f.bind(to: &parameters)
-    g.bind(to: &parameters)
-    h.bind(to: &parameters)
-    i.bind(to: &parameters)
-    j.bind(to: &parameters)
-    k.bind(to: &parameters)
-    l.bind(to: &parameters)
-    m.bind(to: &parameters)
-    n.bind(to: &parameters)
-    try run(sql, parameters)
-  }
-
-  @inlinable
-  public func write<
-    A: SQLConvertible, B: SQLConvertible, C: SQLConvertible, D: SQLConvertible, E: SQLConvertible,
-    F: SQLConvertible, G: SQLConvertible, H: SQLConvertible, I: SQLConvertible, J: SQLConvertible,
-    K: SQLConvertible, L: SQLConvertible, M: SQLConvertible, N: SQLConvertible, O: SQLConvertible
-  >(
-    _ sql: StaticString, _ a: A, _ b: B, _ c: C, _ d: D, _ e: E, _ f: F, _ g: G, _ h: H, _ i: I, _ j: J,
-    _ k: K, _ l: L, _ m: M, _ n: N, _ o: O
-  ) throws(DatabaseError) {
-    var parameters = try parameters(of: sql)
-    a.bind(to: &parameters)
-    b.bind(to: &parameters)
-    c.bind(to: &parameters)
-    d.bind(to: &parameters)
-    e.bind(to: &parameters)
-    f.bind(to: &parameters)
-    g.bind(to: &parameters)
-    h.bind(to: &parameters)
-    i.bind(to: &parameters)
-    j.bind(to: &parameters)
-    k.bind(to: &parameters)
-    l.bind(to: &parameters)
-    m.bind(to: &parameters)
-    n.bind(to: &parameters)
-    o.bind(to: &parameters)
     try run(sql, parameters)
   }
 

@@ -173,8 +173,6 @@ public struct SQLRow {
     self.sql = sql
   }
 
-  public var count: Int { values.count }
-
   /// Reads the next column.
   @inlinable
   public mutating func take<Value: SQLConvertible>(

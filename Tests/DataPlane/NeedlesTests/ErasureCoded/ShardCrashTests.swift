@@ -126,7 +126,6 @@ import Testing
           tried.insert(id)
           try await volume.delete(NeedleID(rawValue: UInt64(id)))
           deleted.insert(id)
-          if id == 3 { try await volume.mergeJournal() }
         }
       }
       for survivor in run.survivors() {

@@ -82,7 +82,7 @@ import Testing
     await #expect(throws: ErasureError.self) { _ = try await volume.read(1) }
   }
 
-  @Test func deletionsSurviveRestartAndJournalMerge() async throws {
+  @Test func deletionsSurviveRestart() async throws {
     let fixture = try ErasureFixture()
     try await fixture.createShards(Self.lengths, Self.small)
     var volume = try fixture.open()
@@ -93,19 +93,14 @@ import Testing
     #expect(try fixture.content(fixture.paths.path(.shardIndex)) == index)
     #expect(
       try ShardJournal.needles(in: fixture.content(fixture.paths.path(.shardJournal))) == [3, 5])
-    for round in 0..<4 {
+    for _ in 0..<2 {
       #expect(volume.isDeleted(3) && !volume.isDeleted(1) && volume.needleCount == Self.lengths.count)
       await #expect(throws: ErasureError.needle(.alreadyDeleted(5))) { _ = try await volume.read(5) }
       try await expectAll(volume, except: [3, 5])
-      if round == 1 {
-        try await volume.mergeJournal()
-        #expect(try !fixture.files.exists(fixture.paths.path(.shardJournal)))
-      } else {
-        volume = try fixture.open()
-      }
+      volume = try fixture.open()
     }
     try await volume.delete(1)
-    #expect(try ShardJournal.needles(in: fixture.content(fixture.paths.path(.shardJournal))) == [1])
+    #expect(try ShardJournal.needles(in: fixture.content(fixture.paths.path(.shardJournal))) == [3, 5, 1])
   }
 
   @Test func rebuildsMissingEmptyAndCorruptShards() async throws {

@@ -113,13 +113,11 @@ import Testing
   @Test func executeReturnsChangedRowCount() throws {
     let writer = try SQLiteFixture().writer(withItems: 10)
     #expect(try writer.statement("UPDATE items SET name = 'x' WHERE id < ?1").execute(4) == 4)
-    #expect(try writer.changes == 4)
     #expect(try writer.statement("UPDATE items SET name = 'x' WHERE id > ?1").execute(100) == 0)
     #expect(try writer.statement("DELETE FROM items WHERE id < ?1").execute(3) == 3)
     #expect(try writer.statement("SELECT id FROM items").execute() == 0)
     #expect(try writer.statement("CREATE TABLE other (id INTEGER PRIMARY KEY, a TEXT)").execute() == 0)
     #expect(try writer.statement("INSERT INTO other (a) VALUES (?1) RETURNING id").execute("a") == 1)
-    #expect(try writer.lastInsertRowID == 1)
   }
 
   @Test func rejectsReentrantRun() throws {

@@ -68,7 +68,6 @@ import Testing
         try await view.disks(of: .test(1), includingRetired: true)
       }
       #expect(disks.map(\.state) == [.online, .offline])
-      #expect(disks.map(\.writableBytes) == [49 * Self.gib, 0])
       #expect(disks[1].error == "EIO reading /2")
       let all = try await cluster.view { view throws(DatabaseError) in
         (try await view.disks().map(\.id), try await view.disks(includingRetired: true).map(\.id))

@@ -4,14 +4,6 @@ import ErasureCoding
 import Runtime
 
 extension ErasureVolume {
-  /// Reads a needle.
-  ///
-  /// - Parameter others: source of the shards that are not mounted here.
-  public func read(
-    _ needle: NeedleID, from others: some ShardSource = EmptyShardSource()
-  ) async throws(ErasureError) -> Needle {
-    try await read(find(needle), from: others)
-  }
 
   /// Reads the needle of an index row. Missing shards are reconstructed from others. If the needle is
   /// corrupt, `NeedleRepair` looks for correct shards.

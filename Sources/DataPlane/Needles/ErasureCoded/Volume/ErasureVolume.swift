@@ -295,31 +295,4 @@ extension ErasureVolume {
     return isDeleted || row.map { $0.size < 0 } == true
   }
 
-  /// Merges the deletion journal into the index.
-  public func mergeJournal() async throws(ErasureError) { try await shardIndex.mergeJournal() }
-}
-
-extension VolumePaths {
-  /// Marks the needles of the deletion journal in the shard index, and removes the journal. Needs exclusive
-  /// access to both files. Blocks.
-  ///
-  /// The index is replaced atomically and durably before the journal is removed, so a crash loses no
-  /// deletion.
-  public func mergeShardJournal(_ parts: VolumeDependencies) throws(ErasureError) {
-    try ErasureError.wrapFileErrors { () throws(FileError) in
-      let journal = path(.shardJournal)
-      let (_, deleted) = try ShardJournal.open(parts.files, at: journal)
-      if !deleted.isEmpty {
-        let rows = try SortedIndexFile(parts.files.open(path(.shardIndex), .read), width: parts.offsetWidth)
-        var index = try IndexFile(parts.files, at: path(.shardIndex), width: parts.offsetWidth)
-        for position in 0..<rows.count {
-          var row = rows[position]
-          if deleted.contains(row.id) { row.size = IndexEntry.tombstoneSize }
-          try index.append(row)
-        }
-        try index.finish()
-      }
-      if try ShardJournal.remove(parts.files, at: journal) { try parts.files.syncDirectory(journal.parent) }
-    }
-  }
 }

@@ -57,23 +57,4 @@ final class ShardIndex: Sendable {
     }
   }
 
-  /// Marks the needles of the journal in the index, and removes the journal.
-  func mergeJournal() async throws(ErasureError) {
-    await mutex.lock()
-    defer { mutex.unlock() }
-    try await parts.pool.onShards { [self] () throws(ErasureError) in
-      try paths.mergeShardJournal(parts)
-      try reload()
-    }
-  }
-
-  /// Opens the files again after a change. Blocks.
-  private func reload() throws(ErasureError) {
-    try ErasureError.wrapFileErrors { () throws(FileError) in
-      let rows = try SortedIndexFile(
-        parts.files.open(paths.path(.shardIndex), .read), width: parts.offsetWidth)
-      let (journal, deleted) = try ShardJournal.open(parts.files, at: paths.path(.shardJournal))
-      state.withLock { $0 = State(rows: rows, journal: journal, deleted: deleted) }
-    }
-  }
 }

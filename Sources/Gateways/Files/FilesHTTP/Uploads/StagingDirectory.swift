@@ -43,8 +43,7 @@ struct StagingDirectory: Sendable {
   /// Creates a file with the storage policy of its destination, and opens it for writing.
   func createFile(for entry: FileRequest.Entry, _ access: FileAccess) async throws -> (StagedFile, OpenedFile)
   {
-    var random = SystemRandomNumberGenerator()
-    let staged = StagedFile(id: UUID(version4: &random), directory: try await findOrCreate())
+    let staged = StagedFile(id: UUID.random(), directory: try await findOrCreate())
     let owner = Caller(user: access.user, group: access.group, needsCheck: false)
     // Chunks record this mode, which without the ACL may permit the group and the others more than they have.
     let mode = access.acl == nil ? access.mode : access.mode & 0o700

@@ -35,10 +35,9 @@ extension FileRequest {
       } else {
         unmapped = try await writableEntry()
       }
-      var random = SystemRandomNumberGenerator()
       let now = server.time.monotonic
       let lock = PathLock(
-        token: "urn:uuid:\(UUID(version4: &random))", root: path.names,
+        token: "urn:uuid:\(UUID.random())", root: path.names,
         isDirectory: existing?.isDirectory == true,
         isExclusive: isExclusive, isDeep: isDeep, user: user.name, owner: body["owner"],
         expiry: now.advanced(by: timeout))

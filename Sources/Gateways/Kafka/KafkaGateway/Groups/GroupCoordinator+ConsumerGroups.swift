@@ -12,8 +12,7 @@ extension GroupCoordinator {
     _ request: ConsumerGroupHeartbeatRequest, clientID: String, clientHost: String, user: String?,
     matchingTopics: (TopicPattern) throws(CallFailure) -> Set<String>
   ) async throws(CallFailure) -> ConsumerGroupHeartbeatResponse {
-    var random = SystemRandomNumberGenerator()
-    let newID = UUID(version4: &random).text()
+    let newID = UUID.random().text()
     let now = time.monotonic
     let (response, storage) = state.withLock {
       (state: inout State) -> (Result<ConsumerGroupHeartbeatResponse, CallFailure>, PendingStorage?) in

@@ -148,9 +148,8 @@ final class GroupCoordinator: Sendable {
     _ request: ClassicGroup.JoinRequest, group id: String, user: String?,
     _ completion: @escaping @Sendable (JoinGroupResponse) -> Void
   ) -> ClassicGroup.Ticket {
-    var random = SystemRandomNumberGenerator()
     let name = String((request.instanceID ?? request.clientID).unicodeScalars.prefix(Self.namePrefixMaximum))
-    let newID = "\(name)-\(UUID(version4: &random))"
+    let newID = "\(name)-\(UUID.random())"
     let now = time.monotonic
     return change(id, for: user) { group, state in
       let ticket = state.issueTicket()

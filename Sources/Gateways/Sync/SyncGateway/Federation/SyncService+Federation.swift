@@ -222,8 +222,7 @@ extension SyncService {
     let server = try home(name)
     var identified = call
     if identified.operation == nil {
-      var random = SystemRandomNumberGenerator()
-      identified.operation = UUID(version4: &random)
+      identified.operation = UUID.random()
     }
     let result: PushResult
     do { result = try await server.push(identified) } catch {

@@ -28,8 +28,7 @@ extension VolumeService {
     guard !volume.info.files.contains(where: { $0.storage == name }) else {
       throw GRPCStatus(.alreadyExists, "destination \(request.destinationBackendName) already exists")
     }
-    var random = SystemRandomNumberGenerator()
-    let key = UUID(version4: &random).description
+    let key = UUID.random().description
     let throttle = ProgressThrottle(volume.statistics.dataBytes, call.loop.time, every: Self.progressPause)
     try await attempt("move volume \(volume.id) to \(name)") { () async throws(NeedleError) in
       try await volume.moveData(

@@ -164,8 +164,7 @@ public struct AmzRequestIDInterceptor: GRPCInterceptor {
   public init() {}
 
   public func intercept(_ call: GRPCCall) async throws(GRPCStatus) {
-    var random = SystemRandomNumberGenerator()
-    let id = call.metadata.text(Self.field) ?? UUID(version4: &random).description
+    let id = call.metadata.text(Self.field) ?? UUID.random().description
     try call.trailingMetadata.append(Self.field, id)
   }
 }

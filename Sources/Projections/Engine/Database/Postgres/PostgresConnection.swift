@@ -159,12 +159,6 @@ final class PostgresConnection {
     try enqueue(sql, parameters)
   }
 
-  /// Like `execute`, for SQL built at run time.
-  func execute(dynamic sql: String, _ parameters: [SQLValue]) async throws(DatabaseError) {
-    if isFull { try await flushPipeline() }
-    try enqueue(dynamic: sql, parameters)
-  }
-
   func send(_ text: PostgresText, _ values: [SQLValue], isQuery: Bool) throws(DatabaseError) {
     precondition(pendingReplies.count < Self.unansweredMaximum, "the pipeline is flushed when it is full")
     if let connectionError { throw connectionError }

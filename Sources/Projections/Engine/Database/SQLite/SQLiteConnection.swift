@@ -240,12 +240,6 @@ final class SQLiteConnection: @unchecked Sendable {
     }
   }
 
-  /// The number of rows changed by the last INSERT, UPDATE or DELETE.
-  var changes: Int { get throws(DatabaseError) { Int(sqlite3_changes64(try handle.pointer)) } }
-
-  /// The row id of the last inserted row.
-  var lastInsertRowID: Int64 { get throws(DatabaseError) { sqlite3_last_insert_rowid(try handle.pointer) } }
-
   /// Returns the integer of a query with one row and one column.
   func integer(_ sql: String) throws(DatabaseError) -> Int64 {
     guard case .integer(let value) = try first(sql) else {
