@@ -75,7 +75,7 @@ struct Pushes {
       id.append(to: &content)
       content.append(repeating: 7, count: Self.contentBytes - 16)
       let change = RecordChange(id, expecting: 0, content, key: wrapped)
-      let caller = Caller(personalClient: "bench")
+      let caller = SyncCaller(personalClient: "bench")
       _ = try await sync.submit(.change(Self.space(Int(number) % Self.spaces), .push([change]), by: caller))
     }
   }
