@@ -48,12 +48,8 @@ struct SubscribedServer {
   func offer(_ bytes: Int) {
     let frame = ByteBuffer.notification(Self.notice(bytes))
     loop.post { _ in
-      do throws(WebSocketError) {
-        let message = PreparedMessage(.binary(frame))
-        for socket in bare.withLock({ $0 }) { socket.offer(message) }
-      } catch {
-        preconditionFailure("a frame cannot be made: \(error)")
-      }
+      let message = PreparedMessage(.binary(frame))
+      for socket in bare.withLock({ $0 }) { socket.offer(message) }
     }
   }
 

@@ -238,7 +238,7 @@ public final class ContentEncoder {
   }
 
   private enum FlushMode {
-    case more, flush, end
+    case more, end
   }
 
   public let coding: ContentCoding
@@ -322,7 +322,6 @@ public final class ContentEncoder {
     let flush =
       switch mode {
       case .more: Z_NO_FLUSH
-      case .flush: Z_SYNC_FLUSH
       case .end: Z_FINISH
       }
     piece.withReadableBytes { source in
@@ -355,7 +354,6 @@ public final class ContentEncoder {
     let directive =
       switch mode {
       case .more: ZSTD_e_continue
-      case .flush: ZSTD_e_flush
       case .end: ZSTD_e_end
       }
     var (position, left) = (0, 1)

@@ -42,16 +42,6 @@ struct GeneratorOptions: Equatable {
     var modifier: String { self == .public ? "public " : "" }
   }
 
-  /// Derivation of a generated file's path.
-  enum FileNaming: String, CaseIterable {
-    /// `a/b/c.proto` becomes `a/b/c.pb.swift`.
-    case fullPath = "FullPath"
-    /// `a/b/c.proto` becomes `a_b_c.pb.swift`.
-    case pathToUnderscores = "PathToUnderscores"
-    /// `a/b/c.proto` becomes `c.pb.swift`.
-    case dropPath = "DropPath"
-  }
-
   /// Generated code for services.
   enum Services: String, CaseIterable {
     case none = "None"
@@ -64,7 +54,6 @@ struct GeneratorOptions: Equatable {
   }
 
   var visibility = Visibility.internal
-  var fileNaming = FileNaming.fullPath
   /// The module that the generated code belongs to, which it must not import.
   var module: String?
   /// Copies comments of the .proto file to documentation comments.
@@ -80,14 +69,13 @@ struct GeneratorOptions: Equatable {
       let value = parts.count == 2 ? String(parts[1]) : ""
       switch parts[0] {
       case "Visibility": visibility = try Self.parse(option, value)
-      case "FileNaming": fileNaming = try Self.parse(option, value)
       case "Module": module = value
       case "Comments": comments = try Self.parseSwitch(option, value)
       case "Services": services = try Self.parse(option, value)
       case "Import": imports.append(value)
       default:
         throw .option(
-          String(option), accepted: "Visibility, FileNaming, Module, Comments, Services, Import")
+          String(option), accepted: "Visibility, Module, Comments, Services, Import")
       }
     }
   }
@@ -107,15 +95,10 @@ struct GeneratorOptions: Equatable {
     return choice
   }
 
+  /// `a/b/c.proto` becomes `c.pb.swift`.
   func outputPath(for path: String) -> String {
     let stem = path.hasSuffix(".proto") ? String(path.dropLast(6)) : path
-    let named =
-      switch fileNaming {
-      case .fullPath: stem
-      case .pathToUnderscores: String(stem.map { $0 == "/" ? "_" : $0 })
-      case .dropPath: stem.split(separator: "/").last.map(String.init) ?? stem
-      }
-    return named + ".pb.swift"
+    return (stem.split(separator: "/").last.map(String.init) ?? stem) + ".pb.swift"
   }
 }
 
@@ -127,7 +110,7 @@ enum GeneratorError: Error, Equatable, CustomStringConvertible {
   case unknownType(String, field: String)
   /// Groups exist only in proto2.
   case group(field: String)
-  case defaultValue(String, field: String)
+  case defaultValue(field: String)
   /// A generated name of a service or method conflicts with another one.
   case nameTaken(String, by: String, service: String)
   /// The Protobuf module cannot contain services, because their code imports it.
@@ -140,7 +123,7 @@ enum GeneratorError: Error, Equatable, CustomStringConvertible {
     case .missingFile(let name): "\(name): not in the request"
     case .unknownType(let type, let field): "\(field): type \(type) is not defined"
     case .group(let field): "\(field): groups are not supported, use a message field"
-    case .defaultValue(let value, let field): "\(field): default value '\(value)' does not fit its type"
+    case .defaultValue(let field): "\(field): custom default values are not supported"
     case .nameTaken(let name, let owner, let service):
       "\(service): the generated name \(name) conflicts with \(owner); rename one of them"
     case .servicesInsideProtobuf(let file):

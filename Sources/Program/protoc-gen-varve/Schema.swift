@@ -39,7 +39,7 @@ final class EnumType {
     caseNames = SwiftNames.cases(of: descriptor.name, values: descriptor.value.map(\.name))
   }
 
-  /// The default value of a field without an explicit default: the first case.
+  /// The default value of a field of this type: the first case.
   var defaultCase: String { caseNames.first ?? "UNRECOGNIZED(0)" }
 }
 

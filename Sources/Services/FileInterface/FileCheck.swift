@@ -20,9 +20,6 @@ public struct FileCheckOptions: Sendable {
   public var repairs = false
   /// Also removes chunk files that no stripe refers to, if they are older than an hour.
   public var removesOrphans = false
-  public var issuesMaximum: Int?
-  public var continuesAfterCritical = true
-  public var timeout: Duration?
 
   public init(_ depth: Depth) { self.depth = depth }
 
@@ -82,8 +79,6 @@ public struct FileCheckReport: Hashable, Sendable {
   public var issues: [FileIssue.Severity: Int] = [:]
   public var lostStripes = 0
   public var orphans = 0
-  /// The reason why it ended before everything was examined.
-  public var stopped: String?
 
   public var issueCount: Int { issues.values.reduce(0, +) }
 

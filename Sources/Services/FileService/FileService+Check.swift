@@ -28,15 +28,8 @@ extension FileService {
       report.issues[issue.severity, default: 0] += 1
       if issue.kind == .unrecoverableStripe { report.lostStripes += 1 }
       if issue.kind == .orphanedChunk { report.orphans += 1 }
-      if issue.severity == .critical && !options.continuesAfterCritical {
-        report.stopped = "a stripe cannot be recovered"
-      }
-      if let maximum = options.issuesMaximum, report.issueCount >= maximum {
-        report.stopped = "there are \(maximum) issues or more"
-      }
       await found(issue)
     }
-    let deadline = options.timeout.map { time.monotonic.advanced(by: $0) }
     var (last, only) = (StripeID.start, InodeNumber?.none)
     if let id = options.file {
       let file = try await read { queries throws(DatabaseError) in try await queries.inode(withID: id) }
@@ -52,13 +45,13 @@ extension FileService {
         await add(issue)
       }
     }
-    while report.stopped == nil {
+    while !Task.isCancelled {
       let batch = try await batch(after: last, maximum: checkedStripesMaximum).filter {
         only == nil || $0.id.inode == only
       }
       if batch.isEmpty { break }
       let issues = try await issues(of: batch, options.depth, repairs: options.repairs, replacesOffline: true)
-      for (listed, issues) in zip(batch, issues) where report.stopped == nil {
+      for (listed, issues) in zip(batch, issues) {
         if listed.id.inode != last.inode && !listed.id.inode.isInSnapshot { report.files += 1 }
         report.stripes += 1
         report.chunks += listed.stripe.disks.count
@@ -66,17 +59,15 @@ extension FileService {
         for issue in issues { await add(issue) }
         last = listed.id
       }
-      if let deadline, time.monotonic >= deadline { report.stopped = "the time is over" }
-      if Task.isCancelled { report.stopped = "it was cancelled" }
       await progress(report)
     }
-    if report.stopped == nil && only == nil && options.repairs {
+    if !Task.isCancelled && only == nil && options.repairs {
       if options.depth != .quick { dismissUnlistedStripes(unlisted) }
       await Repairer(self).repairUnchecked()
     }
     await knownDamage.save()
     try await RedundancyMonitor(self).refresh(isExact: only == nil)
-    if report.stopped == nil && (options.removesOrphans || options.depth == .deep && only == nil) {
+    if !Task.isCancelled && (options.removesOrphans || options.depth == .deep && only == nil) {
       // Lost stripes suggest that the log is behind the disks, so that it cannot tell what is an orphan.
       let removes = options.removesOrphans && report.lostStripes == 0
       try await findOrphans(removing: removes ? .all : .none, found: add)

@@ -40,13 +40,8 @@ private func response(
 @Suite("Generator") struct GeneratorTests {
   @Test func saysThatItKnowsProto3Optional() { #expect(response(file()).supportedFeatures == 1) }
 
-  @Test func namesFilesAsAsked() {
-    let names = [
-      ("", "some/folder/login.pb.swift"), ("FileNaming=FullPath", "some/folder/login.pb.swift"),
-      ("FileNaming=PathToUnderscores", "some_folder_login.pb.swift"),
-      ("FileNaming=DropPath", "login.pb.swift"),
-    ]
-    for (option, name) in names { #expect(response(file(), options: option).file.map(\.name) == [name]) }
+  @Test func namesFilesWithoutFolders() {
+    #expect(response(file()).file.map(\.name) == ["login.pb.swift"])
   }
 
   @Test func writesVisibilityAndImportsAsAsked() {
@@ -83,7 +78,7 @@ private func response(
       ),
       (
         file(), "Speed=1",
-        "option 'Speed=1' is not understood; accepted: Visibility, FileNaming, Module, Comments, "
+        "option 'Speed=1' is not understood; accepted: Visibility, Module, Comments, "
           + "Services, Import"
       ),
       (
@@ -101,7 +96,7 @@ private func response(
           $0.syntax = "proto2"
           $0.messageType[0].field[0].type = .bytes
           $0.messageType[0].field[0].defaultValue = "\\9"
-        }, "", "user_id: default value '\\9' does not fit its type"
+        }, "", "user_id: custom default values are not supported"
       ),
     ]
     for (file, options, error) in cases {

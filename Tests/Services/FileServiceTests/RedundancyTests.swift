@@ -189,7 +189,7 @@ import Testing
       // The chunks then go to other disks, which takes events.
       service.chunks.setDraining(DiskNumber(1), isDrained)
       var options = FileCheckOptions.quick
-      (options.repairs, options.continuesAfterCritical) = (true, true)
+      options.repairs = true
       #expect(try await service.check(options) { _ in }.lostStripes == 1)
 
       var damaged: Set<String?> = []

@@ -46,63 +46,63 @@ struct Varve_Testing_Proto2_Defaults: Protobuf.Message {
   mutating func clearNumber() { self._number = nil }
 
   var minus: Int64 {
-    get { self._minus ?? -9 }
+    get { self._minus ?? 0 }
     set { self._minus = newValue }
   }
   var hasMinus: Bool { self._minus != nil }
   mutating func clearMinus() { self._minus = nil }
 
   var huge: UInt64 {
-    get { self._huge ?? 18446744073709551615 }
+    get { self._huge ?? 0 }
     set { self._huge = newValue }
   }
   var hasHuge: Bool { self._huge != nil }
   mutating func clearHuge() { self._huge = nil }
 
   var ratio: Double {
-    get { self._ratio ?? 0.25 }
+    get { self._ratio ?? 0 }
     set { self._ratio = newValue }
   }
   var hasRatio: Bool { self._ratio != nil }
   mutating func clearRatio() { self._ratio = nil }
 
   var endless: Float {
-    get { self._endless ?? -.infinity }
+    get { self._endless ?? 0 }
     set { self._endless = newValue }
   }
   var hasEndless: Bool { self._endless != nil }
   mutating func clearEndless() { self._endless = nil }
 
   var undefined: Double {
-    get { self._undefined ?? .nan }
+    get { self._undefined ?? 0 }
     set { self._undefined = newValue }
   }
   var hasUndefined: Bool { self._undefined != nil }
   mutating func clearUndefined() { self._undefined = nil }
 
   var yes: Bool {
-    get { self._yes ?? true }
+    get { self._yes ?? false }
     set { self._yes = newValue }
   }
   var hasYes: Bool { self._yes != nil }
   mutating func clearYes() { self._yes = nil }
 
   var text: String {
-    get { self._text ?? "a \"quoted\"\tstring é" }
+    get { self._text ?? "" }
     set { self._text = newValue }
   }
   var hasText: Bool { self._text != nil }
   mutating func clearText() { self._text = nil }
 
   var raw: ByteBuffer {
-    get { self._raw ?? ByteBuffer([0, 255, 92, 120, 10]) }
+    get { self._raw ?? ByteBuffer() }
     set { self._raw = newValue }
   }
   var hasRaw: Bool { self._raw != nil }
   mutating func clearRaw() { self._raw = nil }
 
   var size: Varve_Testing_Proto2_Size {
-    get { self._size ?? .large }
+    get { self._size ?? .small }
     set { self._size = newValue }
   }
   var hasSize: Bool { self._size != nil }

@@ -1009,67 +1009,6 @@ public enum MasterPb_SeaweedService {
     public static let sendHeartbeat = GRPC.GRPCMethod<MasterPb_Heartbeat, MasterPb_HeartbeatResponse>(
       GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "SendHeartbeat"), .bidirectional)
   }
-
-  /// Creates the service with `provider` as its implementation.
-  public static func service(_ provider: some MasterPb_SeaweedServiceProvider) -> GRPC.GRPCService {
-    GRPC.GRPCService(
-      name: MasterPb_SeaweedService.name,
-      handlers: [
-        .unary(Methods.lookupVolume) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.lookupVolume(request, call)
-        },
-        .unary(Methods.lookupEcVolume) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.lookupEcVolume(request, call)
-        },
-        .unary(Methods.volumeMarkReadonly) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.volumeMarkReadonly(request, call)
-        },
-        .unary(Methods.getMasterConfiguration) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.getMasterConfiguration(request, call)
-        },
-        .unary(Methods.ping) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.ping(request, call)
-        },
-        .bidirectional(Methods.sendHeartbeat) { requests, responses, call throws(GRPC.GRPCStatus) in
-          try await provider.sendHeartbeat(requests, responses, call)
-        },
-      ], descriptors: MasterPb_SeaweedService.descriptors)
-  }
-}
-
-/// Server-side implementation of `master_pb.Seaweed`.
-public protocol MasterPb_SeaweedServiceProvider: Sendable {
-  /// Returns the locations of volumes.
-  func lookupVolume(
-    _ request: MasterPb_LookupVolumeRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_LookupVolumeResponse
-
-  /// Returns the locations of the shards of an erasure-coded volume.
-  func lookupEcVolume(
-    _ request: MasterPb_LookupEcVolumeRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_LookupEcVolumeResponse
-
-  /// Reports a volume as read-only or writable.
-  func volumeMarkReadonly(
-    _ request: MasterPb_VolumeMarkReadonlyRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_VolumeMarkReadonlyResponse
-
-  /// Returns the cluster's configuration and its leader.
-  func getMasterConfiguration(
-    _ request: MasterPb_GetMasterConfigurationRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_GetMasterConfigurationResponse
-
-  /// Health check of this master, or of another server through it.
-  func ping(
-    _ request: MasterPb_PingRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_PingResponse
-
-  /// Registers a volume server and its volumes for as long as the stream lasts.
-  func sendHeartbeat(
-    _ requests: GRPC.GRPCRequestStream<MasterPb_Heartbeat>,
-    _ responses: GRPC.GRPCResponseWriter<MasterPb_HeartbeatResponse>,
-    _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus)
 }
 
 /// Client of `master_pb.Seaweed`.

@@ -292,38 +292,3 @@ protocol Api_V1_TimeLineServiceProvider: Sendable {
     _ request: Api_V1_EpisodeCollectRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Api_V1_EpisodeCollectResponse
 }
-
-/// Client of `api.v1.TimeLineService`.
-struct Api_V1_TimeLineServiceClient: Sendable {
-  private let caller: any GRPC.GRPCTransport
-
-  init(_ caller: any GRPC.GRPCTransport) { self.caller = caller }
-
-  /// For connection tests.
-  func hello(
-    _ request: Api_V1_HelloRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> Api_V1_HelloResponse {
-    try await self.caller.unary(Api_V1_TimeLineService.Methods.hello, request, options)
-  }
-
-  /// A user has collected a subject.
-  func subjectCollect(
-    _ request: Api_V1_SubjectCollectRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> Api_V1_SubjectCollectResponse {
-    try await self.caller.unary(Api_V1_TimeLineService.Methods.subjectCollect, request, options)
-  }
-
-  /// A user has changed the numbers of read volumes and chapters, or of watched episodes.
-  func subjectProgress(
-    _ request: Api_V1_SubjectProgressRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> Api_V1_SubjectProgressResponse {
-    try await self.caller.unary(Api_V1_TimeLineService.Methods.subjectProgress, request, options)
-  }
-
-  /// A user has watched an episode.
-  func episodeCollect(
-    _ request: Api_V1_EpisodeCollectRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> Api_V1_EpisodeCollectResponse {
-    try await self.caller.unary(Api_V1_TimeLineService.Methods.episodeCollect, request, options)
-  }
-}
