@@ -1,31 +1,14 @@
 /// Settings of the choice of disks.
 public struct PlacementPolicy: Hashable, Sendable {
-  /// The number of online disks without which nothing is written.
-  public var disksMinimum = 1
   /// Chooses disks in proportion to their free space; otherwise all alike.
   public var prefersMoreSpace = true
-  /// The number of orders of the disks that are tried for a stripe.
-  public var attemptsMaximum = 10
-  /// Allows several chunks of a stripe on one disk when there are too few disks.
-  public var allowsDegraded = false
-  /// The parity with which stripes are still written when so many disks have failed that not even one data chunk fits with all
-  /// of it. Nil refuses such writes.
+  /// The parity with which stripes are still written when so few disks work that not even one data chunk fits with all of it.
+  /// Nil refuses such writes.
   public var parityChunksMinimum: Int?
   /// The number of nodes that must get chunks of a new stripe; 0 outside a cluster.
   public var nodesMinimum = 0
-  /// True while the files of a cluster are restored to its first node. The disks of the others then count as failed.
-  public var awaitsNodes = false
 
   public init() {}
-}
-
-/// The disks for the chunks of a stripe.
-public struct ChunkPlacement: Hashable, Sendable {
-  /// The disk of each chunk.
-  public let disks: [DiskNumber]
-
-  public init(_ disks: [DiskNumber]) { self.disks = disks }
-
 }
 
 /// Chooses disks for chunks. It does no I/O.
@@ -38,13 +21,12 @@ public struct PlacementStrategy: Sendable {
   private var credits: [DiskNumber: Double] = [:]
   private var placements: UInt64 = 0
 
-  public init(_ policy: PlacementPolicy = PlacementPolicy()) throws(PlacementError) {
-    guard policy.disksMinimum > 0 else { throw .invalidConfiguration("at least one disk is required") }
-    guard policy.attemptsMaximum > 0 else { throw .invalidConfiguration("at least one attempt is required") }
-    self.policy = policy
-  }
+  /// The number of orders of the disks that are tried for a stripe.
+  private static let attemptsMaximum = 10
 
-  /// Chooses disks for new chunks of a stripe.
+  public init(_ policy: PlacementPolicy = PlacementPolicy()) { self.policy = policy }
+
+  /// Chooses a different disk for each new chunk of a stripe.
   ///
   /// - Parameters:
   ///   - chunkBytes: the length of a chunk's file.
@@ -55,29 +37,20 @@ public struct PlacementStrategy: Sendable {
   public mutating func place(
     chunks: Int, chunkBytes: Int = 0, on disks: [DiskInfo], occupied: Set<DiskNumber> = [],
     stripe: (disks: [DiskNumber], parity: Int) = ([], .max), attempt: Int = 0
-  ) throws(PlacementError) -> ChunkPlacement {
-    guard attempt < policy.attemptsMaximum else { throw .attemptsExceeded(attempt) }
-    let available = disks.filter(\.takesWrites)
-    guard !available.isEmpty else { throw .noDisks }
-    guard available.count >= policy.disksMinimum else {
-      throw .tooFewDisks(needed: policy.disksMinimum, available: available.count)
+  ) throws(PlacementError) -> [DiskNumber] {
+    guard attempt < Self.attemptsMaximum else { throw .attemptsExceeded(attempt) }
+    let eligible = disks.filter {
+      $0.takesWrites && !occupied.contains($0.number) && $0.hasSpace(for: chunkBytes)
     }
-    let eligible = available.filter { !occupied.contains($0.number) && $0.hasSpace(for: chunkBytes) }
     let domains = FailureDomains(disks)
     func choose(from candidates: [DiskNumber]) -> [DiskNumber] {
       domains.choose(chunks, of: candidates, beside: stripe.disks, parity: stripe.parity)
     }
     let places = choose(from: eligible.map(\.number)).count
     guard !eligible.isEmpty, places > 0 || chunks == 0 else { throw .noDisks }
-    if places < chunks {
-      guard policy.allowsDegraded else { throw .tooFewDisks(needed: chunks, available: places) }
-      let order = ordered(eligible, attempt: attempt)
-      return ChunkPlacement((0..<chunks).map { order[$0 * order.count / chunks] })
-    }
-    let order =
-      attempt == 0
+    if places < chunks { throw .tooFewDisks(needed: chunks, available: places) }
+    return attempt == 0
       ? takeCredits(chunks, of: eligible, choose) : choose(from: ordered(eligible, attempt: attempt))
-    return ChunkPlacement(order)
   }
 
   /// The disks by free space, by usage or by id, and then the other way round.
@@ -141,7 +114,6 @@ public struct PlacementStrategy: Sendable {
 
 /// The reason why there are no disks for a stripe.
 public enum PlacementError: Error, Hashable, Sendable {
-  case invalidConfiguration(String)
   /// No disk takes writes, has space and holds no chunk of the stripe.
   case noDisks
   case tooFewDisks(needed: Int, available: Int)
@@ -153,7 +125,6 @@ public enum PlacementError: Error, Hashable, Sendable {
 extension PlacementError: CustomStringConvertible {
   public var description: String {
     switch self {
-    case .invalidConfiguration(let reason): reason
     case .noDisks: "no disk takes chunks: all are offline, full, or hold this stripe already"
     case .tooFewDisks(let needed, let available): "\(needed) disks are needed, and \(available) take chunks"
     case .tooFewNodes(let needed, let available):

@@ -66,8 +66,8 @@ extension ChunkStore {
         let placement = try state.strategy.place(
           chunks: 1, chunkBytes: fileBytes, on: disks, occupied: occupied.union(others),
           stripe: (kept, stripe.parityChunks), attempt: target == nil ? 0 : 1)
-        state.monitor.used(fileBytes, on: placement.disks[0])
-        return placement.disks[0]
+        state.monitor.used(fileBytes, on: placement[0])
+        return placement[0]
       }
     } catch {
       throw .placement(error)

@@ -77,7 +77,7 @@ extension ChunkStore {
       }
     }
     try requireNodes(FailureDomains(disks).nodes)
-    // This fails unless the configuration gives up parity, or lets chunks share disks.
+    // This fails unless the configuration gives up parity.
     let spareChunks = placement.parityChunksRequired(of: coding.parityChunks, on: disks)
     return try await write(content, of: stripe, dataChunks: 1, spareChunks: spareChunks, patience)
   }
@@ -164,7 +164,7 @@ extension ChunkStore {
     var (attempt, stall) = (0, ChunkError?.none)
     while !pending.isEmpty {
       let occupied = failedDisks.union(stripe.disks.compactMap(\.self))
-      let placement: ChunkPlacement
+      let placement: [DiskNumber]
       do {
         placement = try place(
           pending.count, of: stripe, fileBytes, occupied, attempt, spareChunks: spareChunks)
@@ -173,7 +173,7 @@ extension ChunkStore {
         await removeChunks(chunks, of: stripe)
         throw stall ?? .placement(error)
       }
-      let assigned = zip(pending, placement.disks).map { (position: $0, disk: $1) }
+      let assigned = zip(pending, placement).map { (position: $0, disk: $1) }
       let stripeNow = stripe
       let results = await concurrently(assigned) { [self] part throws(ChunkError) in
         let chunk = chunks[part.position]
@@ -209,10 +209,10 @@ extension ChunkStore {
   private func place(
     _ count: Int, of stripe: StoredStripe, _ fileBytes: Int, _ occupied: Set<DiskNumber>, _ attempt: Int,
     spareChunks: Int
-  ) throws(PlacementError) -> ChunkPlacement {
+  ) throws(PlacementError) -> [DiskNumber] {
     try state.withLock { state throws(PlacementError) in
       let (disks, kept) = (state.monitor.disks, (stripe.disks.compactMap(\.self), stripe.parityChunks))
-      let placement: ChunkPlacement
+      let placement: [DiskNumber]
       do throws(PlacementError) {
         placement = try state.strategy.place(
           chunks: count, chunkBytes: fileBytes, on: disks, occupied: occupied, stripe: kept, attempt: attempt)
@@ -224,7 +224,7 @@ extension ChunkStore {
           chunks: available, chunkBytes: fileBytes, on: disks, occupied: occupied, stripe: kept,
           attempt: attempt)
       }
-      for disk in placement.disks { state.monitor.used(fileBytes, on: disk) }
+      for disk in placement { state.monitor.used(fileBytes, on: disk) }
       return placement
     }
   }

@@ -78,7 +78,6 @@ public final class ChunkStore: Sendable {
     self.log = log
     self.onChange = onChange
     let monitor: DiskMonitor
-    let strategy: PlacementStrategy
     do {
       monitor =
         configuration.generation == nil
@@ -87,16 +86,12 @@ public final class ChunkStore: Sendable {
     } catch {
       throw .disk(error)
     }
-    do { strategy = try PlacementStrategy(configuration.placement) } catch { throw .placement(error) }
-    state = LockedValue(State(monitor: monitor, strategy: strategy))
+    state = LockedValue(State(monitor: monitor, strategy: PlacementStrategy(configuration.placement)))
     for disk in configuration.disks { try attach(disk) }
   }
 
   /// The disks with their states, in the order of their numbers.
   public var disks: [DiskInfo] { state.withLock { $0.monitor.disks } }
-
-  /// Returns whether all chunks of a stripe have a place when all disks work.
-  public func hasDisks(forChunks chunks: Int) -> Bool { placement.allowsDegraded || disks.count >= chunks }
 
   public var placement: PlacementPolicy { state.withLock { $0.strategy.policy } }
 

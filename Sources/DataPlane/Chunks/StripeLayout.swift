@@ -34,7 +34,7 @@ public struct RedundancyRules: Sendable {
     case narrow
     /// Encodes it again with more data chunks.
     case widen
-    /// Moves chunks that share a disk apart.
+    /// Moves chunks that share a disk apart. No write puts them there, but a recovery records chunks wherever it finds them.
     case spread
     /// Encodes it again, since it would not survive the loss of a node or of another failure domain.
     case disperse

@@ -15,14 +15,12 @@ extension PlacementPolicy {
   public func dataChunks(
     upTo wanted: Int, parityChunks: Int, contentBytes: Int, on disks: [DiskInfo], below limit: Int = .max
   ) -> Int? {
-    let perDisk = chunksPerDisk(wanted + parityChunks, disks)
     let domains = FailureDomains(disks)
     if domains.nodes < nodesMinimum { return nil }
     return stride(from: min(wanted, limit - 1), through: 1, by: -1).first { dataChunks in
-      let bytes = perDisk * Self.fileBytes(ofChunkWith: contentBytes, dataChunks)
+      let bytes = Self.fileBytes(ofChunkWith: contentBytes, dataChunks)
       let eligible = disks.compactMap { $0.takesWrites && $0.hasSpace(for: bytes) ? $0.number : nil }
-      return perDisk * domains.choose(of: eligible, beside: [], parity: parityChunks).count >= dataChunks
-        + parityChunks
+      return domains.choose(of: eligible, beside: [], parity: parityChunks).count >= dataChunks + parityChunks
     }
   }
 
@@ -30,11 +28,8 @@ extension PlacementPolicy {
   ///
   /// Full disks never cost parity. Unlike a failure they do not pass, so that all later stripes would lack it too.
   func parityChunksRequired(of parityChunks: Int, on disks: [DiskInfo]) -> Int {
-    // A cluster has too few disks from the removal of a failed node until its replacement.
-    let isFailure =
-      (nodesMinimum > 0 || awaitsNodes || disks.count > parityChunks)
-      && disks.count(where: \.takesWrites) <= parityChunks
-    return isFailure ? min(parityChunks, parityChunksMinimum ?? parityChunks) : parityChunks
+    if disks.count(where: \.takesWrites) > parityChunks { return parityChunks }
+    return min(parityChunks, parityChunksMinimum ?? parityChunks)
   }
 
   /// The longest that the file of a chunk can be.
@@ -42,28 +37,22 @@ extension PlacementPolicy {
     (contentBytes + dataChunks - 1) / dataChunks + ChunkHeader.bytesMaximum
   }
 
-  /// The chunks of a stripe that may share a disk. It does not rise when disks fail or fill up.
-  private func chunksPerDisk(_ chunks: Int, _ disks: [DiskInfo]) -> Int {
-    allowsDegraded && !disks.isEmpty ? (chunks + disks.count - 1) / disks.count : 1
-  }
-
   // MARK: Capacity
 
   /// Returns how much can be stored with all parity, in stripes that get narrower as the smaller disks fill up.
   public func capacity(for coding: StripeCoding, on disks: [DiskInfo]) -> StorageCapacity {
-    let perDisk = chunksPerDisk(coding.chunks, disks)
     /// Divides the space of each file system and failure domain among the chunks of a stripe that it may get.
     func shares(of disks: [DiskInfo], _ space: (DiskInfo) -> UInt64) -> [Double] {
       let domains = FailureDomains(disks) { _ in true }
       return domains.groups(of: disks).flatMap { group in
         let sizes = group.map {
-          Double(space($0)) / Double(perDisk * disks.count(where: $0.sharesFileSystem))
+          Double(space($0)) / Double(disks.count(where: $0.sharesFileSystem))
         }
         let limit = max(1, coding.parityChunks)
         if sizes.count > limit {
           return [Double](repeating: sizes.reduce(0, +) / Double(limit), count: limit)
         }
-        return sizes.flatMap { [Double](repeating: $0, count: perDisk) }
+        return sizes
       }
     }
     func content(_ shares: [Double], dataChunks: Int) -> UInt64 {

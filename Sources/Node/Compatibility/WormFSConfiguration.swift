@@ -1,4 +1,5 @@
 package import Configuration
+import Topology
 
 /// The keys of WormFS's `storage_node.yaml` that have a meaning here, with WormFS's defaults.
 package struct WormFSConfiguration: ConfigurationSection {
@@ -46,7 +47,7 @@ package struct WormFSConfiguration: ConfigurationSection {
     var allowsDegraded = false
 
     static func declare(_ section: inout SectionDeclaration<Self>) {
-      section.key("allow_degraded_placement", \.allowsDegraded, .bool, "files.allow_fewer_disks")
+      section.key("allow_degraded_placement", \.allowsDegraded, .bool, "files.disks")
     }
   }
 
@@ -172,7 +173,7 @@ package struct WormFSConfiguration: ConfigurationSection {
     }
     var warnings = ignored.isEmpty ? [] : ["WormFS's keys without effect: \(ignored.joined(separator: ", "))"]
     let chunks = value.coding.dataShards + value.coding.parityShards
-    if disks.count < chunks && !value.allowsFewerDisks {
+    if disks.count < chunks && !value.sharesDisks {
       warnings.append(
         "\(disks.count) disks are too few for \(chunks) shards: add disks, or set chunk_placement.allow_degraded_placement"
       )
@@ -188,7 +189,18 @@ package struct WormFSConfiguration: ConfigurationSection {
     return [Disk(path: root ?? storage.root ?? "data/chunks")]
   }
 
-  private var allowsFewerDisks: Bool { placement.allowsDegraded || disks.count == 1 }
+  private var sharesDisks: Bool { placement.allowsDegraded || disks.count == 1 }
+
+  /// WormFS can put several shards of a stripe on one disk, and so repair corruption even with a single disk. Where the disks are too
+  /// few for a narrower stripe, each of these shards gets a directory that counts as a disk.
+  private var directorySuffixes: [String] {
+    guard sharesDisks, disks.count <= coding.parityShards else { return [""] }
+    let count = (coding.dataShards + coding.parityShards + disks.count - 1) / disks.count
+    let isWithinLimits =
+      count * disks.count <= TopologyLimits.disksPerNodeMaximum
+      && disks.allSatisfy { "\($0.name.text)-\(count)".utf8.count <= TopologyLimits.nameBytesMaximum }
+    return isWithinLimits ? (1...count).map { "-\($0)" } : [""]
+  }
 
   private var yaml: String {
     let parent = database.utf8.lastIndex(of: UInt8(ascii: "/")).map {
@@ -202,7 +214,6 @@ package struct WormFSConfiguration: ConfigurationSection {
         parity_chunks: \(coding.parityShards)
         stripe: \(ByteSize(bytes: coding.stripeBytes))
         file_size_maximum: \(ByteSize(bytes: fileBytesMaximum))
-        allow_fewer_disks: \(allowsFewerDisks)
         disk_check_interval: \(monitoring.seconds)s
         disk_failures_maximum: \(monitoring.failures)
         scrub:
@@ -218,9 +229,12 @@ package struct WormFSConfiguration: ConfigurationSection {
     if let address = api.address { text += "  listen: [\(Quoting.quoted("\(address)"))]\n" }
     text += "  disks:\n"
     for disk in disks {
-      let path = Quoting.quoted(disk.path + (disk.path.hasSuffix("/") ? "" : "/") + Self.directory)
+      let path = disk.path + (disk.path.hasSuffix("/") ? "" : "/") + Self.directory
       let free = ByteSize(bytes: disk.minFreeBytes ?? minFreeBytes)
-      text += "    \(Quoting.quoted(disk.name.text)): {path: \(path), min_free: \(free)}\n"
+      for suffix in directorySuffixes {
+        let name = Quoting.quoted(disk.name.text + suffix)
+        text += "    \(name): {path: \(Quoting.quoted(path + suffix)), min_free: \(free)}\n"
+      }
     }
     return text
   }

@@ -40,10 +40,6 @@ extension NodeConfiguration {
         "files.mounts", !files.mounts.isEmpty,
         "such a mount would end with a failover; run `varve mount` with the addresses of the nodes instead"
       ),
-      (
-        "files.allow_fewer_disks", files.allowsFewerDisks,
-        "stripes get fewer data chunks instead, so that they survive the loss of a node"
-      ),
     ].compactMap { key, isSet, reason in isSet ? "\(key) cannot be set in a cluster: \(reason)" : nil }
   }
 }

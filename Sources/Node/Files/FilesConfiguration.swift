@@ -25,7 +25,6 @@ package struct FilesConfiguration: ConfigurationSection {
   package var parityChunks = 2
   package var parityChunksMinimum: Int?
   package var stripeBytes = 1 << 20
-  package var allowsFewerDisks = false
   package var fileBytesMaximum = 100 << 30
   package var cachedBytesMaximum = 64 << 20
   package var deletedFilesKept = Duration.seconds(3600)
@@ -46,8 +45,6 @@ package struct FilesConfiguration: ConfigurationSection {
   package var scrub = ScrubConfiguration()
   /// Takes over the disks of a lost data directory. Only `varve files recover` sets it.
   package var adoptsDisks = false
-  /// See `PlacementPolicy.awaitsNodes`. Only `varve backup restore` sets it.
-  package var awaitsNodes = false
 
   package init() {}
 
@@ -72,13 +69,9 @@ package struct FilesConfiguration: ConfigurationSection {
       "Chunks of a stripe that may be lost, with their disks.")
     section.key(
       "parity_chunks_minimum", \.parityChunksMinimum, .integer(0...254),
-      "Parity with which files are still written when so many disks have failed that not even one data chunk fits with all of it. Default: such writes are refused; 1 in a cluster."
+      "Parity with which files are still written when so few disks work that not even one data chunk fits with all of it. Default: such writes are refused; 1 in a cluster."
     )
     section.key("stripe", \.stripeBytes, .bytes(4096...1 << 30), "Content of a file in one stripe.")
-    section.key(
-      "allow_fewer_disks", \.allowsFewerDisks, .bool,
-      "Put several chunks of a stripe on one disk if there are fewer disks than chunks. Losing a disk may then lose files."
-    )
     section.key("file_size_maximum", \.fileBytesMaximum, .bytes(1...1 << 50), "Maximum size of a file.")
     section.key("read_cache", \.cachedBytesMaximum, .bytes(0...1 << 40), "Content in memory that was read.")
     section.key(

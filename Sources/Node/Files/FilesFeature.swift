@@ -201,9 +201,7 @@ package struct FilesFeature: NodeFeature {
     let pool = try BlockingPool(name: "chunks", threads: configuration.threads, queueLimit: 4096)
     scope.onStop { _ in await pool.shutdown() }
     var settings = disks
-    settings.placement.allowsDegraded = configuration.allowsFewerDisks
     settings.placement.parityChunksMinimum = configuration.parityChunksMinimum
-    settings.placement.awaitsNodes = configuration.awaitsNodes
     settings.threadsPerDisk = configuration.threads
     settings.monitoring.checkInterval = configuration.diskCheckInterval
     settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
@@ -215,11 +213,12 @@ package struct FilesFeature: NodeFeature {
     for disk in disks where disk.state == .offline {
       logger.warning("disk offline", ["disk": .string(disk.id), "reason": .string(disk.lastError ?? "")])
     }
-    if disks.count >= coding.chunks || configuration.awaitsNodes { return }
+    if disks.count >= coding.chunks { return }
     let effect =
-      chunks.hasDisks(forChunks: coding.chunks)
-      ? "chunks share disks"
-      : chunks.hasDisks(forChunks: 1 + coding.parityChunks) ? "stripes are narrower" : "writes are refused"
+      disks.count > coding.parityChunks
+      ? "stripes are narrower"
+      : disks.count > configuration.parityChunksMinimum ?? .max
+        ? "stripes have less parity" : "writes are refused"
     logger.warning(
       "fewer disks than a stripe has chunks",
       [

@@ -18,35 +18,28 @@ extension FileService {
   private var owner: String { chunks.isInCluster ? "cluster" : "node" }
 
   /// Refuses a policy with which a user could fill the node's memory.
-  func checkPolicy(_ coding: StripeCoding, of caller: Caller) throws(FileOperationError) {
+  func checkPolicy(_ coding: StripeCoding) throws(FileOperationError) {
     if coding.shardBytes * coding.chunks > Self.encodedStripeBytesMaximum {
       throw FileOperationError(.invalid, "a stripe may have up to 128 MiB with its parity")
     }
     try checkDisks(for: coding)
-    // If chunks may share a disk, a user could otherwise create hundreds of chunk files with each stripe.
-    let disks = chunks.disks.count
-    if caller.user != 0 && coding.chunks > max(disks, policies.standard.chunks) {
-      throw FileOperationError(.invalid, "\(coding.chunks) chunks need more than \(disks) disks")
-    }
   }
 
   /// Refuses a policy whose stripes would be narrower even while all disks work.
   func checkDisks(for coding: StripeCoding) throws(FileOperationError) {
-    if chunks.hasDisks(forChunks: coding.chunks) { return }
+    if chunks.disks.count >= coding.chunks { return }
     throw FileOperationError(
       .invalid,
       "the policy \(coding) needs \(coding.chunks) disks, and the \(owner) has \(chunks.disks.count): add disks, or choose fewer chunks"
     )
   }
 
-  /// Refuses a write for which even all disks together are too few: the narrowest stripe has one data chunk and all its parity.
+  /// Refuses a write for which even all disks together are too few: the narrowest stripe has one data chunk and the least parity allowed.
   func checkParity(of coding: StripeCoding) throws(FileOperationError) {
-    if chunks.hasDisks(forChunks: chunks.isInCluster ? disksMinimum(for: coding) : 1 + coding.parityChunks) {
-      return
-    }
+    if chunks.disks.count >= disksMinimum(for: coding) { return }
     throw FileOperationError(
       .noSpace,
-      "the policy \(coding) needs at least \(1 + coding.parityChunks) disks, and the \(owner) has \(chunks.disks.count): add disks, or choose less parity"
+      "the policy \(coding) needs at least \(disksMinimum(for: coding)) disks, and the \(owner) has \(chunks.disks.count): add disks, or choose less parity"
     )
   }
 
@@ -73,8 +66,7 @@ extension FileService {
   }
 
   func disksMinimum(for coding: StripeCoding) -> Int {
-    let placement = chunks.placement
-    return placement.allowsDegraded ? 1 : 1 + min(coding.parityChunks, placement.parityChunksMinimum ?? .max)
+    1 + min(coding.parityChunks, chunks.placement.parityChunksMinimum ?? .max)
   }
 
   private static let suspectDiskPatience = Duration.seconds(30)

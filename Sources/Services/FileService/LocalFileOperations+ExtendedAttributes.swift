@@ -53,7 +53,7 @@ extension LocalFileOperations {
         throw FileOperationError(
           .invalid, "a policy has the form 4+2/1048576: data and parity chunks, bytes of a stripe")
       }
-      try service.checkPolicy(coding, of: caller)
+      try service.checkPolicy(coding)
       if try await setPolicy(coding, ofDirectory: inode, as: caller) { return }
       // The policy of a file is fixed by its first stripe, since it says where the others begin.
       if service.current(try await existing(inode)).size > 0 {

@@ -37,12 +37,6 @@ struct RedundancyTests {
     return monitor.disks
   }
 
-  private static func policy(sharesDisks: Bool = false) -> PlacementPolicy {
-    var policy = PlacementPolicy()
-    policy.allowsDegraded = sharesDisks
-    return policy
-  }
-
   /// A stripe of 4 MiB; the disk 0 stands for a lost chunk.
   private static func stripe(_ data: Int, of policy: Int = 0, on disks: [UInt32]) -> StripeLayout {
     StripeLayout(
@@ -54,18 +48,16 @@ struct RedundancyTests {
 
   @Test(
     arguments: [
-      ([9, 9, 9, 9, 9, 9, 9], false, 4), ([9, 9, 9, 9, 9, 0], false, 3), ([9, 9, 9, 9], false, 2),
-      ([9, 9, 9, .offline, .suspect, .draining], false, 1), ([9, 9, 0, 0, .offline, .offline], false, nil),
-      ([9, 9, 9, 9, 9, .online(freeMiB: 9, inodes: 0)], false, 3),
+      ([9, 9, 9, 9, 9, 9, 9], 4), ([9, 9, 9, 9, 9, 0], 3), ([9, 9, 9, 9], 2),
+      ([9, 9, 9, .offline, .suspect, .draining], 1), ([9, 9, 0, 0, .offline, .offline], nil),
+      ([9, 9, 9, 9, 9, .online(freeMiB: 9, inodes: 0)], 3),
       // Narrower stripes have longer chunks.
-      ([2, 2, 2, 2, 2, 0], false, 3), ([2, 2, 2, 2, 0, 0], false, nil),
-      // A disk gets no more chunks than while all disks work.
-      ([9], true, 4), ([9, 9, 9], true, 4), ([9, 9, .offline], true, 2), ([9, 9, 9, 9, 9, 0], true, 3),
-    ] as [([Disk], Bool, Int?)])
+      ([2, 2, 2, 2, 2, 0], 3), ([2, 2, 2, 2, 0, 0], nil),
+    ] as [([Disk], Int?)])
   func `a stripe of 4+2 keeps its parity and gets as many data chunks as fit`(
-    disks: [Disk], sharesDisks: Bool, dataChunks: Int?
+    disks: [Disk], dataChunks: Int?
   ) throws {
-    let found = Self.policy(sharesDisks: sharesDisks).dataChunks(
+    let found = PlacementPolicy().dataChunks(
       upTo: 4, parityChunks: 2, contentBytes: 4 << 20, on: try Self.disks(disks))
     #expect(found == dataChunks)
   }
@@ -84,7 +76,7 @@ struct RedundancyTests {
     ] as [([Disk], UInt64)])
   func `the free space of 2+1 is what can be stored with parity`(disks: [Disk], freeMiB: UInt64) throws {
     let coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 1 << 20)
-    let capacity = Self.policy().capacity(for: coding, on: try Self.disks(disks))
+    let capacity = PlacementPolicy().capacity(for: coding, on: try Self.disks(disks))
     #expect(capacity.freeBytes == freeMiB << 20 && capacity.totalBytes >= capacity.freeBytes)
   }
 
@@ -92,10 +84,8 @@ struct RedundancyTests {
     throws
   {
     let disks = [116, 116, 116, 116, 116, 116].map { Disk.online(freeMiB: 300, inodes: $0) }
-    let capacity = Self.policy().capacity(for: .fourPlusTwo, on: try Self.disks(disks, minFreeMiB: 100))
+    let capacity = PlacementPolicy().capacity(for: .fourPlusTwo, on: try Self.disks(disks, minFreeMiB: 100))
     #expect([capacity.totalBytes >> 20, capacity.freeBytes >> 20, capacity.freeFiles] == [3600, 800, 200])
-    let shared = Self.policy(sharesDisks: true).capacity(for: .fourPlusTwo, on: try Self.disks([600]))
-    #expect(shared.freeBytes == 400 << 20)
   }
 
   // MARK: Redundancy
@@ -121,13 +111,14 @@ struct RedundancyTests {
   func `the disks that a stripe can lose, and what improves it`(
     stripe: StripeLayout, disks: [Disk], spareDisks: Int?, remedy: RedundancyRules.Remedy?
   ) throws {
-    let rules = RedundancyRules(Self.policy(), disks: try Self.disks(disks))
+    let rules = RedundancyRules(PlacementPolicy(), disks: try Self.disks(disks))
     #expect(rules.spareDisks(of: stripe) == spareDisks)
     #expect(rules.remedy(for: stripe) == remedy)
   }
 
   @Test func `chunks of an emptied disk do not count, and are repaired`() throws {
-    let rules = RedundancyRules(Self.policy(), disks: try Self.disks([9, 9, 9, 9]), emptied: [DiskNumber(4)])
+    let rules = RedundancyRules(
+      PlacementPolicy(), disks: try Self.disks([9, 9, 9, 9]), emptied: [DiskNumber(4)])
     let (affected, other) = (Self.stripe(2, on: [1, 2, 4]), Self.stripe(2, on: [1, 2, 3]))
     #expect(rules.spareDisks(of: affected) == 0 && rules.isDegraded(affected))
     #expect(rules.remedy(for: affected) == .repair)
@@ -142,7 +133,7 @@ struct RedundancyTests {
   func `chunks of a dead disk are rebuilt, unless that takes the last space`(
     disks: [Disk], remedy: RedundancyRules.Remedy?
   ) throws {
-    let rules = RedundancyRules(Self.policy(), disks: try Self.disks(disks), dead: [DiskNumber(1)])
+    let rules = RedundancyRules(PlacementPolicy(), disks: try Self.disks(disks), dead: [DiskNumber(1)])
     #expect(rules.remedy(for: Self.stripe(2, on: [1, 2, 3])) == remedy)
   }
 

@@ -202,9 +202,9 @@ def test_a_capturing_node_is_ready_with_all_tables(folder):
 
 
 def test_no_migration_leads_to_a_refused_combination(folder):
-    node = FilesNode.with_disks(folder, 3, {"event_log.kafka.brokers": "127.0.0.1:1", "files.allow_fewer_disks": True})
+    node = FilesNode.with_disks(folder, 3, {"event_log.kafka.brokers": "127.0.0.1:1", "files.mounts": ["."]})
     node.run("log", "topic", "create", "files")
-    assert "files.allow_fewer_disks cannot be set" in node.command("log", "migrate", "to-kafka", code=BAD_CONFIGURATION).stderr
+    assert "files.mounts cannot be set" in node.command("log", "migrate", "to-kafka", code=BAD_CONFIGURATION).stderr
 
 
 # Commands

@@ -285,9 +285,10 @@ def show(folder, text, *options):
 
 def test_plain_wormfs_configuration_is_translated(folder):
     values, warnings = show(folder, PLAIN)
-    keys = ("data", "files.node", "files.data_chunks", "files.allow_fewer_disks")
-    assert ([values[key] for key in keys], warnings) == (["data/varve", NODE_ID, 4, True], "")
-    assert values["files.disks"]["default"]["path"] == "data/chunks/varve", "a disk beside WormFS's chunks"
+    keys = ("data", "files.node", "files.data_chunks")
+    assert ([values[key] for key in keys], warnings) == (["data/varve", NODE_ID, 4], "")
+    paths = sorted(disk["path"] for disk in values["files.disks"].values())
+    assert paths == [f"data/chunks/varve-{number}" for number in range(1, 7)], "a disk for each shard, beside WormFS's chunks"
     assert show(folder, PLAIN, "--set", "files.data_chunks=3")[0]["files.data_chunks"] == 3
     assert "without effect: colour, chunk_placement.x\n" in show(folder, PLAIN + "colour: red\nchunk_placement: {x: 1}\n")[1]
 
@@ -299,7 +300,7 @@ def test_wormfs_configuration_with_several_disks_is_translated(folder):
     assert "without effect: networking\n" in warnings
     assert "3 disks are too few for 5 shards" in show(folder, EXAMPLE.replace("data_shards: 2", "data_shards: 4"))[1]
     values, warnings = show(folder, EXAMPLE + "storage_root: single\n")
-    assert (list(values["files.disks"]), "storage_config.disks" in warnings) == (["default"], True)
+    assert (sorted(values["files.disks"]), "storage_config.disks" in warnings) == (["default-1", "default-2", "default-3"], True)
 
 
 INVALID_VALUES = [

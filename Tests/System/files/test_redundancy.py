@@ -308,6 +308,15 @@ def test_parity_is_only_given_up_if_the_configuration_allows_it(folder):
         finish(node)
 
 
+def test_disks_that_were_never_added_count_like_failed_ones(folder):
+    with start(folder, [None], {"files.parity_chunks_minimum": 0}) as node:
+        files = store(node, 1)
+        assert spare_disks(node) == {0: 2}
+        node.files("disk", "add", "d1", "d1", "--min-free=0")
+        wait("the parity", lambda: spare_disks(node) == {1: 2})
+        assert unreadable(node, files) == []
+
+
 def test_a_replaced_disk_is_rebuilt_without_the_limits_of_the_scrubber(folder):
     with start(folder, [None] * 3, {"files.scrub.rate": "1KiB", "files.scrub.stripes_per_second": 1}) as node:
         files = store(node, 40, 5000)

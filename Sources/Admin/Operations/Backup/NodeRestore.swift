@@ -42,7 +42,6 @@ package struct NodeRestore {
       self.configuration.files = configuration.filesInCluster
       // One node may have too few disks for any parity. The cluster adds it when the others have joined.
       self.configuration.files.parityChunksMinimum = 0
-      self.configuration.files.awaitsNodes = true
     }
   }
 
