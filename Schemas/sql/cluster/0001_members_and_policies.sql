@@ -13,7 +13,6 @@ CREATE TABLE nodes (
   node_id BLOB NOT NULL,
   name TEXT NOT NULL,
   failure_domain TEXT NOT NULL,
-  software_release TEXT NOT NULL,
   standing INTEGER NOT NULL CHECK (standing BETWEEN 0 AND 2),
   standing_since_ms INTEGER NOT NULL,
   standing_reason TEXT NOT NULL,
@@ -27,13 +26,6 @@ CREATE TABLE nodes (
 
 -- A name is free again when its node was removed.
 CREATE UNIQUE INDEX nodes_by_name ON nodes (name) WHERE standing < 2;
-
-CREATE TABLE node_addresses (
-  node_id BLOB NOT NULL,
-  place INTEGER NOT NULL,
-  address TEXT NOT NULL,
-  PRIMARY KEY (node_id, place)
-) STRICT, WITHOUT ROWID;
 
 -- Every disk that there ever was. state: 0 online, 1 suspect, 2 offline, 3 retired.
 CREATE TABLE disks (

@@ -86,12 +86,6 @@ extension Roster.Node {
 
   var etcdPeerURL: String { EtcdServerSettings.url(host: address.host, port: etcdPeerPort) }
 
-  /// The address as the `cluster` domain has it.
-  package var multiaddress: String {
-    let kind = IPAddress(address.host) == nil ? "dns4" : address.host.contains(":") ? "ip6" : "ip4"
-    return "/\(kind)/\(address.host)/tcp/\(address.port)"
-  }
-
   init(_ entry: Varve_Membership_V1_NodeEntry) throws {
     let host = entry.host.contains(":") ? "[\(entry.host)]" : entry.host
     self.init(

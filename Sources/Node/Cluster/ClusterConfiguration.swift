@@ -146,6 +146,6 @@ extension Roster.Node {
         accepted: "HOST or HOST:PORT at which other nodes reach this one; it uses the next three ports too")
     }
     self.init(id: id, name: name ?? address.host, address: address, isWitness: isWitness)
-    try TopologyCommand.join(NewNode(name: self.name, addresses: [multiaddress])).check()
+    try TopologyCommand.join(nil, name: self.name).check()
   }
 }

@@ -115,8 +115,7 @@ package struct FileDisks {
     // The last member cannot be removed, and may have the name that the new one needs.
     var random = SystemRandomNumberGenerator()
     let own = NodeID(UUID(version4: &random))
-    try await cluster.change(
-      .join(NewNode(id: own, name: "restored-\(own.uuid)", addresses: ["/dns4/\(name)/tcp/4001"])))
+    try await cluster.change(.join(own, name: "restored-\(own.uuid)"))
     for node in members
     where node.id.isDerived || node.name == name || disks.contains(where: { $0.node == node.id }) {
       for disk in disks where disk.node == node.id {
@@ -124,7 +123,7 @@ package struct FileDisks {
       }
       try await cluster.change(.remove(node.id, reason: reason, isForced: true))
     }
-    try await cluster.change(.updateNode(own, NodeChange(name: name)))
+    try await cluster.change(.updateNode(own, name: name))
     // The start would otherwise find no chunks of the latest writes, and roll them back as torn.
     let end = try log.partition(PartitionID(namespace.domain.topic, 0)).extent().end
     _ = try await namespace.submit(.recordSync(DiskSync(offset: end.value)))
@@ -290,8 +289,7 @@ package struct FileDisks {
       return !isNamed && nodes.count == 1 ? nodes.first : nil
     }
     if let known { return known }
-    let joined = try await cluster.submit(.join(NewNode(name: name, addresses: ["/dns4/\(name)/tcp/4001"])))
-      .reply
+    let joined = try await cluster.submit(.join(nil, name: name)).reply
     guard let id = NodeID(bytes: joined.nodeID) else {
       throw CommandFailure(.internalError, "the node has no id")
     }

@@ -20,11 +20,10 @@ extension ReplicationStatus {
     let removals = gone.map {
       TopologyCommand.remove($0.id, reason: "it has left the cluster", isForced: true)
     }
-    let detector = member(leader, among: members).flatMap { $0.standing == .removed ? nil : $0.id }
     var commands: [TopologyCommand] = []
     for node in roster.nodes {
       guard let member = member(node.id, among: members) else {
-        commands.append(.join(NewNode(id: node.id.memberID, name: node.name, addresses: [node.multiaddress])))
+        commands.append(.join(node.id.memberID, name: node.name))
         continue
       }
       let liveness: Liveness =
@@ -35,7 +34,7 @@ extension ReplicationStatus {
         case .suspect, .offline: .offline
         }
       if member.standing != .removed && liveness != member.liveness {
-        commands.append(.reportLiveness(LivenessReport(member.id, is: liveness, detector: detector)))
+        commands.append(.reportLiveness(member.id, liveness))
       }
     }
     // A removal frees a name that a new node may need. But the last member cannot be removed, and then it comes second.

@@ -238,8 +238,8 @@ struct EventDecoderTests {
       "! the value is not a valid varve.cluster.v1.NodeLivenessChanged")
     check(
       try decode(
-        event(bytes: [26, 1, 97, 26, 1, 98]), "* (addresses[*])",
-        from: ["t protobuf varve.cluster.v1.NodeJoined"]), "'a'; 'b'")
+        event(bytes: [26, 1, 97, 26, 1, 98]), "* (topics[*])",
+        from: ["t protobuf varve.access.v1.PrincipalAdded"]), "'a'; 'b'")
     check(try decode(event(bytes: [18, 1, 97], type: joined), "* (name text)", from: topics), "'a'")
   }
 }

@@ -42,7 +42,7 @@ struct SignatureTests {
     ("t bytes", "* (^id text)", "no members"),
     ("t protobuf", "^NodeJoined", "did you mean varve.cluster.NodeJoined.v1?"),
     ("t protobuf", "varve.cluster.NodeJoined.v1 (^nodeId)", "did you mean node_id?"),
-    ("t protobuf", "varve.cluster.NodeJoined.v1 (^disks.name)", "write disks[*]"),
+    ("t protobuf", "varve.files.StripesMoved.v1 (^stripes.index)", "write stripes[*]"),
   ]
 
   @Test(arguments: mistakes)

@@ -53,10 +53,7 @@ extension DiskID {
   static func test(_ number: UInt64) -> DiskID { DiskID(.init(high: 0xd, low: number)) }
 }
 
-extension NewNode {
-  /// The node with a number, named `n` and the number.
-  static func test(_ number: UInt64, disks: [NewDisk] = []) -> NewNode {
-    NewNode(
-      id: .test(number), name: "n\(number)", addresses: ["/ip4/10.0.0.\(number)/tcp/4001"], disks: disks)
-  }
+extension TopologyCommand {
+  /// Adds the node with a number, named `n` and the number.
+  static func joinNode(_ number: UInt64) -> TopologyCommand { .join(.test(number), name: "n\(number)") }
 }

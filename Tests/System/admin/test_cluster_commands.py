@@ -13,7 +13,7 @@ MISTAKES = [
     ("init 'two words'", 64, "cluster name"),
     ("node show zeta", 65, "there is no node zeta"),
     ("node update alpha", 64, "something to change"),
-    ("node update alpha --address 10.0.0.1", 64, "written like /ip4/"),
+    ("node update alpha --failure-domain 'rack 1'", 64, "failure domain"),
     ("node remove alpha --force", 65, "holds chunks"),
     ("policy set photos", 64, "an absolute path"),
     ("policy set /a --data-chunks 250 --parity-chunks 6", 64, "255 shards at most"),
@@ -38,12 +38,12 @@ def lake(varve, template):
 
 def test_a_node_is_changed_and_drained(lake):
     [before] = lake.objects("cluster node list")
-    lake.enter("cluster node update alpha --name gamma --release 0.1.0 --failure-domain rack1")
+    lake.enter("cluster node update alpha --name gamma --failure-domain rack1")
     [shown] = lake.objects("cluster node show gamma")
-    assert (shown["id"], shown["failure_domain"], shown["release"]) == (before["id"], "rack1", "0.1.0")
+    assert (shown["id"], shown["failure_domain"]) == (before["id"], "rack1")
     assert column(shown["disks"], "name") == ["main"]
     assert lake.objects("cluster status")[0]["total_bytes"] == shown["disks"][0]["total_bytes"] > 0
-    assert re.search(r"release +0\.1\.0", lake.output("cluster node show gamma"))
+    assert re.search(r"domain +rack1", lake.output("cluster node show gamma"))
     lake.enter("cluster node drain gamma --reason old")
     assert lake.objects("cluster node show gamma")[0].items() >= {"state": "draining", "standing_reason": "old"}.items()
     lake.enter("cluster node reactivate gamma")

@@ -1,5 +1,5 @@
 -- @test an outage lasts from the first report until the node is back or removed
--- @given varve.cluster.NodeJoined.v1 {"node_id": "AQI=", "name": "alpha", "addresses": ["10.0.0.1:7000"]}
+-- @given varve.cluster.NodeJoined.v1 {"node_id": "AQI=", "name": "alpha"}
 -- @given varve.cluster.NodeLivenessChanged.v1 {"node_id": "AQI=", "liveness": "LIVENESS_OFFLINE", "since_ms": 2000}
 -- @given varve.cluster.NodeLivenessChanged.v1 {"node_id": "AQI=", "liveness": "LIVENESS_OFFLINE", "since_ms": 3000}
 -- @given varve.cluster.NodeLivenessChanged.v1 {"node_id": "AQI=", "liveness": "LIVENESS_ONLINE", "since_ms": 4000}

@@ -42,16 +42,10 @@ package enum ClusterAPI {
   package struct NodeUpdate: Codable, Sendable {
     package var node: String
     package var name: String?
-    package var addresses: [String]?
     package var failureDomain: String?
-    package var release: String?
 
-    package init(
-      node: String, name: String? = nil, addresses: [String]? = nil, failureDomain: String? = nil,
-      release: String? = nil
-    ) {
-      (self.node, self.name, self.addresses) = (node, name, addresses)
-      (self.failureDomain, self.release) = (failureDomain, release)
+    package init(node: String, name: String? = nil, failureDomain: String? = nil) {
+      (self.node, self.name, self.failureDomain) = (node, name, failureDomain)
     }
   }
 
@@ -100,11 +94,10 @@ package enum ClusterAPI {
   package struct Change: Codable, Sendable {
     package let changed: Bool
     package let cluster, node: String?
-    package let disks: [String]
     package let policy: String?
 
     init(cluster: String? = nil) {
-      (changed, self.cluster, node, disks, policy) = (true, cluster, nil, [], nil)
+      (changed, self.cluster, node, policy) = (true, cluster, nil, nil)
     }
 
     init(_ reply: TopologyDomain.Reply) {
@@ -112,7 +105,6 @@ package enum ClusterAPI {
       (cluster, node) = (
         ClusterID(bytes: reply.clusterID)?.description, NodeID(bytes: reply.nodeID)?.description
       )
-      disks = reply.diskIds.compactMap { DiskID(bytes: $0)?.description }
       policy = PolicyID(bytes: reply.policyID)?.description
     }
   }
@@ -146,8 +138,7 @@ package enum ClusterAPI {
     package let forced: Bool
     package let liveness: String
     package let livenessSince, joinedAt: Timestamp
-    package let failureDomain, release: String
-    package let addresses: [String]
+    package let failureDomain: String
     package let disks: [Disk]
 
     init(_ node: ClusterNode, _ disks: [ClusterDisk]) {
@@ -158,7 +149,7 @@ package enum ClusterAPI {
       (liveness, livenessSince, joinedAt) = (
         node.liveness.description, time(node.livenessSince), time(node.joined)
       )
-      (failureDomain, release, addresses) = (node.failureDomain, node.softwareRelease, node.addresses)
+      failureDomain = node.failureDomain
       self.disks = disks.map { Disk($0, nodeName: node.name) }
     }
   }

@@ -1,9 +1,7 @@
 package import AdminGateway
-import Chunks
 import CommandLine
 import Core
 import Database
-import Disk
 import FileService
 import FilesOnCluster
 import HTTP
@@ -77,10 +75,8 @@ package enum ClusterOperations {
     "cluster node update", .patch, "/nodes/{node}", right: .manage, "Update a node.",
     example: ClusterAPI.NodeUpdate(node: "alpha", failureDomain: "rack2")
   ) { request, call in
-    let change = NodeChange(
-      name: request.name, addresses: request.addresses, failureDomain: request.failureDomain,
-      softwareRelease: request.release)
-    return try await call.submit(.updateNode(try await call.target(request.node).id, change))
+    let id = try await call.target(request.node).id
+    return try await call.submit(.updateNode(id, name: request.name, failureDomain: request.failureDomain))
   }
 
   package static let drainNode = NodeOperation(
@@ -143,14 +139,8 @@ package enum ClusterOperations {
       return try await call.submit(.remove(id, reason: request.reason ?? "", isForced: request.force))
     }
     let disks = try await call.query { queries throws(DatabaseError) in try await queries.disks(of: id) }
-    // Draining a node moves no chunks, and the file system's disks are on the machine with the log.
-    let used = try await call.node.blocking {
-      try disks.first { disk in
-        try LocalFileSystem().exists(FilePath(disk.path) / DiskMarker.fileName)
-          && DiskMarker(at: FilePath(disk.path), in: LocalFileSystem()).nodeID == "\(id.uuid)"
-      }
-    }
-    if let used {
+    // A single node has no other node to which its chunks could move.
+    if let used = disks.first {
       throw CommandFailure(
         .data,
         "the disk \(used.name) of \(request.node) holds chunks of the file system, which would become unreadable",

@@ -203,15 +203,14 @@ extension CommandFailure {
     case .noCluster: "`varve cluster init NAME` creates one"
     case .clusterExists: "`varve cluster status` shows it"
     case .unknownNode, .nodeNameTaken: "`varve cluster node list` lists the nodes"
-    case .nodeDiffers: "`varve cluster node show` shows the node, `varve cluster node update` changes it"
-    case .nodeRemoved: "join without --id to get a new id"
+    case .nodeExists: "`varve cluster node show` shows the node, `varve cluster node update` changes it"
     case .notDrained:
       "`varve cluster node drain` moves its data to other nodes; --force loses data that only this node has"
     case .unknownDisk, .diskExists, .diskNameTaken, .diskPathTaken, .diskRetired:
       "`varve cluster node show NODE` lists the disks of a node"
     case .noPolicy: "`varve cluster policy get` shows the effective policy"
     case .rootPolicy: "`varve cluster policy set /` changes it"
-    case .invalid, .full, .lastNode: nil
+    case .invalid, .full, .lastNode, .nodeRemoved: nil
     }
   }
 

@@ -134,7 +134,6 @@ extension Wormfs_ClusterStatusResponse {
       node.lastSeen = Wormfs_Time(known.lastSeen)
       node.rttMs = UInt32(clamping: known.roundTrip.wholeNanoseconds / 1_000_000)
       node.appliedSeq = known.applied
-      node.version = known.node.softwareRelease
       node.disks = known.disks.map { Wormfs_DiskStatus($0) }
       return node
     }

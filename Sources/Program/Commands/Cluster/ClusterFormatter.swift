@@ -35,12 +35,12 @@ extension ClusterAPI.Node {
   static func table(_ nodes: [Self]) -> TextTable {
     var table = TextTable(
       .text("NAME"), .text("STATE"), .text("FAILURE DOMAIN"), .number("DISKS"), .number("FREE"),
-      .text("ADDRESS"), .text("ID"))
+      .text("ID"))
     for node in nodes {
       table.append(
         node.name, node.state, node.failureDomain.isEmpty ? "-" : node.failureDomain,
         String(node.disks.count),
-        size(node.disks.map(\.freeBytes).saturatingSum), node.addresses.first ?? "-", node.id)
+        size(node.disks.map(\.freeBytes).saturatingSum), node.id)
     }
     return table
   }
@@ -58,8 +58,6 @@ extension ClusterAPI.Node {
           + (standingReason.isEmpty ? "" : ": \(standingReason)"))
     }
     if !failureDomain.isEmpty { lines.append("domain    \(failureDomain)") }
-    if !release.isEmpty { lines.append("release   \(release)") }
-    for address in addresses { lines.append("address   \(address)") }
     let details = lines.map(TerminalText.sanitized).joined(separator: "\n")
     return disks.isEmpty ? details : "\(details)\n\n\(ClusterAPI.Disk.table(disks).text().dropLast())"
   }

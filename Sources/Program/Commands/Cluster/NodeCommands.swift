@@ -51,42 +51,31 @@ struct NodeShowCommand: DataCommand {
 
 struct NodeUpdateCommand: DataCommand {
   static let about = CommandDescription(
-    "update", "Update a node's name, addresses, failure domain or release.",
-    purpose: """
-      Options that are not given stay as they are; --address replaces all addresses.
-      """,
+    "update", "Update a node's name or failure domain.",
+    purpose: "Options that are not given stay as they are.",
     examples: [
-      CommandExample(
-        "varve cluster node update alpha --address /ip4/10.0.0.9/tcp/4001", "Change the address."),
+      CommandExample("varve cluster node update alpha --failure-domain rack1", "Name the rack of the node."),
       CommandExample("varve cluster node update alpha --name gamma", "Rename the node."),
     ],
     exitCodes: ExitCodes.projections)
 
   var options = ReportOptions()
   var name: String?
-  var addresses: [String] = []
   var failureDomain: String?
-  var release: String?
   var node = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("name", \.name, .clusterName, "New name.")
-    arguments.repeatedOption("address", \.addresses, .address, "New address.")
     arguments.option(
       "failure-domain", \.failureDomain, .failureDomain,
       "New failure domain, for example a rack; empty: none.")
-    arguments.option("release", \.release, .release, "New software release.")
     arguments.argument("NODE", \.node, .clusterName, "Name or id of the node.")
-    arguments.rule("update needs something to change") {
-      $0.name != nil || !$0.addresses.isEmpty || $0.failureDomain != nil || $0.release != nil
-    }
+    arguments.rule("update needs something to change") { $0.name != nil || $0.failureDomain != nil }
   }
 
   func execute(_ console: Console) async throws {
-    let request = ClusterAPI.NodeUpdate(
-      node: node, name: name, addresses: addresses.isEmpty ? nil : addresses, failureDomain: failureDomain,
-      release: release)
+    let request = ClusterAPI.NodeUpdate(node: node, name: name, failureDomain: failureDomain)
     try await options.report(ClusterOperations.updateNode, request, console) {
       $0.text("node \(node) updated")
     }
@@ -184,12 +173,8 @@ struct NodeRemoveCommand: DataCommand {
 // MARK: Formats
 
 extension ValueFormat where Value == String {
-  static var address: ValueFormat {
-    .string(bytes: 1...TopologyLimits.addressBytesMaximum).placeholder("ADDRESS")
-  }
   /// A name or an id.
   static var clusterName: ValueFormat { .string(bytes: 1...TopologyLimits.nameBytesMaximum) }
   static var failureDomain: ValueFormat { .string(bytes: 0...TopologyLimits.failureDomainBytesMaximum) }
-  static var release: ValueFormat { .string(bytes: 0...TopologyLimits.releaseBytesMaximum) }
   static var reason: ValueFormat { .string(bytes: 0...TopologyLimits.reasonBytesMaximum) }
 }

@@ -1,6 +1,6 @@
 /// An invalid value in a command, with the accepted range or format.
 public struct InvalidValue: Error, Hashable, Sendable {
-  /// The name of the field, such as `address` or `stripe size`.
+  /// The name of the field, such as `disk path` or `stripe size`.
   public let field: String
   /// The value, truncated if it is long.
   public let value: String
@@ -101,16 +101,10 @@ public enum TopologyLimits {
   public static let disksPerNodeMaximum = 64
   /// Paths with their own policy.
   public static let policiesMaximum = 10_000
-  /// Addresses per node, at least 1.
-  public static let addressesPerNodeMaximum = 16
   /// Bytes of the name of a cluster, node or disk.
   public static let nameBytesMaximum = 63
-  /// Bytes of an address.
-  public static let addressBytesMaximum = 255
   /// Bytes of a failure domain's label.
   public static let failureDomainBytesMaximum = 127
-  /// Bytes of a release's name.
-  public static let releaseBytesMaximum = 63
   /// Bytes of a reason or disk error.
   public static let reasonBytesMaximum = 1023
   /// Bytes of the path of a policy or disk.

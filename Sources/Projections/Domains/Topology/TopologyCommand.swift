@@ -2,12 +2,12 @@
 public enum TopologyCommand: Hashable, Sendable {
   /// Creates the cluster with its default policy.
   case create(name: String, policy: ErasureCoding)
-  /// Adds a node. A retry with the same id and properties has no effect.
-  case join(NewNode)
-  /// Updates a node's properties.
-  case updateNode(NodeID, NodeChange)
+  /// Adds a node; a nil id is generated. A retry with the same id and name has no effect.
+  case join(NodeID?, name: String)
+  /// Renames a node, or sets the label of the nodes that may fail together with it. Nil leaves a property unchanged.
+  case updateNode(NodeID, name: String? = nil, failureDomain: String? = nil)
   /// Records that a node has become reachable or unreachable.
-  case reportLiveness(LivenessReport)
+  case reportLiveness(NodeID, Liveness)
   /// Moves a node's data to other nodes.
   case drain(NodeID, reason: String)
   /// Makes a draining node accept data again.
@@ -26,67 +26,6 @@ public enum TopologyCommand: Hashable, Sendable {
   case removePolicy(ScopePath)
 }
 
-/// A node to add to the cluster.
-public struct NewNode: Hashable, Sendable {
-  /// nil to generate one.
-  public var id: NodeID?
-  public var name: String
-  /// Multiaddresses in order of preference, such as `/ip4/10.0.0.7/tcp/4001`.
-  public var addresses: [String]
-  /// The label of nodes that may fail together, such as a rack; empty if there is none.
-  public var failureDomain: String
-  /// The software release; empty if unknown.
-  public var softwareRelease: String
-  public var disks: [NewDisk]
-
-  public init(
-    id: NodeID? = nil, name: String, addresses: [String], failureDomain: String = "",
-    softwareRelease: String = "", disks: [NewDisk] = []
-  ) {
-    self.id = id
-    self.name = name
-    self.addresses = addresses
-    self.failureDomain = failureDomain
-    self.softwareRelease = softwareRelease
-    self.disks = disks
-  }
-}
-
-/// An update of a node's properties; nil leaves a property unchanged.
-public struct NodeChange: Hashable, Sendable {
-  public var name: String?
-  public var addresses: [String]?
-  public var failureDomain: String?
-  public var softwareRelease: String?
-
-  public init(
-    name: String? = nil, addresses: [String]? = nil, failureDomain: String? = nil,
-    softwareRelease: String? = nil
-  ) {
-    self.name = name
-    self.addresses = addresses
-    self.failureDomain = failureDomain
-    self.softwareRelease = softwareRelease
-  }
-}
-
-/// A change of a node's reachability, reported by another node or an operator.
-public struct LivenessReport: Hashable, Sendable {
-  public var node: NodeID
-  public var liveness: Liveness
-  /// In milliseconds since 1970; nil for now.
-  public var since: Int64?
-  /// The node that noticed the change; nil for an operator.
-  public var detector: NodeID?
-
-  public init(_ node: NodeID, is liveness: Liveness, since: Int64? = nil, detector: NodeID? = nil) {
-    self.node = node
-    self.liveness = liveness
-    self.since = since
-    self.detector = detector
-  }
-}
-
 /// A disk to add to a node.
 public struct NewDisk: Hashable, Sendable {
   /// nil to generate one.
@@ -94,24 +33,16 @@ public struct NewDisk: Hashable, Sendable {
   public var name: String
   /// The path on the node.
   public var path: String
-  /// 0 if not known yet.
-  public var totalBytes: Int
-  public var freeBytes: Int
   /// Reserved space, which stays free.
   public var minFreeBytes: Int
 
   /// The default of `minFreeBytes`.
   public static let minFreeBytesStandard = 1 << 30
 
-  public init(
-    id: DiskID? = nil, name: String, path: String, totalBytes: Int = 0, freeBytes: Int = 0,
-    minFreeBytes: Int = minFreeBytesStandard
-  ) {
+  public init(id: DiskID? = nil, name: String, path: String, minFreeBytes: Int = minFreeBytesStandard) {
     self.id = id
     self.name = name
     self.path = path
-    self.totalBytes = totalBytes
-    self.freeBytes = freeBytes
     self.minFreeBytes = minFreeBytes
   }
 }
@@ -120,8 +51,6 @@ public struct NewDisk: Hashable, Sendable {
 public struct DiskChange: Hashable, Sendable {
   public var totalBytes: Int?
   public var freeBytes: Int?
-  /// Reserved space, which stays free.
-  public var minFreeBytes: Int?
   /// Not `.retired`, which has its own command.
   public var state: DiskState?
   /// The last I/O error; empty if there is none.
@@ -130,12 +59,11 @@ public struct DiskChange: Hashable, Sendable {
   public var path: String?
 
   public init(
-    totalBytes: Int? = nil, freeBytes: Int? = nil, minFreeBytes: Int? = nil, state: DiskState? = nil,
+    totalBytes: Int? = nil, freeBytes: Int? = nil, state: DiskState? = nil,
     error: String? = nil, path: String? = nil
   ) {
     self.totalBytes = totalBytes
     self.freeBytes = freeBytes
-    self.minFreeBytes = minFreeBytes
     self.state = state
     self.error = error
     self.path = path
@@ -152,8 +80,8 @@ public enum TopologyError: Error, Hashable, Sendable {
   case unknownNode(NodeID)
   /// Another member has the name.
   case nodeNameTaken(String, by: NodeID)
-  /// A member with this id exists, with other properties.
-  case nodeDiffers(NodeID, in: [String])
+  /// A member with this id exists, under this other name.
+  case nodeExists(NodeID, name: String)
   /// The node was removed, and its id cannot be reused.
   case nodeRemoved(NodeID)
   /// The last member of a cluster cannot be removed.
@@ -183,8 +111,7 @@ extension TopologyError: CustomStringConvertible {
     case .full(let what, let maximum): "the maximum of \(maximum) \(what) is reached"
     case .unknownNode(let id): "there is no node \(id)"
     case .nodeNameTaken(let name, let id): "the name \(name) is in use by node \(id)"
-    case .nodeDiffers(let id, let fields):
-      "node \(id) is a member already, with different \(fields.joined(separator: ", "))"
+    case .nodeExists(let id, let name): "node \(id) is a member already, with the name \(name)"
     case .nodeRemoved(let id): "node \(id) was removed from the cluster, and its id cannot be reused"
     case .lastNode(let id): "node \(id) is the only member of the cluster"
     case .notDrained(let id): "node \(id) has not been drained"
@@ -207,55 +134,20 @@ extension TopologyCommand {
     case .create(let name, let policy):
       try TextRule.checkName(name, field: "cluster name")
       try policy.check()
-    case .join(let node): try node.check()
-    case .updateNode(_, let change): try change.check()
-    case .reportLiveness(let report):
-      if let since = report.since, since < 0 {
-        throw InvalidValue("time", "\(since)", accepted: "milliseconds since 1970")
+    case .join(_, let name): try TextRule.checkName(name, field: "node name")
+    case .updateNode(_, let name, let label):
+      if let name { try TextRule.checkName(name, field: "node name") }
+      if let label {
+        try TextRule.checkWord(
+          label, field: "failure domain", bytes: 0...TopologyLimits.failureDomainBytesMaximum)
       }
     case .drain(_, let reason), .remove(_, let reason, _), .retireDisk(_, _, let reason):
       try TextRule.checkLine(reason, field: "reason", bytes: 0...TopologyLimits.reasonBytesMaximum)
     case .addDisk(_, let disk): try disk.check()
     case .updateDisk(_, _, let change): try change.check()
     case .setPolicy(_, let policy): try policy.check()
-    case .reactivate, .removePolicy: break
+    case .reportLiveness, .reactivate, .removePolicy: break
     }
-  }
-}
-
-extension NewNode {
-  fileprivate func check() throws(InvalidValue) {
-    try TextRule.checkName(name, field: "node name")
-    try NodeRule.checkAddresses(addresses)
-    try NodeRule.checkFailureDomain(failureDomain)
-    try NodeRule.checkRelease(softwareRelease)
-    let maximum = TopologyLimits.disksPerNodeMaximum
-    if disks.count > maximum {
-      throw InvalidValue("number of disks", "\(disks.count)", accepted: "at most \(maximum)")
-    }
-    for (index, disk) in disks.enumerated() {
-      try disk.check()
-      for other in disks[..<index] {
-        if other.name == disk.name {
-          throw InvalidValue("disk name", disk.name, accepted: "different from the other disks'")
-        }
-        if other.path == disk.path {
-          throw InvalidValue("disk path", disk.path, accepted: "different from the other disks'")
-        }
-        if let id = disk.id, id == other.id {
-          throw InvalidValue("disk id", "\(id)", accepted: "different from the other disks'")
-        }
-      }
-    }
-  }
-}
-
-extension NodeChange {
-  fileprivate func check() throws(InvalidValue) {
-    if let name { try TextRule.checkName(name, field: "node name") }
-    if let addresses { try NodeRule.checkAddresses(addresses) }
-    if let failureDomain { try NodeRule.checkFailureDomain(failureDomain) }
-    if let softwareRelease { try NodeRule.checkRelease(softwareRelease) }
   }
 }
 
@@ -263,10 +155,7 @@ extension NewDisk {
   public func check() throws(InvalidValue) {
     try TextRule.checkName(name, field: "disk name")
     try DiskRule.checkPath(path)
-    try DiskRule.checkBytes(totalBytes, field: "total bytes")
-    try DiskRule.checkBytes(freeBytes, field: "free bytes")
     try DiskRule.checkBytes(minFreeBytes, field: "minimum of free bytes")
-    try DiskRule.checkFree(freeBytes, of: totalBytes)
   }
 }
 
@@ -274,7 +163,6 @@ extension DiskChange {
   fileprivate func check() throws(InvalidValue) {
     if let totalBytes { try DiskRule.checkBytes(totalBytes, field: "total bytes") }
     if let freeBytes { try DiskRule.checkBytes(freeBytes, field: "free bytes") }
-    if let minFreeBytes { try DiskRule.checkBytes(minFreeBytes, field: "minimum of free bytes") }
     if let path { try DiskRule.checkPath(path) }
     if state == .retired {
       throw InvalidValue(
@@ -283,34 +171,6 @@ extension DiskChange {
     if let error {
       try TextRule.checkLine(error, field: "error", bytes: 0...TopologyLimits.reasonBytesMaximum)
     }
-  }
-}
-
-/// Rules for node properties.
-private enum NodeRule {
-  static func checkAddresses(_ addresses: [String]) throws(InvalidValue) {
-    let maximum = TopologyLimits.addressesPerNodeMaximum
-    guard (1...maximum).contains(addresses.count) else {
-      throw InvalidValue("number of addresses", "\(addresses.count)", accepted: "1 to \(maximum)")
-    }
-    for (index, address) in addresses.enumerated() {
-      guard address.utf8.first == UInt8(ascii: "/") else {
-        throw InvalidValue("address", address, accepted: "written like /ip4/10.0.0.7/tcp/4001")
-      }
-      try TextRule.checkWord(address, field: "address", bytes: 2...TopologyLimits.addressBytesMaximum)
-      if addresses[..<index].contains(address) {
-        throw InvalidValue("address", address, accepted: "different from the other addresses")
-      }
-    }
-  }
-
-  static func checkFailureDomain(_ label: String) throws(InvalidValue) {
-    try TextRule.checkWord(
-      label, field: "failure domain", bytes: 0...TopologyLimits.failureDomainBytesMaximum)
-  }
-
-  static func checkRelease(_ release: String) throws(InvalidValue) {
-    try TextRule.checkWord(release, field: "release", bytes: 0...TopologyLimits.releaseBytesMaximum)
   }
 }
 

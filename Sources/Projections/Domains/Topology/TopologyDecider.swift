@@ -97,98 +97,57 @@ extension TopologyDecider {
 
   // MARK: Joining
 
-  func join(_ joining: NewNode) async throws(DatabaseError) -> Decision<TopologyDomain> {
-    if let id = joining.id, let node = try await queries.node(id) {
-      return try await joinAgain(joining, node)
+  func join(_ wanted: NodeID?, _ name: String) async throws(DatabaseError) -> Decision<TopologyDomain> {
+    if let wanted, let node = try await queries.node(wanted) {
+      if node.standing == .removed { return .refused(.nodeRemoved(wanted)) }
+      return node.name == name ? unchanged(reply(wanted)) : .refused(.nodeExists(wanted, name: node.name))
     }
-    if let other = try await queries.member(named: joining.name) {
-      return .refused(.nodeNameTaken(joining.name, by: other))
+    if let other = try await queries.member(named: name) {
+      return .refused(.nodeNameTaken(name, by: other))
     }
     let maximum = TopologyLimits.nodesMaximum
     if try await queries.memberCount() >= maximum { return .refused(.full(what: "nodes", maximum: maximum)) }
-    let id = joining.id ?? newID(NodeKind.self)
+    let id = wanted ?? newID(NodeKind.self)
     var event = Varve_Cluster_V1_NodeJoined()
     event.nodeID = id.bytes
-    event.name = joining.name
-    event.addresses = joining.addresses
-    event.failureDomain = joining.failureDomain
-    event.softwareRelease = joining.softwareRelease
-    for disk in joining.disks {
-      let (message, refusal) = try await message(of: disk)
-      if let refusal { return .refused(refusal) }
-      event.disks.append(message)
-    }
-    var reply = reply(id)
-    reply.diskIds = event.disks.map(\.diskID)
-    return .accepted([NewEvent(.joined(event), about: EventKey.node(id))], reply: reply)
-  }
-
-  /// Handles a retry of joining, which is accepted only with the same properties.
-  private func joinAgain(
-    _ joining: NewNode, _ node: ClusterNode
-  ) async throws(DatabaseError) -> Decision<TopologyDomain> {
-    if node.standing == .removed { return .refused(.nodeRemoved(node.id)) }
-    var different: [String] = []
-    if joining.name != node.name { different.append("name") }
-    if joining.addresses != node.addresses { different.append("addresses") }
-    if joining.failureDomain != node.failureDomain { different.append("failure domain") }
-    if joining.softwareRelease != node.softwareRelease { different.append("release") }
-    // Free space changes over time, the set of disks does not.
-    let disks = Dictionary(
-      uniqueKeysWithValues: try await queries.disks(of: node.id).map { ($0.name, $0) })
-    let isSame =
-      disks.count == joining.disks.count
-      && joining.disks.allSatisfy { disk in
-        guard let existing = disks[disk.name] else { return false }
-        return existing.path == disk.path && (disk.id == nil || disk.id == existing.id)
-      }
-    if !isSame { different.append("disks") }
-    if !different.isEmpty { return .refused(.nodeDiffers(node.id, in: different)) }
-    var reply = reply(node.id)
-    reply.diskIds = joining.disks.compactMap { disks[$0.name]?.id.bytes }
-    return unchanged(reply)
+    event.name = name
+    return accepted(.joined(event), about: id)
   }
 
   // MARK: Changing
 
-  func update(_ id: NodeID, _ change: NodeChange) async throws(DatabaseError) -> Decision<TopologyDomain> {
+  func update(_ id: NodeID, _ name: String?, _ failureDomain: String?) async throws(DatabaseError)
+    -> Decision<TopologyDomain>
+  {
     let node: ClusterNode
     switch try await member(id) {
     case .refused(let refusal): return .refused(refusal)
     case .member(let member): node = member
     }
-    if let name = change.name, let other = try await queries.member(named: name), other != id {
+    if let name, let other = try await queries.member(named: name), other != id {
       return .refused(.nodeNameTaken(name, by: other))
     }
     var event = Varve_Cluster_V1_NodeUpdated()
     event.nodeID = id.bytes
-    event.name = change.name ?? node.name
-    event.addresses = change.addresses ?? node.addresses
-    event.failureDomain = change.failureDomain ?? node.failureDomain
-    event.softwareRelease = change.softwareRelease ?? node.softwareRelease
-    if event.name == node.name && event.addresses == node.addresses
-      && event.failureDomain == node.failureDomain && event.softwareRelease == node.softwareRelease
-    {
+    event.name = name ?? node.name
+    event.failureDomain = failureDomain ?? node.failureDomain
+    if event.name == node.name && event.failureDomain == node.failureDomain {
       return unchanged(reply(id))
     }
     return accepted(.updated(event), about: id)
   }
 
-  func report(_ report: LivenessReport) async throws(DatabaseError) -> Decision<TopologyDomain> {
-    switch try await member(report.node) {
+  func report(_ id: NodeID, _ liveness: Liveness) async throws(DatabaseError) -> Decision<TopologyDomain> {
+    switch try await member(id) {
     case .refused(let refusal): return .refused(refusal)
-    case .member(let node) where node.liveness == report.liveness: return unchanged(reply(node.id))
+    case .member(let node) where node.liveness == liveness: return unchanged(reply(node.id))
     case .member: break
     }
-    if let detector = report.detector, case .refused(let refusal) = try await member(detector) {
-      return .refused(refusal)
-    }
     var event = Varve_Cluster_V1_NodeLivenessChanged()
-    event.nodeID = report.node.bytes
-    event.liveness = report.liveness.message
-    event.sinceMs = report.since ?? context.now
-    if let detector = report.detector { event.detectorID = detector.bytes }
-    return accepted(.livenessChanged(event), about: report.node)
+    event.nodeID = id.bytes
+    event.liveness = liveness.message
+    event.sinceMs = context.now
+    return accepted(.livenessChanged(event), about: id)
   }
 
   // MARK: Leaving
@@ -234,41 +193,12 @@ extension TopologyDecider {
 }
 
 extension TopologyDecider {
-  private func accepted(_ event: TopologyEvent, _ disk: DiskID, of node: NodeID) -> Decision<TopologyDomain> {
-    .accepted([NewEvent(event, about: EventKey.node(node))], reply: reply(node, disk))
-  }
-
-  private func reply(_ node: NodeID, _ disk: DiskID) -> Reply {
-    var reply = reply(node)
-    reply.diskIds = [disk.bytes]
-    return reply
-  }
-
-  /// Returns a new disk as an event message, or an error.
-  func message(
-    of disk: NewDisk
-  ) async throws(DatabaseError) -> (Varve_Cluster_V1_NewDisk, TopologyError?) {
-    var message = Varve_Cluster_V1_NewDisk()
-    if let id = disk.id, let other = try await queries.disk(id) {
-      return (message, .diskExists(id, of: other.node))
-    }
-    message.diskID = (disk.id ?? newID(DiskKind.self)).bytes
-    message.name = disk.name
-    message.path = disk.path
-    message.totalBytes = UInt64(disk.totalBytes)
-    message.freeBytes = UInt64(disk.freeBytes)
-    message.minFreeBytes = UInt64(disk.minFreeBytes)
-    return (message, nil)
-  }
-
   func add(_ disk: NewDisk, to node: NodeID) async throws(DatabaseError) -> Decision<TopologyDomain> {
     if case .refused(let refusal) = try await member(node) { return .refused(refusal) }
     let disks = try await queries.disks(of: node)
     // A retry with the same id has no effect.
-    if let id = disk.id,
-      let same = disks.first(where: { $0.id == id && $0.name == disk.name && $0.path == disk.path })
-    {
-      return unchanged(reply(node, same.id))
+    if disks.contains(where: { $0.id == disk.id && $0.name == disk.name && $0.path == disk.path }) {
+      return unchanged(reply(node))
     }
     let maximum = TopologyLimits.disksPerNodeMaximum
     if disks.count >= maximum { return .refused(.full(what: "disks of the node", maximum: maximum)) }
@@ -278,12 +208,16 @@ extension TopologyDecider {
     if let other = disks.first(where: { $0.path == disk.path }) {
       return .refused(.diskPathTaken(disk.path, by: other.id))
     }
-    let (message, refusal) = try await message(of: disk)
-    if let refusal { return .refused(refusal) }
+    if let id = disk.id, let other = try await queries.disk(id) {
+      return .refused(.diskExists(id, of: other.node))
+    }
     var event = Varve_Cluster_V1_DiskAdded()
     event.nodeID = node.bytes
-    event.disk = message
-    return accepted(.diskAdded(event), try DiskID(stored: message.diskID), of: node)
+    event.diskID = (disk.id ?? newID(DiskKind.self)).bytes
+    event.name = disk.name
+    event.path = disk.path
+    event.minFreeBytes = UInt64(disk.minFreeBytes)
+    return accepted(.diskAdded(event), about: node)
   }
 
   func update(
@@ -304,23 +238,21 @@ extension TopologyDecider {
     if let newPath, let other = try await queries.disks(of: node).first(where: { $0.path == newPath }) {
       return .refused(.diskPathTaken(newPath, by: other.id))
     }
-    let minFree = change.minFreeBytes ?? disk.minFreeBytes
     let (state, error) = (change.state ?? disk.state, change.error ?? disk.error)
-    if total == disk.totalBytes && free == disk.freeBytes && minFree == disk.minFreeBytes
+    if total == disk.totalBytes && free == disk.freeBytes
       && state == disk.state && error == disk.error && newPath == nil
     {
-      return unchanged(reply(node, id))
+      return unchanged(reply(node))
     }
     var event = Varve_Cluster_V1_DiskUpdated()
     event.nodeID = node.bytes
     event.diskID = id.bytes
     event.totalBytes = UInt64(total)
     event.freeBytes = UInt64(free)
-    event.minFreeBytes = UInt64(minFree)
     event.state = state.message
     event.error = error
     event.path = newPath ?? ""
-    return accepted(.diskUpdated(event), id, of: node)
+    return accepted(.diskUpdated(event), about: node)
   }
 
   func retire(
@@ -330,11 +262,11 @@ extension TopologyDecider {
     guard let disk = try await queries.disk(id), disk.node == node else {
       return .refused(.unknownDisk(id, of: node))
     }
-    if disk.state == .retired { return unchanged(reply(node, id)) }
+    if disk.state == .retired { return unchanged(reply(node)) }
     var event = Varve_Cluster_V1_DiskRetired()
     event.nodeID = node.bytes
     event.diskID = id.bytes
     event.reason = reason
-    return accepted(.diskRetired(event), id, of: node)
+    return accepted(.diskRetired(event), about: node)
   }
 }

@@ -23,11 +23,11 @@ public struct TopologyDomain: Domain {
   public func key(of command: TopologyCommand) -> ByteBuffer {
     switch command {
     case .create: EventKey.cluster
-    case .join(let node): node.id.map { EventKey.node($0) } ?? EventKey.cluster
-    case .updateNode(let node, _), .drain(let node, _), .reactivate(let node), .remove(let node, _, _),
+    case .join(let node, _): node.map { EventKey.node($0) } ?? EventKey.cluster
+    case .updateNode(let node, _, _), .reportLiveness(let node, _), .drain(let node, _),
+      .reactivate(let node), .remove(let node, _, _),
       .addDisk(let node, _), .updateDisk(let node, _, _), .retireDisk(let node, _, _):
       EventKey.node(node)
-    case .reportLiveness(let report): EventKey.node(report.node)
     case .setPolicy(let path, _), .removePolicy(let path): EventKey.policy(path)
     }
   }
@@ -41,9 +41,9 @@ public struct TopologyDomain: Domain {
     guard try await decider.queries.cluster() != nil else { return .refused(.noCluster) }
     switch command {
     case .create: preconditionFailure("decided above")
-    case .join(let node): return try await decider.join(node)
-    case .updateNode(let id, let change): return try await decider.update(id, change)
-    case .reportLiveness(let report): return try await decider.report(report)
+    case .join(let id, let name): return try await decider.join(id, name)
+    case .updateNode(let id, let name, let label): return try await decider.update(id, name, label)
+    case .reportLiveness(let id, let liveness): return try await decider.report(id, liveness)
     case .drain(let id, let reason): return try await decider.drain(id, reason)
     case .reactivate(let id): return try await decider.reactivate(id)
     case .remove(let id, let reason, let isForced): return try await decider.remove(id, reason, isForced)

@@ -19,7 +19,7 @@ extension TopologyDomain {
     case .reactivated(let event):
       try projector.setStanding(.active, of: try NodeID(stored: event.nodeID), reason: "")
     case .removed(let event): try projector.remove(event)
-    case .diskAdded(let event): try projector.add(event.disk, to: try NodeID(stored: event.nodeID))
+    case .diskAdded(let event): try projector.add(event)
     case .diskUpdated(let event): try projector.update(event)
     case .diskRetired(let event): try projector.retire(event)
     case .policySet(let event):
@@ -66,30 +66,16 @@ private struct TopologyProjector {
     try tables.write(
       """
       INSERT INTO nodes (
-        node_id, name, failure_domain, software_release, standing, standing_since_ms, standing_reason,
+        node_id, name, failure_domain, standing, standing_since_ms, standing_reason,
         is_forced, liveness, liveness_since_ms, joined_ms, joined_offset)
-      VALUES (?1, ?2, ?3, ?4, ?5, ?6, '', 0, ?7, ?6, ?6, ?8)
-      """, node, event.name, event.failureDomain, event.softwareRelease, NodeAdministrativeState.active,
-      position.time,
-      Liveness.online, position.offset)
-    try setAddresses(event.addresses, of: node)
-    for disk in event.disks { try add(disk, to: node) }
+      VALUES (?1, ?2, '', ?3, ?4, '', 0, ?5, ?4, ?4, ?6)
+      """, node, event.name, NodeAdministrativeState.active, position.time, Liveness.online, position.offset)
   }
 
   func update(_ event: Varve_Cluster_V1_NodeUpdated) throws(DatabaseError) {
-    let node = try NodeID(stored: event.nodeID)
     try tables.write(
-      "UPDATE nodes SET name = ?2, failure_domain = ?3, software_release = ?4 WHERE node_id = ?1",
-      node, event.name, event.failureDomain, event.softwareRelease)
-    try tables.write("DELETE FROM node_addresses WHERE node_id = ?1", node)
-    try setAddresses(event.addresses, of: node)
-  }
-
-  private func setAddresses(_ addresses: [String], of node: NodeID) throws(DatabaseError) {
-    for (index, address) in addresses.enumerated() {
-      try tables.write(
-        "INSERT INTO node_addresses (node_id, place, address) VALUES (?1, ?2, ?3)", node, index, address)
-    }
+      "UPDATE nodes SET name = ?2, failure_domain = ?3 WHERE node_id = ?1",
+      try NodeID(stored: event.nodeID), event.name, event.failureDomain)
   }
 
   func changeLiveness(_ event: Varve_Cluster_V1_NodeLivenessChanged) throws(DatabaseError) {
@@ -116,24 +102,23 @@ private struct TopologyProjector {
 
   // MARK: Disks
 
-  func add(_ disk: Varve_Cluster_V1_NewDisk, to node: NodeID) throws(DatabaseError) {
+  func add(_ event: Varve_Cluster_V1_DiskAdded) throws(DatabaseError) {
     try tables.write(
       """
       INSERT INTO disks (
         disk_id, node_id, name, path, total_bytes, free_bytes, min_free_bytes, state, error, added_ms, updated_ms)
-      VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, '', ?9, ?9)
-      """, try DiskID(stored: disk.diskID), node, disk.name, disk.path, try bytes(disk.totalBytes),
-      try bytes(disk.freeBytes), try bytes(disk.minFreeBytes), DiskState.online, position.time)
+      VALUES (?1, ?2, ?3, ?4, 0, 0, ?5, ?6, '', ?7, ?7)
+      """, try DiskID(stored: event.diskID), try NodeID(stored: event.nodeID), event.name, event.path,
+      try bytes(event.minFreeBytes), DiskState.online, position.time)
   }
 
   func update(_ event: Varve_Cluster_V1_DiskUpdated) throws(DatabaseError) {
     try tables.write(
       """
-      UPDATE disks SET total_bytes = ?2, free_bytes = ?3, min_free_bytes = ?4, state = ?5, error = ?6,
-        updated_ms = ?7
+      UPDATE disks SET total_bytes = ?2, free_bytes = ?3, state = ?4, error = ?5, updated_ms = ?6
       WHERE disk_id = ?1
       """, try DiskID(stored: event.diskID), try bytes(event.totalBytes), try bytes(event.freeBytes),
-      try bytes(event.minFreeBytes), try DiskState(stored: event.state), event.error, position.time)
+      try DiskState(stored: event.state), event.error, position.time)
     if event.path.isEmpty { return }
     try tables.write(
       "UPDATE disks SET path = ?2 WHERE disk_id = ?1", try DiskID(stored: event.diskID), event.path)

@@ -56,34 +56,24 @@ public struct TopologyQueries {
 
   /// Returns the members, and optionally former ones, sorted by name.
   public func nodes(includingRemoved: Bool = false) async throws(DatabaseError) -> [ClusterNode] {
-    let addresses = try await tables.rows(
-      "SELECT node_id, address FROM node_addresses ORDER BY node_id, place"
-    ) { row throws(DatabaseError) in (node: try row.take(NodeID.self), address: try row.take(String.self)) }
-    let byNode = Dictionary(grouping: addresses) { $0.node }
-    return try await tables.rows(
+    try await tables.rows(
       """
-      SELECT node_id, name, failure_domain, software_release, standing, standing_since_ms, standing_reason,
+      SELECT node_id, name, failure_domain, standing, standing_since_ms, standing_reason,
         is_forced, liveness, liveness_since_ms, joined_ms
       FROM nodes WHERE standing <= ?1 ORDER BY name, node_id
       """, includingRemoved ? NodeAdministrativeState.removed : .draining
-    ) { row throws(DatabaseError) in
-      let id = try row.take(NodeID.self)
-      return try ClusterNode(id, byNode[id, default: []].map(\.address), &row)
-    }
+    ) { row throws(DatabaseError) in try ClusterNode(&row) }
   }
 
   /// Returns a node, whether a member or removed.
   public func node(_ id: NodeID) async throws(DatabaseError) -> ClusterNode? {
-    let addresses = try await tables.rows(
-      "SELECT address FROM node_addresses WHERE node_id = ?1 ORDER BY place", id
-    ) { row throws(DatabaseError) in try row.take(String.self) }
-    return try await tables.first(
+    try await tables.first(
       """
-      SELECT name, failure_domain, software_release, standing, standing_since_ms, standing_reason, is_forced,
+      SELECT node_id, name, failure_domain, standing, standing_since_ms, standing_reason, is_forced,
         liveness, liveness_since_ms, joined_ms
       FROM nodes WHERE node_id = ?1
       """, id
-    ) { row throws(DatabaseError) in try ClusterNode(id, addresses, &row) }
+    ) { row throws(DatabaseError) in try ClusterNode(&row) }
   }
 
   /// Returns the member with a name.
@@ -174,12 +164,10 @@ public struct TopologyQueries {
 // MARK: Rows
 
 extension ClusterNode {
-  fileprivate init(_ id: NodeID, _ addresses: [String], _ row: inout SQLRow) throws(DatabaseError) {
-    self.id = id
-    self.addresses = addresses
+  fileprivate init(_ row: inout SQLRow) throws(DatabaseError) {
+    id = try row.take()
     name = try row.take()
     failureDomain = try row.take()
-    softwareRelease = try row.take()
     standing = try row.take()
     standingSince = try row.take()
     standingReason = try row.take()
@@ -246,12 +234,8 @@ public struct ClusterSummary: Hashable, Sendable {
 public struct ClusterNode: Hashable, Sendable {
   public let id: NodeID
   public let name: String
-  /// Multiaddresses in order of preference.
-  public let addresses: [String]
   /// The label of nodes that may fail together; empty if there is none.
   public let failureDomain: String
-  /// The software release; empty if unknown.
-  public let softwareRelease: String
   /// The state set by operators.
   public let standing: NodeAdministrativeState
   /// In milliseconds since 1970.

@@ -11,7 +11,6 @@ extension TopologyDomain: PublishedProjection {
         .uuid("node_id", "The ID of the node."),
         .text("name", "Its name, which is free again after its removal."),
         .text("failure_domain", "The group of nodes that may fail together."),
-        .text("software_release", "The release of Varve that it runs."),
         .word("state", of: "standing", ["active", "draining", "removed"]),
         .time("state_since", of: "standing_since_ms", "The time of the last change of the state."),
         .word("liveness", ["online", "suspect", "offline"]),

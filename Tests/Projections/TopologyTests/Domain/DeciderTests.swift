@@ -22,65 +22,54 @@ import Topology
   private static let (one, two, three) = (NodeID.test(1), NodeID.test(2), NodeID.test(3))
   private static let (disk, other) = (DiskID.test(1), DiskID.test(2))
   private static let members: [TopologyCommand] = [
-    .join(.test(1, disks: [NewDisk(id: disk, name: "a", path: "/a", totalBytes: 100, freeBytes: 60)])),
-    .join(.test(2)),
+    .joinNode(1), .addDisk(one, NewDisk(id: disk, name: "a", path: "/a")),
+    .updateDisk(one, disk, DiskChange(totalBytes: 100, freeBytes: 60)),
+    .joinNode(2),
   ]
 
   static let nodeCases: [Case] = [
-    Case(name: "a new node joins", history: [], command: .join(.test(1)), events: 1),
+    Case(name: "a new node joins", history: [], command: .joinNode(1), events: 1),
     Case(
-      name: "an id is made", history: [], command: .join(NewNode(name: "x", addresses: ["/a"])), events: 1),
+      name: "an id is made", history: [], command: .join(nil, name: "x"), events: 1),
     Case(
       name: "joining again as before changes nothing", history: members, command: members[0], events: 0),
     Case(
-      name: "joining again with another address is refused", history: members,
-      command: .join(NewNode(id: two, name: "n2", addresses: ["/other"])),
-      refusal: .nodeDiffers(two, in: ["addresses"])),
-    Case(
-      name: "joining again without its disk is refused", history: members, command: .join(.test(1)),
-      refusal: .nodeDiffers(one, in: ["disks"])),
+      name: "joining again with another name is refused", history: members,
+      command: .join(two, name: "other"), refusal: .nodeExists(two, name: "n2")),
     Case(
       name: "a name that is taken", history: members,
-      command: .join(NewNode(id: three, name: "n2", addresses: ["/a"])),
+      command: .join(three, name: "n2"),
       refusal: .nodeNameTaken("n2", by: two)),
     Case(
       name: "the name of a removed node is free",
       history: members + [.remove(two, reason: "", isForced: true)],
-      command: .join(NewNode(id: three, name: "n2", addresses: ["/a"])), events: 1),
+      command: .join(three, name: "n2"), events: 1),
     Case(
       name: "a removed id never comes back", history: members + [.remove(two, reason: "", isForced: true)],
-      command: .join(.test(2)), refusal: .nodeRemoved(two)),
+      command: .joinNode(2), refusal: .nodeRemoved(two)),
     Case(
-      name: "another's disk", history: members,
-      command: .join(.test(3, disks: [NewDisk(id: disk, name: "b", path: "/b")])),
-      refusal: .diskExists(disk, of: one)),
-    Case(
-      name: "a node is renamed", history: members, command: .updateNode(two, NodeChange(name: "x")), events: 1
+      name: "a node is renamed", history: members, command: .updateNode(two, name: "x"), events: 1
     ),
     Case(
       name: "an unchanged node is updated", history: members,
-      command: .updateNode(two, NodeChange(name: "n2", failureDomain: "")), events: 0),
+      command: .updateNode(two, name: "n2", failureDomain: ""), events: 0),
     Case(
       name: "a node gets the name of another", history: members,
-      command: .updateNode(two, NodeChange(name: "n1")), refusal: .nodeNameTaken("n1", by: one)),
+      command: .updateNode(two, name: "n1"), refusal: .nodeNameTaken("n1", by: one)),
     Case(
       name: "an unknown node is updated", history: members,
-      command: .updateNode(three, NodeChange(name: "x")),
+      command: .updateNode(three, name: "x"),
       refusal: .unknownNode(three)),
     Case(
       name: "a node becomes suspect", history: members,
-      command: .reportLiveness(LivenessReport(two, is: .suspect)),
+      command: .reportLiveness(two, .suspect),
       events: 1),
     Case(
       name: "an online node is reported online", history: members,
-      command: .reportLiveness(LivenessReport(two, is: .online)), events: 0),
+      command: .reportLiveness(two, .online), events: 0),
     Case(
       name: "an unknown node is reported", history: members,
-      command: .reportLiveness(LivenessReport(three, is: .offline)), refusal: .unknownNode(three)),
-    Case(
-      name: "an unknown node reports", history: members,
-      command: .reportLiveness(LivenessReport(two, is: .offline, detector: three)),
-      refusal: .unknownNode(three)),
+      command: .reportLiveness(three, .offline), refusal: .unknownNode(three)),
     Case(name: "a node is drained", history: members, command: .drain(two, reason: "old"), events: 1),
     Case(
       name: "a node is drained twice", history: members + [.drain(two, reason: "old")],
@@ -214,7 +203,7 @@ import Topology
   @Test func requiresExactlyOneCluster() async throws {
     try await TopologyFixture().withCluster { cluster, _ in
       for command in [
-        TopologyCommand.join(.test(1)), .setPolicy(.root, .standard), .drain(.test(1), reason: ""),
+        TopologyCommand.joinNode(1), .setPolicy(.root, .standard), .drain(.test(1), reason: ""),
       ] {
         #expect(try await cluster.refusal(of: command) == .noCluster)
       }
@@ -230,14 +219,15 @@ import Topology
     try await TopologyFixture().withCluster { cluster, _ in
       try await cluster.createLake()
       let disks = (0..<64).map { NewDisk(name: "d\($0)", path: "/d\($0)") }
-      try await cluster.submit(.join(.test(1, disks: disks)))
+      try await cluster.submit(.joinNode(1))
+      for disk in disks { try await cluster.submit(.addDisk(.test(1), disk)) }
       #expect(
         try await cluster.refusal(of: .addDisk(.test(1), NewDisk(name: "x", path: "/x")))
           == .full(what: "disks of the node", maximum: 64))
       // Concurrent commands are decided in batches, each with the effects of those before it.
       let refused = try await withThrowingTaskGroup(of: TopologyError?.self) { group in
         for number in 2...1030 {
-          group.addTask { try await cluster.refusal(of: .join(.test(UInt64(number)))) }
+          group.addTask { try await cluster.refusal(of: .joinNode(UInt64(number))) }
         }
         return try await group.reduce(into: [TopologyError?]()) { $0.append($1) }.compactMap { $0 }
       }
@@ -250,7 +240,7 @@ import Topology
       try await cluster.createLake()
       let outcomes = try await withThrowingTaskGroup(of: TopologyError?.self) { group in
         for _ in 0..<40 {
-          group.addTask { try await cluster.refusal(of: .join(NewNode(name: "x", addresses: ["/a"]))) }
+          group.addTask { try await cluster.refusal(of: .join(nil, name: "x")) }
         }
         return try await group.reduce(into: [TopologyError?]()) { $0.append($1) }
       }
@@ -262,16 +252,13 @@ import Topology
   @Test func repeatedJoinReturnsSameIDs() async throws {
     try await TopologyFixture().withCluster { cluster, _ in
       try await cluster.createLake()
-      let join = TopologyCommand.join(
-        NewNode(name: "x", addresses: ["/a"], disks: [NewDisk(name: "d", path: "/d")]))
+      let join = TopologyCommand.join(nil, name: "x")
       let first = try await cluster.submit(join, id: ByteBuffer("once"))
       let again = try await cluster.submit(join, id: ByteBuffer("once"))
-      #expect(again.isRepeated && again.reply == first.reply && first.reply.diskIds.count == 1)
+      #expect(again.isRepeated && again.reply == first.reply)
       let node = try #require(NodeID(sqlValue: .bytes(first.reply.nodeID)))
-      var known = NewNode(name: "x", addresses: ["/a"], disks: [NewDisk(name: "d", path: "/d")])
-      known.id = node
-      let identical = try await cluster.submit(.join(known))
-      #expect(identical.reply.unchanged && identical.reply.diskIds == first.reply.diskIds)
+      let identical = try await cluster.submit(.join(node, name: "x"))
+      #expect(identical.reply.unchanged && identical.reply.nodeID == first.reply.nodeID)
     }
   }
 }

@@ -16,30 +16,23 @@ import Testing
   /// Creates three nodes, one draining and one removed, and disks in every state.
   private func history(_ cluster: ClusterService) async throws {
     try await cluster.createLake()
-    let gib = Self.gib
-    try await cluster.submit(
-      .join(
-        NewNode(
-          id: .test(1), name: "beta", addresses: ["/ip4/10.0.0.1/tcp/1", "/dns4/beta/tcp/1"],
-          failureDomain: "rack1", softwareRelease: "0.1.0",
-          disks: [
-            NewDisk(id: .test(1), name: "one", path: "/1", totalBytes: 100 * gib, freeBytes: 50 * gib),
-            NewDisk(id: .test(2), name: "two", path: "/2", totalBytes: 100 * gib, freeBytes: 40 * gib),
-          ])))
-    try await cluster.submit(
-      .join(
-        .test(
-          2, disks: [NewDisk(id: .test(3), name: "one", path: "/1", totalBytes: 10 * gib, freeBytes: 9 * gib)]
-        )
-      ))
-    try await cluster.submit(
-      .join(.test(3, disks: [NewDisk(id: .test(4), name: "one", path: "/1", totalBytes: gib)])))
+    for node: UInt64 in 1...3 { try await cluster.submit(.joinNode(node)) }
+    try await cluster.submit(.updateNode(.test(1), name: "beta", failureDomain: "rack1"))
+    let disks: [(node: UInt64, disk: UInt64, total: Int, free: Int)] = [
+      (1, 1, 100, 50), (1, 2, 100, 40), (2, 3, 10, 9), (3, 4, 1, 0),
+    ]
+    for (node, disk, total, free) in disks {
+      let sizes = DiskChange(totalBytes: total * Self.gib, freeBytes: free * Self.gib)
+      try await cluster.submit(
+        .addDisk(.test(node), NewDisk(id: .test(disk), name: "d\(disk)", path: "/\(disk)")))
+      try await cluster.submit(.updateDisk(.test(node), .test(disk), sizes))
+    }
     try await cluster.submit(
       .updateDisk(.test(1), .test(2), DiskChange(state: .offline, error: "EIO reading /2")))
     try await cluster.submit(.drain(.test(2), reason: "old"))
     try await cluster.submit(.remove(.test(3), reason: "burnt", isForced: true))
     try await cluster.submit(
-      .reportLiveness(LivenessReport(.test(1), is: .suspect, since: 7, detector: .test(2))))
+      .reportLiveness(.test(1), .suspect))
   }
 
   @Test(arguments: StoreKind.tested)
@@ -54,9 +47,8 @@ import Testing
       #expect(members.map(\.name) == ["beta", "n2"])
       #expect(members.map(\.state) == [.suspect, .draining])
       let beta = ClusterNode(
-        id: .test(1), name: "beta", addresses: ["/ip4/10.0.0.1/tcp/1", "/dns4/beta/tcp/1"],
-        failureDomain: "rack1", softwareRelease: "0.1.0", standing: .active, standingSince: now,
-        standingReason: "", isForced: false, liveness: .suspect, livenessSince: 7, joined: now)
+        id: .test(1), name: "beta", failureDomain: "rack1", standing: .active, standingSince: now,
+        standingReason: "", isForced: false, liveness: .suspect, livenessSince: now, joined: now)
       #expect(members[0] == beta)
       #expect(try await cluster.view { view throws(DatabaseError) in try await view.node(.test(1)) } == beta)
       let removed = try await cluster.view { view throws(DatabaseError) in
@@ -81,7 +73,7 @@ import Testing
       #expect(summary.disks == [.online: 2, .offline: 1, .retired: 1])
       #expect(summary.totalBytes == 210 * Self.gib && summary.freeBytes == 99 * Self.gib)
       #expect(summary.writableBytes == 0, "nothing is written to suspect and draining nodes")
-      try await cluster.submit(.reportLiveness(LivenessReport(.test(1), is: .online)))
+      try await cluster.submit(.reportLiveness(.test(1), .online))
       try await cluster.submit(.reactivate(.test(2)))
       let better = try #require(
         try await cluster.view { view throws(DatabaseError) in try await view.summary() })
@@ -142,7 +134,7 @@ import Testing
         key: .init("node/short"), value: try event.serializedBytes(),
         headers: [RecordHeader(key: "ce_type", value: .init("varve.cluster.NodeDraining.v1"))])
       try await log.topic(try TopologyDomain().topic).partitions[0].append([record])
-      await #expect(throws: CommandError<TopologyError>.self) { try await cluster.submit(.join(.test(1))) }
+      await #expect(throws: CommandError<TopologyError>.self) { try await cluster.submit(.joinNode(1)) }
       // The processor answers the command before it stops.
       try await waitUntil { cluster.refusal != nil }
       guard case .stopped(let failure)? = cluster.refusal else {

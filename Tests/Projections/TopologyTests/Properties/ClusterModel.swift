@@ -5,7 +5,6 @@ import Topology
 struct ClusterModel {
   struct Node: Equatable {
     var name: String
-    var addresses: [String]
     var failureDomain: String
     var standing = NodeAdministrativeState.active
     var liveness = Liveness.online
@@ -46,12 +45,12 @@ struct ClusterModel {
   /// Applies a command, and returns the expected reply. Commands must contain all ids.
   mutating func apply(_ command: TopologyCommand) -> Reply {
     switch command {
-    case .join(let joining): return join(joining)
-    case .updateNode(let id, let change): return update(id, change)
-    case .reportLiveness(let report):
-      if let refusal = refusal(report.node) { return .refused(refusal) }
-      if nodes[report.node]?.liveness == report.liveness { return .unchanged }
-      nodes[report.node]?.liveness = report.liveness
+    case .join(let id, let name): return join(id, name)
+    case .updateNode(let id, let name, let label): return update(id, name, label)
+    case .reportLiveness(let id, let liveness):
+      if let refusal = refusal(id) { return .refused(refusal) }
+      if nodes[id]?.liveness == liveness { return .unchanged }
+      nodes[id]?.liveness = liveness
       return .done
     case .drain(let id, _): return setState(id, .draining)
     case .reactivate(let id): return setState(id, .active)
@@ -75,50 +74,35 @@ struct ClusterModel {
     }
   }
 
-  private mutating func join(_ joining: NewNode) -> Reply {
-    guard let id = joining.id else { return .done }
+  private mutating func join(_ id: NodeID?, _ name: String) -> Reply {
+    guard let id else { return .done }
     if let node = nodes[id] {
       if node.standing == .removed { return .refused(.nodeRemoved(id)) }
-      var different: [String] = []
-      if node.name != joining.name { different.append("name") }
-      if node.addresses != joining.addresses { different.append("addresses") }
-      if node.failureDomain != joining.failureDomain { different.append("failure domain") }
-      let there = Set(used(id).map { "\($0.key) \($0.value.name) \($0.value.path)" })
-      if there != Set(joining.disks.compactMap { disk in disk.id.map { "\($0) \(disk.name) \(disk.path)" } })
-      {
-        different.append("disks")
-      }
-      return different.isEmpty ? .unchanged : .refused(.nodeDiffers(id, in: different))
+      return node.name == name ? .unchanged : .refused(.nodeExists(id, name: node.name))
     }
-    if let other = members.first(where: { $0.value.name == joining.name }) {
-      return .refused(.nodeNameTaken(joining.name, by: other.key))
+    if let other = members.first(where: { $0.value.name == name }) {
+      return .refused(.nodeNameTaken(name, by: other.key))
     }
-    for disk in joining.disks {
-      if let id = disk.id, let other = disks[id] { return .refused(.diskExists(id, of: other.node)) }
-    }
-    nodes[id] = Node(
-      name: joining.name, addresses: joining.addresses, failureDomain: joining.failureDomain)
-    for disk in joining.disks { store(disk, on: id) }
+    nodes[id] = Node(name: name, failureDomain: "")
     return .done
   }
 
   private mutating func store(_ disk: NewDisk, on node: NodeID) {
     guard let id = disk.id else { return }
     disks[id] = Disk(
-      node: node, name: disk.name, path: disk.path, total: disk.totalBytes, free: disk.freeBytes)
+      node: node, name: disk.name, path: disk.path, total: 0, free: 0)
   }
 
-  private mutating func update(_ id: NodeID, _ change: NodeChange) -> Reply {
+  private mutating func update(_ id: NodeID, _ name: String?, _ failureDomain: String?) -> Reply {
     if let refusal = refusal(id) { return .refused(refusal) }
-    if let name = change.name,
+    if let name,
       let other = members.first(where: { $0.key != id && $0.value.name == name })
     {
       return .refused(.nodeNameTaken(name, by: other.key))
     }
     let before = nodes[id]
-    if let name = change.name { nodes[id]?.name = name }
-    if let addresses = change.addresses { nodes[id]?.addresses = addresses }
-    if let failureDomain = change.failureDomain { nodes[id]?.failureDomain = failureDomain }
+    if let name { nodes[id]?.name = name }
+    if let failureDomain { nodes[id]?.failureDomain = failureDomain }
     return nodes[id] == before ? .unchanged : .done
   }
 
@@ -178,7 +162,7 @@ struct ClusterModel {
   init(_ view: TopologyQueries) async throws(DatabaseError) {
     for node in try await view.nodes(includingRemoved: true) {
       nodes[node.id] = Node(
-        name: node.name, addresses: node.addresses, failureDomain: node.failureDomain,
+        name: node.name, failureDomain: node.failureDomain,
         standing: node.standing, liveness: node.liveness)
     }
     for disk in try await view.disks(includingRetired: true) {

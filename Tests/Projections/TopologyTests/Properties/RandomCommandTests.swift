@@ -26,19 +26,13 @@ import Topology
     func pick(_ count: UInt64) -> UInt64 { UInt64.random(in: 1...count, using: &numbers) }
     let (node, disk) = (NodeID.test(pick(7)), DiskID.test(pick(12)))
     let newDisk = NewDisk(
-      id: disk, name: "d\(pick(3))", path: "/d\(pick(3))", totalBytes: 100, freeBytes: Int(pick(100)))
+      id: disk, name: "d\(pick(3))", path: "/d\(pick(3))")
     switch pick(14) {
-    case 1, 2, 3:
-      return .join(
-        NewNode(
-          id: node, name: "n\(pick(8))", addresses: ["/a\(pick(2))"], disks: pick(2) == 1 ? [newDisk] : []))
+    case 1, 2, 3: return .join(node, name: "n\(pick(8))")
     case 4:
       return .updateNode(
-        node,
-        NodeChange(
-          name: pick(2) == 1 ? "n\(pick(8))" : nil, addresses: pick(2) == 1 ? ["/a\(pick(2))", "/b"] : nil,
-          failureDomain: pick(2) == 1 ? "r\(pick(2))" : nil))
-    case 5: return .reportLiveness(LivenessReport(node, is: Liveness.allCases[Int(pick(3)) - 1]))
+        node, name: pick(2) == 1 ? "n\(pick(8))" : nil, failureDomain: pick(2) == 1 ? "r\(pick(2))" : nil)
+    case 5: return .reportLiveness(node, Liveness.allCases[Int(pick(3)) - 1])
     case 6: return .drain(node, reason: "r\(pick(2))")
     case 7: return .reactivate(node)
     case 8: return .remove(node, reason: "", isForced: pick(4) == 1)
@@ -101,7 +95,7 @@ import Topology
     #expect(comparison.holds, "\(comparison.tables.compactMap(\.difference))")
     let rows = Dictionary(uniqueKeysWithValues: comparison.tables.map { ($0.live.table, $0.live.rows) })
     #expect(rows["cluster"] == 1 && rows["varve_positions"] == 1)
-    for table in ["nodes", "node_addresses", "disks", "policies"] {
+    for table in ["nodes", "disks", "policies"] {
       #expect(rows[table] ?? 0 > 0, "\(table)")
     }
   }

@@ -52,11 +52,6 @@ import Topology
   /// Commands with one invalid value, and the name of its field.
   static let invalidCommands: [(TopologyCommand, String)] = {
     let id = NodeID.test(1)
-    func join(_ change: (inout NewNode) -> Void) -> TopologyCommand {
-      var node = NewNode.test(1)
-      change(&node)
-      return .join(node)
-    }
     func disk(_ change: (inout NewDisk) -> Void) -> TopologyCommand {
       var disk = NewDisk(name: "d", path: "/d")
       change(&disk)
@@ -70,37 +65,16 @@ import Topology
         .create(name: "ok", policy: ErasureCoding(dataShards: 0, parityShards: 0, stripeBytes: 4096)),
         "data shards"
       ),
-      (join { $0.name = "-x" }, "node name"), (join { $0.name = long }, "node name"),
-      (join { $0.name = "ü" }, "node name"), (join { $0.addresses = [] }, "number of addresses"),
-      (join { $0.addresses = (0..<17).map { "/a\($0)" } }, "number of addresses"),
-      (join { $0.addresses = ["10.0.0.1:80"] }, "address"), (join { $0.addresses = ["/"] }, "address"),
-      (join { $0.addresses = ["/a\u{7}"] }, "address"), (join { $0.addresses = ["/a b"] }, "address"),
-      (join { $0.addresses = ["/" + long] }, "address"), (join { $0.addresses = ["/a", "/a"] }, "address"),
-      (join { $0.failureDomain = "rack 1" }, "failure domain"),
-      (join { $0.failureDomain = long }, "failure domain"), (join { $0.softwareRelease = "1\n" }, "release"),
-      (
-        join { $0.disks = (0..<65).map { NewDisk(name: "d\($0)", path: "/d\($0)") } }, "number of disks"
-      ),
-      (
-        join { $0.disks = [NewDisk(name: "d", path: "/a"), NewDisk(name: "d", path: "/b")] }, "disk name"
-      ),
-      (
-        join { $0.disks = [NewDisk(name: "d", path: "/a"), NewDisk(name: "e", path: "/a")] }, "disk path"
-      ),
-      (
-        join {
-          $0.disks = [
-            NewDisk(id: .test(1), name: "d", path: "/a"), NewDisk(id: .test(1), name: "e", path: "/b"),
-          ]
-        }, "disk id"
-      ),
+      (.join(id, name: "-x"), "node name"), (.join(id, name: long), "node name"),
+      (.join(id, name: "ü"), "node name"),
+      (.updateNode(id, failureDomain: "rack 1"), "failure domain"),
+      (.updateNode(id, failureDomain: long), "failure domain"),
       (disk { $0.name = "a/b" }, "disk name"), (disk { $0.path = "d" }, "disk path"),
-      (disk { $0.path = "/a\u{1b}[m" }, "disk path"), (disk { $0.totalBytes = -1 }, "total bytes"),
-      (disk { $0.totalBytes = 1 << 61 }, "total bytes"), (disk { $0.freeBytes = 1 }, "free bytes"),
+      (disk { $0.path = "/a\u{1b}[m" }, "disk path"),
+      (.updateDisk(id, .test(1), DiskChange(totalBytes: -1)), "total bytes"),
+      (.updateDisk(id, .test(1), DiskChange(totalBytes: 1 << 61)), "total bytes"),
       (disk { $0.minFreeBytes = -1 }, "minimum of free bytes"),
-      (.updateNode(id, NodeChange(addresses: [])), "number of addresses"),
-      (.updateNode(id, NodeChange(name: "")), "node name"),
-      (.reportLiveness(LivenessReport(id, is: .offline, since: -1)), "time"),
+      (.updateNode(id, name: ""), "node name"),
       (.drain(id, reason: long), "reason"), (.remove(id, reason: "a\nb", isForced: true), "reason"),
       (.retireDisk(id, .test(1), reason: "\u{0}"), "reason"),
       (.updateDisk(id, .test(1), DiskChange(state: .retired)), "disk state"),

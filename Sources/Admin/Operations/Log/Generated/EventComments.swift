@@ -94,21 +94,12 @@ enum EventComments {
     varve.cluster.v1.ErasureCoding.stripe_bytes The bytes of a file in one stripe.
     varve.cluster.v1.ClusterCreated The cluster was created, with its default policy. Key: `cluster`.
     varve.cluster.v1.ClusterCreated.policy_id The policy of the scope `/`.
-    varve.cluster.v1.NewDisk A disk at the time it is added.
-    varve.cluster.v1.NewDisk.name Display name, unique on the node.
-    varve.cluster.v1.NewDisk.path The disk's directory on its node.
-    varve.cluster.v1.NewDisk.total_bytes Size in bytes; 0: not known yet.
-    varve.cluster.v1.NewDisk.free_bytes Free bytes.
-    varve.cluster.v1.NewDisk.min_free_bytes Free bytes to reserve.
-    varve.cluster.v1.NodeJoined A node became a member, with these disks. Key of this and of every event of a node or its disks: `node/` and its id.
+    varve.cluster.v1.NodeJoined A node became a member. Key of this and of every event of a node or its disks: `node/` and its id.
     varve.cluster.v1.NodeJoined.name Display name, unique among members.
-    varve.cluster.v1.NodeJoined.addresses Addresses of the node, in order of preference.
-    varve.cluster.v1.NodeJoined.failure_domain Nodes with the same label are expected to fail together. Empty: the node alone.
-    varve.cluster.v1.NodeJoined.software_release The release of the software on the node; empty: not known.
     varve.cluster.v1.NodeUpdated The description of a node changed; the event holds the whole new description.
+    varve.cluster.v1.NodeUpdated.failure_domain Nodes with the same label are expected to fail together. Empty: the node alone.
     varve.cluster.v1.NodeLivenessChanged The liveness of a node changed. Informational, and used to route reads: it starts no rebuild.
-    varve.cluster.v1.NodeLivenessChanged.since_ms The time of the change in milliseconds since 1970, by the detector's clock.
-    varve.cluster.v1.NodeLivenessChanged.detector_id The node that detected the change; empty: an operator.
+    varve.cluster.v1.NodeLivenessChanged.since_ms The time of the change in milliseconds since 1970, by the leader's clock.
     varve.cluster.v1.NodeDraining A node is being drained: its data moves to other nodes, and it receives no new data.
     varve.cluster.v1.NodeDraining.reason The operator's reason.
     varve.cluster.v1.NodeReactivated A node that was draining takes data again.
@@ -116,6 +107,9 @@ enum EventComments {
     varve.cluster.v1.NodeRemoved.reason The operator's reason.
     varve.cluster.v1.NodeRemoved.forced The node had not been drained: its data must be rebuilt from the remaining shards.
     varve.cluster.v1.DiskAdded A disk was added to a node.
+    varve.cluster.v1.DiskAdded.name Display name, unique on the node.
+    varve.cluster.v1.DiskAdded.path The disk's directory on its node.
+    varve.cluster.v1.DiskAdded.min_free_bytes Free bytes to reserve.
     varve.cluster.v1.DiskUpdated The description of a disk changed; the event holds all mutable fields.
     varve.cluster.v1.DiskUpdated.error The error of the last failed call; empty: none.
     varve.cluster.v1.DiskUpdated.path The directory to which the disk has moved; empty: it has not.

@@ -15,14 +15,11 @@ struct ClusterState {
     var disks: [ClusterAPI.Disk] { record?.disks ?? [] }
     var isDraining: Bool { record?.standing == "draining" }
     var isUnreachable: Bool { peer?.connected == false }
-    var address: String? { peer?.address ?? record?.addresses.first }
+    var address: String? { peer?.address }
     /// The tables know a node that was renamed by its new name, and the replication by its old one.
     var recordedName: String { record?.name ?? name }
 
-    var release: String? {
-      if let reported = peer?.release { return reported.isEmpty ? "(older)" : reported }
-      return record?.release == "" ? nil : record?.release
-    }
+    var release: String? { peer?.release.map { $0.isEmpty ? "(older)" : $0 } }
   }
 
   /// Nil if the log is not replicated.

@@ -132,45 +132,7 @@ public struct Varve_Cluster_V1_ClusterCreated: Protobuf.Message {
   ])
 }
 
-/// A disk at the time it is added.
-public struct Varve_Cluster_V1_NewDisk: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var diskID: ByteBuffer {
-    get { self._diskID ?? ByteBuffer() }
-    set { self._diskID = newValue.isEmpty ? nil : newValue }
-  }
-
-  /// Display name, unique on the node.
-  public var name: String = ""
-
-  /// The disk's directory on its node.
-  public var path: String = ""
-
-  /// Size in bytes; 0: not known yet.
-  public var totalBytes: UInt64 = 0
-
-  /// Free bytes.
-  public var freeBytes: UInt64 = 0
-
-  /// Free bytes to reserve.
-  public var minFreeBytes: UInt64 = 0
-
-  private var _diskID: ByteBuffer?
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.cluster.v1.NewDisk", [
-    .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._diskID)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.name)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.path)),
-    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.totalBytes)),
-    .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.freeBytes)),
-    .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.minFreeBytes)),
-  ])
-}
-
-/// A node became a member, with these disks. Key of this and of every event of a node or its disks: `node/` and its id.
+/// A node became a member. Key of this and of every event of a node or its disks: `node/` and its id.
 public struct Varve_Cluster_V1_NodeJoined: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -182,17 +144,6 @@ public struct Varve_Cluster_V1_NodeJoined: Protobuf.Message {
   /// Display name, unique among members.
   public var name: String = ""
 
-  /// Addresses of the node, in order of preference.
-  public var addresses: [String] = []
-
-  /// Nodes with the same label are expected to fail together. Empty: the node alone.
-  public var failureDomain: String = ""
-
-  /// The release of the software on the node; empty: not known.
-  public var softwareRelease: String = ""
-
-  public var disks: [Varve_Cluster_V1_NewDisk] = []
-
   private var _nodeID: ByteBuffer?
 
   public init() {}
@@ -200,10 +151,6 @@ public struct Varve_Cluster_V1_NodeJoined: Protobuf.Message {
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.cluster.v1.NodeJoined", [
     .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._nodeID)),
     .plain(2, .string, MemoryLayout<Self>.offset(of: \.name)),
-    .repeated(3, .string, MemoryLayout<Self>.offset(of: \.addresses)),
-    .plain(4, .string, MemoryLayout<Self>.offset(of: \.failureDomain)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.softwareRelease)),
-    .repeated(6, Varve_Cluster_V1_NewDisk.self, MemoryLayout<Self>.offset(of: \.disks)),
   ])
 }
 
@@ -218,11 +165,8 @@ public struct Varve_Cluster_V1_NodeUpdated: Protobuf.Message {
 
   public var name: String = ""
 
-  public var addresses: [String] = []
-
+  /// Nodes with the same label are expected to fail together. Empty: the node alone.
   public var failureDomain: String = ""
-
-  public var softwareRelease: String = ""
 
   private var _nodeID: ByteBuffer?
 
@@ -231,9 +175,7 @@ public struct Varve_Cluster_V1_NodeUpdated: Protobuf.Message {
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.cluster.v1.NodeUpdated", [
     .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._nodeID)),
     .plain(2, .string, MemoryLayout<Self>.offset(of: \.name)),
-    .repeated(3, .string, MemoryLayout<Self>.offset(of: \.addresses)),
     .plain(4, .string, MemoryLayout<Self>.offset(of: \.failureDomain)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.softwareRelease)),
   ])
 }
 
@@ -248,17 +190,10 @@ public struct Varve_Cluster_V1_NodeLivenessChanged: Protobuf.Message {
 
   public var liveness: Varve_Cluster_V1_Liveness = .online
 
-  /// The time of the change in milliseconds since 1970, by the detector's clock.
+  /// The time of the change in milliseconds since 1970, by the leader's clock.
   public var sinceMs: Int64 = 0
 
-  /// The node that detected the change; empty: an operator.
-  public var detectorID: ByteBuffer {
-    get { self._detectorID ?? ByteBuffer() }
-    set { self._detectorID = newValue.isEmpty ? nil : newValue }
-  }
-
   private var _nodeID: ByteBuffer?
-  private var _detectorID: ByteBuffer?
 
   public init() {}
 
@@ -266,7 +201,6 @@ public struct Varve_Cluster_V1_NodeLivenessChanged: Protobuf.Message {
     .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._nodeID)),
     .plain(2, Varve_Cluster_V1_Liveness.self, MemoryLayout<Self>.offset(of: \.liveness)),
     .plain(3, .int64, MemoryLayout<Self>.offset(of: \.sinceMs)),
-    .plain(4, .bytes, MemoryLayout<Self>.offset(of: \._detectorID)),
   ])
 }
 
@@ -345,21 +279,31 @@ public struct Varve_Cluster_V1_DiskAdded: Protobuf.Message {
     set { self._nodeID = newValue.isEmpty ? nil : newValue }
   }
 
-  public var disk: Varve_Cluster_V1_NewDisk {
-    get { self._disk ?? Varve_Cluster_V1_NewDisk() }
-    set { self._disk = newValue }
+  public var diskID: ByteBuffer {
+    get { self._diskID ?? ByteBuffer() }
+    set { self._diskID = newValue.isEmpty ? nil : newValue }
   }
-  public var hasDisk: Bool { self._disk != nil }
-  public mutating func clearDisk() { self._disk = nil }
+
+  /// Display name, unique on the node.
+  public var name: String = ""
+
+  /// The disk's directory on its node.
+  public var path: String = ""
+
+  /// Free bytes to reserve.
+  public var minFreeBytes: UInt64 = 0
 
   private var _nodeID: ByteBuffer?
-  private var _disk: Varve_Cluster_V1_NewDisk?
+  private var _diskID: ByteBuffer?
 
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.cluster.v1.DiskAdded", [
     .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._nodeID)),
-    .optional(2, Varve_Cluster_V1_NewDisk.self, MemoryLayout<Self>.offset(of: \._disk)),
+    .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._diskID)),
+    .plain(4, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .plain(5, .string, MemoryLayout<Self>.offset(of: \.path)),
+    .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.minFreeBytes)),
   ])
 }
 
@@ -381,8 +325,6 @@ public struct Varve_Cluster_V1_DiskUpdated: Protobuf.Message {
 
   public var freeBytes: UInt64 = 0
 
-  public var minFreeBytes: UInt64 = 0
-
   public var state: Varve_Cluster_V1_DiskState = .online
 
   /// The error of the last failed call; empty: none.
@@ -401,7 +343,6 @@ public struct Varve_Cluster_V1_DiskUpdated: Protobuf.Message {
     .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._diskID)),
     .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.totalBytes)),
     .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.freeBytes)),
-    .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.minFreeBytes)),
     .plain(6, Varve_Cluster_V1_DiskState.self, MemoryLayout<Self>.offset(of: \.state)),
     .plain(7, .string, MemoryLayout<Self>.offset(of: \.error)),
     .plain(8, .string, MemoryLayout<Self>.offset(of: \.path)),

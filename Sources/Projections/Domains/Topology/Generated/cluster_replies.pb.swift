@@ -22,9 +22,6 @@ public struct Varve_Cluster_Api_V1_ClusterReply: Protobuf.Message {
     set { self._nodeID = newValue.isEmpty ? nil : newValue }
   }
 
-  /// The disks that the command changed, in the order of the request.
-  public var diskIds: [ByteBuffer] = []
-
   /// The policy that was set or removed.
   public var policyID: ByteBuffer {
     get { self._policyID ?? ByteBuffer() }
@@ -43,7 +40,6 @@ public struct Varve_Cluster_Api_V1_ClusterReply: Protobuf.Message {
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.cluster.api.v1.ClusterReply", [
     .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._clusterID)),
     .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._nodeID)),
-    .repeated(3, .bytes, MemoryLayout<Self>.offset(of: \.diskIds)),
     .plain(4, .bytes, MemoryLayout<Self>.offset(of: \._policyID)),
     .plain(5, .bool, MemoryLayout<Self>.offset(of: \.unchanged)),
   ])
