@@ -68,6 +68,15 @@ extension ChunkStore {
     return initialized
   }
 
+  /// Sets the disks that the store writes directly. Returns when the new ones have been checked.
+  public func setLocalDisks(_ wanted: [DiskConfiguration]) async throws(ChunkError) {
+    let present = Set(disks.map(\.number))
+    for number in present.subtracting(wanted.map(\.number)) { try removeDisk(number) }
+    let new = wanted.filter { !present.contains($0.number) }
+    let results = await concurrently(new) { [self] disk throws(ChunkError) in try await add(disk) }
+    for result in results { try result.get() }
+  }
+
   /// Adds a disk that was initialized before, or is to be initialized next.
   public func add(_ disk: DiskConfiguration) async throws(ChunkError) {
     do {

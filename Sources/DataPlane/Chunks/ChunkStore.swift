@@ -79,10 +79,7 @@ public final class ChunkStore: Sendable {
     self.onChange = onChange
     let monitor: DiskMonitor
     do {
-      monitor =
-        configuration.generation == nil
-        ? try DiskMonitor(configuration.disks, policy: configuration.monitoring)
-        : DiskMonitor(policy: configuration.monitoring)
+      monitor = try DiskMonitor(configuration.disks, policy: configuration.monitoring)
     } catch {
       throw .disk(error)
     }

@@ -157,13 +157,9 @@ public struct DiskMonitor: Sendable {
     _ disks: [DiskConfiguration], policy: DiskMonitoringPolicy = DiskMonitoringPolicy()
   ) throws(DiskError) {
     self.policy = policy
-    if disks.isEmpty { throw .invalidConfiguration("at least one disk is needed") }
     if policy.failureThreshold < 1 { throw .invalidConfiguration("the failure threshold is at least 1") }
     for disk in disks { try add(disk) }
   }
-
-  /// Creates the monitor of a cluster, which has no disks before `setDisks`.
-  init(policy: DiskMonitoringPolicy) { self.policy = policy }
 
   public subscript(number: DiskNumber) -> DiskInfo? { index(of: number).map { disks[$0] } }
 

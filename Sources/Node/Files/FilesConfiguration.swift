@@ -135,19 +135,19 @@ package struct FilesConfiguration: ConfigurationSection {
     try StripeCoding(dataChunks: dataChunks, parityChunks: parityChunks, stripeBytes: stripeBytes)
   }
 
-  package func fileDisks(data: FilePath) throws -> FileDisks.Configuration {
-    var configuration = FileDisks.Configuration(
-      cluster: cluster, policy: try clusterPolicy(),
-      node: node,
+  package func diskSettings(data: FilePath) throws -> DiskSettings {
+    let data = try FilePath(absolute: data.string)
+    let own = ClusterDirectory(in: data)
+    let places = DiskPlaces(
+      mounts: try mounts.map { try FilePath(absolute: $0) },
+      reserved: [own.log, own.path, own.etcd, data / ReadModelStorage.directoryName],
+      root: try diskRoot.map { try FilePath(absolute: $0) })
+    return DiskSettings(
+      cluster: cluster, policy: try clusterPolicy(), node: node,
       disks: try disks.map { name, disk in
         NewDisk(
           name: name.text, path: try FilePath(absolute: disk.path).string, minFreeBytes: disk.minFreeBytes)
-      }, mounts: try mounts.map { try FilePath(absolute: $0) }, adoptsDisks: adoptsDisks)
-    let data = try FilePath(absolute: data.string)
-    let own = ClusterDirectory(in: data)
-    configuration.reserved = [own.log, own.path, own.etcd, data / ReadModelStorage.directoryName]
-    configuration.root = try diskRoot.map { try FilePath(absolute: $0) }
-    return configuration
+      }, places: places, adoptsDisks: adoptsDisks)
   }
 
   package func clusterPolicy() throws -> ErasureCoding {

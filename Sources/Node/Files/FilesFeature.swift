@@ -65,15 +65,11 @@ package struct FilesFeature: NodeFeature {
         .configuration, "the recovery of the file system was interrupted",
         hint: "run again: varve files recover")
     }
-    let disks = FileDisks(
-      try configuration.fileDisks(data: scope.data), cluster: cluster, namespace: namespace, log: log,
-      time: time,
-      logger: logger)
     let storage =
       scope.features.isInCluster
-      ? try await openClusterDisks(disks, in: cluster, scope)
-      : try await openOwnDisks(disks, beside: log, scope)
-    let (chunks, registry) = (storage.chunks, storage.registry)
+      ? try await openClusterDisks(cluster, namespace, scope)
+      : try await openOwnDisks(cluster, namespace, beside: log, scope)
+    let (disks, chunks) = (storage.disks, storage.disks.chunks)
     let user = Caller.process
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: user.user, group: user.group))
     var settings = try configuration.service()
@@ -91,14 +87,14 @@ package struct FilesFeature: NodeFeature {
       warnOfMissingDisks(of: chunks, for: service.policies.standard, logger)
     }
     let administrator = FileAdministrator(
-      service, disks: registry, addresses: configuration.addresses.map { "\($0)" },
+      service, disks: disks, addresses: configuration.addresses.map { "\($0)" },
       logHealth: scope.context.health.component(LogFeature.name))
     scope.onStop { _ in await service.stop() }
     scope.spawn { await service.maintain() }
     scope.spawn { await chunks.monitorDisks() }
     scope.every(.seconds(1), "files-cluster") {
       try await service.updatePolicies()
-      try await registry.report(chunks.disks)
+      try await disks.recordStates()
     }
     if scope.isServing {
       if !chunks.isInCluster { scope.every(.seconds(1), "files-packs") { try await chunks.maintainPacks() } }
@@ -136,22 +132,22 @@ package struct FilesFeature: NodeFeature {
   }
 
   private struct Storage {
-    let chunks: ChunkStore
-    let registry: DiskRegistry
+    let disks: ClusterDisks
     /// On a single node.
     var logCopies: LogCopies?
     /// In a cluster.
     var epoch: Int32?
   }
 
-  private func openOwnDisks(_ disks: FileDisks, beside log: EventLog, _ scope: FeatureScope) async throws
-    -> Storage
-  {
-    let (registry, own) = try await disks.register()
-    let chunks = try openChunks(
-      ChunkStoreConfiguration(
-        nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: own), scope)
-    await chunks.checkDisks()
+  private func openOwnDisks(
+    _ cluster: DomainService<TopologyDomain>, _ namespace: DomainService<NamespaceDomain>,
+    beside log: EventLog, _ scope: FeatureScope
+  ) async throws -> Storage {
+    let disks = try await SingleNodeStart(
+      try configuration.diskSettings(data: scope.data), cluster: cluster, namespace: namespace, log: log,
+      time: scope.time, logger: scope.logger
+    ).openDisks { try openChunks($0, scope) }
+    let chunks = disks.chunks
     // The recovery after a crash may need these disks.
     do {
       _ = try await chunks.restoreMarkers { scope.isServing && $0.state != .online && !$0.isStalled }
@@ -165,14 +161,13 @@ package struct FilesFeature: NodeFeature {
       of: log, data: try FilePath(absolute: scope.data.string), on: chunks, group: scope.loops,
       time: scope.time,
       logger: scope.logger)
-    return Storage(chunks: chunks, registry: registry, logCopies: logCopies)
+    return Storage(disks: disks, logCopies: logCopies)
   }
 
   private func openClusterDisks(
-    _ disks: FileDisks, in cluster: DomainService<TopologyDomain>, _ scope: FeatureScope
-  )
-    async throws -> Storage
-  {
+    _ cluster: DomainService<TopologyDomain>, _ namespace: DomainService<NamespaceDomain>,
+    _ scope: FeatureScope
+  ) async throws -> Storage {
     let holders = try await scope.need(HolderFeature.self).holders
     var own: NodeID?
     // The first leader of a cluster records itself within a second.
@@ -188,13 +183,16 @@ package struct FilesFeature: NodeFeature {
     }
     let chunks = try openChunks(ChunkStoreConfiguration(generation: leadership.generation), scope)
     await holders.sendHeartbeats()
-    let registry = try await disks.register(asLeader: node, in: chunks) { holders.membership(of: $0) }
+    let disks = try await ClusterDisks(
+      leader: node, cluster: cluster, namespace: namespace, chunks: chunks, logger: scope.logger
+    ) { holders.membership(of: $0) }
+    try await disks.refresh()
     scope.every(Self.heartbeatInterval, "files-heartbeats") {
       await holders.sendHeartbeats()
       chunks.followHolders()
     }
-    scope.every(.seconds(1), "files-disks") { try await registry.clusterDisks?.refresh() }
-    return Storage(chunks: chunks, registry: registry, epoch: leadership.epoch)
+    scope.every(.seconds(1), "files-disks") { try await disks.refresh() }
+    return Storage(disks: disks, epoch: leadership.epoch)
   }
 
   private func openChunks(_ disks: ChunkStoreConfiguration, _ scope: FeatureScope) throws -> ChunkStore {

@@ -36,12 +36,12 @@ package struct FilesRecovery {
     var configuration = configuration
     configuration.files.adoptsDisks = true
     let (paths, storage) = (
-      try configuration.files.fileDisks(data: configuration.dataPath).paths,
+      try configuration.files.diskSettings(data: configuration.dataPath).paths,
       try ReadModelStorage(configuration)
     )
-    try await FileDisks.checkOutsideCluster(paths)
+    try await DiskSettings.checkOutsideCluster(paths)
     return try await Features.with(configuration) { features in
-      try await FileDisks.checkUnused(paths)
+      try await DiskSettings.checkUnused(paths)
       for disk in try consent.merged.map({ try ReturnedDisk(at: FilePath($0), among: paths) }) {
         try disk.merge()
       }

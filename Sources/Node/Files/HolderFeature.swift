@@ -82,10 +82,10 @@ struct HolderFeature: NodeFeature {
   }
 
   private func openHolder(_ scope: FeatureScope) async throws -> ChunkHolder {
-    let places = try configuration.fileDisks(data: scope.data)
-    try await FileDisks.checkUnused(places.paths)
+    let settings = try configuration.diskSettings(data: scope.data)
+    try await DiskSettings.checkUnused(settings.paths)
     // Here the numbers only name the threads. Those of stripes are the leader's.
-    let disks = places.disks.enumerated().map { index, disk in
+    let disks = settings.disks.enumerated().map { index, disk in
       DiskConfiguration(
         number: DiskNumber(UInt32(index + 1)), id: disk.name, path: FilePath(disk.path),
         minFreeBytes: UInt64(disk.minFreeBytes))
@@ -95,7 +95,7 @@ struct HolderFeature: NodeFeature {
         disks, epochFile: ClusterDirectory(in: scope.data).chunkEpoch,
         threadsPerDisk: configuration.threads,
         pool: scope.loops.pool, time: scope.time, log: scope.logger
-      ) { try await places.checkPlace(of: $0) }
+      ) { try await settings.places.admit($0) }
     }
   }
 }

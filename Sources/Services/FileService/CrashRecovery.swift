@@ -253,7 +253,7 @@ struct CrashRecovery {
     }
     let lineage = DiskLineage(all, numbered: try await service.namespace.numberedDisks())
     return absent.filter { number in
-      FileDisks.areRetired(all.filter { lineage.number(of: $0) == number.rawValue })
+      all.filter { lineage.number(of: $0) == number.rawValue }.areRetired
     }
   }
 

@@ -14,7 +14,7 @@ public import Topology
 /// The operations of the API beyond those of POSIX, on the node that has the files.
 public struct FileAdministrator: FileAdministration {
   let service: FileService
-  let disks: DiskRegistry
+  let disks: ClusterDisks
   /// Host and port of the API, in order of preference.
   let addresses: [String]
   private let logHealth: HealthComponent
@@ -24,7 +24,7 @@ public struct FileAdministrator: FileAdministration {
   /// The client that makes changes, so that all others learn of them.
   private static let client = UUID(high: 0, low: 0)
 
-  public init(_ service: FileService, disks: DiskRegistry, addresses: [String], logHealth: HealthComponent) {
+  public init(_ service: FileService, disks: ClusterDisks, addresses: [String], logHealth: HealthComponent) {
     self.service = service
     self.disks = disks
     self.addresses = addresses
@@ -150,26 +150,9 @@ public struct FileAdministrator: FileAdministration {
   ///
   /// - Parameter isRestricted: a new disk must be an empty directory in `files.disk_root` of its node.
   public func addDisk(_ disk: NewDisk, isRestricted: Bool) async throws(FileOperationError) {
-    if let clusterDisks = disks.clusterDisks {
-      try await clusterDisks.add(disk, isRestricted: isRestricted)
-      return RedundancyMonitor(service).suspectEmptiedDisk()
-    }
-    do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
-    let used = service.chunks.disks
-    let known = used.first { $0.id == disk.name || $0.configuration.path == FilePath(disk.path) }
-    if let known, known.id != disk.name || known.configuration.path != FilePath(disk.path) {
-      throw FileOperationError(.exists, "disk \(known.id) is at \(known.configuration.path)")
-    }
     // A replacement, also of a retired disk, would keep the next start from rolling back what is torn on the former disk.
     if let refusal = service.refusal { throw refusal }
-    let record = try await disks.add(disk, isRestricted: isRestricted && known == nil)
-    let configuration = try await disks.configuration(of: record)
-    do {
-      if known == nil { try await service.chunks.add(configuration) }
-      try await service.chunks.initialize(configuration.number)
-    } catch {
-      throw FileOperationError(error)
-    }
+    try await disks.add(disk, isRestricted: isRestricted)
     RedundancyMonitor(service).suspectEmptiedDisk()
   }
 
@@ -197,19 +180,7 @@ public struct FileAdministrator: FileAdministration {
     // The number of copies depends on the stripes.
     try await RedundancyMonitor(service).refresh(isExact: false)
     await service.logCopies?.catchUp()
-    try await disks.cluster.change(
-      .retireDisk(record.node, record.id, reason: isForced ? "given up" : DiskLineage.drainedReason))
-    if let clusterDisks = disks.clusterDisks {
-      try await clusterDisks.refresh()
-    } else {
-      // A log that lacks the retirement of a labelled disk counts as outdated.
-      await service.logCopies?.flush()
-      let isOnline = chunks.disks.contains { $0.number == disk.number && $0.state == .online }
-      do { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }
-      if isOnline {
-        await DiskLabel(record: record.id, isRetired: true).write(on: disk.configuration.path, named: name)
-      }
-    }
+    try await disks.retire(record, isDrained: !isForced, logCopies: service.logCopies)
     return report
   }
 
@@ -281,7 +252,7 @@ public struct FileAdministrator: FileAdministration {
 
   public func clusterStatus() async throws(FileOperationError) -> FileClusterStatus {
     await service.chunks.checkDisks()
-    try await disks.report(service.chunks.disks)
+    try await disks.recordStates()
     let found = try await cluster.query { queries throws(DatabaseError) in
       (try await queries.nodes(), try await queries.disks())
     }
@@ -304,7 +275,7 @@ public struct FileAdministrator: FileAdministration {
   }
 
   public func problems() async -> [String] {
-    var problems = await RedundancyMonitor(service).problems() + (disks.clusterDisks?.problems ?? [])
+    var problems = await RedundancyMonitor(service).problems() + disks.problems
     // A data directory that hangs returns no errors, so only the log's watchdog notices it.
     if logHealth.state != .starting, case .notReady(let reason) = logHealth.state {
       problems.append("the log is not ready: \(reason)")

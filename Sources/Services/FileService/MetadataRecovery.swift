@@ -63,7 +63,7 @@ public struct MetadataRecovery {
   public static let directories = FolderHash.topDirectories
 
   private let service: FileService
-  private let disks: DiskRegistry
+  private let disks: ClusterDisks
   /// True if the disks have seen later changes than the log has. These may have restored files that the log has as deleted.
   private let isLogOutdated: Bool
 
@@ -457,9 +457,9 @@ private struct AbsentDisks {
   private var emptyTimes: [Int64] = []
   private static let stillEmpty = Int64.max
 
-  init(of chunks: ChunkStore, in registry: DiskRegistry) async throws(FileOperationError) {
+  init(of chunks: ChunkStore, in disks: ClusterDisks) async throws(FileOperationError) {
     offline = chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
-    retired = try await registry.disks(includingRetired: true)
+    retired = try await disks.ownRecords()
       .count { $0.state == .retired && $0.error != DiskLineage.drainedReason }
     for disk in chunks.disks where disk.state != .offline {
       var scan = chunks.scan(disk.number).makeAsyncIterator()

@@ -49,7 +49,7 @@ package final class Holders: Sendable {
       if let member = status.member(node.id, among: members) { holders[member.id] = client(of: node.id) }
     }
     return ClusterDisks.Membership(
-      holders: holders, nodesMinimum: min(2, status.leadership.roster.inSyncMinimum))
+      clients: holders, nodesMinimum: min(2, status.leadership.roster.inSyncMinimum))
   }
 
   private func client(of node: PeerID) -> HolderClient {

@@ -23,7 +23,6 @@ struct DiskTests {
 
   @Test func `disks must differ`() throws {
     #expect(try DiskMonitor([Self.disk(2), Self.disk(1)]).disks.map(\.id) == ["disk1", "disk2"])
-    #expect(throws: DiskError.self) { try DiskMonitor([]) }
     for other in [Self.disk(1), Self.disk(2, id: "disk1"), Self.disk(2, path: "/disk1")] {
       #expect(throws: DiskError.self) { try DiskMonitor([Self.disk(1), other]) }
     }

@@ -47,19 +47,10 @@ struct DiskLineageTests {
     ("its own", [Record(node: 1, number: 7)], 7),
     ("moved twice", movedTwice, 7),
     ("the same name on another node", [Record(node: 1, number: 7), Record(node: 2)], nil),
-    ("added again to a single node", [undrained, Record(node: 0)], 7),
-    ("added again with its own number", [undrained, Record(node: 0, number: 8)], 8),
+    ("added again", [undrained, Record(node: 0, follows: 0)], 7),
     (
-      "added again, then moved", [undrained, Record(node: 0, retired: "moved"), Record(node: 1, follows: 1)],
-      7
-    ),
-    (
-      "after two undrained disks",
-      [undrained, Record(node: 0, retired: "failed", number: 8), Record(node: 0)], 8
-    ),
-    (
-      "after a drained disk",
-      [Record(node: 0, retired: DiskLineage.drainedReason, number: 7), Record(node: 0)], nil
+      "added again, then moved",
+      [undrained, Record(node: 0, retired: "moved", follows: 0), Record(node: 1, follows: 1)], 7
     ),
     ("another name", [undrained, Record(node: 0, name: "b")], nil),
     ("new in a cluster", [undrained, Record(node: 1)], nil),

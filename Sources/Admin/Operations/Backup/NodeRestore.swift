@@ -174,14 +174,14 @@ package struct NodeRestore {
   private func restoreFiles(_ features: Features, _ log: EventLog) async throws {
     guard configuration.files.isEnabled else { throw Self.noDisks }
     let (context, projections) = (features.context, try await features.running(ProjectionsFeature.self))
-    let disks = try configuration.files.fileDisks(data: data)
+    let disks = try configuration.files.diskSettings(data: data)
     let cluster = try await projections.open(TopologyDomain())
     // The content is written to new disks anyway, so the loss of these events need not cost a file.
     if try log.partition(PartitionID(cluster.domain.topic, 0)).extent().end == .zero {
       try await cluster.submit(
         .create(name: configuration.files.cluster, policy: configuration.files.clusterPolicy()))
     }
-    try await FileDisks(
+    try await SingleNodeStart(
       disks, cluster: cluster,
       namespace: try await projections.open(NamespaceDomain(time: context.time)), log: log,
       time: context.time,

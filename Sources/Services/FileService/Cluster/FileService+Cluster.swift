@@ -122,8 +122,7 @@ extension FileAdministrator {
   /// Applies changed policies and nodes at once, and not within the next second.
   public func followCluster() async throws(FileOperationError) {
     try await service.updatePolicies()
-    guard let clusterDisks = disks.clusterDisks else { return }
-    try await clusterDisks.refresh()
+    try await disks.refresh()
     try await RedundancyMonitor(service).refresh(isExact: false)
   }
 
@@ -144,7 +143,7 @@ extension FileAdministrator {
   public func dependence(on node: String) async throws(FileOperationError) -> Dependence? {
     let deadline = service.time.monotonic.advanced(by: Self.removalCheckTime)
     // Another node may just have been removed, and open files may have chunks that the tables do not know yet.
-    try await disks.clusterDisks?.refresh()
+    try await disks.refresh()
     await service.writeBackAll()
     await service.chunks.checkDisks()
     let own = service.chunks.disks.filter { $0.node == node }

@@ -1,11 +1,11 @@
-import Chunks
+package import Chunks
 import Core
-import Disk
+package import Disk
 import FileInterface
 import Namespace
 
 /// The directories with which a new disk must not overlap, under whatever names they are reached.
-struct DiskPlaces: Sendable {
+package struct DiskPlaces: Sendable {
   /// The directories in which the node mounts the file system.
   let mounts: [FilePath]
   /// The directories whose content other parts of the node manage.
@@ -13,10 +13,20 @@ struct DiskPlaces: Sendable {
   /// The directory of `files.disk_root`.
   let root: FilePath?
 
+  /// All paths are absolute.
+  package init(mounts: [FilePath], reserved: [FilePath], root: FilePath?) {
+    (self.mounts, self.reserved, self.root) = (mounts, reserved, root)
+  }
+
+  package func admit(_ disk: ChunkHolder.Candidate) async throws {
+    try await admit(
+      disk.path, beside: disk.otherDisks.map { ($0.id, $0.path) }, isRestricted: disk.isRestricted)
+  }
+
   /// Refuses a directory that must not become a disk of this node, alone or in a cluster.
   ///
   /// - Parameters:
-  ///   - others: the node's other disks; nil for a disk that exists already, and may be replaced wherever it is.
+  ///   - others: the node's other disks; nil in a recovery, which takes a disk wherever it is.
   ///   - isRestricted: true if the path comes from a caller on the network.
   func admit(_ path: FilePath, beside others: [(name: String, path: FilePath)]?, isRestricted: Bool)
     async throws(FileOperationError)
@@ -24,6 +34,7 @@ struct DiskPlaces: Sendable {
     if isRestricted { try await requireOffered(path) }
     try await requireOutsideMounts(path)
     try await Self.requireMounted(path)
+    try await Self.requireNoChunksOfWormFS(path)
     guard let others else { return }
     try await Self.requireOutsideRemoteMounts(path)
     try await requireApart(path, from: others)
@@ -134,11 +145,17 @@ struct DiskPlaces: Sendable {
     }
   }
 
-  /// On a disk they would be orphans, which are removed. Blocks.
-  static func requireNoChunksOfWormFS(_ path: FilePath) throws(FileOperationError) {
-    let isInUse: Bool
-    do { isInUse = try WormFSDirectory(path).isInUse() } catch {
+  /// On a disk they would be orphans, which are removed.
+  private static func requireNoChunksOfWormFS(_ path: FilePath) async throws(FileOperationError) {
+    let isInUse: Bool?
+    // This lists up to a thousand directories, so it gets the long deadline of a write.
+    do {
+      isInUse = try await writeUnlessStalled { Result { try WormFSDirectory(path).isInUse() } }?.get()
+    } catch {
       throw FileOperationError(.inputOutput, "\(error)")
+    }
+    guard let isInUse else {
+      throw FileOperationError(.inputOutput, "\(path) does not respond, and was not added")
     }
     if isInUse {
       throw FileOperationError(

@@ -4,7 +4,7 @@ import Topology
 
 /// Relates the records of disks in the `cluster` domain to the numbers by which stripes name them. It does no I/O.
 ///
-/// A record belongs to one node, but a disk can outlive its node: it moves to another machine, or its node joins again under a new
+/// A disk can outlive its record: it is retired and added again, it moves to another machine, or its node joins again under a new
 /// ID. Its next record then gets an ID that is derived from that of the last one. The first record of such a line, its origin, has
 /// the number, and its node stays in the disk's marker.
 struct DiskLineage {
@@ -37,18 +37,11 @@ struct DiskLineage {
     return ends.first { $0.state != .retired } ?? ends.max { $0.added < $1.added }
   }
 
-  /// Returns nil for a disk that has never been prepared for chunks.
-  func number(of disk: ClusterDisk) -> UInt32? { numbers[numberedID(of: disk)] }
+  /// Returns nil for a disk that no stripe can refer to yet.
+  func number(of disk: ClusterDisk) -> UInt32? { numbers[origin(of: disk).id.uuid] }
+}
 
-  /// Returns the ID under which stripes know a disk. On a single node, a new disk takes the place of one with its name that was
-  /// retired without being drained, so that adding such a disk again makes its chunks readable.
-  func numberedID(of disk: ClusterDisk) -> UUID {
-    let first = origin(of: disk)
-    if numbers[first.id.uuid] != nil || first.node.isDerived { return first.id.uuid }
-    let undrained = disks.filter {
-      $0.name == first.name && $0.state == .retired && $0.error != Self.drainedReason && !$0.node.isDerived
-        && numbers[$0.id.uuid] != nil
-    }
-    return (undrained.max { $0.added < $1.added } ?? first).id.uuid
-  }
+extension [ClusterDisk] {
+  /// True if there are records, and none of them is in use.
+  var areRetired: Bool { !isEmpty && allSatisfy { $0.state == .retired } }
 }

@@ -2,7 +2,7 @@ package import Chunks
 import CommandLine
 import Core
 import Database
-package import Disk
+import Disk
 import FileInterface
 import Glibc
 package import Log
@@ -12,49 +12,12 @@ package import Projections
 package import Runtime
 package import Topology
 
-/// Makes this node and the disks of its configuration known to the cluster.
-package struct FileDisks {
-  package struct Configuration: Sendable {
-    /// The name and the policy with which the first start creates the cluster.
-    let cluster: String
-    let policy: ErasureCoding
-    /// The name of this node; nil for the host name.
-    let node: String?
-    /// With absolute paths.
-    package let disks: [NewDisk]
-    /// The absolute paths at which the node mounts the file system.
-    let mounts: [FilePath]
-    /// The absolute paths of the log and the tables.
-    package var reserved: [FilePath] = []
-    /// The absolute path of `files.disk_root`.
-    package var root: FilePath?
-    /// Takes over the disks of a lost data directory.
-    let adoptsDisks: Bool
-
-    package init(
-      cluster: String, policy: ErasureCoding, node: String?, disks: [NewDisk], mounts: [FilePath],
-      adoptsDisks: Bool
-    ) {
-      (self.cluster, self.policy, self.node, self.mounts) = (cluster, policy, node, mounts)
-      (self.disks, self.adoptsDisks) = (disks.sorted { $0.name < $1.name }, adoptsDisks)
-    }
-
-    /// The directories of the disks, by their names.
-    package var paths: [String: FilePath] {
-      Dictionary(uniqueKeysWithValues: disks.map { ($0.name, FilePath($0.path)) })
-    }
-
-    fileprivate var places: DiskPlaces { DiskPlaces(mounts: mounts, reserved: reserved, root: root) }
-
-    /// Refuses a directory that the node's holder must not prepare.
-    package func checkPlace(of disk: ChunkHolder.Candidate) async throws {
-      try await places.admit(
-        disk.path, beside: disk.otherDisks.map { ($0.id, $0.path) }, isRestricted: disk.isRestricted)
-      try await readUnlessStalled { Result { try DiskPlaces.requireNoChunksOfWormFS(disk.path) } }?.get()
-    }
-  }
-
-  private let configuration: Configuration
+/// Opens `ClusterDisks` on a single node, as a cluster of one.
+///
+/// In a cluster, the replication decides who the members are and whose log is current. A single node has only its disks to tell
+/// whether its data directory is the right one, so it examines them before it records anything.
+package struct SingleNodeStart {
+  private let configuration: DiskSettings
   private let cluster: DomainService<TopologyDomain>
   private let namespace: DomainService<NamespaceDomain>
   private let log: EventLog
@@ -62,7 +25,7 @@ package struct FileDisks {
   private let logger: Logger
 
   package init(
-    _ configuration: Configuration, cluster: DomainService<TopologyDomain>,
+    _ configuration: DiskSettings, cluster: DomainService<TopologyDomain>,
     namespace: DomainService<NamespaceDomain>,
     log: EventLog, time: any TimeSource, logger: Logger
   ) {
@@ -70,44 +33,51 @@ package struct FileDisks {
     (self.log, self.time, self.logger) = (log, time, logger)
   }
 
-  /// Returns all disks of the node, also those that were added by a command.
-  package func register() async throws -> (registry: DiskRegistry, disks: [DiskConfiguration]) {
-    let configured = try await examineDisks()
-    if try await summary() == nil {
+  /// Returns when the chunk store has checked all disks of the node, also those that were added by a command.
+  package func openDisks(in openStore: (ChunkStoreConfiguration) throws -> ChunkStore) async throws
+    -> ClusterDisks
+  {
+    let holder = LocalHolder(configuration, ignoring: try await examineDisks(), time: time)
+    if try await cluster.clusterID() == nil {
       if configuration.adoptsDisks { try await requireSomethingToRecover() }
       try await cluster.submit(.create(name: configuration.cluster, policy: configuration.policy))
     }
-    guard let summary = try await summary() else {
-      throw CommandFailure(.internalError, "the cluster was not created")
+    guard let id = try await cluster.clusterID() else { throw TopologyError.noCluster }
+    let node = try await node()
+    let chunks = try openStore(
+      ChunkStoreConfiguration(nodeID: "\(node.uuid)", clusterID: "\(id.uuid)", disks: []))
+    let disks = try await ClusterDisks(
+      leader: node, cluster: cluster, namespace: namespace, chunks: chunks, logger: logger
+    ) { _ in
+      ClusterDisks.Membership(holders: [node: holder])
     }
-    let registry = DiskRegistry(
-      cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id,
-      configured: configuration.disks, places: configuration.places, time: time)
-    await cluster.record(
-      configured.reduce(into: [:]) { $0[$1.name] = $1.path }, of: try await registry.disks(), logger: logger)
-    let known = try await registry.disks(includingRetired: true)
-    for disk in configured {
-      try await register(disk, known.filter { $0.name == disk.name }, in: registry)
+    if let (name, error) = try await disks.addConfiguredDisks(untilRefusal: true).first {
+      throw Self.refusal(of: name, error)
     }
-    var disks: [DiskConfiguration] = []
-    for disk in try await registry.disks() {
-      disks.append(try await registry.configuration(of: disk))
-      // A disk may be mounted in another directory now. Its marker shows whether it is the same.
-      if let configured = configured.first(where: { $0.name == disk.name }) {
-        disks[disks.count - 1].path = FilePath(configured.path)
-        disks[disks.count - 1].minFreeBytes = UInt64(configured.minFreeBytes)
+    // A recovery also takes over the disks that its log knows.
+    for disk in holder.configured where configuration.adoptsDisks {
+      guard try LocalFileSystem().exists(FilePath(disk.path) / DiskMarker.fileName) else { continue }
+      do { try await disks.prepare(disk, isRestricted: false) } catch {
+        throw Self.refusal(of: disk.name, error)
       }
     }
-    if disks.isEmpty {
+    try await disks.updateStore()
+    if chunks.disks.isEmpty {
       throw CommandFailure(
         .configuration, "all disks of files.disks are retired",
         hint:
           "add one with another name there; then `varve files disk add NAME PATH` brings a retired one back")
     }
-    return (registry, disks)
+    return disks
   }
 
-  /// Takes the nodes and disks of a restored log out of service, and adds this node in their place. Call it before `register`.
+  private static func refusal(of disk: String, _ error: FileOperationError) -> CommandFailure {
+    CommandFailure(
+      .configuration, "files.disks.\(disk): \(error.reason ?? "\(error)")",
+      hint: error.number == .exists ? foreignDiskHint : nil)
+  }
+
+  /// Takes the nodes and disks of a restored log out of service, and adds this node in their place. Call it before `openDisks`.
   package func replaceLostNodes() async throws {
     let (name, reason) = (configuration.node ?? Self.hostName, "restored from a backup")
     let members = try await cluster.query { queries throws(DatabaseError) in try await queries.nodes() }
@@ -129,27 +99,18 @@ package struct FileDisks {
     _ = try await namespace.submit(.recordSync(DiskSync(offset: end.value)))
   }
 
-  /// Gives the chunk store of a cluster's leader the disks of all nodes.
-  package func register(
-    asLeader node: NodeID, in chunks: ChunkStore, membership: @escaping ClusterDisks.MembershipSource
-  ) async throws -> DiskRegistry {
-    guard let id = try await summary()?.id else { throw TopologyError.noCluster }
-    let disks = ClusterDisks(
-      id, cluster: cluster, namespace: namespace, chunks: chunks, logger: logger, membership: membership)
-    try await disks.refresh()
-    return DiskRegistry(
-      cluster: cluster, namespace: namespace, node: node, clusterID: id, places: configuration.places,
-      clusterDisks: disks, time: time)
-  }
-
   /// Refuses disks that belong to another data directory, before one is taken over and before any event is appended.
   ///
-  /// - Returns: the disks of the configuration, without those that were retired and have a successor at another path.
-  private func examineDisks() async throws -> [NewDisk] {
+  /// - Returns: the names for which the configuration has the directory of a retired disk.
+  private func examineDisks() async throws -> Set<String> {
     let nodes = try await owners().map(\.id)
     let known = try await allDisks().filter { nodes.contains($0.node) }
-    var listed = configuration.paths.filter { name, _ in
-      !Self.areRetired(known.filter { $0.name == name })
+    var listed = configuration.paths
+    for disk in configuration.disks where known.filter({ $0.name == disk.name }).areRetired {
+      listed[disk.name] = nil
+      warnOfRetired(
+        disk.name,
+        hint: "`varve files disk add \(disk.name) \(disk.path)` brings it back, with the chunks that it has")
     }
     var unlisted: [String: FilePath] = [:]
     for disk in known where disk.state != .retired {
@@ -162,8 +123,8 @@ package struct FileDisks {
       unlisted[disk.name] = FilePath(disk.path)
     }
     let paths = listed.merging(unlisted) { path, _ in path }
-    try await Self.checkUnused(paths)
-    try await Self.checkOutsideCluster(paths)
+    try await DiskSettings.checkUnused(paths)
+    try await DiskSettings.checkOutsideCluster(paths)
     let copies = try FileLogCopies(
       on: configuration.adoptsDisks ? unlisted : paths, time: time, logger: logger)
     if configuration.adoptsDisks {
@@ -177,31 +138,18 @@ package struct FileDisks {
       if let path = paths[disk.name] { try await requireInService(disk.name, at: path, among: known) }
     }
     if !configuration.adoptsDisks { try await copies.requireLatest(log) }
-    return configuration.disks.filter { unlisted[$0.name] == nil }
+    return Set(configuration.paths.keys).subtracting(listed.keys)
   }
 
   /// Keeps a recovery from creating an empty file system, which would look healthy and take the disks away from the real one.
   private func requireSomethingToRecover() async throws {
     if try await !namespace.numberedDisks().isEmpty { return }
-    if configuration.paths.values.contains(where: Self.hasChunks) { return }
+    if configuration.paths.values.contains(where: LocalHolder.hasChunks) { return }
     throw CommandFailure(
       .lost, "nothing was recovered: the disks have neither a copy of the log nor chunks of files",
       hint:
         "mount all disks and list them in files.disks, also those that `varve files disk add` has added, and run this again"
     )
-  }
-
-  /// Blocks.
-  private static func hasChunks(_ root: FilePath) -> Bool {
-    func hasChunks(in directory: FilePath, depth: Int) -> Bool {
-      // Nothing can be recovered from a directory that cannot be read.
-      let entries = (try? LocalFileSystem().list(directory)) ?? []
-      return entries.contains { entry in
-        if entry.kind != .directory { return entry.name.hasSuffix(".dat") || entry.name.hasSuffix(".pack") }
-        return depth > 0 && hasChunks(in: directory / entry.name, depth: depth - 1)
-      }
-    }
-    return hasChunks(in: root, depth: 2)
   }
 
   /// Refuses a retired disk where the log expects chunks. It has no copy of the log that would show an outdated data directory.
@@ -228,11 +176,9 @@ package struct FileDisks {
   /// Refuses new disks of which one is not mounted, or belongs to another cluster. The others may be the empty mount points of
   /// its disks.
   private func requireOwnMarkers(_ paths: [String: FilePath]) async throws {
-    let cluster = try await summary().map { "\($0.id.uuid)" }
+    let cluster = try await cluster.clusterID().map { "\($0.uuid)" }
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) {
-      do { try await DiskPlaces.requireMounted(path) } catch {
-        throw CommandFailure(.configuration, "files.disks.\(name): \(error.reason ?? "\(error)")")
-      }
+      do { try await DiskPlaces.requireMounted(path) } catch { throw Self.refusal(of: name, error) }
       guard let found = try await DiskMarker.read(on: path)?.clusterID, found != cluster else { continue }
       throw CommandFailure(
         .configuration,
@@ -243,10 +189,6 @@ package struct FileDisks {
 
   private static let foreignDiskHint =
     "is --data the directory that belongs to these disks? Only if that is lost, run: varve files recover"
-
-  private func summary() async throws -> ClusterSummary? {
-    try await cluster.read { tables throws(DatabaseError) in try await TopologyQueries(tables).summary() }
-  }
 
   private func allDisks() async throws -> [ClusterDisk] {
     try await cluster.query { queries throws(DatabaseError) in try await queries.disks(includingRetired: true)
@@ -294,77 +236,6 @@ package struct FileDisks {
       throw CommandFailure(.internalError, "the node has no id")
     }
     return id
-  }
-
-  static func areRetired(_ disks: [ClusterDisk]) -> Bool {
-    !disks.isEmpty && disks.allSatisfy { $0.state == .retired }
-  }
-
-  /// Refuses disks whose directory the chunk store of another process has locked.
-  package static func checkUnused(_ paths: [String: FilePath]) async throws {
-    for (name, path) in paths.sorted(by: { $0.key < $1.key }) { try await checkUnused(name, at: path) }
-  }
-
-  /// Refuses disks with only a part of a cluster's chunks. A single node would take them away from that cluster.
-  package static func checkOutsideCluster(_ paths: [String: FilePath]) async throws {
-    for (name, path) in paths.sorted(by: { $0.key < $1.key }) {
-      // The chunk store reports a disk that fails or hangs.
-      let found = try await readUnlessStalled {
-        (try? LocalFileSystem().exists(path / DiskMarker.clusterFileName)) == true
-      }
-      guard found == true else { continue }
-      throw CommandFailure(
-        .configuration, "files.disks.\(name): \(path) belongs to a cluster, and this data directory does not",
-        hint:
-          "if the node has lost its data directory, run `varve cluster join --replace` with an empty one; "
-          + "its disks then come back with their chunks")
-    }
-  }
-
-  private static func checkUnused(_ name: String, at path: FilePath) async throws {
-    let isLocked = try await readUnlessStalled {
-      do throws(FileError) {
-        let root = try LocalFileSystem().open(path, [.read, .directory])
-        try root.lock()
-        try root.close()
-        return false
-      } catch {
-        return error.number == .wouldBlock
-      }
-    }
-    // A new disk has no directory yet, and the chunk store reports one that fails or hangs.
-    guard isLocked == true else { return }
-    throw CommandFailure(
-      .configuration,
-      "files.disks.\(name): \(path) is in use by a running node with another data directory",
-      hint: "name the data directory of that node with --data, or give this node disks of its own")
-  }
-
-  /// - Parameter known: the cluster's disks of this name.
-  private func register(
-    _ disk: NewDisk, _ known: [ClusterDisk], in registry: DiskRegistry
-  ) async throws {
-    let name = disk.name
-    if Self.areRetired(known) {
-      return warnOfRetired(
-        name, hint: "`varve files disk add \(name) \(disk.path)` brings it back, with the chunks that it has")
-    }
-    // A known disk without a marker is not mounted, and must not become an empty one.
-    let path = FilePath(disk.path)
-    let isAdopted = try configuration.adoptsDisks && LocalFileSystem().exists(path / DiskMarker.fileName)
-    guard known.isEmpty || isAdopted else { return }
-    do throws(FileOperationError) {
-      if configuration.adoptsDisks && !isAdopted && !Self.hasChunks(path) {
-        // The lost log may have known it. Without a record, the next start would initialize it as a new disk.
-        try await cluster.change(.addDisk(registry.node, disk))
-      } else {
-        try await registry.add(disk, adopts: configuration.adoptsDisks)
-      }
-    } catch {
-      throw CommandFailure(
-        .configuration, "files.disks.\(name): \(error.reason ?? "\(error)")",
-        hint: error.number == .exists ? Self.foreignDiskHint : nil)
-    }
   }
 
   /// The host name, with the characters that names of nodes may have.

@@ -1,0 +1,135 @@
+import Chunks
+import Core
+import Disk
+import FileInterface
+import Namespace
+import Runtime
+import Topology
+
+/// The directories of one node's disks, as `ClusterDisks` reaches them.
+protocol DiskHolder: Sendable {
+  /// The disks of the node's configuration.
+  var configured: [NewDisk] { get }
+
+  func isStalled(_ disk: String) -> Bool
+
+  /// Tells the node which disks it has, so that a disk that a command has added needs no line in a configuration.
+  func assign(_ disks: [NewDisk]) async
+
+  /// Returns the node in the marker of an assigned disk that may have come from another node.
+  func formerNode(of disk: String) async throws(FileOperationError) -> NodeID?
+
+  /// Prepares an assigned disk for chunks. It changes nothing on a disk with this marker, and refuses a disk with another.
+  func prepare(_ disk: NewDisk, with marker: DiskMarker, isRestricted: Bool) async throws(FileOperationError)
+
+  /// Notes that a disk has been retired, or has the name of a retired one.
+  func label(_ disk: NewDisk, with label: DiskLabel, isOnline: Bool) async
+}
+
+/// A node of a cluster, whose `ChunkHolder` checks the directories with `DiskPlaces`.
+extension HolderClient: DiskHolder {
+  var configured: [NewDisk] {
+    disks.map { NewDisk(name: $0.name, path: $0.path, minFreeBytes: Int(clamping: $0.minFreeBytes)) }
+  }
+
+  func assign(_ disks: [NewDisk]) async { await assign(disks.map { ChunkResponse.Disk($0) }) }
+
+  func formerNode(of disk: String) async throws(FileOperationError) -> NodeID? {
+    do { return try await marker(of: disk).flatMap { NodeID($0.nodeID) } } catch {
+      throw FileOperationError(error)
+    }
+  }
+
+  func prepare(_ disk: NewDisk, with marker: DiskMarker, isRestricted: Bool) async throws(FileOperationError)
+  {
+    do { try await initialize(marker, isRestricted: isRestricted) } catch {
+      guard case .holder(let reason) = error else { throw FileOperationError(error) }
+      throw FileOperationError(isRestricted ? .accessDenied : .invalid, reason)
+    }
+  }
+
+  /// Only `SingleNodeStart` and the copies of the log read labels.
+  func label(_ disk: NewDisk, with label: DiskLabel, isOnline: Bool) {}
+}
+
+extension ChunkResponse.Disk {
+  fileprivate init(_ disk: NewDisk) {
+    self.init()
+    (name, path, minFreeBytes) = (disk.name, disk.path, UInt64(clamping: disk.minFreeBytes))
+  }
+}
+
+/// A single node, whose chunk store writes to the directories directly.
+final class LocalHolder: DiskHolder {
+  private let settings: DiskSettings
+  private let time: any TimeSource
+  private let assigned = LockedValue<[NewDisk]>([])
+  /// The names for which the configuration has the directory of a retired disk.
+  private let ignored: LockedValue<Set<String>>
+
+  init(_ settings: DiskSettings, ignoring names: Set<String>, time: any TimeSource) {
+    (self.settings, ignored, self.time) = (settings, LockedValue(names), time)
+  }
+
+  var configured: [NewDisk] {
+    ignored.withLock { names in settings.disks.filter { !names.contains($0.name) } }
+  }
+
+  /// `prepare` has its own deadline.
+  func isStalled(_ disk: String) -> Bool { false }
+
+  func assign(_ disks: [NewDisk]) { assigned.withLock { $0 = disks } }
+
+  /// The disk of any other node is foreign.
+  func formerNode(of disk: String) -> NodeID? { nil }
+
+  func prepare(_ disk: NewDisk, with marker: DiskMarker, isRestricted: Bool) async throws(FileOperationError)
+  {
+    let (path, adopts) = (FilePath(disk.path), settings.adoptsDisks)
+    // The lost log may have known a disk that is not mounted. It gets only a record, which keeps the next start from preparing it.
+    if adopts && (try? LocalFileSystem().exists(path / DiskMarker.fileName)) != true && !Self.hasChunks(path)
+    {
+      return
+    }
+    let others = assigned.withLock { $0 }.filter { $0.name != disk.name }.map { ($0.name, FilePath($0.path)) }
+    try await settings.places.admit(path, beside: adopts ? nil : others, isRestricted: isRestricted)
+    let prepared: Result<Void, DiskMarkerError>?
+    do {
+      prepared = try await writeUnlessStalled { [time] in
+        Result { () throws(DiskMarkerError) in
+          try marker.initialize(path, adopts: adopts, at: time.wall, in: LocalFileSystem())
+          // Most disks have no label, and one that has become read-only may still come back for its chunks.
+          try? LocalFileSystem().removeDurably(DiskLabel.path(on: path))
+        }
+      }
+    } catch {
+      throw FileOperationError(error)
+    }
+    guard let prepared else {
+      throw FileOperationError(.inputOutput, "\(path) does not respond, and was not added")
+    }
+    do { try prepared.get() } catch {
+      guard case .foreign = error else { throw FileOperationError(.inputOutput, "\(error)") }
+      throw FileOperationError(.exists, "\(path): \(error)")
+    }
+  }
+
+  func label(_ disk: NewDisk, with label: DiskLabel, isOnline: Bool) async {
+    let isListed = !label.isRetired && settings.paths[disk.name] == FilePath(disk.path)
+    ignored.withLock { $0 = isListed ? $0.subtracting([disk.name]) : $0.union([disk.name]) }
+    if isOnline { await label.write(on: FilePath(disk.path), named: disk.name) }
+  }
+
+  /// Blocks.
+  static func hasChunks(_ root: FilePath) -> Bool {
+    func hasChunks(in directory: FilePath, depth: Int) -> Bool {
+      // Nothing can be recovered from a directory that cannot be read.
+      let entries = (try? LocalFileSystem().list(directory)) ?? []
+      return entries.contains { entry in
+        if entry.kind != .directory { return entry.name.hasSuffix(".dat") || entry.name.hasSuffix(".pack") }
+        return depth > 0 && hasChunks(in: directory / entry.name, depth: depth - 1)
+      }
+    }
+    return hasChunks(in: root, depth: 2)
+  }
+}
