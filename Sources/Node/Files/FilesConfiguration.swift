@@ -139,7 +139,7 @@ package struct FilesConfiguration: ConfigurationSection {
     let data = try FilePath(absolute: data.string)
     let own = ClusterDirectory(in: data)
     let places = DiskPlaces(
-      mounts: try mounts.map { try FilePath(absolute: $0) },
+      mounts: try mounts.map { try FilePath(absolute: $0) }, data: data,
       reserved: [own.log, own.path, own.etcd, data / ReadModelStorage.directoryName],
       root: try diskRoot.map { try FilePath(absolute: $0) })
     return DiskSettings(

@@ -4,6 +4,7 @@ import concurrent.futures
 import errno
 import os
 import shutil
+import tempfile
 import threading
 from random import randbytes
 
@@ -541,6 +542,7 @@ def test_a_new_disk_overlaps_with_no_other(folder):
     with start(folder, 3) as node:
         os.symlink(folder / "d0", folder / "alias")
         os.symlink(folder / "d0/001", folder / "deep")
+        write(folder / "foreign/.wormfs_disk.json", "{}")
         for path, reason in [
             (folder, "contains"),
             (folder / "alias", "the directory of disk d0"),
@@ -548,8 +550,18 @@ def test_a_new_disk_overlaps_with_no_other(folder):
             (folder / "deep/new", "is inside"),
             (f"{node.data}/log", "is inside"),
             (folder / "mnt/new", "is inside"),
+            (node.data, "is or contains the data directory"),
+            (f"{node.data}/jobs/new", "where the node has other data"),
+            (folder / "foreign/001/new", "a disk of another node"),
         ]:
             assert reason in node.command("files", "disk", "add", "new", path, code=None).stderr, path
+
+
+def test_a_disk_in_memory_is_refused_if_the_log_outlasts_a_reboot(folder_on_disk):
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
+        node = FilesNode(folder_on_disk, {"files.disks": {"a": {"path": memory}}})
+        assert "is in memory" in node.files("list", code=BAD_CONFIGURATION)
+        assert os.listdir(memory) == []
 
 
 def test_chunks_of_a_nested_disk_are_no_orphans(folder):

@@ -8,14 +8,16 @@ import Namespace
 package struct DiskPlaces: Sendable {
   /// The directories in which the node mounts the file system.
   let mounts: [FilePath]
-  /// The directories whose content other parts of the node manage.
+  /// The data directory.
+  let data: FilePath
+  /// The parts of the data directory that may be links to other places.
   let reserved: [FilePath]
   /// The directory of `files.disk_root`.
   let root: FilePath?
 
   /// All paths are absolute.
-  package init(mounts: [FilePath], reserved: [FilePath], root: FilePath?) {
-    (self.mounts, self.reserved, self.root) = (mounts, reserved, root)
+  package init(mounts: [FilePath], data: FilePath, reserved: [FilePath], root: FilePath?) {
+    (self.mounts, self.data, self.reserved, self.root) = (mounts, data, reserved, root)
   }
 
   package func admit(_ disk: ChunkHolder.Candidate) async throws {
@@ -37,7 +39,10 @@ package struct DiskPlaces: Sendable {
     try await Self.requireNoChunksOfWormFS(path)
     guard let others else { return }
     try await Self.requireOutsideRemoteMounts(path)
-    try await requireApart(path, from: others)
+    let place = try await Place(path)
+    try await requireApart(place, from: others)
+    try await requireApartFromData(place)
+    try await requireLasting(place)
   }
 
   /// Throws unless the administrator of the machine has set the directory aside. The node writes and deletes files in a disk, so a
@@ -164,21 +169,51 @@ package struct DiskPlaces: Sendable {
   }
 
   /// Refuses a disk that would take the files of another for its own, or the other way round.
-  private func requireApart(_ path: FilePath, from disks: [(name: String, path: FilePath)])
+  private func requireApart(_ place: Place, from disks: [(name: String, path: FilePath)])
     async throws(FileOperationError)
   {
-    let place = try await Place(path)
-    for directory in reserved where try await Place(directory).contains(place) {
-      throw FileOperationError(
-        .invalid, "\(path) is inside \(directory), where the node has other data: choose another directory")
-    }
     for disk in disks {
       let other = try await Place(disk.path)
       let (isInside, isAround) = (other.contains(place), place.contains(other))
       guard isInside || isAround else { continue }
       let relation = isInside && isAround ? "is" : isInside ? "is inside" : "contains"
       throw FileOperationError(
-        .invalid, "\(path) \(relation) \(other.path), the directory of disk \(disk.name): choose another one")
+        .invalid,
+        "\(place.path) \(relation) \(other.path), the directory of disk \(disk.name): choose another one")
+    }
+    if place.isInsideDisk {
+      throw FileOperationError(
+        .invalid, "\(place.path) is inside a retired disk or a disk of another node: choose another directory"
+      )
+    }
+  }
+
+  /// The node creates, moves and deletes whatever it likes in its data directory, apart from the two folders for disks.
+  private func requireApartFromData(_ place: Place) async throws(FileOperationError) {
+    let hint = "choose another directory, or one in \(data / "disks")"
+    if place.contains(try await Place(data)) {
+      throw FileOperationError(.invalid, "\(place.path) is or contains the data directory: \(hint)")
+    }
+    var forbidden = reserved + [data]
+    for name in ["disks", "chunks"] where try await Place(data / name).contains(place) {
+      forbidden = reserved
+    }
+    for directory in forbidden where try await Place(directory).contains(place) {
+      throw FileOperationError(
+        .invalid, "\(place.path) is inside \(directory), where the node has other data: \(hint)")
+    }
+  }
+
+  /// Refuses the file systems that Linux keeps in memory, unless a reboot takes the data directory too. A file system that the
+  /// operator has mounted is the operator's choice.
+  private func requireLasting(_ place: Place) async throws(FileOperationError) {
+    for path: FilePath in ["/dev", "/dev/shm", "/run"] {
+      let memory = try await Place(path)
+      guard memory.isMountPoint, memory.device == place.device, !memory.contains(try await Place(data)) else {
+        continue
+      }
+      throw FileOperationError(
+        .invalid, "\(place.path) is in memory, since a reboot empties \(path): choose a directory on a disk")
     }
   }
 }
@@ -194,6 +229,8 @@ private struct Place: Sendable {
   private var identity: Identity?
   /// The directories from this one up to the root, as far as they exist.
   private var lineage: [Identity] = []
+  /// True if a directory above this one has the marker of a disk.
+  private(set) var isInsideDisk = false
 
   init(_ path: FilePath) async throws(FileOperationError) {
     do {
@@ -218,12 +255,15 @@ private struct Place: Sendable {
     // Unlike the path, `..` leads to the real parent of a symbolic link's target.
     while let found = identify(directory), found != lineage.last {
       lineage.append(found)
+      if found != identity && identify(directory / DiskMarker.fileName) != nil { isInsideDisk = true }
       directory = FilePath("\(directory)/..")
     }
   }
 
   /// The file system in which it is, or would be created.
   var device: UInt64? { lineage.first?.device }
+
+  var isMountPoint: Bool { identity != nil && lineage.dropFirst().first?.device != device }
 
   /// Also true for the same directory.
   func contains(_ other: Place) -> Bool {
