@@ -178,6 +178,11 @@ package struct WormFSConfiguration: ConfigurationSection {
         "\(disks.count) disks are too few for \(chunks) shards: add disks, or set chunk_placement.allow_degraded_placement"
       )
     }
+    if value.directorySuffixes.count > 1 {
+      warnings.append(
+        "shards share disks, so losing one disk can lose files: the status counts each shard's directory as a disk"
+      )
+    }
     // A name without a slash leaves relative paths as they are.
     let name = "translated \(file.path.split(separator: "/").last ?? "")"
     return (ConfigurationFile(path: name, bytes: Array(value.yaml.utf8)), warnings)

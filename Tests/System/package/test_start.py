@@ -45,7 +45,7 @@ def test_a_damaged_version_is_not_taken_for_another_format(folder):
     node.run("log", "topic", "create", "jobs")
     manifest = node.data / "log/__varve-0/manifest"
     intact = manifest.read_text()
-    manifest.write_text(intact.replace("manifest 2", "manifest 3"))
+    manifest.write_text(intact.replace("manifest 3", "manifest 4"))
     node.run("log", "append", "jobs", "first")
     assert manifest.read_text() == intact
 

@@ -18,7 +18,7 @@ public struct PartitionManifest: Hashable, Sendable {
   var abortedChecksum: UInt32
 
   /// The format of the whole log, including its events and the tables that are built from them.
-  public static let version = 2
+  public static let version = 3
 
   private static let title = "varve partition manifest "
   /// Above the size of any valid file.
