@@ -73,10 +73,10 @@ public final class DeclarationRegistry: TableRegistry {
 
   /// A new leader calls this again before clients append, since it has not compared the tables that it has observed with the log.
   public func waitUntilOpen() async {
-    let isFollower = !context.log.acceptsAppends
+    let isLeader = context.log.acceptsAppends
     for projection in projections {
       _ = await projection.wait(atMost: .seconds(30)) {
-        $0.hasOpened || $0.build.failure != nil || isFollower && $0.hasObserved
+        !$0.lifeCycle.delaysStart(asLeader: isLeader) || $0.build.failure != nil
       }
     }
   }

@@ -19,7 +19,10 @@ extension DeclaredProjection {
       if context.time.monotonic >= due {
         try await observeState(of: entry)
         due = context.time.monotonic.advanced(by: Self.stateInterval)
-        update { ($0.hasObserved, $0.live.failure) = (true, $0.live.tables?.state.failure) }
+        update {
+          $0.lifeCycle.record(.observed)
+          $0.live.failure = $0.live.tables?.state.failure
+        }
       }
       let watch = AppendWatch(try live?.state.revision.partitions(in: context.log) ?? [])
       guard let live, try !live.state.positions.reaches(live.state.revision.ends(in: context.log)) else {

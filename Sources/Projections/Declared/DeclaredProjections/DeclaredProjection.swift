@@ -24,15 +24,10 @@ public final class DeclaredProjection: Sendable {
     var maintenance = Side()
     var snapshots = Side()
     var buildStart: (time: MonotonicInstant, positions: Positions)?
-    /// True once the first attempt to open the tables has ended.
-    var hasOpened = false
-    var hasObserved = false
     /// The revision with which the tables in use have last worked.
     var runningRevision = 0
     /// The newest revision that this process has had in use.
     var newestUsed = 0
-    /// True from the time when a database server seems to have lost tables until they are checked.
-    var suspectsRestore = false
     var lifeCycle = TablesLifeCycle()
     var holdsLog = true
     var sizeBytes = 0
@@ -88,7 +83,7 @@ public final class DeclaredProjection: Sendable {
   }
 
   func close(isDropped: Bool = false) async {
-    update { $0.lifeCycle.close() }
+    update { $0.lifeCycle.record(.closed) }
     for side in [\State.maintenance, \.snapshots, \.build, \.live] { await endTask(side) }
     if isDropped, let live {
       do {
@@ -205,7 +200,7 @@ public final class DeclaredProjection: Sendable {
   }
 
   private func openCurrent(of entry: DeclarationHistory.Entry) async throws {
-    defer { update { $0.hasOpened = true } }
+    defer { update { $0.lifeCycle.record(.opened) } }
     do {
       guard live?.isObserved ?? true, let generation = try await context.models.current(of: name) else {
         return
@@ -244,7 +239,7 @@ public final class DeclaredProjection: Sendable {
 
   /// Closes the tables after a restore, so that the projection continues as it would after a restart.
   private func closeIfRestored() async throws {
-    guard state.withLock({ $0.suspectsRestore }) else { return }
+    guard state.withLock({ $0.lifeCycle.phase == .suspectingRestore }) else { return }
     if try await wasRestored() {
       await endTask(\.live)
       let open = state.withLock { [$0.live.tables.take(), $0.build.tables.take()] }
@@ -254,7 +249,7 @@ public final class DeclaredProjection: Sendable {
       }
       for tables in open { await context.close(tables) }
     }
-    update { $0.suspectsRestore = false }
+    update { $0.lifeCycle.record(.restoreChecked) }
   }
 
   private func resume() {
@@ -501,7 +496,7 @@ public final class DeclaredProjection: Sendable {
       try await context.time.sleep(for: .seconds(1))
       if context.engine.observesTables || live?.isObserved == true { continue }
       // The other tasks report a database that cannot be reached.
-      if (try? await wasRestored()) == true, state.withLock({ !exchange(&$0.suspectsRestore, with: true) }) {
+      if (try? await wasRestored()) == true, state.withLock({ $0.lifeCycle.record(.restoreSuspected) }) {
         supervise()
       }
       let (now, open) = (

@@ -18,7 +18,7 @@ import Testing
       case .damage: cycle.recordDamage(damage)
       case .failure: cycle.recordFailure(.closed, with: first, at: now)
       case .replacement: cycle.recordReplacement()
-      case .closing: cycle.close()
+      case .closing: cycle.record(.closed)
       }
     }
     return cycle
@@ -37,6 +37,47 @@ import Testing
   func choosesTheStepForEachGoal(_ inputs: [Input], _ steps: [TablesLifeCycle.Step]) {
     let goals: [TablesLifeCycle.Goal] = [.reached, .sameRows, .otherRows, .built]
     #expect(goals.map(cycle(after: inputs).step) == steps)
+  }
+
+  /// Each row has the way to a phase, and the phase to which each event leads from there; nil if the event changes nothing.
+  @Test func eachEventLeadsToItsPhase() {
+    let (failed, stuck) = (
+      TablesLifeCycle.Event.takeoverFailed(damage), TablesLifeCycle.Phase.takingOver(failure: damage)
+    )
+    let events: [TablesLifeCycle.Event] = [
+      .observed, failed, .opened, .restoreSuspected, .restoreChecked, .closed,
+    ]
+    let rows: [([TablesLifeCycle.Event], [TablesLifeCycle.Phase?])] = [
+      ([], [.observing, nil, .writing, nil, nil, .closed]),
+      ([.observed], [nil, stuck, .writing, nil, nil, .closed]),
+      ([.observed, failed], [nil, nil, .writing, nil, nil, .closed]),
+      ([.observed, .takeoverFailed(.closed)], [nil, stuck, .writing, nil, nil, .closed]),
+      ([.opened], [nil, nil, nil, .suspectingRestore, nil, .closed]),
+      ([.opened, .restoreSuspected], [nil, nil, nil, nil, .writing, .closed]),
+      ([.closed], [nil, nil, nil, nil, nil, nil]),
+    ]
+    for (way, expected) in rows {
+      let phases = events.map { event -> TablesLifeCycle.Phase? in
+        var cycle = TablesLifeCycle()
+        for earlier in way { cycle.record(earlier) }
+        return cycle.record(event) ? cycle.phase : nil
+      }
+      #expect(phases == expected, "after \(way)")
+    }
+  }
+
+  @Test(
+    arguments: [
+      ([], true, true), ([.observed], true, false), ([.observed, .opened], false, false),
+      ([.opened, .restoreSuspected], false, false), ([.closed], false, false),
+    ] as [([TablesLifeCycle.Event], Bool, Bool)])
+  func onlyAFollowerStartsWithObservedTables(
+    _ events: [TablesLifeCycle.Event], _ delaysLeader: Bool, _ delaysFollower: Bool
+  ) {
+    var cycle = TablesLifeCycle()
+    for event in events { cycle.record(event) }
+    #expect(cycle.delaysStart(asLeader: true) == delaysLeader)
+    #expect(cycle.delaysStart(asLeader: false) == delaysFollower)
   }
 
   @Test func reportsWhatPreventsTheRebuild() {

@@ -30,8 +30,6 @@ final class ActiveReadModel: Sendable {
   let mutex = AsyncMutex()
   /// The error of the last attempt to publish the views.
   let publicationFailure = LockedValue<EngineError?>(nil)
-  /// The error that keeps a new leader from writing the tables that it has observed.
-  let takeoverFailure = LockedValue<EngineError?>(nil)
   private let current: LockedValue<Storage>
   private let notifiers: [PartitionID: PositionNotifier]
   private let lagTrackers = LockedValue<[PartitionID: LagTracker]>([:])
@@ -52,6 +50,7 @@ final class ActiveReadModel: Sendable {
     self.gaps = gaps
     self.time = time
     notifiers = positions.mapValues { PositionNotifier($0, time: time) }
+    lifeCycle.record(storage.isObserved ? .observed : .opened)
   }
 
   var storage: Storage { current.withLock { $0 } }
@@ -282,6 +281,7 @@ final class ActiveReadModel: Sendable {
     for notifier in notifiers.values { notifier.retreat() }
     let former = current.withLock { exchange(&$0, with: storage) }
     lifeCycle.withLock { $0.recordReplacement() }
+    lifeCycle.record(storage.isObserved ? .observed : .opened)
     for (partition, next) in positions { notifier(partition).advance(to: next) }
     return former.store
   }

@@ -114,7 +114,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   ) async throws(CommandError<Decider.DomainError>) -> AcceptedCommand<Decider.Reply> {
     while true {
       guard let processor = await processor(for: command) else {
-        throw .unavailable(tables.takeoverFailure.withLock { $0 } ?? .log(.notLeader), isCertain: true)
+        throw .unavailable(tables.lifeCycle.takeoverFailure ?? .log(.notLeader), isCertain: true)
       }
       do throws(CommandError<Decider.DomainError>) {
         return try await processor.submit(command, id: id)

@@ -23,12 +23,12 @@ extension ProjectionEngine {
   /// - Parameter retries: false to leave out the projections for which an attempt has failed.
   public func takeOverTables(retries: Bool) async {
     let observed = running.withLock { $0 }.filter {
-      $0.tables.isObserved && (retries || $0.tables.takeoverFailure.withLock { $0 } == nil)
+      $0.tables.isObserved && (retries || $0.tables.lifeCycle.takeoverFailure == nil)
     }
     if observed.isEmpty { return }
     func record(_ error: EngineError, of service: any RunningProjection) {
       service.tables.lifeCycle.note(error)
-      if service.tables.takeoverFailure.withLock({ exchange(&$0, with: error) }) == error { return }
+      guard service.tables.lifeCycle.record(.takeoverFailed(error)) else { return }
       logger.error("projection stopped", ["projection": .string(service.name.text), "cause": .error(error)])
     }
     do { guard try await claimTables() else { return } } catch {

@@ -144,7 +144,7 @@ extension RunningProjection {
   func close() async throws(EngineError) {
     await tables.mutex.lock()
     defer { tables.mutex.unlock() }
-    tables.lifeCycle.withLock { $0.close() }
+    tables.lifeCycle.record(.closed)
     await stop()
     try await tables.close()
   }
@@ -152,7 +152,7 @@ extension RunningProjection {
   /// Returns the status of each partition, in order.
   func statuses(in log: EventLog) -> [ProjectionPartitionStatus] {
     let (lastErrors, damage) = (lastErrors, tables.lifeCycle.damage)
-    let takeoverFailure = tables.isObserved ? tables.takeoverFailure.withLock { $0 } : nil
+    let takeoverFailure = tables.lifeCycle.takeoverFailure
     return tables.partitions.map { partition in
       let position = LogOffset(tables.notifier(partition).next)
       return ProjectionPartitionStatus(

@@ -1,9 +1,33 @@
 package import Runtime
 
-/// The rules for replacing the tables in use, for built-in and declared projections alike. It does no I/O.
+/// The states of the tables in use and the rules for replacing the tables, for built-in and declared projections alike. It does no I/O.
 ///
 /// Tables that have once shown damage are never kept or revised. A retry may not touch the damaged page, and would hide the damage.
 package struct TablesLifeCycle: Sendable {
+  package enum Phase: Equatable, Sendable {
+    case opening
+    /// This node only reads the tables, which the leader of its cluster writes.
+    case observing
+    /// This node leads, but an error keeps it from writing the tables that it has observed.
+    case takingOver(failure: EngineError)
+    /// This node writes the tables, or builds them if the attempt to open them has found none.
+    case writing
+    /// A database server seems to have taken back commits or a swap, and the tables have yet to be checked.
+    case suspectingRestore
+    case closed
+  }
+
+  package enum Event: Sendable {
+    /// The node has looked at the tables of its leader.
+    case observed
+    case takeoverFailed(EngineError)
+    /// An attempt to open the tables for writing has ended.
+    case opened
+    case restoreSuspected
+    case restoreChecked
+    case closed
+  }
+
   /// The relation of the wanted tables to the tables in use.
   package enum Goal: Sendable {
     case reached
@@ -29,10 +53,41 @@ package struct TablesLifeCycle: Sendable {
 
   /// The error that has shown the tables to be damaged, or that has prevented their rebuild since.
   package private(set) var damage: EngineError?
-  package private(set) var isClosed = false
+  package private(set) var phase = Phase.opening
   private var failure: (generation: Generation, time: MonotonicInstant)?
 
   package init() {}
+
+  package var isClosed: Bool { phase == .closed }
+
+  var takeoverFailure: EngineError? { if case .takingOver(let error) = phase { error } else { nil } }
+
+  /// True while the node has to wait for the tables before it serves clients. A leader must have compared the tables with its log,
+  /// since new appends would hide a loss of events.
+  package func delaysStart(asLeader isLeader: Bool) -> Bool {
+    switch phase {
+    case .opening: true
+    case .observing: isLeader
+    case .takingOver, .writing, .suspectingRestore, .closed: false
+    }
+  }
+
+  /// Returns true if the phase has changed. A writer never observes again, and only a check ends a suspicion.
+  @discardableResult
+  package mutating func record(_ event: Event) -> Bool {
+    let before = phase
+    switch (phase, event) {
+    case (.opening, .observed): phase = .observing
+    case (.observing, .takeoverFailed(let error)), (.takingOver, .takeoverFailed(let error)):
+      phase = .takingOver(failure: error)
+    case (.opening, .opened), (.observing, .opened), (.takingOver, .opened): phase = .writing
+    case (.writing, .restoreSuspected): phase = .suspectingRestore
+    case (.suspectingRestore, .restoreChecked): phase = .writing
+    case (_, .closed): phase = .closed
+    default: break
+    }
+    return phase != before
+  }
 
   package func step(towards goal: Goal) -> Step {
     if isClosed { return .stop }
@@ -65,13 +120,15 @@ package struct TablesLifeCycle: Sendable {
   }
 
   package mutating func recordReplacement() { (damage, failure) = (nil, nil) }
-
-  package mutating func close() { isClosed = true }
 }
 
 extension LockedValue<TablesLifeCycle> {
   var damage: EngineError? { withLock { $0.damage } }
   var isClosed: Bool { withLock { $0.isClosed } }
+  var takeoverFailure: EngineError? { withLock { $0.takeoverFailure } }
+
+  @discardableResult
+  func record(_ event: TablesLifeCycle.Event) -> Bool { withLock { $0.record(event) } }
 
   /// Records an error if it shows damage.
   func note(_ error: EngineError) {
