@@ -56,16 +56,14 @@ package enum CaptureOperations {
     let captured = try await StoredProjections.with(call, awaitsNode: false) { stored in
       let separate = try await stored.models.current(of: CaptureProjection(.separate).name)
       let topic = call.node.configuration.captureTopic(hasSeparateTopic: separate != nil)
-      guard let model = try await stored.models.openForReading(CaptureProjection(topic), on: stored.loop)
-      else {
+      let found = try await stored.models.readCurrent(CaptureProjection(topic), on: stored.loop) {
+        try await CapturedTables(reading: $0)
+      }
+      guard let found else {
         throw CommandFailure(
           .data, "nothing was captured yet", hint: "see the keys under canal in the configuration")
       }
-      return try await withCleanup {
-        try await model.read { tables throws(DatabaseError) in try await CapturedTables(reading: tables) }
-      } cleanup: {
-        try await model.close()
-      }
+      return found.output
     }
     let stalled = try await call.node.blocking { [node = call.node] in try node.logDirectory().consumers() }
       .compactMap { consumer in

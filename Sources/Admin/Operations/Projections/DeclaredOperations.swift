@@ -236,33 +236,13 @@ package enum DeclaredOperations {
           building: status.isBuild, rejected: status.state?.rejected ?? 0,
           unhandled: status.state?.types.filter { $0.value > 0 } ?? [:],
           sizeBytes: status.sizeBytes, warnings: exchange(&warnings, with: []))
-        var line = ProjectionAPI.Status(declared: latest.name.text, details)
+        var line = ProjectionAPI.Status(projection: latest.name.text, declared: details)
         (line.version, line.programVersion) = ((status.state?.revision ?? latest).number, latest.number)
         (line.generation, line.loss) = (status.generation?.number ?? 0, status.state?.loss)
-        var positions = status.state?.tokens ?? []
-        let stop = status.failure as? ProjectionFailure
-        if let stop, !positions.contains(where: { $0.partition == stop.partition }) {
-          positions.append(ConsistencyToken(stop.partition, next: .zero))
-        }
         line.cause = status.failure.map { "\($0)" }
-        if positions.isEmpty { lines.append(line) }
+        let stops = (status.failure as? ProjectionFailure).map { [$0] } ?? []
         let first = lines.count
-        for position in positions {
-          var part = line
-          (part.topic, part.partition, part.position) = (
-            position.partition.topic.text, position.partition.index, position.next.value
-          )
-          do throws(LogError) {
-            part.lag = Int(
-              max(0, try await stored.log.extent(of: position.partition).end.value - part.position))
-          } catch {
-            part.cause = part.cause ?? error.description
-          }
-          if let stop, stop.partition == position.partition {
-            (part.stoppedAt, part.cause) = (stop.offset.value, stop.cause)
-          }
-          lines.append(part)
-        }
+        lines += await stored.lines(like: line, at: status.state?.positions ?? [:], stoppedAt: stops)
         guard let rate = status.eventsPerSecond else { continue }
         let lag = lines[first...].reduce(0) { $0 + Double($1.lag) }
         for index in first..<lines.count {
@@ -274,8 +254,7 @@ package enum DeclaredOperations {
     for (name, error) in fileErrors.merging(
       running?.catalogue.losses ?? [:], uniquingKeysWith: { "\($1); \($0)" })
     {
-      lines.append(ProjectionAPI.Status(declared: name, DeclaredAPI.Details()))
-      lines[lines.count - 1].cause = error
+      lines.append(ProjectionAPI.Status(projection: name, cause: error, declared: DeclaredAPI.Details()))
     }
     return lines
   }
@@ -297,30 +276,16 @@ package enum DeclaredOperations {
       offsets: built.state?.tokens.offsets ?? 0, replaced: isKept ? nil : replaced?.number)
   }
 
-  static func skip(_ request: ProjectionAPI.Skip, _ call: NodeCall) async throws -> ProjectionAPI.Skipped {
+  /// The decisions that would pass the events at which the tables in use or a build have stopped.
+  static func possibleSkips(_ request: ProjectionAPI.Skip, _ call: NodeCall) async throws
+    -> [OperatorDecision]
+  {
     let projection = try await call.declared(request.projection)
     let catalogue = try await call.declaredCatalogue(forChange: true)
     try call.requireReading(catalogue.sources(of: projection.name))
-    let possible = try await call.node.blocking {
+    return try await call.node.blocking {
       try projection.statuses.compactMap { try $0.skipping(because: request.reason) }
     }
-    guard
-      let decision = possible.first(where: {
-        $0.offset.value == request.offset && $0.partition.index == request.partition ?? 0
-      })
-    else {
-      let state =
-        possible.first.map { "it stopped at offset \($0.offset) of \($0.partition)" }
-        ?? "it has not stopped at an event"
-      throw CommandFailure(
-        .data,
-        "\(projection.name) did not fail at offset \(request.offset) of partition \(request.partition ?? 0): \(state)"
-      )
-    }
-    try await call.node.log().record(decision)
-    try await catalogue.refresh()
-    return ProjectionAPI.Skipped(
-      partition: decision.partition.description, isRunning: call.node.serving != nil)
   }
 }
 
@@ -398,18 +363,11 @@ extension StoredProjections {
   fileprivate func read<Output: Sendable>(
     _ generation: Generation, _ body: @escaping @Sendable (TableReader, TablesState) async throws -> Output
   ) async throws -> Output {
-    let store = try await models.openForReading(generation, on: loop, allowsLongQueries: false)
-    return try await withCleanup {
-      try await store.read { tables in
-        await Result<Output, any Error> {
-          guard let state = try await TablesState.read(from: tables) else {
-            throw CommandFailure(.data, "\(generation) has no declaration")
-          }
-          return try await body(tables, state)
-        }
-      }.get()
-    } cleanup: {
-      try await store.close()
+    try await models.read(generation, on: loop) { tables in
+      guard let state = try await TablesState.read(from: tables) else {
+        throw CommandFailure(.data, "\(generation) has no declaration")
+      }
+      return try await body(tables, state)
     }
   }
 

@@ -49,10 +49,9 @@ package struct DomainAccess<Decider: Domain>: Sendable {
       return try await service.read(atLeast: own, query)
     case let replica as ProjectionService<Decider>: return try await replica.read(atLeast: own, query)
     default:
-      return try await open(call.node) { model, warning in
-        if let warning { call.warn(warning) }
-        return try await model.read(query)
-      }
+      let (output, lag) = try await readStored(call.node, query)
+      if lag > 0 { call.warn("\(name) are \(lag.counted("event")) behind the log; \(updater) updates them") }
+      return output
     }
   }
 
@@ -93,11 +92,11 @@ package struct DomainAccess<Decider: Domain>: Sendable {
   package func export<Output: Sendable>(
     _ call: NodeCall, _ query: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws -> Output {
-    if opened(in: call.node) == nil, try await open(call.node, { _, warning in warning != nil }) {
+    if opened(in: call.node) == nil, try await readStored(call.node, { _ in }).lag > 0 {
       call.warn("\(name) were behind the log, and have been updated")
       try await service(call)
     }
-    return try await open(call.node) { model, _ in try await model.read(query) }
+    return try await readStored(call.node, query).output
   }
 
   /// Warns if the tables have stopped following the log, in which case `export` reads them as they are.
@@ -113,45 +112,26 @@ package struct DomainAccess<Decider: Domain>: Sendable {
 
   // MARK: Tables that this process has not opened
 
-  /// Runs `body` with the read models, and with a warning if they are behind the log. Takes no lock and changes nothing.
-  private func open<Result: Sendable>(
-    _ node: OperatedNode, _ body: (ReadOnlyModel, _ warning: String?) async throws -> Result
-  ) async throws -> Result {
+  /// Runs a query. Takes no lock and changes nothing.
+  ///
+  /// - Returns: with the output, the number of missing events; 0 if another process is about to apply them.
+  private func readStored<Output: Sendable>(
+    _ node: OperatedNode, _ query: @escaping @Sendable (TableReader) async throws -> Output
+  ) async throws -> (output: Output, lag: Int) {
     let configuration = node.configuration
     let models = try ReadModelStorage(configuration)
     return try await TemporaryEventLoop.with { loop in
       let source = try configuration.storedEvents(on: loop, hint: hint, writer: node.startedLog)
       return try await models.with(.reading, on: loop) { models in
         guard try await models.hasTopic(of: domain, in: source) else { throw missing }
-        guard let model = try await models.openForReading(domain, of: source, on: loop) else {
+        guard let (output, positions) = try await models.readCurrent(domain, of: source, on: loop, query)
+        else {
           throw CommandFailure(.data, "\(name) do not exist yet", hint: "\(updater) creates them")
         }
-        return try await withCleanup {
-          try await body(model, warning(lag: lag(of: model, behind: source, in: node)))
-        } cleanup: {
-          try await model.close()
-        }
+        if node.presentFeatures == nil, try node.logDirectory().holder() != nil { return (output, 0) }
+        let ends = try await source.ends(of: positions.keys)
+        return (output, positions.distance(to: ends.mapValues(\.value)))
       }
     }
-  }
-
-  /// The number of missing events; 0 if another process is about to apply them.
-  private func lag(of model: ReadOnlyModel, behind source: any EventSource, in node: OperatedNode)
-    async throws
-    -> Int
-  {
-    if node.presentFeatures == nil, try node.logDirectory().holder() != nil { return 0 }
-    var lag = 0
-    for index in 0..<(try await source.partitions(of: domain.topic)) {
-      let partition = PartitionID(domain.topic, index)
-      let end = try await source.extent(of: partition).end.value
-      lag += max(0, Int(end - (try await model.position(in: partition)).value))
-    }
-    return lag
-  }
-
-  private func warning(lag: Int) -> String? {
-    lag <= 0
-      ? nil : "\(name) are \(lag.counted("event")) behind the log; \(updater) updates them"
   }
 }

@@ -108,12 +108,7 @@ package enum HistoryOperations {
 
 extension StoredProjections {
   fileprivate func size(of generation: Generation) async throws -> Int {
-    let store = try await models.openForReading(generation, on: loop, allowsLongQueries: false)
-    return try await withCleanup {
-      try await store.read { tables throws(DatabaseError) in try await tables.size() }
-    } cleanup: {
-      try await store.close()
-    }
+    try await models.read(generation, on: loop) { try await $0.size() }
   }
 
   /// The time of a record, or of the next one if compaction has removed it.

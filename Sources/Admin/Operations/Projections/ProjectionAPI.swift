@@ -34,19 +34,6 @@ package enum ProjectionAPI {
     /// The version that a rebuild would have.
     package var programVersion = 0
     package var declared: DeclaredAPI.Details?
-
-    init(declared name: String, _ details: DeclaredAPI.Details) { (projection, declared) = (name, details) }
-
-    /// - Parameter running: the error of the running projection, which may be unable to record it in its tables.
-    init(_ part: ProjectionStatus.Part, of status: ProjectionStatus, running: EngineError?) {
-      let tables = status.generation
-      (projection, version, generation) = (tables.projection.text, tables.version, tables.number)
-      (topic, partition, position, lag) = (
-        part.partition.topic.text, part.partition.index, part.position.value, Int(part.lag)
-      )
-      (stoppedAt, cause) = (part.failure?.offset.value, part.failure?.cause ?? running?.description)
-      (loss, programVersion) = (status.loss?.description, status.programVersion)
-    }
   }
 
   package struct Replayable: Codable, Sendable {

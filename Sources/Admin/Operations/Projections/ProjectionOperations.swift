@@ -39,10 +39,17 @@ package enum ProjectionOperations {
           try await stored.models.hasTopic(of: projection, in: stored.log)
         else { continue }
         let status = try await stored.status(of: projection, generation)
-        for part in status.parts {
-          let live = running.first { $0.projection == projection.name && $0.partition == part.partition }
-          var line = ProjectionAPI.Status(part, of: status, running: live?.lastError)
-          line.unpublished = engine?.publicationFailure(of: projection.name)?.description
+        let common = ProjectionAPI.Status(
+          projection: projection.name.text, version: generation.version, generation: generation.number,
+          loss: status.loss?.description,
+          unpublished: engine?.publicationFailure(of: projection.name)?.description,
+          programVersion: projection.version)
+        for var line in await stored.lines(like: common, at: status.positions, stoppedAt: status.failures) {
+          // A running projection may be unable to record its error in its tables.
+          let live = running.first {
+            $0.projection == projection.name && $0.partition.index == line.partition
+          }
+          line.cause = line.cause ?? live?.lastError?.description
           statuses.append(line)
         }
       }
@@ -121,19 +128,16 @@ package enum ProjectionOperations {
     }
     let projection = try Features.projection(named: name)
     return try await StoredProjections.with(call) { stored in
-      guard let model = try await stored.models.openForReading(projection, on: stored.loop) else {
+      let found = try await stored.models.readCurrent(projection, on: stored.loop) { reader in
+        try await projection.prepare(reading: reader)
+        let dynamic = try await projection.dynamicTables(reading: reader)
+        return try await body(reader, try SchemaShape(of: [projection.schema]).tables + dynamic)
+      }
+      guard let found else {
         throw CommandFailure.notFound(
           "\(name) has no read model yet", hint: "`varve replay --projection \(name)` builds one")
       }
-      return try await withCleanup {
-        try await model.read { reader throws(DatabaseError) in
-          try await projection.prepare(reading: reader)
-          let dynamic = try await projection.dynamicTables(reading: reader)
-          return try await body(reader, try SchemaShape(of: [projection.schema]).tables + dynamic)
-        }
-      } cleanup: {
-        try await model.close()
-      }
+      return found.output
     }
   }
 
@@ -295,39 +299,47 @@ package enum ProjectionOperations {
     guard (1...1000).contains(request.reason.utf8.count) else {
       throw CommandFailure(.usage, "reason must have 1 to 1000 bytes")
     }
+    let possible = try await possibleSkips(request, call)
+    let index = request.partition ?? 0
+    guard
+      let decision = possible.first(where: {
+        $0.offset.value == request.offset && $0.partition.index == index
+      })
+    else {
+      let state =
+        possible.first.map { "it stopped at offset \($0.offset) of \($0.partition)" }
+        ?? "it has not stopped at an event"
+      throw CommandFailure(
+        .data,
+        "\(request.projection) did not fail at offset \(request.offset) of partition \(index): \(state)")
+    }
+    try await call.node.running(ProjectionsFeature.self).engine.skip(decision)
+    return ProjectionAPI.Skipped(
+      partition: decision.partition.description, isRunning: call.node.serving != nil)
+  }
+
+  private static func possibleSkips(_ request: ProjectionAPI.Skip, _ call: NodeCall) async throws
+    -> [OperatorDecision]
+  {
     guard try Features.hasProjection(named: request.projection) else {
-      return try await DeclaredOperations.skip(request, call)
+      return try await DeclaredOperations.possibleSkips(request, call)
     }
     let projection = try Features.projection(named: request.projection)
-    let (name, index) = (projection.name, request.partition ?? 0)
+    let name = projection.name
     let status = try await StoredProjections.with(call) { stored in
       guard let newest = try await stored.models.generations(of: name).last else {
         throw CommandFailure(.data, "\(name) has no read model yet")
       }
       // The failure may be that of a rebuild, which has not become current because of it.
       let status = try await stored.status(of: projection, newest)
-      guard status.parts.allSatisfy({ $0.failure == nil }),
+      guard status.failures.isEmpty,
         let current = try await stored.models.current(of: name)
       else {
         return status
       }
       return try await stored.status(of: projection, current)
     }
-    guard status.parts.indices.contains(index) else {
-      throw CommandFailure(.data, "\(name) has no partition \(index)")
-    }
-    let part = status.parts[index]
-    guard let failure = part.failure, failure.offset.value == request.offset else {
-      let state = part.failure.map { "it failed at offset \($0.offset)" } ?? "it has not failed"
-      throw CommandFailure(
-        .data, "\(name) did not fail at offset \(request.offset) of \(part.partition): \(state)")
-    }
-    let engine = try await call.node.running(ProjectionsFeature.self).engine
-    try await engine.skip(
-      OperatorDecision(
-        projection: name, partition: part.partition, offset: failure.offset, reason: request.reason,
-        cause: failure.cause))
-    return ProjectionAPI.Skipped(partition: part.partition.description, isRunning: call.node.serving != nil)
+    return status.failures.map { OperatorDecision(skipping: $0, in: name, reason: request.reason) }
   }
 
   package static let drop = NodeOperation(
@@ -401,6 +413,28 @@ struct StoredProjections {
 
   func status(of projection: some Projection, _ generation: Generation) async throws -> ProjectionStatus {
     try await models.status(of: projection, generation, log: log, on: loop)
+  }
+
+  /// Returns a line of the list for each partition, or `common` alone for tables without positions.
+  func lines(like common: ProjectionAPI.Status, at positions: Positions, stoppedAt stops: [ProjectionFailure])
+    async -> [ProjectionAPI.Status]
+  {
+    var lines: [ProjectionAPI.Status] = []
+    for token in positions.merging(stops.map { ($0.partition, 0) }, uniquingKeysWith: max).tokens {
+      var line = common
+      (line.topic, line.partition) = (token.partition.topic.text, token.partition.index)
+      line.position = token.next.value
+      do throws(LogError) {
+        line.lag = Int(max(0, try await log.extent(of: token.partition).end.value - line.position))
+      } catch {
+        line.cause = line.cause ?? error.description
+      }
+      if let stop = stops.first(where: { $0.partition == token.partition }) {
+        (line.stoppedAt, line.cause) = (stop.offset.value, stop.cause)
+      }
+      lines.append(line)
+    }
+    return lines.isEmpty ? [common] : lines
   }
 }
 

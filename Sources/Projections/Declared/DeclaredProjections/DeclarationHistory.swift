@@ -9,21 +9,6 @@ typealias ProjectionDeclared = Varve_Declarations_V1_ProjectionDeclared
 typealias ProjectionDropped = Varve_Declarations_V1_ProjectionDropped
 typealias RevisionActivated = Varve_Declarations_V1_RevisionActivated
 
-/// The offset of the next event in each partition.
-typealias Positions = [PartitionID: Int64]
-
-extension Positions {
-  func reaches(_ goal: Positions) -> Bool { goal.allSatisfy { self[$0.key, default: 0] >= $0.value } }
-
-  func distance(to goal: Positions) -> Int {
-    goal.reduce(0) { $0 + Int(Swift.max(0, $1.value - self[$1.key, default: 0])) }
-  }
-
-  var tokens: [ConsistencyToken] {
-    sorted { $0.key < $1.key }.map { ConsistencyToken($0.key, next: LogOffset($0.value)) }
-  }
-}
-
 /// A reason why a declared projection cannot be changed, or cannot continue.
 public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible, Sendable {
   public let message: String

@@ -165,7 +165,7 @@ public final class DeclarationRegistry: TableRegistry {
       try await log.deleteTopic(topic)
     }
     if entry.drop?.deletesTables == true, try await !models.generations(of: name).isEmpty {
-      try TablesSnapshots(of: name, context)?.removeAll()
+      try models.snapshotStore?.removeCopies(of: name)
       try await models.unpublish(name)
       try await models.clearCurrent(of: name)
       for generation in try await models.generations(of: name) { try await models.drop(generation) }
@@ -198,13 +198,8 @@ public final class DeclarationRegistry: TableRegistry {
     else { return nil }
     do {
       guard let generation = try await models.current(of: name) else { return nil }
-      let store = try await models.openForReading(generation, on: context.loop, allowsLongQueries: false)
-      let revision = try await withCleanup {
-        try await store.read { tables throws(DatabaseError) in
-          try await TablesState.read(from: tables)?.revision
-        }
-      } cleanup: {
-        try await store.close()
+      let revision = try await models.read(generation, on: context.loop) {
+        try await TablesState.read(from: $0)?.revision
       }
       return revision?.number ?? 0 > entry?.latest.number ?? 0 ? revision : nil
     } catch let error where error.showsDamage {

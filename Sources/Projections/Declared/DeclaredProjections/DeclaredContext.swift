@@ -139,17 +139,3 @@ final class DeclaredCounts: Sendable {
     }
   }
 }
-
-extension Error {
-  var engineError: EngineError {
-    switch self {
-    case let error as EngineError: error
-    case let error as DatabaseError: .database(error)
-    case let error as LogError: .log(error)
-    case let failure as ProjectionFailure: .stopped(failure)
-    default: .database(.inconsistent(reason: "\(self)"))
-    }
-  }
-
-  var showsDamage: Bool { engineError.isDamageOfTables }
-}

@@ -141,19 +141,13 @@ extension DeclaredProjection: PublishedTables {
       goal[partition] = min(offset.value, applied[partition, default: 0])
     }
     let isCopy = try await snapshots?.copy(of: revision, upTo: goal, takenBy: snapshotTime, to: file) ?? false
-    let loop = try context.startLoop("past-\(name)")
-    var opened: Store?
-    return try await withCleanup {
-      let store = try await Store.openSQLite(file, on: loop)
-      opened = store
+    return try await Store.buildMoment(of: name, in: file, pool: context.loop.pool) { store in
       // The copy has the view that names a generation.
       if isCopy {
         try await store.change { try await $0.replaceViews(try revision.parse().schema.relations) }
       }
       let positions = try await replay(revision, into: store, to: goal, progress)
       return (try revision.parse().schema, positions.tokens)
-    } cleanup: {
-      await context.close(opened, on: loop)
     }
   }
 
@@ -177,21 +171,17 @@ extension DeclaredProjection: PublishedTables {
   /// Compares a snapshot of the tables in use with a replay up to the same positions.
   public func verify(progress: @escaping @Sendable (ReplayProgress) -> Void) async throws -> Verification {
     let tables = try tablesInUse()
-    let loop = try context.startLoop("verify-\(name)")
-    return try await withCleanup {
-      try await context.models.withScratch(of: name, on: loop) { replayed in
-        await Result<Verification, any Error> {
-          do { return try await compare(tables, with: replayed, progress) } catch let error
-            as DeclaredProjectionError where error.isLoss
-          {
-            throw DeclaredProjectionError(
-              "\(name) cannot be verified: \(error.message)",
-              hint: "keep a backup of its tables, since the log cannot rebuild them")
-          }
+    do {
+      return try await EventLoop.with(name: "verify-\(name)", pool: context.loop.pool, time: context.time) {
+        loop in
+        try await context.models.withScratchTables(of: name, on: loop) {
+          try await compare(tables, with: $0, progress)
         }
-      }.get()
-    } cleanup: {
-      await loop.shutdown()
+      }
+    } catch let error as DeclaredProjectionError where error.isLoss {
+      throw DeclaredProjectionError(
+        "\(name) cannot be verified: \(error.message)",
+        hint: "keep a backup of its tables, since the log cannot rebuild them")
     }
   }
 
@@ -201,27 +191,16 @@ extension DeclaredProjection: PublishedTables {
     let commit = tables.commit
     let revision = commit.state.revision
     if let loss = commit.state.loss { throw DeclaredProjectionError(loss: loss, in: name) }
-    // Most of the work precedes the snapshot, so that it is held only briefly.
-    try await replay(revision, into: replayed, to: commit.state.positions, progress)
-    let key = ["topic", "partition", "event_offset"]
-    let shapes =
-      commit.declaration.shapes + [SchemaShape.Table(name: "varve_rejects", columns: key, key: key)]
-    let store = try await context.models.openForReading(
-      tables.generation, on: replayed.loop, allowsLongQueries: true)
-    return try await withCleanup {
-      try await store.read { live in
-        await Result<Verification, any Error> {
-          try live.checkIntegrity()
-          guard let state = try await TablesState.read(from: live), state.revision == revision else {
-            throw DeclaredProjectionError(
-              "\(self.name) was changed during the verification", hint: "run it again")
-          }
-          try await self.replay(revision, into: replayed, to: state.positions, progress)
-          return try await Verification(of: shapes, live: live, replayed: replayed)
-        }
-      }.get()
-    } cleanup: {
-      try await store.close()
+    return try await context.models.compare(tables.generation, requiring: TablesState.schema, with: replayed)
+    {
+      try await self.replay(revision, into: $0, to: $1, progress)
+    } shapes: { live in
+      guard try await TablesState.read(from: live)?.revision == revision else {
+        throw DeclaredProjectionError(
+          "\(self.name) was changed during the verification", hint: "run it again")
+      }
+      let key = ["topic", "partition", "event_offset"]
+      return commit.declaration.shapes + [SchemaShape.Table(name: "varve_rejects", columns: key, key: key)]
     }
   }
 }
@@ -266,9 +245,7 @@ public struct DeclaredStatus: Sendable {
   public func skipping(because reason: String) throws -> OperatorDecision? {
     let costly = (failure as? DeclaredProjectionError)?.event
     guard let revision = state?.revision, let stop = costly ?? state?.failure else { return nil }
-    var decision = OperatorDecision(
-      projection: revision.name, partition: stop.partition, offset: stop.offset, reason: reason,
-      cause: stop.cause)
+    var decision = OperatorDecision(skipping: stop, in: revision.name, reason: reason)
     decision.topicID = revision.id(of: stop.partition.topic) ?? ""
     if costly != nil { decision.rowsFingerprint = try revision.parse().rowsFingerprint }
     return decision
@@ -313,13 +290,11 @@ extension DeclaredProjection {
   var partitionStatuses: [ProjectionPartitionStatus] {
     (live?.state.tokens ?? []).map { position in
       // A partition that is gone has no lag, and the projection's error reports it.
-      let end = max(position.next, (try? context.log.partition(position.partition).lastStableOffset) ?? .zero)
-        .value
+      let end = (try? context.log.partition(position.partition).lastStableOffset) ?? .zero
       return state.withLock { state in
-        let time = state.lags[position.partition, default: LagTracker()].record(
-          position: position.next.value, end: end, at: context.time.monotonic)
-        return ProjectionPartitionStatus(
-          of: name, at: position, lag: (end - position.next.value, time),
+        ProjectionPartitionStatus(
+          projection: name, at: position,
+          lag: state.lags.lag(of: position, behind: end, at: context.time.monotonic),
           lastError: state.live.failure?.engineError)
       }
     }

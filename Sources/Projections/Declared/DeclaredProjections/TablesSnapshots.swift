@@ -24,7 +24,7 @@ final class TablesSnapshots: Sendable {
   private let newest = LockedValue<(state: TablesState, milliseconds: Int64)?>(nil)
 
   init?(of name: ProjectionName, _ context: DeclaredContext) {
-    guard let directory = context.models as? ReadModelDirectory else { return nil }
+    guard let directory = context.models.snapshotStore else { return nil }
     (self.name, self.directory, self.context) = (name, directory, context)
     logger = context.logger.with(["projection": .string(name.text)])
   }
@@ -76,32 +76,29 @@ final class TablesSnapshots: Sendable {
     return true
   }
 
-  func removeAll() throws {
-    guard let snapshot = try directory.snapshotList(of: name).first else { return }
-    try LocalFileSystem().removeTree(directory.file(of: snapshot).parent)
-  }
-
   // MARK: Restoring
 
   /// Returns a new generation that can adopt a revision and continue with the log; nil if no snapshot gives one.
   func restore(_ target: Revision) async throws -> Generation? {
     await access.lock()
     defer { access.unlock() }
-    var found = try await find { try canContinue($0, as: target) }
+    var found = try await find { try self.canContinue($0, as: target) }
     if found == nil, let fetch = context.settings.fetchSnapshot,
       context.log.hasDeleted(from: target.start, of: target)
     {
       try await fetch(target) { [self] path in
-        guard let state = try await state(in: path, checksPages: true), try canContinue(state, as: target)
-        else {
+        let state = try await directory.inspectSnapshot(at: path, on: context.loop.pool) {
+          try await TablesState.read(from: $0)
+        }
+        guard let state, try canContinue(state, as: target) else {
           throw DeclaredProjectionError("its snapshot is too old")
         }
       }
-      found = try await find(checksPages: false) { try canContinue($0, as: target) }
+      found = try await find(checksPages: false) { try self.canContinue($0, as: target) }
     }
     guard let found else { return nil }
     let generation = try directory.newGeneration(of: name, version: target.number)
-    try await copy(found.snapshot, to: directory.file(of: generation))
+    try await directory.copy(found.snapshot, to: directory.file(of: generation), on: context.loop.pool)
     newest.withLock { $0 = (found.state, found.snapshot.time) }
     logger.info("read model restored from snapshot")
     return generation
@@ -118,7 +115,7 @@ final class TablesSnapshots: Sendable {
     else {
       return false
     }
-    try await copy(found.snapshot, to: FilePath(file))
+    try await directory.copy(found.snapshot, to: FilePath(file), on: context.loop.pool)
     return true
   }
 
@@ -132,41 +129,14 @@ final class TablesSnapshots: Sendable {
     return true
   }
 
-  private func find(checksPages: Bool = true, where isWanted: (TablesState) throws -> Bool) async throws
+  private func find(
+    checksPages: Bool = true, where isWanted: @escaping @Sendable (TablesState) throws -> Bool
+  ) async throws
     -> (snapshot: Snapshot, state: TablesState)?
   {
-    for snapshot in try directory.snapshotList(of: name).reversed() {
-      let path = directory.file(of: snapshot)
-      do {
-        guard let found = try await state(in: path, checksPages: false), try isWanted(found) else { continue }
-        if checksPages { _ = try await state(in: path, checksPages: true) }
-        return (snapshot, found)
-      } catch let error where error.showsDamage {
-        logger.warning("snapshot is damaged", ["file": .string(path.string), "cause": .error(error)])
-      }
-    }
-    return nil
-  }
-
-  private func state(in path: FilePath, checksPages: Bool) async throws -> TablesState? {
-    // A reader leaves these files behind. They have no data, so a failure to remove them does no harm.
-    defer {
-      for suffix in ["-wal", "-shm"] { try? LocalFileSystem().remove(FilePath(path.string + suffix)) }
-    }
-    let store = try await ReadOnlyStore(sqlite: path.string, SQLiteSettings(), pool: context.loop.pool)
-    return try await withCleanup {
-      try await store.read { tables throws(DatabaseError) in
-        if checksPages { try tables.checkIntegrity() }
-        return try await TablesState.read(from: tables)
-      }
-    } cleanup: {
-      try await store.close()
-    }
-  }
-
-  private func copy(_ snapshot: Snapshot, to target: FilePath) async throws {
-    try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [directory] in
-      try directory.copy(snapshot, to: target)
+    try await directory.newestSnapshot(of: name, checksPages: checksPages, on: context.loop.pool, logger) {
+      _, tables in
+      try await TablesState.read(from: tables).flatMap { try isWanted($0) ? $0 : nil }
     }
   }
 }

@@ -16,12 +16,13 @@ public struct TablesState: Sendable {
     static func reached(_ revision: Revision) -> String { "revision.\(revision.number)" }
   }
 
+  static let schema = Schema("declared", DeclaredMigrations.migrations)
   /// Producers choose the types, so their number needs a limit. Further ones are counted together.
   static let typesMaximum = 1000
   static let otherTypes = "(other types)"
 
   public let revision: Revision
-  var positions: Positions
+  package var positions: Positions
   var orderOffset: Int64
   public internal(set) var rejected: Int64
   /// The number of unhandled events for every type that has occurred.
@@ -51,13 +52,7 @@ public struct TablesState: Sendable {
     let rejected = try await tables.first("SELECT count(*) FROM varve_rejects") { row throws(DatabaseError) in
       try row.take(Int64.self)
     }
-    let failure = try await tables.first(
-      "SELECT topic, partition, failed_offset, cause, time FROM varve_failures"
-    ) { row throws(DatabaseError) in
-      ProjectionFailure(
-        partition: try row.takePartition(), offset: LogOffset(try row.take()), cause: try row.take(),
-        time: try row.take())
-    }
+    let failure = try await tables.failures().first
     return TablesState(
       revision: revision, positions: try await tables.positions(),
       orderOffset: values[Key.order].flatMap { Int64($0.utf8Text) } ?? 0, rejected: rejected ?? 0,
@@ -81,25 +76,7 @@ public struct TablesState: Sendable {
   }
 }
 
-extension SQLRow {
-  fileprivate mutating func takePartition() throws(DatabaseError) -> PartitionID {
-    let name = "\(try take(String.self))-\(try take(Int.self))"
-    guard let partition = PartitionID(directoryName: name) else {
-      throw .inconsistent(reason: "\(name) is not a partition")
-    }
-    return partition
-  }
-}
-
 extension TableReader {
-  func positions() async throws(DatabaseError) -> Positions {
-    let found = try await rows("SELECT topic, partition, next_offset FROM varve_positions") {
-      row throws(DatabaseError) in
-      (try row.takePartition(), try row.take(Int64.self))
-    }
-    return Positions(found, uniquingKeysWith: max)
-  }
-
   /// The positions in a database server. Throws if a restore has removed the tables, or taken them back to before a revision.
   func positions(since revision: Revision) async throws(DatabaseError) -> Positions {
     let found: [(PartitionID, Int64)]
@@ -188,13 +165,6 @@ extension Tables {
 }
 
 extension Store {
-  /// Runs a write transaction from any thread.
-  func change<Output: Sendable>(_ body: @escaping @Sendable (Tables) async throws -> Output) async throws
-    -> Output
-  {
-    try await loop.run { [self] in try await write(orThrow: { $0 as any Error }, body) }
-  }
-
   /// Reads the state with the writing connection, for which the queries of clients do not compete.
   func state() async throws -> TablesState {
     guard let state = try await change({ try await TablesState.read(from: $0.reader) }) else {
@@ -205,13 +175,7 @@ extension Store {
 
   /// Migrates the engine's tables, and creates those of a revision in a store that has none.
   func prepare(creating revision: Revision?) async throws {
-    do throws(MigrationError) {
-      _ = try await loop.run { [self] () throws(MigrationError) in
-        try await migrate([EngineTables.schema, Schema("declared", DeclaredMigrations.migrations)])
-      }
-    } catch {
-      throw EngineError.migration(error)
-    }
+    try await migrateTables(of: TablesState.schema)
     guard let revision else { return }
     try await change { tables in
       guard try await TablesState.read(from: tables.reader) == nil else { return }

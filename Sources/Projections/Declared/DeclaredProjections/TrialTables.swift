@@ -1,6 +1,7 @@
 public import Database
 public import Declarations
 public import Log
+import Projections
 import Runtime
 
 /// The outcome of applying events on trial.

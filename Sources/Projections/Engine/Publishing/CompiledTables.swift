@@ -143,28 +143,14 @@ private final class CompiledTables: PublishedTables {
       // The file system shows changes before it syncs them, and a replay reads only what is synced.
       try await events.sync(PartitionID(projection.topic, 0))
       let positions = try await Replay(projection, from: events).run(into: store, to: end, progress: progress)
-      let views = try await store.read { tables throws(DatabaseError) in
-        try await projection.views(reading: tables)
-      }
-      try await store.replaceViews(views)
-      let tokens = positions.sorted { $0.key < $1.key }.map { ConsistencyToken($0, next: $1) }
-      return (PublishedSchema(views, queries: queries), tokens)
+      let views = try await store.createViews(of: projection)
+      return (PublishedSchema(views, queries: queries), positions.mapValues(\.value).tokens)
     }
     guard let projection = try projections().first(where: { $0.name == name }) else {
       throw EngineError.unknown(kind: "projection", name: name.text)
     }
-    let loop = try EventLoop.start(name: "past-\(name)", pool: pool)
-    return try await withCleanup {
-      let store = try await Store.openSQLite(file, on: loop)
-      return try await withCleanup {
-        do { return try await replay(projection, into: store) } catch let error as EngineError {
-          throw error.inMoment
-        }
-      } cleanup: {
-        try await store.close()
-      }
-    } cleanup: {
-      await loop.shutdown()
+    return try await Store.buildMoment(of: name, in: file, pool: pool) {
+      try await replay(projection, into: $0)
     }
   }
 }

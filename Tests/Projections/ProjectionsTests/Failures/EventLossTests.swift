@@ -157,6 +157,17 @@ private let firstTables = "projections/accounts/1-v1.sqlite"
     #expect(try await fixture.accountNames() == ["a", "b", "c"])
   }
 
+  @Test func olderSnapshotStandsInForDamagedOne() async throws {
+    let fixture = try EngineFixture()
+    try await fixture.openAccounts("a", "b", "c", takesSnapshot: true)
+    try await fixture.openAccounts("d", takesSnapshot: true)
+    try fixture.removeSecondBatch()
+    let newest = try #require(try fixture.directory.snapshotList(of: "accounts").last)
+    try fixture.damageTable("accounts", in: "projections/accounts/snapshots/\(newest.fileName)")
+    try fixture.change(firstTables) { $0[0] ^= 1 }
+    #expect(try await fixture.accountNames() == ["a", "b", "c", "d"])
+  }
+
   @Test func gapIsAcceptedOnce() async throws {
     let fixture = try EngineFixture()
     try await fixture.openAccounts("a", "b", "c")

@@ -7,63 +7,50 @@ import Testing
 @testable import Projections
 
 @Suite("Read-only read models") struct ReadOnlyModelTests {
-  private func balances(_ model: ReadOnlyModel) async throws -> [Int64] {
-    try await model.read { tables throws(DatabaseError) in
-      try await tables.rows("SELECT balance FROM accounts ORDER BY account") { row throws(DatabaseError) in
-        try row.take(Int64.self)
+  /// Runs a query on a projection's tables, if there are any.
+  private func read(
+    _ projection: some Projection, _ fixture: EngineFixture, log: EventLog? = nil,
+    query: @escaping @Sendable (TableReader) async throws -> [Int64] = balances
+  ) async throws -> (output: [Int64], positions: Positions)? {
+    try await fixture.withReadModels(.reading) { models in
+      try await fixture.withLoop { loop in
+        try await models.readCurrent(projection, of: log.map(LocalEventSource.init), on: loop, query)
       }
     }
   }
 
-  /// Opens a projection's tables for reading, if there are any, and runs `body`.
-  private func withReadOnlyModel(
-    at projection: some Projection, _ fixture: EngineFixture, _ body: (ReadOnlyModel?) async throws -> Void
-  ) async throws {
-    try await fixture.withReadModels(.reading) { models in
-      try await fixture.withLoop { loop in
-        let model = try await models.openForReading(projection, on: loop)
-        do { try await body(model) } catch {
-          try await model?.close()
-          throw error
-        }
-        try await model?.close()
-      }
+  private static func balances(_ tables: TableReader) async throws -> [Int64] {
+    try await tables.rows("SELECT balance FROM accounts ORDER BY account") { row throws(DatabaseError) in
+      try row.take(Int64.self)
     }
   }
 
   @Test(arguments: StoreKind.tested)
   func readsCommittedStateBesideWriter(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
-    try await withReadOnlyModel(at: fixture.domain, fixture) { none in #expect(none == nil) }
-    try await fixture.withAccounts { accounts, _ in
+    #expect(try await read(fixture.domain, fixture)?.output == nil)
+    try await fixture.withAccounts { accounts, log in
       try await accounts.submit(.open("a", balance: 5))
-      try await withReadOnlyModel(at: fixture.domain, fixture) { opened in
-        let model = try #require(opened)
-        #expect(try await balances(model) == [5])
-        try await accounts.submit(.open("b", balance: 7))
-        #expect(try await balances(model) == [5, 7])
-        #expect(try await model.position(in: PartitionID(fixture.topic, 0)).value == 2)
-      }
+      #expect(try await read(fixture.domain, fixture)?.output == [5])
+      try await accounts.submit(.open("b", balance: 7))
+      let found = try await read(fixture.domain, fixture, log: log)
+      #expect(found?.output == [5, 7])
+      #expect(found?.positions == [PartitionID(fixture.topic, 0): 2])
     }
-    try await withReadOnlyModel(at: fixture.domain, fixture) { opened in
-      let model = try #require(opened)
-      #expect(try await balances(model) == [5, 7])
-    }
+    #expect(try await read(fixture.domain, fixture)?.output == [5, 7])
   }
 
   @Test(arguments: StoreKind.tested)
   func rejectsWrites(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withAccounts { accounts, _ in try await accounts.submit(.open("a", balance: 5)) }
-    try await withReadOnlyModel(at: fixture.domain, fixture) { opened in
-      let model = try #require(opened)
-      await #expect(throws: EngineError.self) {
-        try await model.read { tables throws(DatabaseError) in
-          try await tables.hasRow("DELETE FROM accounts RETURNING account")
-        }
+    await #expect(throws: EngineError.self) {
+      try await read(fixture.domain, fixture) { tables in
+        _ = try await tables.hasRow("DELETE FROM accounts RETURNING account")
+        return []
       }
-      #expect(try await balances(model) == [5])
     }
+    #expect(try await read(fixture.domain, fixture)?.output == [5])
   }
 
   @Test(arguments: StoreKind.tested)
@@ -89,7 +76,7 @@ import Testing
         fixture.domain.schema.migrations + [Migration(2, "more", "CREATE TABLE more (a INTEGER PRIMARY KEY)")]
       ))
     await #expect(throws: EngineError.migration(.older(owner: "accounts", store: 1, program: 2))) {
-      try await withReadOnlyModel(at: later, fixture) { _ in }
+      try await read(later, fixture)
     }
   }
 }

@@ -133,7 +133,9 @@ extension ProjectionService {
 extension ActiveReadModel {
   /// The failure that is stored in the tables.
   func storedFailure(_ partition: PartitionID) async throws -> ProjectionFailure? {
-    try await store.read { tables throws(DatabaseError) in try await EngineTables.failure(partition, tables) }
+    try await store.read { tables throws(DatabaseError) in
+      try await tables.failures().first { $0.partition == partition }
+    }
   }
 }
 

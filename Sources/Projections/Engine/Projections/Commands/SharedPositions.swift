@@ -15,7 +15,7 @@ final class SharedPositions: Sendable {
   private let partitions: [PartitionID]
   private let time: any TimeSource
   private let mutex = AsyncMutex()
-  private let last = LockedValue<(began: MonotonicInstant, positions: [PartitionID: LogOffset])?>(nil)
+  private let last = LockedValue<(began: MonotonicInstant, positions: Positions)?>(nil)
 
   init(of projection: any Projection, _ partitions: [PartitionID], in store: Store, time: any TimeSource) {
     self.projection = projection
@@ -26,12 +26,12 @@ final class SharedPositions: Sendable {
   func wait(for end: Int64, in partition: PartitionID) async throws(DatabaseError) -> Int64 {
     let deadline = time.monotonic.advanced(by: Self.patience)
     while true {
-      let position = try await read()[partition]?.value ?? 0
+      let position = try await read()[partition] ?? 0
       if position >= end || time.monotonic >= deadline { return position }
     }
   }
 
-  func read() async throws(DatabaseError) -> [PartitionID: LogOffset] {
+  func read() async throws(DatabaseError) -> Positions {
     let asked = time.monotonic
     await mutex.lock()
     defer { mutex.unlock() }

@@ -98,6 +98,32 @@ extension EngineError {
   }
 }
 
+extension Error {
+  package var engineError: EngineError {
+    switch self {
+    case let error as EngineError: error
+    case let error as DatabaseError: .database(error)
+    case let error as LogError: .log(error)
+    case let error as MigrationError: .migration(error)
+    case let error as FileError: .file(error)
+    case let error as NetworkError: .thread(error)
+    case let error as EventError: .event(error)
+    case let failure as ProjectionFailure: .stopped(failure)
+    case is CancellationError: .log(.cancelled)
+    default: .database(.inconsistent(reason: "\(self)"))
+    }
+  }
+
+  package var showsDamage: Bool { engineError.isDamageOfTables }
+}
+
+/// Like `withCleanup`, for work whose errors come from several layers below the engine.
+func withEngineErrors<Output: Sendable>(
+  _ body: () async throws -> Output, cleanup: () async throws -> Void = {}
+) async throws(EngineError) -> Output {
+  do { return try await withCleanup(body, cleanup: cleanup) } catch { throw error.engineError }
+}
+
 extension EngineError: CustomStringConvertible {
   public var description: String {
     switch self {

@@ -2,6 +2,21 @@ import Core
 package import Database
 package import Log
 
+/// The offset of the next event in each partition.
+package typealias Positions = [PartitionID: Int64]
+
+extension Positions {
+  package func reaches(_ goal: Positions) -> Bool { goal.allSatisfy { self[$0.key, default: 0] >= $0.value } }
+
+  package func distance(to goal: Positions) -> Int {
+    goal.reduce(0) { $0 + Int(Swift.max(0, $1.value - self[$1.key, default: 0])) }
+  }
+
+  package var tokens: [ConsistencyToken] {
+    sorted { $0.key < $1.key }.map { ConsistencyToken($0.key, next: LogOffset($0.value)) }
+  }
+}
+
 /// The engine's own tables in every store: positions, command replies and failures.
 package enum EngineTables {
   package static let schema = Schema("varve", EngineMigrations.migrations)
@@ -43,12 +58,12 @@ package enum EngineTables {
   /// Returns the next offset of each partition.
   static func positions(
     of partitions: [PartitionID], _ tables: TableReader
-  ) async throws(DatabaseError) -> [PartitionID: LogOffset] {
-    var positions = Dictionary(uniqueKeysWithValues: partitions.map { ($0, LogOffset.zero) })
+  ) async throws(DatabaseError) -> Positions {
+    var positions = Positions(uniqueKeysWithValues: partitions.map { ($0, 0) })
     for topic in Set(partitions.map(\.topic)) {
       let rows = try await tables.rows(
         "SELECT partition, next_offset FROM varve_positions WHERE topic = ?1", topic.text
-      ) { row throws(DatabaseError) in (PartitionID(topic, try row.take()), LogOffset(try row.take())) }
+      ) { row throws(DatabaseError) in (PartitionID(topic, try row.take()), try row.take(Int64.self)) }
       for (partition, next) in rows where positions[partition] != nil { positions[partition] = next }
     }
     return positions
@@ -106,18 +121,6 @@ package enum EngineTables {
 
   // MARK: Failures
 
-  package static func failure(
-    _ partition: PartitionID, _ tables: TableReader
-  ) async throws(DatabaseError) -> ProjectionFailure? {
-    try await tables.first(
-      "SELECT failed_offset, cause, time FROM varve_failures WHERE topic = ?1 AND partition = ?2",
-      partition.topic.text, partition.index
-    ) { row throws(DatabaseError) in
-      ProjectionFailure(
-        partition: partition, offset: LogOffset(try row.take()), cause: try row.take(), time: try row.take())
-    }
-  }
-
   package static func recordFailure(_ failure: ProjectionFailure, _ tables: TableWriter) throws(DatabaseError)
   {
     try tables.write(
@@ -133,5 +136,35 @@ package enum EngineTables {
     try tables.write(
       "DELETE FROM varve_failures WHERE topic = ?1 AND partition = ?2", partition.topic.text,
       partition.index)
+  }
+}
+
+extension TableReader {
+  package func positions() async throws(DatabaseError) -> Positions {
+    let found = try await rows("SELECT topic, partition, next_offset FROM varve_positions") {
+      row throws(DatabaseError) in
+      (try row.takePartition(), try row.take(Int64.self))
+    }
+    return Positions(found, uniquingKeysWith: max)
+  }
+
+  /// The events at which the tables have stopped, at most one in each partition.
+  package func failures() async throws(DatabaseError) -> [ProjectionFailure] {
+    try await rows("SELECT topic, partition, failed_offset, cause, time FROM varve_failures") {
+      row throws(DatabaseError) in
+      ProjectionFailure(
+        partition: try row.takePartition(), offset: LogOffset(try row.take()), cause: try row.take(),
+        time: try row.take())
+    }
+  }
+}
+
+extension SQLRow {
+  package mutating func takePartition() throws(DatabaseError) -> PartitionID {
+    let name = "\(try take(String.self))-\(try take(Int.self))"
+    guard let partition = PartitionID(directoryName: name) else {
+      throw .inconsistent(reason: "\(name) is not a partition")
+    }
+    return partition
   }
 }

@@ -186,7 +186,7 @@ public struct Baseline: Sendable {
       // An interrupted rebuild has left empty tables of a later schema. The next generation has none.
       throw .behind(PartitionID(topic, 0), tables: .zero, log: offset)
     } catch {
-      throw EngineError(error)
+      throw error.engineError
     }
   }
 
@@ -258,19 +258,6 @@ extension EventSource {
       return first
     } catch {
       throw .log(error)
-    }
-  }
-}
-
-extension EngineError {
-  init(_ error: any Error) {
-    switch error {
-    case let error as EngineError: self = error
-    case let error as DatabaseError: self = .database(error)
-    case let error as MigrationError: self = .migration(error)
-    case let error as LogError: self = .log(error)
-    case is CancellationError: self = .log(.cancelled)
-    default: self = .database(.inconsistent(reason: "\(error)"))
     }
   }
 }

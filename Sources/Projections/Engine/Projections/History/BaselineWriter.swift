@@ -64,15 +64,10 @@ struct BaselineWriter {
     var parts: [Part] = []
     for projection in try projections() {
       guard let generation = engine.generationInUse(of: projection.name) else { continue }
-      let store = try await models.openForReading(generation, on: loop, allowsLongQueries: true)
-      let part = try await withCleanup {
-        try await store.read { tables throws(DatabaseError) in
-          try tables.checkIntegrity()
-          try await projection.prepare(reading: tables)
-          return await Result<Part, any Error> { try await append(tables, of: projection, after: previous) }
-        }.get()
-      } cleanup: {
-        try await store.close()
+      let part = try await models.read(generation, on: loop, allowsLongQueries: true) { tables in
+        try tables.checkIntegrity()
+        try await projection.prepare(reading: tables)
+        return try await append(tables, of: projection, after: previous)
       }
       parts.append(part)
     }
@@ -97,7 +92,7 @@ struct BaselineWriter {
     let gaps =
       engine.isOpen(projection.name)
       ? .passAll : try await LossCheck(of: projection, in: models, against: source).gapRule
-    return try await withScratch(of: projection.name) { store in
+    return try await models.withScratchTables(of: projection.name, on: loop) { store in
       let reached = try await Replay(projection, from: source).stopping(by: gaps).run(
         into: store, to: .offset(offset))
       guard reached[events.id] == offset else {
@@ -169,7 +164,7 @@ struct BaselineWriter {
     )
     let baseline = Baseline(topic: events.id.topic, source: source, contents: contents)
     for projection in try projections() {
-      try await withScratch(of: projection.name) { store in
+      try await models.withScratchTables(of: projection.name, on: loop) { store in
         try await baseline.restore(projection, into: store)
         for (shape, digest) in parts.filter({ $0.contents.name == projection.name.text }).flatMap(\.digests) {
           let found = try await store.read { tables throws(DatabaseError) in
@@ -192,15 +187,5 @@ struct BaselineWriter {
     throw HistoryObstacle(
       "the table \(table.live.table) differs from a replay; see `varve replay --verify --projection \(projection)`"
     )
-  }
-
-  private func withScratch<Output: Sendable>(
-    of projection: ProjectionName, _ body: (Store) async throws -> Output
-  )
-    async throws -> Output
-  {
-    try await models.withScratch(of: projection, on: loop) { store in
-      await Result<Output, any Error> { try await body(store) }
-    }.get()
   }
 }

@@ -141,7 +141,7 @@ public struct HistoryTrimmer: Sendable {
       consumer.partition == id && !names.contains { Snapshot.isConsumer(consumer.name, of: $0) }
     }
     let tables = engine.running.withLock { $0 }.compactMap { service in
-      service.tables.positions[id].map { (name: "the projection \(service.name)", position: $0) }
+      service.tables.positions[id].map { (name: "the projection \(service.name)", position: LogOffset($0)) }
     }
     return consumers.map { (name: "the consumer \($0.name)", position: $0.position) } + tables
   }

@@ -51,20 +51,11 @@ extension ProjectionEngine {
   }
 
   /// Damaged tables count as the oldest.
-  private func origin(of generation: Generation, on loop: EventLoop) async throws(EngineError) -> LogOffset {
+  private func origin(of generation: Generation, on loop: EventLoop) async throws -> LogOffset {
     do {
-      let store = try await readModels.openForReading(generation, on: loop, allowsLongQueries: false)
-      return try await store.closing { () throws(EngineError) in
-        do throws(DatabaseError) {
-          return try await store.read { tables throws(DatabaseError) in try await Baseline.origin(of: tables)
-          }
-        } catch {
-          throw .database(error)
-        }
-      }
-    } catch {
-      if error.isDamageOfTables { return .zero }
-      throw error
+      return try await readModels.read(generation, on: loop) { try await Baseline.origin(of: $0) }
+    } catch let error where error.showsDamage {
+      return .zero
     }
   }
 }

@@ -95,7 +95,7 @@ extension ReadModels {
     on loop: EventLoop, _ progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
   ) async throws(EngineError) -> [PartitionID: LogOffset] {
     let store = try await open(generation, on: loop)
-    return try await store.closing { () throws(EngineError) in
+    return try await store.closing {
       try await Replay(projection, from: source).stopping(by: rule).run(into: store, progress: progress)
     }
   }

@@ -32,13 +32,13 @@ final class ActiveReadModel: Sendable {
   let publicationFailure = LockedValue<EngineError?>(nil)
   private let current: LockedValue<Storage>
   private let notifiers: [PartitionID: PositionNotifier]
-  private let lagTrackers = LockedValue<[PartitionID: LagTracker]>([:])
+  let lags = LockedValue<[PartitionID: LagTracker]>([:])
   let time: any TimeSource
   /// Background tasks on the same loop, cancelled by `close`.
   let maintenance = LockedValue<[Task<Void, Never>]>([])
 
   init(
-    _ storage: Storage, positions: [PartitionID: Int64], initialEnds: [PartitionID: LogOffset],
+    _ storage: Storage, positions: Positions, initialEnds: [PartitionID: LogOffset],
     topicID: UUID?, skips: SkippedEvents, gaps: GapRule, replicated: EventLog? = nil, time: any TimeSource
   ) {
     self.replicated = replicated
@@ -68,12 +68,10 @@ final class ActiveReadModel: Sendable {
   }
 
   /// The next offset of each partition.
-  var positions: [PartitionID: LogOffset] { notifiers.mapValues { LogOffset($0.next) } }
+  var positions: Positions { notifiers.mapValues(\.next) }
 
   /// `positions` as tokens, in the order of the partitions.
-  var tokens: [ConsistencyToken] {
-    partitions.map { ConsistencyToken($0, next: LogOffset(notifier($0).next)) }
-  }
+  var tokens: [ConsistencyToken] { positions.tokens }
 
   /// Returns the events from `position` on.
   func events<Event>(
@@ -87,14 +85,6 @@ final class ActiveReadModel: Sendable {
   var eventCount: Int64 { notifiers.values.reduce(0) { $0 + $1.next } }
 
   var partitions: [PartitionID] { notifiers.keys.sorted() }
-
-  /// Returns how long the tables have lacked events of a partition, given the log's end.
-  func lag(of partition: PartitionID, behind end: LogOffset) -> Duration {
-    let position = notifier(partition).next
-    return lagTrackers.withLock {
-      $0[partition, default: LagTracker()].record(position: position, end: end.value, at: time.monotonic)
-    }
-  }
 
   /// Waits until everything that a snapshot taken before this call can contain is durable.
   ///
@@ -207,76 +197,16 @@ final class ActiveReadModel: Sendable {
     let committed = positions
     return try await store.read { tables throws(DatabaseError) in
       let stored = try await EngineTables.positions(of: self.partitions, tables)
-      guard let (partition, _) = committed.first(where: { stored[$0.key] ?? .zero < $0.value }) else {
-        return try await body(tables)
-      }
+      if stored.reaches(committed) { return try await body(tables) }
       // The positions may be those of the tables that have just replaced these.
-      throw store === self.store ? EngineTables.lostCommits(of: partition.topic) : .closed
+      throw store === self.store ? EngineTables.lostCommits(of: self.partitions[0].topic) : .closed
     }
   }
 
   // MARK: Swapping
 
-  /// The read-model swap: replaces the tables with those of another generation, once these have caught up.
-  ///
-  /// - Parameters:
-  ///   - source: the projection's log.
-  ///   - pause: stops all writers.
-  ///   - resume: restarts them on the current tables. It is called after `pause` in any case.
-  func swap(
-    for generation: Generation, in models: any ReadModels, of projection: some Projection,
-    from source: any EventSource, pause: () async -> Void, resume: () async -> Void
-  ) async throws(EngineError) {
-    precondition(generation.projection == projection.name, "a projection switches to tables of its own")
-    let store = try await models.open(generation, on: loop)
-    var unused = store
-    let outcome: Result<Void, EngineError>
-    do throws(EngineError) {
-      try await ProjectionEngine.migrate(store, for: projection)
-      // Catches up mostly while the projection is still running.
-      _ = try await catchUp(store, projection, from: source)
-      do {
-        try await store.createViews { tables throws(DatabaseError) in
-          try await projection.views(reading: tables)
-        }
-      } catch .database(let cause) where cause.isFaultOfRequest {
-        // A view that does not fit captured tables must not prevent their swap.
-        publicationFailure.withLock { $0 = .database(cause) }
-      }
-      await pause()
-      do throws(EngineError) {
-        do throws(LogError) { if store.isShared { try await source.awaitLeader() } } catch {
-          throw .log(error)
-        }
-        let reached = try await catchUp(store, projection, from: source)
-        // Readers have seen the old position, which must not go back.
-        for (partition, next) in reached where next < notifier(partition).next {
-          throw EngineError.ahead(
-            partition, tables: LogOffset(notifier(partition).next), log: LogOffset(next))
-        }
-        unused = replace(with: Storage(generation: generation, store: store), at: reached)
-      } catch {
-        await resume()
-        throw error
-      }
-      await resume()
-      outcome = .success(())
-    } catch {
-      outcome = .failure(error)
-    }
-    let closed: Result<Void, EngineError>
-    do {
-      closed = .success(try await unused.close())
-    } catch {
-      closed = .failure(.database(error))
-    }
-    // An error of the swap is more relevant than one of closing.
-    try outcome.get()
-    try closed.get()
-  }
-
   /// Puts other tables into use while no writer runs, and returns the former store.
-  func replace(with storage: Storage, at positions: [PartitionID: Int64]) -> Store {
+  func replace(with storage: Storage, at positions: Positions) -> Store {
     // In this order, a reader that has waited for one of the new positions cannot get the former tables.
     for notifier in notifiers.values { notifier.retreat() }
     let former = current.withLock { exchange(&$0, with: storage) }
@@ -287,9 +217,9 @@ final class ActiveReadModel: Sendable {
   }
 
   /// Applies the log to a store's tables, and returns their positions.
-  private func catchUp<Applied: Projection>(
+  func catchUp<Applied: Projection>(
     _ store: Store, _ projection: Applied, from source: any EventSource
-  ) async throws(EngineError) -> [PartitionID: Int64] {
+  ) async throws(EngineError) -> Positions {
     var reached = try await ProjectionEngine.positions(in: store, of: partitions)
     let (skips, gaps, time) = (skips, gaps, time)
     for (partition, position) in reached {

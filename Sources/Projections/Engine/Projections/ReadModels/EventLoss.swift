@@ -199,7 +199,7 @@ struct LossCheck {
   /// Requires that the log reaches the positions of some tables.
   ///
   /// - Parameter waitsForSync: true if a running node may be writing those tables.
-  func requireEvents(before positions: [PartitionID: Int64], waitsForSync: Bool = false)
+  func requireEvents(before positions: Positions, waitsForSync: Bool = false)
     async throws(EngineError)
   {
     do {
@@ -216,7 +216,7 @@ struct LossCheck {
   }
 
   /// Requires the events that tables at these positions have yet to apply.
-  func requireEvents(after positions: [PartitionID: Int64]) throws(EngineError) {
+  func requireEvents(after positions: Positions) throws(EngineError) {
     for (partition, part) in parts {
       let start = positions[partition] ?? 0
       for gap in listedGaps(of: partition) where gap.upperBound.value > start && !part.accepted.covers(gap) {
@@ -229,10 +229,10 @@ struct LossCheck {
 extension ReadModels {
   /// Waits until the log has synced what a projection's tables contain. Only events that were durable once can be lost.
   func awaitSync(
-    of positions: [PartitionID: LogOffset], in source: any EventSource, for projection: ProjectionName
+    of positions: Positions, in source: any EventSource, for projection: ProjectionName
   ) async throws(EngineError) {
     do {
-      try await source.awaitEnds(positions.mapValues(\.value))
+      try await source.awaitEnds(positions)
     } catch .ahead(let partition, let tables, let log) {
       if let applied = try appliedRange(of: projection, in: partition), applied.end <= log.value {
         throw .unsynced(partition, tables: tables, log: log)

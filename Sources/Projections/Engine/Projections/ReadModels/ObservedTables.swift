@@ -36,7 +36,7 @@ extension ProjectionEngine {
       return
     }
     for service in observed {
-      do { try await reopen(service, at: service.tables.storage.generation, isObserved: false) } catch {
+      do { try await swap(service, for: service.tables.storage.generation, .takenOver) } catch {
         record(error, of: service)
       }
     }
@@ -48,7 +48,7 @@ extension ProjectionEngine {
       await service.tables.checkPositions()
       if service.tables.lifeCycle.damage == nil { return }
     }
-    do { try await reopen(service, at: current, isObserved: true) } catch {
+    do { try await swap(service, for: current, .observed) } catch {
       // The leader is still working on these tables.
       if error.isDamageOfTables || error == .log(.notLeader) { return }
       throw error
@@ -60,53 +60,23 @@ extension ProjectionEngine {
   func prepare(
     _ storage: ActiveReadModel.Storage, for projection: some Projection, _ partitions: [PartitionID]
   )
-    async throws(EngineError) -> [PartitionID: Int64]
+    async throws(EngineError) -> Positions
   {
     guard storage.isObserved else {
       try await Self.migrate(storage.store, for: projection)
       return try await Self.positions(in: storage.store, of: partitions)
     }
-    let store = try await readModels.openForReading(
-      storage.generation, on: storage.store.loop, allowsLongQueries: false)
-    try await store.closing { () throws(EngineError) in
-      do throws(MigrationError) {
-        try await store.requireMigrated([EngineTables.schema, projection.schema])
-      } catch {
-        if case .database(let cause) = error { throw .database(cause) }
-        throw .log(.notLeader)
+    do {
+      try await readModels.read(storage.generation, requiring: projection.schema, on: storage.store.loop) {
+        _ in
       }
-    }
-    let positions = SharedPositions(of: projection, partitions, in: storage.store, time: time)
-    do { return try await positions.read().mapValues(\.value) } catch { throw .database(error) }
-  }
-
-  /// Replaces the store of observed tables, unless readers have seen later positions than the new store has.
-  private func reopen(_ service: any RunningProjection, at generation: Generation, isObserved: Bool)
-    async throws(EngineError)
-  {
-    let tables = service.tables
-    await tables.mutex.lock()
-    defer { tables.mutex.unlock() }
-    guard tables.isObserved, !tables.lifeCycle.isClosed else { return }
-    let storage = ActiveReadModel.Storage(
-      generation: generation, store: try await readModels.open(generation, on: tables.loop),
-      isObserved: isObserved)
-    var unused = storage.store
-    var failure: EngineError?
-    await service.stop()
-    do throws(EngineError) {
-      let positions = try await prepare(storage, for: service.definition, tables.partitions)
-      if positions.contains(where: { $0.value < tables.notifier($0.key).next }) {
-        throw .database(EngineTables.lostCommits(of: service.definition.topic))
-      }
-      try await service.source.requireEnds(positions)
-      unused = tables.replace(with: storage, at: positions)
+      return try await SharedPositions(of: projection, partitions, in: storage.store, time: time).read()
+    } catch EngineError.migration(let error) {
+      if case .database(let cause) = error { throw .database(cause) }
+      throw .log(.notLeader)
     } catch {
-      failure = error
+      throw error.engineError
     }
-    await service.start()
-    do { try await unused.close() } catch { failure = failure ?? .database(error) }
-    if let failure { throw failure }
   }
 }
 

@@ -111,6 +111,8 @@ public final class ProjectionEngine: Sendable {
     do { try await log.record(decision) } catch { throw .log(error) }
     let service = running.withLock { $0.first { $0.name == decision.projection } }
     service?.tables.skips.add(decision.partition, decision.offset.value)
+    // Declared projections look their decisions up in this list.
+    if service == nil { try await decisions.update(from: log) }
   }
 
   /// Decides on the events of a domain's log instead of its tables, and appends the result: for a short topic, and a change that
@@ -223,7 +225,8 @@ public final class ProjectionEngine: Sendable {
     } else if isFirstAttempt {
       logger.warning("rebuilding read model ahead of the log", ["projection": name])
     }
-    let rebuilt = try await readModels.rebuild(projection, from: source, on: loop, start: .snapshot)
+    let rebuilt = try await readModels.rebuild(
+      projection, from: source, on: loop, start: .snapshot, logger: logger)
     rebuilding.withLock { _ = $0.remove(projection.name) }
     return rebuilt.generation
   }
@@ -245,7 +248,7 @@ public final class ProjectionEngine: Sendable {
       generation = current
     } else {
       generation = try await readModels.firstGeneration(of: projection.name, version: projection.version)
-      if let snapshots = readModels.snapshotStore, try snapshots.restore(generation) {
+      if try await readModels.snapshotStore?.restore(generation, on: pool, logger) == true {
         logger.info("read model restored from snapshot", ["projection": .string(projection.name.text)])
       }
     }
@@ -287,14 +290,8 @@ public final class ProjectionEngine: Sendable {
   static func migrate(
     _ store: Store, for projection: some Projection, isBuilding: Bool = false
   ) async throws(EngineError) {
-    do {
-      try await store.loop.run { () throws(MigrationError) in
-        try await store.migrate([Schema("varve", EngineMigrations.migrations), projection.schema])
-        if !isBuilding { try await store.createIndexes([projection.schema]) }
-      }
-    } catch {
-      throw .migration(error)
-    }
+    try await store.migrateTables(of: projection.schema)
+    if !isBuilding { try await createIndexes(store, for: projection) }
     do {
       try await store.read { tables throws(DatabaseError) in try await projection.prepare(reading: tables) }
     } catch {
@@ -304,30 +301,16 @@ public final class ProjectionEngine: Sendable {
 
   /// Creates the query indexes after a rebuild.
   static func createIndexes(_ store: Store, for projection: some Projection) async throws(EngineError) {
-    do {
-      try await store.loop.run { () throws(MigrationError) in
-        try await store.createIndexes([projection.schema])
-      }
-    } catch {
-      throw .migration(error)
+    try await withEngineErrors {
+      try await store.loop.run { try await store.createIndexes([projection.schema]) }
     }
   }
 
   static func positions(
     in store: Store, of partitions: [PartitionID]
-  ) async throws(EngineError) -> [PartitionID: Int64] {
-    do {
-      return try await store.loop.run { () throws(DatabaseError) in
-        try await store.write { tables throws(DatabaseError) in
-          var positions: [PartitionID: Int64] = [:]
-          for partition in partitions {
-            positions[partition] = try await EngineTables.position(partition, tables.reader) ?? 0
-          }
-          return positions
-        }
-      }
-    } catch {
-      throw .database(error)
+  ) async throws(EngineError) -> Positions {
+    try await withEngineErrors {
+      try await store.change { try await EngineTables.positions(of: partitions, $0.reader) }
     }
   }
 
@@ -406,7 +389,7 @@ public final class ProjectionEngine: Sendable {
       next = try await rebuild(
         service.definition, from: service.source, on: tables.loop, because: lifeCycle.damage)
     }
-    try await service.swap(for: next, in: readModels)
+    try await swap(service, for: next, .rebuilt)
     await publish(service)
     logger.info("switched to rebuilt read model", ["tables": .string(next.description)])
   }
@@ -454,7 +437,7 @@ public final class ProjectionEngine: Sendable {
     do {
       for (partition, position) in service.tables.positions {
         guard let durable = log.durableEnd(of: partition) else { continue }
-        var range = AppliedRange(topicID: topicID, end: min(position, durable).value)
+        var range = AppliedRange(topicID: topicID, end: min(position, durable.value))
         if let before = try readModels.appliedRange(of: service.name, in: partition),
           before.topicID == topicID
         {

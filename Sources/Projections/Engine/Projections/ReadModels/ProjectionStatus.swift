@@ -1,79 +1,34 @@
-public import Database
+import Database
 public import Log
 package import Observability
-public import Runtime
+package import Runtime
 
 /// The status of a projection, read from its tables by another process.
-public struct ProjectionStatus: Sendable {
-  /// The status of one partition.
-  public struct Part: Sendable {
-    public let partition: PartitionID
-    /// The offset of the next event to apply.
-    public let position: LogOffset
-    /// The distance from the log's end, in offsets.
-    public let lag: Int
-    /// The error that stopped the projection, if any.
-    public let failure: ProjectionFailure?
-  }
-
-  /// The current generation, which serves queries.
-  public let generation: Generation
-  /// The projection's version in this program. If it differs, the tables need a rebuild.
-  public let programVersion: Int
-  public let parts: [Part]
+package struct ProjectionStatus: Sendable {
+  package let positions: Positions
+  /// The events at which the projection has stopped.
+  package let failures: [ProjectionFailure]
   /// The loss of events that keeps a node from opening these tables.
-  public private(set) var loss: EventLoss?
-
-  /// Reads the status from a store.
-  public init(
-    of projection: some Projection, _ generation: Generation, in store: ReadOnlyStore,
-    of models: any ReadModels, log source: any EventSource
-  ) async throws(EngineError) {
-    self.generation = generation
-    programVersion = projection.version
-    var parts: [Part] = []
-    for partition in try await source.partitionList(of: projection.topic) {
-      let end: LogOffset
-      do { end = try await source.extent(of: partition).end } catch { throw .log(error) }
-      do {
-        let (position, failure) = try await store.read { tables throws(DatabaseError) in
-          (
-            try await EngineTables.position(partition, tables) ?? 0,
-            try await EngineTables.failure(partition, tables)
-          )
-        }
-        parts.append(
-          Part(
-            partition: partition, position: LogOffset(position), lag: Int(max(0, end.value - position)),
-            failure: failure))
-      } catch {
-        throw .database(error)
-      }
-    }
-    self.parts = parts
-    do {
-      let check = try await LossCheck(of: projection, in: models, against: source)
-      try await check.requireAppliedRanges()
-      try check.requireEvents(
-        after: Dictionary(uniqueKeysWithValues: parts.map { ($0.partition, $0.position.value) }))
-    } catch .lost(_, let found) {
-      loss = found
-    }
-  }
+  package fileprivate(set) var loss: EventLoss?
 }
 
 extension ReadModels {
   /// Compares a generation of tables with the log.
-  public func status(
+  package func status(
     of projection: some Projection, _ generation: Generation, log: any EventSource, on loop: EventLoop
   ) async throws -> ProjectionStatus {
-    let store = try await openForReading(generation, on: loop, allowsLongQueries: false)
-    let status = await Result<ProjectionStatus, any Error> {
-      try await ProjectionStatus(of: projection, generation, in: store, of: self, log: log)
+    let check = try await LossCheck(of: projection, in: self, against: log)
+    var status = try await read(generation, on: loop) { tables in
+      try await ProjectionStatus(
+        positions: EngineTables.positions(of: check.partitions, tables), failures: tables.failures())
     }
-    // A failed query says more than a failure to close.
-    let closed = await Result<Void, any Error> { try await store.close() }
-    return try status.flatMap { status in closed.map { status } }.get()
+    do {
+      try await check.requireAppliedRanges()
+      try check.requireEvents(after: status.positions)
+    } catch .lost(_, let found) {
+      status.loss = found
+    }
+    return status
   }
 }
 
@@ -99,17 +54,24 @@ public struct ProjectionPartitionStatus: Equatable, Sendable {
   public let isOutdated: Bool
   /// The offsets that the tables still lack of those that the log had when they were opened.
   public let backlog: Int64
+
+  package init(
+    projection: ProjectionName, at position: ConsistencyToken, lag: Lag?, lastError: EngineError?,
+    isOutdated: Bool = false, backlog: Int64 = 0
+  ) {
+    (self.projection, partition, self.position) = (projection, position.partition, position.next)
+    (self.lag, self.lastError, self.isOutdated, self.backlog) = (lag, lastError, isOutdated, backlog)
+  }
 }
 
-extension ProjectionPartitionStatus {
-  /// The status of a projection that runs outside the engine.
-  package init(
-    of projection: ProjectionName, at position: ConsistencyToken, lag: (events: Int64, time: Duration),
-    lastError: EngineError?
-  ) {
-    self.init(
-      projection: projection, partition: position.partition, position: position.next,
-      lag: Lag(events: lag.events, time: lag.time), lastError: lastError, isOutdated: false, backlog: 0)
+extension [PartitionID: LagTracker] {
+  /// Returns how far and for how long tables have been behind in a partition, given the log's end.
+  package mutating func lag(of position: ConsistencyToken, behind end: LogOffset, at now: MonotonicInstant)
+    -> ProjectionPartitionStatus.Lag
+  {
+    let next = position.next.value
+    let time = self[position.partition, default: LagTracker()].record(position: next, end: end.value, at: now)
+    return .init(events: Swift.max(0, end.value - next), time: time)
   }
 }
 
@@ -132,15 +94,6 @@ protocol RunningProjection: Sendable {
 extension RunningProjection {
   var version: Int { definition.version }
 
-  /// Replaces the tables with those of another generation. Callers wait meanwhile.
-  func swap(for generation: Generation, in models: any ReadModels) async throws(EngineError) {
-    await tables.mutex.lock()
-    defer { tables.mutex.unlock() }
-    if tables.lifeCycle.isClosed { return }
-    try await tables.swap(
-      for: generation, in: models, of: definition, from: source, pause: stop, resume: start)
-  }
-
   func close() async throws(EngineError) {
     await tables.mutex.lock()
     defer { tables.mutex.unlock() }
@@ -153,13 +106,12 @@ extension RunningProjection {
   func statuses(in log: EventLog) -> [ProjectionPartitionStatus] {
     let (lastErrors, damage) = (lastErrors, tables.lifeCycle.damage)
     let takeoverFailure = tables.lifeCycle.takeoverFailure
-    return tables.partitions.map { partition in
-      let position = LogOffset(tables.notifier(partition).next)
+    return tables.tokens.map { token in
+      let (partition, position) = (token.partition, token.next)
       return ProjectionPartitionStatus(
-        projection: name, partition: partition, position: position,
+        projection: name, at: token,
         lag: log.durableEnd(of: partition).map { end in
-          ProjectionPartitionStatus.Lag(
-            events: max(0, end.value - position.value), time: tables.lag(of: partition, behind: end))
+          tables.lags.withLock { $0.lag(of: token, behind: end, at: tables.time.monotonic) }
         }, lastError: damage ?? takeoverFailure ?? lastErrors[partition],
         isOutdated: tables.notifier(partition).causeOfMissing != nil,
         backlog: max(0, (initialEnds[partition] ?? position).value - position.value))

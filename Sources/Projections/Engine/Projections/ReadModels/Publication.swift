@@ -51,16 +51,8 @@ extension ReadModelDirectory {
       """
     do throws(EngineError) {
       let store = try await open(generation, on: loop)
-      try await store.closing { () throws(EngineError) in
-        do throws(DatabaseError) {
-          try await loop.run { () throws(DatabaseError) in
-            try await store.write { tables throws(DatabaseError) in
-              try await tables.run(DialectSQL(sqlite: script, postgres: ""))
-            }
-          }
-        } catch {
-          throw .database(error)
-        }
+      try await store.closing {
+        try await store.change { try await $0.run(DialectSQL(sqlite: script, postgres: "")) }
       }
     } catch {
       // Damage is a reason to replace a file, so it must not keep the link there.
@@ -101,9 +93,7 @@ extension ProjectionEngine {
     if storage.isObserved || storage.store.isShared && log.replicated?.acceptsAppends == false { return }
     var failure: EngineError?
     do throws(EngineError) {
-      let views = try await storage.store.createViews { tables throws(DatabaseError) in
-        try await service.definition.views(reading: tables)
-      }
+      let views = try await storage.store.createViews(of: service.definition)
       if !views.isEmpty {
         try await readModels.publish(storage.generation, views, in: storage.store, at: time.wall)
       }
@@ -122,11 +112,10 @@ extension ProjectionEngine {
 extension Store {
   /// Creates the views of a compiled projection, and returns them.
   @discardableResult
-  func createViews(_ definitions: @escaping @Sendable (TableReader) async throws(DatabaseError) -> [Relation])
-    async throws(EngineError) -> [Relation]
-  {
+  package func createViews(of projection: any Projection) async throws(EngineError) -> [Relation] {
     do {
-      let views = try await read(definitions)
+      let views = try await read { tables throws(DatabaseError) in try await projection.views(reading: tables)
+      }
       if !views.isEmpty { try await replaceViews(views) }
       return views
     } catch {

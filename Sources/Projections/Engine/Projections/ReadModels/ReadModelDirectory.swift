@@ -38,21 +38,22 @@ public struct ReadModelDirectory: ReadModels {
 
   /// Returns the projections with tables, sorted.
   public func projections() throws(EngineError) -> [ProjectionName] {
+    try names(in: path).compactMap { ProjectionName($0) }.sorted()
+  }
+
+  /// The entries of a directory; none if the directory is missing.
+  func names(in directory: FilePath) throws(EngineError) -> [String] {
     try EngineError.wrapFileErrors { () throws(FileError) in
-      guard try files.exists(path) else { return [] }
-      return try files.list(path, entriesMaximum: Self.entriesMaximum).compactMap { ProjectionName($0.name) }
-        .sorted()
+      guard try files.exists(directory) else { return [] }
+      return try files.list(directory, entriesMaximum: Self.entriesMaximum).map(\.name)
     }
   }
 
   /// Returns the generations of a projection, oldest first.
   public func generations(of projection: ProjectionName) throws(EngineError) -> [Generation] {
-    let directory = path / projection.text
-    let names = try EngineError.wrapFileErrors { () throws(FileError) -> [String] in
-      guard try files.exists(directory) else { return [] }
-      return try files.list(directory, entriesMaximum: Self.entriesMaximum).map(\.name)
+    try names(in: path / projection.text).compactMap { Self.generation($0, of: projection) }.sorted {
+      $0.number < $1.number
     }
-    return names.compactMap { Self.generation($0, of: projection) }.sorted { $0.number < $1.number }
   }
 
   /// Returns the generation that serves queries; nil if there is none yet.
@@ -164,7 +165,7 @@ public struct ReadModelDirectory: ReadModels {
   }
 
   /// Runs `body` with a temporary store in the projection's directory.
-  public func withScratch<Output>(
+  public func withScratch<Output: Sendable>(
     of projection: ProjectionName, on loop: EventLoop, _ body: (Store) async throws(EngineError) -> Output
   ) async throws(EngineError) -> Output {
     let folder = try EngineError.wrapFileErrors { () throws(FileError) in
@@ -175,21 +176,13 @@ public struct ReadModelDirectory: ReadModels {
     }
     let lock: FileLock
     do { lock = try self.lock(folder) } catch { throw .file(error) }
-    let outcome: Result<Output, EngineError>
-    do throws(EngineError) {
-      let store: Store
-      do {
-        store = try await Store.openSQLite((folder / Self.scratchName).string, on: loop)
-      } catch {
-        throw EngineError.database(error)
-      }
-      outcome = .success(try await store.closing { () throws(EngineError) in try await body(store) })
-    } catch {
-      outcome = .failure(error)
+    let outcome = await Result<Output, any Error> {
+      let store = try await Store.openSQLite((folder / Self.scratchName).string, on: loop)
+      return try await store.closing { try await body(store) }
     }
     try EngineError.wrapFileErrors { () throws(FileError) in try files.removeTree(folder) }
     do { try lock.release() } catch { throw .file(error) }
-    return try outcome.get()
+    return try outcome.mapError(\.engineError).get()
   }
 
   private static let (scratchPrefix, scratchName) = ("verify-", "replayed.sqlite")
@@ -214,8 +207,6 @@ public struct ReadModelDirectory: ReadModels {
       }
     }
   }
-
-  public var snapshotStore: (any SnapshotStore)? { self }
 
   public var location: String { path.string }
 

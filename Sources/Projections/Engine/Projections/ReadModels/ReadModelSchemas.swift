@@ -149,9 +149,6 @@ public final class ReadModelSchemas: ReadModels, Sendable {
 
   public var location: String { "\(settings.target), schema \(prefix)" }
 
-  /// nil, since PostgreSQL has its own backups.
-  public var snapshotStore: (any SnapshotStore)? { nil }
-
   /// Nil: these tables are committed after the log's sync, so that their own positions are the applied ranges.
   public func appliedRange(of projection: ProjectionName, in partition: PartitionID) -> AppliedRange? { nil }
 
@@ -261,46 +258,27 @@ public final class ReadModelSchemas: ReadModels, Sendable {
 
   /// Runs `body` with a temporary schema. Only one per projection is possible; further calls fail with
   /// `.busy`.
-  public func withScratch<Output>(
+  public func withScratch<Output: Sendable>(
     of projection: ProjectionName, on loop: EventLoop, _ body: (Store) async throws(EngineError) -> Output
   ) async throws(EngineError) -> Output {
     let settings = Self.withoutTimeouts(self.settings(of: projection, "verify"))
     let name = settings.schema ?? prefix
-    let store: Store
-    let lock: PostgresLock
-    do throws(DatabaseError) {
-      guard let taken = try await PostgresLock.take("scratch \(name)", settings, on: loop) else {
-        throw DatabaseError.busy(target: "the schema \(name) of \(settings.target)")
-      }
-      lock = taken
-    } catch {
-      throw .database(error)
+    let taken = try await withEngineErrors {
+      try await PostgresLock.take("scratch \(name)", settings, on: loop)
     }
-    do {
+    guard let lock = taken else { throw .database(.busy(target: "the schema \(name) of \(settings.target)")) }
+    return try await withEngineErrors {
       // Drops the schema of a process that was killed.
       try await Store.dropPostgres(settings, on: loop)
-      store = try await Store.openPostgres(settings, on: loop)
-    } catch {
+      let store = try await Store.openPostgres(settings, on: loop)
+      return try await withCleanup {
+        try await store.closing { try await body(store) }
+      } cleanup: {
+        try await Store.dropPostgres(settings, on: loop)
+      }
+    } cleanup: {
       await lock.release()
-      throw .database(error)
     }
-    let outcome: Result<Output, EngineError>
-    do {
-      outcome = .success(try await store.closing { () throws(EngineError) in try await body(store) })
-    } catch {
-      outcome = .failure(error)
-    }
-    let dropped: Result<Void, EngineError>
-    do {
-      dropped = .success(try await Store.dropPostgres(settings, on: loop))
-    } catch {
-      dropped = .failure(.database(error))
-    }
-    await lock.release()
-    // An error of `body` is more relevant than one of the cleanup.
-    let output = try outcome.get()
-    try dropped.get()
-    return output
   }
 
   /// Returns settings without timeouts, for statements that may run for hours.
@@ -405,11 +383,6 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   private func write<Output: Sendable>(
     _ body: @escaping @Sendable (Tables) async throws(DatabaseError) -> Output
   ) async throws(EngineError) -> Output {
-    let catalogue = writableCatalogue
-    do {
-      return try await catalogue.loop.run { () throws(DatabaseError) in try await catalogue.write(body) }
-    } catch {
-      throw .database(error)
-    }
+    try await withEngineErrors { try await writableCatalogue.change(body) }
   }
 }

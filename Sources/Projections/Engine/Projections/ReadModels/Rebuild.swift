@@ -1,5 +1,6 @@
 import Database
 public import Log
+public import Observability
 public import Runtime
 
 /// The result of a rebuild.
@@ -16,7 +17,7 @@ public struct RebuiltTables: Hashable, Sendable {
 public enum RebuildStart: Sendable {
   /// The first event, or the baseline if history is limited.
   case beginning
-  /// The newest snapshot if it is usable, and otherwise the first event.
+  /// The newest intact snapshot if it is usable, and otherwise the first event.
   case snapshot
 }
 
@@ -35,7 +36,7 @@ extension ReadModels {
       return
     }
     guard case .replaced = status.loss,
-      try status.parts.allSatisfy({ try $0.position <= log.partition($0.partition).extent().end })
+      try status.positions.allSatisfy({ try $0.value <= log.partition($0.key).extent().end.value })
     else { return }
     _ = try await acceptLoss(of: projection, from: source, on: loop, mayDecide: log.acceptsAppends) { log }
   }
@@ -46,7 +47,8 @@ extension ReadModels {
   /// Throws `EngineError.lost` if the new tables would lack events that no operator has given up.
   public func rebuild(
     _ projection: some Projection, from source: any EventSource, on loop: EventLoop,
-    start: RebuildStart = .beginning, progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
+    start: RebuildStart = .beginning, logger: Logger = .disabled,
+    progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
   ) async throws(EngineError) -> RebuiltTables {
     let name = projection.name
     let replaced = try await generationToReplace(of: name)
@@ -65,18 +67,26 @@ extension ReadModels {
     var snapshots = start == .snapshot ? snapshotStore : nil
     while true {
       let generation: Generation
+      let isResumed = unfinished != nil
       var isEmpty = false
       if let resumed = unfinished.take() {
         generation = resumed
       } else {
         generation = try await newGeneration(of: name, version: projection.version)
-        isEmpty = try snapshots.take()?.restore(generation) != true
+        isEmpty = try await snapshots.take()?.restore(generation, on: loop.pool, logger) != true
       }
       let positions: [PartitionID: LogOffset]
       do {
         let store = try await open(generation, on: loop)
-        positions = try await store.closing { () throws(EngineError) in
-          try await store.requireUsable(for: projection, from: source, check)
+        positions = try await store.closing {
+          if isResumed {
+            try await store.read { tables throws(DatabaseError) in try tables.checkIntegrity() }
+          }
+          try await store.prepare(for: projection, from: source)
+          // The log has to continue where these tables end.
+          let begun = try await ProjectionEngine.positions(in: store, of: check.partitions)
+          try await source.requireEnds(begun)
+          try check.requireEvents(after: begun)
           return try await Replay(projection, from: source).stopping(by: check.gapRule)
             .run(into: store, progress: progress)
         }
@@ -101,33 +111,87 @@ extension ReadModels {
   /// Returns the positions of a generation's tables; none if they are unreadable, as such tables preserve nothing.
   private func positions(
     in generation: Generation, of partitions: [PartitionID], on loop: EventLoop
-  ) async throws(EngineError) -> [PartitionID: Int64] {
+  ) async throws(EngineError) -> Positions {
     do {
-      let store = try await openForReading(generation, on: loop, allowsLongQueries: false)
-      return try await store.closing { () throws(EngineError) in
-        try await store.positions(of: partitions).mapValues(\.value)
-      }
+      return try await read(generation, on: loop) { try await EngineTables.positions(of: partitions, $0) }
     } catch {
-      if case .database(let cause) = error, cause.isFaultOfRequest { return [:] }
-      if error.isDamageOfTables { return [:] }
-      throw error
+      if case .database(let cause) = error.engineError, cause.isFaultOfRequest { return [:] }
+      if error.showsDamage { return [:] }
+      throw error.engineError
     }
   }
 }
 
-extension Store {
-  /// Throws unless these tables are intact, and the log continues where they end.
-  fileprivate func requireUsable(
-    for projection: some Projection, from source: any EventSource, _ check: LossCheck
-  ) async throws(EngineError) {
-    do {
-      try await read { tables throws(DatabaseError) in try tables.checkIntegrity() }
-    } catch {
-      throw .database(error)
+extension ProjectionEngine {
+  /// The tables that take the place of the tables in use.
+  enum Successor {
+    /// A new generation, which this node brings up to date.
+    case rebuilt
+    /// The tables that the leader of the cluster writes now.
+    case observed
+    /// The observed tables, opened for writing by a new leader.
+    case takenOver
+  }
+
+  /// Replaces the tables in use, unless readers have seen later positions than the new tables have. Callers wait meanwhile.
+  func swap(_ service: any RunningProjection, for generation: Generation, _ successor: Successor)
+    async throws(EngineError)
+  {
+    precondition(generation.projection == service.name, "a projection switches to tables of its own")
+    let tables = service.tables
+    await tables.mutex.lock()
+    defer { tables.mutex.unlock() }
+    guard !tables.lifeCycle.isClosed, successor == .rebuilt || tables.isObserved else { return }
+    let store = try await readModels.open(generation, on: tables.loop)
+    let storage = ActiveReadModel.Storage(
+      generation: generation, store: store, isObserved: successor == .observed)
+    var unused = store
+    try await withEngineErrors {
+      if successor == .rebuilt { try await prepareRebuilt(store, of: service) }
+      await service.stop()
+      try await withCleanup {
+        let reached =
+          try await successor == .rebuilt
+          ? finishRebuilt(store, of: service) : checkShared(storage, of: service)
+        unused = tables.replace(with: storage, at: reached)
+      } cleanup: {
+        await service.start()
+      }
+    } cleanup: {
+      try await unused.close()
     }
-    try await prepare(for: projection, from: source)
-    let positions = try await ProjectionEngine.positions(in: self, of: check.partitions)
-    try await source.requireEnds(positions)
-    try check.requireEvents(after: positions)
+  }
+
+  /// Catches up mostly while the projection is still running.
+  private func prepareRebuilt(_ store: Store, of service: any RunningProjection) async throws(EngineError) {
+    try await Self.migrate(store, for: service.definition)
+    _ = try await service.tables.catchUp(store, service.definition, from: service.source)
+    do {
+      try await store.createViews(of: service.definition)
+    } catch .database(let cause) where cause.isFaultOfRequest {
+      // A view that does not fit captured tables must not prevent their swap.
+      service.tables.publicationFailure.withLock { $0 = .database(cause) }
+    }
+  }
+
+  private func finishRebuilt(_ store: Store, of service: any RunningProjection) async throws -> Positions {
+    if store.isShared { try await service.source.awaitLeader() }
+    let reached = try await service.tables.catchUp(store, service.definition, from: service.source)
+    for (partition, next) in reached {
+      let seen = service.tables.notifier(partition).next
+      if next < seen { throw EngineError.ahead(partition, tables: LogOffset(seen), log: LogOffset(next)) }
+    }
+    return reached
+  }
+
+  private func checkShared(_ storage: ActiveReadModel.Storage, of service: any RunningProjection) async throws
+    -> Positions
+  {
+    let stored = try await prepare(storage, for: service.definition, service.tables.partitions)
+    guard stored.reaches(service.tables.positions) else {
+      throw EngineTables.lostCommits(of: service.definition.topic)
+    }
+    try await service.source.requireEnds(stored)
+    return stored
   }
 }

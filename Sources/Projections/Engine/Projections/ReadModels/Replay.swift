@@ -73,15 +73,9 @@ public struct Replay<Replayed: Projection>: Sendable {
     _ progress: @escaping @Sendable (Int64) -> Void
   ) async throws(EngineError) -> Int64 {
     let (projection, source, skips, gaps, time) = (projection, source, skips, gaps, time)
-    let reading: EventLoop
-    do {
-      reading = try EventLoop.start(name: "replay-\(projection.name)", pool: store.loop.pool, time: time)
-    } catch {
-      throw .thread(error)
-    }
-    let outcome: Result<Int64, EngineError>
-    do {
-      outcome = .success(
+    return try await withEngineErrors {
+      try await EventLoop.with(name: "replay-\(projection.name)", pool: store.loop.pool, time: time) {
+        reading in
         try await store.loop.run { () throws(EngineError) in
           let follower = PartitionApplier(
             EventApplier(projection: projection, partition: partition), into: store, from: source,
@@ -90,12 +84,9 @@ public struct Replay<Replayed: Projection>: Sendable {
             EventBatchReader(partition, of: source, gaps: gaps), on: reading,
             maximum: Self.eventsPerTransaction, end: goal)
           return try await Self.drive(follower, ahead, progress)
-        })
-    } catch {
-      outcome = .failure(error)
+        }
+      }
     }
-    await reading.shutdown()
-    return try outcome.get()
   }
 
   /// Applies one buffer of events while the next is being filled.
@@ -135,8 +126,8 @@ public struct Replay<Replayed: Projection>: Sendable {
 
   private func ends(
     of partitions: [PartitionID], _ end: ReplayEnd
-  ) async throws(EngineError) -> [PartitionID: Int64] {
-    var ends: [PartitionID: Int64] = [:]
+  ) async throws(EngineError) -> Positions {
+    var ends: Positions = [:]
     do {
       for partition in partitions {
         let newest = try await source.extent(of: partition).end.value
@@ -273,82 +264,56 @@ extension ReadModels {
     }
     let replay = try await Replay(projection, from: source)
     let check = try await LossCheck(of: projection, in: self, against: source)
-    let partitions = check.partitions
-    let live = try await openForReading(generation, on: loop, allowsLongQueries: true)
-    return try await live.closing { () throws(EngineError) in
-      do throws(MigrationError) {
-        try await live.requireMigrated([Schema("varve", EngineMigrations.migrations), projection.schema])
-      } catch {
-        throw .migration(error)
+    @Sendable func advance(_ replayed: Store, to stored: Positions) async throws {
+      let positions = stored.filter { check.partitions.contains($0.key) }
+      try await awaitSync(of: positions, in: source, for: projection.name)
+      try await replay.run(
+        into: replayed, to: .positions(positions.mapValues { LogOffset($0) }), progress: progress)
+      // A command that changes nothing leaves a row with the position 0, which means the same as no row.
+      for (partition, position) in positions where position == 0 {
+        _ = try await replayed.change { try await EngineTables.lockPosition(partition, $0) }
       }
-      do throws(DatabaseError) {
-        // The comparison reads rows only, and would miss a damaged index.
-        try await live.read { tables throws(DatabaseError) in try tables.checkIntegrity() }
-      } catch {
-        throw .database(error)
-      }
-      func compare(with replayed: Store) async throws(EngineError) -> Verification {
-        // Catches up before taking the snapshot, so that the snapshot is held only briefly.
-        let positions = try await live.positions(of: partitions)
-        try await replay.run(into: replayed, to: .positions(positions), progress: progress)
-        let verification = try await live.compared(
-          projection, partitions, of: self, from: source, with: replayed, by: replay, progress)
-        // Tables that have stopped are equal to a replay up to their position.
-        if verification.holds {
-          try await replay.stopping(by: check.gapRule).run(into: replayed, progress: progress)
-        }
-        return verification
-      }
-      if let begun { return try await compare(with: begun) }
-      return try await withScratch(of: projection.name, on: loop, compare)
     }
-  }
-}
-
-extension ReadOnlyStore {
-  func positions(
-    of partitions: [PartitionID]
-  ) async throws(EngineError) -> [PartitionID: LogOffset] {
-    do {
-      return try await read { tables throws(DatabaseError) in
-        try await EngineTables.positions(of: partitions, tables)
+    func verify(with replayed: Store) async throws -> Verification {
+      let verification = try await compare(
+        generation, requiring: projection.schema, with: replayed, replay: advance
+      ) {
+        try await Verification.shapes(of: projection, reading: $0)
       }
-    } catch {
-      throw .database(error)
+      // Tables that have stopped are equal to a replay up to their position.
+      if verification.holds {
+        try await replay.stopping(by: check.gapRule).run(into: replayed, progress: progress)
+      }
+      return verification
+    }
+    return try await withEngineErrors {
+      if let begun { return try await verify(with: begun) }
+      return try await withScratchTables(of: projection.name, on: loop, verify)
     }
   }
 
-  /// Compares a snapshot of the tables with a replay up to the same positions.
-  fileprivate func compared<Replayed: Projection>(
-    _ projection: Replayed, _ partitions: [PartitionID], of models: any ReadModels,
-    from source: any EventSource,
-    with replayed: Store, by replay: Replay<Replayed>,
-    _ progress: @escaping @Sendable (ReplayProgress) -> Void
-  ) async throws(EngineError) -> Verification {
-    let outcome: Result<Verification, EngineError>
-    do throws(DatabaseError) {
-      outcome = try await read { tables throws(DatabaseError) in
-        let positions = try await EngineTables.positions(of: partitions, tables)
-        do throws(EngineError) {
-          try await models.awaitSync(of: positions, in: source, for: projection.name)
-          try await replay.run(into: replayed, to: .positions(positions), progress: progress)
-        } catch {
-          return .failure(error)
-        }
-        // A command that changes nothing leaves a row with the position 0, which means the same as no row.
-        for partition in partitions where try await EngineTables.position(partition, tables) == 0 {
-          _ = try await replayed.loop.run { () throws(DatabaseError) in
-            try await replayed.write { copy throws(DatabaseError) in
-              try await EngineTables.lockPosition(partition, copy)
-            }
-          }
-        }
-        return .success(try await Verification(of: projection, live: tables, replayed: replayed))
+  /// Compares a snapshot of a generation with a replay up to the same positions, for a projection of either kind.
+  ///
+  /// - Parameters:
+  ///   - replay: applies the events before some positions to a store.
+  ///   - shapes: returns the tables of the snapshot that events determine.
+  package func compare(
+    _ generation: Generation, requiring schema: Schema, with replayed: Store,
+    replay: @escaping @Sendable (Store, Positions) async throws -> Void,
+    shapes: @escaping @Sendable (TableReader) async throws -> [SchemaShape.Table]
+  ) async throws -> Verification {
+    let live = try await openForReading(generation, on: replayed.loop, allowsLongQueries: true)
+    return try await live.closing {
+      try await live.requireTables(of: schema)
+      // The comparison reads rows only, and would miss a damaged index.
+      try await live.query { try $0.checkIntegrity() }
+      // Catches up before taking the snapshot, so that the snapshot is held only briefly.
+      try await replay(replayed, live.query { try await $0.positions() })
+      return try await live.query { tables in
+        try await replay(replayed, tables.positions())
+        return try await Verification(of: shapes(tables), live: tables, replayed: replayed)
       }
-    } catch {
-      throw .database(error)
     }
-    return try outcome.get()
   }
 }
 
@@ -360,15 +325,9 @@ extension Replay {
     _ file: FilePath, to end: ReplayEnd, on loop: EventLoop,
     progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
   ) async throws(EngineError) -> [PartitionID: LogOffset] {
-    let store: Store
-    do {
-      store = try await Store.openSQLite(file.string, on: loop)
-    } catch {
-      throw .database(error)
-    }
-    return try await store.closing { () throws(EngineError) in
-      do throws(EngineError) { return try await run(into: store, to: end, progress: progress) } catch {
-        throw error.inMoment
+    try await withEngineErrors {
+      try await Store.buildMoment(of: projection.name, in: file.string, pool: loop.pool) {
+        try await run(into: $0, to: end, progress: progress)
       }
     }
   }
@@ -398,7 +357,8 @@ public struct Verification: Hashable, Sendable {
   public init(of projection: some Projection, live: Store, replayed: Store) async throws(EngineError) {
     do {
       self = try await live.read { tables throws(DatabaseError) in
-        try await Verification(of: projection, live: tables, replayed: replayed)
+        try await Verification(
+          of: Self.shapes(of: projection, reading: tables), live: tables, replayed: replayed)
       }
     } catch {
       throw .database(error)
@@ -406,13 +366,7 @@ public struct Verification: Hashable, Sendable {
   }
 
   /// Compares a snapshot of live tables, which may change meanwhile.
-  init(of projection: some Projection, live: TableReader, replayed: Store) async throws(DatabaseError) {
-    let dynamic = try await projection.dynamicTables(reading: live)
-    try await self.init(of: try Self.shape(of: projection).tables + dynamic, live: live, replayed: replayed)
-  }
-
-  package init(of shapes: [SchemaShape.Table], live: TableReader, replayed: Store) async throws(DatabaseError)
-  {
+  init(of shapes: [SchemaShape.Table], live: TableReader, replayed: Store) async throws(DatabaseError) {
     var tables: [Table] = []
     for table in shapes {
       let left = try await live.digest(of: table)
@@ -426,10 +380,16 @@ public struct Verification: Hashable, Sendable {
     self.tables = tables
   }
 
+  static func shapes(of projection: some Projection, reading live: TableReader) async throws(DatabaseError)
+    -> [SchemaShape.Table]
+  {
+    try await shape(of: projection).tables + projection.dynamicTables(reading: live)
+  }
+
   /// The tables that events determine. `varve_failures` is excluded, as it also depends on when errors
   /// occurred.
   static func shape(of projection: some Projection) throws(DatabaseError) -> SchemaShape {
-    let shape = try SchemaShape(of: [Schema("varve", EngineMigrations.migrations), projection.schema])
+    let shape = try SchemaShape(of: [EngineTables.schema, projection.schema])
     return shape.without("varve_failures")
   }
 }

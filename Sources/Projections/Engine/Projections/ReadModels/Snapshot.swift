@@ -1,8 +1,8 @@
 import Core
-public import Database
+package import Database
 public import Disk
 import Log
-import Observability
+package import Observability
 public import Runtime
 
 /// A copy of a projection's tables at a position. A new node restores the newest and replays the log from
@@ -24,17 +24,19 @@ public struct Snapshot: Hashable, Sendable {
   }
 
   init?(_ projection: ProjectionName, fileName: String) {
-    let parts = fileName.split(separator: "-", omittingEmptySubsequences: false)
-    guard parts.count == 2, parts[1].hasPrefix("v"), parts[1].hasSuffix(".sqlite"),
-      let time = Int64(parts[0]),
-      let version = Int(parts[1].dropFirst().dropLast(".sqlite".count))
-    else { return nil }
-    self.init(projection, version: version, time: time)
-    if self.fileName != fileName { return nil }
+    // Snapshots are named like generations, with the time in place of the number.
+    guard let parsed = ReadModelDirectory.generation(fileName, of: projection) else { return nil }
+    self.init(projection, version: parsed.version, time: Int64(parsed.number))
   }
 }
 
-extension ReadModelDirectory: SnapshotStore {
+extension ReadModels {
+  /// The store of snapshots; nil for PostgreSQL, which has its own backups.
+  public var snapshotStore: ReadModelDirectory? { self as? ReadModelDirectory }
+}
+
+/// The snapshots of built-in and declared projections.
+extension ReadModelDirectory {
   /// The directory of a projection's snapshots.
   func snapshots(of projection: ProjectionName) -> FilePath { path / projection.text / "snapshots" }
 
@@ -47,54 +49,26 @@ extension ReadModelDirectory: SnapshotStore {
 
   /// Returns a projection's snapshots, oldest first.
   public func snapshotList(of projection: ProjectionName) throws(EngineError) -> [Snapshot] {
-    let folder = snapshots(of: projection)
-    let names = try EngineError.wrapFileErrors { () throws(FileError) -> [String] in
-      guard try files.exists(folder) else { return [] }
-      return try files.list(folder, entriesMaximum: Self.entriesMaximum).map(\.name)
+    try names(in: snapshots(of: projection)).compactMap { Snapshot(projection, fileName: $0) }.sorted {
+      $0.time < $1.time
     }
-    return names.compactMap { Snapshot(projection, fileName: $0) }.sorted { $0.time < $1.time }
   }
 
-  /// Copies the tables while writes continue. On return the copy is durable.
-  public func takeSnapshot(
-    of generation: Generation, from store: Store, at time: Timestamp,
-    whenCopied awaitDurable: () async throws(EngineError) -> Void
-  ) async throws(EngineError) -> Snapshot {
-    let temporary = try unfinishedFile(of: generation.projection)
-    do { try await store.copy(to: temporary.string) } catch { throw .database(error) }
-    try await awaitDurable()
-    return try finish(temporary, of: generation.projection, version: generation.version, at: time)
-  }
-
-  /// Adds a snapshot from another node, before the projection is opened.
+  /// Adds a copy of tables in use, or a snapshot from another node.
   ///
-  /// - Parameter write: creates the file and syncs it.
+  /// - Parameter write: creates the file and syncs it. If it throws, the snapshot is discarded.
+  @discardableResult
   public func addSnapshot(
     of projection: ProjectionName, version: Int, at time: Timestamp, write: (FilePath) async throws -> Void
-  ) async throws {
-    let temporary = try unfinishedFile(of: projection)
-    try await write(temporary)
-    _ = try finish(temporary, of: projection, version: version, at: time)
-  }
-
-  private func unfinishedFile(of projection: ProjectionName) throws(EngineError) -> FilePath {
+  ) async throws -> Snapshot {
     let temporary = snapshots(of: projection) / Self.unfinishedName
-    try EngineError.wrapFileErrors { () throws(FileError) in
-      try files.createDirectories(temporary.parent)
-      // Left by an interrupted copy.
-      if try files.exists(temporary) { try files.remove(temporary) }
-    }
-    return temporary
-  }
-
-  private func finish(_ temporary: FilePath, of projection: ProjectionName, version: Int, at time: Timestamp)
-    throws(EngineError) -> Snapshot
-  {
+    try files.createDirectories(temporary.parent)
+    // Left by an interrupted copy.
+    if try files.exists(temporary) { try files.remove(temporary) }
+    try await write(temporary)
     let newest = try snapshotList(of: projection).last?.time ?? 0
     let snapshot = Snapshot(projection, version: version, time: max(time.milliseconds, newest + 1))
-    try EngineError.wrapFileErrors { () throws(FileError) in
-      try files.renameDurably(temporary, to: file(of: snapshot))
-    }
+    try files.renameDurably(temporary, to: file(of: snapshot))
     return snapshot
   }
 
@@ -112,19 +86,65 @@ extension ReadModelDirectory: SnapshotStore {
     return Array(kept)
   }
 
-  /// Restores a generation's tables from the newest snapshot of its version; false if there is none.
-  public func restore(_ generation: Generation) throws(EngineError) -> Bool {
-    guard
-      let snapshot = try snapshotList(of: generation.projection).last(where: {
-        $0.version == generation.version
-      })
-    else { return false }
-    try EngineError.wrapFileErrors { () throws(FileError) in try copy(snapshot, to: file(of: generation)) }
-    return true
+  /// Returns the newest intact snapshot that `select` wants, with the state that `select` has read from the snapshot.
+  ///
+  /// - Parameter checksPages: false to notice only the damage that `select` meets.
+  package func newestSnapshot<State: Sendable>(
+    of projection: ProjectionName, checksPages: Bool = true, on pool: BlockingPool, _ logger: Logger,
+    select: @escaping @Sendable (Snapshot, TableReader) async throws -> State?
+  ) async throws -> (snapshot: Snapshot, state: State)? {
+    for snapshot in try snapshotList(of: projection).reversed() {
+      let path = file(of: snapshot)
+      do {
+        let state = try await inspectSnapshot(at: path, checksPages: checksPages, on: pool) {
+          try await select(snapshot, $0)
+        }
+        if let state { return (snapshot, state) }
+      } catch let error where error.showsDamage {
+        logger.warning("snapshot is damaged", ["file": .string(path.string), "cause": .error(error)])
+      }
+    }
+    return nil
+  }
+
+  /// Returns the state that `select` reads from a file. Only the pages of a file that `select` wants are checked.
+  package func inspectSnapshot<State: Sendable>(
+    at path: FilePath, checksPages: Bool = true, on pool: BlockingPool,
+    select: @escaping @Sendable (TableReader) async throws -> State?
+  ) async throws -> State? {
+    // A reader leaves these files behind. They have no data, so a failure to remove them does no harm.
+    defer {
+      for suffix in ["-wal", "-shm"] { try? files.remove(FilePath(path.string + suffix)) }
+    }
+    let store = try await ReadOnlyStore(sqlite: path.string, pool: pool)
+    return try await store.closing {
+      try await store.query { tables in
+        let state = try await select(tables)
+        if state != nil && checksPages { try tables.checkIntegrity() }
+        return state
+      }
+    }
+  }
+
+  /// Restores the tables of a built-in projection from the newest intact snapshot of their version; false if there is none.
+  func restore(_ generation: Generation, on pool: BlockingPool, _ logger: Logger) async throws(EngineError)
+    -> Bool
+  {
+    try await withEngineErrors {
+      let found = try await newestSnapshot(of: generation.projection, on: pool, logger) { snapshot, _ in
+        snapshot.version == generation.version ? () : nil
+      }
+      if let found { try await copy(found.snapshot, to: file(of: generation), on: pool) }
+      return found != nil
+    }
   }
 
   /// Copies a snapshot to a file, which appears only when it is complete.
-  package func copy(_ snapshot: Snapshot, to target: FilePath) throws(FileError) {
+  package func copy(_ snapshot: Snapshot, to target: FilePath, on pool: BlockingPool) async throws {
+    try await pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { try copy(snapshot, to: target) }
+  }
+
+  private func copy(_ snapshot: Snapshot, to target: FilePath) throws {
     let source = try files.open(file(of: snapshot), .read)
     let (copy, temporary) = try files.createTemporaryFile(in: target.parent, for: target.name)
     do {
@@ -138,6 +158,7 @@ extension ReadModelDirectory: SnapshotStore {
     try files.renameDurably(temporary, to: target)
   }
 
+  /// Deletes all snapshots, also those that were set aside, and the temporary tables of processes that were killed.
   public func removeCopies(of projection: ProjectionName) throws(EngineError) {
     try EngineError.wrapFileErrors { () throws(FileError) in
       let directory = path / projection.text
@@ -150,6 +171,7 @@ extension ReadModelDirectory: SnapshotStore {
     }
   }
 
+  /// Keeps the snapshots that were taken before a generation from being restored.
   public func setAsideSnapshots(before generation: Generation) throws(EngineError) {
     let folder = snapshots(of: generation.projection)
     try EngineError.wrapFileErrors { () throws(FileError) in
@@ -184,22 +206,24 @@ extension ProjectionEngine {
     let positions = service.tables.positions
     let storage = service.tables.storage
     let snapshot: Snapshot
-    do throws(EngineError) {
-      snapshot = try await store.takeSnapshot(
-        of: storage.generation, from: storage.store, at: time.wall
-      ) { () throws(EngineError) in
+    do {
+      snapshot = try await store.addSnapshot(
+        of: projection, version: storage.generation.version, at: time.wall
+      ) {
+        try await storage.store.copy(to: $0.string)
         try await syncLog(positions.keys)
         guard let missing = await service.tables.awaitDurable() else { return }
-        throw .ahead(missing.partition, tables: missing.next, log: positions[missing.partition] ?? 0)
+        throw EngineError.ahead(
+          missing.partition, tables: missing.next, log: LogOffset(positions[missing.partition] ?? 0))
       }
     } catch {
       // A copy reads every page, also those that no request needs, and would fail on the same one each time.
-      if storage.store === service.tables.store { service.tables.lifeCycle.note(error) }
-      throw error
+      if storage.store === service.tables.store { service.tables.lifeCycle.note(error.engineError) }
+      throw error.engineError
     }
     do {
       for (partition, position) in positions {
-        try await log.commit(try snapshot.consumer, partition, position: position, kind: .snapshot)
+        try await log.commit(try snapshot.consumer, partition, position: LogOffset(position), kind: .snapshot)
       }
     } catch {
       throw .log(error)

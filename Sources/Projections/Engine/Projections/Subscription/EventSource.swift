@@ -77,7 +77,9 @@ extension EventSource {
     }
   }
 
-  func ends(of partitions: some Sequence<PartitionID>) async throws(EngineError) -> [PartitionID: LogOffset] {
+  package func ends(of partitions: some Sequence<PartitionID>) async throws(EngineError) -> [PartitionID:
+    LogOffset]
+  {
     var ends: [PartitionID: LogOffset] = [:]
     for partition in partitions {
       do { ends[partition] = try await extent(of: partition).end } catch {
@@ -88,7 +90,7 @@ extension EventSource {
   }
 
   /// Throws `.ahead` if the log ends before one of the tables' positions.
-  func requireEnds(_ positions: [PartitionID: Int64]) async throws(EngineError) {
+  func requireEnds(_ positions: Positions) async throws(EngineError) {
     for (partition, position) in positions {
       let end: LogOffset
       do { end = try await extent(of: partition, reaching: position).end } catch { throw .log(error) }
@@ -98,7 +100,7 @@ extension EventSource {
 
   /// Waits until the log contains what some tables do, since a running node commits them before the log's
   /// sync. Throws `.ahead` after `syncTimeout`.
-  func awaitEnds(_ positions: [PartitionID: Int64]) async throws(EngineError) {
+  func awaitEnds(_ positions: Positions) async throws(EngineError) {
     let time = SystemTime()
     let deadline = time.monotonic.advanced(by: syncTimeout)
     while true {

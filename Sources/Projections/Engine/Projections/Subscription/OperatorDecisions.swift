@@ -44,6 +44,12 @@ public struct OperatorDecision: Hashable, Sendable {
     self.cause = cause
   }
 
+  public init(skipping stop: ProjectionFailure, in projection: ProjectionName, reason: String) {
+    self.init(
+      projection: projection, partition: stop.partition, offset: stop.offset, reason: reason,
+      cause: stop.cause)
+  }
+
   /// The topic of the decisions.
   public static let topic: TopicName = {
     do throws(LogError) {

@@ -91,15 +91,14 @@ package final class ViewReader: Sendable {
       do {
         return try await readers.read { reader throws(DatabaseError) in
           let stored = try await EngineTables.positions(of: self.tables.partitions, reader)
-          if storage.store.isShared, known.contains(where: { stored[$0.key] ?? .zero < $0.value }) {
+          if storage.store.isShared && !stored.reaches(known) {
             throw EngineTables.lostCommits(of: self.projection.topic)
           }
           if await self.tables.awaitDurable() != nil {
             throw Task.isCancelled
               ? .cancelled : .storage(target: "\(self.projection.topic)", reason: "its sync has failed")
           }
-          let positions = stored.sorted { $0.key < $1.key }.map { ConsistencyToken($0, next: $1) }
-          return try await body(reader, Snapshot(generation: storage.generation, positions: positions))
+          return try await body(reader, Snapshot(generation: storage.generation, positions: stored.tokens))
         }
       } catch .closed where storage.store !== tables.store {
         continue
