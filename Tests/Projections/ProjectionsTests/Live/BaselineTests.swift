@@ -78,6 +78,26 @@ extension EngineFixture {
     #expect(try await fixture.verify().holds)
   }
 
+  /// A follower gets into this state if it stalls between a rebuild and the swap while its leader trims the log.
+  @Test(arguments: StoreKind.tested)
+  func replacesRebuiltTablesThatTheLogHasLeftBehind(_ kind: StoreKind) async throws {
+    let fixture = try EngineFixture(kind)
+    try await fixture.withEngine { engine, log in
+      let accounts = try await engine.open(fixture.domain)
+      try await accounts.submit(.open("a", balance: 1))
+      let rebuilt = try await fixture.withLoop {
+        try await engine.readModels.rebuild(fixture.domain, from: log.events, on: $0)
+      }
+      try await engine.readModels.makeCurrent(accounts.generation)
+      for name in ["b", "c"] { try await accounts.submit(.open(name, balance: 1)) }
+      try await fixture.trim(before: 2, engine, log)
+      try await engine.readModels.makeCurrent(rebuilt.generation)
+      try await engine.adoptCurrentTables()
+      #expect(accounts.generation.number == 3)
+      #expect(try await accounts.balances() == ["a": 1, "b": 1, "c": 1])
+    }
+  }
+
   @Test func keepsEventsWhileTheTablesDiffer() async throws {
     let fixture = try EngineFixture()
     try await fixture.withEngine { engine, log in

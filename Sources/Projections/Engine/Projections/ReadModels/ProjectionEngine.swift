@@ -377,7 +377,7 @@ public final class ProjectionEngine: Sendable {
       goal = isStalled ? .otherRows : .reached
     }
     let lifeCycle = tables.lifeCycle.withLock { $0 }
-    let next: Generation
+    var next: Generation
     switch lifeCycle.step(towards: goal) {
     case .stop: return
     case .keep, .revise:
@@ -389,7 +389,11 @@ public final class ProjectionEngine: Sendable {
       next = try await rebuild(
         service.definition, from: service.source, on: tables.loop, because: lifeCycle.damage)
     }
-    try await swap(service, for: next, .rebuilt)
+    do { try await swap(service, for: next, .rebuilt) } catch let cause where cause.isBehindLog {
+      // A limit of history has deleted events since the build, so this generation can never catch up.
+      next = try await rebuild(service.definition, from: service.source, on: tables.loop, because: cause)
+      try await swap(service, for: next, .rebuilt)
+    }
     await publish(service)
     logger.info("switched to rebuilt read model", ["tables": .string(next.description)])
   }
