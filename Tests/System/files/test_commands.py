@@ -286,7 +286,8 @@ def show(folder, text, *options):
 def test_plain_wormfs_configuration_is_translated(folder):
     values, warnings = show(folder, PLAIN)
     keys = ("data", "files.node", "files.data_chunks")
-    assert ([values[key] for key in keys], warnings) == (["data/varve", NODE_ID, 4], "")
+    assert [values[key] for key in keys] == ["data/varve", NODE_ID, 4]
+    assert len(warnings.splitlines()) == 1 and "losing one disk can lose files" in warnings
     paths = sorted(disk["path"] for disk in values["files.disks"].values())
     assert paths == [f"data/chunks/varve-{number}" for number in range(1, 7)], "a disk for each shard, beside WormFS's chunks"
     assert show(folder, PLAIN, "--set", "files.data_chunks=3")[0]["files.data_chunks"] == 3
