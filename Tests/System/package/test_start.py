@@ -9,7 +9,7 @@ from ..harness import Node
 BAD_DATA = 65
 # The intact manifests of a new log in other formats.
 MANIFEST = "varve partition manifest {}\npartition 0\nfirst_segment 0\ncompacted_end 0\naborted_crc32c 0\ncrc32c {}\n"
-OLDER, NEWER = MANIFEST.format(1, 2380619502), MANIFEST.format(3, 2177133717)
+OLDER, NEWER = MANIFEST.format(1, 2380619502), MANIFEST.format(4, 289511517)
 
 
 def state(directory):
