@@ -117,7 +117,7 @@ package final class Features: Sendable {
   }
 }
 
-/// The configuration from which a command creates features when it needs them.
+/// The configuration from which a command creates features when it needs them: `NodeConfiguration`.
 package protocol FeatureSource: Sendable {
   func keyToEnable(_ feature: any Feature.Type) -> String?
   /// Returns nil for a feature that is off.

@@ -24,6 +24,7 @@ public final class ClusterDisks: Sendable {
   }
 
   /// Finds the holders of the domain's nodes, among which are the removed ones. Returns nil while the domain lacks the leader.
+/// In a cluster, this is `Holders.membership`.
   public typealias MembershipSource = @Sendable ([ClusterNode]) -> Membership?
 
   private struct Snapshot {
