@@ -57,18 +57,6 @@ extension CBORReader {
     return Self.double(head)
   }
 
-  /// Reads a tag; the item it applies to is next.
-  @_lifetime(self: copy self)
-  public mutating func readTag() throws(CBORError) -> UInt64 {
-    let tagsBefore = pendingTags
-    try startItem()
-    let start = offset
-    let head = try readHead()
-    guard head.major == 6 else { throw mismatch(.tag, at: start) }
-    try openTag(head, after: tagsBefore, at: start)
-    return head.argument
-  }
-
   /// Counts a tag in the depth, with the tags that were pending before it.
   @_lifetime(self: copy self)
   mutating func openTag(_ head: CBORHead, after tagsBefore: Int, at start: Int) throws(CBORError) {

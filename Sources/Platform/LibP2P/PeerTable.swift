@@ -20,8 +20,6 @@ public struct KnownPeer: Hashable, Sendable {
 public enum PeerAuthorization: Hashable, Sendable {
   /// Only known peers are accepted, from their source addresses.
   case enforce
-  /// As `enforce`, but an unknown peer becomes known, with the address of its first connection.
-  case learn
   /// Every peer is accepted.
   case disabled
 }
@@ -32,8 +30,6 @@ public enum PeerEvent: Hashable, Sendable {
   case connected(PeerID)
   /// The last connection to the peer has ended.
   case disconnected(PeerID, PeerError)
-  /// A peer has become known by `PeerAuthorization.learn`. It stays known only if `setPeers` includes it from now on.
-  case learned(KnownPeer)
   case dialFailed(PeerID, PeerError)
   /// An incoming connection has failed before it was established.
   case refused(SocketAddress?, PeerError)
@@ -56,7 +52,7 @@ struct PeerTable<Link: Equatable> {
     case close(Link, PeerError)
   }
 
-  /// The limit on peers that are learned or connected without being configured.
+  /// The limit on peers that are connected without being configured.
   static var peersMaximum: Int { 128 }
   static var connectionsPerPeerMaximum: Int { 4 }
 
@@ -134,11 +130,6 @@ struct PeerTable<Link: Equatable> {
   {
     if let refusal = refusal(of: peer, origin) { throw refusal }
     var actions: [Action] = []
-    if authorization == .learn, known[peer] == nil, case .accepted(let address) = origin {
-      let learned = KnownPeer(peer, sourceAddresses: address.map { [$0] } ?? [])
-      known[peer] = learned
-      actions.append(.report(.learned(learned)))
-    }
     if origin == .dialled { redials[peer]?.due = now }
     var open = links[peer] ?? []
     if open.isEmpty { actions.append(.report(.connected(peer))) }

@@ -69,7 +69,7 @@ private func lines(_ text: String) {
     guard let pipeline = try? LoggingPipeline(sink: sink, format: format, time: ManualTime()) else {
       preconditionFailure("no thread for the log")
     }
-    pipeline.logger("fuzz").info(text, ["text": .string(text), "bytes": .bytes(ByteBuffer(text)), "last": 1])
+    pipeline.logger("fuzz").info(text, ["text": .string(text), "last": 1])
     precondition(pipeline.close(within: .seconds(10)))
     precondition(sink.lines.count == 1)
     for scalar in sink.lines[0].unicodeScalars {

@@ -92,9 +92,7 @@ import Testing
     #expect(
       error("a0") { (reader) throws(CBORError) in _ = try reader.beginArray() }
         == .typeMismatch(expected: .array, found: .map, at: 0))
-    #expect(
-      error("4100") { (reader) throws(CBORError) in _ = try reader.readTag() }
-        == .typeMismatch(expected: .tag, found: .bytes, at: 0))
+
     #expect(
       error("e0") { (reader) throws(CBORError) in _ = try reader.readBool() }
         == .typeMismatch(expected: .bool, found: .simple, at: 0))
@@ -129,7 +127,6 @@ import Testing
       error("0001") { (reader) throws(CBORError) in try reader.skip() } == .trailingBytes(count: 1, at: 1))
     #expect(error("00") { (_) throws(CBORError) in } == .unreadItems(at: 0))
     #expect(error("8100") { (reader) throws(CBORError) in try reader.beginArray() } == .unreadItems(at: 1))
-    #expect(error("c000") { (reader) throws(CBORError) in _ = try reader.readTag() } == .unreadItems(at: 1))
     #expect(error("") { (reader) throws(CBORError) in try reader.skip() } == .truncated(at: 0))
   }
 

@@ -29,7 +29,6 @@ import Testing
   @Test(
     arguments: [
       (.enforce, 2, 1, true), (.enforce, 2, 9, false), (.enforce, 3, 9, true), (.enforce, 4, 1, false),
-      (.learn, 2, 1, true), (.learn, 2, 9, false), (.learn, 4, 9, true),
       (.disabled, 2, 9, true), (.disabled, 4, 9, true), (.disabled, 1, 1, false),
     ] as [(PeerAuthorization, UInt8, UInt32, Bool)])
   func authorization(mode: PeerAuthorization, number: UInt8, address: UInt32, isAccepted: Bool) throws {
@@ -37,17 +36,8 @@ import Testing
     #expect(try (table.refusal(of: id(number), .accepted(from: .v4(address))) == nil) == isAccepted)
   }
 
-  @Test func aLearnedPeerIsBoundToItsFirstAddress() throws {
-    var table = try table(.learn, knowing: [])
-    #expect(
-      try table.opened(1, to: peer, .accepted(from: .v4(1)), now: start) == [
-        .report(.learned(KnownPeer(peer, sourceAddresses: [.v4(1)]))), .report(.connected(peer)),
-      ])
-    #expect(table.refusal(of: peer, .accepted(from: .v4(2))) == .wrongSourceAddress(peer, .v4(2)))
-  }
-
-  @Test(arguments: [PeerAuthorization.learn, .disabled])
-  func unknownPeersAreLimited(mode: PeerAuthorization) throws {
+  @Test func unknownPeersAreLimited() throws {
+    let mode = PeerAuthorization.disabled
     var table = try table(mode, knowing: [])
     for number in 0..<Table.peersMaximum {
       _ = try table.opened(number, to: id(UInt8(number + 2)), .accepted(from: .v4(1)), now: start)

@@ -71,10 +71,7 @@ private struct DiskFull: Error, CustomStringConvertible {
       (.duration(.nanoseconds(12_034_000)), "12.034ms", "0.012034"),
       (.duration(.seconds(3725)), "3725s", "3725.0"),
       (.duration(.milliseconds(-20)), "-20ms", "-0.02"),
-      (.bytes(ByteBuffer([0, 0x7f, 0xff] as [UInt8])), "007fff", "\"007fff\""),
-      (.text(ByteBuffer([0x61, 0xff, 0x62] as [UInt8])), "\"a\u{fffd}b\"", "\"a\u{fffd}b\""),
       (.error(DiskFull()), #""disk full\nlevel=info""#, #""disk full\nlevel=info""#),
-      (.redacted, "[redacted]", "\"[redacted]\""),
     ] as [(LoggingValue, String, String)])
   func values(value: LoggingValue, logfmt: String, json: String) {
     #expect(Self.line(["v": value]).hasSuffix(" msg=hello v=\(logfmt)\n"))
@@ -132,11 +129,10 @@ private struct DiskFull: Error, CustomStringConvertible {
     limits.messageBytesMaximum = 16
     let text = String(repeating: "é", count: 20)
     let line = Self.line(
-      ["v": .string("x" + text), "b": .bytes(ByteBuffer(Array(repeating: 0xab, count: 20)))], message: text,
+      ["v": .string("x" + text)], message: text,
       limits: limits)
     #expect(line.contains("msg=\"éééééééé…(+24 bytes)\""))
     #expect(line.contains("v=\"xééééééé…(+26 bytes)\""))
-    #expect(line.hasSuffix("b=abababababababab…(+12bytes)\n"))
   }
 
   @Test("Lines keep their size limit", arguments: LoggingFormat.allCases)

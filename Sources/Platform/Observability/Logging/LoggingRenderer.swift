@@ -140,7 +140,6 @@ struct LoggingRenderer: Sendable {
     case .uint(let number): LoggingText.append(number, to: &line)
     case .bool(let flag): line.append(flag ? "true" : "false")
     case .error(let error): text("\(error)", maximum: limits.fieldBytesMaximum, &line)
-    case .redacted: line.append(format == .json ? "\"[redacted]\"" : "[redacted]")
     case .double(let number):
       if number.isFinite || format == .logfmt {
         line.append(number.description)
@@ -154,10 +153,7 @@ struct LoggingRenderer: Sendable {
       } else {
         LoggingText.append(duration, to: &line)
       }
-    case .bytes(let bytes):
-      if format == .json { line.append("\"") }
-      LoggingText.append(hexadecimal: bytes, maximum: limits.fieldBytesMaximum / 2, to: &line)
-      if format == .json { line.append("\"") }
+
     }
   }
 

@@ -49,8 +49,6 @@ public final class DescriptorSink: LoggingSink {
 
   public static func standardError() -> DescriptorSink { DescriptorSink(STDERR_FILENO) }
 
-  public static func standardOutput() -> DescriptorSink { DescriptorSink(STDOUT_FILENO) }
-
   public var isTerminal: Bool { isatty(file) == 1 }
 
   public var descriptor: Int32? { file }

@@ -115,21 +115,6 @@ enum LoggingText {
     return nibble < 10 ? 0x30 + nibble : 0x57 + nibble
   }
 
-  /// Appends at most `maximum` bytes in hexadecimal.
-  static func append(hexadecimal bytes: ByteBuffer, maximum: Int, to line: inout ByteBuffer) {
-    bytes.withReadableBytes { bytes in
-      for byte in bytes.prefix(maximum) {
-        line.append(digit(byte >> 4))
-        line.append(digit(byte))
-      }
-      if bytes.count > maximum {
-        line.append("…(+")
-        append(UInt64(bytes.count - maximum), to: &line)
-        line.append("bytes)")
-      }
-    }
-  }
-
   static func append(_ number: UInt64, to line: inout ByteBuffer) {
     var remaining = number
     var digits = 1

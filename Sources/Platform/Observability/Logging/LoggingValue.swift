@@ -10,9 +10,7 @@ public struct LoggingValue: Sendable {
     case double(Double)
     case bool(Bool)
     case duration(Duration)
-    case bytes(ByteBuffer)
     case error(any Error)
-    case redacted
   }
 
   let storage: Storage
@@ -21,11 +19,6 @@ public struct LoggingValue: Sendable {
 
   /// Text, escaped and truncated at the field limit.
   public static func string(_ value: String) -> LoggingValue { .init(.string(value)) }
-
-  /// Text that may be invalid UTF-8, repaired with U+FFFD.
-  public static func text(_ value: ByteBuffer) -> LoggingValue {
-    .init(.string(value.withReadableBytes { String(decoding: $0, as: UTF8.self) }))
-  }
 
   public static func int(_ value: some SignedInteger) -> LoggingValue { .init(.int(Int64(clamping: value))) }
 
@@ -43,17 +36,12 @@ public struct LoggingValue: Sendable {
   /// Shown as `1.5ms` in logfmt and in seconds in JSON.
   public static func duration(_ value: Duration) -> LoggingValue { .init(.duration(value)) }
 
-  /// Shown in hexadecimal.
-  public static func bytes(_ value: ByteBuffer) -> LoggingValue { .init(.bytes(value)) }
-
   public static func error(_ value: any Error) -> LoggingValue { .init(.error(value)) }
 
   public static func describing(_ value: some CustomStringConvertible) -> LoggingValue {
     .init(.string(value.description))
   }
 
-  /// Shown as `[redacted]`.
-  public static let redacted = LoggingValue(.redacted)
 }
 
 extension LoggingValue: ExpressibleByStringInterpolation, ExpressibleByIntegerLiteral,

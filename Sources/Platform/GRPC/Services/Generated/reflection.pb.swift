@@ -344,17 +344,3 @@ public protocol Grpc_Reflection_V1_ServerReflectionServiceProvider: Sendable {
     _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus)
 }
-
-/// Client of `grpc.reflection.v1.ServerReflection`.
-public struct Grpc_Reflection_V1_ServerReflectionServiceClient: Sendable {
-  private let caller: any GRPC.GRPCTransport
-
-  public init(_ caller: any GRPC.GRPCTransport) { self.caller = caller }
-
-  /// Returns one response for each request, in order.
-  public func serverReflectionInfo(
-    _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCStreamingCall<Grpc_Reflection_V1_ServerReflectionRequest, Grpc_Reflection_V1_ServerReflectionResponse> {
-    try await self.caller.bidirectional(Grpc_Reflection_V1_ServerReflectionService.Methods.serverReflectionInfo, options)
-  }
-}
