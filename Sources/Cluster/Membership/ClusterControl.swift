@@ -12,7 +12,7 @@ import Observability
 package import Protobuf
 import Runtime
 
-/// The part that a node's services have in changes of the cluster's membership.
+/// The part that a node's services have in changes of the cluster's membership. See `NodeServices`.
 package protocol MemberServices: Sendable {
   /// Adds the state of the services to the node's report.
   func describe(in report: inout ControlResponse)
