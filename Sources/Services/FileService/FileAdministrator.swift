@@ -168,6 +168,11 @@ public struct FileAdministrator: FileAdministration {
     if !isForced, let refusal = service.refusal { throw refusal }
     if disk.isRetiring { throw FileOperationError(.wouldBlock, "disk \(name) is being drained") }
     if chunks.disks.count == 1 { throw FileOperationError(.invalid, "\(name) is the last disk") }
+    let nodesLeft = Set(chunks.disks.filter { $0.id != name && !$0.isRetiring }.map(\.node))
+    if !isForced && nodesLeft.count < chunks.placement.nodesMinimum && !nodesLeft.contains(disk.node) {
+      throw FileOperationError(
+        .invalid, "without \(name), one node would have all content: add a disk to another node first")
+    }
     chunks.setDraining(disk.number, true)
     defer { chunks.setDraining(disk.number, false) }
     let report: FileCheckReport

@@ -1,4 +1,4 @@
-public import Core
+import Core
 
 /// The value of a log field. Creating one may allocate, so `Logger` evaluates it only for lines that are
 /// written.

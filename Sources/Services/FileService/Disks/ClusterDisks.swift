@@ -24,7 +24,7 @@ public final class ClusterDisks: Sendable {
   }
 
   /// Finds the holders of the domain's nodes, among which are the removed ones. Returns nil while the domain lacks the leader.
-/// In a cluster, this is `Holders.membership`.
+  /// In a cluster, this is `Holders.membership`.
   public typealias MembershipSource = @Sendable ([ClusterNode]) -> Membership?
 
   private struct Snapshot {
@@ -141,7 +141,7 @@ public final class ClusterDisks: Sendable {
         holder.configured.reduce(into: [:]) { $0[$1.name] = $1.path }, of: snapshot.inUse(on: node))
       for disk in holder.configured
       where snapshot.records(of: disk.name, on: node).isEmpty && !holder.isStalled(disk.name) {
-        do { try await add(disk, to: node, holder, snapshot) } catch {
+        do { try await add(disk, to: node, holder, snapshot, byCommand: false) } catch {
           refused[name(of: disk.name, on: snapshot.nodes[node])] = error
           if untilRefusal { return refused }
         }
@@ -273,13 +273,14 @@ public final class ClusterDisks: Sendable {
       throw FileOperationError(
         .exists, "disk \(name(of: known.name, on: snapshot.nodes[node])) is at \(known.path)")
     }
-    try await add(known ?? disk, to: node, holder, snapshot, isRestricted: isRestricted && known == nil)
+    try await add(
+      known ?? disk, to: node, holder, snapshot, byCommand: true, isRestricted: isRestricted && known == nil)
   }
 
   /// The next leader can continue after any of its steps.
   private func add(
     _ disk: NewDisk, to node: NodeID, _ holder: any DiskHolder, _ snapshot: Snapshot,
-    isRestricted: Bool = false
+    byCommand: Bool, isRestricted: Bool = false
   ) async throws(FileOperationError) {
     do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
     let present = snapshot.inUse(on: node).first { $0.name == disk.name }
@@ -288,6 +289,13 @@ public final class ClusterDisks: Sendable {
     // A restricted caller can add only an empty directory, and must learn nothing about any other.
     let owner = present != nil || isRestricted ? nil : try await holder.formerNode(of: disk.name)
     let former = present ?? snapshot.lineage.latest(named: disk.name, markedBy: owner ?? node)
+    // A configuration may be older than a retirement, so only a command puts such a directory into use again.
+    if !byCommand, let former, snapshot.lineage.isAbandoned(disk.path, by: former) {
+      let remedy =
+        former.state == .retired
+        ? "remove the disk from files.disks" : "set the path in files.disks to \(former.path)"
+      throw FileOperationError(.exists, "\(disk.path) was retired: \(remedy)")
+    }
     let marker = marker(of: disk.name, on: former.map(snapshot.lineage.origin)?.node ?? node)
     try await holder.prepare(disk, with: marker, isRestricted: isRestricted)
     var record = disk
@@ -326,7 +334,8 @@ public final class ClusterDisks: Sendable {
     defer { mutex.unlock() }
     let snapshot = try await read()
     try await cluster.change(
-      .retireDisk(disk.node, disk.id, reason: isDrained ? DiskLineage.drainedReason : "given up"))
+      .retireDisk(
+        disk.node, disk.id, reason: isDrained ? DiskLineage.drainedReason : DiskLineage.givenUpReason))
     // A log that lacks the retirement of a labelled disk counts as outdated.
     await logCopies?.flush()
     let state = chunks.disks.first { $0.number.rawValue == snapshot.lineage.number(of: disk) }?.state

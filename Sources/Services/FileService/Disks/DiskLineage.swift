@@ -10,6 +10,7 @@ import Topology
 struct DiskLineage {
   /// The reason with which a disk is retired that no stripe refers to any more.
   static let drainedReason = "drained"
+  static let givenUpReason = "given up"
 
   /// All records, also the retired ones.
   let disks: [ClusterDisk]
@@ -35,6 +36,14 @@ struct DiskLineage {
         && !disks.contains { predecessors[$0.id]?.id == disk.id }
     }
     return ends.first { $0.state != .retired } ?? ends.max { $0.added < $1.added }
+  }
+
+  /// True if a directory with the marker of a disk holds nothing that counts: the disk was drained, or has been replaced at another path.
+  func isAbandoned(_ path: String, by latest: ClusterDisk) -> Bool {
+    if latest.state == .retired && latest.error == Self.drainedReason { return true }
+    let line = sequence(first: latest) { predecessors[$0.id] }
+    guard let last = line.first(where: { $0.path == path }), last.id != latest.id else { return false }
+    return [Self.drainedReason, Self.givenUpReason].contains(last.error)
   }
 
   /// Returns nil for a disk that no stripe can refer to yet.
