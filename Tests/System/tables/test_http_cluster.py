@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import signal
 import sys
 
 import pytest
@@ -90,3 +91,28 @@ def test_copies_equal_the_table(folder, store):
         items.node.run("access", "revoke", "page")
         items.produce(put("f"))
         assert "put f" not in revoked.until("end")
+
+
+def test_a_follower_does_not_answer_from_before_a_skip(folder):
+    settings = {"access.tokens": principals(admin={"right": "manage"})}
+    with Cluster(folder, settings=lambda node: settings | ports(node.host), fails_over=True) as cluster:
+        leader, (follower, _) = cluster.start().leader(), cluster.followers()
+        (folder / "ids.sql").write_text(
+            "-- @from ids\ncreate table t (id text primary key);\n-- @on * (id text)\ninsert into t values (:id);"
+        )
+        leader.run("projections", "apply", folder / "ids.sql")
+        for _ in range(2):
+            leader.run("log", "append", "ids", '{"id": "a"}')
+
+        def position(node):
+            return wait("a response", lambda: fetch(node, "/ids/tables/t"), ignoring=(AssertionError, OSError))["position"]
+
+        # These reads return when the nodes have stopped at the duplicate.
+        assert position(leader) == position(follower) == ["ids-0@1"]
+        follower.process.send_signal(signal.SIGSTOP)
+        try:
+            leader.run("projections", "skip", "ids", "--offset", 1, "--reason", "a duplicate")
+            leader.run("log", "append", "ids", '{"id": "b"}')
+        finally:
+            follower.process.send_signal(signal.SIGCONT)
+        assert position(follower) == ["ids-0@3"]

@@ -44,7 +44,7 @@ extension DeclaredProjection: PublishedTables {
       do { ends = try revision.ends(in: context.log) } catch {
         throw .outdated(PartitionID(revision.topics[0], 0), cause: error.engineError)
       }
-      // No node is beyond an event at which the projection has stopped.
+      // No node is beyond an event at which the projection has stopped, unless the log has a decision to skip the event.
       try await reach(ends.tokens, timeout: Failover.waitMaximum, unlessStopped: true)
     }
     try await reach(positions, timeout: timeout, unlessStopped: false)
@@ -57,6 +57,7 @@ extension DeclaredProjection: PublishedTables {
     do {
       try await context.log.passBarrierWaitingForLeader(time: context.time)
       try await history.update(from: context.log.events)
+      try await context.engine.decisions.update(from: context.log)
     } catch {
       throw .outdated(PartitionID(topics[0], 0), cause: error.engineError)
     }
@@ -73,7 +74,8 @@ extension DeclaredProjection: PublishedTables {
     var error: QueryError?
     _ = await wait(atMost: timeout) { state in
       error = nil
-      guard let tables = state.live.tables?.state, !unlessStopped || tables.failure == nil else {
+      guard let tables = state.live.tables?.state else { return true }
+      if unlessStopped, let stop = tables.failure, !context.skips(stop.offset, of: stop.partition, in: name) {
         return true
       }
       for position in positions where tables.revision.topics.contains(position.partition.topic) {

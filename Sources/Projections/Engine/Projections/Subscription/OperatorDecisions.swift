@@ -140,11 +140,16 @@ package final class OperatorDecisions: Sendable {
 
   /// Reads the decisions again if their topic has changed.
   package func update(from log: EventLog) async throws(EngineError) {
+    var newEnd: LogOffset? {
+      log.durableEnd(of: PartitionID(OperatorDecision.topic, 0)).flatMap { end in
+        known.withLock { $0.end == end ? nil : end }
+      }
+    }
+    // Each read of a declared table in a cluster comes here, and need not wait for the others.
+    if newEnd == nil { return }
     await updating.lock()
     defer { updating.unlock() }
-    guard let end = log.durableEnd(of: PartitionID(OperatorDecision.topic, 0)),
-      known.withLock({ $0.end != end })
-    else { return }
+    guard let end = newEnd else { return }
     let decisions = try await ProjectionDecisions.all(in: log.events)
     known.withLock { $0 = (end, decisions) }
   }
