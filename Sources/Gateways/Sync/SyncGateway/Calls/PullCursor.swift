@@ -1,4 +1,5 @@
 import Database
+import Log
 import Projections
 import Runtime
 import Sync
@@ -46,10 +47,11 @@ struct PullCursor: Sendable {
   /// Starts to read. There are no pages for an unknown space. The receiver ends the channel.
   func begin() -> AsyncChannel<Page> {
     let pages = AsyncChannel<Page>()
-    loop.spawn {
+    let read = RequestBarrier.carry {
       do throws(QueryError) { try await send(to: pages) } catch { _ = await pages.send(.failed(error)) }
       pages.end()
     }
+    loop.spawn { await read() }
     return pages
   }
 
