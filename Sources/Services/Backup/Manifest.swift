@@ -108,7 +108,7 @@ package struct Manifest: Hashable, Sendable {
   static let bytesMaximum = 2 << 30
   /// The epochs that follow must not overflow.
   private static let epochMaximum = Int64(Int32.max / 2)
-  private static let magic = ByteBuffer("varve backup 3\n")
+  private static let magic = ByteBuffer("varve backup 4\n")
 
   package let id: BackupID
   package var source: Source
