@@ -20,6 +20,7 @@ import time
 import grpc
 
 import cluster_files
+import cluster_followers
 import cluster_kafka
 from System.cluster.history import TOPIC, LogClient
 from System.harness import Node, Process, free_port, run, wait
@@ -149,7 +150,7 @@ def main():
     parser.add_argument("--faults", type=int, default=20, help="the number of each kind")
     parser.add_argument("--turns", type=int, default=3)
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="a folder on the disk to measure")
-    parser.add_argument("--only", choices=["log", "kafka", "files", "memory"], help="the files need root and FUSE")
+    parser.add_argument("--only", choices=["log", "kafka", "followers", "files", "memory"], help="the files need root and FUSE")
     parser.add_argument("--chunks", type=int, default=1_000_000, help="for the memory; each takes a block and an inode")
     options = parser.parse_args()
     if options.only in (None, "log"):
@@ -157,6 +158,9 @@ def main():
     if options.only in (None, "kafka"):
         with tempfile.TemporaryDirectory(dir=options.dir) as folder:
             cluster_kafka.measure(folder, options, seconds_without_writes, [kill, pause, transfer])
+    if options.only in (None, "followers"):
+        with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+            cluster_followers.measure(folder, options.turns)
     if options.only in (None, "files"):
         with tempfile.TemporaryDirectory(dir=options.dir) as folder:
             cluster_files.measure(folder, options.turns)
