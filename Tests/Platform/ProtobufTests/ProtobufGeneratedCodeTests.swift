@@ -64,7 +64,7 @@ import Testing
   /// proto2: presence for all fields, extensions preserved.
   @Test func readsProto2() throws {
     var message = Varve_Testing_Proto2_Defaults()
-    #expect( message.otherSize == .small && Varve_Testing_Proto2_Size() == .small)
+    #expect(message.otherSize == .small && Varve_Testing_Proto2_Size() == .small)
     #expect(!message.hasMinus && message.serializedSize == 0)
     message.number = 0
     message.minus = -9

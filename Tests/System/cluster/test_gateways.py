@@ -339,6 +339,22 @@ def test_sync_clients_on_different_nodes_work_together(cluster):
     under_one_leader(cluster, check)
 
 
+def test_a_pull_passes_one_barrier(cluster):
+    cluster.settle()
+    node, (alice, _) = cluster.followers()[0], new_users(cluster)
+
+    async def barriers_of_a_pull():
+        connection = await sync.Connection.open(node.sync, alice.token())
+        await connection.call("push", space=alice.space, changes=[sync.change(0, b"once")])
+        before = node.metrics()["varve_log_barriers_total"]
+        await connection.call("pull", spaces=[{"id": alice.space, "since": 0}])
+        await connection.socket.close()
+        return node.metrics()["varve_log_barriers_total"] - before
+
+    # The node's own jobs pass barriers too, so only a request in a quiet moment shows the count.
+    wait("a pull with one barrier", lambda: asyncio.run(barriers_of_a_pull()) == 1)
+
+
 def test_requests_that_the_death_of_the_leader_interrupts_are_reported_truthfully(cluster):
     cluster.settle()
     leader, (alice, _), value = cluster.leader(), new_users(cluster), uuid.uuid4().hex

@@ -13,7 +13,7 @@ protocol DiskHolder: Sendable {
 
   func isStalled(_ disk: String) -> Bool
 
-  /// Tells the node which disks it has, so that a disk that a command has added needs no line in a configuration.
+  /// Gives the node the list of its disks, so that a disk that a command has added needs no line in a configuration.
   func assign(_ disks: [NewDisk]) async
 
   /// Returns the node in the marker of an assigned disk that may have come from another node.

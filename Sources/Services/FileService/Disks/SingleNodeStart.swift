@@ -83,8 +83,7 @@ package struct SingleNodeStart {
     let members = try await cluster.query { queries throws(DatabaseError) in try await queries.nodes() }
     let disks = try await allDisks()
     // The last member cannot be removed, and may have the name that the new one needs.
-    var random = SystemRandomNumberGenerator()
-    let own = NodeID(UUID(version4: &random))
+    let own = NodeID(UUID.random())
     try await cluster.change(.join(own, name: "restored-\(own.uuid)"))
     for node in members
     where node.id.isDerived || node.name == name || disks.contains(where: { $0.node == node.id }) {

@@ -257,8 +257,7 @@ public struct SnapshotRestorer: Sendable {
   private func restoreFile(_ original: FileAttributes, as name: ByteBuffer, in directory: InodeNumber)
     async throws(FileOperationError) -> InodeNumber
   {
-    var random = SystemRandomNumberGenerator()
-    let id = UUID(version4: &random)
+    let id = UUID.random()
     let temporary = FileName.upload(of: id)
     let copy = try await files.create(
       NewNode(.file, mode: 0o600, fileID: id), as: temporary, in: directory, as: .root

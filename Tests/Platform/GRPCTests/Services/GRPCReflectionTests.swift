@@ -40,26 +40,29 @@ private func field(_ name: String, number: Int32 = 1, extends: String = "")
   return field
 }
 
-/// Every descriptor has its name in field 1.
-private func named<Descriptor: Message>(_ name: String) -> [Descriptor] {
-  [try! Descriptor(serializedBytes: ByteBuffer([0x0a, UInt8(name.utf8.count)] + name.utf8))]
+private func named<Descriptor: Message>(_ name: String, _ field: WritableKeyPath<Descriptor, String>)
+  -> [Descriptor]
+{
+  var descriptor = Descriptor()
+  descriptor[keyPath: field] = name
+  return [descriptor]
 }
 
 /// A file with a declaration of every kind.
 private let everyKind = file("kinds.proto", package: "a.b", services: ["S"]) { file in
   var kind = Google_Protobuf_EnumDescriptorProto()
-  (kind.name, kind.value) = ("E", named("ONE"))
+  (kind.name, kind.value) = ("E", named("ONE", \.name))
   var inner = Google_Protobuf_DescriptorProto()
   inner.name = "Inner"
   inner.extension = [field("inner_extra", number: 200, extends: ".a.b.M")]
   var message = Google_Protobuf_DescriptorProto()
-  (message.name, message.field, message.oneofDecl) = ("M", [field("f")], named("choice"))
+  (message.name, message.field, message.oneofDecl) = ("M", [field("f")], named("choice", \.name))
   (message.nestedType, message.enumType) = ([inner], [kind])
   file.messageType = [message]
-  kind.value = named("TWO")
+  kind.value = named("TWO", \.name)
   file.enumType = [kind]
   file.extension = [field("extra", number: 100, extends: ".a.b.M")]
-  file.service[0].method = named("Call")
+  file.service[0].method = named("Call", \.name)
 }
 
 @Suite struct GRPCReflectionTests {
