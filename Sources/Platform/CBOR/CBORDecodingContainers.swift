@@ -249,7 +249,8 @@ final class CBORKeyIndex {
     let count = Int(tape.nodes[map].argument)
     var keyNodes: [Int32] = []
     keyNodes.reserveCapacity(count)
-    var needsDictionary = count > Self.scannedMaximum
+    // Only the dictionary checks the keys for combining marks.
+    var needsDictionary = count > Self.scannedMaximum || tape.options.limits.limitsMarks
     var key = map + 1
     for _ in 0..<count {
       keyNodes.append(Int32(truncatingIfNeeded: key))
