@@ -41,7 +41,7 @@ package struct AdminFeature: NodeFeature {
     try Monitor.start(for: node, scope)
     let api = AdminAPI(for: node, logger: scope.logger, health: scope.health)
     await JobHistory.start(api.jobs, of: node, scope)
-    let gate = ConsoleGate(node, api, features, certificates: http.tls)
+    let gate = ConsoleGate(node, api, features)
     scope.provide(gate)
     func responder(_ authentication: APIResponder.Authentication) -> APIResponder {
       APIResponder(
@@ -83,6 +83,7 @@ extension FeatureScope {
     api: @autoclosure @escaping @Sendable () -> APIResponder? = nil, servicesOff: [String] = []
   ) async throws {
     var http = http
+    http.pageGuard = http.pageGuard ?? PageGuard(allowsLinks: true)
     http.connections.isAdmin = true
     // The reserve for probes is a part of the connections that the port really gets.
     http.connections.connectionsMaximum = min(http.connections.connectionsMaximum, loops.descriptors.admin)

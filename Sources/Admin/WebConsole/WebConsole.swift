@@ -17,10 +17,9 @@ package struct WebConsole: HTTPHandler {
     form-action 'self'; frame-ancestors 'none'; base-uri 'none'; require-trusted-types-for 'script'; \
     trusted-types varve
     """,
-    "X-Content-Type-Options": "nosniff",
     // With `no-referrer`, browsers would send forms with `Origin: null`.
     "Referrer-Policy": "same-origin",
-    "Cross-Origin-Opener-Policy": "same-origin", "Cross-Origin-Resource-Policy": "same-origin",
+    "Cross-Origin-Opener-Policy": "same-origin",
     "Cache-Control": "no-store",
   ]
 
@@ -145,7 +144,8 @@ extension HTTPRequestHead {
   /// True for a page that the user has opened. Someone who can put text beside a secret could guess it from the sizes of many compressed
   /// responses (BREACH). So pages that another site requests, pages that refresh themselves and results of forms are not compressed.
   fileprivate var allowsCompressedPage: Bool {
-    method == .get && acceptsGzip && !isFromScript && fields.contains("sec-fetch-site") && !isFromOtherSite
+    method == .get && acceptsGzip && !isFromScript
+      && ["same-origin", "none"].contains(fields["sec-fetch-site"] ?? "")
   }
 
   func link() throws -> Link { Link(segments: try pathSegments(), query: try queryParameters()) }

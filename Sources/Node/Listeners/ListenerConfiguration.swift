@@ -158,7 +158,20 @@ extension NodeConfiguration {
     server.connections = listeners.connections(of: port)
     server.accessLogLevel = listeners.accessLog.level
     server.proxies = (port == .admin ? admin.proxies : listeners.proxies).trust
+    server.pageGuard = pageGuard(of: port)
     return server
+  }
+
+  private func pageGuard(of port: ClientPort) -> PageGuard? {
+    var pages = PageGuard(allowsLinks: port == .admin || port == .webdav)
+    switch port {
+    // These APIs exist for the apps of other sites, and a browser never adds their credentials by itself.
+    case .sync, .bangumi: return nil
+    case .admin: (pages.hosts, pages.hostsKey) = (console.hosts, "console.hosts")
+    case .tables: (pages.origins, pages.hostsKey) = (projections.http.origins, "projections.http.origins")
+    case .grpc, .kafka, .webdav: break
+    }
+    return pages
   }
 }
 

@@ -31,6 +31,8 @@ public final class HTTPServer: Sendable {
     public var proxies: TrustedProxies?
     /// Makes the server respond to `/healthz` and `/readyz` itself, for the load balancers in front of a public port.
     public var health: Health?
+    /// Nil if the pages of all sites may use the port.
+    public var pageGuard: PageGuard?
     /// Called for each new HTTP/2 connection, on its event loop.
     public var onHTTP2Connection: (@Sendable (HTTPServerConnection) -> Void)?
 
@@ -52,6 +54,9 @@ public final class HTTPServer: Sendable {
     precondition(configuration.requestsPerConnectionMaximum > 0, "a connection must allow a request")
     var handler: any HTTPHandler = handler
     if let health = configuration.health { handler = HealthResponder(health: health, next: handler) }
+    if let pageGuard = configuration.pageGuard {
+      handler = GuardedHandler(pageGuard: pageGuard, next: handler)
+    }
     let context = HTTPServerContext(
       configuration, loops: group.loops.count, time: time, handler: handler, metrics: metrics, logger: logger)
     var options = ListeningSocket.Options()

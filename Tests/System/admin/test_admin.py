@@ -119,7 +119,7 @@ def test_every_operation_refuses_those_without_its_right(node):
 def test_pages_need_no_token_and_other_sites_are_refused(node):
     port, target = node.admin_port, f"{PREFIX}/overview"
     assert "<td>sync</td><td>off</td>" in get(port, "/").decode()
-    assert send(port, "GET", target, "ops", headers={"Host": "rebound.example"}).status == 403
+    assert send(port, "GET", target, "ops", headers={"Host": "rebound.example"}).status == 421
     assert send(port, "GET", target, "ops", headers={"Origin": "http://other.example"}).status == 403
     statuses = [send(port, "GET", target, name, source="127.0.0.9").status for name in ["unknown"] * 10 + ["ops"]]
     assert statuses == [401] * 10 + [429]

@@ -115,11 +115,13 @@ def test_proxies_programs_and_other_sites_are_not_taken_for_the_owner(full_node)
     sites = [("Sec-Fetch-Site", site) for site in (None, "cross-site", "same-site")]
     for name, value in [("X-Forwarded-For", "10.0.0.1"), ("Forwarded", "for=10.0.0.1"), ("Via", "1.1 proxy"), *sites]:
         client = Client(full_node)
-        assert client.request("GET", "/access", headers={name: value}).url.endswith("/sign-in?next=access")
+        assert client.request("GET", "/access", headers={name: value, "Sec-Fetch-Dest": "document"}).url.endswith(
+            "/sign-in?next=access"
+        )
         assert not client.cookies
     assert curl(url(full_node, "/access"), *AS_BROWSER, "--http1.0")[0] == 303
     refusal = Client(full_node).request("GET", "/", headers={"Host": "evil.example:7070"}).expect(421)
-    assert "console.hosts: [evil.example]" in refusal.html
+    assert "console.hosts" in refusal.html
 
 
 def test_a_link_works_once_and_only_with_its_right(full_node):
@@ -279,6 +281,8 @@ def test_only_a_trusted_proxy_names_the_user_and_the_scheme(folder):
         assert curl(url(node, f"{PREFIX}/sign-in-links"), *anna, "-XPOST")[0] == 403
         for scheme in ("http", "https"):
             headers = {"X-Forwarded-For": "192.0.2.1", "X-Forwarded-Proto": scheme}
+            sign_in(node, token("manager"), 303 if scheme == "http" else 403, headers)
+            headers["Origin"] = url(node, "").replace("http", scheme)
             client = sign_in(node, token("manager"), headers=headers)
             assert client.response.headers["Set-Cookie"].endswith("HttpOnly; SameSite=Lax" + "; Secure" * (scheme == "https"))
             assert ("not encrypted" in client.request("GET", "/access", headers=headers).expect(200).text) == (scheme == "http")
@@ -336,7 +340,7 @@ def test_a_page_of_another_origin_can_only_link_to_the_console(full_node, folder
     read = "address => fetch(address, {credentials: 'include'}).then(() => true, () => false)"
     assert not page.evaluate(read, address)
     page.get_by_text("post").click()
-    expect(page.locator("h1")).to_have_text("Not allowed")
+    expect(page.locator("body")).to_contain_text("no requests from pages of other sites")
     page.errors.clear()
 
 

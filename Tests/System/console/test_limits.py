@@ -107,5 +107,6 @@ def test_only_pages_that_the_user_opens_are_compressed(full_node):
     client, accepted = Client(full_node), {"Accept-Encoding": "gzip"}
     assert csrf(client) != csrf(client)
     assert b"orders" in gzip.decompress(client.request("GET", "/topics", headers=accepted).body)
-    for headers in {"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": None}, {"X-Varve-Script": "refresh"}:
+    foreign_link = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "document"}
+    for headers in foreign_link, {"Sec-Fetch-Site": None}, {"X-Varve-Script": "refresh"}:
         assert "orders" in client.request("GET", "/topics", headers=accepted | headers).text

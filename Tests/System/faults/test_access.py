@@ -323,8 +323,21 @@ def test_a_file_may_have_the_name_of_a_health_route(public_node):
 
 
 def test_the_admin_port_refuses_foreign_host_names(public_node):
-    hosts = {"localhost:7070": 200, "127.0.0.1": 200, "[::1]:7070": 200, "other.example": 403, "localhost.example:7070": 403}
+    hosts = {"localhost:7070": 200, "127.0.0.1": 200, "[::1]:7070": 200, "other.example": 421, "localhost.example:7070": 421}
     assert {host: request(public_node.admin_port, "/metrics", Host=host)[0] for host in hosts} == hosts
+
+
+def test_no_private_port_serves_the_pages_of_other_sites(public_node):
+    for number in (public_node.admin_port, port(public_node, "files.http")):
+        for fields in (
+            {"Origin": "http://other.example"},
+            {"Origin": f"https://127.0.0.1:{number}"},
+            {"Sec-Fetch-Site": "same-site"},
+        ):
+            assert request(number, "/healthz", **fields)[0] == 403
+        assert request(number, "/healthz", Origin=f"http://127.0.0.1:{number}")[0] == 200
+        for target, status in [("document", 200), ("iframe", 403), ("script", 403)]:
+            assert request(number, "/healthz", **{"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": target})[0] == status
 
 
 def test_the_rate_limit_behind_nginx_counts_each_client_and_cannot_be_evaded(folder):

@@ -84,7 +84,7 @@ def test_an_overflow_reveals_no_hidden_row(node):
 
 def test_a_website_cannot_point_its_name_at_the_port(node):
     host = {"Host": "evil.example"}
-    assert fetch(node, "", status=403, user=None, headers=host)["error"]["code"] == "foreign_host"
+    assert fetch(node, "", status=421, user=None, headers=host)["error"]["code"] == "unknown_host"
     assert fetch(node, "", headers=host)["projections"]
 
 

@@ -278,6 +278,19 @@ def test_openapi_and_other_sites(node, stock):
             assert response.headers["Access-Control-Allow-Origin"] == allowed
 
 
+def test_only_the_pages_of_listed_sites_learn_anything(node, stock):
+    foreign = {"Sec-Fetch-Site": "cross-site"}
+    for method, headers, status in [
+        ("GET", {}, 200),
+        ("PUT", {}, 405),
+        ("GET", foreign | {"Origin": ORIGIN}, 200),
+        ("GET", foreign | {"Sec-Fetch-Dest": "script"}, 403),
+        ("GET", foreign | {"Sec-Fetch-Dest": "document"}, 403),
+    ]:
+        with send(node, "/stock", headers=headers, method=method) as response:
+            assert (response.status, response.headers.get_all("Cross-Origin-Resource-Policy")) == (status, ["same-origin"])
+
+
 def test_the_command(node, stock):
     assert list(map(json.loads, node.run("query", "stock", "items", "--json").stdout.splitlines())) == stock.rows
     assert node.run("query", "stock", "--sql", "select :n + 1 as next_one", "n=41").stdout.split() == ["NEXT_ONE", "42"]

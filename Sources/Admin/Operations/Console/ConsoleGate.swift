@@ -11,7 +11,6 @@ package import Log
 import Node
 import Observability
 import Runtime
-import TLS
 
 /// The node's side of the console: it signs browsers in, and hands their requests to the pages. docs/guides/console/signing-in.md
 /// has the rules.
@@ -29,7 +28,6 @@ package final class ConsoleGate: AdminConsole {
   let withdrawnTokens: WithdrawnTokens
   let operations: OperationForwarding
   private let features: Features
-  private let certificates: TLSServerContext?
   private let logger: Logger
   private let makePages: Pages?
   private let pages = LockedValue<(any HTTPHandler)?>(nil)
@@ -40,8 +38,8 @@ package final class ConsoleGate: AdminConsole {
   /// Keeps other users of the machine from filling the blocking pool with checks.
   private let checkingOwner = AsyncMutex()
 
-  init(_ node: OperatedNode, _ api: AdminAPI, _ features: Features, certificates: TLSServerContext?) {
-    (self.node, self.api, self.features, self.certificates) = (node, api, features, certificates)
+  init(_ node: OperatedNode, _ api: AdminAPI, _ features: Features) {
+    (self.node, self.api, self.features) = (node, api, features)
     context = features.context
     logger = context.logger("admin")
     tokens = TokenCheck(time: context.time, logger: logger)
@@ -89,7 +87,7 @@ package final class ConsoleGate: AdminConsole {
   // MARK: The admin port
 
   package func respond(to exchange: inout Exchange) async throws(HTTPError) {
-    try requireOwnHost(exchange.request)
+    try exchange.requireKnownHost()
     let handler = pages.withLock { pages in
       pages = pages ?? makePages?(self)
       return pages
@@ -98,23 +96,9 @@ package final class ConsoleGate: AdminConsole {
     try await handler.respond(to: &exchange)
   }
 
-  package func isOwn(host: String) -> Bool {
-    let names =
-      configuration.hosts.map { $0.lowercased() } + (certificates?.certificates.flatMap(\.names) ?? [])
-    return names.contains(host) || names.contains("*\(host.drop { $0 != "." })")
-  }
-
-  private func requireOwnHost(_ request: HTTPRequestHead) throws(HTTPError) {
-    guard let host = request.hostName, !isOwn(host: host) else { return }
-    throw HTTPError(
-      421, code: "unknown_host",
-      "the console is not known under this name; if it is the node's, add to the configuration: console.hosts: [\(host.prefix(253))]"
-    )
-  }
-
   package func caller(of exchange: inout Exchange) async throws -> AdminGateway.Caller? {
     guard let visitor = try await knownVisitor(of: &exchange) else { return nil }
-    try requireOwnHost(exchange.request)
+    try exchange.requireKnownHost()
     if ![.get, .head].contains(exchange.request.method) {
       try visitor.requireOwnPage(exchange.request, token: nil)
     }
@@ -134,7 +118,7 @@ package final class ConsoleGate: AdminConsole {
     if let visitor = try await knownVisitor(of: &exchange) { return visitor }
     // A page that is still open and refreshes itself must not undo a sign-out.
     let isNavigation = exchange.request.fields["sec-fetch-mode"] ?? "navigate" == "navigate"
-    guard isNavigation, !exchange.request.isFromOtherSite,
+    guard isNavigation, !exchange.isFromOtherSite,
       await offersLocalSignIn(&exchange)
     else { return nil }
     return try await begin(.local, &exchange)
@@ -307,7 +291,6 @@ package final class ConsoleGate: AdminConsole {
 
   /// Begins a session for a token, or for the secret of a link.
   package func signIn(with secret: String, _ exchange: inout Exchange) async throws {
-    if exchange.request.isFromOtherSite { throw CommandFailure.otherSite }
     if api.isStarting { throw CommandFailure.nodeIsStarting }
     do {
       let grant = try await grant(of: secret, from: exchange.clientAddress)

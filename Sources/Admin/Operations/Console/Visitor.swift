@@ -34,12 +34,12 @@ package struct Visitor: Sendable {
   }
 
   package func requireOwnPage(_ request: HTTPRequestHead, token: String?) throws {
-    if request.isFromOtherSite || !request.fields.contains("origin") { throw CommandFailure.otherSite }
-    guard let token = token ?? request.fields["x-varve-csrf"],
+    // The port's guard has compared the origin.
+    guard request.fields.contains("origin"), let token = token ?? request.fields["x-varve-csrf"],
       key.accepts(csrfToken: token, of: session)
     else {
       throw CommandFailure(
-        .permission, "the request does not have the token of this session",
+        .permission, "the request does not have the origin and the token of this session",
         hint: "reload the page, and try again", reason: "cross_site")
     }
   }
@@ -59,12 +59,4 @@ package struct Visitor: Sendable {
     return try await gate.api.perform(
       gate.operations.bind(operation), request, from: origin, input: input, output: output)
   }
-}
-
-extension CommandFailure {
-  static let otherSite = CommandFailure(
-    .permission, "the console takes no requests from pages of other sites",
-    hint:
-      "a proxy must pass on the header Host with its port, in nginx with `proxy_set_header Host $http_host`",
-    reason: "cross_site")
 }

@@ -126,7 +126,7 @@ extension FilesResponder {
   {
     // Browsers run no scripts of users' files, and shared caches keep nothing.
     var fields: HTTPFields = [
-      "Content-Security-Policy": "sandbox", "X-Content-Type-Options": "nosniff",
+      "Content-Security-Policy": "sandbox",
       "Cache-Control": "private, no-cache",
     ]
     if exchange.request.fields.contains("tus-resumable") { fields.append("Tus-Resumable", Upload.version) }

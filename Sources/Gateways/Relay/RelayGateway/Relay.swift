@@ -185,12 +185,13 @@ package final class Relay: Sendable {
 
   // MARK: On the leader
 
-  /// Answers the single requests that nodes forward from a port, until the feature stops. These nodes have ended TLS.
+  /// Answers the single requests that nodes forward from a port, until the feature stops. These nodes have ended TLS,
+  /// and have refused foreign pages.
   package func serveRequests(
     of port: HTTPServer.Configuration, with handler: some HTTPHandler, _ scope: FeatureScope
   ) throws {
     var inner = port
-    (inner.addresses, inner.tls) = ([], nil)
+    (inner.addresses, inner.tls, inner.pageGuard) = ([], nil, nil)
     let server = try HTTPServer(
       inner, on: loops, time: scope.time, metrics: scope.metrics, logger: scope.logger, handler: handler)
     state.withLock { $0.servers[port.name + Self.requestsSuffix] = server }

@@ -72,7 +72,7 @@ public final class TablesHandler: HTTPHandler {
       exchange.request.fields["authorization"], or: path.route == .changes ? query["_token"] : nil)
     exchange.identify(user: client.name)
 
-    if client.name == nil { try requireKnownHost(exchange) }
+    if client.name == nil, exchange.clientAddress?.isLoopback == true { try exchange.requireKnownHost() }
 
     let source: RowsRequest.Source
     switch path.route {
@@ -100,15 +100,6 @@ public final class TablesHandler: HTTPHandler {
       throw TablesError(401, "unauthenticated", "the token is not known")
     }
     return TablesClient(rights, name: rights.name)
-  }
-
-  /// A browser on the node's machine would otherwise let any website read what local clients may.
-  private func requireKnownHost(_ exchange: borrowing Exchange) throws {
-    guard exchange.clientAddress?.isLoopback == true, let host = exchange.request.hostName else { return }
-    if origins.contains(where: { $0 == "*" || "\($0):".contains("://\(host):") }) { return }
-    throw TablesError(
-      403, "foreign_host", "without a token, a local client must call the node localhost or by its address",
-      hint: "if the name is the node's, add its URL to projections.http.origins")
   }
 
   private func allowOrigin(_ exchange: inout Exchange) {

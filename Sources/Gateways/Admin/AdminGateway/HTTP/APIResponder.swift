@@ -118,8 +118,8 @@ public final class APIResponder: HTTPHandler {
   private func caller(of exchange: inout Exchange) async throws -> Caller {
     guard case .tokens(let source, let rules) = authentication else { return .owner(at: "socket") }
     let request = exchange.request
-    // Other sites have neither a bearer token nor the CSRF token of a session. This is the second barrier.
-    if request.isFromOtherSite {
+    // The port's guard admits links, which are meant for the console's pages.
+    if exchange.isFromOtherSite {
       throw CommandFailure(
         .permission, "the admin API takes no requests from pages of other sites", reason: "cross_site")
     }
@@ -252,7 +252,7 @@ public final class APIResponder: HTTPHandler {
 
   private static func fields(_ type: String, warnings: [String]) -> HTTPFields {
     var fields: HTTPFields = [
-      "Content-Type": type, "Cache-Control": "no-store", "X-Content-Type-Options": "nosniff",
+      "Content-Type": type, "Cache-Control": "no-store",
     ]
     for warning in warnings { fields.append("X-Varve-Warning", PercentEncoding.encode(warning)) }
     return fields

@@ -76,13 +76,7 @@ public struct AdminResponder: HTTPHandler {
     if let console = api?.console, Self.isForConsole(exchange.request) {
       return try await reserve.pass(&exchange, to: console)
     }
-    if isLocal, exchange.peer?.ip != nil, let host = exchange.request.hostName,
-      api?.console?.isOwn(host: host) != true
-    {
-      throw HTTPError(
-        403, code: "foreign_host",
-        "an admin port on the loopback interface must be called localhost or by its address")
-    }
+    if isLocal, exchange.peer?.ip != nil { try exchange.requireKnownHost() }
     if exchange.request.path.hasPrefix("/api/"), let api {
       return try await reserve.pass(&exchange, to: api)
     }

@@ -1,5 +1,4 @@
 import CommandLine
-public import HTTP
 public import HTTPServer
 public import Log
 public import Observability
@@ -9,9 +8,6 @@ public import Runtime
 public protocol AdminConsole: HTTPHandler {
   /// The API uses it too, so that both have one limit on guesses.
   var tokens: TokenCheck { get }
-
-  /// True if browsers may reach the port under this host name.
-  func isOwn(host: String) -> Bool
 
   /// The signed-in user behind a request to the API that has no bearer token.
   func caller(of exchange: inout Exchange) async throws -> Caller?
@@ -62,14 +58,6 @@ extension LogAccess {
     access.anonymous = .none
     access.anonymousProjections = ProjectionGrants()
     return access
-  }
-}
-
-extension HTTPRequestHead {
-  /// True if a browser says that a page of another origin has caused the request.
-  public var isFromOtherSite: Bool {
-    let isOwnOrigin = fields["origin"].map { $0.hasSuffix("://\(authority ?? "")") } ?? true
-    return !isOwnOrigin || !["same-origin", "none"].contains(fields["sec-fetch-site"] ?? "none")
   }
 }
 
