@@ -14,7 +14,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from System.console.browser import chromium, open_page
-from System.console.client import Client, url
+from System.console.client import Client, admit, url, visit
 from System.harness import Node, free_port
 
 SLOW_LINK = {"offline": False, "latency": 150, "downloadThroughput": 200_000, "uploadThroughput": 200_000}
@@ -58,13 +58,14 @@ def first_visit(node, browser):
     paints = []
     for _ in range(3):
         with open_page(browser) as page:
-            page.goto(url(node, "/version"))
+            visit(page, node, "/version")
             paints.append(page.evaluate(FIRST_PAINT))
     print(f"the browser needs {statistics.median(paints):.0f} ms to paint one line of text")
     for name, link, limit in [("loopback", None, 200), ("1.6 Mbit/s and 150 ms", SLOW_LINK, 1000)]:
         paints = []
         for _ in range(3):
             with open_page(browser) as page:
+                admit(page, node)
                 if link:
                     page.context.new_cdp_session(page).send("Network.emulateNetworkConditions", link)
                 page.goto(url(node), wait_until="networkidle")
@@ -82,7 +83,7 @@ def page_sizes(node, browser):
     sizes, elements = [], []
     with open_page(browser) as page:
         for path in ("/", "/topics", "/topics/orders", "/charts?span=2d", "/logs", "/configuration?tab=all", "/audit"):
-            page.goto(url(node, path))
+            visit(page, node, path)
             sizes.append((page.evaluate("performance.getEntriesByType('navigation')[0].encodedBodySize"), path))
             elements.append((page.evaluate("document.querySelectorAll('*').length"), path))
     report(f"largest HTML, as sent: {max(sizes)[1]}", max(sizes)[0] / 1024, 30, "KiB")
@@ -115,7 +116,7 @@ def open_overview(node, browser, kafka, seconds):
 
     with traffic(kafka, 10), open_page(browser) as page:
         closed = usage()
-        page.goto(url(node))
+        visit(page, node)
         opened = usage()
     report(f"CPU for an open overview (without it {closed[0]:.1f})", opened[0] - closed[0], 1, "%")
     report("memory for an open overview", opened[1] - closed[1], 2, "MiB")
@@ -123,7 +124,7 @@ def open_overview(node, browser, kafka, seconds):
 
 def following(node, browser, kafka, seconds):
     with open_page(browser) as page, traffic(kafka, 10_000):
-        page.goto(url(node, "/topics/orders"))
+        visit(page, node, "/topics/orders")
         tools = page.context.new_cdp_session(page)
 
         def heap():

@@ -139,7 +139,8 @@ package final class OperatedNode: Sendable {
   func confirm(_ caller: AdminGateway.Caller, for route: OperationRoute) async throws {
     guard let serving, serving.isInCluster, route.right != .describe else { return }
     let active = caller.session as? ActiveSession
-    guard caller.rights?.principal?.source == .log || active?.session.grant.isBearer == true else { return }
+    guard caller.rights?.principal?.source == .log || active.map({ $0.store.needsLog($0.session) }) == true
+    else { return }
     try await serving.running(AccessFeature.self).confirm()
     try await active?.store.catchUp()
     if caller.isRevoked { throw CommandFailure(.permission, "the access of \(caller.name) has been revoked") }

@@ -19,7 +19,6 @@ package struct ConsoleConfiguration: ConfigurationSection {
 
   package var isEnabled = true
   package var audit = Audit.changes
-  package var hasLocalSignIn = true
   package var hosts: [String] = []
   package var identityField: String?
   package var rights: [String: ConsoleRight] = [:]
@@ -30,10 +29,6 @@ package struct ConsoleConfiguration: ConfigurationSection {
     section.key(
       "enabled", \.isEnabled, .bool,
       "Serve the console. Without it, the start page only shows the node's health.")
-    section.key(
-      "local_sign_in", \.hasLocalSignIn, .bool,
-      "Sign in browsers that run on this machine as the node's own user. Turn it off if that user also runs a tunnel to the admin port."
-    )
     section.list(
       "hosts", \.hosts, of: .string(bytes: 1...253), count: 0...100,
       "Host names under which browsers reach the console, without ports. IP addresses, localhost and the names in the port's certificate need no entry."

@@ -28,16 +28,6 @@ public protocol InlineHTTPHandler: HTTPHandler {
 }
 
 extension HTTPRequestHead {
-  /// The host in lower case; nil for `localhost` and IP addresses.
-  ///
-  /// A website can have its own name resolve to the node's address, and its scripts then read the responses (DNS rebinding).
-  public var hostName: String? {
-    guard let authority = authority?.lowercased() else { return nil }
-    let host =
-      authority.hasPrefix("[") ? authority.dropFirst().prefix { $0 != "]" } : authority.prefix { $0 != ":" }
-    return host == "localhost" || IPAddress(host) != nil ? nil : String(host)
-  }
-
   /// Fields of a plain GET, in addition to `Connection: keep-alive`.
   private static let plainFields: [StaticString] = [
     "host", "user-agent", "accept", "accept-encoding", "accept-language",

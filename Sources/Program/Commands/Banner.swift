@@ -6,12 +6,16 @@ import Node
 
 /// The text that `varve serve` prints when the node is ready: its addresses, and commands to try.
 struct Banner {
+  static let linkSeconds: Int64 = 12 * 3600
+
   let data: FilePath
   let isNew: Bool
   let listeners: [ListenerStatus]
   /// The command that starts this program, as `ProgramLocation.command` returns it.
   let program: String
   var consoleURL: String?
+  /// The owner's link, relative to `consoleURL`.
+  var signInPath: String?
 
   func text(for console: Console) -> String {
     var rows = [("data", "\(data)\(isNew ? " (new)" : "")")]
@@ -30,16 +34,17 @@ struct Banner {
       \(commands.map { "  \($0)" }.joined(separator: "\n"))
 
       Stop with Ctrl-C.
-      \(consoleURL.map { "\nconsole  \($0)\n" } ?? "")
+      \(consoleURL.map { "\nconsole  \($0)\(signInPath ?? "")\n" } ?? "")
       """
   }
 
-  /// Three commands that work beside the node.
+  /// Commands that work beside the node.
   var commands: [String] {
     let directory =
       data == FilePath(NodeConfiguration.defaultData)
       ? "" : " --data \(data.string.quotedForShell)"
-    return ["status", "log topic list", "projections list"].map {
+    let signIn = consoleURL != nil && signInPath == nil ? ["console link"] : []
+    return (["status", "log topic list", "projections list"] + signIn).map {
       "\(program.quotedForShell) \($0)\(directory)"
     }
   }

@@ -90,10 +90,13 @@ struct NodeRun {
   ) {
     node.onReady { [notice] in
       let listeners = features.listeners
+      let gate = features.context.provided(ConsoleGate.self).first
+      // Output that goes to a file or to a collector of logs has other readers than the owner.
+      let link = console.outputTraits.isTerminal ? gate?.makeOwnerLink(validSeconds: Banner.linkSeconds) : nil
       let banner = Banner(
         data: data, isNew: isNew, listeners: listeners,
         program: ProgramLocation.command(environment: console.environment),
-        consoleURL: features.context.provided(ConsoleGate.self).first?.url)
+        consoleURL: gate?.url, signInPath: link)
       let sync = listeners.first { $0.name == "sync" }?.addresses ?? []
       do {
         try console.write(notice?(console, sync) ?? banner.text(for: console))

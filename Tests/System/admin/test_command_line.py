@@ -96,7 +96,8 @@ def test_the_commands_in_the_banner_work_beside_the_node(varve, folder):
         node = varve.background(f"serve --data elsewhere --set admin.listen=127.0.0.1:{varve.admin_port}", stdout=output)
     banner = node.wait_until("the banner", lambda: "Stop with Ctrl-C" in (text := (folder / "banner").read_text()) and text)
     commands = re.findall(r"(?m)^  (.*)", banner.partition("Try in")[2])
-    assert f"http://127.0.0.1:{varve.admin_port}/" in banner and len(commands) == 3
+    assert f"http://127.0.0.1:{varve.admin_port}/" in banner and len(commands) == 4
+    assert "sign-in#" not in banner, "a file has other readers than the owner"
     for command in commands:
         run(["sh", "-c", command], cwd=folder)
     node.stop()

@@ -16,6 +16,18 @@ def url(node, path="/"):
     return f"http://{node.admin_host}:{node.admin_port}{path}"
 
 
+def admit(page, node):
+    """Signs a browser in as the owner, unless the browser has a session."""
+    if not any(cookie["name"].startswith("varve_") for cookie in page.context.cookies(url(node))):
+        [(name, value)] = Client(node).sign_in_as_owner().cookies.items()
+        page.context.add_cookies([{"name": name, "value": value, "url": url(node), "httpOnly": True}])
+
+
+def visit(page, node, path="/"):
+    admit(page, node)
+    page.goto(url(node, path))
+
+
 @dataclasses.dataclass
 class Form:
     action: str
@@ -70,11 +82,16 @@ class Response(HTMLParser):
 
 
 class Client:
-    """A visitor of a node, or of a URL. On a node's own port it is signed in as the owner."""
+    """A visitor of a node, or of a URL. The visitor of a node signs in as the owner when a page asks for that."""
 
     def __init__(self, node):
         self.base = node if isinstance(node, str) else url(node, "")
-        self.cookies = {}
+        self.node, self.cookies = None if isinstance(node, str) else node, {}
+
+    def sign_in_as_owner(self):
+        link = self.node.run("console", "link", "--owner").stdout.strip()
+        self.request("POST", "/sign-in", f"token={link}", follow=False).expect(303)
+        return self
 
     def request(self, method, path, body=None, headers=None, follow=True):
         """`path` may be a whole URL. A header whose value is None is left out."""
@@ -98,6 +115,8 @@ class Client:
                 self.cookies[name] = cookie.value
                 if cookie["max-age"] == "0":
                     del self.cookies[name]
+        if self.node and method == "GET" and "/sign-in" in response.headers.get("Location", ""):
+            return self.sign_in_as_owner().request(method, path, body, headers, follow)
         if follow and response.status == 303:
             return self.request("GET", urllib.parse.urljoin(address, response.headers["Location"]), headers=headers)
         return response

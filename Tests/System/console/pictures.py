@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ..harness import ROOT, Node
 from .browser import NARROW, WIDE, chromium, open_page
-from .client import Client, url
+from .client import Client, url, visit
 from .data import start_full_node
 
 
@@ -21,7 +21,7 @@ def take_overview(page, node):
         order = {"city": choices.choice(["Graz", "Lund", "Turku"]), "total": choices.randrange(5, 400)}
         kind, key = choices.choice(["OrderPlaced", "OrderPaid", "OrderShipped"]), f"order-{choices.randrange(1000, 9999)}"
         node.run("log", "append", "orders", f"--key={key}", f"--header=ce_type={kind}", input=f"{json.dumps(order)}\n" * count)
-    page.goto(url(node))
+    visit(page, node)
     page.screenshot(path=ROOT / "docs/guides/console/overview.png")
 
 

@@ -2,10 +2,11 @@
 
 import base64
 import json
+import os
 import random
 import re
 import socket
-import struct
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -13,20 +14,19 @@ from playwright.sync_api import expect
 
 from ..admin.api import PREFIX, principals, send, token
 from ..cluster.files import FilesCluster
-from ..harness import VARVE, Node, Process, free_port, get, run, wait
+from ..harness import VARVE, Node, free_port, get, run, wait
 from ..harness.certificates import self_sign
 from ..harness.clock import Clock
 from ..harness.cluster import Cluster
 from ..harness.nginx import start_nginx
-from .client import Client, url
+from .client import Client, admit, url
 
 TOKENS = {"access.tokens": principals(reader={"right": "read"}, manager={"right": "manage"})}
-AS_OTHER_USER = ["setpriv", "--reuid=4711", "--regid=4711", "--clear-groups"]
 AS_BROWSER = ["-H", "Sec-Fetch-Site: none"]
 
 
 def sign_in(node, secret, status=303, headers=None):
-    client = Client(node)
+    client = Client(url(node, ""))
     client.response = client.request("POST", "/sign-in", f"token={secret}", headers, follow=False).expect(status)
     return client
 
@@ -36,13 +36,12 @@ def link(node, *options):
 
 
 def copy_of(client, node):
-    other = Client(node)
+    other = Client(url(node, ""))
     other.cookies = dict(client.cookies)
     return other
 
 
 def api_status(client, headers=None):
-    """Unlike a page, the API never signs the owner in."""
     return client.request("GET", f"{PREFIX}/jobs", headers=headers).status
 
 
@@ -59,16 +58,30 @@ def sign_out(client):
     assert "You are signed out" in client.request("POST", "/sign-out", f"csrf={csrf(client)}").expect(200).text
 
 
-def curl(address, *options, prefix=()):
+def curl(address, *options):
     """Returns the status, and the whole response."""
-    output = run([*prefix, "curl", "-qsik", "--noproxy", "*", *options, address]).stdout
+    output = run(["curl", "-qsik", "--noproxy", "*", *options, address]).stdout
     return int(output.split()[1]), output
 
 
-def test_the_printed_address_signs_the_owner_in_and_a_link_signs_a_guest_in(folder, page):
-    server = Process([VARVE, "serve", "--set=admin.listen=127.0.0.1:0", "--set=logging.level=error"], folder / "log", cwd=folder)
-    page.goto(server.wait_until("the banner", lambda: re.search(r"\nconsole  (\S+)\n$", server.output()))[1])
-    expect(page.locator(".visitor")).to_contain_text("owner")
+@pytest.fixture
+def printed_link(folder):
+    """The address that a node prints in a terminal."""
+    screen, terminal = os.openpty()
+    command = [VARVE, "serve", "--set=admin.listen=127.0.0.1:0"]
+    with open(screen) as lines, subprocess.Popen(command, cwd=folder, stdout=terminal) as server:
+        try:
+            os.close(terminal)
+            yield next(line.split()[1] for line in lines if line.startswith("console  "))
+        finally:
+            server.kill()
+
+
+def test_the_printed_link_signs_the_owner_in_and_another_link_a_guest(folder, printed_link, page):
+    for _ in range(2):
+        page.goto(printed_link, wait_until="commit")
+        expect(page.locator(".visitor")).to_contain_text("owner")
+    Client(page.url.rstrip("/")).request("POST", "/sign-in", f"token={printed_link}").expect(401)
     # A page that refreshes itself could notice the end of the session before the form's response arrives.
     page.goto(page.url + "actions/make-link")
     page.get_by_role("button", name="Sign out").click()
@@ -78,7 +91,6 @@ def test_the_printed_address_signs_the_owner_in_and_a_link_signs_a_guest_in(fold
     expect(page.locator(".visitor")).to_contain_text("link:")
     assert "#" not in page.url
     assert (folder / "data/console.key").stat().st_mode & 0o777 == 0o600
-    server.kill()
 
 
 def test_a_damaged_key_is_replaced(folder):
@@ -89,37 +101,17 @@ def test_a_damaged_key_is_replaced(folder):
     assert (node.data / "console.key").stat().st_size == 32
 
 
-@pytest.mark.needs("root")
-def test_another_user_is_refused_even_with_the_cookie_of_the_owner(node):
-    cookie = re.search(r"varve_\w+=[^;]+", curl(url(node, "/access"), *AS_BROWSER)[1])[0]
-    for options in ([], ["--cookie", cookie]):
-        options = [*AS_BROWSER, *options]
-        assert curl(url(node, "/access"), *options, prefix=AS_OTHER_USER)[0] == 303
-        assert curl(url(node, f"{PREFIX}/overview"), *options, prefix=AS_OTHER_USER)[0] == 401
-    assert curl(url(node, f"{PREFIX}/overview"), *options)[0] == 200
-    assert curl(url(node, f"{PREFIX}/configuration/sources"), *options)[0] == 403
+def test_a_link_of_the_owner_ends_with_its_process_and_the_session_does_not(node):
+    unused, client = link(node, "--owner"), sign_in(node, link(node, "--owner"))
+    client.get(f"{PREFIX}/configuration/sources", 403)
+    change(client, "POST", "/sign-in-links/owner", None).expect(403)
+    node.stop()
+    sign_in(node.start(), unused, 401)
+    assert api_status(client) == 200
 
 
-@pytest.mark.needs("root")
-def test_another_user_gains_nothing_from_a_port_that_the_owner_has_just_used(node):
-    with socket.create_connection(("127.0.0.1", node.admin_port), source_address=("127.0.0.9", 0)) as owner:
-        # A reset frees the port at once.
-        owner.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        owner.sendall(b"GET /access HTTP/1.1\r\nHost: localhost\r\nSec-Fetch-Site: none\r\n\r\n")
-        cookie = re.search(rb"varve_\w+=[^;]+", owner.recv(4096))[0].decode()
-        options = ["--cookie", cookie, "--interface", "127.0.0.9", "--local-port", owner.getsockname()[1]]
-    assert curl(url(node, f"{PREFIX}/overview"), *options, prefix=AS_OTHER_USER)[0] == 401
-
-
-def test_proxies_programs_and_other_sites_are_not_taken_for_the_owner(full_node):
-    sites = [("Sec-Fetch-Site", site) for site in (None, "cross-site", "same-site")]
-    for name, value in [("X-Forwarded-For", "10.0.0.1"), ("Forwarded", "for=10.0.0.1"), ("Via", "1.1 proxy"), *sites]:
-        client = Client(full_node)
-        assert client.request("GET", "/access", headers={name: value, "Sec-Fetch-Dest": "document"}).url.endswith(
-            "/sign-in?next=access"
-        )
-        assert not client.cookies
-    assert curl(url(full_node, "/access"), *AS_BROWSER, "--http1.0")[0] == 303
+def test_a_browser_of_the_nodes_own_user_has_to_sign_in(full_node):
+    assert curl(url(full_node, "/access"), *AS_BROWSER)[0] == 303
     refusal = Client(full_node).request("GET", "/", headers={"Host": "evil.example:7070"}).expect(421)
     assert "console.hosts" in refusal.html
 
@@ -183,14 +175,6 @@ def test_a_request_that_has_begun_does_not_outlast_its_session(full_node):
         assert connection.recv(4096).startswith(b"HTTP/1.1 401")
 
 
-@pytest.mark.needs("root")
-def test_a_process_that_the_node_cannot_inspect_is_not_signed_in(folder):
-    with Node(folder).start(prefix=["unshare", "--pid", "--kill-child", "--mount-proc"]) as node:
-        inside = ["nsenter", f"--pid=/proc/{node.process.pid}/ns/pid_for_children"]
-        assert [curl(url(node, "/access"), *AS_BROWSER, prefix=prefix)[0] for prefix in ([], inside)] == [303, 200]
-        node.kill()
-
-
 def test_a_change_needs_the_own_origin_and_the_token_of_its_session(full_node):
     client, other = Client(full_node), Client(full_node)
     origins = [{"Origin": origin} for origin in (None, "null", "http://evil.example", "http://127.0.0.1:1")]
@@ -203,8 +187,8 @@ def test_a_change_needs_the_own_origin_and_the_token_of_its_session(full_node):
 
 
 def test_signing_in_returns_to_the_page_and_never_to_another_host(full_node):
-    client = Client(full_node)
-    form = client.request("GET", "/access?tab=sessions", headers={"Sec-Fetch-Site": None})
+    client = Client(url(full_node, ""))
+    form = client.get("/access?tab=sessions")
     assert client.submit(form, {"token": token("manager")}).url == url(full_node, "/access?tab=sessions")
     for target in ("//evil.example", "http://evil.example", "%5C%5Cevil.example", "../..", "%0D%0AX:1"):
         response = client.request("POST", f"/sign-in?next={target}", f"token={token('reader')}", follow=False)
@@ -292,34 +276,17 @@ def test_with_tls_the_cookie_is_secure_and_the_names_of_the_certificate_are_know
     self_sign(folder / "pem", folder / "key", "lake", "DNS:*.lake.example")
     with Node(folder, {"tls": [{"ports": ["admin"], "certificate_file": "pem", "key_file": "key"}]}).start() as node:
         page = f"https://127.0.0.1:{node.admin_port}/access"
-        assert "; Secure" in curl(page, *AS_BROWSER)[1]
+        assert "; Secure" in curl(page.replace("access", "sign-in"), "-d", f"token={link(node)}")[1]
         assert [curl(page, *AS_BROWSER, "-H", f"Host: a.{name}.example")[0] for name in ("lake", "evil")] == [303, 421]
 
 
-@pytest.mark.needs("root")
-def test_a_silent_proxy_of_the_same_user_does_not_open_the_node_to_the_network(folder):
-    with Node(folder).start(prefix=["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]) as node:
-        inside = ["nsenter", f"--net=/proc/{node.process.pid}/ns/net"]
-        server = f"listen 80; location / {{ proxy_pass {url(node)}; proxy_http_version 1.1; }}"
-        (folder / "conf").write_text(
-            f"daemon off; master_process off; pid pid; events {{}} http {{ access_log off; server {{ {server} }} }}"
-        )
-        Process([*inside, "/usr/sbin/nginx", "-p", folder, "-c", "conf", "-e", "stderr"], folder / "nginx.log")
-        assert (
-            wait("nginx", lambda: curl("http://127.0.0.1/access", *AS_BROWSER, prefix=inside), ignoring=AssertionError)[0] == 303
-        )
-        assert curl(url(node, "/access"), *AS_BROWSER, prefix=inside)[0] == 200
-
-
-def test_the_local_sign_in_and_the_console_can_be_turned_off(node):
-    client = Client(node)
-    client.get("/access")
-    for key in ("local_sign_in", "enabled"):
-        node.stop()
-        node.settings = {f"console.{key}": False}
-        node.start()
-        assert api_status(client) == 401
-        assert ("<td>log</td>" if key == "enabled" else "varve console link") in client.get("/").html
+def test_the_console_can_be_turned_off(node):
+    client = Client(node).sign_in_as_owner()
+    node.stop()
+    node.settings = {"console.enabled": False}
+    node.start()
+    assert api_status(client) == 401
+    assert "<td>log</td>" in client.get("/").html
     client.get("/sign-in", 404)
     assert b'"ok"' in get(node.admin_port, "/healthz")
     assert "console.enabled" in node.run("console", "link", code=78).stderr
@@ -331,8 +298,8 @@ def test_a_page_of_another_origin_can_only_link_to_the_console(full_node, folder
         <form method="post" action="{url(full_node, "/actions/add-principal?name=intruder")}"><button>post</button></form>""")
     start_nginx(folder, port, f"server {{ listen 127.0.0.1:{port}; root {folder}; }}")
     page.goto(f"http://127.0.0.1:{port}/")
+    admit(page, full_node)
     page.get_by_text("link").click()
-    page.get_by_role("link", name="Continue as the owner").click()
     expect(page.locator("h1")).to_have_text("Access")
     # Another port is the same site, so the browser sends the cookie.
     page.goto(f"http://127.0.0.1:{port}/")

@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 from ..admin.api import PREFIX, send
 from ..cluster.files import STRIPE, FilesCluster
 from ..harness import VARVE, run, wait
-from .client import Client, url
+from .client import Client, visit
 from .test_access import change, link, sign_in
 from .test_storage import outcome, showing
 
@@ -30,7 +30,7 @@ def card(page, node):
 
 def test_an_open_page_follows_the_loss_of_the_leader_and_its_replacement(cluster, page):
     lost, watched = cluster.leader(), cluster.followers()[0]
-    page.goto(url(watched, "/cluster"))
+    visit(page, watched, "/cluster")
     expect(card(page, watched)).to_contain_text("If it fails, writes continue")
     page.evaluate("window.isSameDocument = true")
 
@@ -58,7 +58,7 @@ def test_an_open_page_follows_the_loss_of_the_leader_and_its_replacement(cluster
 @pytest.mark.any_engine
 def test_the_leader_hands_over_on_its_own_page(cluster, page):
     leader, successor = cluster.leader(), cluster.followers()[0]
-    page.goto(url(leader, "/cluster"))
+    visit(page, leader, "/cluster")
     card(page, successor).get_by_role("link", name="Make leader").click()
     page.get_by_role("dialog").get_by_role("button", name="Make leader").click()
     page.get_by_role("dialog").get_by_role("link", name="Close").click()

@@ -23,7 +23,7 @@ from ..files.client import Client as FilesClient
 from ..files.files_node import FilesNode, write
 from ..harness import PATIENCE, free_port, wait
 from ..harness.postgres import Postgres
-from .client import Client, url
+from .client import Client, admit, visit
 
 POLICY = {"files.data_chunks": 2, "files.parity_chunks": 1}
 
@@ -211,6 +211,7 @@ def test_a_chosen_file_continues_after_a_lost_response(files, page, folder):
         files.send("PATCH", route.request.url, content[:300_001])
         route.abort()
 
+    admit(page, files.node)
     page.goto(files.create("/chosen").url)
     page.route(re.compile(r"\?offset="), lose_the_first_response)
     page.get_by_label("Files to upload").set_input_files(write(folder / "core.bin", content))
@@ -223,6 +224,7 @@ def test_a_dropped_folder_asks_before_it_replaces_a_file(files, page, folder):
         write(folder / "dropped" / name, content)
     files.create("/dropped")
     files.upload("/dropped", {"old": b"old"})
+    admit(page, files.node)
     page.goto(files.base + "/files")
     session, data = page.context.new_cdp_session(page), {"items": [], "files": [f"{folder}/dropped"], "dragOperationsMask": 1}
     for kind in ("dragEnter", "dragOver", "drop"):
@@ -250,7 +252,7 @@ def test_a_large_upload_continues_after_the_node_was_killed(page, folder, long):
             lambda route: held.append(route),
             times=1,
         )
-        page.goto(url(node, "/files"))
+        visit(page, node, "/files")
         page.get_by_label("Files to upload").set_input_files(folder / "large")
         wait("half of the upload", lambda: re.search(r"[3-9]\d %", page.text_content("#upload")) and held, 5 * PATIENCE)
         node.kill()

@@ -12,7 +12,7 @@ from ..admin.api import token
 from ..harness import PATIENCE, run
 from ..harness.balancer import Balancer, gateways_of
 from .browser import NARROW
-from .client import Client, url
+from .client import Client, url, visit
 from .data import append
 
 
@@ -45,7 +45,7 @@ def test_a_link_cannot_confirm_a_form_or_lead_to_another_site(full_node):
 
 
 def test_a_dialog_keeps_what_was_typed_and_returns_the_focus(full_node, page):
-    page.goto(url(full_node, "/topics"))
+    visit(page, full_node, "/topics")
     button, name = page.get_by_role("link", name="Create a topic"), page.get_by_role("dialog").get_by_label("Name")
     button.press("Enter")
     expect(name).to_be_focused()
@@ -66,7 +66,7 @@ def test_a_dialog_keeps_what_was_typed_and_returns_the_focus(full_node, page):
 
 def test_a_page_keeps_its_state_while_the_node_is_away(node, page):
     node.run("log", "topic", "create", "before")
-    page.goto(url(node, "/topics"))
+    visit(page, node, "/topics")
     search = page.locator("[name=q]")
     page.keyboard.type("/typed")
     node.kill()
@@ -81,7 +81,7 @@ def test_a_page_keeps_its_state_while_the_node_is_away(node, page):
 
 def test_preferences_apply_to_all_pages(full_node, new_page):
     page = new_page(timezone_id="Asia/Kolkata")
-    page.goto(url(full_node, "/topics/votes"))
+    visit(page, full_node, "/topics/votes")
     page.keyboard.press("Tab")
     expect(page.get_by_text("Skip to the contents")).to_be_focused()
     time = page.locator("time").first
@@ -105,7 +105,7 @@ def test_preferences_apply_to_all_pages(full_node, new_page):
 
 def test_going_back_restores_the_filter_and_the_place(full_node, page):
     page.set_viewport_size({"width": 1440, "height": 200})
-    page.goto(url(full_node, "/topics"))
+    visit(page, full_node, "/topics")
     page.keyboard.type("/orders\n")
     page.wait_for_url("**q=orders*")
     page.locator("th a").first.click()
@@ -121,7 +121,7 @@ def test_going_back_restores_the_filter_and_the_place(full_node, page):
 
 def test_a_phone_without_script_creates_a_topic(full_node, new_page):
     page = new_page(java_script_enabled=False, viewport=NARROW, forced_colors="active")
-    page.goto(url(full_node))
+    visit(page, full_node)
     page.get_by_role("button", name="Menu").click()
     page.get_by_role("link", name="Topics", exact=True).first.click()
     page.get_by_role("link", name="Create a topic").click()

@@ -19,7 +19,7 @@ from ..admin.api import PREFIX, principals, send, token
 from ..harness import PATIENCE, Node, free_port, wait
 from ..harness.certificates import self_sign
 from ..harness.cluster import Cluster
-from .client import Client, url
+from .client import Client, url, visit
 from .data import append
 
 
@@ -53,7 +53,7 @@ def leave_samples_of_a_filling_disk(node, days_left):
 
 
 def test_events_arrive_on_the_overview(node, page):
-    page.goto(url(node))
+    visit(page, node)
     expect(page.get_by_role("listitem").filter(has_text="Encrypted records")).to_contain_text("set sync.http.listen")
     node.run("log", "topic", "create", "arrivals")
     append(node, "arrivals", ["<b>first</b>"])
@@ -210,6 +210,6 @@ def test_the_overview_shows_the_recovery_and_then_continues(folder, page):
             fcntl.fcntl(segment, fcntl.F_SETSIG, signal.SIGURG)
             fcntl.fcntl(segment, fcntl.F_SETLEASE, fcntl.F_WRLCK)
             node.launch().wait_for_lines("listening")
-            page.goto(url(node))
+            visit(page, node)
             expect(page.get_by_text("opening partition 2 of 3")).to_be_visible()
         expect(page.get_by_role("heading", name="Latest events")).to_be_visible()

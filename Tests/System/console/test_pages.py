@@ -11,7 +11,7 @@ from axe_playwright_python.sync_playwright import Axe
 from ..admin.api import token
 from ..harness import ROOT
 from .browser import WIDE
-from .client import Client, url
+from .client import Client, admit, url
 from .data import start_full_node
 
 
@@ -94,6 +94,7 @@ def test_pages_are_accessible_in_both_themes_and_at_320_pixels(request, which, p
     # Further rows are like the first ones, and would take most of the time.
     check = "async options => (await axe.run({exclude: ['tbody tr:nth-child(n+9)']}, options)).violations"
     addresses = [found.url for found in Client(node).crawl()] + [url(node, "/sign-in"), url(node, "/topics/missing")]
+    admit(page, node)
     for address in addresses if long else random.Random(seed).sample(addresses, 12):
         page.goto(address)
         page.evaluate(axe.axe_script)

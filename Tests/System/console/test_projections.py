@@ -14,7 +14,7 @@ from ..harness import Node, wait
 from ..harness.clock import Clock
 from ..harness.cluster import Cluster
 from ..tables.http_client import ITEMS, put, removed
-from .client import Client, url
+from .client import Client, visit
 from .data import PATIENT_TABLES, append
 
 LARGEST = 2**63 - 1
@@ -143,7 +143,7 @@ def test_the_tour_is_done_with_the_keyboard_alone(node, page):
         page.keyboard.press("Enter")
         return control
 
-    page.goto(url(node))
+    visit(page, node)
     press("Start the tour")
     expect(page.locator("#done")).to_contain_text("sample data")
     order = press("Place an order")
@@ -161,7 +161,7 @@ def test_the_tour_is_done_with_the_keyboard_alone(node, page):
     press("Replay and compare")
     expect(page.locator("#page-state")).to_have_text("equal")
 
-    page.goto(url(node))
+    visit(page, node)
     expect(page.locator(".tour [data-done]")).to_have_count(5)
     press("Remove the sample data")
     page.get_by_role("button", name="Remove", exact=True).press("Enter")
@@ -170,14 +170,14 @@ def test_the_tour_is_done_with_the_keyboard_alone(node, page):
 
 
 def test_a_live_record_of_the_sample_data_is_two_clicks_away(node, page):
-    page.goto(url(node))
+    visit(page, node)
     page.get_by_role("button", name="Start the tour").click()
     expect(page.locator("#done")).to_be_visible()
     page.get_by_role("link", name="Sample events").click()
     expect(page.locator("h1")).to_have_text("sample.orders")
     Client(node).act("place-order", customer="Grace")
     expect(page.locator("tbody tr").first).to_contain_text("Grace")
-    page.goto(url(node))
+    visit(page, node)
     page.get_by_role("button", name="Hide the tour").click()
     page.get_by_role("button", name="Take the tour").click()
     expect(page.locator(".tour [data-done]")).to_have_count(2)
@@ -196,7 +196,7 @@ def test_the_sample_can_be_made_again_but_leaves_a_users_projection_alone(node):
 
 def test_rows_and_positions_follow_the_events(node, page):
     live = Shelf(node, "live", put("first"))
-    page.goto(url(node, live.path))
+    visit(page, node, live.path)
     append(node, "live", [put("second")])
     expect(page.get_by_role("link", name="second")).to_be_visible()
     page.get_by_role("link", name="Status").click()

@@ -16,7 +16,7 @@ from playwright.sync_api import expect
 
 from ..harness import PATIENCE, Node, free_port, wait
 from ..harness.cluster import Cluster
-from .client import Client, url
+from .client import Client, visit
 
 LARGEST = 9223372036854775807
 
@@ -278,7 +278,7 @@ def test_a_long_search_is_stopped_continued_and_abandoned(node, folder, page):
     with open(folder / "hay") as hay:
         node.run("log", "append", "haystack", "--batch=10000", stdin=hay, seconds=5 * PATIENCE)
     node.start()
-    page.goto(url(node, "/topics/haystack?q=n>0"))
+    visit(page, node, "/topics/haystack?q=n>0")
     expect(page.get_by_label("Progress of the search")).to_be_visible()
     page.get_by_role("button", name="Stop").click()
     expect(page.locator("#tail-state")).to_have_text("Stopped")
@@ -300,7 +300,7 @@ def test_a_long_search_is_stopped_continued_and_abandoned(node, folder, page):
 
     # Closing the page ends a search. Its many terms make this one far slower than the first.
     whole = bytes_read()
-    page.goto(url(node, "/topics/haystack?q=" + "+".join(["n<1"] * 15 + ["n>0"])))
+    visit(page, node, "/topics/haystack?q=" + "+".join(["n<1"] * 15 + ["n>0"]))
     expect(page.get_by_label("Progress of the search")).to_be_visible()
     page.close()
     wait("the end of the search", has_stopped_reading)
@@ -312,7 +312,7 @@ def test_a_long_search_is_stopped_continued_and_abandoned(node, folder, page):
 
 def test_a_followed_topic_is_paused_and_resumed_in_order(full_node, page):
     create(full_node, "followed")
-    page.goto(url(full_node, "/topics/followed"))
+    visit(page, full_node, "/topics/followed")
     append(full_node, "followed", [0])
     expect(shown(page)).to_have_text(["0"])
     page.keyboard.press("Space")
@@ -332,7 +332,7 @@ def test_following_outlasts_a_restart_and_a_hidden_page(folder, page):
 
     with Node(folder).start() as node:
         create(node, "lasting")
-        page.goto(url(node, "/topics/lasting"))
+        visit(page, node, "/topics/lasting")
         append(node, "lasting", "ab")
         expect(shown(page)).to_have_count(2)
         node.kill()
@@ -352,7 +352,7 @@ def test_a_follower_appends_and_follows_through_a_failover(folder, page):
         console = Client(follower)
         console.act("create-topic", topic="shared")
         wait("the topic", lambda: console.get("/topics/shared", status=None).status == 200)
-        page.goto(url(follower, "/topics/shared"))
+        visit(page, follower, "/topics/shared")
         console.act("append-record", {"topic": "shared"}, value="before")
         leader.kill()
         cluster.leader()
@@ -365,7 +365,7 @@ def test_nine_pages_of_one_browser_follow(node, page):
     create(node, "popular")
     pages = [page.context.new_page() for _ in range(9)]
     for each in pages:
-        each.goto(url(node, "/topics/popular"))
+        visit(each, node, "/topics/popular")
     append(node, "popular", ["news"])
     for each in pages:
         expect(shown(each)).to_have_text(["news"])
@@ -373,7 +373,7 @@ def test_nine_pages_of_one_browser_follow(node, page):
 
 def test_a_flood_is_thinned_out_and_old_rows_are_dropped(node, page):
     create(node, "flood")
-    page.goto(url(node, "/topics/flood"))
+    visit(page, node, "/topics/flood")
     for turn in range(8):
         append(node, "flood", [turn] * 10_000)
         expect(shown(page).first).to_have_text(str(turn))
@@ -388,7 +388,7 @@ def test_a_following_page_grows_by_less_than_20_mib_an_hour(node, page):
     page.add_init_script("""window.EventSource = class extends EventSource {
       constructor(url) { super(url); this.addEventListener("rows", event => { if (event.data) window.latest = event; }); }
     }""")
-    page.goto(url(node, "/topics/steady"))
+    visit(page, node, "/topics/steady")
     append_batch(Client(node), "steady", [{"value": f"order {number}"} for number in range(25)])
     expect(shown(page)).to_have_count(25)
     tools = page.context.new_cdp_session(page)

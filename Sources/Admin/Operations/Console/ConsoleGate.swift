@@ -33,10 +33,7 @@ package final class ConsoleGate: AdminConsole {
   private let pages = LockedValue<(any HTTPHandler)?>(nil)
   private let knownKey = LockedValue<ConsoleKey?>(nil)
   private let loadingKey = AsyncMutex()
-  /// The connections that are known to be the owner's. The address alone is not enough, since another user may bind it later.
-  private let ownerConnections = LockedValue(BoundedCache<SocketAddress, AcceptedConnection>(capacity: 512))
-  /// Keeps other users of the machine from filling the blocking pool with checks.
-  private let checkingOwner = AsyncMutex()
+  private let ownerLinks = LockedValue(OwnerLinks())
 
   init(_ node: OperatedNode, _ api: AdminAPI, _ features: Features) {
     (self.node, self.api, self.features) = (node, api, features)
@@ -62,7 +59,8 @@ package final class ConsoleGate: AdminConsole {
       let port = address.port
     else { return nil }
     listener.addresses = [
-      address.isWildcard ? .ip(address.ip == .anyV6 ? .loopbackV6 : .loopbackV4, port: port) : address
+      address.ip == .v4(0) || address.ip == .anyV6
+        ? .ip(address.ip == .anyV6 ? .loopbackV6 : .loopbackV4, port: port) : address
     ]
     return listener.locations.first
   }
@@ -97,7 +95,7 @@ package final class ConsoleGate: AdminConsole {
   }
 
   package func caller(of exchange: inout Exchange) async throws -> AdminGateway.Caller? {
-    guard let visitor = try await knownVisitor(of: &exchange) else { return nil }
+    guard let visitor = try await visitor(of: &exchange) else { return nil }
     try exchange.requireKnownHost()
     if ![.get, .head].contains(exchange.request.method) {
       try visitor.requireOwnPage(exchange.request, token: nil)
@@ -115,16 +113,6 @@ package final class ConsoleGate: AdminConsole {
 
   /// The user behind a request for a page; nil if the browser has to sign in.
   package func visitor(of exchange: inout Exchange) async throws -> Visitor? {
-    if let visitor = try await knownVisitor(of: &exchange) { return visitor }
-    // A page that is still open and refreshes itself must not undo a sign-out.
-    let isNavigation = exchange.request.fields["sec-fetch-mode"] ?? "navigate" == "navigate"
-    guard isNavigation, !exchange.isFromOtherSite,
-      await offersLocalSignIn(&exchange)
-    else { return nil }
-    return try await begin(.local, &exchange)
-  }
-
-  private func knownVisitor(of exchange: inout Exchange) async throws -> Visitor? {
     if let grant = proxyGrant(exchange.request, from: exchange.peer) {
       return try await visitor(
         of: Session(id: grant.actor, grant: grant, address: exchange.clientName, startedAt: now, usedAt: now))
@@ -134,12 +122,10 @@ package final class ConsoleGate: AdminConsole {
     guard let cookie = try HTTPCookies(exchange.request.fields)[key.cookieName],
       var session = key.verify(cookie, as: Session.self, for: .cookie), session.isOpen(at: now)
     else { return nil }
-    if session.grant.isBearer {
+    if sessions.needsLog(session) {
       try await requireCurrentSessions()
     } else {
-      // A browser sends the cookie to all ports of a host, so another user's server may have received it.
-      guard await isOwner(&exchange, isSigningIn: false) else { return nil }
-      // The owner could sign in again anyway, and needs the console most while the log cannot be read.
+      // If the log can be read, an end on another node counts here too.
       try? await sessions.catchUp()
     }
     let due = now - Session.renewalSeconds
@@ -160,7 +146,7 @@ package final class ConsoleGate: AdminConsole {
       logger.warning("reading sessions failed", ["cause": .error(error)])
       throw CommandFailure(
         .temporary, "the node cannot check sessions, because it cannot read \(SessionStore.topicText)",
-        hint: "`varve status` on its machine shows the reason")
+        hint: SessionStore.outageHint)
     }
   }
 
@@ -252,50 +238,29 @@ package final class ConsoleGate: AdminConsole {
 
   // MARK: The node's own user
 
-  /// True if a browser of the node's own user has sent the request. Other programs do not send `Sec-Fetch-Site`, so one that can be
-  /// made to fetch an address is not signed in.
-  package func offersLocalSignIn(_ exchange: inout Exchange) async -> Bool {
-    guard exchange.request.fields.contains("sec-fetch-site") else { return false }
-    return await isOwner(&exchange, isSigningIn: true)
+  /// Makes a link for the owner, and returns its address relative to the start page.
+  package func makeOwnerLink(validSeconds: Int64) -> String {
+    "sign-in#" + ownerLinks.withLock { $0.issue(expiringAt: now + validSeconds) }
   }
 
-  private func isDirect(_ request: HTTPRequestHead, from peer: SocketAddress) -> Bool {
-    guard configuration.hasLocalSignIn, peer.ip?.isLoopback == true, !isTrustedProxy(peer) else {
-      return false
-    }
-    let isForwarded = request.fields.pairs.contains { field in
-      let name = field.name.lowercased()
-      return name.hasPrefix("x-forwarded-")
-        || ["forwarded", "via", "x-real-ip", "cf-connecting-ip"].contains(name)
-    }
-    // By default nginx adds none of these and replaces the host, but it speaks HTTP/1.0.
-    return !isForwarded && request.hostName == nil && request.version != .http10
-  }
-
-  private func isOwner(_ exchange: inout Exchange, isSigningIn: Bool) async -> Bool {
-    guard let peer = exchange.peer, isDirect(exchange.request, from: peer) else { return false }
-    let connection = exchange.accepted
-    if !isSigningIn, let known = ownerConnections.withLock({ $0[peer] }), known === connection { return true }
-    await checkingOwner.lock()
-    defer { checkingOwner.unlock() }
-    let listeners = listener?.addresses ?? []
-    // The pool fails only if the request is cancelled, or the node stops.
-    let isOwner = try? await node.blocking {
-      LocalUser.owns(peer, connectedTo: listeners, excludesServers: isSigningIn)
-    }
-    if isOwner == true { ownerConnections.withLock { $0[peer] = connection } }
-    return isOwner == true
+  private func signInOwner(with secret: String, _ exchange: inout Exchange) async throws {
+    if ownerLinks.withLock({ $0.use(secret, at: now) }) { return try await begin(.owner, &exchange) }
+    // People return to the console by the link in their terminal.
+    if try await visitor(of: &exchange)?.session.grant == .owner { return }
+    throw Self.refusal(
+      "the link has been used already, has expired, or is from another node or an earlier start")
   }
 
   // MARK: Signing in and out
 
   /// Begins a session for a token, or for the secret of a link.
   package func signIn(with secret: String, _ exchange: inout Exchange) async throws {
-    if api.isStarting { throw CommandFailure.nodeIsStarting }
     do {
+      if secret.hasPrefix(OwnerLinks.prefix) { return try await signInOwner(with: secret, &exchange) }
+      if api.isStarting { throw CommandFailure.nodeIsStarting }
       let grant = try await grant(of: secret, from: exchange.clientAddress)
       try await requireCurrentSessions()
-      _ = try await begin(grant, &exchange)
+      try await begin(grant, &exchange)
     } catch let failure as CommandFailure where failure.reason == "unauthenticated" {
       let stranger = AdminGateway.Caller(LogAccess().anonymousRights, address: exchange.clientName)
       await api.record(
@@ -307,7 +272,7 @@ package final class ConsoleGate: AdminConsole {
 
   /// - Parameter token: the session's token from the form.
   package func signOut(_ exchange: inout Exchange, token: String?) async throws {
-    guard let visitor = try await knownVisitor(of: &exchange) else { return }
+    guard let visitor = try await visitor(of: &exchange) else { return }
     try visitor.requireOwnPage(exchange.request, token: token)
     guard visitor.canSignOut else {
       throw CommandFailure(.usage, "a proxy has signed you in, so sign out there")
@@ -336,7 +301,7 @@ package final class ConsoleGate: AdminConsole {
 
   /// The grant of a caller that has shown a token, or is the owner.
   func grant(of caller: AdminGateway.Caller) async -> SessionGrant {
-    guard let rights = caller.rights else { return .local }
+    guard let rights = caller.rights else { return .owner }
     var grant = SessionGrant(method: .token, actor: caller.name, principal: caller.name)
     if let principal = rights.principal { await tie(&grant, to: principal) }
     return grant
@@ -350,7 +315,7 @@ package final class ConsoleGate: AdminConsole {
     grant.fingerprint = await key().fingerprint(of: principal)
   }
 
-  private func begin(_ grant: SessionGrant, _ exchange: inout Exchange) async throws -> Visitor {
+  private func begin(_ grant: SessionGrant, _ exchange: inout Exchange) async throws {
     let session = Session(grant: grant, address: exchange.clientName, startedAt: now, usedAt: now)
     guard let visitor = try await visitor(of: session) else {
       throw Self.refusal("the access behind this sign-in has been revoked")
@@ -366,6 +331,7 @@ package final class ConsoleGate: AdminConsole {
           reason: "too_many_requests")
       }
     }
+    if grant.method == .owner { sessions.noteOwnerSignIn(session) }
     if grant.method == .link {
       guard try await sessions.save(session) else { throw Self.refusal("the link has been used already") }
     } else if canRecord {
@@ -380,7 +346,6 @@ package final class ConsoleGate: AdminConsole {
     await api.record(
       .succeeded, of: "console sign-in", subject: "\(session.id) \(grant.method.rawValue)\(maker ?? "")",
       from: RequestOrigin(visitor.caller, id: exchange.id.description))
-    return visitor
   }
 
   private static func refusal(_ message: String) -> CommandFailure {

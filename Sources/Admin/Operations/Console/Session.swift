@@ -10,7 +10,7 @@ import Node
 import Runtime
 
 package enum SignInMethod: String, Codable, CaseIterable, Sendable {
-  case local, link, token, proxy
+  case owner, link, token, proxy
 }
 
 /// The reason why a browser has rights. Each request checks that it still holds.
@@ -27,10 +27,7 @@ package struct SessionGrant: Codable, Equatable, Sendable {
   /// When that principal gave the grant.
   var issuedAtMs: Int64?
 
-  static let local = SessionGrant(method: .local, actor: OperationRight.owner.rawValue, right: .node)
-
-  /// True if the cookie alone proves the grant. Otherwise the kernel or a proxy vouches for each request.
-  var isBearer: Bool { method == .link || method == .token }
+  static let owner = SessionGrant(method: .owner, actor: OperationRight.owner.rawValue, right: .node)
 }
 
 /// A browser's sign-in: the content of its cookie, and of a record in the topic of sessions. Times are seconds since 1970.
@@ -58,6 +55,32 @@ package struct Session: Codable, Equatable, Sendable {
 struct SignInLink: Codable {
   let grant: SessionGrant
   let expiresAt: Int64
+}
+
+/// The links that sign the node's owner in. Only the process that has made such a link knows it, so the link works exactly once even
+/// while the log cannot record its use.
+struct OwnerLinks {
+  static let prefix = "owner."
+  static let countMaximum = 64
+
+  /// The oldest link is first.
+  private var unused: [(secret: SecretBytes, expiresAt: Int64)] = []
+
+  /// Returns the secret of a new link.
+  mutating func issue(expiringAt expiresAt: Int64) -> String {
+    let secret = Self.prefix + Hex.encode(SecureRandom.bytes(count: 32).readable)
+    if unused.count == Self.countMaximum { unused.removeFirst() }
+    unused.append((SecretBytes(utf8: secret), expiresAt))
+    return secret
+  }
+
+  /// Returns true if the link was valid until this call.
+  mutating func use(_ secret: String, at now: Int64) -> Bool {
+    guard let index = unused.firstIndex(where: { $0.secret == SecretBytes(utf8: secret) }) else {
+      return false
+    }
+    return now <= unused.remove(at: index).expiresAt
+  }
 }
 
 /// The key that signs cookies and links. All nodes of a cluster have the same.
@@ -140,7 +163,7 @@ struct ActiveSession: CallerSession {
   let principal: PrincipalTable.Entry?
 
   var account: String? {
-    session.grant.method == .local ? nil : session.grant.principal ?? session.grant.actor
+    session.grant.method == .owner ? nil : session.grant.principal ?? session.grant.actor
   }
   var hasEnded: Bool { principal?.isRevoked == true || store[session.id]?.hasEnded == true }
 }

@@ -8,7 +8,7 @@ package import Runtime
 
 /// The operations on the console's sessions and sign-in links.
 package enum SessionOperations {
-  static let all: [AnyNodeOperation] = [link, list, end]
+  static let all: [AnyNodeOperation] = [link, ownerLink, list, end]
 
   package static let linkSeconds: Int64 = 900
   package static let linkSecondsMaximum: Int64 = 7 * 86_400
@@ -21,6 +21,12 @@ package enum SessionOperations {
     package init(right: ConsoleRight?, validSeconds: Int64?) {
       (self.right, self.validSeconds) = (right, validSeconds)
     }
+  }
+
+  package struct OwnerLinkRequest: Codable, Sendable {
+    let validSeconds: Int64?
+
+    package init(validSeconds: Int64?) { self.validSeconds = validSeconds }
   }
 
   package struct Link: Codable, Sendable {
@@ -52,10 +58,7 @@ package enum SessionOperations {
     "Make a link that signs one browser in, with no more rights than the caller's. Only this response has its secret.",
     example: LinkRequest(right: .read, validSeconds: linkSeconds), subject: ["right"]
   ) { request, call in
-    let (gate, seconds) = (try call.console, request.validSeconds ?? linkSeconds)
-    guard (1...linkSecondsMaximum).contains(seconds) else {
-      throw CommandFailure(.usage, "valid_seconds must be from 1 to \(linkSecondsMaximum)")
-    }
+    let (gate, seconds) = (try call.console, try validity(request.validSeconds))
     let active = call.caller.session as? ActiveSession
     // Nothing could end such a link together with the access of its maker.
     if let method = active?.session.grant.method, method == .link || method == .proxy {
@@ -78,6 +81,26 @@ package enum SessionOperations {
     return Link(
       url: gate.url.map { $0 + path }, path: path, actor: grant.actor, right: right,
       expiresAt: Timestamp(seconds: link.expiresAt, nanoseconds: 0))
+  }
+
+  package static let ownerLink = NodeOperation(
+    "console link owner", .post, "/sign-in-links/owner", right: .owner,
+    "Make a link that signs one browser in to this process as the owner, even while the log is not available.",
+    example: OwnerLinkRequest(validSeconds: linkSeconds), audit: .never, isAlwaysAvailable: true
+  ) { request, call in
+    let (gate, seconds) = (try call.console, try validity(request.validSeconds))
+    let path = gate.makeOwnerLink(validSeconds: seconds)
+    return Link(
+      url: gate.url.map { $0 + path }, path: path, actor: SessionGrant.owner.actor, right: .node,
+      expiresAt: Timestamp(seconds: gate.now + seconds, nanoseconds: 0))
+  }
+
+  private static func validity(_ seconds: Int64?) throws -> Int64 {
+    guard let seconds else { return linkSeconds }
+    guard (1...linkSecondsMaximum).contains(seconds) else {
+      throw CommandFailure(.usage, "valid_seconds must be from 1 to \(linkSecondsMaximum)")
+    }
+    return seconds
   }
 
   package static let list = NodeOperation(

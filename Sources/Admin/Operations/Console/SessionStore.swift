@@ -16,6 +16,8 @@ import Runtime
 /// console must work while tables do not.
 final class SessionStore: Sendable {
   static let topicText = ConsoleConfiguration.sessionsTopic
+  static let outageHint =
+    "on the node's machine, `varve status` shows the reason, and `varve console link --owner` signs you in meanwhile"
   /// Longer than any cookie or link is valid.
   private static let retentionSeconds = Session.lifeSeconds + 86_400
 
@@ -29,6 +31,8 @@ final class SessionStore: Sendable {
   private let failedEnds = AsyncSemaphore(permits: 0)
   /// The offset of the next record; nil until the console is first used.
   private let position = LockedValue<LogOffset?>(nil)
+  /// The IDs of the latest sessions that the owner has begun with this process.
+  private let ownerSessions = LockedValue<[String]>([])
   /// Keeps two browsers from using one link at the same time.
   private let writing = AsyncMutex()
 
@@ -50,6 +54,16 @@ final class SessionStore: Sendable {
   subscript(id: String) -> Session? { sessions.withLock { $0[id] } }
 
   var all: [Session] { sessions.withLock { Array($0.values) } }
+
+  func noteOwnerSignIn(_ session: Session) {
+    ownerSessions.withLock { $0 = Array($0.suffix(OwnerLinks.countMaximum - 1)) + [session.id] }
+  }
+
+  /// True if a session counts only while the log can say that the session has not ended. A proxy vouches for each request instead, and
+  /// an owner who has signed in to this process needs the console most while the log cannot be read.
+  func needsLog(_ session: Session) -> Bool {
+    session.grant.method != .proxy && !ownerSessions.withLock { $0.contains(session.id) }
+  }
 
   /// Notes a session in memory. The order of the calls does not matter, and an end is final.
   func remember(_ session: Session) {
@@ -95,7 +109,7 @@ final class SessionStore: Sendable {
       logger.warning("recording session failed", ["session": .string(session.id), "cause": .error(error)])
       throw CommandFailure(
         .temporary, "the session cannot be recorded, because the log takes no appends at present",
-        hint: "`varve status` on the node's machine shows the reason")
+        hint: Self.outageHint)
     }
     if isSaved { remember(session) }
     return isSaved

@@ -25,17 +25,27 @@ private struct LinkCommand: DataCommand {
 
   var options = ReportOptions()
   var right: ConsoleRight?
+  var isOwner = false
   var validity = Duration.seconds(SessionOperations.linkSeconds)
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("right", \.right, .choice, "Right of the session; default: your own.")
+    arguments.flag(
+      "owner", \.isOwner,
+      "Sign in as the owner. The link works only on this node, but needs neither the log nor a leader.")
     arguments.option(
       "for", \.validity, .duration(.seconds(1) ... .seconds(SessionOperations.linkSecondsMaximum)),
       "Time within which the link must be opened.")
   }
 
   func execute(_ console: Console) async throws {
+    if isOwner {
+      guard right == nil else { throw CommandFailure(.usage, "--owner cannot be combined with --right") }
+      let request = SessionOperations.OwnerLinkRequest(validSeconds: validity.components.seconds)
+      try await options.report(SessionOperations.ownerLink, request, console) { $0.url ?? $0.path }
+      return
+    }
     let request = SessionOperations.LinkRequest(right: right, validSeconds: validity.components.seconds)
     try await options.report(SessionOperations.link, request, console) { link in
       options.node.url.map { $0 + ($0.hasSuffix("/") ? "" : "/") + link.path } ?? link.url ?? link.path

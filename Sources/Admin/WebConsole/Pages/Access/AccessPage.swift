@@ -68,7 +68,7 @@ enum AccessPage {
     }
     table.column("Right", order: "right") { .tag($0.right) }
     table.column("Signed in by", order: "method") {
-      .text($0.method == .local ? "same machine" : $0.method.rawValue)
+      .text($0.method.rawValue)
     }
     table.column("Address", order: "address") { .text($0.address) }
     table.column("Since", order: "started_at") { "\(time: $0.startedAt)" }

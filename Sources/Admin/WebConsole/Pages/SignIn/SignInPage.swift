@@ -24,7 +24,6 @@ enum SignInPage {
 
   private static func show(_ gate: ConsoleGate, _ exchange: inout Exchange, problem: Problem?) async throws {
     let next = try next(exchange.request)
-    let isOwner = await gate.offersLocalSignIn(&exchange)
     var view = View("Sign in", summary: "This is the console of a Varve node.")
     view.scripts = ["sign-in"]
     if let problem {
@@ -32,27 +31,18 @@ enum SignInPage {
       if problem.status == 429 { exchange.fields.append("Retry-After", "60") }
       if problem.status == 401 { exchange.fields.append("WWW-Authenticate", "Bearer") }
     }
-    if isOwner {
-      let button = Markup.button("Continue as the owner", to: next, style: .primary)
-      view.body += """
-        <div class='card stack'><p>This browser runs as the same user as the node, so it needs no token.</p>\
-        \(Markup.buttons([button]))</div>
-        """
-    }
     var field = Field.secret(
       "token", "Token or sign-in link", help: "A token from `varve access add` or `access.tokens`.")
     field.isRequired = true
     view.body += """
       <form id='sign-in' class='card stack' method='post' action='\(Link("sign-in").with("next", next.target))'>\
       \(field.markup(nil, form: "sign-in", error: problem?.failure.description))\
-      <div class='row'><button class='button \(isOwner ? "" : "primary")'>Sign in</button></div></form>
+      <div class='row'><button class='button primary'>Sign in</button></div></form>
       """
-    if !isOwner {
-      view.body += """
-        <div class='card stack'><p>If you have no token, run this on the node's machine and open the link that it prints:</p>\
-        \(Markup.block("varve console link"))</div>
-        """
-    }
+    view.body += """
+      <div class='card stack'><p>If you have no token, open the link that the node has printed in its terminal. \
+      This command on the node's machine prints a new link:</p>\(Markup.block("varve console link"))</div>
+      """
     try await exchange.respond(view, gate, visitor: nil)
   }
 
