@@ -222,7 +222,7 @@ let projections: [Target] = [
 
 let services: [Target] = [
   library("Services/Backup", .size, on: "CommandLine", "CXXHash", "Log", "Needles", "S3"),
-  library("Services/AccessService", .off, on: "Access", "NodeTables"),
+  library("Services/AccessService", .off, on: "Access", "Identity", "NodeTables"),
   library("Services/ClusterSettings", .off, on: "DeclaredProjections", "Lifecycle"),
   library("Services/Damage", .size, on: "Lifecycle"),
   library("Services/FileInterface", .speed, on: "Namespace", "Topology"),

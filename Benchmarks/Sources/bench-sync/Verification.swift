@@ -20,7 +20,7 @@ enum Verification {
     Comparison("an access token", operations: rounds) {
       for _ in 0..<rounds {
         do {
-          keep(try policy.identity(in: AccessToken(parsing: token), key: key, now: now))
+          keep(try policy.identity(in: AccessToken(parsing: token), key: .p256(key), now: now))
         } catch {
           preconditionFailure("the token is good: \(error)")
         }

@@ -3,6 +3,7 @@ package import AdminGateway
 import CommandLine
 package import HTTPServer
 package import Lifecycle
+import Log
 package import Node
 import Runtime
 
@@ -20,7 +21,7 @@ package struct AdminFeature: NodeFeature {
         .configuration, "admin.listen has no address", hint: "a Unix socket is possible: unix:/run/varve.sock"
       )
     }
-    try configuration.console.check(proxies: configuration.admin.proxies)
+    try configuration.console.check(proxies: configuration.admin.proxies, access: configuration.access)
     http = try context.server(of: .admin, in: configuration)
   }
 
@@ -52,7 +53,11 @@ package struct AdminFeature: NodeFeature {
     }
     let closeSocket = CommandSocket(in: scope.data).serve(responder(.owner), scope)
     scope.onStop { [time = scope.time] in await closeSocket(min(.seconds(1), $0.since(time.monotonic) / 2)) }
-    let remote = responder(.tokens { try await features.running(AccessFeature.self).rules(for: $0) })
+    let remote = responder(
+      .tokens { token in
+        let principals = try await features.running(AccessFeature.self)
+        return await principals.rightsOnAdminPort(try await principals.lookup(ofToken: token))
+      })
     try await scope.serveStatusPages(
       http, as: Self.listener, share: 0.9, api: remote,
       servicesOff: Features.all.filter { !$0.isEnabled(in: configuration) }.map { $0.name })
@@ -73,6 +78,12 @@ struct OperationsFeature: NodeFeature {
     let api = try await scope.need(AdminFeature.self)
     api?.open()
     scope.onStop { _ in await api?.close() }
+  }
+}
+
+extension Principals {
+  func rightsOnAdminPort(_ find: @Sendable (LogAccess) -> LogAccess.Rights?) async -> LogAccess.Rights? {
+    find(await rules { find($0) != nil }.onAdminPort)
   }
 }
 

@@ -1,6 +1,7 @@
 import CommandLine
 package import Configuration
 import Crypto
+package import Identity
 package import Log
 
 /// The principals that the configuration defines, and the rights of clients without a token.
@@ -49,8 +50,11 @@ package struct AccessConfiguration: ConfigurationSection {
         "Client certificate that has this permission on the Kafka port: its subject, as in `CN=alice,O=Varve`, or one of its host names or URIs."
       )
       section.key(
-        "subject", \.subject, .string(bytes: 1...1000),
-        "User that has this permission on the Kafka port: the claim `sub` in tokens of kafka.issuers.")
+        "subject", \.subject,
+        .string(bytes: 1...1000, accepted: ProviderUser.subjectForm) {
+          ProviderUser.issuer(ofSubject: $0) != nil
+        },
+        "User of one of access.issuers who has this permission.")
     }
   }
 
@@ -58,6 +62,8 @@ package struct AccessConfiguration: ConfigurationSection {
   package var anonymousTopics: [String] = []
   package var anonymousProjections: [String: ProjectionRight] = [:]
   package var tokens: [EntryName: Grant] = [:]
+  package var issuers: [TrustedIssuer] = []
+  package var audiences = ["varve"]
 
   package init() {}
 
@@ -71,6 +77,14 @@ package struct AccessConfiguration: ConfigurationSection {
     section.map(
       "anonymous_projections", \.anonymousProjections, of: .choice, count: 0...ProjectionGrants.countMaximum,
       "Rights on projections of clients without a token, in the form of tokens.<name>.projections.")
+    section.list(
+      "issuers", \.issuers, of: .trustedIssuer({ TrustedIssuer(discovering: $0) }), count: 0...64,
+      "OpenID providers whose users can be principals for the tables, Kafka, the admin API and the console. For a provider without discovery, add = and the URL of its JWKS."
+    )
+    section.list(
+      "audiences", \.audiences, of: .string(bytes: 1...256), count: 1...64,
+      "Audiences of which a provider's bearer token must name one, so that a token for another service is refused."
+    )
     section.sections(
       "tokens", \.tokens, by: .entryName, placeholder: "<name>", count: 0...tokensMaximum,
       "Tokens by name; the name appears in error messages.")

@@ -7,6 +7,8 @@ import Core
 import DeclaredProjections
 import Disk
 import FilesGateway
+import HTTPClient
+import Identity
 import KafkaBridge
 import KafkaGateway
 package import Lifecycle
@@ -16,6 +18,7 @@ import NodeTables
 import Observability
 package import Projections
 import Runtime
+import TLS
 
 /// The principals and the access rules that all ports share. At its start it warns of ports that are open to the network.
 package struct AccessFeature: NodeFeature {
@@ -46,7 +49,8 @@ package struct AccessFeature: NodeFeature {
     var portRules = rules
     portRules.changeSources = { log.changeSources(of: $0) }
     let principals = Principals(
-      portRules, log: log, tables: scope.features.reference(to: ProjectionsFeature.self) { $0 }, scope)
+      portRules, providers: try await openProviders(scope), log: log,
+      tables: scope.features.reference(to: ProjectionsFeature.self) { $0 }, scope)
     try await scope.whenLeading {
       guard log.hasTopic(try AccessDomain().topic) else { return }
       rules.owners.setRead(.principals, false)
@@ -76,6 +80,21 @@ package struct AccessFeature: NodeFeature {
         exposure.message, ["address": .describing(exposure.address), "setting": .string(exposure.setting)])
     }
     return principals
+  }
+
+  private func openProviders(_ scope: FeatureScope) async throws -> IdentityProviders? {
+    let issuers = configuration.access.issuers
+    guard scope.isServing, !issuers.isEmpty else { return nil }
+    var settings = HTTPClient.Configuration(name: "access-issuers")
+    settings.tls = try TLSClientContext()
+    let client = HTTPClient(settings, on: scope.loops, metrics: scope.metrics)
+    scope.onStop { _ in await client.shutDown(within: .zero) }
+    let keys = IssuerKeyRing(
+      issuers, in: IssuerKeyDirectory(scope.data / "issuer-keys", files: scope.context.fileSystem),
+      client: client, on: scope.loops, time: scope.time, logger: scope.logger, metrics: scope.metrics)
+    await keys.restore()
+    let policy = TokenPolicy(issuers: issuers, audiences: configuration.access.audiences)
+    return IdentityProviders(policy, keys: keys, client: client, time: scope.time, logger: scope.logger)
   }
 
   private func readOwners(in log: EventLog, _ scope: FeatureScope) async {

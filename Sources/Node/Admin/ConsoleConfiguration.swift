@@ -20,6 +20,7 @@ package struct ConsoleConfiguration: ConfigurationSection {
   package var isEnabled = true
   package var audit = Audit.changes
   package var hosts: [String] = []
+  package var openIDClient: Secret?
   package var identityField: String?
   package var rights: [String: ConsoleRight] = [:]
 
@@ -34,6 +35,10 @@ package struct ConsoleConfiguration: ConfigurationSection {
       "Host names under which browsers reach the console, without ports. IP addresses, localhost and the names in the port's certificate need no entry."
     )
     section.key(
+      "openid_client", \.openIDClient, .secret(bytes: 1...4096),
+      "Client with which the console signs users in at the first of access.issuers: its ID, followed by a colon and its secret if it has a secret."
+    )
+    section.key(
       "identity_field", \.identityField, .string(bytes: 1...100),
       "Header in which a proxy names the user that it has signed in, such as X-Forwarded-User. It is accepted only from admin.proxies.trusted."
     )
@@ -46,7 +51,10 @@ package struct ConsoleConfiguration: ConfigurationSection {
     )
   }
 
-  package func check(proxies: ProxyConfiguration) throws {
+  package func check(proxies: ProxyConfiguration, access: AccessConfiguration) throws {
+    if openIDClient != nil && access.issuers.isEmpty {
+      throw CommandFailure(.configuration, "console.openid_client needs a provider in access.issuers")
+    }
     guard let identityField else { return }
     guard HTTPFieldName(identityField) != nil else {
       throw CommandFailure(.configuration, "console.identity_field is not the name of a header")

@@ -1,7 +1,6 @@
 import CommandLine
 package import Configuration
 package import Core
-package import Identity
 import KafkaGateway
 package import Log
 import Runtime
@@ -11,8 +10,6 @@ package struct KafkaConfiguration: ConfigurationSection {
   package var addresses: [ListenAddress] = []
   package var advertised: HostPort?
   package var anonymous: LogAccess.Permission?
-  package var issuers: [TrustedIssuer] = []
-  package var audiences: [String] = []
   package var createsTopics = true
   package var requestMemoryMaximum = 512 << 20
   package var sendsFiles = false
@@ -31,13 +28,6 @@ package struct KafkaConfiguration: ConfigurationSection {
       "anonymous", \.anonymous, .choice,
       "Permission of clients without authentication. Not set: manage if all addresses are on the loopback interface, else the value of access.anonymous."
     )
-    section.list(
-      "issuers", \.issuers, of: .trustedIssuer, count: 1...64,
-      "Issuers of tokens for the mechanism OAUTHBEARER: each by its URL, followed by = and the URL of its JWKS when that is not at /.well-known/jwks.json."
-    )
-    section.list(
-      "audiences", \.audiences, of: .string(bytes: 1...256), count: 1...64,
-      "Accepted audiences of these tokens; not set: any.")
     section.key(
       "create_topics", \.createsTopics, .bool, "Create topics that clients name and that do not exist.")
     section.key(

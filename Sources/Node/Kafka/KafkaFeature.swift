@@ -1,13 +1,10 @@
 import AccessService
-import Disk
-import HTTPClient
 import Identity
 package import KafkaGateway
 import KafkaOnCluster
 package import Lifecycle
 import Log
 import RelayGateway
-import TLS
 
 /// The Kafka port: the event log for Kafka clients. In a cluster every node opens it, and sends its clients to the leader.
 package struct KafkaFeature: NodeFeature {
@@ -36,13 +33,15 @@ package struct KafkaFeature: NodeFeature {
     let principals = try await scope.need(AccessFeature.self)
     var rules = principals.rules
     rules.anonymous = anonymous
-    let tokens = configuration.issuers.isEmpty ? nil : try await openTokens(scope)
+    let verifyToken = principals.providers.map { providers -> KafkaAuthenticator.TokenVerifier in
+      { try await providers.user(withToken: $0) }
+    }
     var settings = KafkaBroker.Configuration()
     settings.createsTopics = configuration.createsTopics
     settings.coordinatorMemoryMaximum = configuration.requestMemoryMaximum / 2
     let broker = KafkaBroker(
       settings, log: log, cluster: network.map { peers.cluster($0, principals) },
-      authenticator: KafkaAuthenticator(rules, verifyToken: tokens?.verify),
+      authenticator: KafkaAuthenticator(rules, verifyToken: verifyToken),
       on: scope.loops, time: scope.time, logger: scope.logger)
     try await scope.whenLeading { try await broker.loadCoordinators() }
     let port = try KafkaServer(server, broker, on: scope.loops, metrics: scope.metrics, logger: scope.logger)
@@ -55,19 +54,5 @@ package struct KafkaFeature: NodeFeature {
       peers.announce(broker, at: server.advertised, listening: port.addresses, network, scope)
     }
     return broker
-  }
-
-  private func openTokens(_ scope: FeatureScope) async throws -> KafkaTokens {
-    var settings = HTTPClient.Configuration(name: "kafka-issuers")
-    settings.tls = try TLSClientContext()
-    let client = HTTPClient(settings, on: scope.loops, metrics: scope.metrics)
-    scope.onStop { _ in await client.shutDown(within: .zero) }
-    let keys = IssuerKeyRing(
-      configuration.issuers,
-      in: IssuerKeyDirectory(scope.data / "issuer-keys", files: scope.context.fileSystem),
-      client: client, on: scope.loops, time: scope.time, logger: scope.logger, metrics: scope.metrics)
-    await keys.restore()
-    let policy = TokenPolicy(issuers: configuration.issuers, audiences: configuration.audiences)
-    return KafkaTokens(policy, keys: keys, time: scope.time, logger: scope.logger)
   }
 }

@@ -40,7 +40,7 @@ package struct SyncConfiguration: ConfigurationSection {
       "http", \.http,
       "The port for clients, HTTP and WebSocket. Disabled unless an address is set.")
     section.list(
-      "issuers", \.issuers, of: .trustedIssuer, count: 1...64,
+      "issuers", \.issuers, of: .trustedIssuer({ TrustedIssuer(url: $0) }), count: 1...64,
       "Trusted token issuers: each by its URL, followed by = and the URL of its JWKS when that is not at /.well-known/jwks.json."
     )
     section.key(
@@ -191,7 +191,9 @@ extension NodeConfiguration {
 
 extension ValueFormat where Value == TrustedIssuer {
   /// `https://accounts.example.com`, or with `=` and the URL of its keys.
-  package static var trustedIssuer: ValueFormat {
+  ///
+  /// - Parameter plain: makes the issuer of a single URL.
+  package static func trustedIssuer(_ plain: @escaping @Sendable (String) -> TrustedIssuer) -> ValueFormat {
     ValueFormat(
       name: "issuer", accepted: "an http or https URL, or two with = between them", placeholder: "URL",
       read: { text throws(ValueFormatError) in
@@ -200,11 +202,12 @@ extension ValueFormat where Value == TrustedIssuer {
         for part in parts where !part.hasPrefix("https://") && !part.hasPrefix("http://") {
           throw .malformed("is not an http or https URL")
         }
-        return TrustedIssuer(url: parts[0], keysURL: parts.count == 2 ? parts[1] : nil)
+        if text.contains("#") { throw .malformed("has a fragment") }
+        return parts.count == 2 ? TrustedIssuer(url: parts[0], keysURL: parts[1]) : plain(parts[0])
       },
       write: { issuer in
-        let isDefault = issuer == TrustedIssuer(url: issuer.url)
-        return isDefault ? issuer.url : "\(issuer.url)=\(issuer.keysURL)"
+        guard let keys = issuer.keysURL, issuer != plain(issuer.url) else { return issuer.url }
+        return "\(issuer.url)=\(keys)"
       })
   }
 }

@@ -40,8 +40,8 @@ public struct AccessToken: Sendable {
   let compact: CompactJWS
   let claims: Claims
 
-  /// - Throws: `.missing` for an empty text, `.invalid` for anything but a JWT signed by ES256 with a `kid`.
-  public init(parsing text: String) throws(AccessTokenError) {
+  /// - Throws: `.missing` for an empty text, `.invalid` for anything but a JWT with a `kid` and one of the algorithms.
+  public init(parsing text: String, algorithms: [String] = ["ES256"]) throws(AccessTokenError) {
     if text.isEmpty { throw .missing }
     let compact: CompactJWS
     do throws(CryptoError) {
@@ -49,7 +49,7 @@ public struct AccessToken: Sendable {
     } catch {
       throw .invalid
     }
-    guard compact.isES256, let keyID = compact.keyID else { throw .invalid }
+    guard algorithms.contains(compact.algorithm ?? ""), let keyID = compact.keyID else { throw .invalid }
     do throws(JSONError) {
       claims = try Claims(parsing: compact.payload.readable)
     } catch {

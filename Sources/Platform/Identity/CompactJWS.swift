@@ -74,6 +74,17 @@ public struct CompactJWS: Sendable {
     return key.isValid(signature, of: signed.readable)
   }
 
+  /// Accepts ES256 for a key of P-256, and RS256 for a key of RSA.
+  func isSigned(byIssuer key: PublicKey) -> Bool {
+    switch key {
+    case .p256(let key): return isSigned(by: key)
+    case .rsa(let key):
+      guard algorithm == "RS256", let signature else { return false }
+      return key.isValid(signature.readable, of: signed.readable, padding: .pkcs1, hash: .sha256)
+    case .ed25519, .x25519: return false
+    }
+  }
+
   func isSigned(with key: SecretBytes, by accepted: [MAC]) -> Bool {
     guard let mac = accepted.first(where: { $0.rawValue == algorithm }), let signature else { return false }
     return constantTimeEqual(signature.readable, mac.code(of: signed, key).readable)

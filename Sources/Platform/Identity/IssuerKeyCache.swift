@@ -28,7 +28,7 @@ public struct IssuerKeyCache: Sendable {
   }
 
   public enum Key: Equatable, Sendable {
-    case key(P256.PublicKey)
+    case key(PublicKey)
     /// The issuer has no such key.
     case absent
     /// The keys of the issuer are unavailable.
@@ -128,26 +128,33 @@ public struct IssuerKeyCache: Sendable {
   }
 }
 
-/// The P-256 keys in the JWKS (RFC 7517) of an issuer, by `kid`.
+/// The P-256 and RSA keys in the JWKS (RFC 7517) of an issuer, by `kid`.
 public struct IssuerKeys: Sendable {
-  private let keys: [String: P256.PublicKey]
+  private let keys: [String: PublicKey]
   /// The errors of unusable keys, which are ignored: issuers publish keys for other purposes as well.
   public let skipped: [CryptoError]
 
   public init(parsing document: RawSpan) throws(CryptoError) {
     let set = try JWKSet(parsing: document)
-    var keys: [String: P256.PublicKey] = [:]
+    var keys: [String: PublicKey] = [:]
     var skipped = set.skipped
     for entry in set.keys {
       guard let keyID = entry.keyID else {
         skipped.append(.malformed(format: "JWK", reason: "\"kid\" is missing"))
         continue
       }
-      guard case .p256(let key) = entry.publicKey, entry.use ?? "sig" == "sig",
-        entry.algorithm ?? "ES256" == "ES256"
+      let algorithm: String? =
+        switch entry.publicKey {
+        case .p256?: "ES256"
+        case .rsa?: "RS256"
+        default: nil
+        }
+      guard let key = entry.publicKey, let algorithm, entry.use ?? "sig" == "sig",
+        entry.algorithm ?? algorithm == algorithm
       else {
         skipped.append(
-          .unsupportedKey(found: "\(keyID.prefix(64)), another kind of key", accepted: "P-256 for ES256"))
+          .unsupportedKey(
+            found: "\(keyID.prefix(64)), another kind of key", accepted: "P-256 for ES256, RSA for RS256"))
         continue
       }
       // The first key with an id counts, as in `JWKSet`.
@@ -157,7 +164,7 @@ public struct IssuerKeys: Sendable {
     self.skipped = skipped
   }
 
-  public subscript(keyID: String) -> P256.PublicKey? { keys[keyID] }
+  public subscript(keyID: String) -> PublicKey? { keys[keyID] }
 
   public var count: Int { keys.count }
 }

@@ -1,7 +1,6 @@
 import Core
 public import Crypto
 import Disk
-import HTTP
 public import HTTPClient
 public import Observability
 public import Runtime
@@ -19,7 +18,7 @@ public struct IssuerKeyRing: Sendable {
     logger: Logger, metrics: MetricRegistry
   ) {
     let fetches = metrics.counter(
-      "varve_sync_issuer_key_fetches_total", help: "Requests for the keys of identity providers.",
+      "varve_issuer_key_fetches_total", help: "Requests for the keys of identity providers.",
       labels: ["issuer", "outcome"])
     sources = Dictionary(
       issuers.map { issuer in
@@ -34,7 +33,7 @@ public struct IssuerKeyRing: Sendable {
   public func restore() async { for source in sources.values { await source.restore() } }
 
   public func key(named keyID: String, of issuer: TrustedIssuer) async throws(AccessTokenError)
-    -> P256.PublicKey
+    -> PublicKey
   {
     guard let source = sources[issuer] else { throw .untrusted }
     switch await source.key(named: keyID) {
@@ -49,9 +48,6 @@ public struct IssuerKeyRing: Sendable {
 ///
 /// Concurrent lookups share one request; `IssuerKeyCache` decides when there is one.
 private final class IssuerKeySource: Sendable {
-  static let documentBytesMaximum = 1 << 20
-  static let timeout = Duration.seconds(10)
-
   private struct State: ~Copyable {
     var cache: IssuerKeyCache
     /// Lookups that wait for the request in progress.
@@ -93,7 +89,8 @@ private final class IssuerKeySource: Sendable {
   func restore() async {
     do {
       guard
-        let (document, written) = try await directory?.read(issuer, bytesMaximum: Self.documentBytesMaximum)
+        let (document, written) = try await directory?.read(
+          issuer, bytesMaximum: HTTPClient.documentBytesMaximum)
       else { return }
       let keys = try parse(document)
       let age = Duration.nanoseconds(time.wall.nanoseconds - written.nanoseconds)
@@ -131,7 +128,7 @@ private final class IssuerKeySource: Sendable {
 
   private func fetch() async {
     let keys: IssuerKeys?
-    do throws(FetchFailure) {
+    do throws(ProviderError) {
       keys = try await fetchKeys()
       fetches.with(issuer.url, "done").increment()
     } catch {
@@ -139,7 +136,7 @@ private final class IssuerKeySource: Sendable {
       fetches.with(issuer.url, "failed").increment()
       logger.warning(
         "fetching issuer JWKS failed",
-        ["issuer": .string(issuer.url), "url": .string(issuer.keysURL), "cause": .string("\(error)")])
+        ["issuer": .string(issuer.url), "cause": .string("\(error)")])
     }
     let waiting = state.withLock { state in
       if let keys { state.cache.fetched(keys, now: now) } else { state.cache.fetchFailed(now: now) }
@@ -149,21 +146,7 @@ private final class IssuerKeySource: Sendable {
     for waiter in waiting { waiter.resume(returning: .fetched) }
   }
 
-  private enum FetchFailure: Error, CustomStringConvertible {
-    case requestFailed(HTTPClientError)
-    case unexpectedStatus(HTTPStatus)
-    case malformed(CryptoError)
-
-    var description: String {
-      switch self {
-      case .requestFailed(let error): "\(error)"
-      case .unexpectedStatus(let status): "unexpected status \(status)"
-      case .malformed(let error): "malformed JWKS: \(error)"
-      }
-    }
-  }
-
-  private func fetchKeys() async throws(FetchFailure) -> IssuerKeys {
+  private func fetchKeys() async throws(ProviderError) -> IssuerKeys {
     let document = try await self.document()
     let keys = try parse(document)
     do throws(FileError) {
@@ -174,7 +157,7 @@ private final class IssuerKeySource: Sendable {
     return keys
   }
 
-  private func parse(_ document: ByteBuffer) throws(FetchFailure) -> IssuerKeys {
+  private func parse(_ document: ByteBuffer) throws(ProviderError) -> IssuerKeys {
     do throws(CryptoError) {
       let keys = try IssuerKeys(parsing: document.readable)
       for reason in keys.skipped {
@@ -182,22 +165,12 @@ private final class IssuerKeySource: Sendable {
       }
       return keys
     } catch {
-      throw .malformed(error)
+      throw .unavailable("malformed JWKS: \(error)")
     }
   }
 
-  private func document() async throws(FetchFailure) -> ByteBuffer {
-    let (status, document): (HTTPStatus, ByteBuffer)
-    do throws(HTTPClientError) {
-      var request = HTTPClientRequest(.get, try HTTPClientURL(issuer.keysURL))
-      request.timeout = Self.timeout
-      let response = try await client.execute(request)
-      status = response.status
-      document = try await response.collect(limit: Self.documentBytesMaximum)
-    } catch {
-      throw .requestFailed(error)
-    }
-    guard status == 200 else { throw .unexpectedStatus(status) }
-    return document
+  private func document() async throws(ProviderError) -> ByteBuffer {
+    if let url = issuer.keysURL { return try await client.document(at: url) }
+    return try await client.document(at: client.endpoints(of: issuer).keys)
   }
 }

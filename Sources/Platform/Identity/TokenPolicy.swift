@@ -4,14 +4,16 @@ public import Crypto
 public struct TrustedIssuer: Hashable, Sendable {
   /// Without trailing slashes.
   public let url: String
-  /// The URL of its JWKS.
-  public let keysURL: String
+  /// The URL of its JWKS; nil if OpenID's discovery finds that URL.
+  public let keysURL: String?
 
   /// - Parameter keysURL: nil for `/.well-known/jwks.json` under `url`.
   public init(url: String, keysURL: String? = nil) {
     self.url = Self.normalize(url)
     self.keysURL = keysURL ?? "\(self.url)/.well-known/jwks.json"
   }
+
+  public init(discovering url: String) { (self.url, keysURL) = (Self.normalize(url), nil) }
 
   /// Removes trailing slashes, which do not distinguish issuers.
   public static func normalize(_ url: String) -> String {
@@ -60,12 +62,12 @@ public struct TokenPolicy: Sendable {
   /// - Parameters:
   ///   - key: the key that `issuer(of: token)`, and no other issuer, publishes as `token.keyID`; nil if there is none.
   ///   - now: seconds since 1970.
-  public func verify(_ token: AccessToken, key: P256.PublicKey?, now: Int64) throws(AccessTokenError)
+  public func verify(_ token: AccessToken, key: PublicKey?, now: Int64) throws(AccessTokenError)
     -> Verified
   {
     _ = try issuer(of: token)
     let claims = token.claims
-    guard let key, token.compact.isSigned(by: key), !claims.errors.hasWrongType else { throw .invalid }
+    guard let key, token.compact.isSigned(byIssuer: key), !claims.errors.hasWrongType else { throw .invalid }
     guard let expires = claims.expires else { throw .invalid }
     if now > expires { throw .expired }
     if let start = claims.notBefore, start > now + Self.clockLeadSecondsMaximum { throw .invalid }

@@ -29,7 +29,9 @@ final class VolumeMapAPI: Sendable {
   }
 
   private static func authentication(by access: LogAccess) -> APIResponder.Authentication {
-    .tokens(source: "the volume server takes the one from its -adminTokenFile") { _ in access }
+    .tokens(source: "the volume server takes the one from its -adminTokenFile") {
+      access.onAdminPort.rights(ofToken: $0)
+    }
   }
 
   var responder: APIResponder { open.withLock { $0 } ?? closed }

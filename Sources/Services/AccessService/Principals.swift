@@ -4,6 +4,7 @@ package import Core
 import Crypto
 import Database
 package import Disk
+package import Identity
 package import Lifecycle
 package import Log
 import LogReplication
@@ -29,6 +30,8 @@ package final class Principals: Sendable {
 
   /// The rules for all ports, with the table.
   package let rules: LogAccess
+  /// Nil if the node trusts no identity provider.
+  package let providers: IdentityProviders?
   private let log: EventLog
   private let tables: FeatureReference<OpenProjections>
   private let features: Features
@@ -49,9 +52,10 @@ package final class Principals: Sendable {
   private let hasCaughtUp = LockedValue(false)
 
   package init(
-    _ rules: LogAccess, log: EventLog, tables: FeatureReference<OpenProjections>, _ scope: FeatureScope
+    _ rules: LogAccess, providers: IdentityProviders?, log: EventLog,
+    tables: FeatureReference<OpenProjections>, _ scope: FeatureScope
   ) {
-    (self.rules, self.log, self.tables) = (rules, log, tables)
+    (self.rules, self.providers, self.log, self.tables) = (rules, providers, log, tables)
     (features, logger, health) = (scope.features, scope.logger, scope.health)
   }
 
@@ -152,19 +156,24 @@ package final class Principals: Sendable {
   /// The rights of a client with or without a token; nil if the token is unknown.
   @Sendable package func confirmedRights(ofToken token: String?) async throws -> LogAccess.Rights? {
     guard let token else { return rules.anonymousRights }
-    if let rights = rules.rights(ofToken: token), !features.isInCluster || rights.principal?.source != .log {
+    let find = try await lookup(ofToken: token)
+    if let rights = find(rules), !features.isInCluster || rights.principal?.source != .log {
       return rights
     }
     // Another node may just have added or revoked the principal.
     try await confirm()
-    return await rules(for: token).rights(ofToken: token)
+    return find(await rules { find($0) != nil })
   }
 
-  /// Returns the rules for checking a token. An unknown one may just have been added by another node, so the log is asked first.
-  package func rules(for token: String) async -> LogAccess {
-    await rules { $0.rights(ofToken: token) != nil }
+  /// Verifies a bearer token, which is a principal's own or comes from an identity provider. Returns the function that finds the token's
+  /// rights under the rules of a port.
+  package func lookup(ofToken token: String) async throws -> @Sendable (LogAccess) -> LogAccess.Rights? {
+    guard let user = try await providers?.user(withToken: token) else { return { $0.rights(ofToken: token) } }
+    let time = features.context.time
+    return { $0.rights(ofSubject: user.subject)?.until { time.wall.seconds > user.expires } }
   }
 
+  /// Returns the rules for checking a client. An unknown principal may just have been added by another node, so the log is asked first.
   package func rules(knowing isKnown: (LogAccess) -> Bool) async -> LogAccess {
     guard !features.isLeading, !isKnown(rules),
       // Strangers can send tokens too, and must not keep the tables busy.

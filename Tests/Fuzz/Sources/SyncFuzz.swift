@@ -78,7 +78,7 @@ let accessTokenFuzz = FuzzTarget(name: "access-token") { bytes in
   guard let token = try? AccessToken(parsing: text) else { return }
   let policy = AccessPolicy(issuers: [TrustedIssuer(url: "https://accounts.example.com")])
   _ = try? policy.issuer(of: token)
-  let identity = try? policy.identity(in: token, key: stranger, now: 1_700_000_000)
+  let identity = try? policy.identity(in: token, key: .p256(stranger), now: 1_700_000_000)
   law(identity == nil, "a token was taken that nobody signed")
 }
 

@@ -137,7 +137,7 @@ struct APIFixture {
         return try HTTPServer(
           listener, on: group, time: time, metrics: MetricRegistry(), logger: .disabled, handler: responder)
       }
-      let port = try serve(.ip(.loopbackV4, port: 0), .tokens { _ in access })
+      let port = try serve(.ip(.loopbackV4, port: 0), .tokens { access.onAdminPort.rights(ofToken: $0) })
       let socket = try serve(.unix(path: folder.path("socket")), .owner)
       let fixture = APIFixture(
         bench: bench, api: api, access: access, group: group,

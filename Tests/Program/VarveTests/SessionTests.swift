@@ -11,6 +11,12 @@ import Testing
     #expect(session.isOpen(at: 0) == isOpen)
   }
 
+  @Test(arguments: [(11, true), (12, false)]) func aProviderVouchesForTwelveHours(hours: Int, isOpen: Bool) {
+    let grant = SessionGrant(method: .provider, actor: "anna")
+    let session = Session(grant: grant, address: "::1", startedAt: Int64(-hours * 3600), usedAt: 0)
+    #expect(session.isOpen(at: 0) == isOpen)
+  }
+
   @Test func aLinkOfTheOwnerWorksOnceUntilItExpiresOrIsDisplaced() {
     var links = OwnerLinks()
     let secrets = (0...OwnerLinks.countMaximum).map { _ in links.issue(expiringAt: 10) }

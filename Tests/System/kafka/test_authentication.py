@@ -19,7 +19,7 @@ ACCESS = {
     "kafka.anonymous": "none",
     "access.tokens": principals(
         reader={"right": "read"},
-        writer={"right": "append", "certificate": "CN=writer", "subject": "user-7"},
+        writer={"right": "append", "certificate": "CN=writer"},
         manager={"right": "manage"},
         limited={"right": "append", "topics": ["shop.*", "invoices"]},
     ),
@@ -29,7 +29,12 @@ ACCESS = {
 @pytest.fixture(scope="module")
 def broker(module_folder):
     with IdentityProvider() as provider:
-        yield Broker(module_folder, ACCESS | {"kafka.issuers": provider.url, "kafka.audiences": "kafka"}).start()
+        settings = {
+            "access.issuers": f"{provider.url}={provider.url}/.well-known/jwks.json",
+            "access.audiences": "kafka",
+            "access.tokens": ACCESS["access.tokens"] | {"shop": {"right": "append", "subject": f"{provider.url}#user-7"}},
+        }
+        yield Broker(module_folder, ACCESS | settings).start()
 
 
 def sasl(broker, mechanism):
@@ -115,7 +120,7 @@ def test_a_user_can_be_limited_to_topics(broker):
 
 
 def test_tokens_of_an_identity_provider_name_a_user_and_are_renewed(broker):
-    issuer, ends = broker.settings["kafka.issuers"], []
+    issuer, ends = broker.settings["access.issuers"].partition("=")[0], []
 
     def bearer(user, seconds=3600, key=Issuer.key):
         def issue(_):

@@ -6,6 +6,7 @@ import Database
 import Disk
 import FilesGateway
 import HTTP
+import Identity
 import Lifecycle
 package import Log
 import Node
@@ -101,6 +102,9 @@ package enum AccessOperations {
   ) { request, call in
     let principal = Principal(request)
     if let reason = principal.invalidity { throw AccessError.invalid(reason) }
+    if let subject = principal.subject, ProviderUser.issuer(ofSubject: subject) == nil {
+      throw AccessError.invalid("a subject must be \(ProviderUser.subjectForm)")
+    }
     // The first is the actor of commands on the node's machine, and the second has the key file that the node creates.
     if [OperationRight.owner.rawValue, FileIdentities.localUser].contains(request.name) {
       throw CommandFailure(.usage, "the name \(request.name) is reserved for the node")

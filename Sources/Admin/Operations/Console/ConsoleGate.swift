@@ -6,6 +6,7 @@ import Crypto
 import Glibc
 package import HTTP
 package import HTTPServer
+import Identity
 package import Lifecycle
 package import Log
 import Node
@@ -27,8 +28,8 @@ package final class ConsoleGate: AdminConsole {
   let sessions: SessionStore
   let withdrawnTokens: WithdrawnTokens
   let operations: OperationForwarding
-  private let features: Features
-  private let logger: Logger
+  let features: Features
+  let logger: Logger
   private let makePages: Pages?
   private let pages = LockedValue<(any HTTPHandler)?>(nil)
   private let knownKey = LockedValue<ConsoleKey?>(nil)
@@ -140,7 +141,7 @@ package final class ConsoleGate: AdminConsole {
     return visitor
   }
 
-  private func requireCurrentSessions() async throws {
+  func requireCurrentSessions() async throws {
     if api.isStarting { throw CommandFailure.nodeIsStarting }
     do { try await sessions.catchUp() } catch {
       logger.warning("reading sessions failed", ["cause": .error(error)])
@@ -164,6 +165,9 @@ package final class ConsoleGate: AdminConsole {
     if let name = grant.principal {
       entry = try await principal(named: name)
       guard let entry, await key().fingerprint(of: entry.principal) == grant.fingerprint else { return nil }
+      if grant.method == .provider, entry.principal.subject.flatMap(ProviderUser.issuer) != providerURL {
+        return nil
+      }
       guard let issuedAtMs = grant.issuedAtMs, issuedAtMs >= withdrawnTokens.validSinceMs(entry.principal)
       else { return nil }
     }
@@ -262,12 +266,16 @@ package final class ConsoleGate: AdminConsole {
       try await requireCurrentSessions()
       try await begin(grant, &exchange)
     } catch let failure as CommandFailure where failure.reason == "unauthenticated" {
-      let stranger = AdminGateway.Caller(LogAccess().anonymousRights, address: exchange.clientName)
-      await api.record(
-        .refused, of: "console sign-in", subject: "",
-        from: RequestOrigin(stranger, id: exchange.id.description))
+      await recordRefusal(&exchange)
       throw failure
     }
+  }
+
+  func recordRefusal(_ exchange: inout Exchange) async {
+    let stranger = AdminGateway.Caller(LogAccess().anonymousRights, address: exchange.clientName)
+    await api.record(
+      .refused, of: "console sign-in", subject: "", from: RequestOrigin(stranger, id: exchange.id.description)
+    )
   }
 
   /// - Parameter token: the session's token from the form.
@@ -290,8 +298,9 @@ package final class ConsoleGate: AdminConsole {
       guard now <= link.expiresAt else { throw Self.refusal("the link has expired") }
       return link.grant
     }
-    let caller = try await tokens.caller(with: secret, from: address) { [features] in
-      try await features.running(AccessFeature.self).rules(for: $0)
+    let caller = try await tokens.caller(with: secret, from: address) { [features] token in
+      // A provider's token is not accepted here, because the session would outlast the token.
+      try await features.running(AccessFeature.self).rightsOnAdminPort { $0.rights(ofToken: token) }
     }
     if caller.rights?.principal?.permission == .report {
       throw Self.refusal("this token may only report volumes")
@@ -315,7 +324,7 @@ package final class ConsoleGate: AdminConsole {
     grant.fingerprint = await key().fingerprint(of: principal)
   }
 
-  private func begin(_ grant: SessionGrant, _ exchange: inout Exchange) async throws {
+  func begin(_ grant: SessionGrant, _ exchange: inout Exchange) async throws {
     let session = Session(grant: grant, address: exchange.clientName, startedAt: now, usedAt: now)
     guard let visitor = try await visitor(of: session) else {
       throw Self.refusal("the access behind this sign-in has been revoked")
@@ -366,16 +375,19 @@ package final class ConsoleGate: AdminConsole {
   /// - Parameter session: nil deletes the cookie.
   private func setCookie(_ session: Session?, _ exchange: inout Exchange) async throws {
     let key = await key()
-    let value = try session.map { try key.sign($0, for: .cookie) } ?? ""
-    let (age, secure) = (
-      session == nil ? 0 : Session.idleSeconds, exchange.scheme == .https ? "; Secure" : ""
-    )
-    exchange.fields.set(
-      "Set-Cookie", "\(key.cookieName)=\(value); Path=/; Max-Age=\(age); HttpOnly; SameSite=Lax\(secure)")
+    let value = try session.map { try key.sign($0, for: .cookie) }
+    exchange.setSignedCookie(key.cookieName, value, seconds: Session.idleSeconds)
   }
 }
 
 extension Exchange {
+  /// - Parameter value: nil deletes the cookie.
+  mutating func setSignedCookie(_ name: String, _ value: String?, seconds: Int64) {
+    let (age, secure) = (value == nil ? 0 : seconds, scheme == .https ? "; Secure" : "")
+    fields.append(
+      "Set-Cookie", "\(name)=\(value ?? ""); Path=/; Max-Age=\(age); HttpOnly; SameSite=Lax\(secure)")
+  }
+
   /// The client's address for the audit. Only a proxy connects to a Unix socket.
   fileprivate var clientName: String { clientAddress?.description ?? "proxy" }
 }

@@ -10,7 +10,7 @@ import Node
 import Runtime
 
 package enum SignInMethod: String, Codable, CaseIterable, Sendable {
-  case owner, link, token, proxy
+  case owner, link, token, provider, proxy
 }
 
 /// The reason why a browser has rights. Each request checks that it still holds.
@@ -34,6 +34,8 @@ package struct SessionGrant: Codable, Equatable, Sendable {
 package struct Session: Codable, Equatable, Sendable {
   static let idleSeconds: Int64 = 12 * 3600
   static let lifeSeconds: Int64 = 30 * 86_400
+  /// The node does not learn that a provider has locked a user out, so the user has to return to the provider after this time.
+  static let providerLifeSeconds: Int64 = 12 * 3600
   /// The interval at which the use of a session is noted.
   static let renewalSeconds: Int64 = 600
 
@@ -47,7 +49,8 @@ package struct Session: Codable, Equatable, Sendable {
   static func newID() -> String { Hex.encode(SecureRandom.bytes(count: 8).readable) }
 
   func isOpen(at now: Int64) -> Bool {
-    !hasEnded && usedAt > now - Self.idleSeconds && startedAt > now - Self.lifeSeconds
+    !hasEnded && usedAt > now - Self.idleSeconds
+      && startedAt > now - (grant.method == .provider ? Self.providerLifeSeconds : Self.lifeSeconds)
   }
 }
 
@@ -91,7 +94,7 @@ package struct ConsoleKey: Sendable {
 
   /// Keeps a signature that was made for one use from being valid for another.
   package enum Purpose: String {
-    case cookie, link, csrf, principal, name
+    case cookie, link, csrf, principal, name, provider
   }
 
   private let secret: SecretBytes

@@ -95,6 +95,7 @@ final class WithdrawnTokens: Sendable {
 extension Principal {
   /// A session ends when these change.
   var sessionTerms: String {
-    ([digest?.description ?? "", permission.rawValue] + (topics ?? ["*"])).joined(separator: " ")
+    ([digest?.description ?? "", subject ?? "", permission.rawValue] + (topics ?? ["*"])).joined(
+      separator: " ")
   }
 }

@@ -53,7 +53,7 @@ public struct Principal: Equatable, Sendable {
   public var files: Files?
   /// The subject of a client's certificate, one of its host names or one of its URIs.
   public var certificate: String?
-  /// The user in tokens of an identity provider.
+  /// The user of an identity provider, as `ISSUER#SUB`.
   public var subject: String?
   /// The digest of its token, which is enough to recognize a token that a client sends.
   public var digest: Digest<SHA256>?

@@ -120,6 +120,7 @@ extension LogAccess {
     private let access: LogAccess
     private let anonymous: Principal
     private let entry: PrincipalTable.Entry?
+    private var hasExpired: (@Sendable () -> Bool)?
 
     init(_ entry: PrincipalTable.Entry?, in access: LogAccess) {
       self.access = access
@@ -138,8 +139,15 @@ extension LogAccess {
 
     public var onlyObserves: Bool { entry?.principal.permission ?? anonymous.permission == .observe }
 
-    /// True once the principal has been revoked. All requests are then denied, and connections and streams should end.
-    public var isRevoked: Bool { entry?.isRevoked ?? false }
+    /// True once the principal has been revoked, or the client's token has expired. All requests are then denied, and connections and streams should end.
+    public var isRevoked: Bool { entry?.isRevoked == true || hasExpired?() == true }
+
+    /// The same rights for a client whose token is valid for a limited time.
+    public func until(_ hasExpired: @escaping @Sendable () -> Bool) -> Rights {
+      var rights = self
+      rights.hasExpired = hasExpired
+      return rights
+    }
 
     /// The name under which the client owns resources and memory: empty for anonymous clients, and nil without principals, when all clients
     /// are the same user.

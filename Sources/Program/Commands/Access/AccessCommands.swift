@@ -68,7 +68,7 @@ private struct AccessAddCommand: DataCommand {
       "Subject, host name or URI of a client certificate that also signs it in on the Kafka port.")
     arguments.option(
       "subject", \.request.subject, .string(bytes: 1...1000),
-      "Claim `sub` of tokens from kafka.issuers that also sign it in on the Kafka port.")
+      "User of one of access.issuers who signs in as this principal, as ISSUER#SUB.")
     arguments.option(
       "files", \.filesRight, .choice,
       "Right on the file system: read; append, to change files too; or manage, to act as any user.")

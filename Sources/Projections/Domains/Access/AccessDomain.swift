@@ -161,7 +161,8 @@ extension Principal {
       if files == nil && projections.isEmpty {
         return "a principal needs a right on the log or on files, or on a projection"
       }
-      if lists.contains(where: { $0.1 != nil }) || certificate != nil || subject != nil {
+      if lists.contains(where: { $0.1 != nil }) || certificate != nil || subject != nil && projections.isEmpty
+      {
         return "topics, groups, transactional IDs, a certificate and a subject need a right on the log"
       }
     }

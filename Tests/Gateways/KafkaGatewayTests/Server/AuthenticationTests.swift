@@ -1,5 +1,6 @@
 import Core
 import Crypto
+import Identity
 import KafkaProtocol
 import KafkaTestKit
 import Log

@@ -26,6 +26,17 @@ import TokenTestKit
     #expect(try skipped(["kty": "EC", "crv": "P-256", "kid": "k", "use": "enc", "x": x, "y": y]) != nil)
   }
 
+  @Test(arguments: [
+    ("https://a.example/", "https://b.example/keys", true),
+    ("https://b.example", "https://b.example/keys", false),
+    ("https://a.example", "http://a.example/keys", false), ("https://a.example", "keys", false),
+  ])
+  func discoveryNeedsTheSameIssuerAndKeepsTLS(name: String, keys: String, isAccepted: Bool) {
+    let document = ByteBuffer(json(["issuer": .string(name), "jwks_uri": .string(keys)]))
+    let found = try? ProviderEndpoints(parsing: document, of: TrustedIssuer(discovering: "https://a.example"))
+    #expect(found?.keys == (isAccepted ? keys : nil))
+  }
+
   @Test func skipsInvalidCoordinates() throws {
     let long: JSONValue = .string(String(repeating: "A", count: 44))
     for bad: JSONValue in ["!!", "AA==", long, 7] {
@@ -44,7 +55,7 @@ import TokenTestKit
   @Test func skippedKeysDoNotAffectOthers() throws {
     let issuer = try Issuer()
     let keys = try issuer.keys(after: [["kty": "RSA"], ["kty": "OKP", "crv": "Ed448"], [:], 7])
-    #expect(keys["key-1"] == issuer.key.publicKey && keys.skipped.count == 4)
+    #expect(keys["key-1"] == .p256(issuer.key.publicKey) && keys.skipped.count == 4)
   }
 
   @Test(arguments: ["", "{}", "[]", #"{"keys":{}}"#, "<html>"])
@@ -55,12 +66,12 @@ import TokenTestKit
 
 @Suite("Cache of issuer keys") struct IssuerKeyCacheTests {
   private let issuer: Issuer
-  private let key: P256.PublicKey
+  private let key: PublicKey
   private var cache = IssuerKeyCache()
 
   init() throws {
     issuer = try Issuer()
-    key = issuer.key.publicKey
+    key = .p256(issuer.key.publicKey)
   }
 
   /// Fetches the keys successfully.

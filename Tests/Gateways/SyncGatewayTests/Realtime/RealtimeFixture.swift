@@ -161,7 +161,7 @@ struct UserTokenIssuer {
 
   /// The identity in a token.
   func identity(of token: String, now: Int64) throws(AccessTokenError) -> Identity {
-    try policy.identity(in: AccessToken(parsing: token), key: key.publicKey, now: now)
+    try policy.identity(in: AccessToken(parsing: token), key: .p256(key.publicKey), now: now)
   }
 }
 

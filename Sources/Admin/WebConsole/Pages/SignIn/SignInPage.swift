@@ -13,6 +13,8 @@ enum SignInPage {
     routes: [
       .open(.get, "/sign-in") { gate, exchange in try await show(gate, &exchange, problem: nil) },
       .open(.post, "/sign-in", signIn), .open(.post, "/sign-out", signOut),
+      .open(.get, "/sign-in/provider", leaveForProvider),
+      .open(.get, "/sign-in/callback", returnFromProvider),
     ])
 
   /// Anybody can send this form, and the longest token fits even if all of it is percent-encoded.
@@ -30,6 +32,13 @@ enum SignInPage {
       view.status = HTTPStatus(problem.status)
       if problem.status == 429 { exchange.fields.append("Retry-After", "60") }
       if problem.status == 401 { exchange.fields.append("WWW-Authenticate", "Bearer") }
+    }
+    if let provider = gate.providerURL {
+      let button = Markup.button(
+        "Use single sign-on", to: Link("sign-in", "provider").with("next", next.target), style: .primary)
+      view.body += """
+        <div class='card stack'><p>Sign in with your account at \(provider).</p>\(Markup.buttons([button]))</div>
+        """
     }
     var field = Field.secret(
       "token", "Token or sign-in link", help: "A token from `varve access add` or `access.tokens`.")
@@ -52,12 +61,33 @@ enum SignInPage {
     // Without script, the whole link is pasted.
     let parts = text.split(separator: "#" as Character, maxSplits: 1)
     let isLink = parts.count == 2 && parts[0].hasSuffix("sign-in")
-    do {
+    try await showingFailure(gate, &exchange) { exchange in
       try await gate.signIn(with: isLink ? String(parts[1]) : text, &exchange)
-    } catch let failure as CommandFailure {
-      return try await show(gate, &exchange, problem: Problem(failure, requestID: exchange.id.description))
+      throw Redirect(next)
     }
-    throw Redirect(next)
+  }
+
+  private static func leaveForProvider(_ gate: ConsoleGate, _ exchange: inout Exchange) async throws {
+    let next = try next(exchange.request)
+    try await showingFailure(gate, &exchange) { exchange in
+      let url = try await gate.beginProviderSignIn(next: next.target, &exchange)
+      try await exchange.respond(HTTPResponse(303, fields: ["Location": url]))
+    }
+  }
+
+  private static func returnFromProvider(_ gate: ConsoleGate, _ exchange: inout Exchange) async throws {
+    try await showingFailure(gate, &exchange) { exchange in
+      let next = try await gate.finishProviderSignIn(&exchange)
+      throw Redirect(Link(target: next) ?? Link())
+    }
+  }
+
+  private static func showingFailure(
+    _ gate: ConsoleGate, _ exchange: inout Exchange, _ body: (inout Exchange) async throws -> Void
+  ) async throws {
+    do { try await body(&exchange) } catch let failure as CommandFailure {
+      try await show(gate, &exchange, problem: Problem(failure, requestID: exchange.id.description))
+    }
   }
 
   private static func signOut(_ gate: ConsoleGate, _ exchange: inout Exchange) async throws {

@@ -13,11 +13,11 @@ public final class APIResponder: HTTPHandler {
   public enum Authentication: Sendable {
     /// Only the owner of the data directory can connect.
     case owner
-    /// Each request has a bearer token. The rules are requested only once the API is open.
+    /// Each request has a bearer token. Its rights under `LogAccess.onAdminPort` are requested only once the API is open.
     /// `source` tells a client without a token where to get one.
     case tokens(
       source: String = "`varve access add` on the node's machine makes one",
-      @Sendable (_ token: String) async throws -> LogAccess)
+      @Sendable (_ token: String) async throws -> LogAccess.Rights?)
   }
 
   static let lineType = "application/x-ndjson"
@@ -116,7 +116,7 @@ public final class APIResponder: HTTPHandler {
   }
 
   private func caller(of exchange: inout Exchange) async throws -> Caller {
-    guard case .tokens(let source, let rules) = authentication else { return .owner(at: "socket") }
+    guard case .tokens(let source, let lookup) = authentication else { return .owner(at: "socket") }
     let request = exchange.request
     // The port's guard admits links, which are meant for the console's pages.
     if exchange.isFromOtherSite {
@@ -133,7 +133,7 @@ public final class APIResponder: HTTPHandler {
     }
     // The principals of the log are not known yet.
     if api.isStarting { throw CommandFailure.nodeIsStarting }
-    return try await tokens.caller(with: String(words[1]), from: exchange.clientAddress, rules: rules)
+    return try await tokens.caller(with: String(words[1]), from: exchange.clientAddress, lookup: lookup)
   }
 
   /// The members of a request, from its path, its query and its body.

@@ -25,25 +25,25 @@ public final class TokenCheck: Sendable {
   }
 
   public func caller(
-    with token: String, from address: IPAddress?, rules: @Sendable (_ token: String) async throws -> LogAccess
+    with token: String, from address: IPAddress?,
+    lookup: @Sendable (_ token: String) async throws -> LogAccess.Rights?
   ) async throws -> Caller {
-    // The reason for missing rules may name paths and servers, and the client has not proved anything yet.
-    guard let access = try? await rules(token).onAdminPort else {
+    let rights: LogAccess.Rights?
+    // The reason for a failure may name paths and servers, and the client has not proved anything yet.
+    do { rights = try await lookup(token) } catch {
       throw CommandFailure(
         .temporary, "the node cannot check tokens at present",
-        hint: "`varve status` on its machine shows the reason")
+        hint: "`varve status` on its machine or its log shows the reason")
     }
     let name = address.map { "\($0)" } ?? "proxy"
-    let rights = try signIns.withLock { signIns in
+    try signIns.withLock { signIns in
       // A valid token is refused as well, or the limit would not slow down guessing.
       if signIns.isBlocked(address?.clientNetwork, at: time.monotonic) {
         throw CommandFailure(
           .temporary, "too many requests from \(name) had an unknown token", hint: "try again in a minute",
           reason: "too_many_requests")
       }
-      let rights = access.rights(ofToken: token)
       if rights == nil { signIns.recordFailure(address?.clientNetwork, at: time.monotonic) }
-      return rights
     }
     if let rights { return Caller(rights, address: name) }
     logger.info("sign-in refused", ["client": .string(name)])

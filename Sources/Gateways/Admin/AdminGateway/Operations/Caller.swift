@@ -64,7 +64,8 @@ public struct Caller: Sendable {
   /// Distinguishes principals. The name is not enough, since another principal can have it after a revocation.
   var identity: [String] {
     guard let principal = rights?.principal else { return [name] }
-    return [name, principal.digest?.description ?? "", permissionName] + (principal.topics ?? ["*"])
+    return [name, principal.digest?.description ?? "", principal.subject ?? "", permissionName]
+      + (principal.topics ?? ["*"])
   }
 
   var account: String? { if let session { session.account } else { rights == nil ? nil : name } }

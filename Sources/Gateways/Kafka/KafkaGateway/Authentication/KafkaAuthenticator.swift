@@ -1,5 +1,6 @@
 import Core
 import Crypto
+public import Identity
 import KafkaProtocol
 public import Log
 import Runtime
@@ -21,17 +22,8 @@ public final class KafkaAuthenticator: Sendable {
     }
   }
 
-  /// A user of an identity provider.
-  public struct TokenIdentity: Sendable {
-    public let subject: String
-    /// In seconds since 1970.
-    public let expires: Int64
-
-    public init(subject: String, expires: Int64) { (self.subject, self.expires) = (subject, expires) }
-  }
-
   /// Verifies a token of an identity provider; nil if it is refused.
-  public typealias TokenVerifier = @Sendable (String) async -> TokenIdentity?
+  public typealias TokenVerifier = @Sendable (String) async throws -> ProviderUser?
 
   let access: LogAccess
   private let verifyToken: TokenVerifier?
@@ -151,7 +143,7 @@ public final class KafkaAuthenticator: Sendable {
     let parts = text.split(separator: "\u{1}", omittingEmptySubsequences: false)
     guard text.hasPrefix("n,"),
       let part = parts.dropFirst().first(where: { $0.lowercased().hasPrefix(prefix) }),
-      let identity = await verifyToken?(String(part.dropFirst(prefix.count))),
+      let identity = try? await verifyToken?(String(part.dropFirst(prefix.count))),
       let rights = access.rights(ofSubject: identity.subject)
     else { return nil }
     return (.succeeded(rights, expires: identity.expires), "")

@@ -68,7 +68,7 @@ public struct AccessPolicy: Sendable {
 
   /// Verifies a token as `TokenPolicy.verify` does, and returns the identity that it proves.
   public func identity(
-    in token: AccessToken, key: P256.PublicKey?, now: Int64
+    in token: AccessToken, key: PublicKey?, now: Int64
   ) throws(AccessTokenError) -> Identity {
     _ = try issuer(of: token)
     // These come first, because a claim of the wrong type makes a token invalid even if it has also expired.

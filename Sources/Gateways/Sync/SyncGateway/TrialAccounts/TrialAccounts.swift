@@ -130,7 +130,8 @@ public struct TrialAccounts: Sendable {
   func identity(in token: String, now: Int64) throws(AccessTokenError) -> Identity {
     let token = try AccessToken(parsing: token)
     let policy = AccessPolicy(issuers: [Self.issuer])
-    return try policy.identity(in: token, key: token.keyID == keyID ? signingKey.publicKey : nil, now: now)
+    return try policy.identity(
+      in: token, key: token.keyID == keyID ? .p256(signingKey.publicKey) : nil, now: now)
   }
 
   private var refreshKey: SecretBytes { Self.derive("refresh tokens", from: secret) }
