@@ -39,6 +39,7 @@ LOCAL = {
 OWNERS_ONLY = {
     "makes the node write to a directory of its machine": ["backup_create"],
     "gives the node's secrets or keys to commands on its machine": ["config_sources", "files_endpoint"],
+    "signs a browser in as the owner": ["console_link_owner"],
     "gives a new node all data and keys": ["cluster_token"],
     "replaces the identity of a stopped node": ["cluster_join", "cluster_recover"],
 }
