@@ -1,8 +1,9 @@
 import Core
-import Database
 import Runtime
 import TestKit
 import Testing
+
+@testable import Database
 
 /// The statements are written by hand, so that the stores' own fences are tested without the checker.
 @Suite struct CheckedStatementTests {
@@ -210,6 +211,10 @@ import Testing
         ("replace('a', '', 'b')", .text("a")), ("replace('a', '', NULL)", .null),
         ("instr('äöü', 'ü')", .integer(3)),
         ("instr('', '')", .integer(1)), ("instr('', 'a')", .integer(0)),
+        ("trim('äaöbä', 'aä')", .text("öb")), ("ltrim('aba', 'a')", .text("ba")),
+        ("rtrim('äöä', 'ä')", .text("äö")),
+        ("trim('aa', 'a')", .text("")), ("trim('', 'a')", .text("")), ("trim('a', '')", .text("a")),
+        ("trim('a', NULL)", .null),
       ]
       for (text, value) in cases {
         let text = kind == .postgres ? text.replacing("instr", with: "strpos") : text
@@ -279,6 +284,28 @@ import Testing
         ("SELECT instr(\(long) || \(long), \(long) || 'b')", .success([[.integer(0)]])),
       ]
       for (text, expected) in cases { #expect(await query(text, store) == expected) }
+
+      // No loop lets SQLite look at the clock between these calls.
+      let calls = String(repeating: "WHEN length(s) THEN 1 ", count: 3000)
+      let straight = await query(
+        "\(doubling) LIMIT 23) SELECT CASE 0 \(calls) END FROM (SELECT max(s) AS s FROM t)", store)
+      #expect("\(straight)".contains("of memory"), "a long program gets only short values")
+
+      var running = StatementMemory(of: .client("greedy"))
+      _ = try running.extend(byAtLeast: 256 << 20)
+      try running.admit(rowOf: 32 << 20)
+      func run(_ text: String, for account: String) async throws {
+        try await store.read { tables throws(DatabaseError) in
+          try await tables.stream(Self.statement(text), timeout: .seconds(3600), for: account) { _ in true }
+        }
+      }
+      for large in ["SELECT length(\(long) || \(long))", "\(doubling) LIMIT 20) SELECT max(s) FROM t"] {
+        await #expect(throws: DatabaseError.memoryIsInUse) { try await run(large, for: "greedy") }
+        try await run(large, for: "other")
+      }
+      try await run("SELECT 1", for: "greedy")
+      running.release()
+      try await run("SELECT \(long)", for: "greedy")
     }
   }
 }

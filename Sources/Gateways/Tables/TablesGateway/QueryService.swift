@@ -181,7 +181,7 @@ public final class QueryService: Sendable {
       }
       if case .failure(DatabaseError.exceeded(.time(let limit))) = outcome {
         let scans = try await read(tables, moment, isBrief: false) { reader, _ in
-          try await reader.fullScans(of: plan.statement)
+          try await reader.fullScans(of: plan.statement, for: client.account)
         }
         throw TablesError.tooSlow(limit, scanning: try scans.get())
       }
@@ -218,7 +218,9 @@ public final class QueryService: Sendable {
       return try await read(tables, moment, isBrief: false) { reader, found in
         guard found.build == build else { throw TablesError.schemaIsChanging(tables.name.text) }
         var run = RowDifferences.Run()
-        try await reader.stream(plan.statement, plan.values, timeout: self.limits.queryTimeout) {
+        try await reader.stream(
+          plan.statement, plan.values, timeout: self.limits.queryTimeout, for: client.account
+        ) {
           run.append($0)
         }
         return (plan, run)
@@ -286,7 +288,7 @@ public final class QueryService: Sendable {
     var encoder = RowEncoder(request, columns: plan.columns, paging: plan.paging)
     var (file, held, failure): (ExportFile?, MemoryBudget.Reservation?, (any Error)?)
     let timeout = request.isExport ? limits.exportTimeout : limits.queryTimeout
-    try await reader.stream(plan.statement, plan.values, timeout: timeout) { rows in
+    try await reader.stream(plan.statement, plan.values, timeout: timeout, for: account) { rows in
       do {
         let wantsMore = try encoder.append(rows)
         if request.isExport && encoder.output.count >= ExportFile.blockBytes {

@@ -30,6 +30,8 @@ public struct TablesError: Error, Sendable {
     case EngineError.momentGone: self.init(410, "moment_gone", "\(error)")
     case DatabaseError.rejected: self.init(422, "overflow", "a number in the query is out of range")
     case DatabaseError.exceeded(.time(let limit)): self = .tooSlow(limit, scanning: [])
+    case let error as DatabaseError where error == .memoryIsInUse:
+      self = .busy("running queries have used up the client's share of memory")
     case DatabaseError.exceeded:
       self.init(
         422, "too_large",

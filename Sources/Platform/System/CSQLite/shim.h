@@ -20,35 +20,45 @@ static inline int csqlite_uncount_memory(void) { return sqlite3_config(SQLITE_CO
 // memmem, which the C library declares only with _GNU_SOURCE.
 const void *csqlite_find(const void *text, size_t text_bytes, const void *part, size_t part_bytes) __asm__("memmem");
 
-// A memory budget for each thread, which limits one statement; SQLite's own limit applies to the whole process. The variables are
-// weak, so that all object files share them.
-__attribute__((weak)) __thread long csqlite_budget = __LONG_MAX__;
+// The memory that SQLite may allocate for one statement; SQLite's own limit applies to the whole process.
+typedef struct {
+  long bytes;
+  // Returns further bytes, at least as many as are missing, or 0 to refuse the allocation.
+  long (*extend)(void *context, long missing);
+  void *context;
+} csqlite_budget;
+
+// The variables are weak, so that all object files share them.
+__attribute__((weak)) __thread csqlite_budget *csqlite_current_budget = 0;
 __attribute__((weak)) sqlite3_mem_methods csqlite_allocator = {0};
 
-// Sets the bytes that SQLite may allocate on this thread, or LONG_MAX for no limit. Returns the rest of the previous budget.
-static inline long csqlite_exchange_budget(long bytes) {
-  long rest = csqlite_budget;
-  csqlite_budget = bytes;
-  return rest;
+// Sets the budget for the allocations of this thread, or NULL for no limit.
+static inline void csqlite_use_budget(csqlite_budget *budget) { csqlite_current_budget = budget; }
+
+static inline int csqlite_affords(csqlite_budget *budget, long bytes) {
+  if (bytes > budget->bytes) budget->bytes += budget->extend(budget->context, bytes - budget->bytes);
+  return bytes <= budget->bytes;
 }
 
 static inline void *csqlite_malloc(int bytes) {
-  if (bytes > csqlite_budget) return 0;
+  csqlite_budget *budget = csqlite_current_budget;
+  if (budget && !csqlite_affords(budget, bytes)) return 0;
   void *memory = csqlite_allocator.xMalloc(bytes);
-  if (memory && csqlite_budget != __LONG_MAX__) csqlite_budget -= csqlite_allocator.xSize(memory);
+  if (memory && budget) budget->bytes -= csqlite_allocator.xSize(memory);
   return memory;
 }
 
 static inline void *csqlite_realloc(void *old, int bytes) {
+  csqlite_budget *budget = csqlite_current_budget;
   int old_bytes = csqlite_allocator.xSize(old);
-  if (bytes - old_bytes > csqlite_budget) return 0;
+  if (budget && !csqlite_affords(budget, bytes - old_bytes)) return 0;
   void *memory = csqlite_allocator.xRealloc(old, bytes);
-  if (memory && csqlite_budget != __LONG_MAX__) csqlite_budget -= csqlite_allocator.xSize(memory) - old_bytes;
+  if (memory && budget) budget->bytes -= csqlite_allocator.xSize(memory) - old_bytes;
   return memory;
 }
 
 static inline void csqlite_free(void *memory) {
-  if (csqlite_budget != __LONG_MAX__) csqlite_budget += csqlite_allocator.xSize(memory);
+  if (csqlite_current_budget) csqlite_current_budget->bytes += csqlite_allocator.xSize(memory);
   csqlite_allocator.xFree(memory);
 }
 

@@ -86,13 +86,9 @@ extension Translator {
     default:
       var arguments = [try argument(0, .text)]
       if values.count == 2 {
-        // The time is the product of both lengths, and SQLite cannot be interrupted within a function.
+        // The time is the product of both lengths, and PostgreSQL cannot be interrupted within a function.
         guard case .text(let characters)? = values[1].constant, characters.utf8.count <= 64 else {
           throw nodes[1].error("the characters to trim must be constant text of at most 64 bytes")
-        }
-        // Our `replace` checks the deadline, so a query with many such calls ends after one of them.
-        if purpose == .query {
-          arguments[0] = SQL(sqlite: .call("replace", [arguments[0], "''", "''"]), postgres: arguments[0])
         }
         arguments.append(values[1].sql)
       }

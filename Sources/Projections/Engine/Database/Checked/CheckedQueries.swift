@@ -1,4 +1,5 @@
 import CPostgres
+import CSQLite
 import Core
 
 /// The queries of users, which run within limits of time and memory.
@@ -25,21 +26,30 @@ extension TableReader {
   ///
   /// - Parameters:
   ///   - timeout: includes the time in `body`.
+  ///   - account: the client whose share of the memory for SQL the query uses.
   ///   - body: must not use this reader. It returns false to end the query, which must then be the last of its transaction.
   public func stream(
     _ query: CheckedStatement, _ parameters: [SQLValue] = [], timeout: Duration = .seconds(5),
-    while body: ([[SQLValue]]) async throws(DatabaseError) -> Bool
+    for account: String? = nil, while body: ([[SQLValue]]) async throws(DatabaseError) -> Bool
   ) async throws(DatabaseError) {
     precondition(query.write == nil, "a reader runs queries")
     switch session {
-    case .sqlite(let connection): try await connection.stream(query, parameters, timeout, body)
-    case .postgres(let connection): try await connection.stream(query, parameters, timeout, body)
+    case .sqlite(let connection): try await connection.stream(query, parameters, timeout, account, body)
+    case .postgres(let connection): try await connection.stream(query, parameters, timeout, account, body)
     }
   }
 
   /// Returns the tables that the plan of a statement reads completely. SQLite names a table by its alias, if it has one.
-  public func fullScans(of statement: CheckedStatement) async throws(DatabaseError) -> [String] {
-    if case .sqlite(let connection) = session { _ = try connection.statement(statement) }
+  public func fullScans(of statement: CheckedStatement, for account: String? = nil)
+    async throws(DatabaseError) -> [String]
+  {
+    var fence: SQLiteFence?
+    defer { fence?.end() }
+    if case .sqlite(let connection) = session {
+      fence = try connection.fence()
+      fence?.begin(timeout: .zero, for: .client(account))
+      _ = try connection.statement(statement)
+    }
     let explain = DialectSQL(
       sqlite: "EXPLAIN QUERY PLAN \(statement.sql.sqlite)", postgres: "EXPLAIN \(statement.sql.postgres)")
     var (scans, subqueries) = (Set<String>(), Set(["CONSTANT"]))
@@ -79,17 +89,21 @@ extension TableReader {
 
 extension SQLiteConnection {
   fileprivate func stream(
-    _ query: CheckedStatement, _ parameters: [SQLValue], _ timeout: Duration,
+    _ query: CheckedStatement, _ parameters: [SQLValue], _ timeout: Duration, _ account: String?,
     _ body: ([[SQLValue]]) async throws(DatabaseError) -> Bool
   ) async throws(DatabaseError) {
-    let (statement, fence) = (try statement(query), try fence())
+    let fence = try fence()
+    fence.begin(timeout: timeout, for: .client(account))
+    defer { fence.end() }
+    let statement = try statement(query)
     try statement.bind(parameters)
     defer { withExtendedLifetime(parameters) { statement.reset() } }
-    fence.begin(timeout: timeout)
+    // This starts the clock.
+    if let interruption = fence.interruption() { throw interruption }
     var batch: [[SQLValue]] = []
     var bytes = 0
     while try fence.step(statement) {
-      var row = try SQLiteRow(statement).values()
+      var row = try statement.row(within: &fence.memory)
       row.normalizeReals(of: query.columns)
       bytes += row.memoryBytes
       batch.append(row)
@@ -99,6 +113,22 @@ extension SQLiteConnection {
       (batch, bytes) = ([], 0)
     }
     if !batch.isEmpty { _ = try await body(batch) }
+  }
+}
+
+extension SQLiteStatement {
+  /// Copies the current row, and counts each value at once, because many columns can refer to one long value.
+  fileprivate func row(within memory: inout StatementMemory) throws(DatabaseError) -> [SQLValue] {
+    let count = Int(sqlite3_data_count(pointer))
+    var (row, bytes) = ([SQLValue](), 0)
+    row.reserveCapacity(count)
+    for index in 0..<count {
+      let value = try column(index)
+      bytes += value.contentBytes
+      try memory.admit(rowOf: bytes)
+      row.append(value)
+    }
+    return row
   }
 }
 
@@ -115,7 +145,7 @@ extension PostgresConnection {
   }
 
   fileprivate func stream(
-    _ query: CheckedStatement, _ parameters: [SQLValue], _ timeout: Duration,
+    _ query: CheckedStatement, _ parameters: [SQLValue], _ timeout: Duration, _ account: String?,
     _ body: ([[SQLValue]]) async throws(DatabaseError) -> Bool
   ) async throws(DatabaseError) {
     try checkCancellation()
@@ -125,8 +155,12 @@ extension PostgresConnection {
     try sendSync()
     // The remaining rows may never end, and a request to cancel could hit a later statement of the same connection.
     defer { if !pendingReplies.isEmpty { abandon() } }
+    var memory = StatementMemory(of: .client(account))
+    defer { memory.release() }
     while !pendingReplies.isEmpty {
       let batch = try await readBatch(of: query)
+      // A large row ends its batch.
+      try memory.admit(rowOf: batch.last?.reduce(0) { $0 + $1.contentBytes } ?? 0)
       if !batch.isEmpty, try await !body(batch) { return }
     }
   }
@@ -192,13 +226,20 @@ extension ColumnType {
   }
 }
 
+extension SQLValue {
+  fileprivate var contentBytes: Int {
+    switch self {
+    case .text(let text): text.utf8.count
+    case .bytes(let blob): blob.count
+    default: 0
+    }
+  }
+}
+
 extension [SQLValue] {
   var memoryBytes: Int {
     var bytes = 32 + count * MemoryLayout<SQLValue>.stride
-    for value in self {
-      if case .text(let text) = value { bytes += text.utf8.count }
-      if case .bytes(let blob) = value { bytes += blob.count }
-    }
+    for value in self { bytes += value.contentBytes }
     return bytes
   }
 

@@ -110,13 +110,14 @@ public final class EventWriter {
   public func run(_ index: Int, binding: (inout StatementParameters) -> Void) throws(DatabaseError) {
     guard let fence else { return try send(index, binding) }
     begin(index, of: event)
+    fence.begin(timeout: limits.statementTimeout, for: .events)
+    defer { fence.end() }
     do throws(DatabaseError) {
       let statement = try prepare(index)
       var parameters = try StatementParameters(of: statement)
       binding(&parameters)
       try parameters.check()
       defer { statement.reset() }
-      fence.begin(timeout: limits.statementTimeout)
       while try fence.step(statement) {
         collect { () throws(DatabaseError) in try SQLiteRow(statement).values() }
       }
@@ -213,13 +214,13 @@ public final class EventWriter {
   }
 
   private func collectNewRow(of database: OpaquePointer?) {
-    guard fence?.isStepping == true else { return }
+    guard let fence, fence.isStepping else { return }
     collect { () throws(DatabaseError) in
       try (0..<sqlite3_preupdate_count(database)).map { column throws(DatabaseError) in
         var value: OpaquePointer?
         guard sqlite3_preupdate_new(database, column, &value) == SQLITE_OK, let copy = SQLValue(sqlite: value)
         else {
-          throw SQLiteFence.outOfMemory
+          throw fence.memoryFailure
         }
         return copy
       }

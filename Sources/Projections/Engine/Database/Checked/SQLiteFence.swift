@@ -5,10 +5,11 @@ import Runtime
 /// `CheckedStatement` lists, and is interrupted when it runs out of time or memory. Varve's own statements are not affected.
 final class SQLiteFence {
   private enum Limit {
-    /// The memory of one statement, besides the page cache. Sorting and temporary tables need most of it.
-    static let memoryBytes = 256 << 20
     /// The size of a value or a row.
-    static let valueBytes: Int32 = 32 << 20
+    static let valueBytes = CheckedStatement.rowBytesMaximum
+    /// The size of a statement's program times that of its values. SQLite looks at the clock only in loops, and between two looks each
+    /// instruction may go through a whole value. So this product bounds the time by which any statement can pass its deadline.
+    static let programTimesValueBytes = 1 << 39
     static let patternBytes: Int32 = 1024
     /// The instructions of SQLite's virtual machine between two looks at the clock.
     static let instructions: Int32 = 200
@@ -23,8 +24,6 @@ final class SQLiteFence {
     /// The view in which the action occurs, if any.
     let view: String
   }
-
-  static let outOfMemory = DatabaseError.exceeded(.memory(bytes: Limit.memoryBytes))
 
   private static let functions = Set(
     """
@@ -42,12 +41,19 @@ final class SQLiteFence {
   private var timeout = Duration.zero
   /// It is set at the first look at the clock, which most statements do not reach.
   private var deadline: MonotonicInstant?
-  private var remainingBytes = 0
+  private var valueBytes = Limit.valueBytes
+  var memory = StatementMemory(of: .events)
+  private let budget = UnsafeMutablePointer<csqlite_budget>.allocate(capacity: 1)
+  /// The reason why an allocation was last refused.
+  private(set) var memoryFailure = StatementMemory.tooLarge
 
   /// The fence must live as long as the handle is used.
   init(of handle: SQLiteHandle, cacheBytes: Int) throws(DatabaseError) {
     (database, self.cacheBytes) = (handle.pointer, cacheBytes)
     let fence = Unmanaged.passUnretained(self).toOpaque()
+    budget.initialize(
+      to: csqlite_budget(
+        bytes: 0, extend: { SQLiteFence.at($0)?.extendBudget(byAtLeast: $1) ?? 0 }, context: fence))
     try SQLiteFunctions.register(on: handle)
     sqlite3_limit(database, SQLITE_LIMIT_ATTACHED, 0)
     sqlite3_limit(database, SQLITE_LIMIT_LIKE_PATTERN_LENGTH, Limit.patternBytes)
@@ -60,13 +66,15 @@ final class SQLiteFence {
       database, Limit.instructions, { SQLiteFence.at($0)?.shouldInterrupt == true ? 1 : 0 }, fence)
   }
 
+  deinit { budget.deallocate() }
+
   private static func at(_ pointer: UnsafeMutableRawPointer?) -> SQLiteFence? {
     pointer.map { Unmanaged.fromOpaque($0).takeUnretainedValue() }
   }
 
   // MARK: Preparing
 
-  /// Prepares a statement, and throws if it does anything that it does not list.
+  /// Prepares a statement, and throws if it does anything that it does not list. It must be called after `begin`.
   func prepare(_ checked: CheckedStatement, on connection: SQLiteConnection) throws(DatabaseError)
     -> SQLiteStatement
   {
@@ -86,6 +94,7 @@ final class SQLiteFence {
       let subject = others.map { $0.table.isEmpty ? $0.name : $0.table }.min() ?? "this kind of statement"
       throw .statement(sql: DatabaseError.quoted(checked.sql.sqlite), reason: "not authorized: \(subject)")
     }
+    statement.programBytes = Int(sqlite3_stmt_status(statement.pointer, SQLITE_STMTSTATUS_MEMUSED, 0))
     return statement
   }
 
@@ -94,10 +103,10 @@ final class SQLiteFence {
   {
     actions = []
     // Nested subqueries can expand exponentially.
-    _ = csqlite_exchange_budget(Limit.memoryBytes)
+    csqlite_use_budget(budget)
     defer {
       actions = nil
-      _ = csqlite_exchange_budget(.max)
+      csqlite_use_budget(nil)
     }
     do {
       let statement = try connection.prepare(sql, isKept: true)
@@ -141,19 +150,30 @@ final class SQLiteFence {
 
   // MARK: Running
 
-  /// Gives the next statement its time and memory.
-  func begin(timeout: Duration) {
-    (self.timeout, deadline, remainingBytes) = (timeout, nil, Limit.memoryBytes + cacheBytes)
+  /// Gives the next statement its time and memory, until `end`.
+  func begin(timeout: Duration, for account: StatementMemory.Account) {
+    (self.timeout, deadline, memory) = (timeout, nil, StatementMemory(of: account))
+    budget.pointee.bytes = cacheBytes + StatementMemory.uncountedBytes
+  }
+
+  func end() { memory.release() }
+
+  private func extendBudget(byAtLeast missing: Int) -> Int {
+    do { return try memory.extend(byAtLeast: missing) } catch {
+      memoryFailure = error
+      return 0
+    }
   }
 
   /// Steps to the next row; returns false at the end.
   func step(_ statement: SQLiteStatement) throws(DatabaseError) -> Bool {
     isStepping = true
-    let valueBytes = sqlite3_limit(database, SQLITE_LIMIT_LENGTH, Limit.valueBytes)
-    _ = csqlite_exchange_budget(remainingBytes)
+    valueBytes = min(Limit.valueBytes, Limit.programTimesValueBytes / max(1, statement.programBytes))
+    let ownLimit = sqlite3_limit(database, SQLITE_LIMIT_LENGTH, Int32(valueBytes))
+    csqlite_use_budget(budget)
     defer {
-      remainingBytes = csqlite_exchange_budget(.max)
-      sqlite3_limit(database, SQLITE_LIMIT_LENGTH, valueBytes)
+      csqlite_use_budget(nil)
+      sqlite3_limit(database, SQLITE_LIMIT_LENGTH, ownLimit)
       isStepping = false
     }
     do { return try statement.step() } catch { throw translated(error) }
@@ -173,8 +193,8 @@ final class SQLiteFence {
   private func translated(_ error: DatabaseError) -> DatabaseError {
     switch sqlite3_errcode(database) & 0xff {
     case SQLITE_INTERRUPT: interruption() ?? error
-    case SQLITE_NOMEM: Self.outOfMemory
-    case SQLITE_TOOBIG: .exceeded(.memory(bytes: Int(Limit.valueBytes)))
+    case SQLITE_NOMEM: memoryFailure
+    case SQLITE_TOOBIG: .exceeded(.memory(bytes: valueBytes))
     case SQLITE_ERROR where String(cString: sqlite3_errmsg(database)) == SQLiteFunctions.overflow:
       .rejected(.overflow)
     default: error

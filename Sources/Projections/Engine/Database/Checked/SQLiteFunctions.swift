@@ -27,6 +27,15 @@ enum SQLiteFunctions {
     try register("instr", 2, handle) { context, _, values in SQLiteFunctions.instr(context, values) }
     try register("replace", 3, handle) { context, _, values in SQLiteFunctions.replace(context, values) }
     try register("varve_glob", 2, handle) { context, _, values in SQLiteFunctions.glob(context, values) }
+    try register("trim", 2, handle) { context, _, values in
+      SQLiteFunctions.trim(context, values, start: true, end: true)
+    }
+    try register("ltrim", 2, handle) { context, _, values in
+      SQLiteFunctions.trim(context, values, start: true, end: false)
+    }
+    try register("rtrim", 2, handle) { context, _, values in
+      SQLiteFunctions.trim(context, values, start: false, end: true)
+    }
   }
 
   private static func register(
@@ -90,6 +99,33 @@ enum SQLiteFunctions {
       sqlite3_result_text(context, "", 0, csqlite_transient())
     }
     if code != SQLITE_OK { sqlite3_result_error_code(context, code) }
+  }
+
+  private static func trim(_ context: OpaquePointer?, _ values: Arguments?, start: Bool, end: Bool) {
+    guard let text = bytes(of: values?[0]), let characters = bytes(of: values?[1]) else { return }
+    var (low, high, steps, isInTime) = (0, text.count, 0, true)
+    // In UTF-8, the bytes of a character occur only where that character does.
+    func isTrimmed(_ character: Range<Int>) -> Bool {
+      if steps % 4096 == 0 { isInTime = mayRun(context) }
+      steps += 1
+      return isInTime && find(UnsafeRawBufferPointer(rebasing: text[character]), in: characters) != nil
+    }
+    while start, low < high {
+      var next = low + 1
+      while next < high, text[next] & 0xc0 == 0x80 { next += 1 }
+      guard isTrimmed(low..<next) else { break }
+      low = next
+    }
+    while end, low < high {
+      var last = high - 1
+      while last > low, text[last] & 0xc0 == 0x80 { last -= 1 }
+      guard isTrimmed(last..<high) else { break }
+      high = last
+    }
+    guard isInTime else { return }
+    guard let base = text.baseAddress else { return sqlite3_result_text(context, "", 0, csqlite_transient()) }
+    sqlite3_result_text(
+      context, base.assumingMemoryBound(to: CChar.self) + low, Int32(high - low), csqlite_transient())
   }
 
   private static func glob(_ context: OpaquePointer?, _ values: Arguments?) {

@@ -177,7 +177,7 @@ final class SQLiteConnection: @unchecked Sendable {
     let prepared = try fence().prepare(checked, on: self)
     prepared.authorized = checked
     // A short text can expand to a large program, and users could fill the cache with those.
-    if sqlite3_stmt_status(prepared.pointer, SQLITE_STMTSTATUS_MEMUSED, 0) < 256 << 10 {
+    if prepared.programBytes < 256 << 10 {
       cache.insert(prepared, text: sql)
     }
     return prepared

@@ -21,6 +21,8 @@ final class SQLiteStatement {
   var address: UInt = 0
   /// The user's statement for which the fence has authorized it.
   var authorized: CheckedStatement?
+  /// The memory of its program, which the fence measures.
+  var programBytes = 0
 
   let handle: SQLiteHandle
   let pointer: OpaquePointer
