@@ -128,6 +128,8 @@ extension LogError: CustomStringConvertible {
     case .noRecords, .keyRequired, .recordTooLarge, .tooManyHeaders, .batchTooLarge, .overloaded, .cancelled,
       .conflict, .producerFenced, .sequenceGap, .sequenceTooOld:
       appendDescription
+    case .stopped(let partition, let cause) where cause.number == .quotaExceeded:
+      "\(partition) takes no records, because its quota of disk space is used up; \(TopicQuota.remedy)"
     case .stopped(let partition, let cause):
       "\(partition) is stopped because a file operation failed: \(cause)"
     case .damaged(let damage): damage.description

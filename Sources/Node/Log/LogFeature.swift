@@ -69,6 +69,11 @@ package struct LogFeature: NodeFeature {
         "import is not finished", ["topic": .string(found.topic.text), "hint": .string(found.remedy)])
     }
     try await scope.whenLeading { try await log.restoreCompleteTopics() }
+    let enforceQuota: @Sendable () async throws -> Void = { [reserved, pool = scope.loops.pool] in
+      try await pool.perform { try log.enforceQuota(exempt: reserved) }
+    }
+    try await enforceQuota()
+    scope.every(TopicQuota.interval, "topic-quota", enforceQuota)
     if scrub.rate > 0 {
       let control = ScrubControl(bytesPerSecond: scrub.rate, time: scope.time)
       scope.context.provide(control)
@@ -112,6 +117,7 @@ package struct LogFeature: NodeFeature {
     if states.isEmpty, let unchecked {
       return .degraded(reason: "\(unchecked) was damaged before the start, and is being read again")
     }
+    if states.isEmpty, let refusal = log.quota.refusal { return .degraded(reason: refusal) }
     guard case .degraded(let reason) = states.max(), states.count > 1 else { return states.max() ?? .ready }
     return .degraded(reason: "\(reason); \(states.count) partitions are damaged in all")
   }

@@ -69,6 +69,31 @@ def test_deleting_a_topic_frees_a_full_disk(folder):
         node.run("log", "topic", "create", "bulk")
 
 
+@pytest.mark.needs("root")
+def test_the_quota_refuses_topics_before_they_fill_the_disk_under_the_domains(folder):
+    def leave_free(size):
+        with open(node.data / "ballast", "ab") as ballast:
+            ballast.write(bytes(shutil.disk_usage(node.data).free - size))
+
+    def is_refused(topic):
+        return "quota of disk space" in node.run("log", "append", topic, "x", code=None).stderr
+
+    with Node(folder, {"topics": {"bulk": {}, "small": {}}}) as node:
+        node.data.mkdir()
+        run(["mount", "-t", "tmpfs", "-o", "size=96m,mode=700", "tmpfs", node.data])
+        node.start().run("log", "append", "bulk", input=("x" * 1_000_000 + "\n") * 57)
+        leave_free(5_500_000)
+        node.wait_until("a refusal", lambda: is_refused("bulk"))
+        node.run("log", "append", "small", "x")
+        node.wait_until("the status", lambda: "used up for bulk" in node.run("status", code=None).stdout)
+        leave_free(2_500_000)
+        node.wait_until("a refusal of all topics", lambda: is_refused("small"))
+        node.run("access", "add", "reader", "--right=read")
+        node.run("log", "topic", "delete", "bulk", "--yes")
+        node.wait_for_lines("within their quota again")
+        node.run("log", "append", "small", "x")
+
+
 def test_one_request_changes_a_limited_number_of_partitions(folder):
     port, grpc = free_port(), free_port()
     settings = {"kafka.listen": f"127.0.0.1:{port}", "grpc.listen": f"127.0.0.1:{grpc}", "access.anonymous": "manage"}

@@ -119,9 +119,16 @@ public struct ReservedNames: Sendable {
     topics.contains(topic) || topicPrefixes.contains { topic.hasPrefix($0) }
   }
 
+  /// True for the topics of the node's events, and for those in which it keeps the state of its clients.
+  public func isWrittenByNode(_ topic: TopicName) -> Bool {
+    contains(topic: topic.text) || internalTopics.contains(topic.text)
+  }
+
+  public func isSystem(_ topic: TopicName) -> Bool { topic.isInternal || isWrittenByNode(topic) }
+
   /// The settings that a new topic starts from. The node's own topics ignore `defaults`, since a default retention would delete
   /// their events.
   public func settings(ofNew topic: TopicName, defaults: TopicSettings) -> TopicSettings {
-    contains(topic: topic.text) || internalTopics.contains(topic.text) ? TopicSettings() : defaults
+    isWrittenByNode(topic) ? TopicSettings() : defaults
   }
 }

@@ -22,11 +22,16 @@ extension EventLog {
 }
 
 extension Partition {
-  /// The error for new records while space is short.
+  /// The error for new records while space is short, or the topic's quota is used up.
   func shortage(isCopy: Bool = false) -> LogError? {
-    guard let shortage = shared.replica?.shortage.withLock({ $0 }), !isCopy || shortage.refusesCopies,
-      !shortage.exempt.contains(topic: id.topic.text), !shortage.exempt.internalTopics.contains(id.topic.text)
-    else { return nil }
-    return .stopped(id, cause: .failed(.write, path: directory.path, offset: nil, length: nil, .noSpace))
+    func refusal(_ number: ErrorNumber) -> LogError {
+      .stopped(id, cause: .failed(.write, path: directory.path, offset: nil, length: nil, number))
+    }
+    if let shortage = shared.replica?.shortage.withLock({ $0 }), !isCopy || shortage.refusesCopies,
+      !shortage.exempt.isWrittenByNode(id.topic)
+    {
+      return refusal(.noSpace)
+    }
+    return !isCopy && shared.quota.refuses(id.topic) ? refusal(.quotaExceeded) : nil
   }
 }

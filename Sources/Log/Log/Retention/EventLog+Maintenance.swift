@@ -75,7 +75,7 @@ extension EventLog {
       (settings.retentionAge, settings.retentionBytes) = (nil, nil)
     }
     // A follower learns of its leader's new segment only with the next record, and a full log gets no next record at all.
-    if isComplete(partition) || isShortOfSpace,
+    if isComplete(partition) || isShortOfSpace || shared.quota.refuses(partition.id.topic),
       partition.segmentStart(of: partition.nextOffset) < partition.extent().first
     {
       partition.updateWriterRequests { $0.seal = true }

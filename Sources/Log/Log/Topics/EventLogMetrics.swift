@@ -91,4 +91,5 @@ struct EventLogDependencies: Sendable {
   let committing = LockedValue(())
   let maintenanceHold = Hold()
   let readers = ReaderCache()
+  let quota = EnforcedQuota()
 }

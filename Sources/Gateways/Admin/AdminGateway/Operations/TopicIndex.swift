@@ -78,12 +78,3 @@ extension Int {
   /// Adds two numbers of offsets. Gaps can make each as large as an offset, so the sum saturates.
   package func addingOffsets(_ other: Int) -> Int { other > 0 ? Swift.min(self, .max - other) + other : self }
 }
-
-extension ReservedNames {
-  /// True for the topics of the node's events, and for those in which it keeps the state of its clients.
-  package func isWrittenByNode(_ topic: TopicName) -> Bool {
-    contains(topic: topic.text) || internalTopics.contains(topic.text)
-  }
-
-  package func isSystem(_ topic: TopicName) -> Bool { topic.isInternal || isWrittenByNode(topic) }
-}
