@@ -1,9 +1,15 @@
 package import Observability
 package import Runtime
 
-/// The event loops as a service that starts first and stops last. It also reports on their descriptors.
+/// The event loops as a service that starts first and stops last. It also reports on their descriptors, and on jobs that hold them.
 package struct EventLoopService: Service {
   private static let warningInterval = Duration.seconds(10)
+  private static let sampleInterval = Duration.milliseconds(250)
+  #if QUICK || DEBUG
+    private static let holdLimit = Duration.seconds(4)
+  #else
+    private static let holdLimit = Duration.milliseconds(200)
+  #endif
   private static let limitHint =
     "raise the hard limit of open files: LimitNOFILE= in systemd, --ulimit nofile= in Docker, or ulimit -n"
 
@@ -27,8 +33,32 @@ package struct EventLoopService: Service {
     logger.warning("descriptor limit is low", fields)
   }
 
-  /// Warns while clients wait for descriptors.
   package func run() async throws {
+    await withDiscardingTaskGroup { tasks in
+      tasks.addTask { await watchJobs() }
+      await watchConnections()
+    }
+  }
+
+  private func watchJobs() async {
+    var detectors = group.loops.map { _ in LoopHoldDetector(limit: Self.holdLimit) }
+    await PeriodicJob("held-loops", every: Self.sampleInterval, time: SystemTime()).run {
+      for (index, loop) in group.loops.enumerated() {
+        guard let held = detectors[index].observe(loop.sample()) else { continue }
+        logger.log(
+          held < Self.holdLimit * LoopHoldDetector.escalation ? .warning : .error, "event loop is held",
+          [
+            "loop": .int(index), "cpu_ms": .int(Int(held / .milliseconds(1))),
+            "hint": .string(
+              "one job delays all connections of this loop; please report this, with the requests of that time"
+            ),
+          ])
+      }
+    }
+  }
+
+  /// Warns while clients wait for descriptors.
+  private func watchConnections() async {
     var reported: UInt64 = 0
     await PeriodicJob("connection-limit", every: Self.warningInterval, time: SystemTime()).run {
       let waits = group.clientConnections.statistics.waits

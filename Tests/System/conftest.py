@@ -11,7 +11,7 @@ import pytest
 
 from .harness import VARVE, Cluster, run
 from .harness.disks import memory_folder, release_disks
-from .harness.process import kill_processes
+from .harness.process import held_loops, kill_processes
 
 # Otherwise pytest shows the values of a failed `assert` only in files that are named test_*.
 pytest.register_assert_rewrite(
@@ -119,9 +119,11 @@ def temporary_folder(request, on_disk=False):
     try:
         # A process that waits for a frozen disk cannot be killed.
         release_disks(path)
+        held = held_loops(path)
         kill_processes(path)
     finally:
         unmount_below(path)
+    assert not held, "a job has held an event loop; move its work to a pool, or let it yield"
 
 
 def unmount_below(path):

@@ -24,6 +24,28 @@ import Testing
     }
   }
 
+  @Test func aJobIsReportedByItsOwnCPUTime() {
+    var detector = LoopHoldDetector(limit: .milliseconds(200))
+    let rows: [(step: UInt64, cpu: Int, held: Int?)] = [
+      (1, 900, nil), (1, 900, nil), (2, 2000, nil), (2, 2199, nil), (2, 2200, 200), (2, 2999, nil),
+      (2, 3000, 1000), (3, 4000, nil), (3, 6000, 2000), (3, 6100, nil),
+    ]
+    for row in rows {
+      let held = detector.observe(.init(step: row.step, cpuTime: .milliseconds(row.cpu)))
+      #expect(held == row.held.map { .milliseconds($0) }, "\(row)")
+    }
+  }
+
+  @Test func aJobThatHoldsItsLoopIsFoundWhileItRuns() async throws {
+    try await withLoops { group in
+      let (loop, isFound) = (group.next(), LockedValue(false))
+      let detector = LockedValue(LoopHoldDetector(limit: .milliseconds(20)))
+      loop.post { _ in while !isFound.withLock({ $0 }) {} }
+      defer { isFound.withLock { $0 = true } }
+      try await waitUntil { detector.withLock { $0.observe(loop.sample()) } != nil }
+    }
+  }
+
   @Test func groupSelectsLoopsRoundRobin() async throws {
     try await withLoops(3) { group in
       #expect((0..<6).map { _ in group.next().index } == [0, 1, 2, 0, 1, 2])

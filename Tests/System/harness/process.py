@@ -105,6 +105,13 @@ def run(command, code=0, seconds=PATIENCE, input=None, text=True, **options):
     return subprocess.CompletedProcess(process.command, process.returncode, output, errors)
 
 
+def held_loops(folder):
+    """The errors about held event loops in the logs of a folder's processes. Shorter holds are only warnings."""
+    logs = {process.log for process in started if process.log.is_relative_to(folder) and process.log.is_file()}
+    lines = ((log, line) for log in logs for line in log.read_bytes().splitlines() if b"event loop is held" in line)
+    return [f"{log}: {line.decode(errors='replace')}" for log, line in lines if b"error" in line]
+
+
 @atexit.register
 def kill_processes(folder="/"):
     """Kills the processes that belong to a folder, the youngest first."""

@@ -82,6 +82,19 @@ def test_an_overflow_reveals_no_hidden_row(node):
     assert fetch(node, "/staff/tables/raised", {"salary.gt": 899, "total.gt": 0}, user="guest")["rows"] == []
 
 
+def test_a_view_is_not_computed_on_an_event_loop_for_a_lookup_by_key(node):
+    rows = ", ".join(f"({number})" for number in range(220))
+    view = f"""create view costly as with n (v) as (values {rows})
+    select id, (select count(*) from n a, n b, n c where a.v + b.v > c.v) as total from t;"""
+    declare(node, "computed", errors=view)
+    fetch(node, "/computed/tables/t/a", {"_after": "open-0@1", "_wait": "30s"})
+    on_loops, in_all = node.cpu_nanoseconds("varve-loop"), node.cpu_nanoseconds("")
+    with send(node, "/computed/tables/costly/a") as response:
+        assert response.status == 200 or b"too_slow" in response.read()
+    if "projections.store" not in node.settings:
+        assert node.cpu_nanoseconds("varve-loop") - on_loops < (node.cpu_nanoseconds("") - in_all) / 2
+
+
 def test_a_website_cannot_point_its_name_at_the_port(node):
     host = {"Host": "evil.example"}
     assert fetch(node, "", status=421, user=None, headers=host)["error"]["code"] == "unknown_host"

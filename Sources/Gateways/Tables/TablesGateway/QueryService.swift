@@ -173,7 +173,7 @@ public final class QueryService: Sendable {
       let turn =
         plan.isBrief ? [] : try await turns.enter(name, account: client.account, isExport: request.isExport)
       defer { turns.leave(turn) }
-      let outcome = try await read(tables, moment, isBrief: request.isLookup) {
+      let outcome = try await read(tables, moment, isBrief: plan.isBrief) {
         reader, found in
         // The plan and the rights were checked for one schema.
         found.build == version.build

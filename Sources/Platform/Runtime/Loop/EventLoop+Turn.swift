@@ -11,7 +11,11 @@ extension EventLoop {
     defer { clinux_set_current_loop(nil) }
     let events = UnsafeMutablePointer<epoll_event>.allocate(capacity: Limit.eventsPerTurn)
     defer { events.deallocate() }
+    var clock = clockid_t()
+    if pthread_getcpuclockid(pthread_self(), &clock) == 0 { cpuClock.withLock { $0 = clock } }
+    defer { cpuClock.withLock { $0 = nil } }
     while true {
+      countStep()
       runJobs()
       publish()
       fireTimers()
@@ -36,6 +40,7 @@ extension EventLoop {
       // `runSynchronously(isolatedTo:taskExecutor:)` would enqueue a nonisolated task here again at every
       // return.
       job.runSynchronously(on: executor)
+      countStep()
       count += 1
     }
     core.pointee.counts.jobs &+= UInt64(count)
@@ -101,6 +106,21 @@ extension EventLoop {
     var statistics = published.withLock { $0 }
     statistics.tasks = tracked.withLock { $0.tasks.count }
     return statistics
+  }
+
+  /// Only this thread writes the counter, so a plain store is enough.
+  @inline(__always)
+  private func countStep() {
+    core.pointee.step.store(core.pointee.step.load(ordering: .relaxed) &+ 1, ordering: .relaxed)
+  }
+
+  /// Observes the loop from another thread. Returns nil if the loop has moved on meanwhile, or does not run.
+  public func sample() -> LoopHoldDetector.Sample? {
+    let step = core.pointee.step.load(ordering: .acquiring)
+    guard let nanoseconds = cpuClock.withLock({ $0.map { clinux_kernel_nanoseconds($0) } }), nanoseconds >= 0,
+      step == core.pointee.step.load(ordering: .acquiring)
+    else { return nil }
+    return LoopHoldDetector.Sample(step: step, cpuTime: .nanoseconds(nanoseconds))
   }
 
   // MARK: Events

@@ -46,6 +46,8 @@ public final class EventLoop: TaskExecutor, @unchecked Sendable {
     var readyCallsLeft = 0
     var isStopping = false
     var counts = EventLoopStatistics()
+    /// Grows with each job and each turn. Other threads may read it.
+    let step = Atomic<UInt64>(0)
   }
 
   /// Requests from other threads.
@@ -84,6 +86,8 @@ public final class EventLoop: TaskExecutor, @unchecked Sendable {
   let wakeState = Atomic<UInt8>(WakeState.awake)
   let tracked = LockedValue(TrackedTasks())
   let published = LockedValue(EventLoopStatistics())
+  /// The clock of the thread's CPU time, while the thread runs.
+  let cpuClock = LockedValue<clockid_t?>(nil)
 
   /// Creates a loop and starts its thread, which runs until `shutdown`.
   public static func start(

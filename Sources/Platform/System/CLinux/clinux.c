@@ -7,6 +7,11 @@ int clinux_set_thread_name(const char *name) { return pthread_setname_np(pthread
 
 #include <sys/syscall.h>
 
+int64_t clinux_kernel_nanoseconds(clockid_t clock) {
+  struct timespec now;
+  return syscall(SYS_clock_gettime, clock, &now) == 0 ? now.tv_sec * 1000000000LL + now.tv_nsec : -1;
+}
+
 void clinux_lower_priority(void) {
   // Linux applies both calls to the calling thread only. Lowering a priority is always permitted, so errors
   // are ignored. SCHED_BATCH with nice 10 gets about a tenth of a busy core. Since Linux 6.12 the time slice

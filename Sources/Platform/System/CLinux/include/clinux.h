@@ -102,3 +102,6 @@ static inline uintptr_t clinux_current_task(void) { return (uintptr_t)swift_task
 // Ends the process without the handlers of exit(3), which would run while other threads still work. Coverage
 // builds write their profile first.
 __attribute__((noreturn)) void clinux_exit(int status);
+
+// Reads a clock directly from the kernel, because libraries that shift the time also shift the clocks of CPU time. Returns -1 on failure.
+int64_t clinux_kernel_nanoseconds(clockid_t clock);
