@@ -15,7 +15,7 @@ let sqlFuzz = FuzzTarget(name: "sql") { bytes in
       switch text.first {
       case "c":
         switch try checker.define(text) {
-        case .table(_, let create), .index(_, _, _, let create): sql = create
+        case .table(_, let create), .index(_, _, _, let create, _): sql = create
         case .view(let view, _): sql = view.query
         }
       case "i", "u", "d": sql = try checker.write(text, parameters: columns).sql

@@ -166,8 +166,10 @@ extension Diagnostic {
     ("", "-- @errors skip", "in place"),
     ("-- @errors skip", "-- @errors skip up to 2", "in place"),
     ("-- @errors skip", "-- @errors skip up to 1", "more events have been rejected than @errors now allows"),
-    ("create index i on orders (cents);", "create index i on orders (customer);", "in place -i +i"),
-    ("", "create unique index i on orders (cents);", "the unique index i is new"),
+    ("create index i on orders (cents);", "create index i on orders (cents, id);", "in place -i +i"),
+    ("", "create index i on orders (customer);", "the index i is new"),
+    ("create index i on orders (customer);", "", "the index i has been removed"),
+    ("", "create unique index i on orders (cents);", "the index i is new"),
     ("create table t (a text primary key);", "", "the table t has been removed"),
     (
       "create table t (a text primary key);", "create table t (a blob primary key);",

@@ -64,7 +64,7 @@ final class Stores {
       defer { if isTemporary { checker = before } }
       for store in stores {
         switch object {
-        case .table(_, let sql), .index(_, _, _, let sql):
+        case .table(_, let sql), .index(_, _, _, let sql, _):
           try await store.write { tables throws(DatabaseError) in try await tables.run(sql) }
         case .view: try await store.replaceViews(checker.relations)
         }

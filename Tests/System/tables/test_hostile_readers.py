@@ -131,6 +131,23 @@ def test_a_follower_is_stopped_when_the_table_gains_a_source_that_it_may_not_rea
     assert b'"900' not in rest and b"needs the right tables" in rest
 
 
+def test_a_value_that_is_too_long_for_an_index_rejects_its_event(node):
+    (node.folder / "indexed.sql").write_text("""-- @from indexed
+-- @errors skip
+create table t (id integer primary key, a text, b text);
+create index by_a on t (a);
+create index by_b on t (b) where id > 2;
+-- @on * (a text, b text)
+insert into t values (:_offset, :a, :b);
+""")
+    events = [("é" * 1000, ""), ("é" * 1001, ""), ("", "x" * 4000), ("", "x" * 4000), ("", "")]
+    node.run("log", "topic", "create", "indexed")
+    node.run("log", "append", "indexed", input="".join(json.dumps({"a": a, "b": b}) + "\n" for a, b in events))
+    node.run("projections", "apply", "indexed.sql")
+    rows = fetch(node, "/indexed/tables/t", {"_after": "indexed-0@5", "_wait": "30s"})["rows"]
+    assert [row["id"] for row in rows] == [0, 2, 4]
+
+
 def test_a_name_never_gains_a_reserved_source(node):
     declare(node, "first")
     declare(node, "closed", **RESERVED)

@@ -14,8 +14,8 @@ public struct Declaration: Sendable {
   /// A table or an index.
   public struct Definition: Hashable, Sendable {
     public let name: String
-    public let create: DialectSQL
-    /// False for an index that is not unique, since that can neither hold rows nor reject an event.
+    public internal(set) var create: DialectSQL
+    /// False for an index that cannot reject an event, because it is not unique and limits no length.
     let affectsRows: Bool
     let fingerprint: String
   }

@@ -36,10 +36,10 @@ extension Declaration {
   private func structuralDifference(from old: Declaration) -> String? {
     if inputsFingerprint != old.inputsFingerprint { return "@from has changed" }
     if isOrderFree != old.isOrderFree { return "@order has changed" }
-    for (kind, before, after) in [("table", old.tables, tables), ("unique index", old.indexes, indexes)] {
-      guard let name = Set(before).symmetricDifference(after).filter(\.affectsRows).map(\.name).min() else {
-        continue
-      }
+    for (kind, before, after) in [("table", old.tables, tables), ("index", old.indexes, indexes)] {
+      let changed = Set(before.map(\.fingerprint)).symmetricDifference(after.map(\.fingerprint))
+      let names = (before + after).filter { $0.affectsRows && changed.contains($0.fingerprint) }.map(\.name)
+      guard let name = names.min() else { continue }
       if !before.contains(where: { $0.name == name }) { return "the \(kind) \(name) is new" }
       return "the \(kind) \(name) has \(after.contains { $0.name == name } ? "changed" : "been removed")"
     }

@@ -213,9 +213,14 @@ struct DeclarationParser {
       tableOffsets[table.name] = statement.source.offset
       declaration.tables.append(
         .init(name: table.name, create: create, affectsRows: true, fingerprint: statement.fingerprint))
-    case .index(let name, _, let isUnique, let create):
+    case .index(let name, let table, let isUnique, let create, let createTable):
+      if let createTable, let position = declaration.tables.firstIndex(where: { $0.name == table }) {
+        declaration.tables[position].create = createTable
+      }
       declaration.indexes.append(
-        .init(name: name, create: create, affectsRows: isUnique, fingerprint: statement.fingerprint))
+        .init(
+          name: name, create: create, affectsRows: isUnique || createTable != nil,
+          fingerprint: statement.fingerprint))
     case .view: readerParts.append(statement.fingerprint)
     }
     return true

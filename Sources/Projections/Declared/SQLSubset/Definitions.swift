@@ -84,12 +84,16 @@ extension SQLChecker {
     parts +=
       ([table.key] + uniqueKeys).enumerated().flatMap { Self.constraints(forKey: $1, number: $0, of: table) }
       + checks
-    let options = SQL(sqlite: " STRICT, WITHOUT ROWID", postgres: "")
-    let sql = try translator.finish("CREATE TABLE \(SQL(name: table.name)) (\(parts))\(options)", at: node)
+    let sql = try translator.finish(Self.create(table, parts), at: node)
     relations.append(table)
     details[table.name] = Details(
-      uniqueKeys: uniqueKeys.map(Set.init), columnsWithDefault: Set(defaults.keys))
+      uniqueKeys: uniqueKeys.map(Set.init), columnsWithDefault: Set(defaults.keys), parts: parts,
+      limitedKeys: [table.key] + uniqueKeys)
     return .table(table, create: sql)
+  }
+
+  private static func create(_ table: Relation, _ parts: [SQL]) -> SQL {
+    "CREATE TABLE \(SQL(name: table.name)) (\(parts))\(SQL(sqlite: " STRICT, WITHOUT ROWID", postgres: ""))"
   }
 
   /// - Parameter number: 0 for the primary key.
@@ -98,17 +102,22 @@ extension SQLChecker {
     let name = SQL(name: "\(table.name) key\(number == 0 ? "" : String(number))")
     let constraint: SQL =
       "CONSTRAINT \(name) \(number == 0 ? "PRIMARY KEY" : "UNIQUE") (\(key.map(SQL.init(name:))))"
-    let lengths = table.columns.filter { key.contains($0.name) && ($0.type == .text || $0.type == .blob) }.map
-    { column -> SQL in
+    let columns = table.columns.filter { key.contains($0.name) && $0.hasLength }
+    guard !columns.isEmpty else { return [constraint] }
+    return [constraint, lengthLimit(of: number == 0 ? "the primary key" : "unique key \(number)", columns)]
+  }
+
+  private static func lengthLimit(
+    of subject: String, _ columns: [Relation.Column], where condition: SQL? = nil
+  ) -> SQL {
+    let lengths = columns.map { column -> SQL in
       let name = SQL(name: column.name)
       let length = SQL(sqlite: "length(CAST(\(name) AS BLOB))", postgres: .call("octet_length", [name]))
       return column.isNullable ? "coalesce(\(length), 0)" : length
     }
-    guard !lengths.isEmpty else { return [constraint] }
-    let rule = SQL(
-      name: "\(number == 0 ? "the primary key" : "unique key \(number)") has at most \(keyBytesMaximum) bytes"
-    )
-    return [constraint, "CONSTRAINT \(rule) CHECK (\(lengths, separator: " + ") <= \(keyBytesMaximum))"]
+    var check: SQL = "\(lengths, separator: " + ") <= \(keyBytesMaximum)"
+    if let condition { check = "CASE WHEN \(condition) THEN \(check) END" }
+    return "CONSTRAINT \(SQL(name: "\(subject) has at most \(keyBytesMaximum) bytes")) CHECK (\(check))"
   }
 
   mutating func defineIndex(_ node: SyntaxNode) throws(SourceError) -> SchemaObject {
@@ -140,15 +149,28 @@ extension SQLChecker {
       return "\(SQL(name: column.name))\(isDescending ? " DESC" : "")\(nulls)"
     }
     let translator = translator(for: table)
-    // An index is added without a rebuild, so its condition must not reject events.
+    // An index may be added without a rebuild, so its condition must not reject events.
     translator.overflowIsNull = true
     let filter = try translator.filter(node)
     let sql = try translator.finish(
       "CREATE \(isUnique ? "UNIQUE " : "")INDEX \(SQL(name: name)) ON \(SQL(name: table.name)) (\(terms))\(filter)",
       at: node)
+    var createTable: DialectSQL?
+    let long = columns.filter(\.hasLength)
+    if let known = details[table.name],
+      !known.limitedKeys.contains(where: Set(long.map(\.name)).isSubset(of:))
+    {
+      var condition: SQL?
+      if let clause = node["whereClause"] { condition = try translator.condition(clause).sql }
+      // PostgreSQL cuts a name off after 63 bytes.
+      let limit = Self.lengthLimit(
+        of: "index \(indexes.count + 1) (\(name.prefix(28)))", long, where: condition)
+      createTable = try translator.finish(Self.create(table, known.parts + [limit]), at: node)
+      details[table.name]?.parts.append(limit)
+    }
     indexes.insert(name)
     if isUnique { details[table.name, default: Details()].uniqueKeys.append(Set(columns.map(\.name))) }
-    return .index(name: name, table: table.name, isUnique: isUnique, create: sql)
+    return .index(name: name, table: table.name, isUnique: isUnique, create: sql, createTable: createTable)
   }
 
   mutating func defineView(_ node: SyntaxNode) throws(SourceError) -> SchemaObject {
@@ -232,4 +254,8 @@ extension SQLChecker {
         "\(name) is a key word, and cannot be used as a name", hint: "choose another, such as \(name)_id")
     }
   }
+}
+
+extension Relation.Column {
+  fileprivate var hasLength: Bool { type == .text || type == .blob }
 }

@@ -10,6 +10,10 @@ public struct SQLChecker: Sendable {
     /// The unique constraints and indexes, without the primary key.
     var uniqueKeys: [Set<String>] = []
     var columnsWithDefault: Set<String> = []
+    /// The columns and constraints of `CREATE TABLE`.
+    var parts: [SQL] = []
+    /// The keys whose length the table's own definition limits.
+    var limitedKeys: [[String]] = []
   }
 
   public internal(set) var relations: [Relation]
@@ -103,7 +107,8 @@ public struct SQLChecker: Sendable {
 /// The result of a `create` statement.
 public enum SchemaObject: Hashable, Sendable {
   case table(Relation, create: DialectSQL)
-  case index(name: String, table: String, isUnique: Bool, create: DialectSQL)
+  /// If the index limits the length of its columns, `createTable` replaces the earlier statement for its table.
+  case index(name: String, table: String, isUnique: Bool, create: DialectSQL, createTable: DialectSQL?)
   case view(Relation, reads: Set<String>)
 }
 
