@@ -108,6 +108,9 @@ def test_one_request_changes_a_limited_number_of_partitions(folder):
             with closing(Log(grpc)) as log, pytest.raises(RpcError, match="one request adds at most 500 partitions"):
                 log.call(method, name=name, settings={"partitions": 503})
         assert sorted(path.name for path in node.data.glob("log/[nw]*")) == ["narrow-0", "narrow-1"]
+        assert 'topic="narrow"' in str(node.metrics())
+        node.run("log", "topic", "delete", "narrow", "--yes")
+        assert 'topic="narrow"' not in str(node.metrics()), "a deleted topic frees its series"
 
 
 def test_a_limit_that_contradicts_a_configured_one_does_not_stop_the_start(folder):

@@ -391,6 +391,7 @@ extension EventLog {
       state.held.remove(entry.name)
       return state.topics.removeValue(forKey: entry.name)?.partitions ?? []
     }
+    shared.metrics.removeSeries(of: entry.name)
     for partition in partitions { await partition.retire() }
     try await shared.pool.perform { [shared] () throws(LogError) in
       for partition in partitions {

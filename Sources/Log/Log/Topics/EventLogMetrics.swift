@@ -58,6 +58,13 @@ struct EventLogMetrics: Sendable {
       bytesOut: bytesOut.with(topic.text), deletedBytes: deletedBytes.with(topic.text),
       compactedBytes: compactedBytes.with(topic.text))
   }
+
+  func removeSeries(of topic: TopicName) {
+    for family in [appendSeconds, batchBytes, syncSeconds] { family.remove(topic.text) }
+    for family in [recordsIn, bytesIn, recordsOut, bytesOut, deletedBytes, compactedBytes] {
+      family.remove(topic.text)
+    }
+  }
 }
 
 struct PartitionMetrics: Sendable {

@@ -52,6 +52,11 @@ public final class MetricFamily<Series: AnyObject & Sendable>: Sendable {
       return created
     }
   }
+
+  /// Removes a series whose subject no longer exists, which frees its place.
+  public func remove(_ values: String...) {
+    series.withLock { $0[values.map(MetricLimits.truncated)] = nil }
+  }
 }
 
 extension MetricFamily: ExposedFamily {
