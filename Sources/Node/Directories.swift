@@ -46,6 +46,17 @@ extension FileSystem {
 }
 
 extension DataDirectory {
+  /// Keeps a command of root from leaving files that the node's own user cannot open. That user has created the lock file.
+  package static func requireNodeUser(of data: FilePath) throws {
+    var status = stat()
+    guard geteuid() == 0, stat((data / lockName).string, &status) == 0, status.st_uid != 0 else { return }
+    let user = getpwuid(status.st_uid).map { String(cString: $0.pointee.pw_name) } ?? "#\(status.st_uid)"
+    throw CommandFailure(
+      .permission,
+      "\(data) belongs to the user \(user), who could not open the files that root would leave there",
+      hint: "run the command as that user, with `sudo -u \(user.quotedForShell)` before it")
+  }
+
   /// Explains the usual failure of a first start: the directory, or a file in it, was made by another user.
   package static func requireAccess(to data: FilePath) throws {
     // A missing directory has to be created in its parent, such as the new volume of a container.

@@ -69,6 +69,7 @@ extension Features {
   package convenience init(lockingForCommand configuration: NodeConfiguration, isRestoring: Bool = false)
     throws
   {
+    try DataDirectory.requireNodeUser(of: configuration.dataPath)
     if !isRestoring { try RestoreTarget.requireFinished(configuration.dataPath) }
     try configuration.logDirectories.requireOwnFormat()
     try configuration.checkCombinations()

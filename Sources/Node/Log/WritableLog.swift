@@ -37,6 +37,7 @@ package struct DataDirectory: ~Copyable, Sendable {
     -> Result
   {
     guard let path else { return try await body() }
+    try requireNodeUser(of: path)
     try RestoreTarget.requireFinished(path)
     try LogDirectories(data: path).requireOwnFormat()
     let lock = HeldLock(try DataDirectory(LocalFileSystem(), at: path, time: SystemTime()))

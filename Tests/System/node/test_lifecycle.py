@@ -237,6 +237,16 @@ def test_a_data_directory_of_another_user_is_explained(folder):
     assert "belongs to user 0 (root)" in errors and "chown -R 10001:10001 data" in errors
 
 
+@pytest.mark.needs("root")
+def test_root_leaves_no_files_in_the_data_directory_of_another_user(folder):
+    node = Node(folder)
+    node.run("cluster", "init", "lake")
+    run(["chown", "-R", "10001", node.data])
+    for command in (["backup", "create", folder / "backups"], ["replay"], ["log", "topic", "create", "jobs"]):
+        assert "sudo -u" in node.run(*command, code=77).stderr
+    assert not run(["find", node.data, "-user", "root"]).stdout
+
+
 def test_alerts_have_metrics_for_space_and_scrubbing(folder):
     with Node(folder, {"topics": {"jobs": {}}, "event_log.maintenance_interval": "1s"}).start() as node:
         node.run("log", "append", "jobs", os.urandom(5000).hex())

@@ -398,6 +398,7 @@ struct StoredProjections {
       try? await call.node.serving?.started(ProjectionsFeature.self)?.maintain()
     }
     let configuration = call.node.configuration
+    if call.node.serving == nil { try DataDirectory.requireNodeUser(of: configuration.dataPath) }
     let needsFence = access == .full && configuration.sharesTablesInCluster
     if needsFence, let refusal = call.node.notLeader { throw refusal }
     let leaderLog = needsFence ? try await call.node.log() : nil
