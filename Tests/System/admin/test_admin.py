@@ -11,12 +11,13 @@ from .api import PREFIX, operations, principals, send, token
 from .terminal import create_lake
 
 TOKENS = principals(ops={"right": "manage"}, reader={"right": "read"}, shop={"right": "manage", "topics": ["other.*"]})
+ROOT = principals(root={"right": "node"})
 
 
 @pytest.fixture(scope="module")
 def node(module_folder):
     # No token may gain what other ports grant to everybody.
-    node = Node(module_folder, {"access.tokens": TOKENS, "access.anonymous": "manage"}).start()
+    node = Node(module_folder, {"access.tokens": TOKENS | ROOT, "access.anonymous": "manage"}).start()
     node.run("cluster", "init", "lake")
     return node
 
@@ -37,7 +38,7 @@ def test_every_way_gives_the_same_output_and_exit_code(folder):
         ["cluster", "node", "reactivate", "alpha"],
         ["cluster", "node", "show", "a/b"],
         ["cluster", "node", "remove", "alpha"],
-        ["cluster", "policy", "set", "photos"],
+        ["cluster", "policy", "get", "photos"],
     ]
 
     def outcomes(call):
@@ -141,19 +142,21 @@ def test_status_and_configuration_are_those_of_the_running_node(node):
 def test_lists_are_paged_and_reads_wait_for_a_position(node):
     port = node.admin_port
     for number in range(3):
-        position = send(port, "PUT", f"{PREFIX}/policy", "ops", {"path": f"/{number}"}).getheader("X-Varve-Position")
+        position = send(port, "PUT", f"{PREFIX}/policy", "root", {"path": f"/{number}"}).getheader("X-Varve-Position")
     first = send(port, "GET", f"{PREFIX}/policies?limit=3", "ops", headers={"X-Varve-Position": position}).json
     second = send(port, "GET", f"{PREFIX}/policies?limit=3&cursor={first['next']}", "ops").json
     assert [policy["path"] for policy in first["items"] + second["items"]] == ["/", "/0", "/1", "/2"] and not second["next"]
     assert send(port, "GET", f"{PREFIX}/policies", "ops", headers={"X-Varve-Position": "cluster-0@9999"}).status == 503
+    for method, body in [("PUT", {"parity_shards": 200}), ("DELETE", None)]:
+        assert send(port, method, f"{PREFIX}/policy?path=/0", "ops", body).status == 403
 
 
 @pytest.mark.basic
 def test_an_idempotency_key_holds_across_a_restart(folder):
     def set_policy(node):
-        return send(node.admin_port, "PUT", f"{PREFIX}/policy", "ops", {"path": "/a"}, {"Idempotency-Key": "one"}).json
+        return send(node.admin_port, "PUT", f"{PREFIX}/policy", "root", {"path": "/a"}, {"Idempotency-Key": "one"}).json
 
-    with Node(folder, {"access.tokens": TOKENS}).start() as node:
+    with Node(folder, {"access.tokens": TOKENS | ROOT}).start() as node:
         node.run("cluster", "init", "lake")
         first = set_policy(node)
         node.kill()

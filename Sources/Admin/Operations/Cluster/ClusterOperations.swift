@@ -152,7 +152,7 @@ package enum ClusterOperations {
   // MARK: Policies
 
   package static let setPolicy = NodeOperation(
-    "cluster policy set", .put, "/policy", right: .manage, "Set the storage policy of a path.",
+    "cluster policy set", .put, "/policy", right: .node, "Set the storage policy of a path.",
     example: ClusterAPI.PolicyChange(path: "/photos", dataShards: 6, parityShards: 3), subject: ["path"]
   ) { request, call in
     let standard = ErasureCoding.standard
@@ -183,7 +183,7 @@ package enum ClusterOperations {
   }
 
   package static let removePolicy = NodeOperation(
-    "cluster policy remove", .delete, "/policy", right: .manage, "Remove the storage policy of a path.",
+    "cluster policy remove", .delete, "/policy", right: .node, "Remove the storage policy of a path.",
     example: ClusterAPI.PolicyPath(path: "/photos"), subject: ["path"]
   ) { request, call in
     try await call.submit(.removePolicy(try ScopePath(request.path)))
