@@ -12,8 +12,6 @@ public struct GRPCRouter: HTTPHandler {
     public var limits = GRPCLimits()
     /// The compression of responses, if the client supports it; nil uses that of the request.
     public var compression: GRPCCompression?
-    /// The maximum and default timeout of calls; nil for no limit.
-    public var timeoutMaximum: Duration?
     /// Called in order before each call.
     public var interceptors: [any GRPCInterceptor] = []
 

@@ -92,14 +92,11 @@ final class GRPCServerCall: @unchecked Sendable {
   }
 
   private func deadline() throws(GRPCStatus) -> MonotonicInstant? {
-    var timeout = core.configuration.timeoutMaximum
-    if let field = head.fields["grpc-timeout"] {
-      guard let requested = GRPCTimeout.duration(field) else {
-        throw GRPCStatus(.internal, "malformed grpc-timeout: \"\(field)\"")
-      }
-      timeout = timeout.map { min($0, requested) } ?? requested
+    guard let field = head.fields["grpc-timeout"] else { return nil }
+    guard let timeout = GRPCTimeout.duration(field) else {
+      throw GRPCStatus(.internal, "malformed grpc-timeout: \"\(field)\"")
     }
-    return timeout.map { exchange.loop.now.advanced(by: $0) }
+    return exchange.loop.now.advanced(by: timeout)
   }
 
   // MARK: Running the method

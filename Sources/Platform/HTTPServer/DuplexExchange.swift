@@ -18,11 +18,13 @@ extension Exchange {
 
 /// A request and response that are transferred concurrently on an HTTP/2 stream, for gRPC.
 ///
-/// Unlike an `Exchange` it has no deadlines, except for prompt requests, and two tasks may use its two
+/// Unlike an `Exchange` it may last for as long as its client is not idle, and two tasks may use its two
 /// directions. `@unchecked Sendable`: confined to the event loop of the connection.
 package final class DuplexExchange: @unchecked Sendable {
   /// The number of unsent bytes above which writers wait.
   private static let highWaterBytes = 64 << 10
+  /// The bytes that a client has to receive within the timeout for streams.
+  private static let progressBytes = 1 << 20
 
   private let httpStream: HTTP2ServerStream
   private let status: HTTPStatus
@@ -63,11 +65,15 @@ package final class DuplexExchange: @unchecked Sendable {
     httpStream.stream.wake()
   }
 
+  private var idleDeadline: MonotonicInstant {
+    loop.now.advanced(by: httpStream.connection.context.configuration.timeouts.stream)
+  }
+
   // MARK: The request
 
   /// The next piece of the request body; nil at its end. Only one task may call it at a time.
   ///
-  /// - Parameter isPrompt: applies the timeout for request bodies.
+  /// - Parameter isPrompt: applies the timeout for request bodies instead of that for streams.
   /// - Throws: when the client disconnected, after `interrupt`, and 408 after the timeout.
   package func nextChunk(isPrompt: Bool) async throws(HTTPError) -> ByteBuffer? {
     while true {
@@ -81,8 +87,8 @@ package final class DuplexExchange: @unchecked Sendable {
       if httpStream.stream.hasEnded { return nil }
       if isPrompt {
         try await httpStream.waitForBody()
-      } else {
-        _ = await httpStream.stream.waitToRead(until: .never)
+      } else if await !httpStream.stream.waitToRead(until: idleDeadline), !isInterrupted {
+        throw HTTPError(408, code: "body_timeout", "the stream has been idle for too long")
       }
     }
   }
@@ -101,13 +107,17 @@ package final class DuplexExchange: @unchecked Sendable {
   /// Appends to the response body, and suspends while too many bytes are unsent. Only one task may call it at
   /// a time.
   ///
-  /// - Throws: when the client disconnected, and after `interrupt`.
+  /// - Throws: when the client disconnected, after `interrupt`, and after the timeout for streams.
   package func write(_ buffer: ByteBuffer) async throws(HTTPError) {
     try httpStream.write(buffer)
     httpStream.connection.wakeWriter()
     while httpStream.stream.outboundCount > Self.highWaterBytes {
       if isInterrupted { throw httpStream.lost() }
-      _ = await httpStream.stream.waitToWrite(below: Self.highWaterBytes / 2, until: .never)
+      // The timeout applies to each part of a large message, so that a slow client is not taken for an idle one.
+      let mark = max(Self.highWaterBytes / 2, httpStream.stream.outboundCount - Self.progressBytes)
+      guard await httpStream.stream.waitToWrite(below: mark, until: idleDeadline) else {
+        throw httpStream.lost()
+      }
       try httpStream.flush()
     }
   }

@@ -124,6 +124,8 @@ public struct HTTPTimeouts: Hashable, Sendable {
   public var body = Duration.seconds(10)
   /// Time for a client to receive a response, in addition to its transfer time at the minimum rate.
   public var response = Duration.seconds(10)
+  /// Time for which a duplex stream, such as a gRPC call, waits for its client to send or to receive more.
+  public var stream = Duration.seconds(600)
   /// Time for the client to close the connection after its last response.
   public var linger = Duration.seconds(2)
   /// Idle time after which an HTTP/2 client with open streams gets a PING.
