@@ -41,6 +41,8 @@ package final class OperatedNode: Sendable {
   private let mutex = AsyncMutex()
   /// Started by the first read of records.
   private let recordPool = LockedValue<BlockingPool?>(nil)
+  private let nextFilterTurn = LockedValue(MonotonicInstant(nanoseconds: 0))
+  private let filterTurns = AsyncSemaphore(permits: 1)
   private static let recordThreads = 4
 
   package init(
@@ -124,6 +126,22 @@ package final class OperatedNode: Sendable {
     }
     // The limits on reads, searches and connections bound the callers that wait.
     return try await pool.perform(body)
+  }
+
+  /// Like `readingRecords`, for a slice of a filtered read. Such a read may send nothing, so its client does not slow it down. The slices
+  /// take turns, and each is followed by a pause of its own length, so all of them together get at most half a core.
+  func filteringRecords<Output: Sendable>(_ body: @escaping @Sendable () throws -> Output) async throws
+    -> Output
+  {
+    try await filterTurns.acquire()
+    defer { filterTurns.release() }
+    let time = SystemTime()
+    // The next slice takes the pause, so that a client cannot skip the pause by leaving.
+    let pause = nextFilterTurn.withLock { $0 }.since(time.monotonic)
+    if pause > .zero { try await time.sleep(for: pause) }
+    let start = time.monotonic
+    defer { nextFilterTurn.withLock { $0 = time.monotonic.advanced(by: time.monotonic.since(start)) } }
+    return try await readingRecords(body)
   }
 
   /// The absolute path of the data directory.

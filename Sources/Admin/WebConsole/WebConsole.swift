@@ -29,10 +29,15 @@ package struct WebConsole: HTTPHandler {
   package init(_ gate: ConsoleGate) {
     var routes = Routes()
     let streams = StreamTable()
+    let connections = min(
+      gate.node.configuration.listeners.adminConnectionsMaximum, gate.context.loops.descriptors.admin)
+    let anonymousPosts = MemoryBudget(bytesMaximum: max(2, connections / 2), uncountedBytes: 0)
     for section in Section.all {
       for route in section.routes {
         let responder = RouteResponder(gate: gate, streams: streams, entry: section.entry, route: route)
         routes.on(route.method, RoutePattern(route.pattern)) { exchange, context in
+          let place = try Self.admit(exchange, to: route, among: anonymousPosts)
+          defer { place?.resize(to: 0) }
           try await responder.respond(to: &exchange, context)
           return nil
         }
@@ -41,6 +46,19 @@ package struct WebConsole: HTTPHandler {
     self.gate = gate
     // As for the API, the totals of the server count these requests.
     router = Router(routes, server: "admin", metrics: MetricRegistry(), respondsToOptions: false)
+  }
+
+  /// Anyone can send the body of a sign-in slowly, so such requests get only a part of the port's connections, which addresses share.
+  private static func admit(_ exchange: borrowing Exchange, to route: Route, among places: MemoryBudget)
+    throws(HTTPError)
+    -> MemoryBudget.Reservation?
+  {
+    guard case .open = route.handler, route.method == .post else { return nil }
+    let place = MemoryBudget.Reservation(places, user: exchange.clientAddress.map { "\($0)" })
+    if place.tryResize(to: 1) { return place }
+    var error = HTTPError(503, code: "too_many_connections", "too many sign-ins are unfinished; try again")
+    error.connection = .close
+    throw error
   }
 
   package func respond(to exchange: inout Exchange) async throws(HTTPError) {

@@ -122,6 +122,8 @@ package struct ListenersConfiguration: ConfigurationSection {
       "proxies", \.proxies, "Trusted proxies in front of the HTTP ports, apart from the admin port.")
   }
 
+  package var adminConnectionsMaximum: Int { connections(of: .admin).connectionsMaximum }
+
   func connections(of port: ClientPort) -> SocketServer.Limits {
     var limits = SocketServer.Limits()
     limits.connectionsMaximum = connectionsMaximum ?? port.defaultConnections.total

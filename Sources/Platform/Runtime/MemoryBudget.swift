@@ -15,7 +15,9 @@ public final class MemoryBudget: Sendable {
 
     mutating func add(_ bytes: Int, for user: String?) {
       total += bytes
-      if let user { users[user, default: 0] += bytes }
+      guard let user else { return }
+      let held = users[user, default: 0] + bytes
+      users[user] = held == 0 ? nil : held
     }
   }
 

@@ -74,7 +74,7 @@ def test_probes_are_served_while_streams_want_every_connection(folder):
         wait("a free connection", lambda: send(node.admin_port, "GET", f"{PREFIX}/jobs", "reader").status == 200)
 
 
-def test_probes_are_served_while_sign_ins_never_end(folder):
+def test_probes_and_the_api_are_served_while_sign_ins_never_end(folder):
     head = "POST /sign-in HTTP/1.1\r\nHost: localhost\r\nOrigin: http://localhost\r\nContent-Length: 900\r\n"
     with Node(folder, TOKENS | {"listeners.connections_maximum": 16}).start() as node, contextlib.ExitStack() as stack:
         clients = []
@@ -82,6 +82,7 @@ def test_probes_are_served_while_sign_ins_never_end(folder):
             clients.append(stack.enter_context(socket.create_connection((node.admin_host, node.admin_port), PATIENCE)))
             clients[-1].sendall(f"{head}Content-Type: application/x-www-form-urlencoded\r\n\r\nt".encode())
         assert send(node.admin_port, "GET", "/healthz").status == 200
+        assert send(node.admin_port, "GET", f"{PREFIX}/jobs", "reader").status == 200
         answered, _, _ = select.select(clients, [], [], 0)
         assert {client.recv(12) for client in answered} == {b"HTTP/1.1 503"}, "the probe has waited for no timeout"
 

@@ -188,8 +188,10 @@ package enum RecordOperations {
   private static func write(_ lines: inout RecordLines, of topic: String, to call: NodeCall) async throws {
     // If the pool got a copy, it would copy all unread records of a batch for each block.
     let shared = LockedValue(lines)
+    let isPaced = lines.search != nil && call.caller.rights != nil
+    let next: @Sendable () throws -> ByteBuffer? = { try shared.withLock { try $0.next() } }
     lines = RecordLines([], decodes: false)
-    while let block = try await call.node.readingRecords({ try shared.withLock { try $0.next() } }) {
+    while let block = try await isPaced ? call.node.filteringRecords(next) : call.node.readingRecords(next) {
       try Task.checkCancellation()
       // A change topic closes to a reader when its projection gains a source that the reader may not read.
       try call.caller.require(.read, on: .topic(topic))
