@@ -78,10 +78,15 @@ def test_the_quota_refuses_topics_before_they_fill_the_disk_under_the_domains(fo
     def is_refused(topic):
         return "quota of disk space" in node.run("log", "append", topic, "x", code=None).stderr
 
-    with Node(folder, {"topics": {"bulk": {}, "small": {}}}) as node:
+    port = free_port()
+    settings = {"grpc.listen": f"127.0.0.1:{port}", "access.anonymous": "append", "topics": {"bulk": {}, "small": {}}}
+    with Node(folder, settings) as node:
         node.data.mkdir()
         run(["mount", "-t", "tmpfs", "-o", "size=96m,mode=700", "tmpfs", node.data])
-        node.start().run("log", "append", "bulk", input=("x" * 1_000_000 + "\n") * 57)
+        node.start()
+        with closing(Log(port)) as log:
+            for _ in range(57):
+                log.call("Append", topic="bulk", records=[{"value": bytes(1_000_000)}])
         leave_free(5_500_000)
         node.wait_until("a refusal", lambda: is_refused("bulk"))
         node.run("log", "append", "small", "x")
