@@ -208,7 +208,7 @@ extension NodeConfiguration {
     var reserved = ReservedNames()
     reserved.topics = Features.completeTopics.union([
       ResourceOwners.topicName, AuditTopic.text, ConsoleConfiguration.sessionsTopic, SharedSettings.topicText,
-      BangumiConfiguration.canalDeadLetterTopic,
+      TopicName.moments.text, BangumiConfiguration.canalDeadLetterTopic,
       BangumiConfiguration.timelineDeadLetterTopic,
     ])
     if let prefix = canal.debeziumPrefix { reserved.topicPrefixes = ["\(prefix)."] }

@@ -51,6 +51,7 @@ package struct LogFeature: NodeFeature {
     }
     let log = try await open(configuration, scope)
     scope.onStop { deadline in
+      await log.recordLastMoment()
       do {
         try await log.close(by: deadline)
         logger.info("event log closed")
@@ -74,6 +75,7 @@ package struct LogFeature: NodeFeature {
     }
     try await enforceQuota()
     scope.every(TopicQuota.interval, "topic-quota", enforceQuota)
+    try await recordMoments(of: log, scope)
     if scrub.rate > 0 {
       let control = ScrubControl(bytesPerSecond: scrub.rate, time: scope.time)
       scope.context.provide(control)
@@ -89,6 +91,22 @@ package struct LogFeature: NodeFeature {
     logger.info(
       "event log opened", ["path": .string(configuration.path.string), "topics": .int(log.topics.count)])
     return log
+  }
+
+  private func recordMoments(of log: EventLog, _ scope: FeatureScope) async throws {
+    try await scope.whenLeading {
+      do { try await log.recordMoment() } catch {
+        // A full disk must not keep the node from starting, and the job tries again.
+        scope.logger.warning("recording a moment failed", ["cause": .error(error)])
+      }
+    }
+    scope.run {
+      await PeriodicJob("log-moments", every: EventLog.momentInterval, time: scope.time).run(
+        logger: scope.logger
+      ) {
+        if log.acceptsAppends && !scope.isStopping { try await log.recordMoment() }
+      }
+    }
   }
 
   /// A leader restarts at once when its disk fails, so a node of a cluster waits until a passing error is over.
@@ -131,7 +149,9 @@ package struct LogFeature: NodeFeature {
     case .stopped(let error) where partition.openingFailure == nil:
       if case .stopped(_, let cause) = error, cause.isOutOfResources || heals && partition.leaderEpoch == nil
       {
-        return .notReady(reason: error.description)
+        // No client waits for the cuts.
+        return topic == .moments && !heals
+          ? .degraded(reason: error.description) : .notReady(reason: error.description)
       }
       return .failed(reason: error.description)
     case .stopped(let error), .readOnly(let error):

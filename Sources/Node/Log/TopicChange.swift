@@ -348,7 +348,7 @@ extension ValueFormat where Value == ConfiguredTopic {
 extension TopicChange {
   /// Throws if the change could make the node lose its settings, or make the audit refuse entries.
   package func requireHarmless(ifAppliedTo topic: TopicName) throws(LogError) {
-    if topic.text == SharedSettings.topicText {
+    if topic.text == SharedSettings.topicText || topic == .moments {
       throw .notAllowed("only the node creates and changes the topic \(topic)")
     }
     guard topic.text == AuditTopic.text else { return }

@@ -134,6 +134,7 @@ package enum WritableLog {
         return try await withCleanup {
           try await body(log)
         } cleanup: {
+          await log.recordLastMoment()
           try await log.close()
         }
       } cleanup: {

@@ -154,6 +154,11 @@ package struct LogRestore {
       remaining.removeAll { $0 == topic || $0 == baselines }
     }
     for topic in remaining {
+      if topic.name == .moments && source.moment != nil {
+        // The caller records the cuts up to the moment.
+        try await empty(topic)
+        continue
+      }
       for id in topic.partitions { try await restore(id, of: topic.id, advance) }
     }
   }
@@ -165,26 +170,22 @@ package struct LogRestore {
     async throws
   {
     let events = copies["\(topic.id)/0"] ?? []
-    let losses = source.losses
     for (index, start) in events.enumerated().reversed() {
-      var hasBaseline = false
+      let first = start.extent.first
+      guard first <= source.moment?.end(of: 0, in: topic.id) ?? 0 else { continue }
       if let baselines {
-        // Its records have the time of the state that they describe.
-        let rows = (copies["\(baselines.id)/0"] ?? []).filter { $0.backup == start.backup }
-        let written = try await write(baselines.partitions[0], of: baselines.id, from: rows, advance)
-        hasBaseline = written.end > rows.first?.extent.first ?? 0
+        // The baseline describes an earlier state, even if it was written after the moment.
+        let rows = (copies["\(baselines.id)/0"] ?? []).filter { $0.backup == start.backup && first > 0 }
+        _ = try await write(baselines.partitions[0], of: baselines.id, from: rows, isWhole: true, advance)
+      } else if first > 0 {
+        continue
       }
-      guard hasBaseline || start.extent.first == 0 else { continue }
       let connected = events[index...].filter { $0.start <= start.extent.end }
       let written = try await write(topic.partitions[0], of: topic.id, from: connected, advance)
       if written.hasReachedMoment || connected.count == events.count - index { return }
       return try source.lose(
         "the events of \(topic.name) after the backup \(start.backup): its limit of history has deleted them before the next one"
       )
-    }
-    if source.losses > losses {
-      try source.lose("all data of \(topic.name), because its baseline is damaged")
-      return try await empty(topic)
     }
     throw CommandFailure(
       .data, "the history of \(topic.name) is limited, and begins after that moment in the backups",
@@ -204,7 +205,7 @@ package struct LogRestore {
     if used.isEmpty {
       warn("\(id) is empty, because no backup has its records")
     } else if let last = used.last, last.backup != source.last.id, !partition.hasReachedMoment {
-      warn("\(id) ends as in the backup \(last.backup): any later records were deleted before the next one")
+      warn("\(id) ends as in the backup \(last.backup): its later records were deleted before the next one")
     } else if used.count < all.count && used[0].backup == source.last.id {
       warn(
         "\(id) begins at offset \(partition.start): earlier records were deleted before the backup \(source.last.id)"
@@ -220,11 +221,13 @@ package struct LogRestore {
   }
 
   private func write(
-    _ id: PartitionID, of topicID: UUID, from copies: [Copy], _ advance: BackupObserver.Advance
+    _ id: PartitionID, of topicID: UUID, from copies: [Copy], isWhole: Bool = false,
+    _ advance: BackupObserver.Advance
   )
     async throws -> RestoredPartition
   {
-    let partition = try await pool.blocking { [log, moment = source.moment] in
+    let moment = isWhole ? nil : source.moment?.end(of: id.index, in: topicID)
+    let partition = try await pool.blocking { [log] in
       LockedValue(try log.begin(id, of: topicID, at: copies.first?.start ?? 0, until: moment ?? .max))
     }
     for (index, copy) in copies.enumerated() {

@@ -11,8 +11,8 @@ package struct RestoreSource: Sendable {
   package let repository: BackupRepository
   /// One or two, the earlier first.
   package let manifests: [Manifest]
-  /// In milliseconds since 1970; nil for all that the backup has.
-  package let moment: Int64?
+  /// Nil for all that the backup has.
+  package private(set) var moment: RestoreMoment?
   /// The leader epoch of the restored log.
   package let epoch: Int32
   private let acceptsLoss: Bool
@@ -44,18 +44,15 @@ package struct RestoreSource: Sendable {
     let last = try await repository.manifest(of: chosen.later)
     var manifests = [last]
     if let id = chosen.earlier { manifests.insert(try await repository.manifest(of: id), at: 0) }
-    if let moment, moment > last.time {
-      warn("the backup \(last.id) is older than that moment, and lacks what was written in between")
-    } else if moment != nil, last.time > now {
+    if moment != nil, last.time > now {
       warn(
         "the time of the backup \(last.id) is in the future, so it may lack records from before that moment")
     }
     // It is counted from the newest backup, so that a later restore gets a higher one whichever backup it takes.
     let latest = stamps.last ?? BackupStamp(last)
     epoch = latest.epoch(restoredAt: now) + max(0, last.epoch - latest.epoch)
-    (self.repository, self.manifests, self.moment, self.acceptsLoss) = (
-      repository, manifests, moment, acceptsLoss
-    )
+    (self.repository, self.manifests, self.acceptsLoss) = (repository, manifests, acceptsLoss)
+    if let moment { self.moment = try await RestoreMoment(at: moment, in: self) }
     for omission in last.omissions { try lose("what the backup could not read: \(omission)") }
   }
 

@@ -6,7 +6,7 @@ let logSideFilesFuzz = FuzzTarget(name: "log-side-files") { bytes in
   guard let kind = bytes.first else { return }
   let content = ByteBuffer(copying: UnsafeRawBufferPointer(rebasing: bytes.dropFirst()))
   do throws(RecordError) {
-    switch kind % 11 {
+    switch kind % 12 {
     case 0: try checkIndexes(content)
     case 1:
       let text = ByteBuffer(try LeaderEpochCheckpoint.parse(content.readable).text)
@@ -30,6 +30,10 @@ let logSideFilesFuzz = FuzzTarget(name: "log-side-files") { bytes in
       guard let reset = PartitionReset(parsing: content) else { return }
       law(reset.start >= 0 && reset.purgedEnd >= 0, "a reset has a negative offset")
       law(PartitionReset(parsing: ByteBuffer(reset.text)) == reset, "the reset was read otherwise")
+    case 11:
+      var table = MomentTable()
+      try table.apply(content)
+      law(table.moment(at: 1000, now: 2000)?.time ?? 0 <= 1000, "a cut is later than its moment")
     default: checkName(String(decoding: bytes.dropFirst(), as: UTF8.self))
     }
   } catch {

@@ -120,4 +120,4 @@ def test_a_running_node_takes_the_commands(lake):
 def test_a_node_creates_the_topic_but_no_cluster(varve):
     assert "no cluster has been created yet" in varve.start().errors("cluster status", 65)
     varve.stop()
-    assert column(varve.objects("log topic list"), "topic") == ["cluster"]
+    assert column(varve.objects("log topic list"), "topic") == ["cluster", "varve.moments"]

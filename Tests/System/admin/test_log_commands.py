@@ -277,9 +277,9 @@ def test_a_node_opens_its_log_with_the_topics_of_its_configuration(varve, folder
     refusal = varve.errors("log repair jobs --yes", 75)
     assert f"locked by process {node.process.pid} " in refusal and "stop the node" in refusal
     topics = varve.objects("log topic list")
-    assert column(topics, "topic") == ["clicks", "cluster", "jobs", "plain", "varve.settings"]
-    assert column(column(topics, "settings"), "partitions") == [1, 1, 2, 1, 1]
-    assert column(column(topics, "settings"), "retention_age") == ["30d", "forever", "1d", "forever", "forever"]
+    assert column(topics, "topic") == ["clicks", "cluster", "jobs", "plain", "varve.moments", "varve.settings"]
+    assert column(column(topics, "settings"), "partitions") == [1, 1, 2, 1, 1, 1]
+    assert column(column(topics, "settings"), "retention_age") == ["30d", "forever", "1d", "forever", "forever", "forever"]
     metrics = node.settle().metrics()
     assert metrics['varve_log_partition_stopped{topic="jobs",partition="1"}'] == 0
     assert metrics['varve_component_ready{component="log"}'] == 1

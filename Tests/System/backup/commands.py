@@ -1,11 +1,8 @@
 """The commands `varve backup`, and what the tests compare."""
 
 import json
-import time
-from datetime import UTC, datetime
 
 from ..files.files_node import FilesNode
-from ..harness import wait
 
 NOT_EMPTY = 73
 
@@ -31,13 +28,6 @@ def files_node(folder, disks=3, settings=None):
 
 def values(node, topic):
     return [json.loads(line)["value"] for line in node.run("log", "cat", topic, "--json").stdout.splitlines()]
-
-
-def moment():
-    """A time that is not before any record so far, and in an earlier millisecond than all later ones."""
-    now = datetime.now(UTC)
-    wait("the next millisecond", lambda: time.time() > now.timestamp() + 0.001)
-    return now.isoformat()
 
 
 def verify_node(node):

@@ -11,10 +11,11 @@ from ..clients.sync_client_peer import User
 from ..cluster.files import FilesCluster
 from ..cluster.test_files import Blobs
 from ..harness import PATIENCE, VARVE, Cluster, Node, free_port, get, run, wait
+from ..harness.moments import moment
 from ..harness.s3 import S3
 from ..harness.seaweedfs import Master, VolumeServer
 from ..sync.accounts import IdentityProvider
-from .commands import NOT_EMPTY, backup, create, values, verify_node
+from .commands import NOT_EMPTY, backup, create, files_node, values, verify_node
 
 
 def lose_and_restore(node, *words):
@@ -121,8 +122,13 @@ def test_a_lost_cluster_is_restored_and_grown_to_three_nodes(folder, blobs):
         blobs.upload(lost.nodes[1], 1_500_000)
         back_up(lost, place)
         lost.store("/note", b"note" * 10_000)
+        before_the_failover = moment(lost.leader())
         lost.leader().kill()
+        lost.command("log", "append", "jobs", "second")
         assert back_up(lost, place)["copied_bytes"] < 200_000
+    earlier = files_node(folder / "earlier")
+    assert "of jobs" in backup(earlier, "restore", place, "--as-of", before_the_failover).stdout
+    assert (values(earlier, "jobs"), earlier.retrieve("/note")) == (["first"], b"note" * 10_000)
     with FilesCluster(folder / "new", 3, blobs.settings, fails_over=True) as new:
         assert "varve cluster init" in backup(new.nodes[0], "restore", place).stdout
         new.start().wait_for_disks()

@@ -14,9 +14,10 @@ from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, TRY_LATER
 from ..files.test_stalls import hanging
 from ..harness import VARVE, Node, Process, free_port, wait
 from ..harness.clock import Clock
+from ..harness.moments import moment
 from ..harness.postgres import Postgres
 from ..harness.s3 import S3
-from .commands import NOT_EMPTY, backup, create, files_node, listed, moment, values, verify_node
+from .commands import NOT_EMPTY, backup, create, files_node, listed, values, verify_node
 
 METRIC = "varve_backup_last_success_timestamp_seconds"
 # A node removes no deleted file during its first lease.
@@ -196,8 +197,9 @@ def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
     node.store("/report", b"old")
     create(node, place)
     node.run("log", "append", "jobs", "second")
+    node.run("log", "append", "dropped", "in no backup")
     node.store("/between", b"between")
-    before_the_mistake = moment()
+    before_the_mistake = moment(node)
     node.run("log", "append", "jobs", "third")
     node.run("log", "topic", "delete", "dropped", "--yes")
     node.run("log", "topic", "create", "later")
@@ -225,7 +227,7 @@ def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
     create(node, place)
     for topic in ("compacted", "expiring"):
         node.run("log", "append", topic, "--key=k", "wanted")
-    before_the_mistake = moment()
+    before_the_mistake = moment(node)
     node.run("log", "append", "compacted", "--key=k", "mistake")
     node.run("log", "topic", "alter", "expiring", "--retention-age=1s")
 
@@ -294,9 +296,10 @@ def test_a_log_with_limited_history_is_restored_from_its_baseline(folder):
     node, place = files_node(folder / "node", settings={"history.files": "1h"}), folder / "backups"
     clock = Clock(folder)
     clock.control()
-    node.start(env=clock.environment).store("/old", b"old")
+    node.start().store("/old", b"old")
+    node.stop()
     too_early = moment()
-    node.store("/trimmed", b"trimmed")
+    node.start(env=clock.environment).store("/trimmed", b"trimmed")
     clock.advance(3 * 3600)
     node.wait_for_lines("history trimmed", topic="files")
     node.store("/new", b"new")
@@ -374,6 +377,7 @@ def test_only_restorable_backups_count_and_a_command_prunes_only_on_request(fold
 def test_a_moment_between_two_timelines_needs_a_choice(folder):
     (old, new, chosen), place = (files_node(folder / name) for name in ("old", "new", "chosen")), folder / "backups"
     old.run("log", "topic", "create", "jobs")
+    create(old, place)
     early = moment()
     old.run("log", "append", "jobs", "first")
     last = create(old, place)["id"]
@@ -381,7 +385,8 @@ def test_a_moment_between_two_timelines_needs_a_choice(folder):
     backup(new, "restore", place, "--as-of", early)
     create(new, place)
     assert last in backup(chosen, "restore", place, "--as-of", late, code=BAD_DATA).stderr
-    backup(chosen, "restore", place, "--as-of", late, "--backup", last)
+    assert "leave out --as-of" in backup(chosen, "restore", place, "--as-of", late, "--backup", last, code=BAD_DATA).stderr
+    backup(chosen, "restore", place, "--backup", last)
     assert values(chosen, "jobs") == ["first"]
 
 

@@ -149,7 +149,7 @@ def test_a_snapshot_adopts_a_later_revision(folder):
         ledger.administer(AdminClient.delete_records, TopicPartition("later", 0, 2))
         node.wait_for_lines("snapshot taken")
         # The snapshot has the events of a later time.
-        node.run("query", "later", "accounts", "_as_of=2001-01-01T00:00Z", "_wait=30s", code=65)
+        assert ledger.lines("query", "later", "accounts", "_as_of=2001-01-01T00:00Z", "_wait=30s") == []
         shutil.copytree(tables / "snapshots", folder / "kept/snapshots")
         ledger.apply("errors skip")
         ledger.pay(-1, 3)

@@ -73,6 +73,7 @@ struct NodeBackup {
   private func addLog(to writer: BackupWriter) async throws -> [StoredStripe] {
     try await addSnapshots(to: writer)
     try await checkBaselines(for: writer)
+    writer.manifest.time = node.loop.time.wall.milliseconds
     var cuts = try await log.cut()
     guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
     writer.manifest.epoch = epoch

@@ -62,6 +62,7 @@ package struct NodeRestore {
         try await source.restore(
           source.last.entries(of: .secret).map { ($0, data / $0.key.name) }, step: "restoring secrets")
         let log = try await features.running(LogFeature.self)
+        if let moment = source.moment { try await log.replaceMoments(with: moment.table) }
         try await log.recordRestore()
         if log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(features, log) }
         if log.hasTopic(try SyncDomain().topic) { try await restoreSpaces(features) }
@@ -138,7 +139,7 @@ package struct NodeRestore {
     let log = try LogRestore(source, into: data / DataDirectory.logDirectoryName, files: LocalFileSystem())
     let domains = Set(try Features.projections.map(\.topic)).sorted()
     let topics = try await log.restore(domains: domains, where: isNeeded)
-    for topic in topics where source.losses > 0 && domains.contains(topic.name) {
+    for topic in topics where (source.losses > 0 || source.moment != nil) && domains.contains(topic.name) {
       let problem = try await TemporaryEventLoop.with { loop in
         let directory = try LogDirectories(data: data).openForReading()
         return try await directory.baselineProblem(
@@ -160,8 +161,8 @@ package struct NodeRestore {
   }
 
   private func restoreSnapshots(hasLostRecords: Bool) async throws {
-    // A snapshot has no event that is newer than its file, apart from the coarse clock of file systems.
-    let latest = source.moment.map { $0 - 1000 } ?? .max
+    // A snapshot has no event that is newer than its file.
+    let latest = source.moment?.completeUntil ?? .max
     // Declared projections pass over a snapshot that is ahead of the log, but the others would stop.
     let unusable =
       hasLostRecords ? try Features.projections.map { "\(ReadModelStorage.directoryName)/\($0.name)/" } : []

@@ -101,7 +101,7 @@ package enum SearchOperations {
     var items: [SearchAPI.Latest.Item] = []
     for topic in active {
       let name = topic.name.text
-      guard name != AuditTopic.text, name != SessionStore.topicText,
+      guard name != AuditTopic.text, name != SessionStore.topicText, topic.name != .moments,
         call.caller.allows(.read, on: .topic(name))
       else { continue }
       if items.count == latestCount && topic.timestamp <= items[latestCount - 1].record.timestamp { break }

@@ -350,8 +350,9 @@ final class PartitionWriter {
     uncommittedEnds.removeFirst(ended.count)
     let firstOpen = producers.firstOpenTransaction(despite: uncommittedEnds)
     let aborted = ended.compactMap(\.aborted)
-    let woken = shared.committing.withLock { [table] _ in
-      table.recordDurable(end: end, firstOpenTransaction: firstOpen, aborted)
+    let woken = shared.committing.withLock { [table] state in
+      state.count += 1
+      return table.recordDurable(end: end, firstOpenTransaction: firstOpen, aborted)
     }
     // A caller that is acknowledged may read on a follower next, whose barrier must find this commit.
     shared.replica?.noteProgress(of: partition)

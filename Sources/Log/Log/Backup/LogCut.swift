@@ -84,20 +84,27 @@ extension EventLog {
     }
   }
 
-  /// Returns the ends of all partitions at one instant, with every record that was acknowledged before the call. The topic list is first.
-  ///
-  /// A power failure could leave the same ends, so transactions and consumers recover from them as they do after a crash.
-  public func cut() async throws(LogError) -> [PartitionCut] {
-    try await passBarrier()
+  var partitionsByTopic: [(UUID, [Partition])] {
+    [(EventLogOpener.metadataID, [metadata])] + unsortedTopics.map { ($0.id, $0.partitions) }
+  }
+
+  func syncPartitions() async throws(LogError) {
     for partition in partitions
     where partition.status == .open && partition.extent().end < partition.nextOffset {
       do { try await partition.sync() } catch {
         guard case .unknownTopic = error else { throw error }
       }
     }
+  }
+
+  /// Returns the ends of all partitions at one instant, with every record that was acknowledged before the call. The topic list is first.
+  ///
+  /// A power failure could leave the same ends, so transactions and consumers recover from them as they do after a crash.
+  public func cut() async throws(LogError) -> [PartitionCut] {
+    try await passBarrier()
+    try await syncPartitions()
     return shared.committing.withLock { _ in
-      let topics = [(EventLogOpener.metadataID, [metadata])] + unsortedTopics.map { ($0.id, $0.partitions) }
-      return topics.flatMap { id, partitions in
+      partitionsByTopic.flatMap { id, partitions in
         partitions.map {
           PartitionCut(partition: $0, topicID: id, first: $0.extent().first.value, end: $0.extent().end.value)
         }

@@ -47,7 +47,7 @@ public struct RestoredLog: Sendable {
 
   /// Begins an empty partition, in place of an earlier attempt.
   ///
-  /// - Parameter moment: the partition ends before the first batch with a later time, in milliseconds since 1970.
+  /// - Parameter moment: the offset at which the partition ended at the moment of the restore.
   public func begin(_ id: PartitionID, of topicID: UUID, at start: Int64, until moment: Int64) throws
     -> RestoredPartition
   {
@@ -76,9 +76,8 @@ extension EventLog {
 public struct RestoredPartition: Sendable {
   public let start: Int64
   public private(set) var end: Int64
-  public private(set) var hasReachedMoment = false
-  /// The end of the last batch in or before which records are missing, as after a compaction. The first batch after the moment
-  /// counts too, because compaction removes a value in favour of a later one.
+  public var hasReachedMoment: Bool { max(end, sparseEnd) >= moment }
+  /// The end of the last batch in or before which records are missing, as after a compaction.
   public private(set) var sparseEnd: Int64 = 0
   private let directory: SegmentDirectory
   private let epochFile: EpochFile
@@ -108,8 +107,8 @@ public struct RestoredPartition: Sendable {
         continue
       }
       if header.nextOffset - end != header.recordCount { sparseEnd = header.nextOffset }
-      if header.maxTimestamp > moment {
-        hasReachedMoment = true
+      if header.nextOffset > moment {
+        sparseEnd = moment
       } else {
         try note(header, at: segment.bytes + length)
         length += header.totalBytes

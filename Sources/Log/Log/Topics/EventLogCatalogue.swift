@@ -210,11 +210,11 @@ extension EventLogCatalogue.Change {
     "\(consumerPrefix)\(consumer)/\(partition.topic)/\(partition.index)"
   }
 
-  private static func record(_ key: String, _ event: some Message) throws(LogError) -> Record {
+  static func record(_ key: String?, _ event: some Message) throws(LogError) -> Record {
     do {
       let type = try EventTypeName(of: Swift.type(of: event))
       return Record(
-        key: ByteBuffer(key), value: try event.serializedBytes(),
+        key: key.map { ByteBuffer($0) }, value: try event.serializedBytes(),
         headers: [RecordHeader(key: "ce_type", value: ByteBuffer(type.description))])
     } catch {
       // Serialization fails only for messages over 2 GiB, and the names are our own.

@@ -94,8 +94,9 @@ struct EventLogDependencies: Sendable {
   let epochs: EpochFile
   /// The leader epoch outside a cluster.
   var restoredEpoch: Int32 = 0
-  /// Held while a high watermark rises, so that a backup can read all of them at one instant.
-  let committing = LockedValue(())
+  /// Held while a high watermark rises, so that a cut can read all of them at one instant.
+  let committing = LockedValue(CommitState())
+  let moments = MomentState()
   let maintenanceHold = Hold()
   let readers = ReaderCache()
   let quota = EnforcedQuota()

@@ -21,6 +21,9 @@ public struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertible
   /// The internal topic, which records topics and the positions of consumers.
   public static let metadata = TopicName(internal: "__varve")
 
+  /// The topic with the cuts of a `MomentTable`.
+  public static let moments = TopicName(internal: "varve.moments")
+
   public var isInternal: Bool { self == .metadata }
 
   public var description: String { text }

@@ -218,7 +218,9 @@ struct BackupRestoreCommand: DataCommand {
       return source
     }
     try console.print(
-      "restored \(source.last.id)" + (time.map { " up to \(BackupID(milliseconds: $0).time)" } ?? ""))
+      "restored \(source.last.id)"
+        + (source.moment.map { " up to \(BackupID(milliseconds: $0.cut.time).time)" } ?? ""))
+    for omission in source.moment?.omissions ?? [] { try console.print("left out \(omission)") }
     if volumes.isEmpty && source.last.entries(of: .secret).isEmpty {
       try console.print(
         "it has no secret keys: if you have kept them, copy them into the data directory before the start")

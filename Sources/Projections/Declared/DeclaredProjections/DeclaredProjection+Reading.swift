@@ -124,31 +124,34 @@ extension DeclaredProjection: PublishedTables {
     let revision = try tablesInUse().state.revision
     var goal = try revision.ends(in: context.log)
     let applied = try tablesInUse().state.positions
-    var snapshotTime = Int64.max
+    var cut: LogMoment?
+    if case .time(let time) = end {
+      let now = context.time.wall.milliseconds
+      cut = try await context.log.withMoments { $0.moment(at: time - 1, now: now) }
+    }
+    var (open, stable) = (OrderedReader.OpenTransactions(), Positions())
     for partition in goal.keys {
+      let key = LogMoment.Key(try context.log.topic(partition.topic).id, partition.index)
       let offset: LogOffset =
         switch end {
         case .newest: LogOffset(.max)
         case .offset(let offset): offset
         case .positions(let positions): positions[partition] ?? .zero
-        case .time(let time): try await context.log.events.offset(notBefore: time, in: partition)
+        case .time: LogOffset(cut?.ends[key] ?? 0)
         }
-      // The deleted events may be later than that time, and a newer snapshot would contain them.
-      if case .time(let time) = end, offset.value > revision.start[partition, default: 0],
-        try offset <= context.log.partition(partition).extent().first
-      {
-        snapshotTime = time
-      }
       // The order of later events may not be decided yet.
-      goal[partition] = min(offset.value, applied[partition, default: 0])
+      let limit = min(offset.value, applied[partition, default: 0])
+      (goal[partition], open[partition]) = (limit, cut?.openTransactions[key])
+      // A later snapshot has the events of the transactions that were open.
+      stable[partition] = min(limit, open[partition]?.values.min() ?? limit)
     }
-    let isCopy = try await snapshots?.copy(of: revision, upTo: goal, takenBy: snapshotTime, to: file) ?? false
+    let isCopy = try await snapshots?.copy(of: revision, upTo: stable, to: file) ?? false
     return try await Store.buildMoment(of: name, in: file, pool: context.loop.pool) { store in
       // The copy has the view that names a generation.
       if isCopy {
         try await store.change { try await $0.replaceViews(try revision.parse().schema.relations) }
       }
-      let positions = try await replay(revision, into: store, to: goal, progress)
+      let positions = try await replay(revision, into: store, to: goal, without: open, progress)
       return (try revision.parse().schema, positions.tokens)
     }
   }
@@ -156,12 +159,13 @@ extension DeclaredProjection: PublishedTables {
   @discardableResult
   private func replay(
     _ revision: Revision, into store: Store, to goal: Positions,
+    without open: OrderedReader.OpenTransactions = [:],
     _ progress: @escaping @Sendable (ReplayProgress) -> Void
   )
     async throws -> Positions
   {
     try await store.prepare(creating: revision)
-    return try await TablesApplier.with(store, upTo: goal, context) { follower in
+    return try await TablesApplier.with(store, upTo: goal, without: open, context) { follower in
       while !follower.state.positions.reaches(goal) {
         try await follower.step(taking: self.context.buildTurns)
         progress(follower.state.progress(to: goal))

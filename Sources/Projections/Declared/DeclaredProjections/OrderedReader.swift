@@ -12,6 +12,9 @@ final class OrderedReader {
   private typealias EventsOrdered = Varve_Declarations_V1_EventsOrdered
   private typealias Step = (partition: PartitionID, end: Int64)
 
+  /// The first offsets of transactions, by their producers.
+  typealias OpenTransactions = [PartitionID: [Int64: Int64]]
+
   struct Piece {
     let partition: PartitionID
     /// Nil if the offsets have no events for readers.
@@ -29,6 +32,8 @@ final class OrderedReader {
   private(set) var orderOffset: Int64
   /// The positions at which a replay ends. Such a reader never writes.
   var limits: Positions?
+  /// The transactions that a replay leaves out, because they were not committed at its moment.
+  var openTransactions: OpenTransactions = [:]
 
   private let revision: Revision
   private let isOrderFree: Bool
@@ -72,7 +77,8 @@ final class OrderedReader {
         return Piece(partition: id, batch: nil, offsets: position..<min(end, stable))
       }
       if let gap = batch.gap(from: LogOffset(position)) { try requireAccepted(gap, in: queue.partition) }
-      let isHidden = batch.header.attributes.isControl || queue.partition.isAborted(batch.header)
+      let isOpen = batch.header.baseOffset >= openTransactions[id]?[batch.header.producerID] ?? .max
+      let isHidden = isOpen || batch.header.attributes.isControl || queue.partition.isAborted(batch.header)
       return Piece(
         partition: id, batch: isHidden ? nil : batch,
         offsets: position..<min(end, stable, batch.header.nextOffset))

@@ -39,12 +39,13 @@ final class TablesApplier {
   /// Runs `body` with a follower, on the store's loop.
   static func with<Output: Sendable>(
     _ store: Store, of generation: OpenGeneration? = nil, counts: DeclaredCounts? = nil,
-    upTo limits: Positions? = nil,
+    upTo limits: Positions? = nil, without open: OrderedReader.OpenTransactions = [:],
     _ context: DeclaredContext, _ body: @escaping @Sendable (TablesApplier) async throws -> Output
   ) async throws -> Output {
     try await store.loop.run {
       let follower = try TablesApplier(store, try await store.state(), generation, counts, context)
       follower.input.value.reader.limits = limits
+      follower.input.value.reader.openTransactions = open
       return try await withCleanup {
         try await body(follower)
       } cleanup: {

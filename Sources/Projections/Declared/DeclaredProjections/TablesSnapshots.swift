@@ -105,13 +105,12 @@ final class TablesSnapshots: Sendable {
   }
 
   /// Copies the newest snapshot that has no event beyond some positions; false if there is none.
-  func copy(of revision: Revision, upTo goal: Positions, takenBy time: Int64, to file: String) async throws
+  func copy(of revision: Revision, upTo goal: Positions, to file: String) async throws
     -> Bool
   {
     await access.lock()
     defer { access.unlock() }
-    guard let found = try await find(where: { $0.revision == revision && goal.reaches($0.positions) }),
-      found.snapshot.time <= time
+    guard let found = try await find(where: { $0.revision == revision && goal.reaches($0.positions) })
     else {
       return false
     }

@@ -240,6 +240,20 @@ enum EventComments {
     varve.log.v1.ConsumerSet.partition The partition of that topic.
     varve.log.v1.ConsumerSet.position The offset of the first unprocessed record.
     varve.log.v1.ConsumerSet.committed_at The time of the commit.
+    varve.log.v1.CutsRecorded Consistent cuts of all partitions, in the topic `varve.moments`. The record has no key.
+    varve.log.v1.CutsRecorded.cuts_before The number of cuts that precede these cuts; 0 if these cuts replace all earlier cuts.
+    varve.log.v1.CutsRecorded.topic_ids The UUIDs of the topics that the cuts name.
+    varve.log.v1.CutsRecorded.cuts The cuts, oldest first.
+    varve.log.v1.Cut The durable ends of all partitions at one instant.
+    varve.log.v1.Cut.number Counts the cuts of the log, including the cuts that were thinned out.
+    varve.log.v1.Cut.time_ms The leader's clock, in milliseconds since 1970.
+    varve.log.v1.Cut.ends The ends that differ from the previous cut. A deleted partition has the end 0.
+    varve.log.v1.Cut.open_transactions The first offsets of the transactions that had not been committed.
+    varve.log.v1.CutOffset An offset in a partition of a cut.
+    varve.log.v1.CutOffset.topic An index into `topic_ids`.
+    varve.log.v1.CutOffset.partition The partition of that topic.
+    varve.log.v1.CutOffset.offset The offset in that partition.
+    varve.log.v1.CutOffset.producer_id The producer of an open transaction.
     varve.projections.v1.CommandAnswered A command with an idempotency key was accepted and changed nothing. Stored in the domain's topic so that a retry gets the same reply, which is in the header varve_reply.
     varve.projections.v1.EventSkipped An operator skipped an event that a projection could not apply. Stored in the topic varve.projections, so that rebuilds skip the same event.
     varve.projections.v1.EventSkipped.projection The projection's name.

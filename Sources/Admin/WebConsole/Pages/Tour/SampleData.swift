@@ -20,6 +20,8 @@ enum SampleData {
   /// The number of later orders after which one is shipped.
   private static let shippingDelay = 4
   static let eventCount = 2 * orderCount - shippingDelay
+  /// The position after the first three days. A time would not find this position, because imported events count from their import.
+  static let weekAgo = "\(topic)-0@\(eventCount * 3 / 10)"
 
   static let declaration = """
     -- The sample data of the console.

@@ -131,7 +131,8 @@ enum Tour {
     case .watch:
       let link = tables.with("tab", "changes").with("as_of", position?.description)
       return .button("See what changed", to: link, style: .primary)
-    case .travel: return .button("Go back a week", to: tables.with("as_of", "7d"), style: .primary)
+    case .travel:
+      return .button("Go back a week", to: tables.with("as_of", SampleData.weekAgo), style: .primary)
     case .verify:
       let parameters = ["projection": SampleData.projection]
       return request.submitButton(

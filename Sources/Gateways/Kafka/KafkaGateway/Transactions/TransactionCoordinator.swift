@@ -321,11 +321,13 @@ final class TransactionCoordinator: Sendable {
   private func complete(_ producer: Producer) async -> CallFailure? {
     var state = producer.state.withLock { $0 }
     guard state.isDecided else { return nil }
+    log.setCommitted(state.status == .prepareCommit, producer: state.producerID)
     // The outcome holds. If a partition cannot take its marker now, the timer tries again.
     guard await writeMarkers(of: state, producer) else {
       return CallFailure(
         .concurrentTransactions, "a partition does not accept the end of the transaction yet")
     }
+    log.setCommitted(false, producer: state.producerID)
     state.complete(now: time.wall.milliseconds)
     producer.marked.withLock { $0 = [] }
     publish(state, of: producer)

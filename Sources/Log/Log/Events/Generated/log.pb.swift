@@ -342,3 +342,77 @@ public struct Varve_Log_V1_ConsumerSet: Protobuf.Message {
     .optional(6, Google_Protobuf_Timestamp.self, MemoryLayout<Self>.offset(of: \._committedAt)),
   ])
 }
+
+/// Consistent cuts of all partitions, in the topic `varve.moments`. The record has no key.
+public struct Varve_Log_V1_CutsRecorded: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// The number of cuts that precede these cuts; 0 if these cuts replace all earlier cuts.
+  public var cutsBefore: UInt32 = 0
+
+  /// The UUIDs of the topics that the cuts name.
+  public var topicIds: [ByteBuffer] = []
+
+  /// The cuts, oldest first.
+  public var cuts: [Varve_Log_V1_Cut] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.log.v1.CutsRecorded", [
+    .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.cutsBefore)),
+    .repeated(2, .bytes, MemoryLayout<Self>.offset(of: \.topicIds)),
+    .repeated(3, Varve_Log_V1_Cut.self, MemoryLayout<Self>.offset(of: \.cuts)),
+  ])
+}
+
+/// The durable ends of all partitions at one instant.
+public struct Varve_Log_V1_Cut: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// Counts the cuts of the log, including the cuts that were thinned out.
+  public var number: UInt32 = 0
+
+  /// The leader's clock, in milliseconds since 1970.
+  public var timeMs: Int64 = 0
+
+  /// The ends that differ from the previous cut. A deleted partition has the end 0.
+  public var ends: [Varve_Log_V1_CutOffset] = []
+
+  /// The first offsets of the transactions that had not been committed.
+  public var openTransactions: [Varve_Log_V1_CutOffset] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.log.v1.Cut", [
+    .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.number)),
+    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.timeMs)),
+    .repeated(3, Varve_Log_V1_CutOffset.self, MemoryLayout<Self>.offset(of: \.ends)),
+    .repeated(4, Varve_Log_V1_CutOffset.self, MemoryLayout<Self>.offset(of: \.openTransactions)),
+  ])
+}
+
+/// An offset in a partition of a cut.
+public struct Varve_Log_V1_CutOffset: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// An index into `topic_ids`.
+  public var topic: UInt32 = 0
+
+  /// The partition of that topic.
+  public var partition: UInt32 = 0
+
+  /// The offset in that partition.
+  public var offset: Int64 = 0
+
+  /// The producer of an open transaction.
+  public var producerID: Int64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.log.v1.CutOffset", [
+    .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.topic)),
+    .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.partition)),
+    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.offset)),
+    .plain(4, .int64, MemoryLayout<Self>.offset(of: \.producerID)),
+  ])
+}

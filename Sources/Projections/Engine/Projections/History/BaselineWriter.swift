@@ -148,7 +148,7 @@ struct BaselineWriter {
     return try await batches.nextIfAny()?.header.maxTimestamp
   }
 
-  /// The records have the time of the state that they describe, so that a log which is restored to a later moment has them.
+  /// The records have the time of the state that they describe.
   private func append(_ message: any Message, at time: Int64) async throws {
     try Task.checkCancellation()
     try await records.append(EncodedCommand.record(ByteBuffer(events.id.topic.text), message, at: time))

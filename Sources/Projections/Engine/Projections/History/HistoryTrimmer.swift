@@ -60,7 +60,10 @@ public struct HistoryTrimmer: Sendable {
 
   private func firstOffset(youngerThan age: Duration) async throws -> LogOffset {
     let time = engine.time.earliest.milliseconds - Int64(age / .milliseconds(1))
-    return try await log.events.offset(notBefore: max(0, time), in: id)
+    let (key, now) = (LogMoment.Key(try log.topic(id.topic).id, 0), engine.time.wall.milliseconds)
+    let recorded = try await log.withMoments { $0.end(of: key, surelyBefore: time, now: now) }
+    // As in a replay, the times of the events refine the cut, which may be coarse.
+    return max(recorded, try await log.events.offset(notBefore: max(0, time), in: id))
   }
 
   /// Begins a new segment after each step, and returns the work that is due. Throws if events are overdue, but still needed.

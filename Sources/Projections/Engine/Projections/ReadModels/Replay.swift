@@ -40,6 +40,7 @@ public struct Replay<Replayed: Projection>: Sendable {
     into store: Store, to end: ReplayEnd = .newest,
     progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
   ) async throws(EngineError) -> [PartitionID: LogOffset] {
+    let end = try await resolve(end)
     try await store.prepare(for: projection, from: source, to: end)
     let partitions = try await source.partitionList(of: projection.topic)
     let positions = try await ProjectionEngine.positions(in: store, of: partitions)
@@ -124,6 +125,23 @@ public struct Replay<Replayed: Projection>: Sendable {
   /// caches.
   private static var eventsPerTransaction: Int { 16_384 }
 
+  /// Turns a time into positions. A node has stamped the events of a built-in projection itself, and their partitions are independent.
+  /// So their times can add the events between the last cut and that time, but a wrong time cannot remove an event of the cut.
+  private func resolve(_ end: ReplayEnd) async throws(EngineError) -> ReplayEnd {
+    guard case .time(let wanted) = end else { return end }
+    return try await withEngineErrors {
+      let cut = try await source.moments().moment(at: wanted - 1, now: time.wall.milliseconds)
+      let baseline = try await Baseline.current(of: projection.topic, in: source)
+      var ends: [PartitionID: LogOffset] = [:]
+      for partition in try await source.partitionList(of: projection.topic) {
+        let recorded = try await source.end(of: partition, in: cut)
+        if let baseline, recorded < baseline.offset { try baseline.require(end) }
+        ends[partition] = max(recorded, try await source.offset(notBefore: wanted, in: partition))
+      }
+      return ReplayEnd.positions(ends)
+    }
+  }
+
   private func ends(
     of partitions: [PartitionID], _ end: ReplayEnd
   ) async throws(EngineError) -> Positions {
@@ -135,7 +153,7 @@ public struct Replay<Replayed: Projection>: Sendable {
         case .newest: ends[partition] = newest
         case .offset(let offset): ends[partition] = min(offset.value, newest)
         case .positions(let positions): ends[partition] = min(positions[partition]?.value ?? 0, newest)
-        case .time(let time): ends[partition] = try await source.offset(notBefore: time, in: partition).value
+        case .time: preconditionFailure("a time is resolved before the replay")
         }
       }
     } catch {
@@ -177,7 +195,7 @@ public enum ReplayEnd: Hashable, Sendable {
   case newest
   /// Before this offset, in every partition.
   case offset(LogOffset)
-  /// Before the first event at or after this time, in milliseconds since 1970.
+  /// The end that the log had just before this time, in milliseconds since 1970.
   case time(Int64)
   /// Before the given offset of each partition.
   case positions([PartitionID: LogOffset])

@@ -38,6 +38,10 @@ public struct DirectoryEventSource: EventSource {
     }
   }
 
+  public func moments() async throws(LogError) -> MomentTable {
+    try await onPool { directory throws(LogError) in try directory.moments() }
+  }
+
   /// Returns the batches from `offset` on.
   public func subscribe(
     to partition: PartitionID, from offset: LogOffset

@@ -13,6 +13,8 @@ public protocol EventSource: Sendable {
   /// Returns the offset of the first record at or after a time, in milliseconds since 1970; the end if there
   /// is none.
   func offset(notBefore time: Int64, in partition: PartitionID) async throws(LogError) -> LogOffset
+  /// Returns the cuts that the log has recorded.
+  func moments() async throws(LogError) -> MomentTable
   /// Returns the batches from `offset` on, the first of which may start before it. A log with a history includes the markers of
   /// transactions, so that an offset without a batch is one whose record is gone.
   func subscribe(to partition: PartitionID, from offset: LogOffset) async throws(LogError)
@@ -89,6 +91,12 @@ extension EventSource {
     return ends
   }
 
+  /// Returns the end of a partition in a cut.
+  func end(of partition: PartitionID, in moment: LogMoment?) async throws(LogError) -> LogOffset {
+    guard let moment, let id = try await history(of: partition)?.topicID else { return .zero }
+    return LogOffset(moment.ends[LogMoment.Key(id, partition.index)] ?? 0)
+  }
+
   /// Throws `.ahead` if the log ends before one of the tables' positions.
   func requireEnds(_ positions: Positions) async throws(EngineError) {
     for (partition, position) in positions {
@@ -147,6 +155,8 @@ public struct LocalEventSource: EventSource {
   public func offset(notBefore time: Int64, in partition: PartitionID) async throws(LogError) -> LogOffset {
     try await log.partition(partition).subscribe(from: .time(time)).nextOffset
   }
+
+  public func moments() async throws(LogError) -> MomentTable { try await log.withMoments { $0 } }
 
   public func subscribe(
     to partition: PartitionID, from offset: LogOffset

@@ -1,0 +1,168 @@
+import Core
+import Disk
+import Observability
+import Protobuf
+import Runtime
+
+/// The facts that a cut reads together with the high watermarks.
+struct CommitState {
+  /// Counts the rises of high watermarks, so that an idle log need not look at its partitions.
+  var count = 0
+  /// The producers whose transactions are committed, although some partitions may still lack their markers.
+  var committedProducers: Set<Int64> = []
+}
+
+/// The cuts of an open log.
+struct MomentState: Sendable {
+  struct Cache {
+    var table = MomentTable()
+    var topicID: UUID?
+    var next = LogOffset.zero
+  }
+
+  /// Locked on the blocking pool only, since reading and thinning take time.
+  let cache = LockedValue(Cache())
+  /// Held while a cut is taken and appended.
+  let recording = AsyncMutex()
+  /// The commits and the time of the last cut that this process has taken.
+  let last = LockedValue<(commits: Int, time: Int64)?>(nil)
+}
+
+extension MomentTable {
+  fileprivate static let partition = PartitionID(.moments, 0)
+
+  fileprivate mutating func read(_ reader: inout BatchReader) throws(LogError) {
+    while let batch = try reader.next() {
+      do throws(RecordError) { try apply(batch) } catch {
+        throw .record(Self.partition, LogOffset(batch.header.baseOffset), error)
+      }
+    }
+  }
+}
+
+extension LogDirectory {
+  /// Reads the recorded cuts. It blocks.
+  public func moments() throws(LogError) -> MomentTable {
+    var table = MomentTable()
+    guard try catalogue().topic(.moments) != nil else { return table }
+    var reader = try partition(MomentTable.partition).reader(from: .beginning)
+    try table.read(&reader)
+    return table
+  }
+}
+
+/// The leader records cuts in a topic, so they are replicated, verified and backed up like all other records.
+extension EventLog {
+  /// The interval at which `recordMoment` has to be called.
+  public static let momentInterval = Duration.seconds(1)
+
+  /// Runs `body` with the recorded cuts, on the blocking pool.
+  public func withMoments<Output: Sendable>(_ body: @escaping @Sendable (MomentTable) -> Output)
+    async throws(LogError) -> Output
+  {
+    guard hasTopic(.moments) else { return body(MomentTable()) }
+    let (id, records) = (try topic(.moments).id, try partition(MomentTable.partition))
+    return try await shared.pool.perform { [shared] () throws(LogError) in
+      try shared.moments.cache.withLock { cache throws(LogError) in
+        let extent = records.extent()
+        if cache.topicID != id || cache.next < extent.first || cache.next > extent.end {
+          cache = MomentState.Cache(topicID: id, next: extent.first)
+        }
+        if cache.next < extent.end {
+          var reader = try records.reader(from: .offset(cache.next))
+          try cache.table.read(&reader)
+          cache.next = reader.nextOffset
+        }
+        return body(cache.table)
+      }
+    }
+  }
+
+  /// Makes cuts count a producer's open transaction as committed, from its durable decision until all its markers are durable.
+  public func setCommitted(_ isCommitted: Bool, producer: Int64) {
+    shared.committing.withLock { state in
+      if isCommitted {
+        state.committedProducers.insert(producer)
+      } else {
+        state.committedProducers.remove(producer)
+      }
+    }
+  }
+
+  /// Records a cut if the log has changed since the last cut.
+  public func recordMoment() async throws(LogError) {
+    await shared.moments.recording.lock()
+    defer { shared.moments.recording.unlock() }
+    let commits = shared.committing.withLock { $0.count }
+    if let last = shared.moments.last.withLock({ $0 }), last.commits == commits,
+      last.time <= shared.time.wall.milliseconds
+    {
+      return
+    }
+    let records = try await momentRecords()
+    let (time, event) = try await withMoments { [self] table in
+      let moment = currentMoment(after: table)
+      return (moment.time, table.event(adding: moment))
+    }
+    if let event { try await append(event, to: records) }
+    shared.moments.last.withLock { $0 = (commits, time) }
+  }
+
+  /// Records the last changes of a single node or a command. In a cluster the next leader records the last changes.
+  public func recordLastMoment() async {
+    guard shared.replica == nil, hasTopic(.moments) else { return }
+    do throws(LogError) {
+      try await syncPartitions()
+      if shared.committing.withLock({ $0.count > 0 }) { try await recordMoment() }
+    } catch {
+      // The next cut covers these changes.
+      shared.logger.warning("recording a moment failed", ["cause": .error(error)])
+    }
+  }
+
+  /// Replaces all recorded cuts.
+  public func replaceMoments(with table: MomentTable) async throws(LogError) {
+    try await append(table.replacement, to: momentRecords())
+  }
+
+  private func currentMoment(after table: MomentTable) -> LogMoment {
+    var found: [(key: LogMoment.Key, end: Int64?)] = []
+    var moment = LogMoment(time: 0)
+    shared.committing.withLock { state in
+      for (id, partitions) in partitionsByTopic {
+        for partition in partitions where partition.id.topic != .moments {
+          let (key, end) = (LogMoment.Key(id, partition.id.index), partition.extent().end)
+          found.append((key, partition.openingFailure == nil ? end.value : nil))
+          guard partition.lastStableOffset < end else { continue }
+          for entry in partition.producers
+          where entry.currentTransactionFirstOffset >= 0
+            && !state.committedProducers.contains(entry.producerID)
+          {
+            moment.openTransactions[key, default: [:]][entry.producerID] = entry.currentTransactionFirstOffset
+          }
+        }
+      }
+      moment.time = shared.time.wall.milliseconds
+    }
+    // A partition that could not be opened has not changed.
+    for (key, end) in found { moment.ends[key] = end ?? table.ends[key] }
+    return moment
+  }
+
+  private func momentRecords() async throws(LogError) -> Partition {
+    var settings = TopicSettings()
+    settings.preallocation = .none
+    // One record has all the cuts that are left after thinning.
+    (settings.recordBytesMaximum, settings.batchBytesMaximum) = (32 << 20, 32 << 20)
+    settings.queueBytesMaximum = 64 << 20
+    return try await topic(.moments, creating: settings).partitions[0]
+  }
+
+  private func append(_ event: Varve_Log_V1_CutsRecorded, to records: Partition) async throws(LogError) {
+    let isReplacement = event.cutsBefore == 0 && records.nextOffset > .zero
+    // Records leave the disk only with their whole segment.
+    if isReplacement { try await records.seal() }
+    let receipt = try await records.append(EventLogCatalogue.Change.record(nil, event))
+    if isReplacement { try await deleteRecords(in: records.id, before: receipt.first) }
+  }
+}
