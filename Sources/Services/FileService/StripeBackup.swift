@@ -1,6 +1,6 @@
 package import Chunks
 package import Core
-import Database
+package import Database
 import Disk
 import FileInterface
 package import Log
@@ -90,6 +90,50 @@ package struct StripeBackup: Sendable {
   }
 
   // MARK: Restoring
+
+  /// Returns the IDs of the files with a stripe that the backups lack.
+  package func files(lacking isMissing: (StoredStripe) -> Bool) async throws -> Set<UUID> {
+    var (last, files) = (StripeID.start, Set<UUID>())
+    while case let batch = try await service.batch(after: last), let end = batch.last {
+      for listed in batch
+      where !listed.id.inode.isInSnapshot && isMissing(service.location(of: listed.stripe, in: listed.file)) {
+        files.insert(listed.file.attributes.fileID)
+      }
+      last = end.id
+    }
+    return files
+  }
+
+  /// Gives a file all the stripes that it has in earlier tables, since a mix of two versions would corrupt a database.
+  ///
+  /// - Returns: the path of the file; nil if the file is deleted, or is not in those tables.
+  package func rollBack(_ id: UUID, to earlier: Store) async throws -> String? {
+    let found = try await earlier.read { tables throws(DatabaseError) in
+      try await NamespaceQueries(tables).inode(withID: id)
+    }
+    guard let file = found, file.attributes.storedBytes > 0,
+      let path = try await path(of: file.attributes.inode)
+    else { return nil }
+    var change = ContentChange(
+      file.attributes.inode, size: file.attributes.size, stripeBytes: file.stripeBytes, removedFrom: 0,
+      modified: file.attributes.modified.nanoseconds)
+    change.isRollback = true
+    _ = try await service.submit(.write(change))
+    change.removedFrom = nil
+    for var rest in StripeIndex.ranges(from: 0) {
+      while true {
+        let page = rest
+        change.stripes = try await earlier.read { tables throws(DatabaseError) in
+          try await NamespaceQueries(tables).stripes(
+            of: file.attributes.inode, in: page, maximum: FileService.stripesPerEvent)
+        }
+        guard let last = change.stripes.last else { break }
+        _ = try await service.submit(.write(change))
+        rest = last.index + 1..<rest.upperBound
+      }
+    }
+    return path
+  }
 
   /// Writes all stripes that the log names to the disks of this node, and returns the paths of the files that lack content.
   ///

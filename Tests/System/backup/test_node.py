@@ -219,6 +219,33 @@ def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
     verify_node(restored)
 
 
+@pytest.mark.needs("root", "fuse")
+def test_a_file_that_was_edited_around_the_moment_returns_as_in_the_earlier_backup(folder):
+    def edit(*positions):
+        with open(mount / "database", "r+b") as file:
+            for position in positions:
+                os.pwrite(file.fileno(), os.urandom(100), position)
+            os.fsync(file)
+        return read(mount / "database")
+
+    mount, place = folder / "mnt", folder / "backups"
+    mount.mkdir()
+    with files_node(folder / "node", settings={"files.mounts": [str(mount)]}).start() as node:
+        node.store("/database", os.urandom(600_000))
+        earlier = edit(5000)
+        create(node, place)
+        edit(0, 300_000, 900_000)
+        wanted = moment(node)
+        edit(0)
+        create(node, place)
+        node.stop()
+    restored = files_node(folder / "restored")
+    warnings = backup(restored, "restore", place, "--as-of", wanted, "--accept-loss", code=DATA_LOST).stderr
+    assert "the edits of /database" in warnings
+    assert restored.start().retrieve("/database") == earlier
+    verify_node(restored)
+
+
 def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
     node, place = Node(folder / "node", {"event_log.maintenance_interval": "1s"}).start(), folder / "backups"
     node.run("log", "topic", "create", "compacted", "--cleanup=compact", "--segment-age=1s")

@@ -3,6 +3,7 @@ package import Backup
 import Chunks
 import CommandLine
 import Core
+import Database
 import Disk
 import FileService
 import Glibc
@@ -190,6 +191,7 @@ package struct NodeRestore {
     ).replaceLostNodes()
     let service = try await features.running(FilesFeature.self).service
     let entries = source.entries(of: .stripe)
+    try await rollBackEditedFiles(StripeBackup(service), entries, log)
     let advance = observer.begin("restoring files", entries.values.reduce(0) { $0 + $1[0].bytes })
     let unnamed = LockedValue(Set(entries.keys.map { FilePath($0).parent.string }))
     let incomplete = try await StripeBackup(service).restore { [source] stripe in
@@ -206,6 +208,37 @@ package struct NodeRestore {
     }
     for path in incomplete {
       try source.lose("\(path): its content is damaged or missing in the backups that were read")
+    }
+  }
+
+  /// If a file was edited in place before and after the moment, neither backup has its content of that moment. The file then gets its
+  /// content of the earlier backup.
+  private func rollBackEditedFiles(
+    _ stripes: StripeBackup, _ entries: [String: [BackupEntry]], _ log: EventLog
+  ) async throws {
+    let (domain, earlier) = (try NamespaceDomain(), source.manifests[0])
+    let topicID = try log.topic(domain.topic).id
+    guard source.manifests.count == 2,
+      let end = earlier.partitions.first(where: { $0.topicID == topicID })?.end,
+      try await Baseline.current(of: domain.topic, in: log.events)?.offset.value ?? 0 <= end
+    else { return }
+    let edited = try await stripes.files { $0.entry(among: entries[$0.backupKey.name] ?? []) == nil }
+    if edited.isEmpty { return }
+    let folder = try LocalFileSystem().createTemporaryDirectory(in: data, prefix: ".tmp-")
+    try await TemporaryEventLoop.with { loop in
+      let tables = try await Store.openSQLite((folder / "tables.sqlite").string, on: loop)
+      try await withCleanup {
+        try await Replay(domain, from: log.events).run(into: tables, to: .offset(LogOffset(end)))
+        for file in edited {
+          guard let path = try await stripes.rollBack(file, to: tables) else { continue }
+          try source.lose(
+            "the edits of \(path) after the backup \(earlier.id), because they were overwritten before the next backup; only its content of that earlier backup is left"
+          )
+        }
+      } cleanup: {
+        try await tables.close()
+        try LocalFileSystem().removeTree(folder)
+      }
     }
   }
 
