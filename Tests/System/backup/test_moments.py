@@ -60,8 +60,10 @@ def test_history_and_moments_survive_a_clock_that_was_ahead(folder):
     node.start(env=clock.environment).store("/ahead", b"ahead")
     node.stop()
     node.start().store(f"/{SECRET}", b"content")
+    query = ["query", "files", "files", "_wait=30s"]
+    node.wait_until("the tables of a moment", lambda: SECRET in node.run(*query, f"_as_of={moment()}", code=None).stdout)
     node.files("delete", f"/{SECRET}")
-    wait_until_gone(SECRET, node.data / "log/files-0")
+    wait_until_gone(SECRET, node.data / "log/files-0", node.data / ".tmp-queries")
     node.stop()
     # Commands record their cuts too.
     node.run("log", "topic", "create", "jobs")

@@ -40,6 +40,7 @@ final class Moments: Sendable {
   private static let lifetime = Duration.seconds(3600)
   /// Long enough for a client that polls to learn of the failure.
   private static let failureLifetime = Duration.seconds(5)
+  private static let buildCheckInterval = Duration.seconds(5)
   private static let pollInterval = Duration.milliseconds(20)
 
   private let directory: FilePath
@@ -123,6 +124,17 @@ final class Moments: Sendable {
     }
   }
 
+  /// No request finds a moment after a rebuild, and a limit of history rebuilds the tables so that deleted rows leave the disk.
+  private func waitWhileCurrent(_ key: Key, of projection: any PublishedTables, atMost lifetime: Duration)
+    async throws
+  {
+    let deadline = loop.time.monotonic.advanced(by: lifetime)
+    while loop.time.monotonic < deadline {
+      try await loop.sleep(for: Self.buildCheckInterval)
+      if try await projection.version(atLeast: [], timeout: .zero).build != key.build { return }
+    }
+  }
+
   /// The life of one moment, from its build to the removal of its files.
   private func keep(_ key: Key, of projection: any PublishedTables, serial: Int) async {
     let folder = directory / "moment-\(serial)"
@@ -141,8 +153,9 @@ final class Moments: Sendable {
     }
     state.withLock { $0.entries[serial]?.outcome = outcome }
     let store = try? outcome.get().store
-    // Cancellation only ends the wait.
-    try? await loop.sleep(for: store == nil ? Self.failureLifetime : Self.lifetime)
+    // Cancellation only ends the wait, and so does a projection that has lost its tables.
+    try? await waitWhileCurrent(
+      key, of: projection, atMost: store == nil ? Self.failureLifetime : Self.lifetime)
     state.withLock { $0.entries[serial] = nil }
     do {
       try await loop.runUncancelled {
