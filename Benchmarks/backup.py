@@ -1,12 +1,14 @@
 """A backup and a restore beside `cp`, and the latency of appends during a backup. `make bench-backup` runs it.
 
 Half of the data is in a topic, and half in files that are stored 2+1. `cp` copies as many bytes, from a few large files.
+The backups are encrypted. The records are JSON that can be compressed, and the files are random bytes.
 Each measurement begins with its source out of the page cache, and ends with a sync. It needs three times the size of the data.
 """
 
 import argparse
 import os
 import pathlib
+import random
 import shutil
 import statistics
 import tempfile
@@ -16,9 +18,11 @@ from confluent_kafka import Producer
 
 from System.files.files_node import FilesNode
 from System.harness import VARVE, Process, free_port, run
+from System.harness.node import BACKUP_ENVIRONMENT
 from System.harness.process import kill_processes
 
 FILES, RECORD_BYTES, HOUR = 8, 10_000, 3600
+FULL_SPEED = "--rate=1TiB"
 
 
 def evict(folder):
@@ -53,9 +57,12 @@ def write_files(folder, size):
 def fill(node, plain, size):
     for number in range(FILES // 2):
         node.run("files", "store", plain / str(number), f"/{number}", seconds=HOUR)
-    producer, record = Producer({"bootstrap.servers": node.settings["kafka.listen"]}), os.urandom(RECORD_BYTES)
+    producer = Producer({"bootstrap.servers": node.settings["kafka.listen"]})
+    # The records repeat at a distance beyond the reach of the compression.
+    text = b"".join(b'{"order": %d, "state": "paid", "token": "%016x"}' % (n, random.getrandbits(64)) for n in range(100_000))
+    records = [text[start : start + RECORD_BYTES] for start in range(0, len(text) - RECORD_BYTES, RECORD_BYTES)]
     for number in range(size // 2 // RECORD_BYTES):
-        producer.produce("bulk", record)
+        producer.produce("bulk", records[number % len(records)])
         if number % 5000 == 0:
             producer.flush()
     producer.flush()
@@ -75,11 +82,12 @@ def p99(producer, goes_on):
 
 def measure_latency(node, place, rate):
     producer = Producer({"bootstrap.servers": node.settings["kafka.listen"], "linger.ms": 0})
-    for name, options in (("at full speed", []), (f"at {rate}/s", [f"--rate={rate}"])):
+    for name, options in (("at full speed", [FULL_SPEED]), ("at the default pace", []), (f"at {rate}/s", [f"--rate={rate}"])):
         evict(node.folder)
         end = time.monotonic() + 5
         alone = p99(producer, lambda end=end: time.monotonic() < end)
-        backup = Process([VARVE, "backup", "create", place, *options], node.folder / "backup.log", cwd=node.folder)
+        command = [VARVE, "backup", "create", place, "--full", *options]
+        backup = Process(command, node.folder / "backup.log", cwd=node.folder, env=BACKUP_ENVIRONMENT)
         beside = p99(producer, lambda backup=backup: backup.poll() is None)
         backup.finish()
         shutil.rmtree(place)
@@ -100,8 +108,10 @@ def measure(folder, target, size, rate):
     fill(node, plain, size)
     shutil.rmtree(plain)
     measure_latency(node, place, rate)
-    for name in ("backup", "second backup"):
-        report(name, seconds(node.folder, lambda: node.run("backup", "create", place, seconds=HOUR)))
+    create = ["backup", "create", place, FULL_SPEED]
+    report("backup", seconds(node.folder, lambda: node.run(*create, "--full", seconds=HOUR)))
+    print(f"the backup takes {sum(path.stat().st_size for path in place.glob('*/*')) / size:.2f} of the size of the data")
+    report("second backup", seconds(node.folder, lambda: node.run(*create, seconds=HOUR)))
     report("verify", seconds(place, lambda: node.run("backup", "verify", place, seconds=HOUR)))
     node.stop()
     shutil.rmtree(node.folder)
@@ -120,7 +130,7 @@ def main():
     parser.add_argument("--gigabytes", type=float, default=10)
     parser.add_argument("--dir", help="the folder for the node")
     parser.add_argument("--target", help="the folder for the backup, such as one on another disk")
-    parser.add_argument("--rate", default="100MiB", help="of the paced backup")
+    parser.add_argument("--rate", default="32MiB", help="a further pace at which to measure the latency")
     options = parser.parse_args()
     with (
         tempfile.TemporaryDirectory(dir=options.dir) as folder,

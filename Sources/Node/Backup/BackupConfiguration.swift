@@ -1,7 +1,7 @@
 package import Backup
 import CommandLine
 package import Configuration
-import Core
+package import Core
 package import Disk
 import HTTPClient
 import Lifecycle
@@ -10,7 +10,9 @@ import S3
 
 /// The location and the schedule of backups.
 package struct BackupConfiguration: ConfigurationSection {
-  package static let rates = 1024...1 << 40
+  package static let rates = 64 << 10...1 << 40
+  /// The default of a running node, which leaves most of a disk to its clients.
+  package static let servingRate = 64 << 20
   package static let counts = 1...100_000
   private static let bucketScheme = "s3://"
 
@@ -18,7 +20,7 @@ package struct BackupConfiguration: ConfigurationSection {
   package var interval: Duration?
   package var keep: Int?
   package var rate: Int?
-  package var withSecrets = false
+  package var encryptionKey: Secret?
   var endpoint: String?
   var region = "us-east-1"
   var accessKey: Secret?
@@ -34,14 +36,25 @@ package struct BackupConfiguration: ConfigurationSection {
     )
     section.key(
       "keep", \.keep, .integer(counts), "Number of backups that stay after a scheduled one. Default: all.")
-    section.key("rate", \.rate, .bytes(rates), "Bytes that a backup reads per second. Default: no limit.")
-    section.key("with_secrets", \.withSecrets, .bool, "Include the secret keys in the data directory.")
+    section.key(
+      "rate", \.rate, .bytes(rates),
+      "Bytes that a backup reads per second. Default: 64 MiB in a running node, and otherwise no limit.")
+    section.key(
+      "encryption_key", \.encryptionKey, .secret(bytes: 1...1024),
+      "Random text that encrypts the backups, and without which they cannot be restored; `none` for no encryption."
+    )
     section.key("endpoint", \.endpoint, .string(bytes: 1...1024), "URL of the S3 service.")
     section.key("region", \.region, .string(bytes: 1...64), "Region of the bucket, for request signatures.")
     section.key("access_key", \.accessKey, .secret(bytes: 1...256), "Access key id.")
     section.key("secret_key", \.secretKey, .secret(bytes: 1...1024), "Secret access key.")
     section.constraint("an interval requires a location", \.interval, \.location) {
       $0.interval == nil || $0.location != nil
+    }
+    section.constraint(
+      "a location requires an encryption key of at least \(BackupCodec.keyBytesMinimum) bytes, or `none`",
+      \.location, \.encryptionKey
+    ) {
+      $0.location == nil || $0.encryptionKey.map(BackupCodec.isValid) == true
     }
     section.constraint("a bucket requires an endpoint", \.location, \.endpoint) {
       $0.location?.hasPrefix(bucketScheme) != true || $0.endpoint != nil
@@ -56,7 +69,7 @@ package struct BackupConfiguration: ConfigurationSection {
     isURL(location) ? location : try FilePath(absolute: location).string
   }
 
-  private static func isURL(_ location: String) -> Bool { location.pathNames.first?.hasSuffix(":") == true }
+  package static func isURL(_ location: String) -> Bool { location.pathNames.first?.hasSuffix(":") == true }
 
   /// Opens a repository with threads of its own, so that a slow one delays no client.
   ///
@@ -72,27 +85,35 @@ package struct BackupConfiguration: ConfigurationSection {
         .usage, "the backups have no location",
         hint: "name a directory or s3://BUCKET/FOLDER, or set backup.location")
     }
-    var loops = EventLoopGroup.Configuration(loops: 1)
-    loops.poolThreads = 1
-    let pool = try BlockingPool(
-      name: "backup", threads: 4, queueLimit: loops.poolQueueLimit, lowPriority: busy != nil)
-    let group = try EventLoopGroup(loops)
-    var client: HTTPClient?
-    return try await withCleanup {
-      let store: any BackupStore
-      if Self.isURL(location) {
-        let opened = try HTTPClient.forObjects(name: "backup", on: group)
-        client = opened
-        store = try bucket(at: location, opened, on: group)
-      } else {
-        store = DirectoryStore(
-          try FilePath(absolute: location), beside: busy, files: LocalFileSystem(), pool: pool)
+    guard let encryptionKey, BackupCodec.isValid(key: encryptionKey) else {
+      throw CommandFailure(
+        .configuration, "backups need an encryption key of at least \(BackupCodec.keyBytesMinimum) bytes",
+        hint:
+          "pass --set backup.encryption_key_file=FILE; `openssl rand -hex 32` makes a new key, and --set backup.encryption_key=none goes without"
+      )
+    }
+    return try await BlockingPool.forBackups(at: location, lowPriority: busy != nil) { pool in
+      var loops = EventLoopGroup.Configuration(loops: 1)
+      loops.poolThreads = 1
+      let group = try EventLoopGroup(loops)
+      var client: HTTPClient?
+      return try await withCleanup {
+        let store: any BackupStore
+        if Self.isURL(location) {
+          let opened = try HTTPClient.forObjects(name: "backup", on: group)
+          client = opened
+          store = try bucket(at: location, opened, on: group)
+        } else {
+          store = DirectoryStore(
+            try FilePath(absolute: location), beside: busy, files: LocalFileSystem(), pool: pool)
+        }
+        return try await body(
+          BackupRepository(
+            store, BackupCodec(key: encryptionKey), on: group.next(), pool: pool, observer: observer))
+      } cleanup: {
+        await client?.shutDown(within: .zero)
+        await group.shutdown()
       }
-      return try await body(BackupRepository(store, on: group.next(), pool: pool, observer: observer))
-    } cleanup: {
-      await client?.shutDown(within: .zero)
-      await group.shutdown()
-      await pool.shutdown()
     }
   }
 

@@ -10,12 +10,50 @@ package struct BackupObserver: Sendable {
 
   package let begin: @Sendable (_ step: String, _ bytes: Int) -> Advance
   package let warn: @Sendable (String) -> Void
+  /// Shows that work goes on which no step counts.
+  package var heartbeat: @Sendable () -> Void = {}
 
   package init(
     begin: @escaping @Sendable (String, Int) -> Advance = { _, _ in { _ in } },
     warn: @escaping @Sendable (String) -> Void
   ) {
     (self.begin, self.warn) = (begin, warn)
+  }
+}
+
+extension BackupObserver {
+  private static let stallMinutes = 15
+
+  /// Cancels `body` once it has reported no progress for `stallMinutes`. A limit on the whole time would fit no size of data.
+  package func withDeadline<Output: Sendable>(
+    _ time: any TimeSource, _ body: @escaping @Sendable (BackupObserver) async throws -> Output
+  ) async throws -> Output {
+    let progress = LockedValue(time.monotonic)
+    let beat: @Sendable () -> Void = { progress.withLock { $0 = time.monotonic } }
+    var watched = BackupObserver(
+      begin: { step, bytes in
+        beat()
+        let advance = begin(step, bytes)
+        return {
+          beat()
+          advance($0)
+        }
+      }, warn: warn)
+    watched.heartbeat = beat
+    return try await withThrowingTaskGroup(of: Output.self) { [watched] group in
+      group.addTask { try await body(watched) }
+      group.addTask {
+        try await waitWhile {
+          progress.withLock { time.monotonic.since($0) } < .seconds(60 * Self.stallMinutes)
+        }
+        throw CommandFailure(
+          .inputOutput, "the backup has made no progress for \(Self.stallMinutes) minutes",
+          hint: "check its location and the node's disks")
+      }
+      defer { group.cancelAll() }
+      guard let first = try await group.next() else { throw CancellationError() }
+      return first
+    }
   }
 }
 
@@ -34,17 +72,21 @@ package struct BackupRepository: Sendable {
   private static let readsMaximum = 8
 
   let store: any BackupStore
+  let codec: BackupCodec
   let loop: EventLoop
   let pool: BlockingPool
   package let observer: BackupObserver
 
-  package init(_ store: any BackupStore, on loop: EventLoop, pool: BlockingPool, observer: BackupObserver) {
-    (self.store, self.loop, self.pool, self.observer) = (store, loop, pool, observer)
+  package init(
+    _ store: any BackupStore, _ codec: BackupCodec, on loop: EventLoop, pool: BlockingPool,
+    observer: BackupObserver
+  ) {
+    (self.store, self.codec, self.loop, self.pool, self.observer) = (store, codec, loop, pool, observer)
   }
 
   package var location: String { store.location }
 
-  static func path(_ id: BackupID) -> String { "\(manifestFolder)/\(id)" }
+  package static func path(_ id: BackupID) -> String { "\(manifestFolder)/\(id)" }
   static func path(_ id: PackID) -> String { "\(packFolder)/\(id)" }
 
   private func damage(_ path: String, _ problem: String) -> BackupDamage {
@@ -75,12 +117,11 @@ package struct BackupRepository: Sendable {
     guard bytes <= Manifest.bytesMaximum else { throw damage(path, "is too large for a manifest") }
     let content = try await store.read(path, 0..<bytes)
     return try await pool.blocking {
-      let manifest: Manifest
-      do { manifest = try Manifest(parsing: content) } catch {
+      do { return try codec.manifest(in: content, of: id, at: path) } catch let error
+        where !(error is CommandFailure)
+      {
         throw damage(path, "cannot be read: \(error)")
       }
-      guard manifest.id == id else { throw damage(path, "is the manifest of \(manifest.id)") }
-      return manifest
     }
   }
 
@@ -108,7 +149,7 @@ package struct BackupRepository: Sendable {
 
   private func hasPacks(of manifest: Manifest, among sizes: [PackID: Int]) -> Bool {
     for entry in manifest.entries {
-      for piece in entry.pieces where piece.offset + piece.bytes > sizes[piece.pack] ?? 0 {
+      for piece in entry.pieces where piece.end > sizes[piece.pack] ?? 0 {
         observer.warn(
           damage(Self.path(piece.pack), "is missing or truncated, so the backup \(manifest.id) is incomplete")
             .description)
@@ -121,7 +162,7 @@ package struct BackupRepository: Sendable {
   /// - Parameter completed: the entries that end in this pack, from which a backup continues after an interruption.
   func write(_ pieces: [ByteBuffer], completed: Manifest, as pack: PackID) async throws {
     let parts = try await pool.blocking {
-      var trailer = completed.encoded()
+      var trailer = try codec.seal(completed, for: Self.path(pack))
       trailer.append(bigEndian: UInt32(trailer.count))
       trailer.append(bigEndian: (pieces + [trailer]).checksum)
       return pieces + [trailer]
@@ -135,21 +176,31 @@ package struct BackupRepository: Sendable {
     let length = Int(try await store.read(Self.path(pack), end..<bytes).word(at: 0))
     let list = try await store.read(Self.path(pack), max(0, end - length)..<end)
     // The entries of a damaged pack are copied again.
-    return (try? Manifest(parsing: list))?.entries ?? []
+    return (try? codec.manifest(in: list, of: pack.backup, at: Self.path(pack)))?.entries ?? []
   }
 
   // MARK: Entries
 
   private func read(_ piece: Piece, of key: BackupEntry.Key) async throws -> ByteBuffer {
-    let (path, range) = (Self.path(piece.pack), piece.offset..<piece.offset + piece.bytes)
+    let (path, range) = (Self.path(piece.pack), piece.offset..<piece.end)
     let content: ByteBuffer
     do { content = try await store.read(path, range) } catch {
       let isMissing = (error as? FileError)?.isNotFound ?? (error as? ObjectStorageError)?.isNotFound ?? false
       if !isMissing, try await packs()[piece.pack] ?? 0 >= range.upperBound { throw error }
       throw damage(path, "is missing or truncated, and with it the \(key)")
     }
-    guard Piece.digest(of: content) == piece.digest else { throw damage(path, "is damaged in the \(key)") }
-    return content
+    guard let opened = try await pool.blocking({ open(content, as: piece, of: key) }) else {
+      throw damage(path, "is damaged in the \(key)")
+    }
+    return opened
+  }
+
+  /// Returns nil for a damaged piece. The kind of damage makes no difference to an operator.
+  private func open(_ block: ByteBuffer, as piece: Piece, of key: BackupEntry.Key) -> ByteBuffer? {
+    let label = Piece.label(of: key, digest: piece.digest)
+    guard let content = try? codec.open(block, in: piece.pack.backup, label: label, bytesMaximum: piece.bytes)
+    else { return nil }
+    return (content.count, Piece.digest(of: content)) == (piece.bytes, piece.digest) ? content : nil
   }
 
   /// Passes on the verified pieces of an entry in their order, for as long as `take` returns true.
@@ -194,7 +245,11 @@ package struct BackupRepository: Sendable {
   // MARK: Verifying
 
   /// Reads every byte of some backups, and returns a sentence for each file that is damaged or missing.
-  package func verify(_ ids: [BackupID]) async throws -> (problems: [String], bytes: Int) {
+  ///
+  /// - Parameter turn: limits the packs that are read.
+  package func verify(_ ids: [BackupID], turn: VerificationTurn? = nil, bytesPerSecond: Int? = nil)
+    async throws -> (problems: [String], bytes: Int)
+  {
     var (problems, needed) = ([String](), [PackID: [Piece: BackupEntry.Key]]())
     for id in ids {
       do {
@@ -207,6 +262,8 @@ package struct BackupRepository: Sendable {
         problems.append(damage.description)
       }
     }
+    if let turn { needed = needed.filter { turn.includes($0.key) } }
+    var pace = Pace(perSecond: bytesPerSecond, time: loop.time)
     let sizes = try await packs()
     let total = needed.keys.reduce(0) { $0 + min(sizes[$1] ?? 0, Self.packBytesMaximum) }
     let advance = observer.begin("verifying", total)
@@ -215,6 +272,7 @@ package struct BackupRepository: Sendable {
     } take: { pack, outcome in
       if let problem = try outcome.get() { problems.append(damage(Self.path(pack.key), problem).description) }
       advance(sizes[pack.key] ?? 0)
+      try await pace.wait(after: sizes[pack.key] ?? 0, on: loop)
       return true
     }
     return (problems, total)
@@ -225,13 +283,15 @@ package struct BackupRepository: Sendable {
     guard let bytes else { return "is missing" }
     guard bytes <= Self.packBytesMaximum else { return "is too large for a pack" }
     let content = try await store.read(Self.path(pack), 0..<bytes)
-    for (piece, key) in needed.sorted(by: { $0.key.offset < $1.key.offset })
-    where piece.offset + piece.bytes > bytes
-      || Piece.digest(of: content.slice(from: piece.offset, count: piece.bytes)) != piece.digest
-    {
-      return "is damaged in the \(key)"
+    return try await pool.blocking {
+      for (piece, key) in needed.sorted(by: { $0.key.offset < $1.key.offset })
+      where piece.end > bytes
+        || open(content.slice(from: piece.offset, count: piece.storedBytes), as: piece, of: key) == nil
+      {
+        return "is damaged in the \(key)"
+      }
+      return content.endsWithChecksum ? nil : "is damaged in a part that no restore needs"
     }
-    return content.endsWithChecksum ? nil : "is damaged in a part that no restore needs"
   }
 
   // MARK: Pruning
@@ -246,6 +306,7 @@ package struct BackupRepository: Sendable {
     var (needed, kept) = (Set<PackID>(), 0)
     let sizes = try await packs()
     while kept < count, let id = older.popLast() {
+      observer.heartbeat()
       guard let manifest = try await intactManifest(of: id) else {
         // A newer release may be able to read it, and it may refer to any pack up to its own.
         needed.formUnion(sizes.keys.filter { $0.backup <= id })
@@ -255,7 +316,10 @@ package struct BackupRepository: Sendable {
       if manifest.omissions.isEmpty && hasPacks(of: manifest, among: sizes) { kept += 1 }
     }
     // The manifests go first, so that every backup that is listed can be restored.
-    for id in older { try await store.remove(Self.path(id)) }
+    for id in older {
+      try await store.remove(Self.path(id))
+      observer.heartbeat()
+    }
     var freed = 0
     for folder in [Self.manifestFolder, Self.packFolder] {
       for (name, bytes) in try await store.list(folder) {
@@ -264,9 +328,26 @@ package struct BackupRepository: Sendable {
         else { continue }
         try await store.remove("\(folder)/\(name)")
         freed += bytes
+        observer.heartbeat()
       }
     }
     return (older, freed)
+  }
+}
+
+/// Polls a condition on a thread of its own, which neither a call that hangs nor the work of a backup can delay.
+func waitWhile(_ condition: @escaping @Sendable () -> Bool) async throws {
+  guard condition() else { return }
+  var configuration = EventLoopGroup.Configuration(loops: 1)
+  configuration.poolThreads = 1
+  let group = try EventLoopGroup(configuration)
+  let loop = group.next()
+  try await withCleanup {
+    try await loop.run { () async throws(CancellationError) in
+      while condition() { try await loop.sleep(for: .milliseconds(250)) }
+    }
+  } cleanup: {
+    await group.shutdown()
   }
 }
 

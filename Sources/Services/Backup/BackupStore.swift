@@ -34,8 +34,21 @@ package struct DirectoryStore: BackupStore {
 
   package var location: String { root.string }
 
+  /// Runs a blocking call, but does not wait for its end once the task is cancelled. A call to a lost file server never returns, and
+  /// the backup would hold back the node's deletions forever.
+  private func call<Output: Sendable>(_ work: @escaping @Sendable () throws -> Output) async throws -> Output
+  {
+    try Task.checkCancellation()
+    let (outcomes, sink) = AsyncStream.makeStream(of: Result<Output, any Error>.self)
+    try pool.start {
+      do { sink.yield(.success(try work())) } catch { sink.yield(.failure(error)) }
+    }
+    for await outcome in outcomes { return try outcome.get() }
+    throw CancellationError()
+  }
+
   package func list(_ folder: String) async throws -> [String: Int] {
-    try await pool.blocking {
+    try await call {
       var sizes: [String: Int] = [:]
       for entry in try files.exists(root / folder) ? files.list(root / folder) : [] {
         do throws(FileError) {
@@ -50,11 +63,11 @@ package struct DirectoryStore: BackupStore {
   }
 
   package func read(_ path: String, _ range: Range<Int>) async throws -> ByteBuffer {
-    try await pool.blocking { try files.open(root / path, .read).contents(in: range) }
+    try await call { try files.open(root / path, .read).contents(in: range) }
   }
 
   package func write(_ parts: [ByteBuffer], to path: String) async throws {
-    try await pool.blocking {
+    try await call {
       let partial = root / (path + Self.partialSuffix)
       try files.createDirectories(partial.parent)
       do { try fill(partial, with: parts) } catch {
@@ -92,7 +105,7 @@ package struct DirectoryStore: BackupStore {
   }
 
   package func remove(_ path: String) async throws {
-    try await pool.blocking { try files.removeDurably(root / path) }
+    try await call { try files.removeDurably(root / path) }
   }
 }
 
@@ -133,6 +146,32 @@ package struct BucketStore: BackupStore {
 }
 
 extension BlockingPool {
+  /// The pools in which calls of a cancelled task were still running at its end.
+  private static let abandoned = LockedValue<[(location: String, pool: BlockingPool)]>([])
+
+  private var isIdle: Bool {
+    let now = statistics
+    return now.running + now.queued == 0
+  }
+
+  /// Runs `body` with threads for a location of backups. It waits while earlier calls to the location hang, so that they do not add up.
+  package static func forBackups<Output: Sendable>(
+    at location: String, lowPriority: Bool, _ body: (BlockingPool) async throws -> Output
+  ) async throws -> Output {
+    try await waitWhile { abandoned.withLock { $0.contains { $0.location == location && !$0.pool.isIdle } } }
+    let pool = try BlockingPool(name: "backup", threads: 4, queueLimit: 0, lowPriority: lowPriority)
+    return try await withCleanup {
+      try await body(pool)
+    } cleanup: {
+      abandoned.withLock { $0.append((location, pool)) }
+      while let idle = abandoned.withLock({ all in
+        all.firstIndex { $0.pool.isIdle }.map { all.remove(at: $0) }
+      }) {
+        await idle.pool.shutdown()
+      }
+    }
+  }
+
   func blocking<Output: Sendable>(_ work: @escaping @Sendable () throws -> Output) async throws -> Output {
     try await perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in try work() }
   }

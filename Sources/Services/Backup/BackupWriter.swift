@@ -12,6 +12,10 @@ package final class BackupWriter {
     package var bytesPerSecond: Int?
     /// Takes nothing from earlier backups.
     package var isFull = false
+    /// The location must have this backup or a later one. An empty mount point would otherwise pass for a new location.
+    package var predecessor: BackupID?
+    /// The timeline that the newest backup must have, so that a restored copy does not displace the backups of its original.
+    package var timeline: Int32?
     package var packBytes = 16 << 20
 
     package init() {}
@@ -21,13 +25,13 @@ package final class BackupWriter {
   private static let uploadsMaximum = 2
   private static let entriesPerPackMaximum = 16_384
   private static let omissionsMaximum = 100
-  /// Below this size a digest costs less than the way to another thread.
-  private static let digestInPlaceBytes = 128 << 10
+  /// Below this size sealing a piece costs less than the way to another thread.
+  private static let sealInPlaceBytes = 32 << 10
 
   package let repository: BackupRepository
   package var manifest: Manifest
   private let options: Options
-  private let throttle: Throttle
+  private var pace: Pace
   private let predecessors: [BackupID]
   private var known: [BackupEntry.Key: [BackupEntry]] = [:]
   /// The sizes of the packs to which this backup may refer.
@@ -35,7 +39,6 @@ package final class BackupWriter {
   private var pack = (number: 0, pieces: [ByteBuffer](), bytes: 0, completed: [BackupEntry]())
   private var uploads: [Task<Void, Never>] = []
   private let failure = LockedValue<(any Error)?>(nil)
-  private var readBytes = 0
   private var advance: BackupObserver.Advance = { _ in }
 
   /// Makes a backup of all that `body` adds.
@@ -46,6 +49,13 @@ package final class BackupWriter {
     time: any TimeSource, _ body: (BackupWriter) async throws -> Void
   ) async throws -> Manifest {
     let (backups, packs) = (try await repository.backups(), try await repository.packs())
+    if let expected = options.predecessor, !backups.contains(where: { $0 >= expected }) {
+      throw CommandFailure(
+        .data, "\(repository.location) no longer has the backup \(expected)",
+        hint:
+          "check that its disk is mounted; if the backups are gone, `varve backup create --full` begins again"
+      )
+    }
     // Pruning relies on the order of the names, also after the clock was set back.
     let latest = (backups + packs.keys.map(\.backup)).max()?.milliseconds ?? 0
     let now = time.wall.milliseconds
@@ -69,7 +79,7 @@ package final class BackupWriter {
     time: any TimeSource
   ) {
     (self.manifest, predecessors, self.repository, self.options) = (manifest, backups, repository, options)
-    throttle = Throttle(perSecond: options.bytesPerSecond, time: time)
+    pace = Pace(perSecond: options.bytesPerSecond, time: time)
   }
 
   private func loadPredecessor(_ packs: [PackID: Int]) async throws {
@@ -82,6 +92,11 @@ package final class BackupWriter {
           .data, "\(repository.location) has the backups of other data",
           hint: "restore from there first, or give these backups a location of their own")
       }
+      if let timeline = options.timeline, timeline != last.timeline {
+        throw CommandFailure(
+          .data, "a restore lies between this node and the newest backup in \(repository.location)",
+          hint: "if this node is the one in use, run `varve backup create` once, and the schedule goes on")
+      }
       if id == predecessors.last { entries = last.entries }
       break
     }
@@ -89,7 +104,7 @@ package final class BackupWriter {
     var used: [PackID: Int] = [:]
     for entry in entries {
       for piece in entry.pieces {
-        used[piece.pack, default: 0] += piece.bytes + 2 * entry.key.name.utf8.count
+        used[piece.pack, default: 0] += piece.storedBytes + 2 * entry.key.name.utf8.count
       }
     }
     // The rest of a pack that is mostly outdated is copied again, so that pruning can free it.
@@ -98,12 +113,13 @@ package final class BackupWriter {
     where predecessors.last.map({ $0 < id.backup }) ?? true {
       entries += try await repository.completedEntries(in: id, bytes: bytes)
       reusable[id] = bytes
+      repository.observer.heartbeat()
     }
     // Snapshots of the file system keep several versions of a stripe.
     for entry in entries { known[entry.key, default: []].append(entry) }
   }
 
-  private func isReusable(_ piece: Piece) -> Bool { piece.offset + piece.bytes <= reusable[piece.pack] ?? 0 }
+  private func isReusable(_ piece: Piece) -> Bool { piece.end <= reusable[piece.pack] ?? 0 }
 
   // MARK: Entries
 
@@ -135,27 +151,39 @@ package final class BackupWriter {
       let count = min(old?.bytes ?? Piece.bytesMaximum, bytes - position)
       let content = try await read(position..<position + count)
       guard content.count == count else { throw CommandFailure(.data, "the \(key) is shorter than expected") }
-      // The caller's event loop serves clients too.
-      let digest =
-        count < Self.digestInPlaceBytes
-        ? Piece.digest(of: content) : try await repository.pool.blocking { Piece.digest(of: content) }
-      if let old, isReusable(old), (old.bytes, old.digest) == (count, digest) {
-        entry.pieces.append(old)
-      } else {
+      let kept = old.flatMap { isReusable($0) && $0.bytes == count ? $0 : nil }
+      let (digest, block) = try await seal(content, of: key, unless: kept?.digest)
+      if let block {
         if pack.bytes >= options.packBytes || pack.completed.count >= Self.entriesPerPackMaximum {
           try await endPack()
         }
-        entry.pieces.append(Piece(pack: packID, offset: pack.bytes, bytes: count, digest: digest))
-        pack.pieces.append(content)
-        pack.bytes += count
+        entry.pieces.append(
+          Piece(pack: packID, offset: pack.bytes, storedBytes: block.count, bytes: count, digest: digest))
+        pack.pieces.append(block)
+        pack.bytes += block.count
+        manifest.copiedBytes += count
+      } else if let kept {
+        entry.pieces.append(kept)
       }
       position += count
-      readBytes += count
       advance(count)
-      try await throttle.wait(after: readBytes)
+      try await pace.wait(after: count, on: repository.loop)
     }
     manifest.entries.append(entry)
     if entry.pieces.contains(where: { $0.pack.backup == manifest.id }) { pack.completed.append(entry) }
+  }
+
+  /// Returns no block if the content has the known digest.
+  private func seal(_ content: ByteBuffer, of key: BackupEntry.Key, unless known: UInt64?) async throws -> (
+    UInt64, ByteBuffer?
+  ) {
+    let work: @Sendable () throws -> (UInt64, ByteBuffer?) = { [codec = repository.codec, id = manifest.id] in
+      let digest = Piece.digest(of: content)
+      if digest == known { return (digest, nil) }
+      return (digest, try codec.seal(content, in: id, label: Piece.label(of: key, digest: digest)))
+    }
+    if content.count < Self.sealInPlaceBytes { return try work() }
+    return try await repository.pool.blocking(work)
   }
 
   package func add(_ key: BackupEntry.Key, version: String, modified: Int64 = 0, content: ByteBuffer)
@@ -209,7 +237,7 @@ package final class BackupWriter {
   private var packID: PackID { PackID(backup: manifest.id, number: pack.number) }
 
   /// Starts writing the pieces so far. Later ones go to another pack.
-  package func endPack() async throws {
+  private func endPack() async throws {
     if pack.pieces.isEmpty { return }
     try await awaitUploads(leaving: Self.uploadsMaximum - 1)
     var completed = Manifest(id: manifest.id, source: manifest.source)
@@ -220,7 +248,6 @@ package final class BackupWriter {
           failure.withLock { $0 = $0 ?? error }
         }
       })
-    manifest.copiedBytes += pack.bytes
     pack = (pack.number + 1, [], 0, [])
   }
 
@@ -239,16 +266,21 @@ package final class BackupWriter {
   private func finish() async throws -> Manifest {
     try await endPack()
     try await awaitUploads(leaving: 0)
-    let bytes = try await repository.pool.blocking { [manifest] in manifest.encoded() }
-    guard bytes.count <= Manifest.bytesMaximum else {
-      throw CommandFailure(.data, "\(manifest.entries.count) entries are more than a backup can list")
-    }
     let path = BackupRepository.path(manifest.id)
+    let bytes = try await repository.pool.blocking { [manifest, repository] in
+      try repository.codec.seal(manifest, for: path)
+    }
     try await requireNoRival()
     try await repository.store.write([bytes], to: path)
     do { try await requireNoRival() } catch let failure as CommandFailure {
       try await repository.store.remove(path)
       throw failure
+    }
+    guard try await repository.store.read(path, 0..<bytes.count) == bytes,
+      try await repository.hasPacks(of: manifest)
+    else {
+      throw CommandFailure(
+        .inputOutput, "\(repository.location) does not return the backup \(manifest.id) as it was written")
     }
     return manifest
   }

@@ -33,12 +33,12 @@ package struct BackupID: Hashable, Comparable, Sendable, CustomStringConvertible
 }
 
 /// The name of a pack, which is a file with pieces of many entries. It never changes once it is written.
-struct PackID: Hashable, Comparable, Sendable, CustomStringConvertible {
+package struct PackID: Hashable, Comparable, Sendable, CustomStringConvertible {
   /// The backup that wrote it. Later ones may refer to it too.
   let backup: BackupID
   let number: Int
 
-  init(backup: BackupID, number: Int) { (self.backup, self.number) = (backup, number) }
+  package init(backup: BackupID, number: Int) { (self.backup, self.number) = (backup, number) }
 
   init?(_ name: String) {
     let parts = name.split(separator: "_")
@@ -47,9 +47,9 @@ struct PackID: Hashable, Comparable, Sendable, CustomStringConvertible {
     if description != name { return nil }
   }
 
-  var description: String { "\(backup)_\(number)" }
+  package var description: String { "\(backup)_\(number)" }
 
-  static func < (left: Self, right: Self) -> Bool {
+  package static func < (left: Self, right: Self) -> Bool {
     (left.backup, left.number) < (right.backup, right.number)
   }
 }
@@ -60,8 +60,19 @@ package struct Piece: Hashable, Sendable {
 
   let pack: PackID
   let offset: Int
+  /// The length in the pack, after compression and encryption.
+  let storedBytes: Int
   package let bytes: Int
   let digest: UInt64
+
+  var end: Int { offset + storedBytes }
+
+  static func label(of key: BackupEntry.Key, digest: UInt64) -> ByteBuffer {
+    var label = ByteBuffer(key.name)
+    label.append(key.kind.rawValue)
+    label.append(bigEndian: digest)
+    return label
+  }
 
   /// It guards against damage, not against forgery. Digests are only compared for the same range of the same entry, so a client
   /// cannot displace the data of another one by a collision.
@@ -105,10 +116,9 @@ package struct Manifest: Hashable, Sendable {
   }
 
   /// More than ten million entries, whose list takes several times as much memory.
-  static let bytesMaximum = 2 << 30
+  package static let bytesMaximum = 2 << 30
   /// The epochs that follow must not overflow.
   private static let epochMaximum = Int64(Int32.max / 2)
-  private static let magic = ByteBuffer("varve backup 4\n")
 
   package let id: BackupID
   package var source: Source
@@ -137,7 +147,7 @@ package struct Manifest: Hashable, Sendable {
   var packs: Set<PackID> { Set(entries.lazy.flatMap(\.pieces).map(\.pack)) }
 
   package func encoded() -> ByteBuffer {
-    var bytes = Self.magic
+    var bytes = ByteBuffer()
     func numbers(_ values: Int64...) { for value in values { bytes.append(varint: UInt64(clamping: value)) } }
     func string(_ text: String) {
       numbers(Int64(text.utf8.count))
@@ -167,20 +177,16 @@ package struct Manifest: Hashable, Sendable {
       numbers(min(entry.modified, BackupID.millisecondsMaximum))
       list(entry.pieces) { piece in
         numbers(
-          piece.pack.backup.milliseconds, Int64(piece.pack.number), Int64(piece.offset), Int64(piece.bytes))
+          piece.pack.backup.milliseconds, Int64(piece.pack.number), Int64(piece.offset),
+          Int64(piece.storedBytes), Int64(piece.bytes))
         bytes.append(varint: piece.digest)
       }
     }
-    bytes.append(bigEndian: [bytes].checksum)
     return bytes
   }
 
   package init(parsing bytes: ByteBuffer) throws {
-    guard bytes.endsWithChecksum else { throw FormatError("its checksum is wrong") }
-    var fields = Fields(rest: bytes.slice(from: 0, count: bytes.count - 4))
-    guard fields.rest.count >= Self.magic.count, fields.rest.split(Self.magic.count) == Self.magic else {
-      throw FormatError("its format is unknown: another version of Varve has written it")
-    }
+    var fields = Fields(rest: bytes)
     (id, source) = (try fields.backup(), try fields.code())
     time = try fields.number(upTo: BackupID.millisecondsMaximum)
     timeline = Int32(try fields.number(upTo: Self.epochMaximum))
@@ -278,6 +284,7 @@ private struct Fields {
   private mutating func piece() throws -> Piece {
     Piece(
       pack: PackID(backup: try backup(), number: Int(try number())), offset: Int(try number()),
+      storedBytes: Int(try number(from: 1, upTo: 2 * Int64(Piece.bytesMaximum))),
       bytes: Int(try number(from: 1, upTo: Int64(Piece.bytesMaximum))), digest: try varint())
   }
 }

@@ -5,7 +5,7 @@ import Needles
 import Runtime
 
 /// Backs up and restores the directories of a volume server. It needs no help from the server, which may be running.
-package struct VolumeBackup {
+package struct VolumeBackup: Sendable {
   private static let identityName = "vol_dir.uuid"
   private static let attemptsMaximum = 100
 

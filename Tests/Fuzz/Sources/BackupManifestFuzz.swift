@@ -1,13 +1,16 @@
 import Backup
 import Core
 
-/// The manifest of a backup. The input gets a valid checksum, so that it reaches the fields.
+/// The fields of a manifest. With a valid checksum, the input is also read as the file of a manifest, and as `last-backup`.
 let backupManifestFuzz = FuzzTarget(name: "backup-manifest") { bytes in
   var input = ByteBuffer(Array(bytes))
   let checksum = CRC32C.checksum(of: input.readable)
   input.append(bigEndian: checksum)
   // Most inputs are refused.
-  guard let manifest = try? Manifest(parsing: input) else { return }
+  _ = try? BackupCodec(key: Secret(BackupCodec.noKey)).manifest(
+    in: input, of: BackupID(milliseconds: 0), at: "", bytesMaximum: 1 << 20)
+  if let last = LastBackup(parsing: input) { law(last.time >= 0 && last.verified >= 0, "a time is negative") }
+  guard let manifest = try? Manifest(parsing: ByteBuffer(Array(bytes))) else { return }
   law((try? Manifest(parsing: manifest.encoded())) == manifest, "the manifest was written otherwise")
   law(BackupID("\(manifest.id)") == manifest.id, "the name of the backup was written otherwise")
   law(

@@ -10,13 +10,17 @@ import Testing
 private struct Fixture {
   let repository: BackupRepository
 
-  init(_ files: any FileSystem, _ loop: EventLoop) {
+  init(_ files: any FileSystem, _ loop: EventLoop, key: String = "a key") {
     repository = BackupRepository(
-      DirectoryStore("/backups", beside: "/", files: files, pool: loop.pool), on: loop, pool: loop.pool,
+      DirectoryStore("/backups", beside: "/", files: files, pool: loop.pool), BackupCodec(key: Secret(key)),
+      on: loop, pool: loop.pool,
       observer: BackupObserver(warn: { Issue.record("\($0)") }))
   }
 
-  static func content(_ name: String) -> ByteBuffer { ByteBuffer(String(repeating: name, count: 2000)) }
+  /// It cannot be compressed, so that it fills most of its pack.
+  private static let noise: [UInt8] = (0..<1999).map { _ in UInt8.random(in: 0...255) }
+
+  static func content(_ name: String) -> ByteBuffer { ByteBuffer(Array(name.utf8) + noise) }
 
   @discardableResult
   func backUp(_ names: [String], meanwhile: () async throws -> Void = {}) async throws -> Manifest {
@@ -64,6 +68,8 @@ private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
           isAcknowledged = true
           _ = try await Fixture(run.files, loop).repository.prune(keeping: 1)
         }
+        // A backup that has failed does not wait for its last calls.
+        try await loop.pool.run {}
         for survivor in run.survivors(random: 2) {
           let fixture = Fixture(survivor.files, loop)
           let found = try await fixture.newest()
@@ -85,6 +91,40 @@ private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
       let manifest = try await fixture.backUp(names) { _ = try await fixture.repository.prune(keeping: 1) }
       let found = try await fixture.newest()
       #expect(found == names && manifest.copiedBytes == 4 * 2000)
+    }
+  }
+
+  @Test(
+    "Another key neither reads, continues nor prunes the backups",
+    arguments: [("a", "b"), ("a", "none"), ("none", "a")])
+  func otherKey(written: String, read: String) async throws {
+    try await withLoop { loop in
+      let disk = SimulatedFileSystem()
+      for name in ["a", "b"] { try await Fixture(disk, loop, key: written).backUp([name]) }
+      let other = Fixture(disk, loop, key: read)
+      await #expect(throws: CommandFailure.self) { _ = try await other.newest() }
+      await #expect(throws: CommandFailure.self) { _ = try await other.backUp(["c"]) }
+      await #expect(throws: CommandFailure.self) { _ = try await other.repository.prune(keeping: 1) }
+      let found = try await Fixture(disk, loop, key: written).newest()
+      #expect(found == ["b"])
+    }
+  }
+
+  @Test("A changed manifest is refused although its checksum is right") func forgery() async throws {
+    try await withLoop { loop in
+      let (disk, codec) = (SimulatedFileSystem(), BackupCodec(key: Secret("a key")))
+      let id = try await Fixture(disk, loop).backUp(["a"]).id
+      let path = BackupRepository.path(id)
+      let intact = try disk.contents(of: FilePath("/backups/\(path)"), bytesMaximum: 4096)
+      _ = try codec.manifest(in: intact, of: id, at: path)
+      #expect(throws: (any Error).self) { try codec.manifest(in: intact, of: id, at: "packs/\(id)_0") }
+      for position in 0..<intact.count - 4 {
+        var forged = intact.slice(from: 0, count: intact.count - 4)
+        forged.withMutableReadableBytes { $0[position] ^= 1 }
+        let checksum = CRC32C.checksum(of: forged.readable)
+        forged.append(bigEndian: checksum)
+        #expect(throws: (any Error).self) { try codec.manifest(in: forged, of: id, at: path) }
+      }
     }
   }
 

@@ -1,9 +1,12 @@
 """Backups of a single node: under load, interrupted, damaged, pruned, and restored to a moment."""
 
 import contextlib
+import ctypes
 import itertools
+import json
 import os
 import random
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,9 +15,10 @@ import pytest
 
 from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, TRY_LATER, read, write
 from ..files.test_stalls import hanging
-from ..harness import VARVE, Node, Process, free_port, wait
+from ..harness import VARVE, Node, Process, free_port, run, wait
 from ..harness.clock import Clock
 from ..harness.moments import moment
+from ..harness.node import BACKUP_ENVIRONMENT, BACKUP_KEY
 from ..harness.postgres import Postgres
 from ..harness.s3 import S3
 from .commands import NOT_EMPTY, backup, create, files_node, listed, values, verify_node
@@ -22,16 +26,30 @@ from .commands import NOT_EMPTY, backup, create, files_node, listed, values, ver
 METRIC = "varve_backup_last_success_timestamp_seconds"
 # A node removes no deleted file during its first lease.
 DELETE_AT_ONCE = {"files.keep_deleted": "0s", "files.lease": "1s"}
+UNENCRYPTED = "--set=backup.encryption_key=none"
 
 
 def begin(node, *words):
-    return Process([VARVE, "backup", "create", *words], node.folder / "backup.log", cwd=node.folder)
+    return Process([VARVE, "backup", "create", *words], node.folder / "backup.log", cwd=node.folder, env=BACKUP_ENVIRONMENT)
 
 
 def flip(path, position):
     content = bytearray(read(path))
     content[position] ^= 1
     write(path, content)
+
+
+def damage_piece(place, marker):
+    """Damages the first piece with some bytes in an unencrypted backup, whose pack is a sequence of Zstandard frames."""
+    [pack], zstd, piece = place.glob("packs/*"), ctypes.CDLL("libzstd.so.1"), ctypes.create_string_buffer(1 << 20)
+    content, position = read(pack), 0
+    while True:
+        length = zstd.ZSTD_findFrameCompressedSize(content[position:], len(content) - position)
+        assert length > 0, "no piece has these bytes"
+        count = zstd.ZSTD_decompress(piece, len(piece), content[position:], length)
+        if marker in piece[:count]:
+            return flip(pack, position)
+        position += length
 
 
 class Load:
@@ -141,7 +159,7 @@ def test_the_backup_after_a_kill_takes_over_what_was_written(folder):
 @pytest.mark.basic
 def test_a_changed_byte_is_named_and_costs_only_its_file(folder, seed):
     node, place, chance = files_node(folder / "node"), folder / "backups", random.Random(seed)
-    node.store("/damaged", damaged := os.urandom(50_000))
+    node.store("/damaged", os.urandom(50_000))
     node.store("/intact", b"intact")
     create(node, place)
     [pack], [manifest] = place.glob("packs/*"), place.glob("backups/*")
@@ -151,7 +169,7 @@ def test_a_changed_byte_is_named_and_costs_only_its_file(folder, seed):
             assert str(path) in backup(node, "verify", place, code=BAD_DATA).stderr
             flip(path, position)
     assert "cluster replayed" in backup(node, "verify", place).stdout
-    flip(pack, read(pack).index(damaged))
+    flip(pack, pack.stat().st_size // 2)
     refused, accepted = files_node(folder / "refused"), files_node(folder / "accepted")
     assert "cannot restore /damaged" in backup(refused, "restore", place, code=BAD_DATA).stderr
     assert "has not finished" in refused.launch().process.finish(BAD_DATA)
@@ -270,39 +288,78 @@ def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
         assert "compacted-0 may lack values" in warnings and f"expiring-0 {state}" in warnings
 
 
-def test_the_status_shows_a_scheduled_backup_that_fails(folder):
-    obstacle = write(folder / "backups", "a file")
-    with Node(folder / "node", {"backup.location": str(obstacle), "backup.interval": "1s"}).start() as node:
-
-        def is_reported():
-            return "the last scheduled backup has failed" in node.run("status", code=None).stdout
-
-        node.wait_until("the report", is_reported)
-        obstacle.unlink()
-        node.wait_until("its end", lambda: not is_reported())
+def status(node):
+    return node.run("status", code=None).stdout
 
 
-def test_the_status_shows_a_backup_that_hangs(folder):
-    def is_reported():
-        return "has made no progress" in node.run("status", code=None).stdout
+def test_the_schedule_reports_a_vanished_location_and_damage(folder):
+    clock, place = Clock(folder), folder / "backups"
+    clock.control()
+    node = Node(folder / "node", {"backup.location": str(place), "backup.interval": "7d", "backup.keep": 1})
+    node.run("log", "topic", "create", "jobs")
+    node.run("log", "append", "jobs", os.urandom(20_000).hex())
+    node.start(env=clock.environment).wait_for_lines("backup complete")
+    assert re.search(r"backup  \S+Z, 0 h \d+ min ago", status(node))
+    [pack] = place.glob("packs/*")
+    flip(pack, pack.stat().st_size // 2)
+    place.rename(folder / "unmounted")
+    clock.advance(7 * 86_400)
+    node.wait_until("the report", lambda: "no longer has the backup" in status(node))
+    assert "--full" in backup(node, "create", code=BAD_DATA).stderr and not place.exists()
+    (folder / "unmounted").rename(place)
+    clock.advance(300)
+    node.wait_until("the verification", lambda: f"{pack} is damaged" in status(node))
+    assert len(listed(node)) == 2
+    clock.advance(300)
+    node.wait_for_lines("backup complete", count=2)
+    assert "1 backup intact" in backup(node, "verify").stdout
+    node.wait_until("the end of the report", lambda: "warning: backup" not in status(node))
+
+
+def test_a_backup_that_hangs_is_a_job_that_ends_at_its_deadline(folder):
+    def jobs():
+        return [json.loads(line)["state"] for line in node.run("jobs", "list", "--json").stdout.splitlines()]
 
     clock, place = Clock(folder), folder / "backups"
     clock.control()
     with Node(folder / "node", {"backup.location": str(place), "backup.interval": "1h"}) as node:
         node.start(env=clock.environment).wait_for_lines("backup complete")
         with hanging(list(place.glob("backups/*"))):
-            node.wait_until("the report", lambda: clock.advance(600) or is_reported())
-        node.wait_until("its end", lambda: not is_reported())
+            clock.advance(3600)
+            node.wait_until("the job", lambda: sorted(jobs()) == ["running", "succeeded"])
+            create(node, folder / "other")
+            node.wait_until("the report", lambda: clock.advance(600) or "has made no progress" in status(node))
+            assert "failed" in jobs()
+        node.wait_until("its end", lambda: clock.advance(30) or "warning: backup" not in status(node))
+
+
+@pytest.mark.needs("root")
+def test_a_backup_into_a_private_directory_of_the_node_is_no_success(folder):
+    (folder / "private").mkdir()
+    node = Node(folder / "node").start(["unshare", "-m", "sh", "-c", 'mount -t tmpfs tmpfs ../private && exec "$@"', "sh"])
+    assert "the node sees another directory" in backup(node, "create", folder / "private/backups", code=NOT_EMPTY).stderr
+
+
+def test_a_restored_copy_does_not_continue_the_backups_of_its_original_by_itself(folder):
+    settings = {"backup.location": str(folder / "backups"), "backup.interval": "1s", "backup.keep": 1}
+    original, copy = Node(folder / "original", settings), Node(folder / "copy", settings)
+    original.run("log", "topic", "create", "jobs")
+    last = create(original)
+    backup(copy, "restore")
+    copy.start().wait_until("the report", lambda: "run `varve backup create` once" in status(copy))
+    assert listed(copy) == [last]
+    # The command is refused while an attempt of the schedule is running.
+    wait("the command", lambda: create(copy), ignoring=AssertionError)
+    copy.wait_for_lines("backup complete", count=2)
 
 
 def test_a_lost_revocation_is_named(folder):
     node, place = Node(folder / "node"), folder / "backups"
     node.run("access", "add", "a-former-user")
     node.run("access", "revoke", "a-former-user")
-    create(node, place)
-    [pack] = place.glob("packs/*")
-    flip(pack, read(pack).index(b"PrincipalRevoked"))
-    warnings = backup(Node(folder / "restored"), "restore", place, "--accept-loss", code=DATA_LOST).stderr
+    create(node, place, UNENCRYPTED)
+    damage_piece(place, b"PrincipalRevoked")
+    warnings = backup(Node(folder / "restored"), "restore", place, UNENCRYPTED, "--accept-loss", code=DATA_LOST).stderr
     assert "check `varve access list`" in warnings
 
 
@@ -312,9 +369,9 @@ def test_the_last_backup_with_the_right_key_is_not_pruned(folder, damage, key):
     with Node(folder / "node", {"sync.http.listen": f"127.0.0.1:{free_port()}", "sync.trial_accounts": True}) as node:
         node.run("sync", "federation-keygen", "--domain=sync.example.com")
         node.start().run("access", "add", "anna")
-        create(node, folder / "backups", "--with-secrets")
+        create(node, folder / "backups")
         damage(node.data / key)
-        errors = backup(node, "create", folder / "backups", "--with-secrets", "--keep=1", code=BAD_DATA).stderr
+        errors = backup(node, "create", folder / "backups", "--keep=1", code=BAD_DATA).stderr
         assert f"{key} is missing or damaged" in errors
         assert [entry["complete"] for entry in listed(node, folder / "backups")] == [True, False]
 
@@ -369,20 +426,18 @@ def test_a_damaged_list_of_topics_costs_no_record(folder):
     node.run("log", "topic", "create", "invoices")
     node.run("log", "append", "invoices", "first")
     node.store("/file", b"content")
-    create(node, place)
-    [pack] = place.glob("packs/*")
-    flip(pack, read(pack).index(b"invoices"))
-    assert "the settings of invoices" in backup(restored, "restore", place, "--accept-loss", code=DATA_LOST).stderr
+    create(node, place, UNENCRYPTED)
+    damage_piece(place, b"invoices")
+    assert "the settings of invoices" in backup(restored, "restore", place, UNENCRYPTED, "--accept-loss", code=DATA_LOST).stderr
     assert (values(restored, "invoices"), restored.retrieve("/file")) == (["first"], b"content")
 
 
 def test_damaged_events_of_the_cluster_cost_no_file(folder):
     node, restored, place = files_node(folder / "node"), files_node(folder / "restored"), folder / "backups"
     node.store("/file", b"content")
-    create(node, place)
-    [pack] = place.glob("packs/*")
-    flip(pack, read(pack).index(read(min(node.data.glob("log/cluster-0/*.log")))[:61]))
-    assert "the records of cluster-0" in backup(restored, "restore", place, "--accept-loss", code=DATA_LOST).stderr
+    create(node, place, UNENCRYPTED)
+    damage_piece(place, read(min(node.data.glob("log/cluster-0/*.log")))[:61])
+    assert "the records of cluster-0" in backup(restored, "restore", place, UNENCRYPTED, "--accept-loss", code=DATA_LOST).stderr
     assert restored.retrieve("/file") == b"content"
 
 
@@ -417,23 +472,23 @@ def test_a_moment_between_two_timelines_needs_a_choice(folder):
     assert values(chosen, "jobs") == ["first"]
 
 
-def test_secrets_are_included_only_on_request(folder):
-    node, place = files_node(folder / "node").start(), folder / "backups"
+def test_a_backup_has_the_secrets_and_is_compressed_and_encrypted(folder):
+    node, restored, place = files_node(folder / "node").start(), files_node(folder / "restored"), folder / "backups"
     node.run("access", "add", "billing", "--right=append")
+    node.store("/random", content := os.urandom(1000))
+    node.store("/text", b"a line that repeats\n" * 100_000)
     secrets = {name: read(node.data / name) for name in ("access.key", "identities/local.psk")}
-
-    def found():
-        return [name for name, secret in secrets.items() if any(secret in read(path) for path in place.glob("*/*"))]
-
+    assert "encryption_key=none" in run([VARVE, "backup", "create", place], cwd=node.folder, code=BAD_CONFIGURATION).stderr
     create(node, place)
-    assert not found()
-    assert create(node, place, "--with-secrets")["with_secrets"] and found() == list(secrets)
-    restored = files_node(folder / "restored")
+    create(node, folder / "plain", UNENCRYPTED)
+    stored, plain = (b"".join(map(read, where.glob("*/*"))) for where in (place, folder / "plain"))
+    assert len(stored) < 100_000 and content in plain and content not in stored
+    assert not any(BACKUP_KEY.encode() in read(path) for path in [node.log, *node.data.glob("log/varve.audit-0/*.log")])
+    other_key = f"--set=backup.encryption_key={'x' * 32}"
+    assert "another key" in backup(restored, "restore", place, other_key, "--accept-loss", code=BAD_CONFIGURATION).stderr
     backup(restored, "restore", place)
     assert {name: read(restored.data / name) for name in secrets} == secrets
     assert not any(path.stat().st_mode & 0o077 for path in [*place.rglob("*"), restored.data / "access.key"])
-    create(node, place, "--keep=1")
-    assert not found()
 
 
 def test_a_node_backs_up_to_a_bucket_on_its_schedule(folder):

@@ -16,6 +16,9 @@ from .web import get
 
 IDLE_SECONDS = 0.005
 THREAD_STATE = re.compile(r"(?:State|ctxt_switches):\s+(\w+)")
+BACKUP_KEY = "the key that encrypts the backups of the tests"
+# A command passes this key to the node. A setting replaces it.
+BACKUP_ENVIRONMENT = {"VARVE_BACKUP_ENCRYPTION_KEY": BACKUP_KEY}
 
 
 class Node:
@@ -48,6 +51,8 @@ class Node:
     def arguments(self, defaults=None):
         """The options and settings for a command line. A setting that is not a string is written as JSON, which YAML includes."""
         words = list(self.options)
+        if "backup.location" in self.settings:
+            defaults = {"backup.encryption_key": BACKUP_KEY} | (defaults or {})
         for key, value in ((defaults or {}) | self.settings).items():
             words.append(f"--set={key}={value if isinstance(value, str | Path) else json.dumps(value, default=os.fspath)}")
         return words
@@ -147,4 +152,6 @@ class Node:
     def run(self, *arguments, **options):
         """Runs a command of the program in the node's folder, where it finds `data` by default. See `process.run`."""
         __tracebackhide__ = True
+        if arguments[:1] == ("backup",):
+            options["env"] = BACKUP_ENVIRONMENT | (options.get("env") or {})
         return run([*self.launcher, self.program, *arguments], cwd=self.folder, **options)

@@ -122,7 +122,7 @@ def test_units_work_in_their_sandbox(machine, folder):
         /usr/libexec/varve/check-running""")
     for command in ("files store /usr/bin/bash /bash", "files retrieve /bash /tmp/bash", "log verify", "replay --verify"):
         machine.varve(command)
-    machine.varve("backup create /var/backups/varve")
+    machine.varve("backup create /var/backups/varve --set backup.encryption_key=none")
     machine.run("cmp /tmp/bash /usr/bin/bash")
     process = machine.property("MainPID")
     assert "Seccomp:\t2" in machine.run(f"cat /proc/{process}/status").stdout
@@ -287,6 +287,7 @@ def set_up_backups(nodes, s3, safe):
     s3.client.create_bucket(Bucket="company-backups")
     for node in nodes:
         (node.home / "backup.secret").write_text(f"{s3.secret_key}\n")
+        (node.home / "backup.encryption-key").write_text("5a" * 32 + "\n")
         node.run(re.sub(r"https://\S+", s3.url, configure))
     print(leader(nodes).run(back_up).stdout)
     for node in nodes:

@@ -4,6 +4,7 @@ import CommandLine
 import Core
 package import Disk
 import HTTP
+import JSON
 import Lifecycle
 import Log
 package import Node
@@ -13,8 +14,6 @@ package import Runtime
 /// Makes backups on a schedule, and reports the time of the last one.
 struct BackupFeature: NodeFeature {
   static let name = "backup"
-
-  private static let retryInterval = Duration.seconds(300)
 
   private let configuration: NodeConfiguration
   private let state: BackupState
@@ -28,132 +27,100 @@ struct BackupFeature: NodeFeature {
       "varve_backup_last_success_timestamp_seconds",
       help:
         "Time at which this node began its last complete backup; 0 if backup.location is set and it has made none."
-    ) { [state] in state.last.map { Double($0 / 1000) } ?? configuration.backup.location.map { _ in 0 }
+    ) { [state] in state.last.map { Double($0.seconds) } ?? configuration.backup.location.map { _ in 0 }
     }
   }
 
   func start(_ scope: FeatureScope) async throws -> BackupState {
     guard scope.isServing else { return state }
-    scope.every(.seconds(1), "backup-health") { [state] in
-      scope.health.state = state.problem.map { .degraded(reason: $0) } ?? .ready
-    }
     let settings = try await scope.need(SettingsFeature.self)
+    guard let api = try await scope.need(AdminFeature.self) else { return state }
     let node = OperatedNode(configuration, on: scope.loops.next(), serving: scope.features)
-    let observer = BackupObserver(warn: { scope.logger.warning("backup warning", ["cause": .string($0)]) })
+    scope.every(.seconds(1), "backup-health") { [state] in
+      let problem = state.schedule.withLock { $0.problem(at: state.now) }
+      scope.health.state = problem.map { .degraded(reason: $0) } ?? .ready
+    }
     scope.every(.seconds(1), "backup") { [state] in
-      guard let interval = try await settings.inForce()?.backupInterval else { return }
-      let age = Duration.milliseconds(abs(scope.time.wall.milliseconds - (state.last ?? 0)))
-      guard age >= interval, node.notLeader == nil, scope.features.firstOnStandby == nil, !state.isRunning
-      else { return }
-      do {
-        _ = try await state.create(BackupOperations.Request(), of: node, observer)
-        state.hasScheduleFailed.withLock { $0 = false }
-      } catch {
-        try Task.checkCancellation()
-        scope.logger.error("backup failed", ["cause": .error(error)])
-        state.hasScheduleFailed.withLock { $0 = true }
-        return try await scope.time.sleep(for: min(interval, Self.retryInterval))
-      }
-      guard let count = try await settings.inForce()?.backupsKept else { return }
-      do {
-        _ = try await configuration.backup.withRepository(at: nil, observer) {
-          try await $0.prune(keeping: count)
-        }
-      } catch {
-        try Task.checkCancellation()
-        scope.logger.error("backups not pruned", ["cause": .error(error)])
-      }
+      let inForce = try await settings.inForce()
+      let interval = node.notLeader == nil ? try inForce?.backupInterval : nil
+      state.schedule.withLock { $0.setInterval(interval, at: state.now) }
+      guard state.isDue, scope.features.firstOnStandby == nil else { return }
+      var request = BackupOperations.Request()
+      (request.location, request.keep, request.scheduled) = (state.location, try inForce?.backupsKept, true)
+      guard let job = try await Self.run(request, on: node, api) else { return }
+      for warning in job.warnings { scope.logger.warning("backup warning", ["cause": .string(warning)]) }
+      guard let problem = job.problem else { return }
+      let messages = problem.detail.split(separator: "\n").prefix(3).map(String.init)
+      let cause = (messages + [problem.hint].compactMap(\.self)).joined(separator: "; ")
+      if job.state == .failed { scope.logger.error("backup failed", ["cause": .string(cause)]) }
+      state.schedule.withLock { $0.recordFailure(cause, at: state.now) }
     }
     return state
   }
+
+  /// Returns the job at its end. Returns nil if the node admits no job at present; if that lasts, the backups become overdue.
+  private static func run(_ request: BackupOperations.Request, on node: OperatedNode, _ api: AdminAPI)
+    async throws -> Job?
+  {
+    let origin = RequestOrigin(.owner(at: "schedule"), id: "\(RequestIDSource().next())")
+    var job: Job
+    do {
+      job = try await api.perform(
+        BackupOperations.create.bound(to: node), JSONValue(encoding: request), from: origin
+      ).response.decoded(as: Job.self)
+    } catch is Problem {
+      return nil
+    }
+    while job.state == .running {
+      job = try await api.jobs.job(job.id, for: origin.caller, waiting: JobTable.waitMaximum)
+    }
+    return job
+  }
 }
 
-/// Lets a node make one backup at a time, and remembers the last one across restarts.
+/// Lets a node make one backup at a time to each location, and remembers the last one across restarts.
 final class BackupState: Sendable {
-  private static let clockToleranceMilliseconds: Int64 = 60_000
-  /// A backup that makes no progress for this long is reported. No other backup can begin meanwhile.
-  private static let stallMinutes = 15
-
-  let hasScheduleFailed = LockedValue(false)
-  /// The time of the last progress of the running backup.
-  private let progress = LockedValue<MonotonicInstant?>(nil)
+  fileprivate let schedule: LockedValue<BackupSchedule>
+  /// The configured location.
+  fileprivate let location: String?
+  private let busyLocations = LockedValue<Set<String?>>([])
   private let file: FilePath
-  private let location: String?
   private let time: any TimeSource
-  private let state: LockedValue<(last: Int64?, isRunning: Bool)>
 
   fileprivate init(in data: FilePath, location: String?, time: any TimeSource) {
     (file, self.location, self.time) = (data / "last-backup", location, time)
     // Without a valid file, the next backup is due at once.
-    let content = try? LocalFileSystem().contents(of: file, bytesMaximum: 8192)
-    let fields = content.flatMap { String(validating: $0) }?.split(separator: " ", maxSplits: 1) ?? []
-    let counts = fields.count == 2 && (location == nil || location == String(fields[1]))
-    state = LockedValue((counts ? Int64(fields[0]) : nil, false))
+    let last = (try? LocalFileSystem().contents(of: file, bytesMaximum: 8192)).flatMap(
+      LastBackup.init(parsing:))
+    schedule = LockedValue(BackupSchedule(last: location == nil || location == last?.location ? last : nil))
   }
 
-  /// In milliseconds since 1970. A time in the future does not count, because it would hide that backups have stopped.
-  var last: Int64? {
-    let latest = time.wall.milliseconds + Self.clockToleranceMilliseconds
-    return state.withLock { $0.last }.flatMap { $0 >= 0 && $0 <= latest ? $0 : nil }
+  fileprivate var now: Int64 { time.wall.milliseconds }
+
+  var last: Timestamp? {
+    schedule.withLock { $0.lastTime(at: now) }.map { Timestamp(nanoseconds: $0 * 1_000_000) }
   }
 
-  var isRunning: Bool { state.withLock { $0.isRunning } }
-
-  fileprivate var problem: String? {
-    if let last = progress.withLock({ $0 }), time.monotonic.since(last) >= .seconds(60 * Self.stallMinutes) {
-      return
-        "the running backup has made no progress for \(Self.stallMinutes) minutes; check its destination and the disks"
-    }
-    return hasScheduleFailed.withLock { $0 }
-      ? "the last scheduled backup has failed; the log has the cause" : nil
-  }
-
-  private func recordProgress() { progress.withLock { $0 = time.monotonic } }
-
-  private func watching(_ observer: BackupObserver) -> BackupObserver {
-    BackupObserver(
-      begin: { step, bytes in
-        self.recordProgress()
-        let advance = observer.begin(step, bytes)
-        return { bytes in
-          self.recordProgress()
-          advance(bytes)
-        }
-      }, warn: observer.warn)
+  fileprivate var isDue: Bool {
+    !busyLocations.withLock { $0.contains(location) } && schedule.withLock { $0.isDue(at: now) }
   }
 
   fileprivate func create(
     _ request: BackupOperations.Request, of node: OperatedNode, _ observer: BackupObserver
-  )
-    async throws -> BackupOperations.Summary
-  {
-    if state.withLock({ exchange(&$0.isRunning, with: true) }) {
+  ) async throws -> BackupOperations.Summary {
+    let target = request.location ?? location
+    guard busyLocations.withLock({ $0.insert(target).inserted }) else {
       throw CommandFailure(
-        .temporary, "the node is making another backup", hint: "try again later", reason: "too_many_requests")
+        .temporary, "a backup to this location is running already", hint: "`varve jobs list` shows it",
+        reason: "running")
     }
-    defer { state.withLock { $0.isRunning = false } }
-    recordProgress()
-    defer { progress.withLock { $0 = nil } }
-    let configuration = node.configuration.backup
-    let summary = try await request.run(configuration, beside: node.dataPath, watching(observer)) {
-      repository, options in
-      let isConfigured = try request.isForLocation(of: configuration)
-      let withSecrets = request.withSecrets || (isConfigured && configuration.withSecrets)
-      let manifest = try await NodeBackup(of: node).write(
-        to: repository, options, withSecrets: withSecrets,
-        trims: node.serving?.started(HistoryFeature.self) ?? Hold())
-      guard manifest.omissions.isEmpty, isConfigured || configuration.location == nil else { return manifest }
-      state.withLock { $0.last = manifest.time }
-      let line = "\(manifest.time) \(location ?? repository.location)"
-      do {
-        try await node.blocking { [file] in
-          try LocalFileSystem().replace(atomically: file, with: ByteBuffer(line))
-        }
-      } catch {
-        observer.warn("the time of this backup will be forgotten at a restart: \(error)")
-      }
-      return manifest
+    defer { busyLocations.withLock { _ = $0.remove(target) } }
+    var configuration = node.configuration.backup
+    if node.serving != nil { configuration.rate = configuration.rate ?? BackupConfiguration.servingRate }
+    var summary = try await request.run(configuration, beside: node.dataPath, observer) {
+      try await self.write(request, of: node, to: $0, $1)
     }
+    if node.configuration.isInCluster { summary.node = node.serving?.nodeName }
     node.serving?.context.logger(BackupFeature.name).info(
       "backup complete",
       [
@@ -162,29 +129,67 @@ final class BackupState: Sendable {
       ])
     return summary
   }
+
+  private func write(
+    _ request: BackupOperations.Request, of node: OperatedNode, to repository: BackupRepository,
+    _ options: BackupWriter.Options
+  ) async throws -> Manifest {
+    let (target, before) = (request.location ?? location ?? repository.location, schedule.withLock { $0 })
+    // An extra backup must not hide a failure of the regular ones.
+    let isRegular = location == nil || location == target
+    let previous = before.last?.location == target ? before.last : nil
+    let backup = try await NodeBackup(of: node)
+    var options = options
+    if !request.full { options.predecessor = previous?.id }
+    if request.scheduled { options.timeline = backup.timeline }
+    if isRegular && before.needsFullBackup { options.isFull = true }
+    let manifest = try await backup.write(
+      to: repository, options, trims: node.serving?.started(HistoryFeature.self) ?? Hold())
+    guard manifest.omissions.isEmpty, isRegular else { return manifest }
+    var verified = previous?.verified ?? 0
+    if request.scheduled {
+      let turn = VerificationTurn(after: verified, at: manifest.time)
+      let found = try await repository.verify(
+        [manifest.id], turn: turn, bytesPerSecond: options.bytesPerSecond)
+      guard found.problems.isEmpty else {
+        schedule.withLock { $0.needsFullBackup = true }
+        throw CommandFailure(
+          .data, messages: found.problems,
+          hint: "check the storage of the backups; the next backup copies everything again")
+      }
+      verified = manifest.time
+    }
+    let last = LastBackup(id: manifest.id, time: manifest.time, verified: verified, location: target)
+    schedule.withLock { $0.recordSuccess(last) }
+    do {
+      try await node.blocking { [file] in
+        try LocalFileSystem().replace(atomically: file, with: last.encoded())
+      }
+    } catch {
+      repository.observer.warn("the time of this backup will be forgotten at a restart: \(error)")
+    }
+    return manifest
+  }
 }
 
 package enum BackupOperations {
-  /// A location or a rate that is nil is taken from the section `backup` of the configuration.
+  /// A location, a key or a rate that is nil is taken from the section `backup` of the configuration.
   package struct Request: Codable, Sendable {
-    package var location: String?
+    package var location, encryptionKey: String?
     package var bytesPerSecond, keep: Int?
-    package var withSecrets = false, full = false
+    package var full = false
+    /// A scheduled backup is verified, and does not follow the backups of another timeline.
+    var scheduled = false
 
     package init() {}
-
-    /// False for an extra backup, which must neither get the secrets unasked nor hide a failure of the regular ones.
-    fileprivate func isForLocation(of configuration: BackupConfiguration) throws -> Bool {
-      try location == nil || location == configuration.location.map(BackupConfiguration.absolute)
-    }
 
     /// Lets `write` make a backup, and then prunes the earlier ones if `keep` is set.
     package func run(
       _ configuration: BackupConfiguration, beside busy: FilePath, _ observer: BackupObserver,
-      write: (BackupRepository, BackupWriter.Options) async throws -> Manifest
+      write: @escaping @Sendable (BackupRepository, BackupWriter.Options) async throws -> Manifest
     ) async throws -> Summary {
       guard bytesPerSecond.map(BackupConfiguration.rates.contains) != false else {
-        throw CommandFailure(.usage, "the rate must be from 1 KiB to 1 TiB a second")
+        throw CommandFailure(.usage, "the rate must be from 64 KiB to 1 TiB a second")
       }
       guard keep.map(BackupConfiguration.counts.contains) != false else {
         throw CommandFailure(.usage, "keep must be from 1 to \(BackupConfiguration.counts.upperBound)")
@@ -194,23 +199,27 @@ package enum BackupOperations {
       }
       var options = BackupWriter.Options()
       (options.bytesPerSecond, options.isFull) = (bytesPerSecond ?? configuration.rate, full)
-      return try await configuration.withRepository(at: location, beside: busy, observer) { repository in
-        let manifest = try await write(repository, options)
-        guard manifest.omissions.isEmpty else {
-          throw CommandFailure(
-            .data,
-            messages: ["the backup \(manifest.id) was written, but is incomplete"] + manifest.omissions,
-            hint: "repair or delete what is named; until then no backup is pruned")
+      var configuration = configuration
+      if let encryptionKey { configuration.encryptionKey = Secret(encryptionKey) }
+      return try await observer.withDeadline(SystemTime()) { [configuration, options] observer in
+        try await configuration.withRepository(at: location, beside: busy, observer) { repository in
+          let manifest = try await write(repository, options)
+          guard manifest.omissions.isEmpty else {
+            throw CommandFailure(
+              .data,
+              messages: ["the backup \(manifest.id) was written, but is incomplete"] + manifest.omissions,
+              hint: "repair or delete what is named; until then no backup is pruned")
+          }
+          do {
+            if let keep { _ = try await repository.prune(keeping: keep) }
+          } catch {
+            try Task.checkCancellation()
+            throw CommandFailure(
+              .inputOutput, "the backup \(manifest.id) is complete, but pruning has failed: \(error)",
+              hint: "remove the cause, and run `varve backup prune`")
+          }
+          return Summary(manifest)
         }
-        do {
-          if let keep { _ = try await repository.prune(keeping: keep) }
-        } catch {
-          try Task.checkCancellation()
-          throw CommandFailure(
-            .inputOutput, "the backup \(manifest.id) is complete, but pruning has failed: \(error)",
-            hint: "remove the cause, and run `varve backup prune`")
-        }
-        return Summary(manifest)
       }
     }
   }
@@ -222,21 +231,22 @@ package enum BackupOperations {
     package let source: String
     /// The size of its content, and the part of it that no earlier backup had.
     package let bytes, copiedBytes: Int
-    package let withSecrets: Bool
     package var complete: Bool
+    /// The node of a cluster that has just written the backup.
+    package var node: String?
 
     package init(_ manifest: Manifest) {
       (id, time, source) = (
         "\(manifest.id)", Timestamp(nanoseconds: manifest.time * 1_000_000), "\(manifest.source)"
       )
       (bytes, copiedBytes) = (manifest.entries.reduce(0) { $0 + $1.bytes }, manifest.copiedBytes)
-      (withSecrets, complete) = (!manifest.entries(of: .secret).isEmpty, manifest.omissions.isEmpty)
+      complete = manifest.omissions.isEmpty
     }
   }
 
   package static let create = NodeOperation(
     "backup create", .post, "/backups", right: .owner, "Back up the log and the content of files.",
-    example: Request(), kind: .job, audit: .attempted
+    example: Request(), kind: .job, audit: .attempted, subject: ["location"]
   ) { (request, call) -> Summary in
     if let refusal = call.node.notLeader { throw refusal }
     let observer = BackupObserver { step, bytes in

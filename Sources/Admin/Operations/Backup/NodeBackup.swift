@@ -47,8 +47,10 @@ struct NodeBackup {
     }
   }
 
+  var timeline: Int32 { log.topics.map(\.restoreEpoch).max() ?? 0 }
+
   /// - Parameter trims: it is held while the log is copied.
-  func write(to repository: BackupRepository, _ options: BackupWriter.Options, withSecrets: Bool, trims: Hold)
+  func write(to repository: BackupRepository, _ options: BackupWriter.Options, trims: Hold)
     async throws
     -> Manifest
   {
@@ -65,7 +67,7 @@ struct NodeBackup {
         try await add(listed, to: writer)
         try await blobs?.add(to: writer)
       }
-      if withSecrets { try await addSecrets(to: writer) }
+      try await addSecrets(to: writer)
     }
   }
 
@@ -77,7 +79,7 @@ struct NodeBackup {
     var cuts = try await log.cut()
     guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
     writer.manifest.epoch = epoch
-    writer.manifest.timeline = log.topics.map(\.restoreEpoch).max() ?? 0
+    writer.manifest.timeline = timeline
     let listing = try await stripes?.list()
     if let listing, let index = cuts.firstIndex(where: { $0.partition.id == listing.partition }) {
       cuts[index].end = listing.end
@@ -154,8 +156,6 @@ struct NodeBackup {
   }
 
   private func addSecrets(to writer: BackupWriter) async throws {
-    // In a pack of their own, they are pruned with the last backup that has them.
-    try await writer.endPack()
     let directory = ClusterDirectory(in: node.dataPath)
     let secrets = try await node.blocking { try JoinFiles(directory).sharedFiles() }
     for (name, content) in secrets {

@@ -71,7 +71,8 @@ package struct NodeRestore {
     }
     if configuration.backup.interval != nil {
       observer.warn(
-        "backup.interval is set: if the original node still runs, remove it before you start this one")
+        "scheduled backups to the same location wait until you run `varve backup create` on this node; do not run it in a drill"
+      )
     }
   }
 

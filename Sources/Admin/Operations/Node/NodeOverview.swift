@@ -61,6 +61,11 @@ package struct NodeOverview: Codable, Sendable {
   package let tables: String?
   package let lagMaximum: Int64?
   package let runningJobs: Int
+  /// False on a follower, since the leader makes the backups.
+  package let makesBackups: Bool
+  /// The time at which this node began its last complete backup, and the seconds since then.
+  package let lastBackupAt: Timestamp?
+  package let backupAgeSeconds: Int64?
   /// The stripes of the file system that cannot be read; nil while it is not open.
   package let lostStripes: Int?
   package let services: [Service]
@@ -79,6 +84,9 @@ package struct NodeOverview: Codable, Sendable {
     tables = engine?.readModels.location
     lagMaximum = engine.map { $0.statuses.map { Int64($0.backlog) }.max() ?? 0 }
     runningJobs = jobs?.all(for: .owner(at: "")).count { $0.state == .running } ?? 0
+    let backup = features.started(BackupFeature.self)?.last
+    (makesBackups, lastBackupAt) = (features.isLeading, backup)
+    backupAgeSeconds = backup.map { max(0, context.time.wall.seconds - $0.seconds) }
     lostStripes = features.started(FilesFeature.self).map { RedundancyMonitor($0.service).lostStripes }
     services = Self.services(of: features, report, node.configuration)
     let forecast = try node.monitor().forecast(.freeBytes, free: freeBytes, total: totalBytes)

@@ -32,11 +32,16 @@ struct StatusCommand: DataCommand {
         let address = service.keyToEnable.map { "(set \($0))" } ?? service.addresses.joined(separator: "  ")
         services.append(service.name, service.state.rawValue, address.isEmpty ? "-" : address)
       }
+      var backup = node.makesBackups ? "none yet" : "the leader makes the backups"
+      if node.makesBackups, let time = node.lastBackupAt, let age = node.backupAgeSeconds {
+        backup = "\(time.brief), \(age / 3600) h \(age / 60 % 60) min ago"
+      }
       let head = [
         "Varve \(node.version), \(node.ready ? "ready" : "not ready"), started \(node.startedAt.brief)",
         "data    \(node.data), \(size(node.freeBytes)) of \(size(node.totalBytes)) free",
         "log     \(node.log)" + (node.topics.map { ", \($0.counted("topic"))" } ?? ""),
-        "tables  \(node.tables ?? "not open")", "jobs    \(node.runningJobs) running", "",
+        "tables  \(node.tables ?? "not open")", "backup  \(backup)", "jobs    \(node.runningJobs) running",
+        "",
       ]
       let findings = node.attention.flatMap {
         ["\($0.severity.rawValue): \($0.subject): \($0.text)", "  \($0.remedy)"]

@@ -1,3 +1,4 @@
+import AdminGateway
 import Backup
 import CommandLine
 import Configuration
@@ -44,7 +45,8 @@ struct BackupCreateCommand: DataCommand {
     "create", "Copy all that the last backup lacks.",
     purpose: """
       The backup has every record and file that was acknowledged before it began. A running node writes it itself, and goes on \
-      serving. In a cluster the leader writes it, so a directory is one of the leader's machine.
+      serving. In a cluster the leader writes it, so a directory is one of the leader's machine. It has the node's secret keys \
+      too, and is encrypted with backup.encryption_key of this command, or else with that of the node.
       """,
     examples: [
       CommandExample("varve backup create /mnt/backup --keep 14", "Make a backup, and keep the newest 14."),
@@ -63,26 +65,27 @@ struct BackupCreateCommand: DataCommand {
       "Bytes to read in a second; default: backup.rate.")
     arguments.option(
       "keep", \.request.keep, .integer(BackupConfiguration.counts), "Then remove all but so many backups.")
-    arguments.flag("with-secrets", \.request.withSecrets, "Include the secret keys in the data directory.")
     arguments.flag("full", \.request.full, "Copy everything again, and share nothing with earlier backups.")
     arguments.repeatedOption(
       "volumes", \.volumes, .directory, "Back up this directory of a volume server instead of a node.")
     arguments.flag("json", \.isJSON, "Print JSON.")
-    arguments.rule("--volumes excludes --with-secrets") { $0.volumes.isEmpty || !$0.request.withSecrets }
   }
 
   func execute(_ console: Console) async throws {
     var request = request
     request.location = try options.location.map(BackupConfiguration.absolute)
+    let configuration = try options.configuration.load(console.environment).value.backup
+    request.encryptionKey = configuration.encryptionKey?.reveal()
     let summary: BackupOperations.Summary
     if volumes.isEmpty {
       summary = try await NodeOptions(configuration: options.configuration).call(
         BackupOperations.create, request, console)
+      if let location = request.location { try await requireVisible(summary, at: location, console) }
     } else {
       let backup = VolumeBackup(volumes.map { FilePath($0) })
       summary = try await console.observing { observer in
         try await request.run(
-          options.configuration.load(console).value.backup, beside: FilePath(volumes[0]), observer
+          configuration, beside: FilePath(volumes[0]), observer
         ) {
           try await backup.create(in: $0, $1)
         }
@@ -91,6 +94,25 @@ struct BackupCreateCommand: DataCommand {
     if isJSON { return try console.printJSON(summary) }
     try console.print(
       "backup \(summary.id) has \(size(summary.bytes)), of which \(size(summary.copiedBytes)) are new")
+  }
+
+  /// A service can have directories of its own, such as a private /var/tmp that vanishes when the service stops.
+  private func requireVisible(_ summary: BackupOperations.Summary, at location: String, _ console: Console)
+    async throws
+  {
+    guard !BackupConfiguration.isURL(location), let id = BackupID(summary.id),
+      try !LocalFileSystem().exists(FilePath(location) / BackupRepository.path(id))
+    else { return }
+    if let writer = summary.node {
+      let own = try await NodeOptions(configuration: options.configuration).call(
+        NodeOperations.overview, Nothing(), console)
+      // A warning has said that the leader uses the paths of its own machine.
+      if own.name != writer { return }
+    }
+    throw CommandFailure(
+      .cannotCreate,
+      "the backup \(id) is not in \(location), because the node sees another directory at that path",
+      hint: "choose a directory that the service shares with this command, such as /var/backups/varve")
   }
 }
 
@@ -110,7 +132,7 @@ struct BackupListCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     var table = TextTable(
-      .text("BACKUP"), .text("SOURCE"), .number("SIZE"), .number("NEW"), .text("SECRETS"), .text("STATE"))
+      .text("BACKUP"), .text("SOURCE"), .number("SIZE"), .number("NEW"), .text("STATE"))
     try await options.withRepository(console) { repository in
       for id in try await repository.requireBackups() {
         guard let manifest = try await repository.intactManifest(of: id) else { continue }
@@ -119,7 +141,6 @@ struct BackupListCommand: DataCommand {
         if isJSON { try console.printJSON(backup) }
         table.append(
           backup.id, backup.source, size(backup.bytes), size(backup.copiedBytes),
-          backup.withSecrets ? "yes" : "no",
           backup.complete ? "complete" : "incomplete")
       }
     }
@@ -221,10 +242,6 @@ struct BackupRestoreCommand: DataCommand {
       "restored \(source.last.id)"
         + (source.moment.map { " up to \(BackupID(milliseconds: $0.cut.time).time)" } ?? ""))
     for omission in source.moment?.omissions ?? [] { try console.print("left out \(omission)") }
-    if volumes.isEmpty && source.last.entries(of: .secret).isEmpty {
-      try console.print(
-        "it has no secret keys: if you have kept them, copy them into the data directory before the start")
-    }
     if source.last.source == .cluster {
       try console.print(
         "unless cluster.bootstrap is set, run `varve cluster init` before the start, and then let the other nodes join"

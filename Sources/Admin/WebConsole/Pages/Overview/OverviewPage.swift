@@ -69,6 +69,7 @@ enum OverviewPage {
     case "projections", "declared": .projections
     case "canal", "catalogue", "bangumi": .catalogue
     case "sync": .sync
+    case "backup": .jobs
     case "certificate": .configuration
     default: .logs
     }
@@ -174,6 +175,10 @@ enum OverviewPage {
     let states = parts.map {
       $0.state == .ready ? Markup.tag($0.name) : .state(.warning, "\($0.name): \($0.state.rawValue)")
     }
+    var backup = Markup.text(node.makesBackups ? "none yet" : "the leader makes the backups")
+    if node.makesBackups, let time = node.lastBackupAt, let age = node.backupAgeSeconds {
+      backup = "\(duration: Duration.seconds(age)) ago <small>at \(time)</small>"
+    }
     let facts: [(String, Markup)] = [
       ("Name", "\(node.name)\(activity.cluster.map { " in the cluster \($0.name)" })"),
       ("Release", .text(node.version)),
@@ -182,6 +187,7 @@ enum OverviewPage {
       ("Space", space),
       ("Log", .code(node.log)),
       ("Tables", node.tables.map(Markup.code) ?? "not open"),
+      ("Last backup", backup),
       ("Components", .buttons(states)),
     ]
     return .panel("This node", .facts(facts))
