@@ -110,6 +110,7 @@ package struct LogRestore {
     let listed = try await pool.blocking { [log] in try log.topics() }
     let topics = (isListDamaged ? completing(listed) : listed).filter { isNeeded($0.name) }
     try await restore(topics, domains: domains)
+    try await pool.blocking { [log] in try log.holdExpiring(topics) }
     guard isListDamaged else { return topics }
     try source.lose(
       "the positions of consumers and the changes of topics in those records of \(TopicName.metadata)")

@@ -353,6 +353,21 @@ def test_a_restored_copy_does_not_continue_the_backups_of_its_original_by_itself
     copy.wait_for_lines("backup complete", count=2)
 
 
+def test_restored_records_do_not_expire_until_retention_is_resumed(folder):
+    node, restored, clock = Node(folder / "node"), Node(folder / "restored"), Clock(folder)
+    node.run("log", "topic", "create", "jobs", "--retention-age=1h")
+    node.run("log", "append", "jobs", "first")
+    create(node, folder / "backups")
+    assert "the retention of jobs is suspended" in backup(restored, "restore", folder / "backups").stderr
+    clock.control()
+    clock.advance(7200)
+    restored.start(env=clock.environment)
+    restored.run("log", "retention", "jobs")
+    assert values(restored, "jobs") == ["first"] and "varve log retention jobs --resume" in status(restored)
+    restored.run("log", "retention", "jobs", "--resume")
+    assert values(restored, "jobs") == [] and "--resume" not in status(restored)
+
+
 def test_a_lost_revocation_is_named(folder):
     node, place = Node(folder / "node"), folder / "backups"
     node.run("access", "add", "a-former-user")

@@ -67,6 +67,11 @@ package struct NodeRestore {
         try await log.recordRestore()
         if log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(features, log) }
         if log.hasTopic(try SyncDomain().topic) { try await restoreSpaces(features) }
+        for topic in log.heldTopics {
+          observer.warn(
+            "the retention of \(topic) is suspended; `varve log retention \(topic) --resume` lets its records expire again"
+          )
+        }
       }
     }
     if configuration.backup.interval != nil {

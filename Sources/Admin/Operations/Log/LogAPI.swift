@@ -156,6 +156,8 @@ package enum LogAPI {
   package struct RetentionRequest: Codable, Sendable {
     let topic: String
     let force: Bool
+    /// Ends a suspension by a repair or a restore first.
+    package var resume: Bool?
 
     package init(topic: String, force: Bool) { (self.topic, self.force) = (topic, force) }
   }

@@ -112,7 +112,9 @@ package enum TopicOperations {
     example: LogAPI.RetentionRequest(topic: "jobs", force: false), kind: .job, audit: .attempted
   ) { request, call in
     let name = try TopicName(request.topic)
-    return try await call.node.segments().applyRetention(name, force: request.force).partitions.map(
+    let log = try await call.node.segments()
+    if request.resume == true { try await log.resumeMaintenance(of: name) }
+    return try await log.applyRetention(name, force: request.force).partitions.map(
       LogAPI.Retention.init)
   }
 

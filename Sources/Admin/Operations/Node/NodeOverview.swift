@@ -109,9 +109,10 @@ package struct NodeOverview: Codable, Sendable {
         Finding(
           severity: .warning, subject: "retention",
           text:
-            "a repair has suspended the retention and compaction of \(held.count.counted("topic")), first \(first)",
+            "a repair or a restore has suspended the retention and compaction of \(held.count.counted("topic")), first \(first)",
           remedy: "commit the positions that `varve log consumers list` lacks; "
-            + "then change the topic's retention or cleanup with `varve log topic alter`"))
+            + "then change the topic's retention or cleanup with `varve log topic alter`, or keep them with `varve log retention \(first) --resume`"
+        ))
     }
     attention += try node.monitor().laggingConsumers
     for found in node.startedLog?.consumers.compactMap(UnfinishedImport.init) ?? [] {

@@ -45,6 +45,12 @@ public struct RestoredLog: Sendable {
     try LogDirectory(path: directories.path, files: directories.files).topics()
   }
 
+  /// Suspends the retention of the users' topics with a limit of age, since the records have gone on aging in the backup.
+  public func holdExpiring(_ topics: [TopicDescription]) throws(FileError) {
+    let expiring = topics.filter { $0.settings.cleanup.deletes && $0.settings.retentionAge != nil }
+    try directories.placeHolds(on: expiring.map(\.name).filter { !$0.text.hasPrefix("varve.") })
+  }
+
   /// Begins an empty partition, in place of an earlier attempt.
   ///
   /// - Parameter moment: the offset at which the partition ended at the moment of the restore.

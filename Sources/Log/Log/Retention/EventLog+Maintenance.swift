@@ -3,7 +3,7 @@ import Observability
 import Runtime
 
 extension EventLog {
-  /// The topics whose retention and compaction a repair has suspended.
+  /// The topics whose retention and compaction a repair or a restore has suspended.
   public var heldTopics: [TopicName] { state.withLock { $0.held }.sorted() }
 
   /// Rolls old segments, closes idle files, reopens partitions that stopped for lack of space or descriptors,

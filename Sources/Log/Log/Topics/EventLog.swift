@@ -59,7 +59,7 @@ public final class EventLog: Sendable {
     var namesByID: [UUID: TopicName]?
     /// Topics whose deletion has begun. The catalogue has them until it is finished.
     var deleting: [TopicName: TopicEntry] = [:]
-    /// Topics whose retention and compaction a repair has suspended.
+    /// Topics whose retention and compaction a repair or a restore has suspended.
     var held: Set<TopicName> = []
     /// Replaces the defaults with which the log was opened.
     var topicDefaults: TopicSettings?
@@ -353,14 +353,20 @@ extension EventLog {
       let isCorrection =
         settings.retentionAge != old.settings.retentionAge
         || settings.retentionBytes != old.settings.retentionBytes || settings.cleanup != old.settings.cleanup
-      if isCorrection, self.state.withLock({ $0.held.contains(name) }) {
-        try await self.changeDirectories { directories throws(FileError) in
-          try directories.removeHold(of: name)
-        }
-        self.state.withLock { _ = $0.held.remove(name) }
-      }
+      if isCorrection { try await self.removeHold(of: name) }
       return topic
     }
+  }
+
+  /// Ends the suspension of a topic's retention and compaction on this node.
+  public func resumeMaintenance(of name: TopicName) async throws(LogError) {
+    try await withLock { () throws(LogError) in try await self.removeHold(of: name) }
+  }
+
+  private func removeHold(of name: TopicName) async throws(LogError) {
+    guard state.withLock({ $0.held.contains(name) }) else { return }
+    try await changeDirectories { directories throws(FileError) in try directories.removeHold(of: name) }
+    state.withLock { _ = $0.held.remove(name) }
   }
 
   /// Deletes a topic with its records and consumer positions. It needs no free space.

@@ -73,12 +73,13 @@ struct EventLogOpener {
     }
     for topic in survey.held.sorted() {
       shared.logger.warning(
-        "retention and compaction suspended after a repair",
+        "retention and compaction suspended after a repair or a restore",
         [
           "topic": .string(topic.text),
           "hint": .string(
             "commit the positions that `varve log consumers list` lacks, since only those keep unread records; then change "
-              + "the topic's retention or cleanup with `varve log topic alter`"),
+              + "the topic's retention or cleanup with `varve log topic alter`, or keep them with `varve log retention TOPIC --resume`"
+          ),
         ])
     }
     for entry in survey.withoutCopy {

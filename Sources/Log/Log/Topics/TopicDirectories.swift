@@ -33,7 +33,7 @@ struct TopicDirectories {
     var withoutCopy: [TopicEntry] = []
     /// Topics of the list whose deletion was interrupted. They are not among `topics`.
     var deleting: [TopicEntry] = []
-    /// Topics whose retention and compaction a repair has suspended.
+    /// Topics whose retention and compaction a repair or a restore has suspended.
     var held: Set<TopicName> = []
     /// Marks of deletions and holds that no longer apply.
     var staleMarks: [FilePath] = []

@@ -21,17 +21,21 @@ struct RetentionCommand: DataCommand {
   var target = LogTargetOptions()
   var topic = ""
   var isForced = false
+  var resumes = false
   var isJSON = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.target)
     arguments.argument("TOPIC", \.topic, .topic, "Topic.")
     arguments.flag("force", \.isForced, "Delete segments that consumers or snapshots still need, too.")
+    arguments.flag(
+      "resume", \.resumes, "End the suspension of retention and compaction by a repair or a restore.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per partition.")
   }
 
   func execute(_ console: Console) async throws {
-    let request = LogAPI.RetentionRequest(topic: topic, force: isForced)
+    var request = LogAPI.RetentionRequest(topic: topic, force: isForced)
+    request.resume = resumes
     let partitions = try await target.call(TopicOperations.applyRetention, request, .change(), console)
     if isJSON { return try partitions.forEach { try console.printJSON($0) } }
     var table = TextTable(
