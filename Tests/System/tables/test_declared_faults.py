@@ -7,10 +7,11 @@ import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from ..admin.api import principals
+from ..backup.commands import backup, create
 from ..faults.test_topics import fill_disk
 from ..harness import PATIENCE, Cluster, Node, free_port, run, wait
 from ..harness.clock import Clock
@@ -219,6 +220,33 @@ def test_a_replaced_revision_does_not_return_with_lost_or_older_tables(folder):
         (folder / "backup").rename(node.data / "projections/older")
         node.start()
         assert [first_answer(ledger) for ledger in ledgers] == [[], []]
+
+
+def test_a_backup_has_the_tables_in_postgresql_that_have_outlived_their_events(folder):
+    place = folder / "backups"
+    with Postgres(folder / "database", settings={"fsync": "off"}) as server:
+        settings = {"projections.store": "postgres", "projections.postgres.connection": server.address}
+        with new_node(folder / "node", settings).start() as node:
+            ledger = Ledger(node, "kept")
+            ledger.apply("changes accounts")
+            node.run("log", "topic", "alter", "kept", "--segment-bytes=4KiB")
+            for number in range(20):
+                ledger.pay(1, account=f"{number}" + "é" * 500)
+            rows = ledger.rows(20)
+            node.run("log", "topic", "alter", "kept", "--retention-bytes=1")
+            node.run("log", "retention", "kept", "--force")
+            assert len(ledger.records("kept")) < 20
+            create(node, place)
+        for name, store in (("postgres", settings | {"projections.postgres.schema": "restored"}), ("sqlite", {})):
+            with new_node(folder / name, store | {"kafka.listen": node.settings["kafka.listen"]}) as restored:
+                backup(restored, "restore", place)
+                ledger.node = restored.start()
+                assert ledger.rows(20) == rows
+                ledger.pay(1, account="new", producer=Producer(ledger.kafka))
+                assert len(ledger.rows(21)) == 21
+        node.settings["projections.postgres.schema"] = "empty"
+        assert "the tables of kept are missing" in backup(node, "create", place, code=65).stderr
+        assert "no snapshot fits" in backup(Node(folder / "lossy"), "restore", place, "--accept-loss", code=4).stderr
 
 
 def test_a_restore_of_postgresql_under_a_running_node_brings_back_no_revision(folder):

@@ -5,6 +5,7 @@ import Chunks
 import CommandLine
 import Core
 import Database
+import DeclaredProjections
 import Disk
 import FileService
 import Lifecycle
@@ -74,6 +75,7 @@ struct NodeBackup {
   /// Returns the stripes that the copied log names.
   private func addLog(to writer: BackupWriter) async throws -> [StoredStripe] {
     try await addSnapshots(to: writer)
+    try await addServerTables(to: writer)
     try await checkBaselines(for: writer)
     writer.manifest.time = node.loop.time.wall.milliseconds
     var cuts = try await log.cut()
@@ -111,6 +113,56 @@ struct NodeBackup {
       writer.manifest.entries[writer.manifest.entries.count - 1].modified = try file.status().modified
         .milliseconds
     }
+  }
+
+  /// A database server has no snapshots, so the backup takes its own of the tables that the log cannot compute again.
+  private func addServerTables(to writer: BackupWriter) async throws {
+    guard case .schemas = try ReadModelStorage(node.configuration) else { return }
+    // Backups to several locations may run at once, and each removes what a crash has left of its predecessor.
+    let location = ByteBuffer(writer.repository.location)
+    let scratch = ReadModelDirectory(
+      node.dataPath / ".tmp-backup-\(CRC32C.checksum(of: location.readable))", files: files)
+    func clear() async throws {
+      try await node.loop.runUncancelled { [node, files] in
+        try await node.blocking { if try files.exists(scratch.path) { try files.removeTree(scratch.path) } }
+      }
+    }
+    try await clear()
+    try await withCleanup {
+      for snapshot in try await exportTables(to: scratch, for: writer) {
+        let path = scratch.file(of: snapshot)
+        let file = try await node.blocking { [files] in try files.open(path, .read) }
+        let name = "\(ReadModelStorage.directoryName)/\(snapshot.projection)/snapshots/\(path.name)"
+        writer.begin("copying the tables of \(snapshot.projection)", bytes: try file.status().bytes)
+        try await writer.add(BackupEntry.Key(.tables, name), file: file, file.status())
+      }
+    } cleanup: {
+      try await clear()
+    }
+  }
+
+  /// The rest of the backup does not need the database, so a failure is only an omission.
+  private func exportTables(to directory: ReadModelDirectory, for writer: BackupWriter) async throws
+    -> [Snapshot]
+  {
+    var snapshots: [Snapshot] = []
+    do {
+      let tables = try await TablesBackup(of: log, on: node.loop)
+      for name in tables.irreplaceable {
+        let models = try await node.running(ProjectionsFeature.self).engine.readModels
+        if let snapshot = try await tables.export(
+          name, from: models, to: directory, onPage: writer.repository.observer.heartbeat)
+        {
+          snapshots.append(snapshot)
+        } else if !tables.canCompute(name) {
+          writer.omit("the tables of \(name) are missing in PostgreSQL, and the log lacks their events")
+        }
+      }
+    } catch {
+      try Task.checkCancellation()
+      writer.omit("the declared tables in PostgreSQL cannot be copied: \(error)")
+    }
+    return snapshots
   }
 
   private func openSnapshots() throws -> [(name: String, file: File, status: FileStatus)] {

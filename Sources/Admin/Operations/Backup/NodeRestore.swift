@@ -4,6 +4,7 @@ import Chunks
 import CommandLine
 import Core
 import Database
+import DeclaredProjections
 import Disk
 import FileService
 import Glibc
@@ -67,6 +68,7 @@ package struct NodeRestore {
         try await log.recordRestore()
         if log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(features, log) }
         if log.hasTopic(try SyncDomain().topic) { try await restoreSpaces(features) }
+        try await restoreDeclaredTables(features, log)
         for topic in log.heldTopics {
           observer.warn(
             "the retention of \(topic) is suspended; `varve log retention \(topic) --resume` lets its records expire again"
@@ -245,6 +247,16 @@ package struct NodeRestore {
         try await tables.close()
         try LocalFileSystem().removeTree(folder)
       }
+    }
+  }
+
+  private func restoreDeclaredTables(_ features: Features, _ log: EventLog) async throws {
+    let tables = try await TablesBackup(of: log, on: features.context.loops.next())
+    let snapshots = ReadModelDirectory(data / ReadModelStorage.directoryName, files: LocalFileSystem())
+    for name in tables.irreplaceable {
+      let models = try await features.running(ProjectionsFeature.self).engine.readModels
+      if try await tables.restore(name, from: snapshots, into: models) { continue }
+      try source.lose("the tables of \(name): the log lacks their events, and no snapshot fits the log")
     }
   }
 

@@ -402,6 +402,9 @@ public final class DeclaredProjection: Sendable {
       return try await openBuild(restored, of: target, isRestored: true)
     }
     if let begun { return begun }
+    if state.withLock({ $0.active >= target.number }) && context.log.compactsEvents(of: target) {
+      counts.logger.warning("rebuilding from a compacted topic, which can give other rows")
+    }
     return try await openBuild(
       try await context.models.newGeneration(of: name, version: target.number), of: target)
   }

@@ -1,0 +1,136 @@
+import Core
+import Database
+import Declarations
+import Disk
+package import Log
+import Observability
+package import Projections
+import Publishing
+package import Runtime
+
+/// Carries the tables of declared projections between a database server and a backup, in which they are snapshots in SQLite.
+package struct TablesBackup: Sendable {
+  private let log: EventLog
+  private let history: DeclarationHistory
+  private let loop: EventLoop
+
+  package init(of log: EventLog, on loop: EventLoop) async throws {
+    (self.log, self.loop) = (log, loop)
+    history = try await DeclarationHistory(in: log.events)
+  }
+
+  /// The projections whose tables can contain events that the log no longer has.
+  package var irreplaceable: [ProjectionName] {
+    history.declared.map(\.name).filter { name in
+      revisionsInUse(of: name).contains { log.removesEvents(of: $0) || lacksEvents(of: $0) }
+    }
+  }
+
+  package func canCompute(_ name: ProjectionName) -> Bool {
+    !revisionsInUse(of: name).allSatisfy(lacksEvents)
+  }
+
+  /// The active revision, and the later ones that may replace it at any time.
+  private func revisionsInUse(of name: ProjectionName) -> [Revision] {
+    history.entries[name].map { entry in entry.revisions.filter { $0.number >= entry.activated } } ?? []
+  }
+
+  private func lacksEvents(of revision: Revision) -> Bool {
+    log.hasDeleted(from: revision.start, of: revision) || (try? revision.partitions(in: log)) == nil
+  }
+
+  /// Adds a snapshot of the tables in use to a directory; nil if the projection has no tables.
+  package func export(
+    _ name: ProjectionName, from models: any ReadModels, to directory: ReadModelDirectory,
+    onPage: @escaping @Sendable () -> Void
+  ) async throws -> Snapshot? {
+    guard let generation = try await models.current(of: name) else { return nil }
+    return try await directory.addSnapshot(of: name, version: generation.version, at: loop.time.wall) {
+      path in
+      // The rows are decoded on this loop, so it must not be one that serves clients.
+      try await EventLoop.with(name: "backup-\(name)", pool: loop.pool) { reading in
+        try await Store.buildMoment(of: name, in: path.string, pool: loop.pool) { store in
+          try await models.read(generation, on: reading, allowsLongQueries: true) {
+            try await store.fill(from: $0, onPage: onPage)
+          }
+        }
+      }
+    }
+  }
+
+  /// Gives a database server the tables of a restored snapshot. With SQLite, the start of the node restores them.
+  ///
+  /// - Returns: false if neither a snapshot nor the log can give the tables.
+  package func restore(
+    _ name: ProjectionName, from directory: ReadModelDirectory, into models: any ReadModels
+  ) async throws -> Bool {
+    let found = try await directory.newestSnapshot(of: name, on: loop.pool, .disabled) { _, tables in
+      try await TablesState.read(from: tables).flatMap { isContinued($0) ? $0 : nil }
+    }
+    guard let found else { return canCompute(name) }
+    if models.snapshotStore != nil { return true }
+    let generation = try await models.newGeneration(of: name, version: found.state.revision.number)
+    let store = try await models.open(generation, on: loop)
+    try await withCleanup {
+      _ = try await directory.inspectSnapshot(
+        at: directory.file(of: found.snapshot), checksPages: false, on: loop.pool
+      ) { tables -> Bool? in
+        try await store.fill(from: tables)
+        return true
+      }
+    } cleanup: {
+      try await loop.runUncancelled { try await store.close() }
+    }
+    try await models.makeCurrent(generation)
+    // A node with a database server would never prune them.
+    try directory.removeCopies(of: name)
+    return true
+  }
+
+  private func isContinued(_ state: TablesState) -> Bool {
+    // Tables outlast the deletion of their topics.
+    let partitions = (try? state.revision.partitions(in: log)) ?? []
+    return history.entries[state.revision.name]?.revisions.contains(state.revision) == true
+      && partitions.allSatisfy { partition in
+        let (extent, position) = (partition.extent(), state.positions[partition.id, default: 0])
+        return extent.first.value <= position && position <= extent.end.value
+      }
+  }
+}
+
+extension Store {
+  /// Copies the tables of a declared projection, with their state, into an empty store of either database.
+  fileprivate func fill(from source: TableReader, onPage: () -> Void = {}) async throws {
+    guard let state = try await TablesState.read(from: source) else {
+      throw DatabaseError.damaged(target: "varve_state", findings: ["the declaration is missing"])
+    }
+    let declaration = try state.revision.parse()
+    try await prepare(creating: nil)
+    try await change { try await $0.create(declaration) }
+    for shape in try SchemaShape(of: [TablesState.schema]).tables + declaration.shapes {
+      let columns = shape.columns.map(DynamicSQL.quoted).joined(separator: ", ")
+      let values = shape.columns.indices.map { "?\($0 + 1)" }.joined(separator: ", ")
+      let insert = try DynamicSQL(
+        "INSERT INTO \(DynamicSQL.quoted(shape.name)) (\(columns)) VALUES (\(values))")
+      var (encoder, decoder) = (RowEncoder(shape), RowDecoder(columns: shape.columns.count))
+      while let page = try await encoder.nextPage(in: source) {
+        try Task.checkCancellation()
+        let rows = try decoder.add(page)
+        try await change { tables in
+          for row in rows {
+            try tables.writer.write(insert, row)
+            try await tables.flushIfFull()
+          }
+        }
+        onPage()
+      }
+    }
+    try await change { tables in
+      try tables.writer.setPositions(state.positions)
+      // The topics of changes are ahead of this copy, so its rows have to be compared with them.
+      for table in declaration.schema.changes.keys {
+        try tables.writer.setState(TablesState.Key.changes(of: table), ByteBuffer())
+      }
+    }
+  }
+}
