@@ -177,7 +177,7 @@ let platform: [Target] = [
   library("Platform/Identity", .speed, on: "Disk", "HTTPClient"),
   library("Platform/MySQL", .speed, on: "CZlib", "CZstd", "TLS"),
   library("Platform/Redis", .size, on: "TLS"),
-  library("Platform/S3", .size, on: "HTTPClient", "XML"),
+  library("Platform/S3", .size, on: "Disk", "HTTPClient", "XML"),
   library("Platform/Etcd", .off, on: "Disk", "GRPC"),
 ]
 

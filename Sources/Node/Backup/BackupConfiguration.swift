@@ -132,7 +132,7 @@ package struct BackupConfiguration: ConfigurationSection {
     }
     let key = accessKey.flatMap { id in secretKey.map { AccessKey(id: id, secret: $0) } }
     let settings = Bucket.Configuration(
-      try BucketAddress(name, endpoint: endpoint, region: region), region: region, key: key)
+      try BucketAddress(name, endpoint: endpoint, region: region), region: region, key: key, chain: .process)
     return BucketStore(Bucket(settings, client: client, on: group), folders: Array(names.dropFirst()))
   }
 }

@@ -198,6 +198,7 @@ package struct BangumiImagesConfiguration: ConfigurationSection {
     let address = try BucketAddress(bucket, endpoint: endpoint, region: region)
     let key = accessKey.map { AccessKey(id: $0, secret: secretKey ?? Secret("")) }
     return Bucket(
-      .init(address, region: region, key: key), client: client, on: context.loops, time: context.time)
+      .init(address, region: region, key: key, chain: .process), client: client, on: context.loops,
+      time: context.time)
   }
 }

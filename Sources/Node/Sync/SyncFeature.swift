@@ -314,7 +314,8 @@ extension BlobsConfiguration {
       let client = try HTTPClient.forObjects(name: "sync-files", on: context.loops, metrics: metrics)
       return BucketBlobStore(
         Bucket(
-          .init(address, region: region, key: key), client: client, on: context.loops, time: context.time))
+          .init(address, region: region, key: key, chain: .process), client: client, on: context.loops,
+          time: context.time))
     }
   }
 }

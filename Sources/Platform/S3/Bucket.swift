@@ -11,8 +11,9 @@ public struct Bucket: Sendable {
   public struct Configuration: Sendable {
     public var address: BucketAddress
     public var region: String
-    /// nil for anonymous access.
     public var key: AccessKey?
+    /// Gives the key if `key` is nil. Without any key the access is anonymous. A bucket that a client has named must not have a chain.
+    public var chain: CredentialChain?
     /// The storage class of new objects; nil for the service's default.
     public var storageClass: String?
     /// The maximum number of attempts per request.
@@ -21,10 +22,11 @@ public struct Bucket: Sendable {
     public var backoff = Duration.milliseconds(100)
     public var backoffMaximum = Duration.seconds(5)
 
-    public init(_ address: BucketAddress, region: String, key: AccessKey?) {
+    public init(_ address: BucketAddress, region: String, key: AccessKey?, chain: CredentialChain? = nil) {
       self.address = address
       self.region = region
       self.key = key
+      self.chain = chain
     }
   }
 
@@ -67,9 +69,18 @@ public struct Bucket: Sendable {
     }
   }
 
+  /// The key that signs the next request.
+  public func currentKey() async throws(ObjectStorageError) -> AccessKey? {
+    if let key = configuration.key { return key }
+    do { return try await configuration.chain?.key(for: self, at: time.wall) } catch {
+      throw Task.isCancelled ? .cancelled : .keyUnavailable(error)
+    }
+  }
+
   private func sendOnce(_ request: BucketRequest) async throws(ObjectStorageError) -> HTTPClientResponse {
+    let key = try await currentKey()
     let response = try await mappingErrors(request) { () async throws(HTTPClientError) in
-      try await client.execute(try request.signed(for: configuration, at: SigningTime(time.wall)))
+      try await client.execute(try request.signed(for: configuration, with: key, at: SigningTime(time.wall)))
     }
     if response.status.category == 2 { return response }
     let document = try await mappingErrors(request) { () async throws(HTTPClientError) in

@@ -36,14 +36,14 @@ struct BucketRequest: Sendable {
 
   /// The signed HTTP request.
   func signed(
-    for configuration: Bucket.Configuration, at time: SigningTime
+    for configuration: Bucket.Configuration, with accessKey: AccessKey?, at time: SigningTime
   ) throws(HTTPClientError) -> HTTPClientRequest {
     let path = configuration.address.path(of: key)
     let escaped = query.map { (PercentEncoding.encode($0.name), PercentEncoding.encode($0.value)) }
     let target = escaped.isEmpty ? path : "\(path)?\(escaped.map { "\($0)=\($1)" }.joined(separator: "&"))"
     let url = try configuration.address.url(target)
     var fields = fields
-    if let key = configuration.key {
+    if let key = accessKey {
       var canonical = CanonicalRequest(method: method.name, path: path, bodyDigest: bodyDigest)
       canonical.query = escaped.map { (name: $0.0, value: $0.1) }
       fields.append("x-amz-content-sha256", canonical.bodyDigest)

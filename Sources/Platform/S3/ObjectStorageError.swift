@@ -20,6 +20,8 @@ public enum ObjectStorageError: Error, Sendable {
   case tooLarge(bytes: Int, bytesMaximum: Int)
   /// The source or destination of the object's data failed.
   case sourceFailed(any Error)
+  /// A source of the `CredentialChain` failed.
+  case keyUnavailable(any Error)
   case cancelled
 
   /// The object or bucket does not exist.
@@ -42,6 +44,7 @@ extension ObjectStorageError {
   var isTransient: Bool {
     switch self {
     case .refused(_, let response): response.isTransient
+    case .keyUnavailable: true
     case .requestFailed(_, let error):
       switch error {
       case .cannotConnect, .timedOut, .connectionLost, .connectionClosing, .tooManyStreams, .reset: true
@@ -132,6 +135,7 @@ extension ObjectStorageError: CustomStringConvertible {
     case .malformedKey(let key): "\"\(key)\" is not an object key: it is empty, or has a part . or .."
     case .tooLarge(let bytes, let maximum): "an object of \(bytes) bytes exceeds the limit of \(maximum)"
     case .sourceFailed(let cause): "\(cause)"
+    case .keyUnavailable(let cause): "getting an access key failed: \(cause)"
     case .cancelled: "cancelled"
     }
   }

@@ -56,8 +56,7 @@ package struct VolumeNode: Sendable {
     var features: [any Feature] = [
       VolumesFeature(
         options: options, access: try Self.access(options, security, context.logger("volume")), files: files,
-        master: master, reporters: reporters,
-        credentials: StorageCredentials(environment: environment, files: files))
+        master: master, reporters: reporters)
     ]
     // They stop after the ports, when volumes no longer change, and before the volumes are closed.
     if let nodeMap { features.append(nodeMap) }

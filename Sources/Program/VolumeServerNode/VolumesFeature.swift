@@ -18,7 +18,6 @@ struct VolumesFeature: Feature {
   let master: MasterClient
   /// One for each volume map that records the changes of volumes.
   let reporters: [VolumeChangeReporter]
-  let credentials: StorageCredentials
 
   func start(_ scope: FeatureScope) async throws -> VolumeServer {
     let logger = scope.logger
@@ -29,8 +28,7 @@ struct VolumesFeature: Feature {
     let tiers =
       backends.isEmpty
       ? nil
-      : try BucketStorages(
-        backends, defaultKey: try credentials.find(), metrics: scope.metrics, logger: logger)
+      : try await BucketStorages(backends, metrics: scope.metrics, logger: logger)
     if let tiers { parts.remotes = tiers.storages }
     // For maintenance, so that it does not delay requests.
     let lowPriorityPool = try BlockingPool(

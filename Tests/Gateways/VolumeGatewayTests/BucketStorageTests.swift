@@ -11,25 +11,21 @@ import VolumeProtocol
   ]
 
   private func configuration(
-    _ changes: [String: String] = [:], type: String = "s3", defaultKey: AccessKey? = nil
+    _ changes: [String: String] = [:], type: String = "s3"
   ) throws(StorageConfigurationError) -> Bucket.Configuration {
     var backend = MasterPb_StorageBackend()
     (backend.type, backend.id) = (type, "cold")
     backend.properties = Self.settings.merging(changes) { $1 }
-    return try BucketStorages.configuration(backend, defaultKey: defaultKey)
+    return try BucketStorages.configuration(backend)
   }
 
   @Test func readsSettings() throws {
     let usual = try configuration()
     #expect(usual.key?.id == "id" && usual.region == "eu-west-1" && usual.storageClass == "STANDARD_IA")
-    let other = AccessKey(id: "other", secret: "s")
-    #expect(try configuration(defaultKey: other).key?.id == "id")
-    #expect(try configuration(["aws_secret_access_key": ""], defaultKey: other).key?.id == "other")
   }
 
   @Test(arguments: [
     ("rclone", [:], "type rclone is not supported: move its volumes back"),
-    ("s3", ["aws_access_key_id": ""], "there is no access key: set aws_access_key_id"),
     ("s3", ["bucket": ""], "bucket is not set"), ("s3", ["bucket": "a/b"], "\"a/b\" is not a bucket name"),
     ("s3", ["endpoint": "ftp://x"], "\"ftp://x\" is not an endpoint URL"),
   ]) func namesSectionAndReason(_ type: String, changes: [String: String], reason: String) {

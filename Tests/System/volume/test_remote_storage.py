@@ -153,7 +153,7 @@ def test_key_of_aws_tools_is_used_if_the_master_has_none(store, start, kind, mas
 
 def test_server_without_any_key_does_not_start(master_without_key, folder):
     flags = ["-ip=127.0.0.1", f"-port={free_port()}", f"-dir={folder}", f"-master={master_without_key.address}"]
-    result = run(["env", "-i", VARVE, "volume", *flags], code=69)
+    result = run(["env", "-i", "AWS_EC2_METADATA_DISABLED=true", VARVE, "volume", *flags], code=69)
     assert "[storage.backend.s3.default] in master.toml: there is no access key" in result.stderr
 
 

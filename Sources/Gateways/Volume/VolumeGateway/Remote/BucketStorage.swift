@@ -4,7 +4,7 @@ import HTTPClient
 public import Needles
 public import Observability
 import Runtime
-public import S3
+import S3
 import TLS
 public import VolumeProtocol
 
@@ -187,11 +187,10 @@ public final class BucketStorages: Sendable {
 
   /// Creates the configured storages, which blocks for a moment.
   ///
-  /// - Parameter defaultKey: the key for storages that are configured without one.
   /// - Throws: `StorageConfigurationError` when one cannot be used, because its volumes would be unavailable.
   public init(
-    _ backends: [MasterPb_StorageBackend], defaultKey: AccessKey?, metrics: MetricRegistry, logger: Logger
-  ) throws {
+    _ backends: [MasterPb_StorageBackend], metrics: MetricRegistry, logger: Logger
+  ) async throws {
     var loops = EventLoopGroup.Configuration(loops: 1)
     loops.name = "remote"
     group = try EventLoopGroup(loops)
@@ -200,7 +199,13 @@ public final class BucketStorages: Sendable {
     var storages: [RemoteStorageName: any RemoteStorage] = [:]
     for backend in backends {
       let name = RemoteStorageName(type: backend.type, id: backend.id)
-      let bucket = Bucket(try Self.configuration(backend, defaultKey: defaultKey), client: client, on: group)
+      let bucket = Bucket(try Self.configuration(backend), client: client, on: group)
+      guard try await bucket.currentKey() != nil else {
+        throw StorageConfigurationError(
+          backend,
+          "there is no access key: set aws_access_key_id and aws_secret_access_key, or give the volume server a role, the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the file ~/.aws/credentials"
+        )
+      }
       storages[name] = BucketStorage(bucket, on: group, logger: logger.with(["storage": .describing(name)]))
     }
     self.storages = RemoteStorages(storages, readers: readers)
@@ -208,7 +213,7 @@ public final class BucketStorages: Sendable {
 
   /// Parses a section `[storage.backend.s3.…]` of `master.toml`.
   static func configuration(
-    _ backend: MasterPb_StorageBackend, defaultKey: AccessKey?
+    _ backend: MasterPb_StorageBackend
   ) throws(StorageConfigurationError) -> Bucket.Configuration {
     guard backend.type == "s3" else {
       throw StorageConfigurationError(
@@ -220,12 +225,6 @@ public final class BucketStorages: Sendable {
       let text = backend.properties[name] ?? ""
       return text.isEmpty ? nil : text
     }
-    guard let key = AccessKey(settings: backend.properties) ?? defaultKey else {
-      throw StorageConfigurationError(
-        backend,
-        "there is no access key: set aws_access_key_id and aws_secret_access_key, or the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY of the volume server, or its file ~/.aws/credentials"
-      )
-    }
     guard let bucket = text("bucket") else { throw StorageConfigurationError(backend, "bucket is not set") }
     let region = text("region") ?? "us-east-1"
     let address: BucketAddress
@@ -236,7 +235,8 @@ public final class BucketStorages: Sendable {
     } catch {
       throw StorageConfigurationError(backend, "\(error)")
     }
-    var configuration = Bucket.Configuration(address, region: region, key: key)
+    var configuration = Bucket.Configuration(
+      address, region: region, key: AccessKey(settings: backend.properties), chain: .process)
     configuration.storageClass = text("storage_class") ?? "STANDARD_IA"
     return configuration
   }
