@@ -78,14 +78,22 @@ final class ConnectionAttempt: @unchecked Sendable {
 
   private func makeTransport() async throws(NetworkError) -> Transport {
     let (origin, configuration) = (pool.origin, pool.settings.configuration)
+    // A proxy would connect to addresses that this client cannot check.
+    let isDirect =
+      origin.scheme == .http || !configuration.usesProxy || configuration.address != nil
+      || configuration.admits != nil
+    let proxy = isDirect ? nil : try OutboundProxy(for: origin.host)
     let addresses =
       if let address = configuration.address { [address] } else {
-        try await loop.resolve(origin.host, port: origin.port)
+        try await loop.resolve(proxy?.url.host ?? origin.host, port: proxy?.url.port ?? origin.port)
       }
     if let admits = configuration.admits {
       for address in addresses where address.ip.map(admits) != true { throw .forbidden(address) }
     }
-    let connection = try await loop.connect(toFirstOf: addresses, until: deadline)
+    var connection = try await loop.connect(toFirstOf: addresses, until: deadline)
+    if let proxy {
+      try await proxy.openTunnel(on: &connection, to: origin.host, port: origin.port, until: deadline)
+    }
     guard origin.scheme == .https else { return Transport(connection) }
     guard let context = configuration.tls else {
       throw .tls(.handshake(reason: "the client has no TLS configuration", alert: nil))

@@ -108,6 +108,8 @@ extension HTTPClient {
     public var admits: (@Sendable (IPAddress) -> Bool)?
     /// The address to connect to instead of the host of each URL, such as a Unix socket.
     public var address: SocketAddress?
+    /// False to ignore `HTTPS_PROXY`, as between the servers of one cluster.
+    public var usesProxy = true
     /// The User-Agent field.
     public var userAgent: String? = "varve"
 

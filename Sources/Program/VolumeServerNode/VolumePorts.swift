@@ -73,6 +73,7 @@ struct VolumeHTTPFeature: Feature {
   /// The HTTP client for requests to other volume servers.
   static func client(tls: TLSClientContext?, _ context: NodeContext) -> HTTPClient {
     var client = HTTPClient.Configuration(name: "volume")
+    client.usesProxy = false
     client.tls = tls
     client.limits.bodyBytesMaximum = .max
     client.limits.fieldBytesMaximum = headBytesMaximum

@@ -1,13 +1,16 @@
 """The ways to a bucket. Moto plays S3 and STS, behind a front that records the requests and plays the metadata services."""
 
+import base64
 import http.client
 import json
+import ssl
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
 from ..harness import Node
+from ..harness.certificates import self_sign
 from ..harness.s3 import S3
 
 ROLES = "/latest/meta-data/iam/security-credentials/"
@@ -43,6 +46,16 @@ class Front(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     do_PUT = do_POST = do_GET
+
+    def do_CONNECT(self):
+        proof = "Basic " + base64.b64encode(b"anna:p@ss").decode()
+        if (self.path, self.headers["Proxy-Authorization"]) != ("s3.invalid:443", proof):
+            return self.send_error(407)
+        self.send_response(200)
+        self.end_headers()
+        self.close_connection = True
+        with self.server.tls.wrap_socket(self.connection, server_side=True) as tunnel:
+            Front(tunnel, self.client_address, self.server)
 
 
 @pytest.fixture(scope="module")
@@ -83,3 +96,16 @@ def test_a_web_identity_is_exchanged_for_a_key_unless_the_environment_has_one(fr
     assert len(set(front.tokens)) == 1 and front.tokens[0]
     back_up(env | {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_SESSION_TOKEN": "given"})
     assert front.tokens[-1] == "given"
+
+
+def test_a_bucket_is_reached_through_a_proxy(front, back_up, folder):
+    self_sign(folder / "s3.pem", folder / "s3.key", "s3", "DNS:s3.invalid")
+    front.tls, proxy = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), f"127.0.0.1:{front.server_port}"
+    front.tls.load_cert_chain(folder / "s3.pem", folder / "s3.key")
+    env = {"SSL_CERT_FILE": "s3.pem", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "no_proxy": "3.invalid"}
+    back_up(env | {"https_proxy": f"http://anna:p%40ss@{proxy}/"}, "https://s3.invalid")
+    env["https_proxy"] = proxy
+    assert "refused the tunnel with the status 407" in back_up(env, "https://s3.invalid", code=None).stderr
+    # Linux takes this address for the own machine.
+    direct = back_up(env | {"no_proxy": "example.com, 0.0.0.0/8"}, "https://0.0.0.0:1", code=None).stderr
+    assert "0.0.0.0:1 cannot be reached" in direct

@@ -89,6 +89,7 @@ struct HealthCommand: DataCommand {
   private func check(_ target: Target) async throws {
     let url = try HTTPClientURL(target.url + (needsReady ? "/readyz" : "/healthz"))
     var settings = HTTPClient.Configuration(name: "health")
+    settings.usesProxy = false
     (settings.address, settings.version) = (target.socket, .http11)
     settings.retries.attemptsMaximum = 1
     settings.timeouts.request = timeout
