@@ -8,7 +8,7 @@ package struct BackupCodec: Sendable {
   /// The text in place of a key with which an operator goes without encryption.
   package static let noKey = "none"
   package static let keyBytesMinimum = 32
-  private static let magic = ByteBuffer("varve backup 4\n")
+  private static let magic = ByteBuffer("varve backup 5\n")
   private static let keyIDBytes = 8
   private static let noKeyID = ByteBuffer(repeatElement(0 as UInt8, count: keyIDBytes))
   /// At this level one core keeps up with a disk, and passes over content that does not shrink at almost the speed of a copy.
