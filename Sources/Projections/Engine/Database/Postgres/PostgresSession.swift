@@ -94,8 +94,13 @@ public final class PostgresLock: Sendable {
     }
   }
 
+  /// When this returns, another session can take the lock. Closing alone would release it only after the server has noticed.
   public func release() async {
     let connection = connection
-    await loop.run { connection.value.close() }
+    await loop.run {
+      // If the connection has failed, the lock ends with the session.
+      _ = try? await connection.value.query("SELECT 1::bigint FROM pg_advisory_unlock_all()", [])
+      connection.value.close()
+    }
   }
 }
