@@ -16,7 +16,7 @@ extension OperatedNode {
       FilesOperations.all, ContentOperations.all, TreeOperations.all, UploadOperations.all,
       QueryOperations.all,
       BridgeOperations.all,
-      [BackupOperations.create],
+      [BackupOperations.create, RecoveryOperations.complete],
     ]
     return Array(groups.joined())
   }

@@ -1,5 +1,5 @@
+package import Core
 import AccessService
-import Core
 import Crypto
 import FilesProtocol
 import JSON
@@ -13,7 +13,7 @@ package enum SharedKey: CaseIterable, KeyFile {
 
   private static let keyBytes = 32
 
-  var path: String {
+  package var path: String {
     switch self {
     case .access: Principals.keyFileName
     case .federation: KEKFile.name
@@ -24,7 +24,7 @@ package enum SharedKey: CaseIterable, KeyFile {
 
   /// Two random keys have hardly a byte in common. A key that shares a quarter of them with the former one is therefore no replacement,
   /// but a damaged form of it.
-  func choose(found: ByteBuffer?, copy: ByteBuffer?) -> ByteBuffer? {
+  package func choose(found: ByteBuffer?, copy: ByteBuffer?) -> ByteBuffer? {
     guard let new = found.flatMap(key) else { return copy }
     guard let old = copy.flatMap(key), old != new else { return found }
     return zip(old, new).count { $0 == $1 } >= old.count / 4 ? copy : found

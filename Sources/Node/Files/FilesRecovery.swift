@@ -23,16 +23,7 @@ package struct FilesRecovery {
     _ configuration: NodeConfiguration, _ consent: RecoveryConsent,
     _ body: (FilesRecovery) async throws -> Result
   ) async throws -> Result {
-    if configuration.isInCluster {
-      throw CommandFailure(
-        .configuration, "this node is part of a cluster, whose other nodes have the copies of its log",
-        hint: "if most of them are lost, see `varve cluster recover --help`")
-    }
-    guard configuration.files.isEnabled else {
-      throw CommandFailure(
-        .configuration, "the configuration names no disks to recover from",
-        hint: "stop the node, and pass its configuration with --config; files.disks must list all disks")
-    }
+    
     var configuration = configuration
     configuration.files.adoptsDisks = true
     let (paths, storage) = (

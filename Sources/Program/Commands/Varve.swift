@@ -58,7 +58,7 @@ package enum Varve {
       [
         .command(ServeCommand.self), .command(StatusCommand.self), LogCommands.node, ProjectionCommands.node,
         .command(QueryCommand.self), FilesCommands.node, .command(MountCommand.self), ClusterCommands.node,
-        BackupCommands.node, AccessCommands.node, ConsoleCommands.node, config,
+        BackupCommands.node, .command(RecoverCommand.self), AccessCommands.node, ConsoleCommands.node, config,
       ]
     ),
     (

@@ -135,6 +135,10 @@ package struct Manifest: Hashable, Sendable {
   package var hasBlobs = false
   /// The IDs of the topics, or of a volume server's directories, by which the next backup recognizes its predecessor.
   package var origins: [String] = []
+  /// The IDs of the cluster and of the node in the markers of the disks, by which a recovery recognizes those disks.
+  package var diskOwner: [String] = []
+  /// The addresses of a cluster's nodes, at which a recovery looks for survivors.
+  package var nodes: [String] = []
   /// A sentence for each thing that could not be read. A backup without any is complete.
   package var omissions: [String] = []
   package var partitions: [PartitionCut.Extent] = []
@@ -163,8 +167,7 @@ package struct Manifest: Hashable, Sendable {
       string($0.value.text)
     }
     numbers(Int64(epoch), Int64(copiedBytes), hasBlobs ? 1 : 0)
-    list(origins, string)
-    list(omissions, string)
+    for texts in [origins, diskOwner, nodes, omissions] { list(texts, string) }
     list(partitions) { partition in
       string(partition.topicID.description)
       numbers(Int64(partition.index), partition.first, partition.end)
@@ -196,7 +199,9 @@ package struct Manifest: Hashable, Sendable {
     (epoch, copiedBytes) = (Int32(try fields.number(upTo: Self.epochMaximum)), Int(try fields.number()))
     hasBlobs = try fields.number(upTo: 1) == 1
     origins = try fields.list { try $0.string() }
-    omissions = try fields.list { try $0.string() }
+    diskOwner = try fields.list { try $0.string() }
+ nodes = try fields.list { try $0.string() }
+ omissions = try fields.list { try $0.string() }
     partitions = try fields.list { try $0.partition() }
     entries = try fields.list { try $0.entry() }
     guard fields.rest.isEmpty else { throw FormatError("it has bytes after its end") }

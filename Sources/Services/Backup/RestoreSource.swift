@@ -53,7 +53,15 @@ package struct RestoreSource: Sendable {
     epoch = latest.epoch(restoredAt: now) + max(0, last.epoch - latest.epoch)
     (self.repository, self.manifests, self.acceptsLoss) = (repository, manifests, acceptsLoss)
     if let moment { self.moment = try await RestoreMoment(at: moment, in: self) }
+    }
+
+  /// A restore calls this before it changes anything.
+  package func loseOmissions() throws {
     for omission in last.omissions { try lose("what the backup could not read: \(omission)") }
+  }
+
+  package func requireNoLosses() throws {
+    if losses > 0 { throw CommandFailure(.lost, "the restore has finished without the data that is named above") }
   }
 
   package var last: Manifest { manifests[manifests.count - 1] }
@@ -84,61 +92,5 @@ package struct RestoreSource: Sendable {
         try lose("\(path): \(damage)")
       }
     }
-  }
-}
-
-/// The directories that a restore fills. All calls block.
-package struct RestoreTarget {
-  /// It exists until the restore has finished, and keeps a server from starting on a part of its data.
-  private static let markerName = "unfinished-restore"
-
-  private let directories: [FilePath]
-  private let files = LocalFileSystem()
-
-  /// Throws unless all of them are empty or missing. One may be inside another.
-  package init(_ directories: [FilePath]) throws {
-    self.directories = directories
-    for directory in directories { try requireEmpty(directory) }
-  }
-
-  private func requireEmpty(_ directory: FilePath) throws {
-    // The root of a new file system has `lost+found`.
-    for entry in try files.exists(directory) ? files.list(directory) : [] where entry.name != "lost+found" {
-      let path = directory / entry.name
-      guard directories.contains(where: { $0.components.starts(with: path.components) }) else {
-        throw CommandFailure(
-          .cannotCreate, "\(directory) is not empty: it has \(entry.name)",
-          hint: "a restore replaces nothing, so move its content away or choose another directory")
-      }
-      try requireEmpty(path)
-    }
-  }
-
-  /// Runs `body`, and makes all that it has written durable.
-  package func fill(_ observer: BackupObserver, _ body: () async throws -> Void) async throws {
-    let marker = directories[0] / Self.markerName
-    try files.createDirectories(marker.parent)
-    try files.open(marker, [.write, .create, .exclusive]).close()
-    try files.syncDirectory(marker.parent)
-    do { try await body() } catch {
-      observer.warn("before the next attempt, empty \(directories.map(\.string).joined(separator: ", "))")
-      throw error
-    }
-    for directory in directories where try files.exists(directory) {
-      try files.open(directory, [.read, .directory]).syncFileSystem()
-    }
-    try files.removeDurably(marker)
-  }
-
-  package static func requireFinished(_ directory: FilePath, in files: any FileSystem = LocalFileSystem())
-    throws
-  {
-    // If the directory cannot be searched, opening it reports that.
-    guard (try? files.exists(directory / markerName)) == true else { return }
-    throw CommandFailure(
-      .data, "the restore into \(directory) has not finished",
-      hint:
-        "if it is no longer running, empty the directories that it has written, and run `varve backup restore` again"
-    )
   }
 }

@@ -82,9 +82,11 @@ package struct VolumeBackup: Sendable {
       }
       return (entry, directories[place] / name.name)
     }
-    try await RestoreTarget(directories).fill(source.repository.observer) {
-      for directory in directories { try files.createDirectories(directory) }
-      try await source.restore(placed, step: "restoring volumes")
-    }
+    let target = RestoreTarget(directories)
+    try source.loseOmissions()
+    try target.check()
+    try target.begin(source.repository.observer)
+    try await source.restore(placed, step: "restoring volumes")
+    try target.finish()
   }
 }

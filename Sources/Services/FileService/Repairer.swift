@@ -236,6 +236,25 @@ struct Repairer: Sendable {
   ///
   /// - Returns: false if that is no improvement, or if a client writes the stripe.
   func recode(_ listed: ListedStripe) async throws(FileOperationError) -> Bool {
+    try await replace(listed) { version throws(FileOperationError) -> StoredStripe? in
+      let before = service.location(of: listed.stripe, in: listed.file)
+ let after: StoredStripe
+      do throws(ChunkError) { after = try await chunks.recode(before, version: version, stripeBytes: listed.file.stripeBytes)
+      } catch {
+        if try await service.stripe(listed.id)?.stripe != listed.stripe { return nil }
+        throw FileOperationError(error)
+      }
+      let rules = RedundancyMonitor(service).rules
+      if rules.prefers(StripeLayout(FileStripe(after)), to: StripeLayout(listed.stripe)) { return after }
+      await chunks.remove([after])
+      return nil
+    }
+  }
+
+  /// Replaces a stripe by a new version with the same content. Returns false if `write` returns nil, or if a client writes the stripe.
+  func replace(_ listed: ListedStripe, by write: (_ version: UInt64) async throws(FileOperationError) -> StoredStripe?)
+    async throws(FileOperationError) -> Bool
+  {
     let (id, old) = (listed.id, listed.stripe)
     await state.relocating.lock(listed.name)
     defer { state.relocating.unlock(listed.name) }
@@ -244,25 +263,13 @@ struct Repairer: Sendable {
     let version = service.newVersion(after: old.version)
     if try await hasUncommittedContent(listed.name) { return false }
     guard try await service.stripe(id)?.stripe == old else { return false }
-    let before = service.location(of: old, in: listed.file)
-    let after: StoredStripe
-    do {
-      after = try await chunks.recode(before, version: version, stripeBytes: listed.file.stripeBytes)
-    } catch {
-      if try await service.stripe(id)?.stripe != old { return false }
-      throw FileOperationError(error)
-    }
-    guard RedundancyMonitor(service).rules.prefers(StripeLayout(FileStripe(after)), to: StripeLayout(old))
-    else {
-      await chunks.remove([after])
-      return false
-    }
-    guard try await commit(FileStripe(after), replacing: listed) else {
+    guard let after = try await write(version) else { return false }
+ guard try await commit(FileStripe(after), replacing: listed) else {
       await chunks.remove([after])
       return false
     }
     // Readers and the recovery after a power failure may need the old version until the next checkpoint.
-    service.garbage.add([before])
+    service.garbage.add([service.location(of: old, in: listed.file)])
     return true
   }
 

@@ -1,3 +1,4 @@
+import Damage
 package import Chunks
 package import Core
 package import Database
@@ -157,7 +158,9 @@ package struct StripeBackup: Sendable {
             if written.withLock({ $0.contains(ContentCache.Key(old)) }) { return nil }
             guard let bytes = try await content(old) else { return listed.id.inode }
             guard written.withLock({ $0.insert(ContentCache.Key(old)).inserted }) else { return nil }
-            let new = try await write(bytes, inPlaceOf: listed)
+            let new = try await write(bytes, inPlaceOf: listed, version: service.newVersion(after: old.version))
+// The decider compares the checksums of the two versions.
+_ = try await service.submit(.moveStripe(FileStripe(new), replacing: old.version, origin: old.fileID))
             written.withLock { _ = $0.insert(ContentCache.Key(new)) }
             return nil
           }
@@ -178,11 +181,59 @@ package struct StripeBackup: Sendable {
     return paths.sorted()
   }
 
+  /// Writes the stripes again that have lost more chunks than their parity, while clients use the others. It reads only the chunks that
+  /// are on the list of damage.
+  ///
+  /// - Parameter content: returns nil for a stripe that the backup lacks.
+  /// - Returns: the number of files that are whole again, and the paths of the others.
+  package func restoreUnreadable(from content: (StoredStripe) async throws -> ByteBuffer?) async throws
+    -> (restored: Int, lost: [String])
+  {
+    if let refusal = service.refusal { throw refusal }
+    await service.chunks.checkDisks()
+    if service.state.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(service).run() }
+    var (last, restored, lost) = (StripeID.start, Set<String>(), Set<String>())
+    while case let batch = try await service.batch(after: last), let end = batch.last {
+      try Task.checkCancellation()
+      for listed in try await unreadable(among: batch) {
+        let stripe = service.location(of: listed.stripe, in: listed.file)
+        let name = try await path(of: stripe)
+        if let bytes = try await content(stripe) {
+          // If it returns false, a client is writing the stripe, or a file that shares the stripe has come first.
+          _ = try await Repairer(service).replace(listed) { version throws(FileOperationError) in
+            try await write(bytes, inPlaceOf: listed, version: version)
+          }
+          if let name { restored.insert(name) }
+        } else if let name {
+          lost.insert(name)
+        }
+      }
+      last = end.id
+    }
+    if !restored.isEmpty { try await service.checkpointer.sync() }
+    try await RedundancyMonitor(service).refresh(isExact: true)
+    return (restored.subtracting(lost).count, lost.sorted())
+  }
+
+  private func unreadable(among batch: [ListedStripe]) async throws -> [ListedStripe] {
+    let known = service.knownDamage.list
+    let groups = Dictionary(grouping: batch) { listed in
+      known[.stripe(origin: listed.origin.fileID, index: listed.stripe.index, version: listed.stripe.version)] != nil
+        || known[.unlistedStripes] != nil
+    }
+    var found: [ListedStripe] = []
+    for (isSuspect, group) in groups {
+      let issues = try await service.issues(of: group, isSuspect ? .deep : .quick, repairs: false, replacesOffline: false)
+      found += zip(group, issues).filter { $1.contains { $0.kind == .unrecoverableStripe } }.map(\.0)
+    }
+    return found
+  }
+
   private func path(of inode: InodeNumber) async throws(FileOperationError) -> String? {
     try await service.read { queries throws(DatabaseError) in try await queries.path(of: inode) }
   }
 
-  private func write(_ content: ByteBuffer, inPlaceOf listed: ListedStripe) async throws(FileOperationError)
+  private func write(_ content: ByteBuffer, inPlaceOf listed: ListedStripe, version: UInt64) async throws(FileOperationError)
     -> StoredStripe
   {
     let (old, attributes) = (service.location(of: listed.stripe, in: listed.file), listed.file.attributes)
@@ -199,20 +250,13 @@ package struct StripeBackup: Sendable {
     }
     let new = NewStripe(
       fileID: old.fileID, folder: old.folder, index: old.index,
-      version: service.newVersion(after: old.version),
-      offset: old.offset, coding: coding,
+      version: version, offset: old.offset, coding: coding,
       description: FileDescription(
         path: attributes.inode.isInSnapshot ? nil : try await path(of: attributes.inode),
         fileBytes: attributes.size,
         owner: attributes.ownerInChunks,
         modified: attributes.modified))
-    let stored: StoredStripe
-    do { stored = try await service.chunks.write([content], of: new) } catch {
-      throw FileOperationError(error)
-    }
-    // The decider compares the checksums of the two versions.
-    _ = try await service.submit(.moveStripe(FileStripe(stored), replacing: old.version, origin: old.fileID))
-    return stored
+    do { return try await service.chunks.write([content], of: new) } catch { throw FileOperationError(error) }
   }
 }
 

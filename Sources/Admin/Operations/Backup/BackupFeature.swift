@@ -249,12 +249,17 @@ package enum BackupOperations {
     example: Request(), kind: .job, audit: .attempted, subject: ["location"]
   ) { (request, call) -> Summary in
     if let refusal = call.node.notLeader { throw refusal }
-    let observer = BackupObserver { step, bytes in
-      let progress = call.progress(ProgressState(step, unit: .bytes, total: bytes))
+    return try await call.node.running(BackupFeature.self).create(request, of: call.node, call.backupObserver)
+  }
+}
+
+extension NodeCall {
+  var backupObserver: BackupObserver {
+    BackupObserver { step, bytes in
+      let progress = self.progress(ProgressState(step, unit: .bytes, total: bytes))
       return { progress.advance(by: $0) }
     } warn: {
-      call.warn($0)
+      self.warn($0)
     }
-    return try await call.node.running(BackupFeature.self).create(request, of: call.node, observer)
   }
 }

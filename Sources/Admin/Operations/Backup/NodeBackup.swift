@@ -1,3 +1,4 @@
+import LogReplication
 import Access
 import AccessService
 import Backup
@@ -69,6 +70,7 @@ struct NodeBackup {
         try await blobs?.add(to: writer)
       }
       try await addSecrets(to: writer)
+ try await addSurroundings(to: writer)
     }
   }
 
@@ -205,6 +207,13 @@ struct NodeBackup {
       }
       return true
     }
+  }
+
+  private func addSurroundings(to writer: BackupWriter) async throws {
+    writer.manifest.diskOwner = try await FoundDisks(node.configuration.files.diskSettings(data: node.dataPath).paths).owner
+    guard node.configuration.isInCluster else { return }
+    let directory = ClusterDirectory(in: node.dataPath)
+    writer.manifest.nodes = try await node.blocking { try directory.leadership().roster.nodes.map { "\($0.address)" } }
   }
 
   private func addSecrets(to writer: BackupWriter) async throws {

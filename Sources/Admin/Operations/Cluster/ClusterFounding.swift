@@ -1,3 +1,5 @@
+package import Runtime
+package import Node
 import Backup
 import CommandLine
 import Core
@@ -11,17 +13,15 @@ import Log
 import LogReplication
 import Membership
 import Namespace
-import Node
 import NodeTables
 import Observability
 import Projections
-import Runtime
 import Topology
 
 /// Makes a stopped node the only one of a new cluster, or of a new generation of its cluster. Nothing else creates the key in etcd.
 ///
 /// It blocks between its requests, which does no harm in a command.
-struct ClusterFounding: Sendable {
+package struct ClusterFounding: Sendable {
   private static let etcdPatience = Duration.seconds(30)
 
   private let configuration: NodeConfiguration
@@ -31,7 +31,7 @@ struct ClusterFounding: Sendable {
   private let files = LocalFileSystem()
 
   /// - Parameter isForKafka: true if the log of the new cluster is about to move to a Kafka cluster, so that it needs no etcd.
-  init(_ configuration: NodeConfiguration, on loop: EventLoop, isForKafka: Bool = false) {
+  package init(_ configuration: NodeConfiguration, on loop: EventLoop, isForKafka: Bool = false) {
     (self.configuration, self.loop, self.isForKafka) = (configuration, loop, isForKafka)
     current = ClusterDirectory(in: configuration.dataPath)
     unfinished = ClusterDirectory(unfinishedIn: configuration.dataPath)
@@ -129,22 +129,13 @@ struct ClusterFounding: Sendable {
 
   // MARK: After a disaster
 
-  func recover(isDryRun: Bool) async throws -> ReplicationAPI.Recovery {
-    guard try current.exists else { throw ReplicationOperations.noCluster }
-    return try await DataDirectory.withLock(of: current.data) {
+  package func recover() async throws {
+ try await DataDirectory.withLock(of: current.data) {
       let (node, known) = (try current.node(), try current.leadership())
       let stored = try ReplicaRecord.read(in: current.log, files: files)
-      guard try stored != nil || current.hasPartitions() else {
-        throw CommandFailure(
-          .data, "\(node.name) has no copy of the log", hint: "run the command on a node that has one")
-      }
+      
       let epoch = max(stored?.epoch ?? 0, known.epoch)
-      let report = ReplicationAPI.Recovery(
-        node: node.name, epoch: Int(epoch), version: Int(known.version),
-        inSync: known.inSync.map { known.roster.name(of: $0.node) },
-        wasInSync: known.inSync.contains { $0.replica == stored?.replica }, ends: try ends(),
-        recovered: !isDryRun)
-      if isDryRun { return report }
+      
       try requireSegments(hint: "to go on without the Kafka cluster, set it to segments")
       let address = try await configuration.checkForCluster(as: node, on: loop)
       try await requireStopped(known.roster.nodes)
@@ -165,42 +156,33 @@ struct ClusterFounding: Sendable {
       try current.store(key.seed, as: .key)
       try record.store(in: current.log, files: files)
       if try current.isOnKafka { try current.store(nil, as: .kafka) }
-      return report
+      
     }
   }
 
   /// Beside a running cluster, the recovered one would be a second leader for the same clients. With an existing etcd it would also
   /// replace the key of the running one.
   func requireStopped(_ nodes: [Roster.Node]) async throws {
-    for node in nodes {
-      let isRunning = await loop.run { [loop] () -> Bool in
+    let address = await Self.firstResponding(of: nodes.map(\.address), on: loop)
+    guard let node = nodes.first(where: { $0.address == address }) else { return }
+    throw CommandFailure(
+      .data, "\(node.name) is running at \(node.address), and may have records that this node lacks", hint: "stop all nodes")
+  }
+
+  static func firstResponding(of addresses: [HostPort], on loop: EventLoop) async -> HostPort? {
+    await loop.run { () -> HostPort? in
+      for address in addresses {
         do {
-          _ = try await loop.connect(
-            toHost: node.address.host, port: node.address.port, until: loop.deadline(in: .seconds(2)))
-          return true
+          _ = try await loop.connect(toHost: address.host, port: address.port, until: loop.deadline(in: .seconds(2)))
+          return address
         } catch {
-          return false
+          continue
         }
       }
-      guard isRunning else { continue }
-      throw CommandFailure(
-        .data, "\(node.name) is running at \(node.address), and may have records that this node lacks",
-        hint:
-          "stop all nodes; to try a backup, use a machine that cannot reach them, without cluster.etcd.endpoints"
-      )
+      return nil
     }
   }
 
-  private func ends() throws -> [String: Int] {
-    let log = try LogDirectory(path: current.log, files: files)
-    var ends: [String: Int] = [:]
-    for topic in try log.topics() {
-      for id in topic.partitions {
-        ends[id.description] = Int(try log.partition(id, of: topic).extent().end.value)
-      }
-    }
-    return ends
-  }
 
   // MARK: The first value
 

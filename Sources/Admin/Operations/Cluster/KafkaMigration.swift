@@ -214,7 +214,7 @@ package struct KafkaMigration {
       if try staysCluster() { _ = try await configuration.checkForCluster(as: own, on: loop) }
       if found.phase != .closed { try await close(found, in: kafka, on: loop) }
       if try staysCluster() {
-        _ = try await founding.recover(isDryRun: false)
+        try await founding.recover()
         return true
       }
       try await DataDirectory.withLock(of: directory.data) {

@@ -13,7 +13,7 @@ import Topology
 
 /// The operations on a cluster of several nodes. Only the leader can write the audit, so other nodes log them instead.
 package enum ReplicationOperations {
-  static let all: [AnyNodeOperation] = [status, token, join, transfer, recover]
+  static let all: [AnyNodeOperation] = [status, token, join, transfer]
 
   static let noCluster = CommandFailure(
     .data, "this node does not replicate its log",
@@ -54,18 +54,7 @@ package enum ReplicationOperations {
     return Nothing()
   }
 
-  package static let recover = NodeOperation(
-    "cluster recover", .post, "/cluster/recover", right: .owner,
-    "Make a stopped node the only one of its cluster.",
-    example: ReplicationAPI.RecoveryRequest(dryRun: true), audit: .attempted
-  ) { request, call in
-    try call.node.requireStopped()
-    call.warn(
-      "a node knows the in-sync set only as of its last contact, so it may lack later records. If it does, repeat the "
-        + "last revocations after the recovery, and run `varve sync renew` before apps connect")
-    return try await ClusterFounding(call.node.configuration, on: call.node.loop).recover(
-      isDryRun: request.dryRun)
-  }
+  
 }
 
 extension NodeCall {
@@ -101,11 +90,6 @@ package enum ReplicationAPI {
     }
   }
 
-  package struct RecoveryRequest: Codable, Sendable {
-    package var dryRun: Bool
-
-    package init(dryRun: Bool) { self.dryRun = dryRun }
-  }
 
   package struct Token: Codable, Sendable {
     package let token: String
@@ -118,18 +102,6 @@ package enum ReplicationAPI {
     package let aside: String?
   }
 
-  /// The state of a node before its recovery.
-  package struct Recovery: Codable, Sendable {
-    package let node: String
-    package let epoch: Int
-    /// Of two nodes, the one with the higher version has the newer `inSync`.
-    package let version: Int
-    package let inSync: [String]
-    package let wasInSync: Bool
-    /// The offsets up to which it knows its partitions to be committed.
-    package let ends: [String: Int]
-    package let recovered: Bool
-  }
 
   package struct OptionalStatus: Codable, Sendable {
     /// Nil on a node that does not replicate its log.

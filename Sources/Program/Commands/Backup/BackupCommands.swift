@@ -12,11 +12,11 @@ import Runtime
 
 enum BackupCommands {
   static let node = CommandNode.group(
-    "backup", "Back up a node, a cluster or a volume server, and restore it.",
+    "backup", "Back up a node, a cluster or a volume server.",
     [
       .command(BackupCreateCommand.self), .command(BackupListCommand.self),
       .command(BackupVerifyCommand.self),
-      .command(BackupRestoreCommand.self), .command(BackupPruneCommand.self),
+       .command(BackupPruneCommand.self),
     ])
 }
 
@@ -185,7 +185,8 @@ struct BackupVerifyCommand: DataCommand {
         try await RestoreSource(from: repository, backup: ids.last),
         "\(ids.count.counted("backup")) intact, \(size(bytes)) read"
       )
-      if source.last.source == .volumes { return text }
+      try source.loseOmissions()
+if source.last.source == .volumes { return text }
       let replayed = try await NodeRestore.replay(projections.isEmpty ? ["cluster"] : projections, of: source)
       if let missing = projections.first(where: { !replayed.contains($0) }) {
         throw CommandFailure(.data, "the backup \(source.last.id) has no events of \(missing)")
@@ -196,62 +197,6 @@ struct BackupVerifyCommand: DataCommand {
   }
 }
 
-struct BackupRestoreCommand: DataCommand {
-  static let about = CommandDescription(
-    "restore", "Fill an empty data directory and empty disks from a backup.",
-    purpose: """
-      Pass the configuration of the new node. Its disks may differ from the former ones. The backup of a cluster gives a single \
-      node, with which `varve cluster init` begins a new cluster.
-      """,
-    examples: [
-      CommandExample("varve backup restore /mnt/backup -c node.yaml", "Restore the newest backup."),
-      CommandExample(
-        "varve backup restore /mnt/backup -c node.yaml --as-of 2026-03-01T12:00:00Z", "Return to a moment."),
-    ], exitCodes: [.lost, .cannotCreate] + ExitCodes.projections)
-
-  var options = BackupOptions()
-  var backup: BackupID?
-  var moment: ReadBound?
-  var acceptsLoss = false
-  var volumes: [String] = []
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.options)
-    arguments.option("backup", \.backup, .backup, "Restore this backup instead of the newest.")
-    arguments.option("as-of", \.moment, .pastTime, "Leave out the records after this moment.")
-    arguments.flag("accept-loss", \.acceptsLoss, "Go on without what is damaged or missing, and name it.")
-    arguments.repeatedOption(
-      "volumes", \.volumes, .directory, "Restore this directory of a volume server instead of a node.")
-    arguments.rule("--volumes excludes --as-of") { $0.volumes.isEmpty || $0.moment == nil }
-  }
-
-  func execute(_ console: Console) async throws {
-    let time: Int64? =
-      if case .time(let time)? = moment?.readEnd(now: SystemTime().wall) { time } else { nil }
-    let source = try await options.withRepository(console) { repository in
-      let source = try await RestoreSource(
-        from: repository, backup: backup, moment: time, acceptsLoss: acceptsLoss)
-      if volumes.isEmpty {
-        try await NodeRestore(source, into: options.configuration.load(console).value).run()
-      } else {
-        try await VolumeBackup(volumes.map { try FilePath(absolute: $0) }).restore(source)
-      }
-      return source
-    }
-    try console.print(
-      "restored \(source.last.id)"
-        + (source.moment.map { " up to \(BackupID(milliseconds: $0.cut.time).time)" } ?? ""))
-    for omission in source.moment?.omissions ?? [] { try console.print("left out \(omission)") }
-    if source.last.source == .cluster {
-      try console.print(
-        "unless cluster.bootstrap is set, run `varve cluster init` before the start, and then let the other nodes join"
-      )
-    }
-    if source.losses > 0 {
-      throw CommandFailure(.lost, "the restore has finished without the data that is named above")
-    }
-  }
-}
 
 struct BackupPruneCommand: DataCommand {
   static let about = CommandDescription(
@@ -278,7 +223,7 @@ private func size(_ bytes: Int) -> String { ByteSize(bytes: max(0, bytes)).appro
 
 extension Console {
   /// Shows the progress and the warnings of `body`.
-  fileprivate func observing<Output>(_ body: (BackupObserver) async throws -> Output) async throws -> Output {
+  func observing<Output>(_ body: (BackupObserver) async throws -> Output) async throws -> Output {
     let shown = LockedValue<ProgressReporter?>(nil)
     defer { shown.withLock { $0 }?.stop() }
     let observer = BackupObserver { step, bytes in
@@ -294,7 +239,7 @@ extension Console {
 }
 
 extension ValueFormat where Value == BackupID {
-  fileprivate static var backup: ValueFormat {
+  static var backup: ValueFormat {
     ValueFormat(
       name: "backup", accepted: "a name that `varve backup list` shows", placeholder: "BACKUP",
       read: { text throws(ValueFormatError) in

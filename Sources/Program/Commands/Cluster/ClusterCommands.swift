@@ -18,7 +18,6 @@ enum ClusterCommands {
       .command(ClusterInitCommand.self), .command(ClusterTokenCommand.self),
       .command(ClusterJoinCommand.self),
       .command(ClusterStatusCommand.self), .command(ClusterTransferCommand.self),
-      .command(ClusterRecoverCommand.self),
       .group(
         "node", "List, update, drain and remove nodes.",
         [

@@ -110,32 +110,6 @@ struct ClusterTransferCommand: DataCommand {
   }
 }
 
-struct ClusterRecoverCommand: DataCommand {
-  static let about = CommandDescription(
-    "recover", "Make a stopped node the only one of its cluster.",
-    purpose: """
-      For a cluster that has lost the majority of etcd's members, or all nodes in sync, for good. Stop all nodes \
-      first, and compare them with --dry-run: records that the chosen node lacks are lost. The others then join again.
-      """,
-    examples: [
-      CommandExample("varve cluster recover --dry-run", "Show what this node has."),
-      CommandExample("varve cluster recover", "Continue with this node's log."),
-    ],
-    exitCodes: ExitCodes.projections)
-
-  var options = ReportOptions()
-  var isDryRun = false
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.options)
-    arguments.flag("dry-run", \.isDryRun, "Change nothing.")
-  }
-
-  func execute(_ console: Console) async throws {
-    try await options.report(
-      ReplicationOperations.recover, ReplicationAPI.RecoveryRequest(dryRun: isDryRun), console, text: \.text)
-  }
-}
 
 // MARK: Formats
 
@@ -209,17 +183,3 @@ extension ReplicationAPI.Status {
   }
 }
 
-extension ReplicationAPI.Recovery {
-  var text: String {
-    var table = TextTable(.text("PARTITION"), .number("END"))
-    for (partition, end) in ends.sorted(by: { $0.key < $1.key }) { table.append(partition, String(end)) }
-    return """
-      node      \(node)
-      epoch     \(epoch)
-      in sync   \(inSync.joined(separator: ", ")), as of version \(version); this log is \(wasInSync ? "" : "not ")among them
-
-      \(table.text())
-      \(recovered ? "recovered; start this node, and let the others join again" : "nothing was changed")
-      """
-  }
-}

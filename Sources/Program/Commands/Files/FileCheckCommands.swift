@@ -50,22 +50,14 @@ struct FileRepairCommand: DataCommand {
   }
 }
 
-struct FileRecoverCommand: DataCommand {
-  static let about = CommandDescription(
-    "recover", "Rebuild the names and attributes of files from their disks.",
-    purpose: """
-      For disks whose data directory is lost or damaged, or was restored from an older backup. The log is completed from its \
-      copies on the disks in files.disks. Files that it lacks get the path that their chunks name if that is free; anything \
-      else that is newer is put in /lost+found. The node must be stopped. It can be repeated.
-      """,
-    examples: [CommandExample("varve files recover -c varve.yaml", "Recover the files of a node's disks.")],
-    exitCodes: [.lost] + ExitCodes.projections)
+/// The step of `varve recover` that continues the log from its copies on the disks, with its options.
+struct DiskRecovery: ArgumentGroup {
+ var consent = RecoveryConsent()
 
-  var configuration = ConfigurationOptions()
-  var consent = RecoveryConsent()
+ var hasOptions: Bool { consent != RecoveryConsent() }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.configuration)
+    
     arguments.flag(
       "force", \.consent.isForced, "Go on without a current copy of the log, although disks may be missing.")
     arguments.flag(
@@ -87,9 +79,9 @@ struct FileRecoverCommand: DataCommand {
     }
   }
 
-  func execute(_ console: Console) async throws {
-    var restored = LogRecovery.Report()
-    let report = try await FilesRecovery.with(try configuration.load(console).value, consent) { recovery in
+  func run(_ configuration: NodeConfiguration, hasBackup: Bool, _ console: Console) async throws {
+ var restored = LogRecovery.Report()
+    let report = try await FilesRecovery.with(configuration, consent) { recovery in
       for copy in recovery.copiesSetAside where consent.chosenCopy == nil {
         try console.note(
           "\(copy) was set aside and is not read, but may have events that the log lacks: "
@@ -118,7 +110,7 @@ struct FileRecoverCommand: DataCommand {
         "chunks do not have the permissions of directories, so the root and all others have the mode 0700: "
           + "check those of the files, and then open the directories with chmod")
     }
-    try judge(report, after: restored)
+    if !hasBackup { try judge(report, after: restored) }
     if !report.offlineDisks.isEmpty {
       try console.note(
         "the disks \(report.offlineDisks.joined(separator: ", ")) are offline: "

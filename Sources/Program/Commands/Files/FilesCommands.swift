@@ -13,7 +13,7 @@ enum FilesCommands {
       .command(FileStoreCommand.self), .command(FileRetrieveCommand.self), .command(FileListCommand.self),
       .command(FileDeleteCommand.self), .command(FileRestoreCommand.self), .command(FileStatsCommand.self),
       .command(FileChownCommand.self), .command(FileImportCommand.self), .command(FileHealthCommand.self),
-      .command(FileVerifyCommand.self), .command(FileRepairCommand.self), .command(FileRecoverCommand.self),
+      .command(FileVerifyCommand.self), .command(FileRepairCommand.self),
       FileDiskCommands.node, FileSnapshotCommands.node,
     ])
 }

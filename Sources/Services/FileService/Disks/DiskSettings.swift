@@ -38,17 +38,18 @@ package struct DiskSettings: Sendable {
   /// Refuses disks with only a part of a cluster's chunks. A single node would take them away from that cluster.
   package static func checkOutsideCluster(_ paths: [String: FilePath]) async throws {
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) {
-      // The chunk store reports a disk that fails or hangs.
-      let found = try await readUnlessStalled {
-        (try? LocalFileSystem().exists(path / DiskMarker.clusterFileName)) == true
-      }
-      guard found == true else { continue }
+      guard try await isOfCluster(path) else { continue }
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(path) belongs to a cluster, and this data directory does not",
         hint:
           "if the node has lost its data directory, run `varve cluster join --replace` with an empty one; "
           + "its disks then come back with their chunks")
     }
+  }
+
+  static func isOfCluster(_ path: FilePath) async throws -> Bool {
+    // The chunk store reports a disk that fails or hangs.
+    try await readUnlessStalled { (try? LocalFileSystem().exists(path / DiskMarker.clusterFileName)) == true } == true
   }
 
   private static func checkUnused(_ name: String, at path: FilePath) async throws {

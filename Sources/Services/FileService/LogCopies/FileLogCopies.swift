@@ -9,7 +9,7 @@ package import Runtime
 import Topology
 
 /// The steps that the operator allows a recovery, although it cannot prove that nothing is lost.
-package struct RecoveryConsent: Sendable {
+package struct RecoveryConsent: Equatable, Sendable {
   /// Goes on without a current copy of the log, although disks may be missing that have one.
   package var isForced = false
   /// Replaces topics that end before their copies begin.
@@ -113,13 +113,11 @@ package struct FileLogCopies {
     if let name = givenUp.first(where: { !$0.contains("/") }) {
       throw CommandFailure(.configuration, "files.disks has no disk \(name)", hint: Self.allDisks)
     }
-    // A mistyped --data must not cost a file system its copies. The recovery reports a disk that cannot be read.
+    // A mistyped --data must not cost a file system its copies.
     let names = consent.chosenCopy == nil && givenUp.isEmpty ? consent.disregarded : paths.keys.sorted()
     let choice = CopyChoice(now: time.wall.milliseconds)
     let hasLog = try choice.files.exists(log / "\(NamespaceDomain.topicText)-0")
-    for name in names {
-      try requireNoOtherLog(in: try? await copies[name]?.dataDirectory(), of: name, than: log)
-    }
+    try await requireNoOtherLog(on: names, than: log)
     if let chosen = consent.chosenCopy {
       if hasLog {
         throw CommandFailure(
@@ -308,6 +306,11 @@ package struct FileLogCopies {
         + "from the chunks alone")
   }
 
+  func requireNoOtherLog(on disks: [String], than log: FilePath) async throws {
+    // The recovery reports a disk that cannot be read.
+    for name in disks { try requireNoOtherLog(in: try? await copies[name]?.dataDirectory(), of: name, than: log) }
+  }
+
   private func requireNoOtherLog(in owner: FilePath?, of disk: String, than log: FilePath) throws {
     guard let owner, isOtherLog(in: owner, than: log) else { return }
     throw CommandFailure(
@@ -319,8 +322,8 @@ package struct FileLogCopies {
   private func isOtherLog(in owner: FilePath, than log: FilePath) -> Bool {
     let files = LocalFileSystem()
     do {
-      let (other, own) = (try files.status(of: owner), try files.status(of: log.parent))
-      if other.device == own.device && other.inode == own.inode { return false }
+      let (other, own) = (try files.status(of: owner), try? files.status(of: log.parent))
+      if other.device == own?.device && other.inode == own?.inode { return false }
       return try files.exists(owner / log.name / "\(NamespaceDomain.topicText)-0")
     } catch {
       // It is gone, or its disk has failed.

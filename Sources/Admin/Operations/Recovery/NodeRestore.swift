@@ -1,3 +1,4 @@
+package import Disk
 import Access
 package import Backup
 import Chunks
@@ -5,7 +6,6 @@ import CommandLine
 import Core
 import Database
 import DeclaredProjections
-import Disk
 import FileService
 import Glibc
 import Lifecycle
@@ -19,14 +19,17 @@ import Sync
 import SyncGateway
 import Topology
 
-/// The steps of `varve backup restore`. The result is a single node with the disks of its configuration, also from the backup of a cluster.
+/// Fills a data directory, and the disks unless they are kept, from a backup. The result is a single node with the disks of its configuration, also from the backup of a cluster.
 package struct NodeRestore {
   private let source: RestoreSource
   private var configuration: NodeConfiguration
   private let data: FilePath
+  /// Nil if the files come from the backup. Otherwise `FilesRecovery` follows.
+ private let keptDisks: Remains.Disks?
   private var observer: BackupObserver { source.repository.observer }
 
-  package init(_ source: RestoreSource, into configuration: NodeConfiguration) throws {
+  package init(_ source: RestoreSource, into configuration: NodeConfiguration, keeping disks: Remains.Disks? = nil) throws {
+ keptDisks = disks
     guard source.last.source != .volumes else {
       throw CommandFailure(
         .usage, "\(source.repository.location) has the backups of a volume server",
@@ -47,40 +50,43 @@ package struct NodeRestore {
     }
   }
 
-  package func run() async throws {
-    guard configuration.files.isEnabled || source.last.entries(of: .stripe).isEmpty else {
-      throw Self.noDisks
-    }
-    let others =
-      configuration.files.disks.values.map(\.path).sorted()
-      + [configuration.sync.blobs.path].compactMap(\.self)
-    let target = try RestoreTarget([data] + others.map { try FilePath(absolute: $0) })
+  /// Throws if the restore cannot begin. Returns the directories whose content it will set aside.
+  ///
+  /// - Parameter ownsStores: true if the node that has used the tables in PostgreSQL and the store of blobs is the one that is replaced.
+  package func check(ownsStores: Bool) async throws -> [FilePath] {
+    guard configuration.files.isEnabled || source.last.entries(of: .stripe).isEmpty else { throw Self.noDisks }
+    try source.loseOmissions()
+    try await FoundDisks.requireAvailable(disks, forLogAt: LogDirectories(data: data).log, mounted: keptDisks == nil)
+    let occupied = try target.check(recognizing: [DataDirectory.lockName, DiskMarker.fileName])
+    // An earlier attempt has passed these checks, and may have written there.
+    if ownsStores || RestoreTarget.isUnfinished(data) { return occupied }
     try await requireNoTables()
-    try await target.fill(observer) {
-      try await Features.with(configuration, isRestoring: true) { features in
-        try await requireEmptyBucket(features.context)
-        try await restoreLog { _ in true }
-        try await restoreSnapshots(hasLostRecords: source.losses > 0)
-        try await source.restore(
-          source.last.entries(of: .secret).map { ($0, data / $0.key.name) }, step: "restoring secrets")
-        let log = try await features.running(LogFeature.self)
-        if let moment = source.moment { try await log.replaceMoments(with: moment.table) }
-        try await log.recordRestore()
-        if log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(features, log) }
-        if log.hasTopic(try SyncDomain().topic) { try await restoreSpaces(features) }
-        try await restoreDeclaredTables(features, log)
-        for topic in log.heldTopics {
-          observer.warn(
-            "the retention of \(topic) is suspended; `varve log retention \(topic) --resume` lets its records expire again"
-          )
-        }
+    try await requireNoBlobs()
+    return occupied
+  }
+
+  package func run() async throws {
+    let lock = try DataDirectory(LocalFileSystem(), at: data, time: SystemTime())
+    try target.begin(observer)
+    try lock.release()
+    try await Features.with(configuration, isRestoring: true) { features in
+      try await restoreLog { _ in true }
+      try await restoreSnapshots(hasLostRecords: source.losses > 0)
+      try await source.restore(
+        source.last.entries(of: .secret).map { ($0, data / $0.key.name) }, step: "restoring secrets")
+      let log = try await features.running(LogFeature.self)
+      if let moment = source.moment { try await log.replaceMoments(with: moment.table) }
+      try await log.recordRestore()
+      if keptDisks == nil, log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(features, log) }
+      if log.hasTopic(try SyncDomain().topic) { try await restoreSpaces(features) }
+      try await restoreDeclaredTables(features, log)
+      for topic in log.heldTopics {
+        observer.warn(
+          "the retention of \(topic) is suspended; `varve log retention \(topic) --resume` lets its records expire again"
+        )
       }
     }
-    if configuration.backup.interval != nil {
-      observer.warn(
-        "scheduled backups to the same location wait until you run `varve backup create` on this node; do not run it in a drill"
-      )
-    }
+    try target.finish()
   }
 
   /// Computes the tables of built-in projections from a backup, in a temporary directory. Returns the names of those that it has.
@@ -110,7 +116,19 @@ package struct NodeRestore {
     }
   }
 
-  // MARK: Empty places
+  // MARK: The places
+
+  private var disks: [String: FilePath] { get throws { try configuration.files.diskSettings(data: data).paths } }
+
+  private var target: RestoreTarget {
+    get throws {
+      let disks = try disks.values.sorted()
+      let spared = disks + [data / DataDirectory.lockName, FilePath(source.repository.location)]
+      return RestoreTarget([data] + (keptDisks == nil ? disks : []), sparing: spared)
+    }
+  }
+
+  private static let takeOverAdvice = "if the node that has used it is lost, add --from-backup; for a drill"
 
   private static let noDisks = CommandFailure(
     .configuration, "the backup has a file system, but the configuration names no disks for it",
@@ -125,20 +143,32 @@ package struct NodeRestore {
         where try await !models.generations(of: projection.name).isEmpty {
           throw CommandFailure(
             .cannotCreate, "\(models.location) is not empty: it has tables of \(projection.name)",
-            hint: "set projections.postgres.schema to a new name")
+            hint: "\(Self.takeOverAdvice), set projections.postgres.schema to a new name")
         }
       }
     }
   }
 
   /// The restored server would delete the later blobs as orphans, although the original server may still be using them.
-  private func requireEmptyBucket(_ context: NodeContext) async throws {
-    guard configuration.blobStore == .s3,
-      let store = try await configuration.sync.blobs.open(.s3, in: context, metrics: nil),
-      try await !store.list(storedBefore: Timestamp(nanoseconds: .max), from: nil).blobs.isEmpty
-    else { return }
+  private func requireNoBlobs() async throws {
+    guard try await hasBlobs() else { return }
     throw CommandFailure(
-      .cannotCreate, "the bucket of sync.blobs is not empty", hint: "set sync.blobs.bucket to a new one")
+      .cannotCreate, "the store of sync.blobs is not empty", hint: "\(Self.takeOverAdvice), name a new bucket or path")
+  }
+
+  private func hasBlobs() async throws -> Bool {
+    let (blobs, files) = (configuration.sync.blobs, LocalFileSystem())
+    guard configuration.blobStore == .s3 else {
+      guard let path = try blobs.path.map({ try FilePath(absolute: $0) }), try files.exists(path) else { return false }
+      return try files.list(path).contains { $0.name != "lost+found" }
+    }
+    let features = try Features([], in: NodeContext(configuration), source: configuration)
+    return try await withCleanup {
+      let store = try await blobs.open(.s3, in: features.context, metrics: nil)
+      return try await store?.list(storedBefore: Timestamp(nanoseconds: .max), from: nil).blobs.isEmpty == false
+    } cleanup: {
+      try await features.close()
+    }
   }
 
   // MARK: Parts
@@ -161,6 +191,9 @@ package struct NodeRestore {
       let names = [topic.name, try topic.name.baselines]
       for lost in topics where names.contains(lost.name) { try await log.empty(lost) }
     }
+    for topic in topics where keptDisks == .refilled && CopiedTopic(rawValue: topic.name.text) != nil {
+      try await log.empty(topic)
+    }
     if try log.damagedTopics.contains(AccessDomain().topic) {
       observer.warn(
         "a principal whose revocation is lost has access again: check `varve access list` before you start the node"
@@ -174,7 +207,7 @@ package struct NodeRestore {
     let latest = source.moment?.completeUntil ?? .max
     // Declared projections pass over a snapshot that is ahead of the log, but the others would stop.
     let unusable =
-      hasLostRecords ? try Features.projections.map { "\(ReadModelStorage.directoryName)/\($0.name)/" } : []
+      hasLostRecords || keptDisks != nil ? try Features.projections.map { "\(ReadModelStorage.directoryName)/\($0.name)/" } : []
     let entries = source.entries(of: .tables).values.compactMap { versions in
       versions.first { $0.modified <= latest && !unusable.contains(where: $0.key.name.hasPrefix) }
     }
@@ -204,12 +237,8 @@ package struct NodeRestore {
     let unnamed = LockedValue(Set(entries.keys.map { FilePath($0).parent.string }))
     let incomplete = try await StripeBackup(service).restore { [source] stripe in
       unnamed.withLock { _ = $0.remove("\(stripe.fileID)") }
-      guard let entry = stripe.entry(among: entries[stripe.backupKey.name] ?? []) else { return nil }
-      defer { advance(entry.bytes) }
-      do { return try await source.repository.content(of: entry) } catch let damage as BackupDamage {
-        source.repository.observer.warn(damage.description)
-        return nil
-      }
+      defer { advance(stripe.contentBytes) }
+ return try await source.content(of: stripe, among: entries)
     }
     if source.losses > 0, source.moment == nil, case let count = unnamed.withLock({ $0.count }), count > 0 {
       try source.lose("the content of \(count.counted("file")), which the restored log does not name")

@@ -1,0 +1,110 @@
+import HTTP
+import AdminGateway
+import Backup
+import Chunks
+import CommandLine
+import Core
+import DeclaredProjections
+import Disk
+import FileService
+import Lifecycle
+import Log
+import Namespace
+import Node
+import NodeTables
+import Projections
+import Runtime
+
+/// The last step of `varve recover`, which is the only one on a running node or cluster.
+package enum RecoveryOperations {
+  /// A location or a key that is nil is taken from the section `backup` of the configuration.
+  package struct Request: Codable, Sendable {
+    /// The name of a backup; nil to go on without one.
+    package var backup: String?
+    package var location, encryptionKey: String?
+
+    package init() {}
+  }
+
+  package struct Report: Codable, Sendable {
+    /// A sentence for each thing that has come back, and for each that is still lost.
+    package var restored: [String] = [], lost: [String] = []
+  }
+
+  package static let complete = NodeOperation(
+    "recover", .post, "/recovery", right: .owner, "Take lost content of files and lost tables from a backup.",
+    example: Request(), kind: .job, audit: .attempted, subject: ["backup"]
+  ) { (request, call) -> Report in
+    if let refusal = call.node.notLeader { throw refusal }
+    guard let name = request.backup else { return try await Completion(node: call.node).run() }
+    guard let id = BackupID(name) else { throw CommandFailure(.usage, "that is not the name of a backup") }
+    var configuration = call.node.configuration.backup
+    if let key = request.encryptionKey { configuration.encryptionKey = Secret(key) }
+    return try await configuration.withRepository(at: request.location, call.backupObserver) { repository in
+      try await Completion(node: call.node, source: RestoreSource(from: repository, backup: id, acceptsLoss: true)).run()
+    }
+  }
+}
+
+/// Adds to a node with an intact log what it has lost beside the log. It replaces nothing that can still be read.
+private struct Completion {
+  private static let namedFilesMaximum = 20
+
+  let node: OperatedNode
+  var source: RestoreSource?
+
+  func run() async throws -> RecoveryOperations.Report {
+    let log = try await node.log()
+    var report = RecoveryOperations.Report()
+    for partition in log.topics.flatMap(\.partitions) {
+      guard let cause = partition.openingFailure.map({ "\($0)" }) ?? partition.damage.map({ "\($0)" }) else { continue }
+      report.lost.append("\(partition.id) is damaged: \(cause)")
+    }
+    try await restoreTables(of: log, &report)
+    if FilesFeature.isEnabled(in: node.configuration) { try await restoreFiles(&report) }
+    return report
+  }
+
+  private func restoreFiles(_ report: inout RecoveryOperations.Report) async throws {
+    let stripes = StripeBackup(try await node.running(FilesFeature.self).service)
+    let entries = source?.entries(of: .stripe) ?? [:]
+    let (restored, lost) = try await stripes.restoreUnreadable { try await source?.content(of: $0, among: entries) }
+    if restored > 0 { report.restored.append("the lost content of \(restored.counted("file"))") }
+    report.lost += lost.prefix(Self.namedFilesMaximum).map { "\($0) has too few chunks" }
+    if case let rest = lost.count - Self.namedFilesMaximum, rest > 0 {
+      report.lost.append("`varve files verify` names \(rest.counted("further file"))")
+    }
+  }
+
+  /// A node computes all other tables by itself.
+  private func restoreTables(of log: EventLog, _ report: inout RecoveryOperations.Report) async throws {
+    let tables = try await TablesBackup(of: log, on: node.loop)
+    let snapshots = ReadModelDirectory(node.dataPath / ReadModelStorage.directoryName, files: LocalFileSystem())
+    for name in tables.irreplaceable where !tables.canCompute(name) {
+      let models = try await node.running(ProjectionsFeature.self).engine.readModels
+      if try await models.current(of: name) != nil { continue }
+      let folder = "\(ReadModelStorage.directoryName)/\(name)/snapshots/"
+      let wanted = (source?.last.entries(of: .tables) ?? []).filter { $0.key.name.hasPrefix(folder) }
+      let missing = try await node.blocking { [data = node.dataPath] in
+        try wanted.map { ($0, data / $0.key.name) }.filter { try !LocalFileSystem().exists($0.1) }
+      }
+      try await source?.restore(missing, step: "restoring the tables of \(name)")
+      if try await tables.restore(name, from: snapshots, into: models) {
+        report.restored.append("the tables of \(name)" + (node.serving == nil ? "" : "; restart the node to use them"))
+      } else {
+        report.lost.append("the tables of \(name) are missing: the log lacks their events, and no snapshot fits the log")
+      }
+    }
+  }
+}
+
+extension RestoreSource {
+  /// Returns nil if the backups lack the stripe, or have it damaged.
+  func content(of stripe: StoredStripe, among entries: [String: [BackupEntry]]) async throws -> ByteBuffer? {
+    guard let entry = stripe.entry(among: entries[stripe.backupKey.name] ?? []) else { return nil }
+    do { return try await repository.content(of: entry) } catch let damage as BackupDamage {
+      repository.observer.warn(damage.description)
+      return nil
+    }
+  }
+}

@@ -1,0 +1,211 @@
+import Backup
+import CommandLine
+import Configuration
+import Core
+import Disk
+import FileService
+import Glibc
+import Lifecycle
+import Log
+import Node
+import Operations
+import Runtime
+
+/// Shows a `Survey` and its `RecoveryPlan`, asks, and carries the plan out.
+struct RecoverCommand: DataCommand {
+  static let about = CommandDescription(
+    "recover", "Bring a node or a cluster back after a loss.",
+    purpose: """
+      Pass the node's configuration. The command looks at the data directory, the disks, the backup and the other nodes, says \
+      what it will bring back and what is lost, and asks. It takes the newest of everything, deletes nothing, and can be \
+      repeated. See docs/operating/recovery.md.
+      """,
+    examples: [
+      CommandExample("varve recover -c varve.yaml", "Recover from whatever is left."),
+      CommandExample("varve recover /mnt/backup -c varve.yaml --as-of 15m", "Return to the moment before a mistake."),
+    ], exitCodes: [.lost, .cannotCreate] + ExitCodes.projections)
+
+  var options = BackupOptions()
+  var isDryRun = false
+  var isConfirmed = false
+  var backup: BackupID?
+  var moment: ReadBound?
+  var prefersBackup = false
+  var ignoresBackup = false
+  var acceptsLoss = false
+  var volumes: [String] = []
+  var disks = DiskRecovery()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.flag("dry-run", \.isDryRun, "Show the plan, and change nothing.")
+    arguments.flag("yes", short: "y", \.isConfirmed, "Carry out the plan without asking.")
+    arguments.option("as-of", \.moment, .pastTime, "Return to this moment, and set all later data aside.")
+    arguments.option("backup", \.backup, .backup, "Use this backup instead of the newest.")
+    arguments.flag("from-backup", \.prefersBackup, "Restore the backup, although what is left may be newer.")
+    arguments.flag("without-backup", \.ignoresBackup, "Do not read backup.location.")
+    arguments.flag("accept-loss", \.acceptsLoss, "Go on without the damaged parts of the backup, and name them.")
+    arguments.repeatedOption(
+      "volumes", \.volumes, .directory, "Restore this directory of a volume server instead of a node.")
+    arguments.group(\.disks)
+    arguments.rule("--volumes excludes --as-of") { $0.volumes.isEmpty || $0.moment == nil }
+    arguments.rule("--without-backup excludes a location, --backup and --volumes") { !$0.ignoresBackup || !$0.namesBackup }
+  }
+
+  private var namesBackup: Bool { options.location != nil || backup != nil || !volumes.isEmpty }
+  private var goal: RecoveryPlan.Goal { moment != nil ? .moment : prefersBackup ? .backup : .newest }
+
+  func execute(_ console: Console) async throws {
+    let configuration = try options.configuration.load(console).value
+    guard namesBackup || (configuration.backup.location != nil && !ignoresBackup) else {
+      return try await recover(configuration, from: nil, console)
+    }
+    try await console.observing { observer in
+      try await configuration.backup.withRepository(at: options.location, observer) { repository in
+        let source = try await open(repository)
+        if volumes.isEmpty { return try await recover(configuration, from: source, console) }
+        try show([("plan", "restore the volumes of the backup \(source.last.id)")], console)
+        guard try ask(console) else { return }
+        try await VolumeBackup(volumes.map { try FilePath(absolute: $0) }).restore(source)
+        try console.print("restored \(source.last.id)")
+        try source.requireNoLosses()
+      }
+    }
+  }
+
+  private func open(_ repository: BackupRepository) async throws -> RestoreSource {
+    if try await repository.backups().isEmpty {
+      throw CommandFailure(
+        .data, "\(repository.location) has no backup",
+        hint: "mount the disk of the backups or name their location; if there are none, use --without-backup")
+    }
+    let time: Int64? = if case .time(let time)? = moment?.readEnd(now: SystemTime().wall) { time } else { nil }
+    return try await RestoreSource(from: repository, backup: backup, moment: time, acceptsLoss: acceptsLoss)
+  }
+
+  private func recover(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws {
+    let survey = try await Survey(of: configuration, backup: source?.last)
+    try show(survey.findings, console)
+    switch (try RecoveryPlan(for: survey.remains, goal), source) {
+    case (.restore(let keepsDisks), let source?):
+      try await restore(configuration, from: source, survey.remains, keepsDisks: keepsDisks, console)
+    case (.restore, nil): preconditionFailure("only a plan with a backup restores")
+    case (.continueAlone, _): try await continueAlone(configuration, console)
+    case (.complete, _): try await complete(configuration, from: source, survey.remains, console)
+    }
+  }
+
+  // MARK: The three plans
+
+  private func restore(
+    _ configuration: NodeConfiguration, from source: RestoreSource, _ remains: Remains, keepsDisks: Bool, _ console: Console
+  ) async throws {
+    let restore = try NodeRestore(source, into: configuration, keeping: keepsDisks ? remains.disks : nil)
+    // Without remains of its own, this may be a drill whose configuration still names the stores of the real node.
+    let isOriginal = prefersBackup || keepsDisks || [.current, .behindBackup].contains(remains.log)
+    let occupied = try await restore.check(ownsStores: isOriginal)
+    let time = BackupID(milliseconds: source.moment?.cut.time ?? source.last.time).time
+    let steps =
+      occupied.map { "set the content of \($0) aside" }
+      + ["restore topics, keys and \(keepsDisks ? "tables" : "files") from the backup"]
+      + (keepsDisks ? ["take the files from the disks, and only their lost content from the backup"] : [])
+    let losses =
+      ["all changes after \(time)" + (keepsDisks ? ", except those of files" : "")] + (source.moment?.omissions ?? [])
+    try show(steps.map { ("plan", $0) } + losses.map { ("lost", $0) }, console)
+    guard try ask(console) else { return }
+
+    try await restore.run()
+    try console.print("restored \(source.last.id) up to \(time)")
+    if keepsDisks {
+      var disks = disks
+      // No node has run on this log, so it has no changes of its own.
+      disks.consent.replacesLog = true
+      try await disks.run(configuration, hasBackup: true, console)
+      try await addLostContent(configuration, from: source, console)
+    }
+    let start =
+      source.last.source == .cluster && !keepsDisks
+      ? "unless cluster.bootstrap is set, run `varve cluster init`; start this node, and let the others join with empty directories"
+      : "start the node"
+    try show([start, Self.revocationAdvice, "run `varve backup create`, except in a drill"].map { ("next", $0) }, console)
+    try source.requireNoLosses()
+  }
+
+  private func continueAlone(_ configuration: NodeConfiguration, _ console: Console) async throws {
+    try show(
+      [
+        ("plan", "make this node the only one of its cluster; this is right only if the others cannot elect a leader again"),
+        ("lost", "all records that only other nodes have; compare those that are left with --dry-run"),
+      ], console)
+    guard try ask(console) else { return }
+    try await TemporaryEventLoop.with { try await ClusterFounding(configuration, on: $0).recover() }
+    let next = [
+      "start this node, and let the others join again", Self.revocationAdvice,
+      "run `varve recover` again on the running cluster, which finds the content of files",
+    ]
+    try show(next.map { ("next", $0) }, console)
+  }
+
+  private func complete(
+    _ configuration: NodeConfiguration, from source: RestoreSource?, _ remains: Remains, _ console: Console
+  ) async throws {
+    let readsDisks = !remains.isRunning && configuration.files.isEnabled
+    if disks.hasOptions && !readsDisks {
+      throw CommandFailure(
+        .usage, "these options are for the disks of a stopped single node",
+        hint: "stop the node, and pass its configuration with --config")
+    }
+    var keys: LostKeys?
+    // A node of a cluster restores its keys from its own copies.
+    if let source, !remains.isMember { keys = try await LostKeys(of: configuration, in: source) }
+    let steps =
+      [readsDisks ? "complete the log from its copies on the disks" : "keep the log as it is"]
+      + (keys?.names ?? []).map { "restore the key \($0) from the backup" }
+      + [source == nil ? "look for lost files" : "take lost content of files and lost tables from the backup"]
+    let losses = remains.log == .lost ? ["principals, keys and all topics but those of the files, which only a backup has"] : []
+    try show(steps.map { ("plan", $0) } + losses.map { ("lost", $0) }, console)
+    guard try ask(console) else { return }
+
+    try keys?.restore()
+    if keys?.names.isEmpty == false && remains.isRunning { try show([("next", "restart the node for its keys")], console) }
+    if readsDisks { try await disks.run(configuration, hasBackup: source != nil, console) }
+    try await addLostContent(configuration, from: source, console)
+  }
+
+  private static let revocationAdvice = "repeat the latest revocations, since they may be lost"
+
+  private func addLostContent(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws {
+    var request = RecoveryOperations.Request()
+    (request.backup, request.encryptionKey) = (source?.last.id.description, configuration.backup.encryptionKey?.reveal())
+    request.location = try (options.location ?? configuration.backup.location).map(BackupConfiguration.absolute)
+    let report = try await NodeOptions(configuration: options.configuration).call(RecoveryOperations.complete, request, console)
+    for part in report.restored { try console.print("restored \(part)") }
+    guard report.lost.isEmpty else {
+      throw CommandFailure(
+        .lost, messages: report.lost.map(TerminalText.sanitized),
+        hint: "all the rest is back. If disks or nodes are only away, bring them back and run this again; "
+          + "otherwise see \"Something is still lost\" in docs/operating/recovery.md")
+    }
+    try console.print("no file or table is missing")
+  }
+
+  // MARK: The dialogue
+
+  private func show(_ lines: [(subject: String, text: String)], _ console: Console) throws {
+    for (index, line) in lines.enumerated() {
+      let subject = index > 0 && lines[index - 1].subject == line.subject ? "" : line.subject
+      try console.print(subject + String(repeating: " ", count: 9 - subject.count) + TerminalText.sanitized(line.text))
+    }
+  }
+
+  /// Returns false for a dry run, and throws unless the operator agrees.
+  private func ask(_ console: Console) throws -> Bool {
+    if isDryRun { return false }
+    if isConfirmed { return true }
+    if isatty(STDIN_FILENO) == 1 {
+      try console.errors.write("Carry out this plan? [y/N] ")
+      if ["y", "yes"].contains(readLine()?.lowercased()) { return true }
+    }
+    throw CommandFailure(.usage, "nothing was changed", hint: "--yes confirms the plan")
+  }
+}

@@ -1,0 +1,41 @@
+import Chunks
+package import Disk
+import Observability
+import Runtime
+
+/// What the directories of a node's disks show without a log. A disk that fails or hangs counts as missing.
+package struct FoundDisks: Sendable {
+  /// The names of the disks that have a marker or chunks, and of the others.
+  package private(set) var present: [String] = [], missing: [String] = []
+  /// The IDs of the cluster and of the node in the first marker; empty without a marker.
+  package private(set) var owner: [String] = []
+  package private(set) var isOfCluster = false
+  package private(set) var hasLogCopy = false
+  /// The time of the latest change that a disk has seen, in milliseconds since 1970.
+  package private(set) var lastChange: Int64?
+
+  /// - Parameter paths: the directories by the names of the disks.
+  package init(_ paths: [String: FilePath]) async throws {
+    for (name, path) in paths.sorted(by: { $0.key < $1.key }) {
+      let (marker, copy) = (try await DiskMarker.read(on: path), try DiskLogCopy(onDisk: path, time: SystemTime()))
+      let hasCopy = (try? await copy.segments(of: .files).isEmpty) == false
+      guard try await readUnlessStalled({ marker != nil || hasCopy || LocalHolder.hasChunks(path) }) == true else {
+        missing.append(name)
+        continue
+      }
+      present.append(name)
+      hasLogCopy = hasLogCopy || hasCopy
+      if let marker, owner.isEmpty { owner = [marker.clusterID, marker.nodeID] }
+      if let end = try? await copy.logEnd() { lastChange = max(lastChange ?? 0, end.milliseconds) }
+      if try await DiskSettings.isOfCluster(path) { isOfCluster = true }
+    }
+  }
+
+  /// Refuses disks that are not mounted, or that belong to another data directory which still has its log.
+  package static func requireAvailable(_ paths: [String: FilePath], forLogAt log: FilePath, mounted: Bool) async throws {
+    try await DiskSettings.checkUnused(paths)
+    try await FileLogCopies(on: paths, time: SystemTime(), logger: .disabled)
+      .requireNoOtherLog(on: paths.keys.sorted(), than: log)
+    for path in paths.values where mounted { try await DiskPlaces.requireMounted(path) }
+  }
+}
