@@ -1,9 +1,9 @@
+package import Lifecycle
 import CommandLine
 import Core
 import Database
 package import Disk
 package import FileService
-package import Lifecycle
 import Log
 import Namespace
 import NodeTables
@@ -14,7 +14,7 @@ import Topology
 
 /// The steps of `varve files recover`, which starts the features of a stopped node one by one.
 package struct FilesRecovery {
-  private let features: Features
+  package let features: Features
   private let storage: ReadModelStorage
   private let copies: FileLogCopies
   private let consent: RecoveryConsent

@@ -1,3 +1,4 @@
+import CommandLine
 import Damage
 package import Chunks
 package import Core
@@ -199,10 +200,7 @@ _ = try await service.submit(.moveStripe(FileStripe(new), replacing: old.version
         let stripe = service.location(of: listed.stripe, in: listed.file)
         let name = try await path(of: stripe)
         if let bytes = try await content(stripe) {
-          // If it returns false, a client is writing the stripe, or a file that shares the stripe has come first.
-          _ = try await Repairer(service).replace(listed) { version throws(FileOperationError) in
-            try await write(bytes, inPlaceOf: listed, version: version)
-          }
+          try await replace(listed, with: bytes)
           if let name { restored.insert(name) }
         } else if let name {
           lost.insert(name)
@@ -213,6 +211,19 @@ _ = try await service.submit(.moveStripe(FileStripe(new), replacing: old.version
     if !restored.isEmpty { try await service.checkpointer.sync() }
     try await RedundancyMonitor(service).refresh(isExact: true)
     return (restored.subtracting(lost).count, lost.sorted())
+  }
+
+  private func replace(_ listed: ListedStripe, with content: ByteBuffer) async throws {
+    do {
+      // If it returns false, a client is writing the stripe, or a file that shares the stripe has come first.
+      _ = try await Repairer(service).replace(listed) { version throws(FileOperationError) in
+        try await write(content, inPlaceOf: listed, version: version)
+      }
+    } catch {
+      throw CommandFailure(
+        .unavailable, "the backup has lost content, but it cannot be written: \(error)",
+        hint: "mount the missing disks, or replace them with `varve files disk add`, and run this again")
+    }
   }
 
   private func unreadable(among batch: [ListedStripe]) async throws -> [ListedStripe] {

@@ -12,6 +12,11 @@ def backup(node, *words, code=0):
     return node.run("backup", *words, *node.arguments(), code=code)
 
 
+def recover(node, *words, code=0):
+    __tracebackhide__ = True
+    return node.run("recover", "--yes", *words, *node.arguments(), code=code)
+
+
 def create(node, *words):
     __tracebackhide__ = True
     return json.loads(backup(node, "create", "--json", *words).stdout)

@@ -75,6 +75,12 @@ class FilesNode(Node):
         result = self.command("files", *arguments, code=code)
         return result.stderr if code else result.stdout
 
+    def recover(self, *options, code=0):
+        """Returns the output of `varve recover`, or its errors if it is expected to fail."""
+        __tracebackhide__ = True
+        result = self.command("recover", "--yes", *options, code=code)
+        return result.stderr if code else result.stdout
+
     def objects(self, *arguments):
         return [json.loads(line) for line in self.files(*arguments, "--json").splitlines()]
 

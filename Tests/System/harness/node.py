@@ -152,6 +152,6 @@ class Node:
     def run(self, *arguments, **options):
         """Runs a command of the program in the node's folder, where it finds `data` by default. See `process.run`."""
         __tracebackhide__ = True
-        if arguments[:1] == ("backup",):
+        if arguments[:1] in (("backup",), ("recover",)):
             options["env"] = BACKUP_ENVIRONMENT | (options.get("env") or {})
         return run([*self.launcher, self.program, *arguments], cwd=self.folder, **options)

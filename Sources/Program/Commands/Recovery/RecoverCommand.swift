@@ -116,19 +116,19 @@ struct RecoverCommand: DataCommand {
 
     try await restore.run()
     try console.print("restored \(source.last.id) up to \(time)")
-    if keepsDisks {
-      var disks = disks
+    var report: RecoveryOperations.Report?
+if keepsDisks { var disks = disks
       // No node has run on this log, so it has no changes of its own.
       disks.consent.replacesLog = true
-      try await disks.run(configuration, hasBackup: true, console)
-      try await addLostContent(configuration, from: source, console)
+      report = try await disks.run(configuration, from: source, console)
     }
     let start =
       source.last.source == .cluster && !keepsDisks
       ? "unless cluster.bootstrap is set, run `varve cluster init`; start this node, and let the others join with empty directories"
       : "start the node"
     try show([start, Self.revocationAdvice, "run `varve backup create`, except in a drill"].map { ("next", $0) }, console)
-    try source.requireNoLosses()
+ if let report { try conclude(report, console) }
+ try source.requireNoLosses()
   }
 
   private func continueAlone(_ configuration: NodeConfiguration, _ console: Console) async throws {
@@ -149,7 +149,7 @@ struct RecoverCommand: DataCommand {
   private func complete(
     _ configuration: NodeConfiguration, from source: RestoreSource?, _ remains: Remains, _ console: Console
   ) async throws {
-    let readsDisks = !remains.isRunning && configuration.files.isEnabled
+    let readsDisks = !remains.isRunning && remains.disks != .empty
     if disks.hasOptions && !readsDisks {
       throw CommandFailure(
         .usage, "these options are for the disks of a stopped single node",
@@ -168,17 +168,21 @@ struct RecoverCommand: DataCommand {
 
     try keys?.restore()
     if keys?.names.isEmpty == false && remains.isRunning { try show([("next", "restart the node for its keys")], console) }
-    if readsDisks { try await disks.run(configuration, hasBackup: source != nil, console) }
-    try await addLostContent(configuration, from: source, console)
+    let report =
+      readsDisks ? try await disks.run(configuration, from: source, console) : try await callNode(configuration, from: source, console)
+    try conclude(report, console)
   }
 
   private static let revocationAdvice = "repeat the latest revocations, since they may be lost"
 
-  private func addLostContent(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws {
+  private func callNode(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws -> RecoveryOperations.Report {
     var request = RecoveryOperations.Request()
     (request.backup, request.encryptionKey) = (source?.last.id.description, configuration.backup.encryptionKey?.reveal())
     request.location = try (options.location ?? configuration.backup.location).map(BackupConfiguration.absolute)
-    let report = try await NodeOptions(configuration: options.configuration).call(RecoveryOperations.complete, request, console)
+    return try await NodeOptions(configuration: options.configuration).call(RecoveryOperations.complete, request, console)
+  }
+
+  private func conclude(_ report: RecoveryOperations.Report, _ console: Console) throws {
     for part in report.restored { try console.print("restored \(part)") }
     guard report.lost.isEmpty else {
       throw CommandFailure(
