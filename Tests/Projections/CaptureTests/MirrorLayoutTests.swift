@@ -55,6 +55,21 @@ import Testing
     #expect(event.mirrorColumns.map { ($0.isNumber ? "#" : "") + $0.name } == Self.columns[index].stored)
   }
 
+  @Test func aFormerNameNeverGoesToAnotherTable() throws {
+    var captured = CapturedTables()
+    let (shop, hr) = (Name("shop", "hr_staff"), Name("hr", "staff"))
+    let steps = [
+      (shop, "hr_staff", "hr_staff"), (shop, "shop_hr_staff", "shop_hr_staff"),
+      (hr, "hr_staff", "hr_staff_2"),
+      (shop, "hr_staff", "hr_staff"),
+    ]
+    for (table, preferred, expected) in steps {
+      let event = try #require(captured.describing(table, columns: [Self.column("id")], mirror: preferred))
+      captured.apply(.tableDescribed(event))
+      #expect(event.mirror == expected)
+    }
+  }
+
   @Test func aNameStaysWhenItsRivalIsDropped() throws {
     var captured = CapturedTables()
     var dropped = Varve_Canal_V1_TableDropped()

@@ -32,6 +32,9 @@ public struct CapturedTables: Sendable {
   public private(set) var tables: [Name: Varve_Canal_V1_TableDescribed] = [:]
   /// The table of each description, also of former ones.
   private var names: [UInt32: Name] = [:]
+  /// All names that the mirror of each table has had. Rights are granted by these names, so no other table gets one of them while
+  /// the table exists.
+  private var mirrorNames: [Name: Set<String>] = [:]
   /// The number of the next description.
   public private(set) var nextTable: UInt32 = 1
   /// Nil if nothing was captured yet.
@@ -113,6 +116,7 @@ public struct CapturedTables: Sendable {
   private mutating func add(_ description: Varve_Canal_V1_TableDescribed, isCurrent: Bool) {
     nextTable = max(nextTable, description.table + 1)
     names[description.table] = Name(description.database, description.name)
+    mirrorNames[Name(description.database, description.name), default: []].insert(description.mirror)
     if isCurrent { tables[Name(description.database, description.name)] = description }
   }
 
@@ -177,11 +181,9 @@ public struct CapturedTables: Sendable {
   public mutating func apply(_ event: CaptureEvent) {
     switch event {
     case .tableDescribed(let event):
-      nextTable = max(nextTable, event.table + 1)
       // A renamed table has another name.
       if let old = currentName(of: event.replaces) { tables[old] = nil }
-      names[event.table] = Name(event.database, event.name)
-      tables[Name(event.database, event.name)] = event
+      add(event, isCurrent: true)
     case .tableDropped(let event):
       if let name = currentName(of: event.table) { tables[name] = nil }
     case .tableSnapshotBegan(let event):
@@ -218,7 +220,7 @@ public struct CapturedTables: Sendable {
     if !mirror.isEmpty {
       // A mirror keeps its names, unless they may be the cause of its failure.
       let current = known.flatMap { $0.mirror.isEmpty || !$0.mirrorFailure.isEmpty ? nil : $0 }
-      let others = tables.values.lazy.filter { $0.table != known?.table }.map(\.mirror)
+      let others = tables.keys.lazy.filter { $0 != (old ?? name) }.flatMap { mirrorNames[$0, default: []] }
       event.mirror = MirrorLayout.table(mirror, current: current?.mirror, others: others)
       event.mirrorColumns = MirrorLayout.columns(columns, current: current)
       let names = Set(columns.map(\.name))
