@@ -203,7 +203,7 @@ extension NodeConfiguration {
     }
   }
 
-  /// The topics and positions of the node itself. `timeline` is not among them, because Bangumi's other programs append to it.
+  /// The topics and positions of the node itself. `timeline` is only guarded, because Bangumi's other programs append to it.
   package var reservedNames: ReservedNames {
     var reserved = ReservedNames()
     reserved.topics = Features.completeTopics.union([
@@ -218,7 +218,8 @@ extension NodeConfiguration {
       "canal:", "bangumi:", "bridge:", "snapshot.", UnfinishedImport.consumerPrefix,
       DeclarationHistory.consumerPrefix,
     ]
-    reserved.positionTopics = [BridgeNames.positions, BridgeNames.offsets]
+    reserved.guardedTopics = [BridgeNames.positions, BridgeNames.offsets]
+    if bangumi.hasTimelineWorker { reserved.guardedTopics.insert(BangumiConfiguration.timelineTopic) }
     return reserved
   }
 }

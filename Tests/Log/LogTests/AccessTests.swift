@@ -12,7 +12,7 @@ import Testing
     access.reserved.topics = ["files"]
     access.reserved.topicPrefixes = ["dbz."]
     access.reserved.consumerPrefixes = ["canal:"]
-    access.reserved.positionTopics = ["public.positions"]
+    access.reserved.guardedTopics = ["public.positions"]
     func add(
       _ name: String, _ permission: LogAccess.Permission, topics: [String]? = nil, names: [String]? = nil
     ) {

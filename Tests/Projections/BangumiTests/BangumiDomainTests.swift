@@ -258,6 +258,8 @@ import Testing
     let commands: [BangumiCommand] = [
       Self.collect(2, .init(type: 3, rate: 7, comment: "a<b", volumes: 2)),
       Self.collect(1, .init(type: 2, isPrivate: true)), Self.collect(2, .init(rate: 8)),
+      .markEpisodes(episodes: [1], subject: 1, state: 2, by: Self.alice),
+      Self.collect(1, .init(isPrivate: false)),
       .markEpisodes(episodes: [2, 1], subject: 1, state: 2, by: Self.alice),
     ]
     let expected = [

@@ -11,6 +11,7 @@ import socket
 import grpc
 import pytest
 
+from ..admin.api import PREFIX, principals, send
 from ..bangumi.servers import BangumiNode
 from ..files.files_node import FilesNode
 from ..harness import PATIENCE, ROOT, Node, free_port
@@ -223,6 +224,13 @@ def test_the_positions_of_bridges_are_closed_to_users_that_only_append(node):
         ]
         kafka = KafkaUser(node, "neighbour")
         assert kafka.attempt("Produce", 3, transactional_id=None, acks=1, name=topic, records=kafka.batch())[1] == [TOPIC_DENIED]
+
+
+def test_the_timeline_is_closed_to_users_that_append_to_all_topics(folder):
+    tokens = principals(anybody={"right": "append"}, website={"right": "append", "topics": ["timeline"]})
+    with Node(folder, {"access.tokens": tokens, "bangumi.timeline": True}).start() as node:
+        path = f"{PREFIX}/topics/timeline/events"
+        assert [send(node.admin_port, "POST", path, name, {"value": "{}"}).status for name in tokens] == [403, 200]
 
 
 def test_a_small_size_limit_does_not_keep_a_transaction_from_ending(node):

@@ -106,8 +106,8 @@ public struct ReservedNames: Sendable {
   public var internalTopics: Set<String> = [TopicName.metadata.text]
   /// The beginnings of the names under which the node stores its own positions.
   public var consumerPrefixes: [String] = []
-  /// Topics with the positions of bridges, also of those that other nodes run. Appending needs `manage`, or the full name in `topics`.
-  public var positionTopics: Set<String> = []
+  /// Topics whose records act for other users, such as the positions of bridges. Appending needs `manage`, or the full name in `topics`.
+  public var guardedTopics: Set<String> = []
 
   /// The IDs of the node's own producers.
   public static let producerIDs: Range<Int64> = 0x7a00_0000_0000_0000..<0x7a00_0100_0000_0000

@@ -241,7 +241,7 @@ extension LogAccess {
       case .topic(let name) where isChange:
         if access.reserved.internalTopics.contains(name) { return .reserved }
         if access.reserved.contains(topic: name) { return .reserved }
-        if access.reserved.positionTopics.contains(name) && principal.topics?.contains(name) != true {
+        if access.reserved.guardedTopics.contains(name) && principal.topics?.contains(name) != true {
           needed = .manage
         }
       case .position(let consumer, let topic) where isChange:

@@ -20,7 +20,7 @@ private struct CollectionType {
 }
 
 /// The values of `interest_private`.
-private enum Privacy {
+enum Privacy {
   static let visible: Int64 = 0
   static let chosen: Int64 = 1
   /// Hidden from others, because the comment or a tag has disabled words.

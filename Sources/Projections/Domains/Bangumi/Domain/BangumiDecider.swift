@@ -127,7 +127,7 @@ public struct BangumiDecider<Tables: BangumiTables> {
     }
     let collections = try await tables.rows(
       """
-      SELECT interest_id FROM chii_subject_interests \
+      SELECT interest_id, interest_private FROM chii_subject_interests \
       WHERE interest_uid = \(user) AND interest_subject_id = \(subject.id) AND interest_type <> 0\(.lock)
       """)
     guard let collection = collections.first?.number(.interest_id) else {
@@ -157,7 +157,7 @@ public struct BangumiDecider<Tables: BangumiTables> {
     transaction.writes.update(
       .chii_subject_interests, where: [.number(.interest_id, collection)],
       set: [.number(.interest_ep_status, states.count), .number(.interest_lasttouch, now)])
-    if state != 0, let announced {
+    if state != 0, collections[0].number(.interest_private) == Privacy.visible, let announced {
       transaction.timeline = [TimelineMessage(.marked(episode: announced, state: state), subject, requester)]
     }
     return .accepted(transaction)
