@@ -46,10 +46,10 @@ def test_files_commands_find_the_node_and_print_the_same_on_every_way(folder):
 
         afar(node, "files", "restore", "/wormfs", code=NO_PERMISSION)
         assert "1 restored" in afar(node, "files", "restore", "/wormfs", name="peer").stdout
-        assert "retired" in afar(node, "files", "disk", "retire", "d3").stdout
+        assert "retired" in afar(node, "files", "disk", "retire", "d3", name="peer").stdout
         ended = {entry["operation"] for entry in objects(node.run("audit", "--json")) if entry["outcome"] == "succeeded"}
         assert ended == {"files restore", "files disk retire"}
-        afar(node, "files", "disk", "retire", "d2", "--force", code=NO_PERMISSION)
+        afar(node, "files", "disk", "retire", "d2", code=NO_PERMISSION)
         node.stop()
 
 

@@ -111,13 +111,10 @@ package enum FilesOperations {
   }
 
   package static let retireDisk = NodeOperation(
-    "files disk retire", .post, "/files/disks/{name}/retirement", right: .manage,
+    "files disk retire", .post, "/files/disks/{name}/retirement", right: .node,
     "Move the chunks of a disk to others, and stop using it.",
     example: FilesAPI.Retirement(name: "b", force: false), kind: .job, audit: .attempted
   ) { (request, call) -> FilesAPI.RetiredDisk in
-    if request.force && !call.caller.seesPrivateData {
-      throw CommandFailure(.permission, "giving up the chunks of a disk needs the right node")
-    }
     let progress = call.progress(ProgressState("draining", unit: .bytes, total: nil))
     let report = try await call.withFiles { files in
       try await files.administrator.retireDisk(named: request.name, isForced: request.force) {
