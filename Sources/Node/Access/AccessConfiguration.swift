@@ -79,7 +79,7 @@ package struct AccessConfiguration: ConfigurationSection {
       "Rights on projections of clients without a token, in the form of tokens.<name>.projections.")
     section.list(
       "issuers", \.issuers, of: .trustedIssuer({ TrustedIssuer(discovering: $0) }), count: 0...64,
-      "OpenID providers whose users can be principals for the tables, Kafka, the admin API and the console. For a provider without discovery, add = and the URL of its JWKS."
+      "OpenID providers whose users can be principals for the tables, gRPC, Kafka, the admin API and the console. For a provider without discovery, add = and the URL of its JWKS."
     )
     section.list(
       "audiences", \.audiences, of: .string(bytes: 1...256), count: 1...64,

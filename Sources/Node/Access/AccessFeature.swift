@@ -85,6 +85,11 @@ package struct AccessFeature: NodeFeature {
   private func openProviders(_ scope: FeatureScope) async throws -> IdentityProviders? {
     let issuers = configuration.access.issuers
     guard scope.isServing, !issuers.isEmpty else { return nil }
+    for issuer in issuers where issuer.hasKeysInPlainText {
+      scope.logger.warning(
+        "the keys of an identity provider cross the network without TLS",
+        ["issuer": .string(issuer.url), "setting": "access.issuers"])
+    }
     var settings = HTTPClient.Configuration(name: "access-issuers")
     settings.tls = try TLSClientContext()
     let client = HTTPClient(settings, on: scope.loops, metrics: scope.metrics)
@@ -160,6 +165,17 @@ extension PrincipalTable {
         "principals have the same token",
         ["names": .string(names.sorted().joined(separator: " ")), "used": .string(names[names.count - 1])])
     }
+  }
+}
+
+extension TrustedIssuer {
+  /// True if others on the network could replace the keys, and then sign in as any user.
+  fileprivate var hasKeysInPlainText: Bool {
+    let source = keysURL ?? url
+    return source.hasPrefix("http://")
+      && !["localhost", "127.0.0.1", "[::1]"].contains {
+        source.hasPrefix("http://\($0):") || "\(source)/".hasPrefix("http://\($0)/")
+      }
   }
 }
 

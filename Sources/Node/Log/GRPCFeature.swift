@@ -32,6 +32,7 @@ struct GRPCFeature: NodeFeature {
     let (log, principals) = (try await scope.need(LogFeature.self), try await scope.need(AccessFeature.self))
     var logService = LogRPCService.Configuration()
     logService.access = principals.rules
+    logService.providerRights = { try await principals.lookup(ofToken: $0)(principals.rules) }
     logService.leader = calls.map { ClusterLeader(calls: $0, confirm: principals.confirm) }
     let health = GRPCHealth(.serving)
     let service = LogRPCService(logService) { log }.service

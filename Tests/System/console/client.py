@@ -4,6 +4,7 @@ import dataclasses
 import http.client
 import http.cookies
 import re
+import ssl
 import urllib.parse
 from html.parser import HTMLParser
 
@@ -100,10 +101,13 @@ class Client:
         fields = {
             "Accept": "text/html",
             "Sec-Fetch-Site": "same-origin",
-            "Origin": None if method == "GET" else f"http://{parts.netloc}",
+            "Origin": None if method == "GET" else f"{parts.scheme}://{parts.netloc}",
             "Cookie": "; ".join(f"{name}={value}" for name, value in self.cookies.items()) or None,
         } | (headers or {})
-        connection = http.client.HTTPConnection(parts.netloc, timeout=PATIENCE)
+        if parts.scheme == "https":
+            connection = http.client.HTTPSConnection(parts.netloc, timeout=PATIENCE, context=ssl._create_unverified_context())
+        else:
+            connection = http.client.HTTPConnection(parts.netloc, timeout=PATIENCE)
         try:
             target = parts._replace(scheme="", netloc="", fragment="").geturl()
             connection.request(method, target, body, {name: value for name, value in fields.items() if value is not None})

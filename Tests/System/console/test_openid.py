@@ -1,4 +1,4 @@
-"""The users of an OpenID provider, which is Django OAuth Toolkit, in the console, the admin API, the tables and Kafka."""
+"""The users of an OpenID provider, which is Django OAuth Toolkit, in the console, the admin API, the tables, gRPC and Kafka."""
 
 import http.client
 import json
@@ -7,16 +7,20 @@ import time
 from contextlib import closing
 from urllib.parse import parse_qs, urlencode, urljoin, urlsplit
 
+import grpc
 import pytest
 from confluent_kafka import Producer
 from playwright.sync_api import expect
 
 from ..admin.api import PREFIX, send
-from ..harness import PATIENCE, ROOT, Node, Process, free_port, is_listening, run
+from ..faults.sweep_grpc import Log
+from ..harness import PATIENCE, ROOT, Cluster, Node, Process, free_port, is_listening, run
+from ..harness.certificates import self_sign
 from ..harness.clock import WrongClock
+from ..harness.nginx import start_nginx
 from ..kafka import test_authentication as kafka
 from .client import Client, url
-from .test_access import api_status, change, sign_in
+from .test_access import api_status, change, copy_of, sign_in
 
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 # The example of RFC 7636.
@@ -128,6 +132,49 @@ def test_a_code_counts_only_for_the_sign_in_that_has_requested_the_code(node, pr
         assert query["redirect_uri"] == [url(node, f"{path}/sign-in/callback")]
 
 
+def test_invented_codes_are_limited(node):
+    client, address = begin(node.start())
+    callback = f"/sign-in/callback?code=invented&{re.search('state=[^&]+', address)[0]}"
+    assert 429 in (copy_of(client, node).get(callback, None).status for _ in range(30))
+
+
+def test_a_follower_takes_the_users_of_a_provider_with_https(node, provider, folder, monkeypatch, request):
+    port = free_port()
+    self_sign(folder / "pem", folder / "key", "provider", "DNS:localhost")
+    proxy = f"""server {{ listen 127.0.0.1:{port} ssl; ssl_certificate {folder}/pem; ssl_certificate_key {folder}/key;
+        location / {{ proxy_pass {provider.namesake.removesuffix("/o")};
+            proxy_set_header Host $http_host; proxy_set_header X-Forwarded-Proto https; }} }}"""
+    request.addfinalizer(start_nginx(folder, port, proxy).kill)
+    issuer = f"https://localhost:{port}/o"
+    node.settings = {"access.issuers": [issuer], "console.openid_client": node.settings["console.openid_client"]}
+    # This node does not trust the provider's certificate.
+    Client(url(node.start(), "")).get("/sign-in/provider", 503)
+    node.stop()
+
+    monkeypatch.setenv("SSL_CERT_FILE", str(folder / "pem"))
+    with Cluster(folder, 2, node.settings) as cluster:
+        (leader, follower), grpc_port = cluster.nodes, free_port()
+        follower.admin_port = provider.console_port
+        leader.settings["grpc.listen"], follower.settings["grpc.listen"] = "127.0.0.1:0", f"127.0.0.1:{grpc_port}"
+        assert cluster.start().leader() is leader
+        change(Client(follower), "POST", "/access", {"name": "anna", "right": "manage", "subject": f"{issuer}#1"}).expect(200)
+        # A load balancer may send the browser to another node in the middle of a sign-in.
+        for begins, finishes in [(leader, follower), (follower, leader)]:
+            client, address = begin(begins, {"Host": urlsplit(provider.callback).netloc})
+            client.get(provider.authorize(address, "anna").replace(url(follower), url(finishes)))
+        change(client, "POST", "/topics", {"topic": "visits"}).expect(200)
+        token = provider.token("anna", issuer=issuer)
+        assert send(follower.admin_port, "POST", f"{PREFIX}/topics", body={"topic": "more"}, headers=bearer(token)).status == 200
+        log = Log(grpc_port)
+        log.metadata = [("authorization", f"Bearer {token}")]
+        log.call("Append", topic="visits", records=[{"value": b"v"}])
+        log.call("Topics")
+        leader.run("access", "revoke", "anna")
+        with pytest.raises(grpc.RpcError, match="UNAUTHENTICATED"):
+            log.call("Topics")
+        assert [api_status(copy_of(client, each)) for each in cluster.nodes] == [401, 401]
+
+
 def test_a_token_has_the_rights_of_its_principal_on_every_port(node, provider):
     def statuses(token):
         targets = [(node.admin_port, f"{PREFIX}/topics"), (tables, "/projections")]
@@ -154,14 +201,19 @@ def test_a_token_has_the_rights_of_its_principal_on_every_port(node, provider):
     assert send(node.admin_port, "GET", f"{PREFIX}/audit", headers=bearer(ben)).status == 403
 
 
-def test_a_stream_ends_when_its_token_expires(node, provider, folder):
+@pytest.mark.parametrize("proof", ["token", "session"])
+def test_a_stream_ends_when_its_proof_expires(node, provider, folder, proof):
     clock, headers = WrongClock(folder), bearer(provider.token("anna"))
     node.start(env=clock.environment).run("log", "topic", "create", "visits")
     node.run("log", "append", "visits", input="first\n")
+    if proof == "session":
+        client, address = begin(node)
+        client.get(provider.authorize(address, "anna"))
+        headers = {"Cookie": "=".join(*client.cookies.items())}
     with closing(http.client.HTTPConnection("127.0.0.1", node.admin_port, timeout=PATIENCE)) as connection:
         connection.request("GET", f"{PREFIX}/topics/visits/records?follow=true", headers=headers)
         response = connection.getresponse()
         assert b"first" in response.readline()
-        clock.set(11 * 3600)
+        clock.set(13 * 3600)
         assert b"revoked" in response.read()
     assert send(node.admin_port, "GET", f"{PREFIX}/topics", headers=headers).status == 401

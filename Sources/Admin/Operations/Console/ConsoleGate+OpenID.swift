@@ -61,6 +61,8 @@ extension ConsoleGate {
       SecretBytes(utf8: query["state"] ?? "") == SecretBytes(utf8: pending.request.state)
     else { throw Self.denial("this sign-in has expired, or has not begun in this browser") }
     exchange.setSignedCookie(key.pendingCookieName, nil, seconds: 0)
+    // Anybody can invent codes, and the provider would blame the console's client for the flood.
+    try tokens.admit(exchange.clientAddress, isFailure: false)
     do {
       guard let code = query["code"] else {
         throw Self.denial("the provider has responded with \((query["error"] ?? "no code").prefix(64))")
@@ -68,6 +70,7 @@ extension ConsoleGate {
       let user = try await withProvider { try await $0.user(withCode: code, for: pending.request, of: $1) }
       try await begin(grant(ofUser: user), &exchange)
     } catch let failure as CommandFailure where failure.reason == "unauthenticated" {
+      try tokens.admit(exchange.clientAddress, isFailure: true)
       await recordRefusal(&exchange)
       throw failure
     }

@@ -171,7 +171,7 @@ package final class ConsoleGate: AdminConsole {
       guard let issuedAtMs = grant.issuedAtMs, issuedAtMs >= withdrawnTokens.validSinceMs(entry.principal)
       else { return nil }
     }
-    let active = ActiveSession(session: session, store: sessions, principal: entry)
+    let active = ActiveSession(session: session, store: sessions, principal: entry, time: context.time)
     if let right = grant.right {
       var principal = Principal(right.permission, name: grant.actor)
       (principal.groups, principal.transactionalIDs) = (

@@ -49,8 +49,11 @@ package struct Session: Codable, Equatable, Sendable {
   static func newID() -> String { Hex.encode(SecureRandom.bytes(count: 8).readable) }
 
   func isOpen(at now: Int64) -> Bool {
-    !hasEnded && usedAt > now - Self.idleSeconds
-      && startedAt > now - (grant.method == .provider ? Self.providerLifeSeconds : Self.lifeSeconds)
+    !hasEnded && usedAt > now - Self.idleSeconds && !hasOutlived(at: now)
+  }
+
+  func hasOutlived(at now: Int64) -> Bool {
+    startedAt <= now - (grant.method == .provider ? Self.providerLifeSeconds : Self.lifeSeconds)
   }
 }
 
@@ -164,9 +167,13 @@ struct ActiveSession: CallerSession {
   let store: SessionStore
   /// The principal of the grant.
   let principal: PrincipalTable.Entry?
+  let time: any TimeSource
 
   var account: String? {
     session.grant.method == .owner ? nil : session.grant.principal ?? session.grant.actor
   }
-  var hasEnded: Bool { principal?.isRevoked == true || store[session.id]?.hasEnded == true }
+  var hasEnded: Bool {
+    principal?.isRevoked == true || store[session.id]?.hasEnded == true
+      || session.hasOutlived(at: time.wall.seconds)
+  }
 }

@@ -1,27 +1,29 @@
 import GRPC
 import Log
 
-extension LogAccess {
+extension LogRPCService.Configuration {
   /// The rights of the caller.
-  func rights(of call: GRPCCall) throws(GRPCStatus) -> Rights {
-    guard let field = call.metadata.text("authorization") else { return anonymousRights }
+  func rights(of call: GRPCCall) async throws(GRPCStatus) -> LogAccess.Rights {
+    guard let field = call.metadata.text("authorization") else { return access.anonymousRights }
     // The name of the scheme is case-insensitive, the token is not.
     guard field.utf8.count > 7, field.prefix(7).lowercased() == "bearer " else {
       throw GRPCStatus(.unauthenticated, "authorization is not of the form Bearer …")
     }
-    guard let rights = rights(ofToken: String(field.dropFirst(7))) else {
-      throw GRPCStatus(.unauthenticated, "unknown token")
-    }
+    let token = String(field.dropFirst(7))
+    if let rights = access.rights(ofToken: token) { return rights }
+    let rights: LogAccess.Rights?
+    do { rights = try await providerRights?(token) } catch { throw GRPCStatus(.unavailable, "\(error)") }
+    guard let rights else { throw GRPCStatus(.unauthenticated, "unknown token") }
     return rights
   }
 }
 
 /// Refuses clients without any right before their requests take memory.
 struct LogAccessInterceptor: GRPCInterceptor {
-  let access: LogAccess
+  let configuration: LogRPCService.Configuration
 
   func intercept(_ call: GRPCCall) async throws(GRPCStatus) {
-    let rights = try access.rights(of: call)
+    let rights = try await configuration.rights(of: call)
     try rights.check(.describe, on: .cluster)
     call.user = rights.account
   }
@@ -54,7 +56,9 @@ extension LogAccess.Rights {
 
   /// For streams, which outlast the check at their beginning.
   func checkNotRevoked() throws(GRPCStatus) {
-    if isRevoked { throw GRPCStatus(.unauthenticated, "the token has been revoked") }
+    if isRevoked {
+      throw GRPCStatus(.unauthenticated, "the token has been revoked or changed, or has expired")
+    }
   }
 }
 

@@ -115,7 +115,7 @@ extension LogRPCService {
     let handlers = forwarded + own.handlers.filter { !paths.contains($0.path) }
     return GRPCService(name: own.name, handlers: handlers, descriptors: own.descriptors).intercepted(
       by: FollowerInterceptor(
-        access: LogAccessInterceptor(access: configuration.access), leader: leader, forwarded: paths))
+        access: LogAccessInterceptor(configuration: configuration), leader: leader, forwarded: paths))
   }
 }
 

@@ -8,6 +8,8 @@ import Runtime
 public struct LogRPCService: Sendable {
   public struct Configuration: Sendable {
     public var access = LogAccess()
+    /// Returns the rights of a token of an identity provider, or nil if the token is not valid.
+    public var providerRights: (@Sendable (_ token: String) async throws -> LogAccess.Rights?)?
     /// The interval at which a tail without new records reports its position, and checks for a shutdown.
     public var tailInterval = Duration.seconds(2)
     /// Limit of the batches and unsent responses that all reads and tails hold together.
@@ -34,7 +36,7 @@ public struct LogRPCService: Sendable {
   public var service: GRPCService {
     let own = Varve_Log_V1_LogService.service(self)
     if let leader = configuration.leader { return forwarding(own, to: leader) }
-    return own.intercepted(by: LogAccessInterceptor(access: configuration.access))
+    return own.intercepted(by: LogAccessInterceptor(configuration: configuration))
   }
 
   /// The log and the caller's rights, if the caller may perform an operation on a resource. Calls have no other way to the log. Those
@@ -42,7 +44,7 @@ public struct LogRPCService: Sendable {
   func authorize(
     _ call: GRPCCall, _ operation: LogOperation, on resource: LogResource
   ) async throws(GRPCStatus) -> (log: EventLog, rights: LogAccess.Rights) {
-    let rights = try configuration.access.rights(of: call)
+    let rights = try await configuration.rights(of: call)
     call.accepted?.identify(user: rights.name)
     try rights.check(operation, on: resource)
     guard let log = source() else { throw GRPCStatus(.unavailable, "the log is not open") }

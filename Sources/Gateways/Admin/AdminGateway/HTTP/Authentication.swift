@@ -36,18 +36,23 @@ public final class TokenCheck: Sendable {
         hint: "`varve status` on its machine or its log shows the reason")
     }
     let name = address.map { "\($0)" } ?? "proxy"
-    try signIns.withLock { signIns in
-      // A valid token is refused as well, or the limit would not slow down guessing.
-      if signIns.isBlocked(address?.clientNetwork, at: time.monotonic) {
-        throw CommandFailure(
-          .temporary, "too many requests from \(name) had an unknown token", hint: "try again in a minute",
-          reason: "too_many_requests")
-      }
-      if rights == nil { signIns.recordFailure(address?.clientNetwork, at: time.monotonic) }
-    }
+    // A valid token is refused as well, or the limit would not slow down guessing.
+    try admit(address, isFailure: rights == nil)
     if let rights { return Caller(rights, address: name) }
     logger.info("sign-in refused", ["client": .string(name)])
     throw CommandFailure(.permission, "the token is not known", reason: "unauthenticated")
+  }
+
+  /// Throws if an address has failed too often. Otherwise it counts a failure, if there is one.
+  public func admit(_ address: IPAddress?, isFailure: Bool) throws {
+    try signIns.withLock { signIns in
+      if signIns.isBlocked(address?.clientNetwork, at: time.monotonic) {
+        throw CommandFailure(
+          .temporary, "too many requests from \(address?.description ?? "proxy") had an unknown token",
+          hint: "try again in a minute", reason: "too_many_requests")
+      }
+      if isFailure { signIns.recordFailure(address?.clientNetwork, at: time.monotonic) }
+    }
   }
 }
 
