@@ -20,5 +20,6 @@ CREATE TABLE principals (
   added_ms INTEGER NOT NULL,
   vouched_topics TEXT NOT NULL DEFAULT '[]',
   projections TEXT NOT NULL DEFAULT '{}',
+  servers TEXT NOT NULL DEFAULT '[]',
   PRIMARY KEY (name)
 ) STRICT, WITHOUT ROWID;

@@ -27,7 +27,7 @@ package struct AccessConfiguration: ConfigurationSection {
       )
       section.key(
         "right", \.permission, .choice,
-        "Permission. report: only report the volumes of a volume server; observe: see names and numbers; read: read records; append: read, append and commit positions; manage: also create, change and delete topics; node: also read the reserved topics, and administer private data. Not set: read, or none if projections is set and topics is not."
+        "Permission. report: only report the volumes of the volume server whose ID is the name of this entry; observe: see names and numbers; read: read records; append: read, append and commit positions; manage: also create, change and delete topics; node: also read the reserved topics, and administer private data. Not set: read, or none if projections is set and topics is not."
       )
       section.map(
         "projections", \.projections, of: .choice, count: 0...ProjectionGrants.countMaximum,

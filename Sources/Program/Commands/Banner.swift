@@ -43,7 +43,7 @@ struct Banner {
     let directory =
       data == FilePath(NodeConfiguration.defaultData)
       ? "" : " --data \(data.string.quotedForShell)"
-    let signIn = consoleURL != nil && signInPath == nil ? ["console link"] : []
+    let signIn = consoleURL != nil && signInPath == nil ? ["console link --owner"] : []
     return (["status", "log topic list", "projections list"] + signIn).map {
       "\(program.quotedForShell) \($0)\(directory)"
     }

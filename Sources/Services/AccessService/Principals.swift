@@ -13,7 +13,7 @@ package import Observability
 import Projections
 import Runtime
 
-/// The principals of a node. It keeps those of the log in the table that all ports use, and adds and revokes them.
+/// The principals of a node. It keeps those of the log in the table that all ports use, and adds, changes and revokes them.
 ///
 /// The domain is opened only once its topic exists, so a node that has never had such a principal pays nothing for it.
 package final class Principals: Sendable {
@@ -70,15 +70,27 @@ package final class Principals: Sendable {
     return secret
   }
 
+  /// Changes the rights of a principal. No port of this node grants the former rights when this returns.
+  package func change(
+    _ name: String, by grantor: Grantor, _ edit: @escaping @Sendable (inout Principal) -> Void
+  ) async throws {
+    try await commands(on: name).submit(.change(name: name, by: grantor, edit: edit))
+    try await refresh()
+  }
+
+  /// Returns a new secret of a principal. No port of this node accepts the former secret when this returns.
+  package func rotate(_ name: String, by grantor: Grantor) async throws -> String {
+    let service = try await commands(on: name)
+    let (secret, command) = try await readOrCreateKey().rotate(name, by: grantor)
+    try await service.submit(command)
+    try await refresh()
+    return secret
+  }
+
   /// Revokes a principal. No port of this node serves it when this returns.
   package func revoke(_ name: String, by grantor: Grantor) async throws {
-    guard features.isLeading else { throw features.notLeader }
     do {
-      // A mistyped name must not create the topic.
-      guard try await refresh().contains(where: { $0.principal.name == name }) else {
-        throw AccessError.unknown(name)
-      }
-      try await commands().submit(.revoke(name: name, by: grantor))
+      try await commands(on: name).submit(.revoke(name: name, by: grantor))
     } catch  where Self.isFullDiskOfTables(error) {
       try await revokeWithoutTables(name, by: grantor)
     }
@@ -123,6 +135,15 @@ package final class Principals: Sendable {
     case CommandError<AccessError>.unavailable(let cause, isCertain: true): cause
     default: nil
     }
+  }
+
+  private func commands(on name: String) async throws -> DomainService<AccessDomain> {
+    guard features.isLeading else { throw features.notLeader }
+    // A mistyped name must not create the topic.
+    guard try await refresh().contains(where: { $0.principal.name == name }) else {
+      throw AccessError.unknown(name)
+    }
+    return try await commands()
   }
 
   private func commands() async throws -> DomainService<AccessDomain> {
@@ -275,6 +296,7 @@ package final class Principals: Sendable {
   /// The principal with its secrets, and without the topics that its grantor could not grant now.
   private func effectivePrincipal(of stored: StoredPrincipal, _ key: AccessKey?) -> Principal {
     var principal = key?.unlock(stored) ?? stored.principal
+    principal.changedAtMs = stored.addedAt
     let suspended = stored.suspendedTopics(under: rules.reserved)
     principal.topics?.removeAll(where: suspended.contains)
     if !suspended.isEmpty && !rules.principals.all.contains(principal) {
@@ -313,9 +335,17 @@ package final class Principals: Sendable {
     var feed = try service.events(from: revokedThrough.withLock { $0 } ?? end)
     var isComplete = false
     defer { if !isComplete && !Task.isCancelled { removeAll() } }
+    // A changed principal stays until the tables give its replacement, so its clients are not refused in between.
+    var outdated: Set<String> = []
+    defer { for name in outdated { remove(name) } }
     do {
       while feed.position.next < end.next {
-        for case .revoked(let event) in try await feed.nextAppended() { remove(event.name) }
+        for event in try await feed.nextAppended() {
+          switch event {
+          case .added(let added): outdated.insert(added.name)
+          case .revoked(let revoked): remove(revoked.name)
+          }
+        }
       }
       revokedThrough.withLock { $0 = end }
       isComplete = true
@@ -328,7 +358,7 @@ package final class Principals: Sendable {
     }
     let loaded: Loaded = (stored, end.next, try service.events(from: end))
     revokedThrough.withLock { $0 = end }
-    isComplete = true
+    (isComplete, outdated) = (true, [])
     return loaded
   }
 

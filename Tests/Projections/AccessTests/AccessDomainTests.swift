@@ -95,6 +95,31 @@ extension Principal {
     }
   }
 
+  @Test func aChangeStaysWithinTheRightsOfItsGrantor() async throws {
+    let shop = Grantor(Principal(.manage, "shop") { $0.topics = ["shop.*"] }, reserved: ReservedNames())
+    let beyond = AccessError.exceedsGrantor("a right on all topics")
+    let (secret, rotation) = key.rotate("till", by: owner)
+    let steps: [(AccessCommand, AccessError?)] = [
+      (key.issue(Principal(.read, "all") { $0.subject = "s" }, by: owner).command, nil),
+      (key.issue(Principal(.read, "till") { $0.topics = ["shop.a"] }, by: shop).command, nil),
+      (key.rotate("all", by: shop).command, beyond),
+      (.change(name: "all", by: shop, edit: { $0.topics = ["shop.a"] }), beyond),
+      (.change(name: "till", by: shop, edit: { $0.topics = nil }), beyond),
+      (.change(name: "till", by: shop, edit: { $0.subject = "s" }), .signInTaken(by: "all")),
+      (key.rotate("none", by: owner).command, .unknown("none")), (key.rotate("all", by: owner).command, nil),
+      (rotation, nil), (.change(name: "till", by: shop, edit: { $0.permission = .append }), nil),
+    ]
+    try await DomainFixture(try AccessDomain(principalsMaximum: 2)).withDomain { service, _ in
+      for (step, (command, expected)) in steps.enumerated() {
+        let error = try await refusal(command, service)
+        #expect(error == expected, "step \(step)")
+      }
+      let row = try #require(try await stored(service).last)
+      #expect(row.principal.permission == .append && row.principal.topics == ["shop.a"])
+      #expect(key.unlock(row)?.token == SecretBytes(utf8: secret))
+    }
+  }
+
   @Test func invalidPrincipalsAreRefused() async throws {
     let files = Principal.Files(.read, user: 1, group: 1)
     let longest = Principal(.read, String(repeating: "n", count: 64)) {

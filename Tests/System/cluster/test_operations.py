@@ -64,6 +64,19 @@ def test_a_follower_passes_on_records_with_the_rights_of_their_sender(cluster):
     assert [entry["outcome"] for entry in entries if entry["operation"] == "access revoke"] == ["begun", "begun", "succeeded"]
 
 
+def test_a_principal_replaces_its_own_secret_and_rights_through_a_follower(cluster):
+    def call(node, secret, method="GET", path="", body=None):
+        return send(node.admin_port, method, f"{PREFIX}/access{path}", None, body, {"Authorization": f"Bearer {secret}"})
+
+    (follower,) = cluster.followers()
+    old = follower.run("access", "add", "self", "--right=manage").stdout.strip()
+    new = call(follower, old, "POST", "/self/secret").json["secret"]
+    for node in cluster.nodes:
+        assert (call(node, new).status, call(node, old).status) == (200, 401)
+    assert call(follower, new, "PATCH", "/self", {"right": "read"}).status == 200
+    wait("the lower right", lambda: [call(node, new).status for node in cluster.nodes] == [403, 403])
+
+
 def test_a_command_finds_the_running_node_by_its_settings_too(cluster):
     (follower,) = cluster.followers()
     (follower.folder / "poll.sql").write_text(POLL)

@@ -133,6 +133,20 @@ def test_a_link_works_once_and_only_with_its_right(full_node):
     sign_in(full_node, token("manager")).act("make-link", right="node", status=403)
 
 
+def test_a_guest_grants_nothing_and_a_change_ends_sessions_for_good(full_node):
+    owner, guest, clerk = Client(full_node), sign_in(full_node, link(full_node)), {"name": "clerk"}
+    secret = full_node.run("access", "add", "clerk").stdout.strip()
+    session = sign_in(full_node, secret)
+    for method, path, body in [("POST", "", {"name": "heir"}), ("PATCH", "/clerk", None), ("POST", "/clerk/secret", None)]:
+        assert "a guest" in change(guest, method, f"/access{path}", body).expect(403).html
+    for right in ("observe", "read", ""):
+        owner.act("change-principal", clerk, right=right)
+        assert api_status(session) == 401
+    sign_in(full_node, secret)
+    sign_in(full_node, re.search("[0-9a-f]{64}", owner.act("rotate-secret", clerk, _confirmation="clerk").text)[0])
+    sign_in(full_node, secret, 401)
+
+
 def test_a_revocation_ends_the_sessions_and_links_of_a_principal(full_node):
     owner = Client(full_node)
     secret = re.search("[0-9a-f]{64}", owner.act("add-principal", name="deputy", right="manage").text)[0]

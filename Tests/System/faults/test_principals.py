@@ -116,8 +116,8 @@ def test_scram_works_with_the_librdkafka_of_debian(node, mechanism):
     assert 'topic "jobs"' in listing.stdout
 
 
-@pytest.mark.basic
-def test_one_secret_opens_every_port_until_it_is_revoked(node):
+@pytest.mark.parametrize("end", [pytest.param("revoke", marks=pytest.mark.basic), "rotate"])
+def test_one_secret_opens_every_port_until_it_is_revoked_or_replaced(node, end):
     secret = node.add("anna", "--right=manage", "--files=append", "--uid=1000")
     for mechanism in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"):
         assert node.produces("anna", mechanism), mechanism
@@ -138,9 +138,10 @@ def test_one_secret_opens_every_port_until_it_is_revoked(node):
     assert upload.sock.recv(4096).startswith(b"HTTP/1.1 100")
     with Client(node, "anna") as files:
         assert files.outcome("HealthCheck", {}) == ("OK", 0)
-        assert access(node, "revoke", "anna") == "revoked anna"
-        # The name comes back with another secret, which must not revive what is open.
-        assert access(node, "add", "anna", "--right=manage", "--files=append", "--uid=1000") != secret
+        new = access(node, end, "anna")
+        if end == "revoke":
+            # The name comes back with another secret, which must not revive what is open.
+            new = access(node, "add", "anna", "--right=manage", "--files=append", "--uid=1000")
         assert files.outcome("HealthCheck", {})[0] == "UNAVAILABLE"
 
     node.log_client("operator").call("Append", topic="jobs", records=[{"value": b"after the revocation"}])
@@ -152,6 +153,29 @@ def test_one_secret_opens_every_port_until_it_is_revoked(node):
     assert upload.getresponse().status == 401 and "/late" not in node.paths()
     assert node.status("anna", "GET", "/letter") == 401 and api(node, secret)[0] == 401
     assert not node.produces("anna", "SCRAM-SHA-256") and not node.produces("anna", "PLAIN")
+    node.secrets["anna"] = new
+    assert node.produces("anna", "SCRAM-SHA-256") and node.status("anna", "DELETE", "/letter") == 204
+    assert access(node, "revoke", "anna") == "revoked anna"
+
+
+def test_a_change_replaces_only_the_parts_that_it_names(node):
+    def entry():
+        return next(entry for entry in api(node, TOKEN)[1]["items"] if entry["name"] == "carl")
+
+    node.add("carl", "--right=append", "--topic=jobs", "--files=manage", "--uid=1000")
+    log = node.log_client("carl")
+    log.call("Append", topic="jobs", records=[{"value": b"v"}])
+    with Client(node, "carl") as files:
+        assert files.outcome("SetStoragePolicy", {})[1] != errno.EPERM
+        access(node, "change", "carl", "--right=read", "--files=read", "--uid=1000")
+        assert files.outcome("SetStoragePolicy", {})[1] == errno.EPERM
+        with pytest.raises(grpc.RpcError, match="lacks the permission append"):
+            log.call("Append", topic="jobs", records=[{"value": b"v"}])
+        assert entry()["topics"] == ["jobs"]
+        access(node, "change", "carl", "--clear=files", "--clear=topics")
+        assert files.outcome("HealthCheck", {})[0] == "UNAVAILABLE"
+    assert (entry()["right"], entry()["topics"]) == ("read", [])
+    assert "access.tokens.operator" in access(node, "rotate", "operator", code=BAD_DATA)
 
 
 def test_rights_on_the_log_and_on_files_are_separate(node):
@@ -259,6 +283,8 @@ def test_a_grant_opens_topics_that_become_reserved_only_if_its_grantor_had_them(
     node.stop()
     node.settings["canal.debezium_prefix"] = "dbz"
     node.start()
+    assert readers() == {"reader"}
+    secrets |= {name: access(node, "rotate", name) for name in ("spy", "reader")}
     assert readers() == {"reader"}
     assert api(node, secrets["spy"], path="/topics/jobs/records")[0] == 403
     node.run("replay", "--verify")

@@ -11,7 +11,7 @@ from ..harness import VARVE, Cluster, Node, free_port, get, wait
 from ..harness.certificates import self_sign
 from ..harness.seaweedfs import Master, VolumeServer
 
-TOKENS = {"access.tokens": principals(volumes={"right": "report"}, writer={"right": "append"})}
+TOKENS = {"access.tokens": principals(one={"right": "report"}, writer={"right": "append"}, operator={"right": "manage"})}
 
 
 def start_server(folder, name, master, url, *flags):
@@ -28,9 +28,10 @@ def test_one_table_has_the_volumes_of_all_servers(folder):
     def servers_on(node):
         return sorted(volume["server"] for volume in volumes_on(node))
 
-    (folder / "token").write_text(token("volumes"))
     master = Master(folder / "master")
-    with Cluster(folder, 2, TOKENS).start() as cluster:
+    with Cluster(folder, 2).start() as cluster:
+        added = cluster.leader().run("access", "add", "volumes", "--right=report", "--server=one", "--server=t*")
+        (folder / "token").write_text(added.stdout)
         urls = [f"http://{node.admin_host}:{node.admin_port}" for node in cluster.nodes]
         servers = [start_server(folder, name, master, url) for name, url in zip(("one", "two"), urls)]
         master.ask("/vol/grow?count=2&replication=001")
@@ -46,7 +47,7 @@ def test_one_table_has_the_volumes_of_all_servers(folder):
 def test_a_server_works_while_its_node_is_away_and_catches_up_with_new_credentials(folder):
     def renew(name):
         self_sign(folder / "pem", folder / "key", name, "IP:127.0.0.1")
-        (folder / "token").write_text(node.run("access", "add", name, "--right=report").stdout)
+        (folder / "token").write_text(node.run("access", "add", name, "--right=report", "--server=one").stdout)
 
     master, port, own_map = Master(folder / "master"), free_port(), Node(folder / "own")
     with Node(folder, {"tls": [{"certificate_file": "pem", "key_file": "key"}]}) as node:
@@ -70,7 +71,7 @@ def test_a_server_works_while_its_node_is_away_and_catches_up_with_new_credentia
 
 
 def test_the_right_allows_valid_reports_and_nothing_else(folder):
-    def report(name="volumes", **members):
+    def report(name="one", **members):
         return send(node.admin_port, "POST", f"{PREFIX}/volume-reports", name, {"server": "one"} | members)
 
     place = {"volume": 1, "collection": "", "disk": "", "directory": "/a", "origin": "received", "source": "two"}
@@ -79,10 +80,10 @@ def test_the_right_allows_valid_reports_and_nothing_else(folder):
     volume |= {"data_bytes": 5, "needles": 6, "deleted_needles": 7, "deleted_bytes": 8}
     with Node(folder, TOKENS).start() as node:
         for other in operations(node.admin_port):
-            response = send(node.admin_port, other.method, other.target(other.example), "volumes", other.example.get("body"))
-            assert response.status == (200 if other.name == "volumes_report" else 403), other.name
-        sign_in(node, token("volumes"), status=401)
-        assert report("writer").status == 403
+            response = send(node.admin_port, other.method, other.target(other.example), "one", other.example.get("body"))
+            assert response.status == 403, other.name
+        sign_in(node, token("one"), status=401)
+        assert report("writer").status == report(server="two").status == 403
         for invalid in (
             {"server": ""},
             {"server": "a\0"},
@@ -92,7 +93,7 @@ def test_the_right_allows_valid_reports_and_nothing_else(folder):
             {"shards": [shards | {"shards": [32]}]},
             {"unmounted": list(range(20_001))},
         ):
-            assert report(**invalid).status == 400, str(invalid)[:300]
+            assert report("operator", **invalid).status == 400, str(invalid)[:300]
         assert [report(volumes=[volume], shards=[shards]).json["events"] for _ in range(2)] == [3, 0]
         for sent, listed in zip((volume, shards), volumes_on(node), strict=True):
             assert {key for key in sent if sent[key] != listed.get(key)} == {"origin", "disk"}

@@ -16,7 +16,7 @@ package import Runtime
 
 /// The operations on principals.
 package enum AccessOperations {
-  static let all: [AnyNodeOperation] = [list, add, revoke]
+  static let all: [AnyNodeOperation] = [list, add, change, rotate, revoke]
 
   /// A right as requests and responses write it.
   package enum Right: String, Codable, CaseIterable, Sendable {
@@ -40,18 +40,26 @@ package enum AccessOperations {
     }
   }
 
-  /// An empty list sets no limit.
-  package struct Addition: Codable, Sendable {
+  /// A part of a principal that a change can remove.
+  package enum Part: String, Codable, CaseIterable, Sendable {
+    case topics, groups, servers, projections, files, certificate, subject
+    case transactionalIDs = "transactional-ids"
+  }
+
+  /// The rights of a new principal, or the parts of a principal that change. An empty list is the same as a missing list.
+  package struct Grant: Codable, Sendable {
     package var name: String
     /// By default `read`, or `none` for a user of files or of projections alone.
     package var right: Right?
     package var topics: [String] = []
     package var groups: [String] = []
     package var transactionalIds: [String] = []
+    package var servers: [String] = []
     package var projections: [String: ProjectionRight] = [:]
     package var files: FileRights?
     package var certificate: String?
     package var subject: String?
+    package var clear: [Part] = []
 
     package init(name: String) { self.name = name }
   }
@@ -76,7 +84,7 @@ package enum AccessOperations {
     package let name: String
     package let source: Source
     package let right: Right
-    package let topics, groups, transactionalIds: [String]
+    package let topics, groups, transactionalIds, servers: [String]
     package let projections: [String: ProjectionRight]
     package let files: FileRights?
     package let certificate, subject: String?
@@ -98,13 +106,12 @@ package enum AccessOperations {
   package static let add = NodeOperation(
     "access add", .post, "/access", right: .manage, scope: .checkedByWork,
     "Add a principal with no more rights than the caller's. Only this response has its secret.",
-    example: Addition(name: "reports"), subject: ["name"]
+    example: Grant(name: "reports"), subject: ["name"]
   ) { request, call in
     let principal = Principal(request)
     if let reason = principal.invalidity { throw AccessError.invalid(reason) }
-    if let subject = principal.subject, ProviderUser.issuer(ofSubject: subject) == nil {
-      throw AccessError.invalid("a subject must be \(ProviderUser.subjectForm)")
-    }
+    try call.requireLastingAccess()
+    try request.checkSubject()
     // The first is the actor of commands on the node's machine, and the second has the key file that the node creates.
     if [OperationRight.owner.rawValue, FileIdentities.localUser].contains(request.name) {
       throw CommandFailure(.usage, "the name \(request.name) is reserved for the node")
@@ -116,6 +123,27 @@ package enum AccessOperations {
     _ = try await call.node.log(mayCreate: true)
     let principals = try await call.node.running(AccessFeature.self)
     let secret = try await principals.add(principal, by: call.grantor(principals))
+    return Credentials(name: request.name, secret: secret)
+  }
+
+  package static let change = NodeOperation(
+    "access change", .patch, "/access/{name}", right: .manage, scope: .checkedByWork,
+    "Change the rights of a principal, within those of the caller. The principal keeps its secret.",
+    example: Grant(name: "reports")
+  ) { (request, call) -> Name in
+    try request.checkSubject()
+    let principals = try await call.principals(toChange: request.name)
+    try await principals.change(request.name, by: call.grantor(principals)) { $0.apply(request) }
+    return Name(name: request.name)
+  }
+
+  package static let rotate = NodeOperation(
+    "access rotate", .post, "/access/{name}/secret", right: .manage, scope: .checkedByWork,
+    "Replace the secret of a principal that has no more rights than the caller. Only this response has the new secret.",
+    example: Name(name: "reports")
+  ) { (request, call) -> Credentials in
+    let principals = try await call.principals(toChange: request.name)
+    let secret = try await principals.rotate(request.name, by: call.grantor(principals))
     return Credentials(name: request.name, secret: secret)
   }
 
@@ -144,7 +172,31 @@ package enum AccessOperations {
 /// The log has never had a principal.
 private struct NoTopic: Error {}
 
+extension AccessOperations.Grant {
+  fileprivate func checkSubject() throws {
+    if let subject, ProviderUser.issuer(ofSubject: subject) == nil {
+      throw AccessError.invalid("a subject must be \(ProviderUser.subjectForm)")
+    }
+  }
+}
+
 extension NodeCall {
+  /// Refuses a guest, whose grants would outlast the guest's session.
+  fileprivate func requireLastingAccess() throws {
+    guard (caller.session as? ActiveSession)?.session.grant.method == .link else { return }
+    throw CommandFailure(
+      .permission, "a guest whom a link has signed in cannot add or change principals",
+      hint: "sign in with a token, or run `varve console link --owner` on the node's machine")
+  }
+
+  fileprivate func principals(toChange name: String) async throws -> Principals {
+    try requireLastingAccess()
+    if let other = try await principalsOutsideLog().first(where: { $0.name == name }) {
+      throw CommandFailure(.data, "\(name) is defined in \(other.origin), which commands do not change")
+    }
+    return try await node.running(AccessFeature.self)
+  }
+
   fileprivate func grantor(_ principals: Principals) -> Grantor {
     guard let rights = caller.rights else { return Grantor(owner: caller.name) }
     var own = rights.principal ?? Principal(.none, name: caller.name)
@@ -155,11 +207,11 @@ extension NodeCall {
   /// The principals of the configuration and of the key files.
   fileprivate func principalsOutsideLog() async throws -> [Principal] {
     let configuration = node.configuration
+    // Reloads and the edits on other nodes change the principals in use, but not the configuration with which the node has started.
+    let inUse = node.serving?.context.provided(PrincipalTable.self).first?.all.filter { $0.source != .log }
+    if let inUse, configuration.isInCluster { return inUse }
     let table = try configuration.access.access().principals
-    // A reload changes the tokens in use, but not the configuration with which the node has started.
-    if let inUse = node.serving?.context.provided(PrincipalTable.self).first {
-      table.replace(.configuration, with: inUse.all.filter { $0.source == .configuration })
-    }
+    if let inUse { table.replace(.configuration, with: inUse.filter { $0.source == .configuration }) }
     let path = configuration.files.identitiesPath(data: configuration.dataPath)
     try await node.blocking {
       if try LocalFileSystem().exists(path) {
@@ -187,17 +239,35 @@ extension NodeCall {
 }
 
 extension Principal {
-  fileprivate init(_ request: AccessOperations.Addition) {
+  fileprivate init(_ request: AccessOperations.Grant) {
     let usesLog = request.files == nil && (request.projections.isEmpty || !request.topics.isEmpty)
-    self.init(request.right?.permission ?? (usesLog ? .read : .none), name: request.name)
-    projections = ProjectionGrants(request.projections)
-    topics = request.topics.isEmpty ? nil : request.topics
-    groups = request.groups.isEmpty ? nil : request.groups
-    transactionalIDs = request.transactionalIds.isEmpty ? nil : request.transactionalIds
-    files = request.files.map {
-      Files($0.right.permission, user: $0.uid, group: $0.gid ?? $0.uid, groups: $0.gids)
+    self.init(usesLog ? .read : .none, name: request.name)
+    apply(request)
+  }
+
+  fileprivate mutating func apply(_ request: AccessOperations.Grant) {
+    for part in request.clear {
+      switch part {
+      case .topics: topics = nil
+      case .groups: groups = nil
+      case .transactionalIDs: transactionalIDs = nil
+      case .servers: servers = nil
+      case .projections: projections = ProjectionGrants()
+      case .files: files = nil
+      case .certificate: certificate = nil
+      case .subject: subject = nil
+      }
     }
-    (certificate, subject) = (request.certificate, request.subject)
+    if let right = request.right { permission = right.permission }
+    if !request.topics.isEmpty { topics = request.topics }
+    if !request.groups.isEmpty { groups = request.groups }
+    if !request.transactionalIds.isEmpty { transactionalIDs = request.transactionalIds }
+    if !request.servers.isEmpty { servers = request.servers }
+    if !request.projections.isEmpty { projections = ProjectionGrants(request.projections) }
+    if let user = request.files {
+      files = Files(user.right.permission, user: user.uid, group: user.gid ?? user.uid, groups: user.gids)
+    }
+    (certificate, subject) = (request.certificate ?? certificate, request.subject ?? subject)
   }
 
   /// The place of a principal that is not in the log.
@@ -217,6 +287,7 @@ extension AccessOperations.Entry {
     (topics, groups) = (principal.topics ?? [], principal.groups ?? [])
     projections = principal.projections.rights
     transactionalIds = principal.transactionalIDs ?? []
+    servers = principal.servers ?? []
     files = principal.files.map {
       AccessOperations.FileRights(
         right: AccessOperations.Right($0.permission), uid: $0.user, gid: $0.group, gids: $0.groups)

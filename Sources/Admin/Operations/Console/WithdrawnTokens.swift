@@ -95,7 +95,8 @@ final class WithdrawnTokens: Sendable {
 extension Principal {
   /// A session ends when these change.
   var sessionTerms: String {
-    ([digest?.description ?? "", subject ?? "", permission.rawValue] + (topics ?? ["*"])).joined(
-      separator: " ")
+    ([digest?.description ?? "", subject ?? "", permission.rawValue, "\(changedAtMs ?? 0)"]
+      + (topics ?? ["*"])).joined(
+        separator: " ")
   }
 }

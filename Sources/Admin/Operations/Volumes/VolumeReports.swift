@@ -1,6 +1,7 @@
 import AdminGateway
 import CommandLine
 import HTTP
+import Log
 package import Volumes
 
 /// The operation with which volume servers keep a node's volume map up to date.
@@ -55,6 +56,11 @@ package enum VolumeReports {
     example: Report(server: "10.0.0.7:8080", volumes: [], unmounted: [], shards: []), audit: .never,
     bodyBytesMaximum: 8 << 20
   ) { (request, call) -> Receipt in
+    if let principal = call.caller.rights?.principal, !principal.mayReport(server: request.server) {
+      throw CommandFailure(
+        .permission, "\(principal.name) may not report for the volume server \(request.server.prefix(250))",
+        hint: "give the server a principal that names the server with --server")
+    }
     let reply = try await VolumeOperations.map().submit(.report(request.checked()), call, mayCreate: true)
     return Receipt(events: reply.events, isPartial: reply.isPartial)
   }

@@ -47,6 +47,8 @@ public struct Principal: Equatable, Sendable {
   public var groups: [String]?
   /// The transactional IDs that the client may use; nil for all that are not another client's.
   public var transactionalIDs: [String]?
+  /// The volume servers for which the permission `report` holds; nil for the server that has the principal's name.
+  public var servers: [String]?
   /// Its rights on projections, besides those that follow from reading their topics.
   public var projections = ProjectionGrants()
   /// Nil if it may not use the file system.
@@ -59,6 +61,8 @@ public struct Principal: Equatable, Sendable {
   public var digest: Digest<SHA256>?
   /// The text of its token, for protocols in which clients only prove that they have it; nil if this node does not know it.
   public var token: SecretBytes?
+  /// The time of the last change in the log. A principal that gets its former rights back still differs from the former principal.
+  public var changedAtMs: Int64?
 
   public init(_ permission: LogAccess.Permission, name: String, token: String? = nil) {
     self.name = name
@@ -150,6 +154,12 @@ public final class PrincipalTable: Sendable {
       for entry in old.values { entry.revoked.store(true, ordering: .sequentiallyConsistent) }
       for observer in changes.observers { observer(self) }
     }
+    guard hasNew || !old.isEmpty else { return }
+    let next = Index(changes.sources)
+    index.withLock { $0 = next }
+    clientCount.store(next.clients.count, ordering: .relaxed)
+    for entry in old.values { entry.revoked.store(true, ordering: .sequentiallyConsistent) }
+    for observer in changes.observers { observer(self) }
   }
 
   /// Calls `observer` now, and as part of each change. It may look principals up, but not change them.

@@ -349,6 +349,10 @@ extension Principal {
 
   /// True if the principal manages all topics, and therefore the groups, positions and transactions of all users.
   public var isOperator: Bool { permission >= .manage && hasAllTopics }
+
+  public func mayReport(server: String) -> Bool {
+    isOperator || permission == .report && (servers ?? [name]).covers(server)
+  }
 }
 
 extension [String] {

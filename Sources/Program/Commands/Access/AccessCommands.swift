@@ -9,10 +9,13 @@ import Runtime
 /// The commands under `varve access`.
 enum AccessCommands {
   static let node = CommandNode.group(
-    "access", "Add, list and revoke the principals that may sign in.",
+    "access", "Add, list, change and revoke the principals that may sign in.",
     purpose:
       "One secret serves for the Kafka port, gRPC, the admin API and files. Changes hold at once, without a restart.",
-    [.command(AccessAddCommand.self), .command(AccessListCommand.self), .command(AccessRevokeCommand.self)])
+    [
+      .command(AccessAddCommand.self), .command(AccessListCommand.self), .command(AccessChangeCommand.self),
+      .command(AccessRotateCommand.self), .command(AccessRevokeCommand.self),
+    ])
 }
 
 private struct AccessAddCommand: DataCommand {
@@ -33,7 +36,76 @@ private struct AccessAddCommand: DataCommand {
     exitCodes: ExitCodes.projections)
 
   var options = ReportOptions()
-  var request = AccessOperations.Addition(name: "")
+  var grant = GrantArguments()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.group(\.grant)
+  }
+
+  func execute(_ console: Console) async throws {
+    // The secret is alone on standard output, so that a redirection makes a token file or a key file.
+    try await options.report(AccessOperations.add, grant.wholeRequest, console, text: \.secret)
+    if !options.isJSON { try console.note("added \(grant.request.name); its secret is not shown again") }
+  }
+}
+
+private struct AccessChangeCommand: DataCommand {
+  static let about = CommandDescription(
+    "change", "Change the rights of a principal.",
+    purpose: """
+      Each option replaces that part of the principal, such as its whole list of topics. The other parts and the secret stay. \
+      Open streams and sessions end, and clients have the new rights when they reconnect.
+      """,
+    examples: [
+      CommandExample("varve access change billing --right read", "Let a program only read its topics."),
+      CommandExample("varve access change anna --clear files", "Take away the right on files."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var grant = GrantArguments()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.group(\.grant)
+    arguments.repeatedOption(
+      "clear", \.grant.request.clear, ValueFormat<AccessOperations.Part>.choice.placeholder("PART"),
+      "Remove this part. Without a list of topics, the right holds for all topics.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await options.report(AccessOperations.change, grant.wholeRequest, console) { "changed \($0.name)" }
+  }
+}
+
+private struct AccessRotateCommand: DataCommand {
+  static let about = CommandDescription(
+    "rotate", "Give a principal a new secret, and print the secret.",
+    purpose:
+      "The former secret stops working at once, also on open connections. The principal keeps its rights and its consumer groups.",
+    examples: [CommandExample("varve access rotate billing", "Replace a secret that has leaked.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var name = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.argument(
+      "NAME", \.name, .string(bytes: 1...64), "A principal that was added with `varve access add`.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await options.report(
+      AccessOperations.rotate, AccessOperations.Name(name: name), console, text: \.secret)
+    if !options.isJSON { try console.note("\(name) has a new secret, which is not shown again") }
+  }
+}
+
+/// The name and the rights of a principal.
+private struct GrantArguments: ArgumentGroup {
+  var request = AccessOperations.Grant(name: "")
   var projections: [ProjectionGrants] = []
   var filesRight: AccessOperations.Right?
   var uid: UInt32?
@@ -44,12 +116,12 @@ private struct AccessAddCommand: DataCommand {
     let (pattern, number) = (
       ValueFormat<String>.string(bytes: 1...250), ValueFormat<UInt32>.integer(0...UInt32.max - 1)
     )
-    arguments.group(\.options)
     arguments.argument(
       "NAME", \.request.name, .string(bytes: 1...64), "Letters, digits, dashes and underscores.")
     arguments.option(
       "right", \.request.right, .choice,
-      "Right on the log and the admin API; default: read, or none with --files or --projection.")
+      "Right on the log and the admin API. A new principal gets read by default, or none with --files or --projection."
+    )
     arguments.repeatedOption(
       "topic", \.request.topics, pattern.placeholder("NAME"),
       "Limit the right to this topic. `shop.*` stands for all that begin with `shop.`.")
@@ -59,6 +131,10 @@ private struct AccessAddCommand: DataCommand {
     arguments.repeatedOption(
       "transactional-id", \.request.transactionalIds, pattern.placeholder("NAME"),
       "Limit it to this transactional ID, with `*` as in --topic.")
+    arguments.repeatedOption(
+      "server", \.request.servers, pattern.placeholder("ID"),
+      "Volume server for which the right report holds, with `*` as in --topic; default: the server with the principal's name."
+    )
     arguments.repeatedOption(
       "projection", \.projections, grant,
       "Give the right queries, tables or sql on a projection, on one table as in `orders.payments=tables`, or on `*`."
@@ -91,15 +167,13 @@ private struct AccessAddCommand: DataCommand {
       return ProjectionGrants([parts[0]: right])
     }, write: { $0.rights.text })
 
-  func execute(_ console: Console) async throws {
+  var wholeRequest: AccessOperations.Grant {
     var request = request
     for grant in projections { request.projections.merge(grant.rights, uniquingKeysWith: max) }
     if let filesRight, let uid {
       request.files = AccessOperations.FileRights(right: filesRight, uid: uid, gid: gid, gids: gids)
     }
-    // The secret is alone on standard output, so that a redirection makes a token file or a key file.
-    try await options.report(AccessOperations.add, request, console, text: \.secret)
-    if !options.isJSON { try console.note("added \(request.name); its secret is not shown again") }
+    return request
   }
 }
 

@@ -18,7 +18,7 @@ private struct LinkCommand: DataCommand {
     purpose:
       "The link works once, on any node of a cluster. Behind a proxy, replace the part before `sign-in` with the proxy's address.",
     examples: [
-      CommandExample("varve console link", "Sign in with all rights."),
+      CommandExample("varve console link --owner", "Sign in with all rights."),
       CommandExample("varve console link --right read --for 8h", "Let a colleague look at the node."),
     ],
     exitCodes: ExitCodes.projections)

@@ -1,10 +1,10 @@
 public import Core
-import Crypto
+public import Crypto
 public import Database
 public import Log
 public import Projections
 
-/// The access domain: the principals that operators add and revoke while nodes run.
+/// The access domain: the principals that operators add, change and revoke while nodes run.
 public struct AccessDomain: Domain {
   public typealias Event = AccessEvent
   public typealias Command = AccessCommand
@@ -28,7 +28,7 @@ public struct AccessDomain: Domain {
   public func key(of command: AccessCommand) -> ByteBuffer {
     switch command {
     case .add(let principal, _, _): ByteBuffer(principal.name)
-    case .revoke(let name, _): ByteBuffer(name)
+    case .change(let name, _, _), .rotate(let name, _, _, _), .revoke(let name, _): ByteBuffer(name)
     }
   }
 
@@ -36,28 +36,67 @@ public struct AccessDomain: Domain {
     _ command: AccessCommand, in context: DecisionContext, reading tables: TableReader
   ) async throws(DatabaseError) -> Decision<AccessDomain> {
     let stored = try await StoredPrincipal.all(in: tables)
+    do {
+      return .accepted([try event(for: command, among: stored)], reply: Reply())
+    } catch {
+      return .refused(error)
+    }
+  }
+
+  private func event(for command: AccessCommand, among stored: [StoredPrincipal]) throws(AccessError)
+    -> NewEvent<AccessEvent>
+  {
     let existing = stored.map(\.principal)
     switch command {
     case .add(let principal, let salt, let grantor):
-      if let reason = principal.invalidity { return .refused(.invalid(reason)) }
-      precondition(principal.digest != nil, "`AccessKey.issue` makes this command")
-      if let excess = grantor.excess(of: principal) { return .refused(.exceedsGrantor(excess)) }
-      if existing.contains(where: { $0.name == principal.name }) { return .refused(.exists(principal.name)) }
-      if let other = existing.first(where: principal.sharesSignIn) {
-        return .refused(.signInTaken(by: other.name))
-      }
-      if existing.count >= principalsMaximum { return .refused(.full(maximum: principalsMaximum)) }
-      let event = Varve_Access_V1_PrincipalAdded(
-        principal, vouchedTopics: grantor.vouchedTopics(of: principal, among: stored), salt: salt,
-        actor: grantor.name)
-      return .accepted([NewEvent(.added(event), about: principal.name)], reply: Reply())
-    case .revoke(let name, let grantor):
-      do {
-        return .accepted([try Self.revocation(of: name, among: existing, by: grantor)], reply: Reply())
-      } catch {
-        return .refused(error)
-      }
+      let event = try Self.grant(principal, salt: salt, replacing: nil, among: stored, by: grantor)
+      if existing.contains(where: { $0.name == principal.name }) { throw .exists(principal.name) }
+      if existing.count >= principalsMaximum { throw .full(maximum: principalsMaximum) }
+      return event
+    case .change(let name, let grantor, let edit):
+      let old = stored[try Self.index(of: name, among: existing, for: grantor)]
+      var principal = old.principal
+      edit(&principal)
+      return try Self.grant(principal, salt: old.salt, replacing: old, among: stored, by: grantor)
+    case .rotate(let name, let digest, let salt, let grantor):
+      let old = stored[try Self.index(of: name, among: existing, for: grantor)]
+      var principal = old.principal
+      principal.digest = digest
+      return try Self.grant(principal, salt: salt, replacing: old, among: stored, by: grantor)
+    case .revoke(let name, let grantor): return try Self.revocation(of: name, among: existing, by: grantor)
     }
+  }
+
+  private static func grant(
+    _ principal: Principal, salt: ByteBuffer, replacing old: StoredPrincipal?,
+    among stored: [StoredPrincipal],
+    by grantor: Grantor
+  ) throws(AccessError) -> NewEvent<AccessEvent> {
+    if let reason = principal.invalidity { throw .invalid(reason) }
+    precondition(principal.digest != nil, "`AccessKey` has given the principal a secret")
+    if let excess = grantor.excess(of: principal) { throw .exceedsGrantor(excess) }
+    for other in stored.map(\.principal)
+    where other.name != principal.name && principal.sharesSignIn(with: other) {
+      throw .signInTaken(by: other.name)
+    }
+    // A grantor who only leaves a topic in the list does not vouch for that topic.
+    let unvouched = Set(old?.principal.topics ?? []).subtracting(old?.vouchedTopics ?? [])
+    let vouched = grantor.vouchedTopics(of: principal, among: stored).filter { !unvouched.contains($0) }
+    let event = Varve_Access_V1_PrincipalAdded(
+      principal, vouchedTopics: vouched, salt: salt, actor: grantor.name)
+    return NewEvent(.added(event), about: principal.name)
+  }
+
+  /// Finds a principal that the grantor may change or revoke.
+  private static func index(of name: String, among existing: [Principal], for grantor: Grantor)
+    throws(AccessError) -> Int
+  {
+    // As bytes, like the tables: a name that is only equivalent would be acknowledged, and remove no row.
+    guard let index = existing.firstIndex(where: { $0.name.utf8.elementsEqual(name.utf8) }) else {
+      throw .unknown(name)
+    }
+    if let excess = grantor.excess(of: existing[index]) { throw .exceedsGrantor(excess) }
+    return index
   }
 
   /// Decides a revocation on all events so far, for the time in which the tables cannot be written.
@@ -84,11 +123,7 @@ public struct AccessDomain: Domain {
   private static func revocation(of name: String, among existing: [Principal], by grantor: Grantor)
     throws(AccessError) -> NewEvent<AccessEvent>
   {
-    // As bytes, like the tables: a name that is only equivalent would be acknowledged, and remove no row.
-    guard let principal = existing.first(where: { $0.name.utf8.elementsEqual(name.utf8) }) else {
-      throw .unknown(name)
-    }
-    if let excess = grantor.excess(of: principal) { throw .exceedsGrantor(excess) }
+    _ = try index(of: name, among: existing, for: grantor)
     var event = Varve_Access_V1_PrincipalRevoked()
     (event.name, event.actor) = (name, grantor.name)
     return NewEvent(.revoked(event), about: name)
@@ -98,6 +133,9 @@ public struct AccessDomain: Domain {
 public enum AccessCommand: Sendable {
   /// The principal has the digest of its secret, and `salt` is what `AccessKey` has derived the secret from.
   case add(Principal, salt: ByteBuffer, by: Grantor)
+  /// The edit gets the principal as it is at the decision, so a concurrent change is never undone. It keeps the name and the digest.
+  case change(name: String, by: Grantor, edit: @Sendable (inout Principal) -> Void)
+  case rotate(name: String, digest: Digest<SHA256>, salt: ByteBuffer, by: Grantor)
   case revoke(name: String, by: Grantor)
 }
 
@@ -118,7 +156,7 @@ public enum AccessError: Error, Equatable, Sendable, CustomStringConvertible {
     case .unknown(let name): "there is no principal \(name)"
     case .signInTaken(let other): "the principal \(other) has the same certificate or subject"
     case .exceedsGrantor(let excess):
-      "you can add and revoke only principals that have no more rights than you, and you lack \(excess)"
+      "you can add, change and revoke only principals that have no more rights than you, and you lack \(excess)"
     case .full(let maximum): "there are already \(maximum) principals, which is the limit"
     }
   }
@@ -144,7 +182,9 @@ extension Principal {
     guard Self.isValid(name: name) else {
       return "the name of a principal must have 1 to 64 letters, digits, dashes and underscores"
     }
-    let lists = [("topics", topics), ("groups", groups), ("transactional IDs", transactionalIDs)]
+    let lists = [
+      ("topics", topics), ("groups", groups), ("transactional IDs", transactionalIDs), ("servers", servers),
+    ]
     for case (let kind, let list?) in lists {
       guard (1...Self.listMaximum).contains(list.count) else {
         return "a list of \(kind) must have 1 to \(Self.listMaximum) names"
@@ -157,6 +197,7 @@ extension Principal {
       return "a certificate or a subject must have 1 to 1000 bytes, and no control characters"
     }
     if let reason = projections.invalidity { return reason }
+    if servers != nil && permission != .report { return "a list of servers needs the right report" }
     if permission == .none {
       if files == nil && projections.isEmpty {
         return "a principal needs a right on the log or on files, or on a projection"

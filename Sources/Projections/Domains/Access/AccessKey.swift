@@ -23,6 +23,13 @@ public struct AccessKey: Sendable {
     return (secret, .add(principal, salt: salt, by: grantor))
   }
 
+  /// A new secret for an existing principal, and the command that replaces the principal's secret.
+  public func rotate(_ name: String, by grantor: Grantor) -> (secret: String, command: AccessCommand) {
+    let salt = SecureRandom.bytes(count: 16)
+    let secret = derive(name, salt).description
+    return (secret, .rotate(name: name, digest: Principal.digest(ofToken: secret), salt: salt, by: grantor))
+  }
+
   /// The principal with its token and its pre-shared key; nil if another key has made its secret.
   public func unlock(_ stored: StoredPrincipal) -> Principal? {
     var principal = stored.principal

@@ -33,6 +33,7 @@ extension Varve_Access_V1_PrincipalAdded {
     self.vouchedTopics = vouchedTopics
     groups = principal.groups ?? []
     transactionalIds = principal.transactionalIDs ?? []
+    servers = principal.servers ?? []
     for (name, right) in principal.projections.rights.sorted(by: { $0.key < $1.key }) {
       var grant = Varve_Access_V1_ProjectionGrant()
       (grant.name, grant.right) = (name, right.rawValue)
@@ -57,6 +58,7 @@ extension Principal {
     topics = event.topics.isEmpty ? nil : event.topics
     groups = event.groups.isEmpty ? nil : event.groups
     transactionalIDs = event.transactionalIds.isEmpty ? nil : event.transactionalIds
+    servers = event.servers.isEmpty ? nil : event.servers
     certificate = event.certificate.isEmpty ? nil : event.certificate
     subject = event.subject.isEmpty ? nil : event.subject
     for grant in event.projections {
@@ -90,13 +92,13 @@ extension AccessDomain {
   {
     switch event {
     case .added(let event):
-      let lists = [event.topics, event.groups, event.transactionalIds, event.vouchedTopics].map {
+      let lists = [event.topics, event.groups, event.transactionalIds, event.vouchedTopics, event.servers].map
+      {
         JSONValue.array($0.map { .string($0) }).text()
       }
       let files = event.files
       var projections = JSONObject()
       for grant in event.projections { projections[grant.name] = .string(grant.right) }
-      // A name is used again only after its revocation, even if a repair has lost that.
       try tables.write("DELETE FROM principals WHERE name = ?1", event.name)
       try tables.write(
         """
@@ -108,8 +110,8 @@ extension AccessDomain {
         files.gid, JSONValue.array(files.gids.map { .integer($0) }).text(), event.certificate, event.subject,
         event.digest, event.salt, event.actor, position.time, lists[3])
       try tables.write(
-        "UPDATE principals SET projections = ?2 WHERE name = ?1", event.name,
-        JSONValue.object(projections).text())
+        "UPDATE principals SET projections = ?2, servers = ?3 WHERE name = ?1", event.name,
+        JSONValue.object(projections).text(), lists[4])
     case .revoked(let event): try tables.write("DELETE FROM principals WHERE name = ?1", event.name)
     }
   }
@@ -138,7 +140,7 @@ extension StoredPrincipal {
   private static let columns = [
     "name", "log_right", "topics", "consumer_groups", "transactional_ids", "files_right", "uid",
     "gid", "gids", "certificate", "subject", "digest", "salt", "added_by", "added_ms", "vouched_topics",
-    "projections",
+    "projections", "servers",
   ]
 
   /// Sorted by name. The table is small and rarely changes, so it is always read as a whole.
@@ -184,6 +186,7 @@ extension StoredPrincipal {
     for grant in grants.members {
       principal.projections.rights[grant.key] = grant.value.string.flatMap(ProjectionRight.init)
     }
+    principal.servers = try list(row.take(), \.string)
     return StoredPrincipal(
       principal: principal, salt: salt, addedBy: addedBy, addedAt: addedAt, vouchedTopics: vouched ?? [])
   }

@@ -1,6 +1,6 @@
 public import Log
 
-/// The caller that adds or revokes a principal. Nobody can grant more than they have, or revoke a principal that has more.
+/// The caller that adds, changes or revokes a principal. Nobody can grant more than they have, or revoke a principal that has more.
 public struct Grantor: Sendable {
   /// The name that events record.
   public let name: String

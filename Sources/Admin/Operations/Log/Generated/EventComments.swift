@@ -11,18 +11,19 @@ enum EventComments {
     varve.access.v1.ProjectionGrant A right on the tables of a projection.
     varve.access.v1.ProjectionGrant.name `*`, a projection, or one of its tables or queries, as in `orders.payments`.
     varve.access.v1.ProjectionGrant.right `queries`, `tables` or `sql`.
-    varve.access.v1.PrincipalAdded A principal was added. Key: its name.
+    varve.access.v1.PrincipalAdded A principal was added, or has replaced the principal of its name with other rights or another secret. Key: its name.
     varve.access.v1.PrincipalAdded.right The right on the event log and the admin API.
     varve.access.v1.PrincipalAdded.topics The topics to which the right is limited; empty: all that are not reserved.
     varve.access.v1.PrincipalAdded.groups The consumer groups that it may use; empty: all that are not another principal's.
     varve.access.v1.PrincipalAdded.transactional_ids The transactional IDs that it may use; empty: all that are not another principal's.
     varve.access.v1.PrincipalAdded.files Not set: it may not use the file system.
     varve.access.v1.PrincipalAdded.certificate The client certificate that stands for it on the Kafka port; empty: none.
-    varve.access.v1.PrincipalAdded.subject The user of an identity provider that stands for it on the Kafka port; empty: none.
+    varve.access.v1.PrincipalAdded.subject The user of an identity provider that stands for it; empty: none.
     varve.access.v1.PrincipalAdded.digest The SHA-256 digest of its secret.
     varve.access.v1.PrincipalAdded.salt Random bytes from which the secret is derived, together with a key that is not in the log.
     varve.access.v1.PrincipalAdded.actor Who added it.
     varve.access.v1.PrincipalAdded.vouched_topics Those of `topics` that the actor could have granted even if they were reserved. The others open no reserved topic, also none that becomes reserved later.
+    varve.access.v1.PrincipalAdded.servers The volume servers that it may report; empty: the server that has its name.
     varve.access.v1.PrincipalRevoked A principal was revoked, and its name is free again. Key: its name.
     varve.access.v1.PrincipalRevoked.actor Who revoked it.
     varve.canal.v1.TableDescribed Columns of a table, as rows in later events have them. Every change of the columns has a description of its own.

@@ -8,7 +8,7 @@ import Runtime
 /// The principals, and the sessions of the console.
 enum AccessPage {
   static let section = Section(
-    .access, routes: [.page("/access", show)], actions: [add, revoke, makeLink, endSession])
+    .access, routes: [.page("/access", show)], actions: [add, change, rotate, revoke, makeLink, endSession])
 
   private static func show(_ request: PageCall) async throws -> View {
     var view = View(
@@ -35,8 +35,13 @@ enum AccessPage {
       entry.source == .log ? "added by \(entry.addedBy)" : .text(entry.source.rawValue)
     }
     table.column("Added", order: "added_at") { "\(time: $0.addedAt)" }
-    table.column("", style: .actions) {
-      .when($0.source == .log, request.button(revoke, ["name": $0.name], style: .small))
+    table.column("", style: .actions) { entry in
+      let buttons = [
+        request.button(change, ["name": entry.name], style: .small),
+        request.button(rotate, ["name": entry.name], style: .small),
+        request.button(revoke, ["name": entry.name], style: .small),
+      ]
+      return .when(entry.source == .log, Markup.buttons(buttons))
     }
     return table.markup(page, request)
   }
@@ -45,7 +50,7 @@ enum AccessPage {
     let projections = entry.projections.map { "\($0.key) (\($0.value.rawValue))" }.sorted()
     let lists = [
       ("topics", entry.topics), ("groups", entry.groups), ("transactional IDs", entry.transactionalIds),
-      ("projections", projections),
+      ("projections", projections), ("servers", entry.servers),
     ]
     var parts = ![.none, .report].contains(entry.right) && entry.topics.isEmpty ? ["all topics"] : []
     for (kind, names) in lists where !names.isEmpty {
@@ -93,19 +98,52 @@ enum AccessPage {
   private static let add = Action("add-principal", "Add principal", AccessOperations.add) { request, form in
     form.fields = [
       .text("name", "Name", help: "Letters, digits, dashes and underscores.", isRequired: true),
-      .choice("right", "Right", rights(request) + [("report", "report: only report volumes")], value: "read"),
+      .choice(
+        "right", "Right",
+        rights(request) + [("report", "report: only report the volume server of this name")], value: "read"),
       .text(
         "topics", "Only these topics",
         help: "A topic, or a pattern such as `shop.*`. `varve access add` takes several.",
         placeholder: "all topics"),
     ]
     form.command = "access add {name} --right={right} --topic={topics}"
-    form.done = { added in
-      Done(
-        showing:
-          "<p>This is the secret of <strong>\(added.name)</strong>. Copy it now, because it is not shown again.</p>\(Markup.block(added.secret))"
-      )
-    }
+    form.done = { showSecret($0) }
+  }
+
+  private static func showSecret(_ credentials: AccessOperations.Credentials) -> Done {
+    Done(
+      showing:
+        "<p>This is the secret of <strong>\(credentials.name)</strong>. Copy it now, because it is not shown again.</p>\(Markup.block(credentials.secret))"
+    )
+  }
+
+  private static let change = Action("change-principal", "Change", AccessOperations.change) { request, form in
+    let name = try request.required("name")
+    form.title = "Change \(name)"
+    form.text =
+      "<p>The secret stays. Open streams and sessions end, and clients have the new rights when they reconnect.</p>"
+    form.fields = [
+      .hidden("name"), .choice("right", "Right", [("", "unchanged")] + rights(request)),
+      .text(
+        "topics", "Only these topics",
+        help:
+          "A topic, or a pattern such as `shop.*`, which replaces the present list. `varve access change` takes several.",
+        placeholder: "unchanged"),
+    ]
+    form.command = "access change {name} --right={right} --topic={topics}"
+    form.done = { _ in Done("\(name) is changed.") }
+  }
+
+  private static let rotate = Action("rotate-secret", "New secret", AccessOperations.rotate) {
+    request, form in
+    let name = try request.required("name")
+    form.title = "Give \(name) a new secret"
+    form.text =
+      "<p>The present secret stops working at once, also for open connections, mounts and sessions.</p>"
+    form.fields = [.hidden("name")]
+    form.command = "access rotate {name}"
+    form.confirmation = name
+    form.done = { showSecret($0) }
   }
 
   private static let revoke = Action("revoke-principal", "Revoke", AccessOperations.revoke) { request, form in

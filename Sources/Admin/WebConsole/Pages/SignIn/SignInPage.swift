@@ -50,7 +50,7 @@ enum SignInPage {
       """
     view.body += """
       <div class='card stack'><p>If you have no token, open the link that the node has printed in its terminal. \
-      This command on the node's machine prints a new link:</p>\(Markup.block("varve console link"))</div>
+      This command on the node's machine prints a new link:</p>\(Markup.block("varve console link --owner"))</div>
       """
     try await exchange.respond(view, gate, visitor: nil)
   }

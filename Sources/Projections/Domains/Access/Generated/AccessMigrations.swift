@@ -33,6 +33,7 @@ enum AccessMigrations {
           added_ms INTEGER NOT NULL,
           vouched_topics TEXT NOT NULL DEFAULT '[]',
           projections TEXT NOT NULL DEFAULT '{}',
+          servers TEXT NOT NULL DEFAULT '[]',
           PRIMARY KEY (name)
         ) STRICT, WITHOUT ROWID;
         """#),

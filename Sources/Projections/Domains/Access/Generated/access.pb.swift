@@ -92,7 +92,7 @@ public struct Varve_Access_V1_ProjectionGrant: Protobuf.Message {
   ])
 }
 
-/// A principal was added. Key: its name.
+/// A principal was added, or has replaced the principal of its name with other rights or another secret. Key: its name.
 public struct Varve_Access_V1_PrincipalAdded: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -121,7 +121,7 @@ public struct Varve_Access_V1_PrincipalAdded: Protobuf.Message {
   /// The client certificate that stands for it on the Kafka port; empty: none.
   public var certificate: String = ""
 
-  /// The user of an identity provider that stands for it on the Kafka port; empty: none.
+  /// The user of an identity provider that stands for it; empty: none.
   public var subject: String = ""
 
   /// The SHA-256 digest of its secret.
@@ -145,6 +145,9 @@ public struct Varve_Access_V1_PrincipalAdded: Protobuf.Message {
 
   public var projections: [Varve_Access_V1_ProjectionGrant] = []
 
+  /// The volume servers that it may report; empty: the server that has its name.
+  public var servers: [String] = []
+
   private var _files: Varve_Access_V1_FileRights?
   private var _digest: ByteBuffer?
   private var _salt: ByteBuffer?
@@ -165,6 +168,7 @@ public struct Varve_Access_V1_PrincipalAdded: Protobuf.Message {
     .plain(11, .string, MemoryLayout<Self>.offset(of: \.actor)),
     .repeated(12, .string, MemoryLayout<Self>.offset(of: \.vouchedTopics)),
     .repeated(13, Varve_Access_V1_ProjectionGrant.self, MemoryLayout<Self>.offset(of: \.projections)),
+    .repeated(14, .string, MemoryLayout<Self>.offset(of: \.servers)),
   ])
 }
 
