@@ -222,7 +222,7 @@ let projections: [Target] = [
 
 let services: [Target] = [
   library("Services/Backup", .size, on: "CommandLine", "CXXHash", "Log", "Needles", "S3"),
-  library("Services/AccessService", .off, on: "Access", "Identity", "NodeTables"),
+  library("Services/AccessService", .off, on: "Access", "ClusterSettings", "Identity", "NodeTables"),
   library("Services/ClusterSettings", .off, on: "DeclaredProjections", "Lifecycle"),
   library("Services/Damage", .size, on: "Lifecycle"),
   library("Services/FileInterface", .speed, on: "Namespace", "Topology"),
@@ -260,9 +260,9 @@ let gateways: [Target] = [
 
 let node: [Target] = [
   library(
-    "Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "ClusterSettings", "FilesClient",
-    "FilesGateway", "FilesHTTP", "KafkaBridge", "KafkaOnCluster", "LogGateway", "Mount", "MySQLCapture",
-    "RelayGateway", "SyncOnCluster", "TablesGateway", "Volumes")
+    "Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "FilesClient", "FilesGateway", "FilesHTTP",
+    "KafkaBridge", "KafkaOnCluster", "LogGateway", "Mount", "MySQLCapture", "RelayGateway", "SyncOnCluster",
+    "TablesGateway", "Volumes")
 ]
 
 let admin: [Target] = [

@@ -11,8 +11,10 @@ import HTTPClient
 import Identity
 import KafkaBridge
 import KafkaGateway
+import LibP2P
 package import Lifecycle
 package import Log
+import LogReplication
 import Membership
 import NodeTables
 import Observability
@@ -30,26 +32,35 @@ package struct AccessFeature: NodeFeature {
 
   private let configuration: NodeConfiguration
   private var rules: LogAccess
+  private let readsKeyFiles: Bool
+  /// Empty outside a cluster.
+  private var shared: [SharedPrincipals] = []
 
   package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     self.configuration = configuration
+    readsKeyFiles =
+      FilesAPIFeature.isEnabled(in: configuration) || FilesHTTPFeature.isEnabled(in: configuration)
     rules = try configuration.access.access()
     rules.reserved = configuration.reservedNames
     rules.owners = ResourceOwners(time: context.time, logger: context.logger(Self.name))
     context.provide(rules.principals)
+    guard configuration.isInCluster else { return }
+    shared = [
+      SharedPrincipals(.configuration, in: rules.principals, context),
+      SharedPrincipals(
+        .keyFile, isRead: readsKeyFiles, except: FileIdentities.localUser, in: rules.principals, context),
+    ]
   }
 
   package func start(_ scope: FeatureScope) async throws -> Principals {
     let log = try await scope.need(LogFeature.self)
     rules.owners.setRead(.owners, false)
     try await scope.whenLeading { await readOwners(in: log, scope) }
-    if FilesAPIFeature.isEnabled(in: configuration) || FilesHTTPFeature.isEnabled(in: configuration) {
-      try readKeyFiles(scope)
-    }
+    if readsKeyFiles { try readKeyFiles(scope) }
     var portRules = rules
     portRules.changeSources = { log.changeSources(of: $0) }
     let principals = Principals(
-      portRules, providers: try await openProviders(scope), log: log,
+      portRules, providers: try await openProviders(scope), shared: shared, log: log,
       tables: scope.features.reference(to: ProjectionsFeature.self) { $0 }, scope)
     try await scope.whenLeading {
       guard log.hasTopic(try AccessDomain().topic) else { return }
@@ -62,7 +73,14 @@ package struct AccessFeature: NodeFeature {
     }
     guard scope.isServing else { return principals }
     scope.spawn { await principals.follow() }
-    for sessions in scope.context.provided((any SessionKeeper).self) {
+    let node = scope.features.started(ReplicationFeature.self)??.node.id.description ?? ""
+    let keepers = scope.context.provided((any SessionKeeper).self)
+    for source in shared {
+      try await source.start(in: log, as: node, scope) { [table = rules.principals] in
+        for sessions in keepers { sessions.followTokens(of: table) }
+      }
+    }
+    for sessions in keepers {
       try await scope.loops.pool.run(whenFull: .wait) { [table = rules.principals] in
         sessions.followTokens(of: table)
       }
@@ -71,7 +89,7 @@ package struct AccessFeature: NodeFeature {
     rules.principals.warnOfSharedTokens(scope.logger)
     // A follower does not read the owners.
     let current: @Sendable () -> HealthState = {
-      max(scope.hasLeaderSteps ? .ready : health, principals.keyHealth)
+      max(scope.hasLeaderSteps ? .ready : health, principals.keyHealth, shared.map(\.health).max() ?? .ready)
     }
     scope.health.state = current()
     scope.reportHealth(current)

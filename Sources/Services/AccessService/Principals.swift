@@ -32,6 +32,7 @@ package final class Principals: Sendable {
   package let rules: LogAccess
   /// Nil if the node trusts no identity provider.
   package let providers: IdentityProviders?
+  private let shared: [SharedPrincipals]
   private let log: EventLog
   private let tables: FeatureReference<OpenProjections>
   private let features: Features
@@ -52,10 +53,11 @@ package final class Principals: Sendable {
   private let hasCaughtUp = LockedValue(false)
 
   package init(
-    _ rules: LogAccess, providers: IdentityProviders?, log: EventLog,
+    _ rules: LogAccess, providers: IdentityProviders?, shared: [SharedPrincipals], log: EventLog,
     tables: FeatureReference<OpenProjections>, _ scope: FeatureScope
   ) {
     (self.rules, self.providers, self.log, self.tables) = (rules, providers, log, tables)
+    self.shared = shared
     (features, logger, health) = (scope.features, scope.logger, scope.health)
   }
 
@@ -160,6 +162,7 @@ package final class Principals: Sendable {
 
   /// Like `refresh`, but free while the table in memory has all changes that are in the node's own log.
   private func catchUp() async throws {
+    for source in shared { await source.catchUp() }
     let topic = try TopicName(AccessDomain.topicText)
     guard log.hasTopic(topic) else { return }
     let end = try log.partition(PartitionID(topic, 0)).extent().end

@@ -54,6 +54,30 @@ package struct SettingsState: Codable, Equatable, Sendable {
     return next
   }
 
+  /// The value of a credential that one node has removed while other nodes still have the credential.
+  package static let withdrawn = ""
+
+  /// Returns the state after a report whose keys are credentials.
+  ///
+  /// An edit on any node counts here too, but a removal is remembered for as long as any member has the credential. A credential that
+  /// the cluster does not know is accepted, so that neither a lost record nor a recovery locks the operators out.
+  ///
+  /// - Parameter members: nil to forget no node.
+  package func after(credentials report: SettingsReport, members: Set<String>?) -> Self {
+    var next = self
+    next.reported = reported.filter { members?.contains($0.key) ?? true }
+    if !report.isPartial {
+      for key in Self.keys(of: report, differingFrom: reported[report.node] ?? report.values) {
+        next.inForce[key] = report.values[key] ?? Self.withdrawn
+      }
+      next.inForce.merge(report.values) { known, _ in known }
+      next.reported[report.node] = report.values
+    }
+    let held = Set(next.reported.values.flatMap(\.keys))
+    next.inForce = next.inForce.filter { held.contains($0.key) }
+    return held.isEmpty ? Self() : next
+  }
+
   /// The keys for which a node has other values than those in force, sorted.
   package func differences(of report: SettingsReport) -> [String] {
     Self.keys(of: report, differingFrom: inForce)

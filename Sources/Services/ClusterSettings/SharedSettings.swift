@@ -57,14 +57,16 @@ package final class SharedSettings: Sendable {
   }
 
   private let group: String
+  private let hasCredentials: Bool
   private let method: PeerMethod<SettingsReport, Response>
   private let logger: Logger
   private let state: LockedValue<State>
   private let (reporting, deciding) = (AsyncMutex(), AsyncMutex())
 
   /// - Parameter isJoining: true if the node starts without a copy of the log.
-  package init(_ group: String, isJoining: Bool, _ context: NodeContext) {
-    self.group = group
+  package init(_ group: String, isJoining: Bool = false, hasCredentials: Bool = false, _ context: NodeContext)
+  {
+    (self.group, self.hasCredentials) = (group, hasCredentials)
     method = PeerMethod("settings/\(group)", context.calls)
     logger = context.logger("node")
     state = LockedValue(State(isJoining: isJoining))
@@ -87,6 +89,9 @@ package final class SharedSettings: Sendable {
   package func inForce() async throws -> [String: String]? {
     state.withLock { $0.answered == nil } ? nil : try await read().state.inForce
   }
+
+  /// The state in this node's copy of the log.
+  package func stored() async throws -> SettingsState { try await read().state }
 
   /// The keys for which this node has other values than those in force, apart from the refused keys.
   package var differences: [String] { state.withLock { $0.response.differences } }
@@ -177,13 +182,19 @@ package final class SharedSettings: Sendable {
     await deciding.lock()
     defer { deciding.unlock() }
     let (before, members) = (try await read().state, members)
-    let proposed = before.after(report, members: members).inForce
+    func outcome(refused: Set<String>) -> SettingsState {
+      hasCredentials
+        ? before.after(credentials: report, members: members)
+        : before.after(report, members: members, refused: refused)
+    }
+    let proposed = outcome(refused: []).inForce
     let changed = proposed.filter { before.inForce[$0.key] != $0.value }
     let refusals = try await apply(Change(changed: changed, all: proposed, contents: report.contents))
-    let after = before.after(report, members: members, refused: Set(refusals.keys))
+    let after = outcome(refused: Set(refusals.keys))
     if after != before { try await store(after) }
     let keys = before.differences(of: SettingsReport(node: report.node, values: after.inForce))
-    if !keys.isEmpty {
+    // The keys of credentials have digests of secrets.
+    if !keys.isEmpty && !hasCredentials {
       let name = nodes?.first { $0.id.description == report.node }?.name ?? ""
       logger.info(
         "settings changed",

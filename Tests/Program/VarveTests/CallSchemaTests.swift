@@ -39,6 +39,8 @@ import Testing
       ("sessions", Session.self, Bool.self),
       ("settings/configuration", SettingsReport.self, SharedSettings.Response.self),
       ("settings/declarations", SettingsReport.self, SharedSettings.Response.self),
+      ("settings/key-files", SettingsReport.self, SharedSettings.Response.self),
+      ("settings/tokens", SettingsReport.self, SharedSettings.Response.self),
       ("traffic", Nothing.self, [String: NodeTraffic.Disk].self),
     ]
   }

@@ -45,6 +45,34 @@ struct SettingsStateTests {
     #expect(state.inForce["key", default: ""] == expected, "\(name)")
   }
 
+  /// The steps are as above. An empty result means that the credential is withdrawn, and `?` that the cluster does not know it.
+  @Test(arguments: [
+    ("a removal counts for all nodes", "a=1 b=1 a= b=1", ""),
+    ("a change counts for all nodes", "a=1 b=1 b=2 a=1", "2"),
+    ("a node that never had it removes nothing", "a=1 b= b=", "1"),
+    ("a node that does not read the files removes nothing", "a=1 b=1 b=?", "1"),
+    ("a joining node does not bring it back", "a=1 b=1 a= c=1 b=", ""),
+    ("a removal outlasts its node", "a=1 b=1 a= -a b=1", ""),
+    ("a removal outlasts a recovery", "a=1 b=1 a= -a -b c=1", ""),
+    ("adding it again is an edit", "a=1 b=1 a= a=1", "1"),
+    ("it is forgotten when no node has it", "a=1 b=1 a= b=", "?"),
+  ])
+  func aCredentialEndsByAnEditOnAnyNode(_ name: String, _ steps: String, _ expected: String) {
+    var (state, members) = (SettingsState(), Set<String>())
+    for step in steps.split(separator: " ") {
+      let (node, value) = (String(step.filter(\.isLetter)), String(step.filter(\.isNumber)))
+      if step.first == "-" {
+        members.remove(node)
+        continue
+      }
+      members.insert(node)
+      var report = SettingsReport(node: node, values: value.isEmpty ? [:] : ["key": value])
+      report.isPartial = step.last == "?"
+      state = state.after(credentials: report, members: members)
+    }
+    #expect(state.inForce["key", default: "?"] == expected, "\(name)")
+  }
+
   @Test func aNodeWithoutSettingsStoresNothing() {
     #expect(SettingsState().after(SettingsReport(node: "a", values: [:]), members: ["a"]) == SettingsState())
   }

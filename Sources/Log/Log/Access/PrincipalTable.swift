@@ -117,8 +117,13 @@ public final class PrincipalTable: Sendable {
     }
   }
 
+  /// Turns the principals that a source defines into the principals that are in force.
+  public typealias Correction = @Sendable ([Principal]) -> [Principal]
+
   private struct Changes {
     var sources: [Principal.Source: [Entry]] = [:]
+    var defined: [Principal.Source: [Principal]] = [:]
+    var corrections: [Principal.Source: Correction] = [:]
     var observers: [@Sendable (PrincipalTable) -> Void] = []
   }
 
@@ -134,25 +139,33 @@ public final class PrincipalTable: Sendable {
   /// Replaces the principals of one source. When it returns, those that are gone or have changed are revoked.
   public func replace(_ source: Principal.Source, with principals: [Principal]) {
     changes.withLock { changes in
-      var old = Dictionary((changes.sources[source] ?? []).map { ($0.principal.name, $0) }) { first, _ in
-        first
+      if changes.defined.updateValue(principals, forKey: source) != principals { update(source, &changes) }
+    }
+  }
+
+  /// Applies a correction to the present and all later principals of a source, in place of the previous correction.
+  public func correct(_ source: Principal.Source, by correction: @escaping Correction) {
+    changes.withLock { changes in
+      changes.corrections[source] = correction
+      update(source, &changes)
+    }
+  }
+
+  private func update(_ source: Principal.Source, _ changes: inout Changes) {
+    let defined = changes.defined[source] ?? []
+    let principals = changes.corrections[source]?(defined) ?? defined
+    var old = Dictionary((changes.sources[source] ?? []).map { ($0.principal.name, $0) }) { first, _ in
+      first
+    }
+    var hasNew = false
+    changes.sources[source] = principals.map { principal in
+      var principal = principal
+      principal.source = source
+      if old[principal.name]?.principal == principal, let kept = old.removeValue(forKey: principal.name) {
+        return kept
       }
-      var hasNew = false
-      changes.sources[source] = principals.map { principal in
-        var principal = principal
-        principal.source = source
-        if old[principal.name]?.principal == principal, let kept = old.removeValue(forKey: principal.name) {
-          return kept
-        }
-        hasNew = true
-        return Entry(principal)
-      }
-      guard hasNew || !old.isEmpty else { return }
-      let next = Index(changes.sources)
-      index.withLock { $0 = next }
-      clientCount.store(next.clients.count, ordering: .relaxed)
-      for entry in old.values { entry.revoked.store(true, ordering: .sequentiallyConsistent) }
-      for observer in changes.observers { observer(self) }
+      hasNew = true
+      return Entry(principal)
     }
     guard hasNew || !old.isEmpty else { return }
     let next = Index(changes.sources)

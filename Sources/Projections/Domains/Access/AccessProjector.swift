@@ -68,6 +68,25 @@ extension Principal {
     let right = user.right.permission ?? .manage
     if right != .none { files = Files(right, user: user.uid, group: user.gid, groups: user.gids) }
   }
+
+  /// Everything but the secret, as text for other nodes; nil if the rights are too large for a message.
+  public var encodedRights: String? {
+    var event = Varve_Access_V1_PrincipalAdded(self, vouchedTopics: [], salt: ByteBuffer(), actor: "")
+    event.digest = ByteBuffer()
+    guard let bytes = try? event.serializedBytes() else { return nil }
+    return Base64.standard.encode(bytes.readable)
+  }
+
+  /// The principal with its own secret and other rights; nil unless this version understands all of these rights.
+  public func with(encodedRights text: String) -> Principal? {
+    guard let bytes = try? Base64.standard.decode(text),
+      let event = try? Varve_Access_V1_PrincipalAdded(serializedBytes: bytes), event.name == name
+    else { return nil }
+    var other = Principal(rightsOf: event)
+    (other.digest, other.token) = (digest, token)
+    other.files?.key = files?.key
+    return other.encodedRights == text ? other : nil
+  }
 }
 
 extension Varve_Access_V1_Right {
