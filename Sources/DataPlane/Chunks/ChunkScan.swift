@@ -70,7 +70,7 @@ public struct ChunkScan: AsyncSequence, Sendable {
 }
 
 extension ChunkStore {
-  /// Walks over the chunk files of a disk, for orphans and the recovery of metadata.
+  /// Walks over the chunk files of a disk, to find orphans.
   ///
   /// - Parameter topDirectories: a part of the disk, so that a long scan can go on after a restart.
   public func scan(

@@ -34,10 +34,8 @@ extension ChunkStore {
   }
 
   /// Reads the content in some of the data chunks, or in all.
-  ///
-  /// - Parameter hasChecksum: false if the checksum of the content is to be found out.
   func read(
-    _ stripe: StoredStripe, chunks wanted: Range<Int>?, hasChecksum: Bool = true
+    _ stripe: StoredStripe, chunks wanted: Range<Int>?
   ) async throws(ChunkError) -> (content: ByteBuffer, damage: [ChunkDamage]) {
     guard stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(stripe)") }
     if Task.isCancelled { throw .notRun(.cancelled) }
@@ -52,7 +50,7 @@ extension ChunkStore {
     }
     let isComplete = found.count == chunks.count
     // The checksums of intact chunks in version 2 include that of the content.
-    if isComplete, stripe.format != .version1 || !hasChecksum || chunks.count < stripe.dataChunks {
+    if isComplete, stripe.format != .version1 || chunks.count < stripe.dataChunks {
       return (memory.slice(from: 0, count: count), [])
     }
     try await complete(&found, .untilLate) { chunks, patience, found in
@@ -72,7 +70,7 @@ extension ChunkStore {
         throw .invalid("\(error)")
       }
       let calculated = CRC32.checksum(of: content.readable)
-      guard !hasChecksum || calculated == stripe.checksum else {
+      guard calculated == stripe.checksum else {
         throw .contentMismatch(expected: stripe.checksum, calculated: calculated)
       }
       return content

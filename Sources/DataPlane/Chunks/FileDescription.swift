@@ -1,7 +1,7 @@
 public import Core
 public import Runtime
 
-/// Facts about a file that each of its chunks repeats, so that the metadata can be rebuilt from chunks alone. All are
+/// Facts about a file that each of its chunks repeats, so that a salvage can put the file together. All are
 /// optional, and as old as the chunk.
 public struct FileDescription: Hashable, Sendable {
   public struct Owner: Hashable, Sendable {

@@ -63,15 +63,15 @@ package struct FilesRecovery {
     return report
   }
 
-  /// Adds from the chunks what the copies of the log lack, and ends the recovery.
-  package func recoverFromChunks(progress: (Int) -> Void) async throws -> MetadataRecovery.Report {
+  /// Compares the log with the chunks, and ends the recovery.
+  package func finish() async throws -> RecoveredContent {
     let files = try await features.running(FilesFeature.self)
-    let report = try await MetadataRecovery(files.administrator).run(progress: progress)
+    let report = try await files.service.finishRecovery()
     try LocalFileSystem().removeDurably(Self.marker(in: features.context))
     return report
   }
 
-  /// Until a recovery has read the chunks, a node would remove the newest ones as leaks of a crash.
+  /// Until a recovery has finished, a node would remove the newest chunks as leaks of a crash.
   package static func isInterrupted(in context: NodeContext) throws -> Bool {
     try LocalFileSystem().exists(marker(in: context))
       || FileLogCopies.isReplacingPartitions(

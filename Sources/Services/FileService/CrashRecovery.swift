@@ -210,8 +210,6 @@ struct CrashRecovery {
   private func condition(
     of stripe: FileStripe, in file: StoredInode, isUnsynced: Bool, replacedDisks: Set<DiskNumber>
   ) async -> StripeCondition {
-    // A stripe that the recovery of metadata has found lost stays as it is.
-    if stripe.isPlaceholder { return .readable }
     let (inode, location) = (file.attributes.inode, service.location(of: stripe, in: file))
     // The record of the next sync covers this stripe, so that sync has to notice a disk that keeps failing.
     service.chunks.includeInNextSync(location)

@@ -352,15 +352,12 @@ extension FileService {
     if let listed = try await read({ queries throws(DatabaseError) in try await queries.stripe(of: chunk) }) {
       if listed.stripe.names(chunk) { return nil }
       let isCurrent = listed.stripe.version == chunk.name.version
-      if removal == .none || listed.stripe.isPlaceholder { return false }
+      if removal == .none { return false }
       if removal == .superseded && listed.stripe.version < chunk.name.version { return false }
       let damage = try await damage(of: location(of: listed.stripe, in: listed.file), .shallow)
       // The log may name the wrong disk for a chunk, and then this is its only copy.
       let isLacked = isCurrent && damage.contains { $0.chunk == chunk.name.chunk }
       isRemoved = !isLacked && damage.count <= listed.stripe.parityChunks
-    } else if isRemoved && file != nil {
-      // The next recovery adds this stripe to its file.
-      isRemoved = try await !isDoubtful(id.inode)
     }
     // The next start may need the former version of a readable stripe, since a file is rolled back as a whole.
     guard isRemoved, !garbage.isHeld, refusal == nil, namespace.refusal == nil else { return false }

@@ -248,7 +248,7 @@ extension FileService {
   /// Writes the chunks of a new version of a stripe.
   ///
   /// - Parameters:
-  ///   - state: the size and the time that the chunks record for `recover`, in place of those of the buffer.
+  ///   - state: the size and the time that the chunks record for a salvage, in place of those of the buffer.
   ///   - merges: true if the content is that of the committed stripe with its patches.
   func writeStripe(
     _ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile, state: (size: UInt64, time: Timestamp)? = nil,

@@ -68,7 +68,7 @@ extension FileService {
       let (attributes, stripeBytes) = file.withBuffer { ($0.attributes, $0.coding.stripeBytes) }
       let content = try await content(0..<stripeBytes, of: id.index, in: file)
       if content.isEmpty { return 0 }
-      // `recover` goes by times, so this one has to be later than those of the patches, whatever a program has set.
+      // A salvage goes by times, so this one has to be later than those of the patches, whatever a program has set.
       let stripe = try await writeStripe(
         StripeBuffer(content), id.index, of: file, state: (attributes.size, attributes.changed), merges: true)
       do throws(ChunkError) { try await chunks.sync() } catch {
@@ -117,19 +117,5 @@ extension Sequence<FileStripe> {
       bytes.append(littleEndian: layer.checksum)
     }
     return CRC32.checksum(of: bytes.readable)
-  }
-}
-
-extension RecoveredFile {
-  /// Without the patches that a later version of their stripe has absorbed. A snapshot or a crash may have left their chunks.
-  var withoutMergedPatches: RecoveredFile {
-    func isCurrent(_ index: UInt64) -> Bool {
-      guard StripeIndex.isPatch(index), let time = stripeTimes[index] else { return true }
-      return stripeTimes[StripeIndex.base(of: index)].map { $0 <= time } ?? true
-    }
-    var file = self
-    file.stripes = stripes.filter { isCurrent($0.index) }
-    (file.lostStripes, file.tornStripes) = (lostStripes.filter(isCurrent), tornStripes.filter(isCurrent))
-    return file
   }
 }

@@ -166,7 +166,7 @@ public final class FileService: Sendable {
   /// One day. Without a limit, a clock that was once years ahead would keep the times of all new files there.
   private static let clockLagNanosecondsMaximum: Int64 = 86_400_000_000_000
 
-  /// Keeps the times and versions in chunks rising across a restart, since `recover` finds the newest content by them.
+  /// Keeps the times and versions in chunks rising across a restart, since a salvage finds the newest content by them.
   private func continueClock() async throws(FileOperationError) {
     let last = try await read(isBrief: false) { queries throws(DatabaseError) in
       try await queries.lastChange()

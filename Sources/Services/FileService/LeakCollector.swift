@@ -62,18 +62,18 @@ struct LeakCollector {
     }
     var suspects = try await suspects(in: leaks)
     suspects.hasLogFailed = try await service.logCopies?.hasFailureMark() ?? false
-    var (removed, kept) = (0, Set<String>())
+    var (removed, kept) = (0, Set<UUID>())
     for disk in service.chunks.disks where disk.state == .online {
       removed += try await collect(suspects, on: disk.number, keeping: &kept)
     }
     service.checkpointer.earlierLeaks = nil
-    for path in kept.sorted() {
+    for file in kept.sorted() {
       service.logger.error(
         "the log may have lost a write, whose chunks are kept",
         [
-          "path": .string(path),
+          "file": .describing(file),
           "hint":
-            "stop the node and run `varve files recover`, or give the write up with `varve files repair --orphans`",
+            "stop the node and export the file with `varve files salvage DIRECTORY`, or give the write up with `varve files repair --orphans`",
         ])
     }
     service.logger.info("leaked chunks removed", ["chunks": .int(removed)])
@@ -104,8 +104,8 @@ struct LeakCollector {
 
   /// Returns the number of chunks that it has removed.
   ///
-  /// - Parameter kept: gets the paths of the files with writes that the log may have lost.
-  private func collect(_ suspects: Suspects, on disk: DiskNumber, keeping kept: inout Set<String>)
+  /// - Parameter kept: gets the IDs of the files with writes that the log may have lost.
+  private func collect(_ suspects: Suspects, on disk: DiskNumber, keeping kept: inout Set<UUID>)
     async throws(FileOperationError) -> Int
   {
     let rate = Double(service.configuration.scrub.stripesPerSecond * Self.headersPerStripe)
@@ -123,7 +123,7 @@ struct LeakCollector {
         if isRemoved {
           removed += 1
         } else if suspects.mayBeLost(chunk), case .success(let header) = chunk.header {
-          kept.insert(header.description.path ?? "\(header.fileID)")
+          kept.insert(header.fileID)
         }
       }
       guard await service.pause(.seconds(Double(batch.count) / rate)) else {

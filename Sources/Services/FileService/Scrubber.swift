@@ -154,7 +154,7 @@ public struct Scrubber: Sendable {
           "chunks": .int(kept),
           "hint": service.chunks.isInCluster
             ? "they are older than the cluster or its last recovery; if no file is missing, varve files repair --orphans removes them"
-            : "varve files recover restores lost files; when all are readable, repair --orphans removes the chunks"
+            : "varve files salvage exports their content; if no file is missing, repair --orphans removes the chunks"
             ,
         ])
     }

@@ -148,7 +148,7 @@ struct WriteBuffer: Sendable {
     return attributes
   }
 
-  /// The time for new chunks, by which `recover` finds the newest content.
+  /// The time for new chunks, by which a salvage finds the newest content.
   var written: Timestamp { lastChange ?? attributes.modified }
 
   mutating func recordAccess(at time: Timestamp) { attributes.accessed = time }

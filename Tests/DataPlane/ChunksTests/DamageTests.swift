@@ -20,7 +20,7 @@ struct DamageTests {
     let second = try await fixture.write(content(100, seed: 2), coding)
     try fixture.files.remove(try fixture.path(0, of: second))
     try fixture.files.replace(atomically: path, with: leftover)
-    let files = try await fixture.store.recoverFiles(inTopDirectory: FolderHash(ofPath: "/a").topDirectory)
+    let files = fixture.salvaged.scan(topDirectory: FolderHash(ofPath: "/a").topDirectory).files
     let stripe = try #require(files.first?.stripes.first)
     #expect(stripe.checksum == second.checksum && stripe.lostChunks == [0])
   }
@@ -261,7 +261,7 @@ struct DamageTests {
     let stripe = try await fixture.write(content(100), .fourPlusTwo)
     #expect(stripe.dataChunks == 3 && stripe.policyDataChunks == 4 && stripe.spareChunks == 2)
     #expect(try await fixture.store.check(stripe, .deep).isEmpty)
-    #expect(try await fixture.store.recoverFiles(inTopDirectory: 434).flatMap(\.stripes) == [stripe])
+    #expect(fixture.salvaged.scan(topDirectory: 434).files.flatMap(\.stripes) == [stripe])
     // Nothing is left of the wider attempt.
     await fixture.store.remove([stripe])
     for disk in 1...6 { #expect(try files.list(FilePath("/disks/\(disk)/434")).isEmpty) }

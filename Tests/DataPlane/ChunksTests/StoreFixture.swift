@@ -49,6 +49,8 @@ struct StoreFixture {
     try await store.write([content], of: newStripe(coding, index: index, version: version, path: path))
   }
 
+  var salvaged: SalvagedDisks { SalvagedDisks(store.disks.map(\.configuration.path), in: files) }
+
   func newStripe(
     _ coding: StripeCoding, index: UInt64 = 0, version: UInt64 = 1, path: String = "/a"
   ) -> NewStripe {

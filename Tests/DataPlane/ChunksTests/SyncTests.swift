@@ -165,9 +165,9 @@ struct SyncTests {
     }
   }
 
-  // MARK: Recovery
+  // MARK: Salvage
 
-  @Test func `the metadata of all stripes is rebuilt from chunks alone`() async throws {
+  @Test func `a salvage finds the newest readable version of all stripes`() async throws {
     let fixture = try await StoreFixture(disks: 7) { $0.packsChunks = false }
     var expected: [StoredStripe] = []
     func description(_ file: UInt64) -> FileDescription {
@@ -199,8 +199,9 @@ struct SyncTests {
     for chunk in 0..<3 { try fixture.files.remove(fixture.path(chunk, of: expected[4])) }
     let lost = expected.remove(at: 4)
 
-    var found: [RecoveredFile] = []
-    for number in 1...1000 { found += try await fixture.store.recoverFiles(inTopDirectory: number) }
+    let disks = fixture.salvaged
+    let found = (1...1000).flatMap { disks.scan(topDirectory: $0).files }
+    #expect(disks.content(of: expected[0]) == content(700, seed: 0) && disks.content(of: lost) == nil)
     #expect(Set(found.flatMap(\.stripes)) == Set(expected))
     #expect(found.count == 20)
     #expect(found.filter { !$0.lostStripes.isEmpty }.map(\.fileID) == [lost.fileID])
@@ -208,14 +209,22 @@ struct SyncTests {
       found.allSatisfy { $0.description.path == "/\($0.fileID.low)" && $0.description.owner?.user == 1 })
   }
 
-  @Test func `chunks of WormFS are found, read and repaired`() async throws {
+  @Test func `chunks of WormFS are read and repaired`() async throws {
     let fixture = try await StoreFixture()
     let content = content(10_000)
     let codec = StripeCodec(try StripeCoding(dataChunks: 4, parityChunks: 2, stripeBytes: 4096))
     let folder = FolderHash(ofPath: "/old", layout: .version1).folder()
+    var stripes: [StoredStripe] = []
     for index in 0..<3 {
       let stripe = content.slice(from: index * 4096, count: min(4096, 10_000 - index * 4096))
       let encoded = try codec.encode([stripe], shardBytes: 1024)
+      stripes.append(
+        StoredStripe(
+          fileID: UUID(high: 5, low: 5), folder: folder, index: UInt64(index), version: 1,
+          offset: UInt64(index) * 4096,
+          contentBytes: stripe.count, shardBytes: 1024, dataChunks: 4, parityChunks: 2,
+          checksum: CRC32.checksum(of: stripe.readable),
+          disks: fixture.store.disks.prefix(6).map { $0.number }, format: .version1))
       for (chunk, shard) in encoded.shards.enumerated() {
         // It writes the checksum of the whole file, and the file's id as that of the stripe.
         let header = try ChunkHeader(
@@ -230,11 +239,8 @@ struct SyncTests {
           with: ChunkFile(header: header, data: shard).encoded())
       }
     }
-    let file = try #require(try await fixture.store.recoverFiles(inTopDirectory: 430).first)
-    #expect(file.fileBytes == 10_000 && file.stripes.count == 3 && file.lostStripes.isEmpty)
-    #expect(file.stripes.allSatisfy { $0.format == .version1 && $0.shardBytes == 1024 })
     var read = ByteBuffer()
-    for stripe in file.stripes {
+    for stripe in stripes {
       #expect(try await fixture.store.check(stripe, .deep).isEmpty)
       try fixture.corrupt(1, of: stripe)
       let repaired = try await fixture.store.repair(stripe)

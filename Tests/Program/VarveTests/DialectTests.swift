@@ -54,7 +54,8 @@ import Testing
     }
     #expect(
       found.map(\.0).sorted() == [
-        "cluster init", "files recover", "log import", "log migrate", "log repair", "log topic delete",
+        "cluster init", "files recover", "files salvage", "log import", "log migrate", "log repair",
+        "log topic delete",
       ])
   }
 }

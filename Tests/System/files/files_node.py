@@ -117,8 +117,17 @@ class FilesNode(Node):
 
     def remove_log_copies(self):
         """Leaves the disks with nothing but chunks, as if those with the copies of the log had been lost."""
-        for copy in self.folder.glob("*/log-copy"):
+        for copy in glob.glob(f"{self.folder}/*/log-copy"):
             shutil.rmtree(copy)
+
+    def salvage(self, *options, code=0):
+        """Returns the contents of the files that a salvage exports, by their verdicts."""
+        shutil.rmtree(self.folder / "salvaged", ignore_errors=True)
+        self.files("salvage", "salvaged", *options, code=code)
+        found = {}
+        for path in self.folder.glob("salvaged/*/*"):
+            found.setdefault(path.parent.name, set()).add(read(path))
+        return found
 
     def verify_and_stop(self):
         """Checks that all chunks are intact, and that replaying the log gives the same tables."""

@@ -12,7 +12,7 @@ import pytest
 
 from ..harness import PATIENCE, run, wait
 from .files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, ISSUES_FOUND, TRY_LATER, FilesNode, delete_disk, read, write
-from .packs import LARGE_STRIPES, UNPACKED, read_chunk, tear_chunk
+from .packs import LARGE_STRIPES, UNPACKED, tear_chunk
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -239,7 +239,7 @@ def test_recover_refuses_while_an_unlisted_disk_has_a_newer_copy(folder):
         shutil.rmtree(folder / lost)
     assert "newer copy of the log: d3" in node.files("recover", code=BAD_CONFIGURATION)
     node.settings["files.disks"]["d3"] = {"path": "d3"}
-    assert "0 files recovered" in node.files("recover")
+    node.files("recover")
     assert node.retrieve("/new") == b"new"
 
 
@@ -394,25 +394,6 @@ def test_torn_writes_are_rolled_back(folder):
         finish(node, {"file": old, "new": b""})
 
 
-def test_recovery_without_enough_disks_can_be_completed_later(folder):
-    """Stripes whose disks are missing during `recover` are unreadable, not zeros, and a second run adds them."""
-    with start(folder, 3) as node:
-        files = {"file": read(write(f"{folder}/mnt/file", randbytes(3 * STRIPE)))}
-        node.stop()
-        shutil.rmtree(f"{folder}/data")
-        node.remove_log_copies()
-        for disk in ("d0", "d1"):
-            os.rename(f"{folder}/{disk}", f"{folder}/away-{disk}")
-        assert "3 stripes" in node.files("recover", "--force", code=DATA_LOST)
-        node.start().files("verify", code=DATA_LOST)
-        node.stop()
-        for disk in ("d0", "d1"):
-            assert not (folder / disk).exists()
-            os.rename(f"{folder}/away-{disk}", f"{folder}/{disk}")
-        node.files("recover")
-        finish(node.start(), files)
-
-
 def test_replaced_disks_that_return_are_merged_with_their_replacements(folder):
     with start(folder, 3) as node:
         files = fill(node)
@@ -458,72 +439,6 @@ def test_a_file_keeps_its_content_if_disks_vanish_unnoticed(folder, step):
         for disk in ("d0", "d1"):
             os.rename(folder / f"away-{disk}", folder / disk)
         assert node.retrieve("/file") == b"old"
-
-
-def test_recovery_adds_what_is_newer_than_a_backup(folder):
-    """`recover` adds what was written since the backup of the data directory, and changes nothing else."""
-    with start(folder, 3) as node:
-        files = {
-            name: read(write(f"{folder}/mnt/{name}", randbytes(2 * STRIPE + 5)))
-            for name in ("changed", "same", "shorter", "hole")
-        }
-        write(f"{folder}/mnt/empty", b"")
-        chunks = {path: read_chunk(path) for path in node.chunks()}
-        run(["fallocate", "--punch-hole", "--length", str(STRIPE + 1), f"{folder}/mnt/hole"])
-        files["hole"] = stored(node, "hole")
-        node.stop()
-        # As if a crash had kept the node from removing them.
-        for path, chunk in chunks.items():
-            write(path, chunk)
-        shutil.copytree(f"{folder}/data", f"{folder}/backup")
-        node.start()
-        for name, offset in (("changed", STRIPE + 1), ("empty", 0)):
-            with open(f"{folder}/mnt/{name}", "r+b") as file:
-                file.seek(offset)
-                file.write(randbytes(3 * STRIPE))
-            files[name] = stored(node, name)
-        files["shorter"] = read(write(f"{folder}/mnt/shorter", b"short"))
-        node.stop()
-        shutil.rmtree(f"{folder}/data")
-        os.rename(f"{folder}/backup", f"{folder}/data")
-        node.remove_log_copies()
-        assert "3 files recovered" in node.files("recover")
-        assert "0 files recovered" in node.files("recover")
-        node.files("repair", "--orphans")
-        finish(node.start(), files)
-
-
-@pytest.mark.basic
-def test_recovery_rebuilds_a_lost_data_directory(folder):
-    """`recover` rebuilds paths, owners, modes, times and content from chunks, without one of the disks."""
-    with start(folder, 3) as node:
-        files = fill(node)
-        files["stored/whole"] = randbytes(2 * STRIPE + 1)
-        identity = node.store("/stored/whole", files["stored/whole"])
-        with open(f"{folder}/mnt/sparse", "wb") as file:
-            os.fchown(file.fileno(), 7, 8)
-            os.fchmod(file.fileno(), 0o640)
-            file.seek(5 * STRIPE)
-            file.write(b"end")
-        files["sparse"], before = bytes(5 * STRIPE) + b"end", os.stat(f"{folder}/mnt/sparse")
-        files["cut"] = read(write(f"{folder}/mnt/cut", randbytes(3 * STRIPE)))[:100]
-        os.truncate(f"{folder}/mnt/cut", 100)
-        os.unlink(f"{folder}/mnt/d0/f0")
-        replaced, files["d0/f0"] = files["d0/f0"], read(write(f"{folder}/mnt/d0/f0", b"newer"))
-        node.stop()
-        shutil.rmtree(f"{folder}/data")
-        shutil.rmtree(f"{folder}/d2")
-        node.remove_log_copies()
-        assert "varve files recover" in node.files("list", code=BAD_CONFIGURATION)
-        assert node.files("recover", "--force") == f"{len(files) + 1} files recovered, 1 of them in /lost+found\n"
-        node.files("recover")
-        node.replace_disks("d2")
-        node.start()
-        after = os.stat(f"{folder}/mnt/sparse")
-        assert (after.st_uid, after.st_gid, after.st_mode, after.st_mtime_ns) == (7, 8, before.st_mode, before.st_mtime_ns)
-        assert node.retrieve(identity) == files["stored/whole"]
-        [name] = os.listdir(f"{folder}/mnt/lost+found")
-        finish(node, files | {f"lost+found/{name}": replaced})
 
 
 def test_a_disk_inside_the_mount_of_its_node_is_refused(folder):

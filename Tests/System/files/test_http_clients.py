@@ -8,7 +8,6 @@ import json
 import os
 import random
 import re
-import shutil
 import xml.etree.ElementTree as ElementTree
 
 import pytest
@@ -519,32 +518,6 @@ def test_hostile_paths_and_bodies_are_refused(client):
     client.request(413, "PROPFIND", "/h", None, {"Content-Length": (128 << 10) + 1})
     client.request(400, "GET", "/h", None, {"If": "(<a>"})
     client.request(405, "TRACE", "/h")
-
-
-@pytest.mark.needs("root", "fuse")
-def test_recovery_finds_uploads_at_their_final_path(node, client, folder):
-    """Chunks record where a file was uploaded to, not the staging directory, and no permission that its ACL denies."""
-    mount = folder / "mount"
-    mount.mkdir()
-    node.stop()
-    node.settings["files.mounts"] = [str(mount)]
-    node.start()
-    run(["setfacl", "-m", "u:1001:-", write(mount / "denied", "")])
-    client.request(204, "PUT", "/denied", "not for bob")
-    client.request(201, "PUT", "/whole", "whole")
-    upload = client.create_upload("/parts", 2)
-    for offset in range(2):
-        client.request(204, "PATCH", upload, "p", {**PART, "Upload-Offset": offset})
-    node.stop()
-    os.rename(node.data, folder / "lost")
-    shutil.copytree(folder / "lost/identities", node.data / "identities")
-    node.remove_log_copies()
-    node.files("recover")
-    node.start()
-    client.request(403, "GET", "/whole", user="ann")
-    mount.chmod(0o755)
-    client.request(403, "GET", "/denied", user="bob")
-    assert (client.get("/whole", "ann"), client.get("/parts", "ann"), staged(node)) == (b"whole", b"pp", [])
 
 
 @pytest.mark.basic

@@ -1,6 +1,7 @@
 """The copies of the log on the disks: names survive the loss of the data directory, and of as many disks as content does."""
 
 import os
+import re
 import shutil
 import stat
 from random import randbytes
@@ -111,7 +112,7 @@ def test_a_tree_survives_the_loss_of_the_data_directory_and_of_two_disks(folder,
         lose(folder, "data", "d0", "d1")
         assert "varve files recover" in node.files("list", code=BAD_CONFIGURATION)
         assert "events restored" in node.files("recover")
-        assert node.files("recover") == "0 files recovered, 0 of them in /lost+found\n"
+        assert node.files("recover") == "the file system is recovered\n"
         node.start()
         assert tree(mount) == before
         assert os.getxattr(mount / "copy/photos", "user.wormfs.policy") == b"1+2/4096"
@@ -143,20 +144,22 @@ def test_what_was_synced_survives_a_power_cut_that_destroys_the_data_directory(f
         node.verify_and_stop()
 
 
-def test_chunks_add_what_was_written_after_the_last_sync(folder, mount):
+def test_a_recovery_names_the_salvage_for_what_was_written_after_the_last_sync(folder, mount):
     with start(folder, 3, NO_CHECKPOINTS) as node:
-        files = {"renamed": read(write(mount / "first name", b"renamed")), "later": b"later"}
+        files = {"renamed": read(write(mount / "first name", b"renamed"))}
         write(mount / "deleted", b"deleted")
         os.rename(mount / "first name", mount / "renamed")
         os.unlink(mount / "deleted")
         fsync(mount)
-        write(mount / "later", files["later"])
+        write(mount / "later", b"later")
         node.kill()
         lose(folder, "data")
-        assert node.files("recover").endswith("\n1 file recovered, 0 of them in /lost+found\n")
+        since = re.search(r"varve files salvage DIRECTORY --since (\S+)", node.command("files", "recover").stderr)[1]
         node.start()
         assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == files
         node.verify_and_stop()
+        # One disk may have got none of these few chunks.
+        assert node.salvage("--since", since, code=None) == {"complete": {b"later"}}
 
 
 def test_a_restored_backup_is_refused_and_then_continued(folder, mount):
@@ -315,14 +318,14 @@ def test_disks_without_a_copy_refuse_a_backup(folder, mount, holders):
         node.verify_and_stop()
 
 
-def test_a_recovery_without_a_current_copy_keeps_the_deleted_files(folder, mount):
+def test_a_recovery_without_a_current_copy_asks_for_a_salvage_first(folder, mount):
     content = randbytes(8 * STRIPE)
     with restore_after_a_backup(folder, mount, content) as node:
         lose(folder, "d0/log-copy", "d1/log-copy")
-        assert "1 file recovered, 1 of them in /lost+found" in node.files("recover", "--force")
-        wait_for_cleanups(node.start())
-        [path] = mount.glob("lost+found/*.deleted")
-        assert (read(path), os.getxattr(path, "user.original_path")) == (content, b"/file")
+        assert "varve files salvage" in node.files("recover", code=BAD_CONFIGURATION)
+        assert node.salvage(code=None) == {"complete": {content}}
+        node.files("recover", "--force")
+        node.start()
         node.files("health-check")
         node.verify_and_stop()
 
@@ -346,7 +349,6 @@ def test_disks_that_return_to_a_backup_end_its_cleanup(folder, mount):
         node.stop()
         node.files("recover", "--force")
         node.start()
-        assert [read(path) for path in mount.glob("lost+found/*")] == [content]
         node.files("health-check")
         node.verify_and_stop()
 
@@ -410,11 +412,9 @@ def test_recover_does_not_ignore_current_copies_that_return(folder, mount):
         assert "has no disk d9" in node.files("recover", "--disregard=d0", "--disregard=d9", code=BAD_CONFIGURATION)
         assert copied_bytes(folder) == copies
         node.files("recover", "--disregard=d0", "--disregard=d2")
+        assert b"meanwhile" in node.salvage(code=None)["complete"]
         node.start()
-        assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == {
-            "new": b"content",
-            "meanwhile": b"meanwhile",
-        }
+        assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == {"new": b"content"}
         node.files("repair")
         node.verify_and_stop()
 
@@ -428,17 +428,10 @@ def test_recover_takes_no_disk_over_while_those_with_the_copies_are_away(folder,
         move(folder, "{}", "away-{}", "d0", "d1")
         marker = read(folder / "d2/.wormfs_disk.json")
         assert "files.disks.d0 is missing" in node.files("recover", code=BAD_CONFIGURATION)
+        assert "nothing was recovered" in node.files("recover", "--force", code=DATA_LOST)
         assert read(folder / "d2/.wormfs_disk.json") == marker and not (folder / "d0").exists()
-
-        # The hints also lead back from a recovery that was forced.
-        node.files("recover", "--force", code=DATA_LOST)
-        wait_for_copies(node.start(), "d2")
-        node.stop()
-        assert not (folder / "d0").exists()
         move(folder, "away-{}", "{}", "d0", "d1")
-        assert "an empty data directory and --disregard d2;" in node.files("recover", code=BAD_CONFIGURATION)
-        lose(folder, "data")
-        node.files("recover", "--disregard=d2")
+        node.files("recover")
         node.start()
         assert tree(mount) == before
         node.verify_and_stop()
@@ -692,3 +685,18 @@ def test_writes_on_disks_that_the_node_has_forgotten_do_not_pass_for_torn(folder
         node.stop()
         node.settings["files.disks"] |= added
         assert node.retrieve("/file") == content
+
+
+def test_writes_on_swapped_disks_do_not_pass_for_torn(folder, mount):
+    with start(folder, 3, NO_CHECKPOINTS) as node:
+        content = os.urandom(3 * STRIPE)
+        write(mount / "file", content)
+        node.kill()
+        for old, new in (("d0", "swap"), ("d1", "d0"), ("swap", "d1")):
+            os.rename(folder / old, folder / new)
+        node.start().wait_for_lines("if disks are swapped")
+        for disk in ("d0", "d1"):
+            os.unlink(folder / disk / ".wormfs_disk.json")
+        node.files("repair", code=None)
+        node.stop()
+        assert node.start().retrieve("/file") == content

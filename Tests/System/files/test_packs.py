@@ -74,9 +74,6 @@ def test_a_flipped_bit_costs_one_chunk_and_the_packs_alone_have_the_files(folder
         assert "1 issue" in node.files("verify", "--deep", code=ISSUES_FOUND)
         node.files("repair")
 
-        node.remove_log_copies()
-        (folder / "data").rename(folder / "lost")
-        node.files("recover")
+        assert node.salvage(code=None) == {"complete": set(files.values())}
         node.start()
-        assert {name: read(folder / "mnt" / name) for name in files} == files
         node.verify_and_stop()

@@ -384,36 +384,6 @@ def test_a_start_corrects_markers_from_the_future_which_would_excuse_torn_writes
 
 
 @pytest.mark.needs("loop")
-def test_recover_takes_no_name_that_a_waiting_rollback_needs(folder):
-    @contextlib.contextmanager
-    def without_a_disk():
-        run(["mount", "-t", "tmpfs", "-o", "ro", "tmpfs", machine.disks[2].path])
-        yield
-        run(["umount", machine.disks[2].path])
-
-    def save_all(content, ahead):
-        for path in paths:
-            by_rename(path, content)
-        machine.cut(ahead)
-
-    machine = Machine(folder)
-    node, paths = machine.node.start(), [f"{machine.mount}/file{number}" for number in range(12)]
-    for path in paths:
-        with_fsync(path, b"old")
-    # This leaves chunks under the temporary names, which a start without all disks does not collect.
-    save_all(b"first", ahead=machine.disks)
-    with without_a_disk():
-        node.start().stop()
-    node.start()
-    save_all(b"second", ahead=[machine.data])
-    with without_a_disk():
-        node.run("files", "recover", *node.arguments(), code=None)
-    node.run("files", "recover", *node.arguments(), code=None)
-    node.start()
-    assert {read(path) for path in paths} <= {b"old", b"first", b"second"}
-
-
-@pytest.mark.needs("loop")
 def test_a_save_that_finds_the_disks_failed_leaves_the_old_file(folder):
     machine = Machine(folder)
     node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * STRIPE)
@@ -484,7 +454,7 @@ def test_a_check_reads_the_devices_and_not_the_cache(folder):
 
 
 @pytest.mark.needs("loop")
-def test_closed_files_that_a_failed_log_has_lost_can_be_recovered(folder):
+def test_closed_files_that_a_failed_log_has_lost_can_be_salvaged(folder):
     log = LoopDisk(folder / "log")
     (log.path / "log").mkdir()
     (folder / "data").mkdir()
@@ -493,7 +463,7 @@ def test_closed_files_that_a_failed_log_has_lost_can_be_recovered(folder):
         mount, old, new = folder / "mnt", randbytes(2 * STRIPE), randbytes(2 * STRIPE)
         with_fsync(mount / "changed", old)
         in_place(mount / "changed", new)
-        write(mount / "created", new)
+        write(mount / "created", new[1:])
         cut_power([log])
         assert fsync_fails(mount)
         assert "files cannot be changed" in node.files("health-check", code=ISSUES_FOUND)
@@ -503,14 +473,12 @@ def test_closed_files_that_a_failed_log_has_lost_can_be_recovered(folder):
             log.remount()
             node.start().wait_for_lines("leaked chunks removed")
             if is_first:
-                assert [line["path"] for line in node.lines("the log may have lost a write")] == ["/changed", "/created"]
+                assert len(node.lines("the log may have lost a write")) == 2
             assert contents(node) == {"changed": old}
             log.sync()
         node.stop()
-        node.files("recover")
-        assert read(node.start().folder / "mnt/created") == new
-        assert [read(copy) for copy in (mount / "lost+found").iterdir()] == [new]
-        node.wait_until("the marks to be removed", lambda: not list(folder.glob("d?/log-copy/log-failed")))
+        assert node.salvage() == {"complete": {new, new[1:]}}
+        node.start().wait_until("the marks to be removed", lambda: not list(folder.glob("d?/log-copy/log-failed")))
 
 
 # Without real disks, so that the test decides which chunks are lost
@@ -854,8 +822,7 @@ def test_chunks_that_are_newer_than_a_backup_are_not_taken_for_leaks(folder):
         node.start().kill()
         node.start().wait_for_lines("leaked chunks removed")
         node.stop()
-        node.files("recover")
-        assert node.retrieve("/file") == content
+        assert node.salvage() == {"complete": {content}}
 
 
 # Random operations

@@ -4,7 +4,6 @@ import contextlib
 import errno
 import itertools
 import os
-import re
 import shutil
 from random import randbytes
 
@@ -275,16 +274,12 @@ def test_a_lost_disk_is_reported_at_once_and_new_files_are_narrow_until_it_retur
         finish(node)
 
 
-def test_narrow_and_widened_stripes_are_recovered_from_their_chunks(folder):
+def test_narrow_and_widened_stripes_are_salvaged_from_their_chunks(folder):
     with start(folder, [None] * 2) as node:
         files = store(node, 2)
         for disks in (2, 3):
             node.stop()
-            shutil.rmtree(folder / "data")
-            # Only the chunks are left, without the copies of the log.
-            for path in [path for path in folder.glob("d?/*") if not re.fullmatch(r"\d+|\.wormfs.*", path.name)]:
-                shutil.rmtree(path) if path.is_dir() else path.unlink()
-            node.files("recover")
+            assert node.salvage() == {"complete": set(files.values())}
             assert unreadable(node.start(), files) == []
             if disks == 2:
                 assert stats(node)["narrow_stripes"] == 4

@@ -12,7 +12,7 @@ import pytest
 
 from ..backup.commands import backup, create
 from ..harness import free_port, run
-from .files_node import BAD_DATA, DATA_LOST, FilesNode, delete_disk, read, write
+from .files_node import BAD_DATA, DATA_LOST, ISSUES_FOUND, FilesNode, delete_disk, read, write
 from .packs import tear_chunk
 from .test_disks import FAST_CHECKS, SETTINGS, STRIPE, start, stored
 from .test_http_clients import EXCLUSIVE, KEYS, Client
@@ -228,11 +228,10 @@ def test_chunks_alone_give_a_file_its_current_patches_and_not_those_of_a_snapsho
         os.truncate(folder / "mnt/sparse", 0)
         overwrite(folder / "mnt/sparse", 2 * STRIPE, b"after a hole")
         node.stop()
-        node.remove_log_copies()
-        shutil.rmtree(folder / "data")
-        assert "3 files may have zeros" in node.command("files", "recover", code=DATA_LOST).stderr
-        assert node.retrieve("/file") == content
-        assert {file["path"] for file in node.objects("list") if "lost+found" not in file["path"]} == {"/file", "/original"}
+        found = node.salvage(code=ISSUES_FOUND)
+        # The last patch of the first file follows a hole.
+        assert len(found["doubtful"]) == 4 and content in found["doubtful"]
+        assert found["complete"] == {node.retrieve("/original")}
 
 
 def test_a_loss_that_a_read_finds_reaches_the_health_and_a_check_names_its_snapshot(folder):

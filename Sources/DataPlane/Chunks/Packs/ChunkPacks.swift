@@ -34,6 +34,8 @@ final class ChunkPacks: Sendable {
   let files: any FileSystem
   /// Nil if each write has to be durable at once.
   let unsynced: UnsyncedFiles?
+  /// True if a read must not rewrite a damaged record.
+  private let isReadOnly: Bool
   /// Never held during a call of the file system, so that a write which hangs holds up no read.
   let state = LockedValue(State())
   /// Held during each change of the files.
@@ -43,10 +45,12 @@ final class ChunkPacks: Sendable {
   let log: Logger
 
   init(
-    onDisk root: FilePath, files: any FileSystem, unsynced: UnsyncedFiles?, time: any TimeSource,
+    onDisk root: FilePath, files: any FileSystem, unsynced: UnsyncedFiles?, isReadOnly: Bool = false,
+    time: any TimeSource,
     random: any RandomSource, log: Logger
   ) {
     (self.root, directory, self.files) = (root, root / Self.directoryName, files)
+    self.isReadOnly = isReadOnly
     (self.unsynced, self.time, self.random, self.log) = (unsynced, time, random, log)
   }
 
@@ -124,6 +128,18 @@ final class ChunkPacks: Sendable {
     return table
   }
 
+  /// Finds a pack with bytes that neither an index nor an intact record explains. The table lacks the chunks that were there.
+  func firstPackWithUnreadableRecords() throws(FileError) -> FilePath? {
+    for pack in try list() {
+      let (entries, phase, bytes) = try examine(pack) {}
+      let explained = entries.reduce(0) { $0 + $1.end - $1.offset }
+      if phase == .sealed ? entries.contains(where: { $0.end > bytes }) : explained < bytes {
+        return directory / pack.fileName
+      }
+    }
+    return nil
+  }
+
   private func examine(_ pack: Pack, _ progress: () -> Void) throws(FileError) -> (
     [PackEntry], PackTable.Phase, Int
   ) {
@@ -181,7 +197,7 @@ final class ChunkPacks: Sendable {
     }
     guard let (chunk, pack, entry) = found else { return nil }
     guard chunk.hasDamagedRecord else { return chunk }
-    if chunk.isIntact { return rewrite(chunk, from: entry, of: pack) ? chunk : nil }
+    if chunk.isIntact { return isReadOnly || rewrite(chunk, from: entry, of: pack) ? chunk : nil }
     // A repair may have written the chunk as a file, and the removal of this record may have been lost.
     return try files.exists(root / name.path) ? nil : chunk
   }

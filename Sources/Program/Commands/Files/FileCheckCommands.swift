@@ -89,26 +89,12 @@ struct DiskRecovery: ArgumentGroup {
       }
       restored = try await recovery.recoverLog()
       try print(restored, console)
-      let progress = ProgressReporter(
-        ProgressState("recovering", unit: .items("directories"), total: MetadataRecovery.directories),
-        console: console)
-      defer { progress.stop() }
-      return try await recovery.recoverFromChunks { progress.advance(to: $0) }
+      return try await recovery.finish()
     }
-    try console.print(
-      "\(report.files.counted("file")) recovered, \(report.unnamedFiles) of them in \(report.directory)")
-    for path in report.skipped {
-      try console.note("\(path) is as the log has it; a later change is incomplete, or could not be copied")
-    }
-    if report.leftovers > 0 {
+    if let time = report.firstUnknownWrite {
       try console.note(
-        "some chunks of \(report.leftovers.counted("file")) were left alone: they are older than the history of the log, "
-          + "so these were probably deleted while a disk was away")
-    }
-    if report.hasClosedRoot {
-      try console.note(
-        "chunks do not have the permissions of directories, so the root and all others have the mode 0700: "
-          + "check those of the files, and then open the directories with chmod")
+        "the disks have content that the log lacks, from later writes or from deleted files. To export that content, "
+          + "run this before you start the node: varve files salvage DIRECTORY --since \(time)")
     }
     if !hasBackup { try judge(report, after: restored) }
     if !report.offlineDisks.isEmpty {
@@ -119,13 +105,7 @@ struct DiskRecovery: ArgumentGroup {
   }
 
   /// Throws unless all files are back.
-  private func judge(_ report: MetadataRecovery.Report, after restored: LogRecovery.Report) throws {
-    if report.isEmpty && !restored.hasCopy {
-      throw CommandFailure(
-        .lost, "nothing was recovered: the disks have neither a copy of the log nor chunks of files",
-        hint: "mount all disks and list them in files.disks, also those that `varve files disk add` has added"
-      )
-    }
+  private func judge(_ report: RecoveredContent, after restored: LogRecovery.Report) throws {
     let offline =
       report.offlineDisks.isEmpty ? "" : " without the disks \(report.offlineDisks.joined(separator: ", "))"
     let remount = offline.isEmpty ? "" : "mount these disks and run this again; "
@@ -134,21 +114,10 @@ struct DiskRecovery: ArgumentGroup {
         .lost, "the last writes cannot be read\(offline), so a node would keep all files read-only",
         hint: remount + "see \"Power failures\" in docs/guides/files/overview.md for disks that are lost")
     }
-    if case let lost = max(report.lostStripes, report.unreadableStripes), lost > 0 {
+    if case let lost = report.unreadableStripes, lost > 0 {
       throw CommandFailure(
         .lost, "\(lost.counted("stripe has", "stripes have")) too few chunks\(offline)",
         hint: remount + "varve files verify names the files")
-    }
-    if report.doubtfulFiles > 0 {
-      throw CommandFailure(
-        .lost,
-        "\(report.doubtfulFiles.counted("file")) may have zeros or former content in the place of stripes, or end early"
-          + (offline.isEmpty
-            ? ": more disks are empty or replaced than they have parity chunks, or they have shared stripes with another file or a snapshot"
-            : offline),
-        hint: remount
-          + "such files were put in \(report.directory) with the attribute user.maybe_incomplete; "
-          + "see \"What only the chunks have\" in docs/guides/files/overview.md before you use or delete one")
     }
     if restored.givenUp > 0 {
       throw CommandFailure(
@@ -168,8 +137,7 @@ struct DiskRecovery: ArgumentGroup {
     }
     if report.endsAtDamage {
       try console.print(
-        "the copies end with bytes that are torn or damaged; later content is taken from the chunks, "
-          + "but later renames are lost, so files may have older content than /lost+found has")
+        "the copies end with bytes that are torn or damaged, so later changes may be missing")
     }
   }
 }

@@ -124,7 +124,7 @@ extension ValueFormat where Value == ReadBound {
 
 extension ReadBound {
   /// nil for a position that is not a time.
-  fileprivate func time(now: Timestamp) -> Timestamp? {
+  func time(now: Timestamp) -> Timestamp? {
     switch self {
     case .time(let time): time
     case .ago(let age): Timestamp(nanoseconds: now.nanoseconds - Int64(clamping: age.wholeNanoseconds))

@@ -14,6 +14,6 @@ enum FilesCommands {
       .command(FileDeleteCommand.self), .command(FileRestoreCommand.self), .command(FileStatsCommand.self),
       .command(FileChownCommand.self), .command(FileImportCommand.self), .command(FileHealthCommand.self),
       .command(FileVerifyCommand.self), .command(FileRepairCommand.self),
-      FileDiskCommands.node, FileSnapshotCommands.node,
+      .command(FileSalvageCommand.self), FileDiskCommands.node, FileSnapshotCommands.node,
     ])
 }

@@ -7,9 +7,9 @@ import Namespace
 import Observability
 import Runtime
 
-/// Finds the chunks of unreadable stripes among the orphans of a recovered cluster.
+/// Finds the chunks of unreadable stripes among the orphans, after a recovery.
 ///
-/// Its log may lack the events by which chunks were moved, encoded again or merged. It then names chunks that are gone, while the same
+/// The log may lack the events by which chunks were moved, encoded again or merged. It then names chunks that are gone, while the same
 /// content is on the disks under other names. The headers of these chunks have the checksum that the log knows, or the fingerprint of the
 /// stripe and the patches that were merged.
 struct OrphanAdoption {

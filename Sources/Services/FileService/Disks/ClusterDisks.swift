@@ -79,11 +79,6 @@ public final class ClusterDisks: Sendable {
     refusals.withLock { $0 }.map { "disk \($0.key) is not used: \($0.value)" }.sorted()
   }
 
-  /// Returns the records of the leader's disks, also the retired ones.
-  func ownRecords() async throws(FileOperationError) -> [ClusterDisk] {
-    try await read().lineage.disks.filter { $0.node == node }
-  }
-
   /// Returns the disks that the chunk store may have, by their names there.
   func disksByName() async throws(FileOperationError) -> [String: ClusterDisk] {
     let (nodes, disks) = try await records()

@@ -52,7 +52,7 @@ package struct DiskSettings: Sendable {
     try await readUnlessStalled { (try? LocalFileSystem().exists(path / DiskMarker.clusterFileName)) == true } == true
   }
 
-  private static func checkUnused(_ name: String, at path: FilePath) async throws {
+  package static func isInUse(_ path: FilePath) async throws -> Bool {
     let isLocked = try await readUnlessStalled {
       do throws(FileError) {
         let root = try LocalFileSystem().open(path, [.read, .directory])
@@ -64,7 +64,11 @@ package struct DiskSettings: Sendable {
       }
     }
     // A new disk has no directory yet, and the chunk store reports one that fails or hangs.
-    guard isLocked == true else { return }
+    return isLocked == true
+  }
+
+  private static func checkUnused(_ name: String, at path: FilePath) async throws {
+    guard try await isInUse(path) else { return }
     throw CommandFailure(
       .configuration,
       "files.disks.\(name): \(path) is in use by a running node with another data directory",

@@ -39,7 +39,6 @@ package struct SingleNodeStart {
   {
     let holder = LocalHolder(configuration, ignoring: try await examineDisks(), time: time)
     if try await cluster.clusterID() == nil {
-      if configuration.adoptsDisks { try await requireSomethingToRecover() }
       try await cluster.submit(.create(name: configuration.cluster, policy: configuration.policy))
     }
     guard let id = try await cluster.clusterID() else { throw TopologyError.noCluster }
@@ -138,17 +137,6 @@ package struct SingleNodeStart {
     }
     if !configuration.adoptsDisks { try await copies.requireLatest(log) }
     return Set(configuration.paths.keys).subtracting(listed.keys)
-  }
-
-  /// Keeps a recovery from creating an empty file system, which would look healthy and take the disks away from the real one.
-  private func requireSomethingToRecover() async throws {
-    if try await !namespace.numberedDisks().isEmpty { return }
-    if configuration.paths.values.contains(where: LocalHolder.hasChunks) { return }
-    throw CommandFailure(
-      .lost, "nothing was recovered: the disks have neither a copy of the log nor chunks of files",
-      hint:
-        "mount all disks and list them in files.disks, also those that `varve files disk add` has added, and run this again"
-    )
   }
 
   /// Refuses a retired disk where the log expects chunks. It has no copy of the log that would show an outdated data directory.

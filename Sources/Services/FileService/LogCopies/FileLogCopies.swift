@@ -83,8 +83,9 @@ package struct FileLogCopies {
 
   private static let choice =
     "each group has been used without the other, and the names of only one can be kept. Run this again with --disregard for "
-    + "each disk of the other group: its files are then added from their chunks, but its renames, links "
-    + "and attributes are given up"
+    + "each disk of the other group: its changes are then given up, so \(salvageFirst)"
+  private static let salvageFirst =
+    "first export the content of the files with `varve files salvage DIRECTORY`"
   private static let allDisks =
     "mount all disks and list them in files.disks, also those that `varve files disk add` has added"
 
@@ -216,11 +217,19 @@ package struct FileLogCopies {
       damaged.append(partition)
     }
     var report = try await restore(log, in: path.parent, salvaged: salvaged)
+    // An empty file system would look healthy, and take the disks away from the real one.
+    if try log.partition(of: .files).extent().end == .zero {
+      throw CommandFailure(
+        .lost, "nothing was recovered: neither the data directory nor the disks have the log of the files",
+        hint:
+          "\(Self.allDisks); if all copies are lost, `varve files salvage DIRECTORY` exports the content of the files"
+      )
+    }
     if !isForced, let changes = try await recovery.changesLacking(in: log, onlyLater: false) {
       throw CommandFailure(
         .configuration, "\(changes), and no copy of these was found",
         hint:
-          "\(Self.allDisks); if the copies are lost or were given up, --force adds what the chunks have")
+          "\(Self.allDisks); if the copies are lost, --force gives these changes up, so \(Self.salvageFirst)")
     }
     report.replaced = try damaged.compactMap { try $0.finish(replacedIn: log)?.string }
     return report
@@ -283,7 +292,7 @@ package struct FileLogCopies {
           .configuration, "no copy of the log was found, and files.disks.\(name) is missing: \(error)",
           hint:
             "\(Self.allDisks), as in the place of retired ones; if those that are missing are lost, "
-            + "--force recovers from the chunks alone"
+            + "--force goes on without a copy"
         )
       }
       if !hasCopy || marker.diskID == name { continue }
@@ -302,8 +311,8 @@ package struct FileLogCopies {
       .configuration,
       "no copy of the log was found: those of the disks \(formerHolders.joined(separator: ", ")) were moved to others",
       hint:
-        "list all disks in files.disks, also those that `varve files disk add` has added; if they are lost, --force recovers "
-        + "from the chunks alone")
+        "list all disks in files.disks, also those that `varve files disk add` has added; if they are lost, --force goes on "
+        + "without a copy")
   }
 
   func requireNoOtherLog(on disks: [String], than log: FilePath) async throws {

@@ -104,7 +104,7 @@ final class LogEnds: Sendable {
     state.withLock { $0.foreign[disk] = nil }
   }
 
-  /// Makes the log the one that counts, after a recovery has saved what the changes that it lacks may have needed.
+  /// Makes the log the one that counts, after a recovery has given up the changes that it lacks.
   func dismissAll() async throws(ChunkError) {
     for disk in state.withLock({ Array($0.foreign.keys) }) { try await dismiss(on: disk) }
   }

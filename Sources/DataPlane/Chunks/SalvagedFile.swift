@@ -2,30 +2,32 @@ public import Core
 public import Runtime
 
 /// A file as its chunks describe it, without any other metadata.
-public struct RecoveredFile: Sendable {
+public struct SalvagedFile: Sendable {
   public let fileID: UUID
   /// The folder or prefix of its chunks.
   public let folder: String
   /// The description in the newest chunk.
   public let description: FileDescription
-  /// The time of the last write to a chunk.
-  public let modified: Timestamp
+  /// The time of the last write that has left a chunk.
+  public let lastWrite: Timestamp
   /// Stripes that can be read, in order.
   public var stripes: [StoredStripe]
   /// Stripes of which too few chunks are left.
   public var lostStripes: [UInt64]
   /// Those of `stripes` that also have a later write with too few chunks.
-  public var tornStripes: [UInt64]
-  /// The file's time when each of these stripes was written. Chunks in version 1 have none.
+  public let tornStripes: [UInt64]
+  /// The file's time when each of these stripes was written.
   public let stripeTimes: [UInt64: Timestamp]
   /// The length of the file, as the newest chunk says. Stripes behind it were cut off, and not yet removed.
   public let fileBytes: UInt64
+  /// The number of disks that may have further chunks of the file in places that cannot be read.
+  public internal(set) var unreadableDisks = 0
 
   /// Finds the files to which chunks belong.
   ///
   /// Of each stripe it takes the newest version with enough chunks: a newer one without them was never complete. The
   /// headers are intact; the data is to be verified.
-  static func files(of chunks: [FoundChunk]) -> [RecoveredFile] {
+  static func files(of chunks: [FoundChunk]) -> [SalvagedFile] {
     struct FileKey: Hashable {
       let folder: String
       let fileID: UUID
@@ -35,12 +37,12 @@ public struct RecoveredFile: Sendable {
       guard case .success(let header) = chunk.header, header.chunkIndex == chunk.name.chunk else { continue }
       files[FileKey(folder: chunk.folder, fileID: header.fileID), default: []].append((chunk, header))
     }
-    return files.map { RecoveredFile($0.key.fileID, in: $0.key.folder, $0.value) }
+    return files.map { SalvagedFile($0.key.fileID, in: $0.key.folder, $0.value) }
       .sorted { ($0.folder, $0.fileID) < ($1.folder, $1.fileID) }
   }
 }
 
-extension RecoveredFile {
+extension SalvagedFile {
   private init(_ fileID: UUID, in folder: String, _ found: [(chunk: FoundChunk, header: ChunkHeader)]) {
     let byIndex = Dictionary(grouping: found) { $0.chunk.name.stripe }
     let readable = byIndex.compactMapValues { StoredStripe(newestOf: $0) }
@@ -71,7 +73,7 @@ extension RecoveredFile {
     .map { $0.offset + UInt64($0.contentBytes) }
     self.init(
       fileID: fileID, folder: folder, description: description,
-      modified: newest?.chunk.modified ?? Timestamp(nanoseconds: 0),
+      lastWrite: found.map { age($0.chunk, $0.header).0 }.max() ?? Timestamp(nanoseconds: 0),
       stripes: readable.values.sorted { $0.index < $1.index },
       lostStripes: byIndex.keys.filter { readable[$0] == nil }.sorted(),
       tornStripes: byIndex.filter { $0.value.contains { isTorn($0.chunk) } }.keys.sorted(),
@@ -122,13 +124,11 @@ extension StoredStripe {
 
   /// The newest version of a stripe that has enough chunks; nil if there is none.
   fileprivate init?(newestOf chunks: [(chunk: FoundChunk, header: ChunkHeader)]) {
-    // WormFS writes another checksum than a repair of its stripe.
-    let hasChecksums = chunks.allSatisfy { $0.header.format > .version1 }
     let writes = Dictionary(grouping: chunks) { chunk, header in
       WriteKey(
         version: chunk.name.version, startOffset: header.startOffset, endOffset: header.endOffset,
         dataChunks: header.dataChunks, parityChunks: header.parityChunks, shardBytes: chunk.dataBytes,
-        checksum: hasChecksums ? header.stripeChecksum : 0)
+        checksum: header.stripeChecksum)
     }
     for (key, chunks) in writes.sorted(by: {
       ContentOrder($0.value[0].chunk) > ContentOrder($1.value[0].chunk)
@@ -140,54 +140,9 @@ extension StoredStripe {
       }
       guard disks.count(where: { $0 != nil }) >= key.dataChunks else { continue }
       self.init(of: chunks[0].chunk, chunks[0].header)
-      (self.disks, format) = (disks, chunks.map(\.header.format).min() ?? .newest)
-      checksum = chunks.first { $0.header.format > .version1 }?.header.stripeChecksum ?? 0
+      self.disks = disks
       if isValid { return }
     }
     return nil
-  }
-}
-
-extension ChunkStore {
-  /// Rebuilds the metadata of all files that have their chunks in a top directory. Disks that are offline are left out.
-  ///
-  /// Call it for each of the 1000 directories. The headers are verified, and the content of chunks in version 1, whose
-  /// headers have no checksum of it.
-  public func recoverFiles(inTopDirectory number: Int) async throws(ChunkError) -> [RecoveredFile] {
-    var chunks: [FoundChunk] = []
-    for disk in disks where disk.state != .offline {
-      var scan = scan(disk.number, topDirectories: number...number).makeAsyncIterator()
-      while let batch = try await scan.next() { chunks += batch }
-    }
-    var files: [RecoveredFile] = []
-    for file in RecoveredFile.files(of: chunks) {
-      guard file.stripes.contains(where: { $0.format == .version1 }) else {
-        files.append(file)
-        continue
-      }
-      files.append(try await withChecksums(file))
-    }
-    return files
-  }
-
-  /// Computes the checksums of stripes in version 1.
-  private func withChecksums(_ file: RecoveredFile) async throws(ChunkError) -> RecoveredFile {
-    var (stripes, lost): ([StoredStripe], [UInt64]) = ([], file.lostStripes)
-    for var stripe in file.stripes {
-      do {
-        if stripe.format == .version1 {
-          let content = try await read(stripe, chunks: nil, hasChecksum: false).content
-          stripe.checksum = CRC32.checksum(of: content.readable)
-        }
-        stripes.append(stripe)
-      } catch {
-        if case .notRun = error { throw error }
-        lost.append(stripe.index)
-      }
-    }
-    return RecoveredFile(
-      fileID: file.fileID, folder: file.folder, description: file.description, modified: file.modified,
-      stripes: stripes, lostStripes: lost.sorted(), tornStripes: file.tornStripes,
-      stripeTimes: file.stripeTimes, fileBytes: file.fileBytes)
   }
 }

@@ -1,0 +1,50 @@
+import Chunks
+import Core
+import Database
+import Disk
+import FileInterface
+public import Namespace
+public import Runtime
+
+/// The state of the files' content after the log was recovered.
+public struct RecoveredContent: Sendable {
+  public var offlineDisks: [String] = []
+  /// The stripes that have too few chunks on the disks that are online.
+  public var unreadableStripes = 0
+  /// True if only the disks that are offline can tell whether the last writes are whole.
+  public var hasUndecidedWrites = false
+  /// The time of the earliest write that has left chunks, but no event in the log. Only a salvage reads such chunks.
+  public var firstUnknownWrite: Timestamp?
+}
+
+extension FileService {
+  /// Compares a recovered log with the chunks, and makes it the log that the disks follow.
+  public func finishRecovery() async throws(FileOperationError) -> RecoveredContent {
+    var found = RecoveredContent()
+    found.firstUnknownWrite = try await firstUnknownWrite()
+    // The tables do not show that a disk was replaced by an empty one.
+    if try await check(FileCheckOptions(.quick), found: { _ in }).lostStripes > 0 {
+      try await OrphanAdoption(self).run()
+      found.unreadableStripes = try await check(FileCheckOptions(.quick), found: { _ in }).lostStripes
+    }
+    await checkpoint()
+    try await checkpointer.sync()
+    do { try await logCopies?.ends.dismissAll() } catch { throw FileOperationError(error) }
+    found.offlineDisks = chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
+    found.hasUndecidedWrites = checkpointer.hasUndecidedWrites
+    return found
+  }
+
+  private func firstUnknownWrite() async throws(FileOperationError) -> Timestamp? {
+    var first: Timestamp?
+    try await scanUnnamedChunks { chunk, _ throws(FileOperationError) in
+      guard case .success(let header) = chunk.header, let written = header.description.modified else {
+        return
+      }
+      let listed = try await read { queries throws(DatabaseError) in try await queries.stripe(of: chunk) }
+      if let known = listed?.stripe, known.version >= chunk.name.version { return }
+      first = min(first ?? written, written)
+    }
+    return first
+  }
+}
