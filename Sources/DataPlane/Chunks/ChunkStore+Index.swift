@@ -28,15 +28,16 @@ extension ChunkStore {
 
   /// Writes the index of a file's folder on each disk that has chunks of it.
   ///
-  /// Nothing here reads an index: chunks describe themselves. It is for other programs, and for people.
+  /// Nothing here reads an index: chunks describe themselves. It is for other programs, and for people. The index names
+  /// the file by its ID, because a path would outlive its deletion.
   public func writeIndex(
-    of fileID: UUID, path: String, fileBytes: UInt64, stripes: [StoredStripe]
+    of fileID: UUID, fileBytes: UInt64, stripes: [StoredStripe]
   ) async throws(ChunkError) {
     guard let folder = stripes.first?.folder else { return }
     guard stripes.allSatisfy({ $0.folder == folder && $0.hasOwnFolder && $0.fileID == fileID }) else {
       throw .invalid("an index needs stripes of one file, with a folder of its own")
     }
-    let index = ChunkIndex(fileID: fileID, path: path, fileBytes: fileBytes, now: time.wall)
+    let index = ChunkIndex(fileID: fileID, path: "/\(fileID)", fileBytes: fileBytes, now: time.wall)
     let results = await concurrently(Array(Self.namesByDisk(stripes))) { [self] part throws(ChunkError) in
       try await onDisk(part.key) { _ throws(ChunkError) in
         try await localDisk(part.key).write(index, of: part.value, in: folder)

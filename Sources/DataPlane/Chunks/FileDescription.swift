@@ -2,7 +2,7 @@ public import Core
 public import Runtime
 
 /// Facts about a file that each of its chunks repeats, so that a salvage can put the file together. All are
-/// optional, and as old as the chunk.
+/// optional, and as old as the chunk. No name is among them, because a chunk may outlive the deletion of a name.
 public struct FileDescription: Hashable, Sendable {
   public struct Owner: Hashable, Sendable {
     /// The permission bits, with set-user-id, set-group-id and sticky bit.
@@ -17,8 +17,6 @@ public struct FileDescription: Hashable, Sendable {
     }
   }
 
-  /// The path in the file system. Paths over `pathBytesMaximum` are not written.
-  public var path: String?
   public var fileBytes: UInt64?
   public var owner: Owner?
   public var modified: Timestamp?
@@ -39,15 +37,11 @@ public struct FileDescription: Hashable, Sendable {
   /// See `BlockChecksums`. Unlike the other fields, they differ between the chunks of a stripe.
   var blockChecksums: ByteBuffer?
 
-  /// The longest path that fits into a header.
-  public static let pathBytesMaximum = 3800
-
   public init(
-    path: String? = nil, fileBytes: UInt64? = nil, owner: Owner? = nil, modified: Timestamp? = nil,
+    fileBytes: UInt64? = nil, owner: Owner? = nil, modified: Timestamp? = nil,
     stripeBytes: UInt64? = nil, stripeVersion: UInt64? = nil, storedBytes: UInt64? = nil,
     sharesStripes: Bool = false, mergedLayers: UInt32? = nil
   ) {
-    self.path = path
     self.fileBytes = fileBytes
     self.owner = owner
     self.modified = modified
@@ -62,7 +56,6 @@ public struct FileDescription: Hashable, Sendable {
 
   /// The types of the fields. Numbers are never used again for something else.
   private enum Field: UInt8 {
-    case path = 1
     case fileBytes = 2
     case owner = 3
     case modified = 4
@@ -78,7 +71,7 @@ public struct FileDescription: Hashable, Sendable {
     /// Nil for any length.
     var bytes: Int? {
       switch self {
-      case .path, .blockChecksums: nil
+      case .blockChecksums: nil
       case .sharesStripes: 0
       case .mergedLayers: 4
       case .owner: 12
@@ -90,17 +83,12 @@ public struct FileDescription: Hashable, Sendable {
 
   /// The fields as type, length and value.
   func encoded() -> ByteBuffer {
-    var fields = ByteBuffer(capacity: 64 + (path?.utf8.count ?? 0))
+    var fields = ByteBuffer(capacity: 128)
     func append<Value: FixedWidthInteger & BitwiseCopyable>(_ field: Field, _ value: Value?) {
       guard let value else { return }
       fields.append(field.rawValue)
       fields.append(littleEndian: UInt16(MemoryLayout<Value>.size))
       fields.append(littleEndian: value)
-    }
-    if let path, path.utf8.count <= Self.pathBytesMaximum {
-      fields.append(Field.path.rawValue)
-      fields.append(littleEndian: UInt16(path.utf8.count))
-      fields.append(path)
     }
     append(.fileBytes, fileBytes)
     if let owner {
@@ -151,11 +139,6 @@ public struct FileDescription: Hashable, Sendable {
         Value(littleEndian: value.loadUnaligned(fromByteOffset: offset, as: Value.self))
       }
       switch field {
-      case .path:
-        guard let text = String(validating: value.bindMemory(to: UInt8.self), as: UTF8.self) else {
-          throw .invalidField(type: type)
-        }
-        path = text
       case .fileBytes: fileBytes = load()
       case .owner: owner = Owner(mode: load(), user: load(at: 4), group: load(at: 8))
       case .modified: modified = Timestamp(nanoseconds: Int64(bitPattern: load()))

@@ -257,7 +257,6 @@ extension FileService {
     let layers = try await committedStripes(StripeIndex.base(of: index), of: file)
     let former = layers[index]
     let proposed = newVersion(after: former?.origin == nil ? former?.version ?? 0 : 0)
-    let path = await path(of: file)
     let (attributes, coding, written) = file.withBuffer { ($0.attributes, $0.coding, $0.written) }
     let version =
       chunks.isInCluster ? proposed : file.withBuffer { $0.version(of: index, proposed: proposed) }
@@ -268,7 +267,7 @@ extension FileService {
       offset: StripeIndex.offset(of: index, stripeBytes: UInt64(coding.stripeBytes)),
       coding: FolderHash.isPrefix(file.folder) ? coding.reduced(for: buffer.count) : coding,
       description: FileDescription(
-        path: path, fileBytes: state?.size ?? attributes.size,
+        fileBytes: state?.size ?? attributes.size,
         owner: attributes.ownerInChunks,
         modified: state?.time ?? written, stripeBytes: UInt64(coding.stripeBytes),
         stripeVersion: version, storedBytes: isWholeFile ? nil : attributes.storedBytes,
@@ -309,20 +308,6 @@ extension FileService {
           throw error
         }
       }
-    }
-  }
-
-  /// The path that chunks record, for `recover`.
-  func path(of file: OpenFile) async -> String? {
-    if let path = file.state.withLock({ $0.path }) ?? deferredCreation(of: file.inode)?.path { return path }
-    let inode = file.inode
-    do {
-      let path = try await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
-      file.state.withLock { $0.path = path }
-      return path
-    } catch {
-      // The error is logged, and the content matters more.
-      return nil
     }
   }
 }

@@ -92,17 +92,18 @@ extension FileService {
 
   /// Lists the chunks of a new file in its folder, if it has one of its own.
   func writeIndex(of file: OpenFile) async {
-    let (path, size, stripes) = file.state.withLock { state in
+    let (size, stripes) = file.state.withLock { state in
       let hasIndex = state.buffer.hasFreshNames && !FolderHash.isPrefix(file.folder)
-      return (state.path, state.buffer.attributes.size, hasIndex ? state.buffer.committedStripes : [])
+      return (state.buffer.attributes.size, hasIndex ? state.buffer.committedStripes : [])
     }
-    guard let path, !stripes.isEmpty else { return }
+    if stripes.isEmpty { return }
     do {
       try await chunks.writeIndex(
-        of: file.fileID, path: path, fileBytes: size, stripes: stripes.map { file.location(of: $0) })
+        of: file.fileID, fileBytes: size, stripes: stripes.map { file.location(of: $0) })
     } catch {
-      // The content can be read and recovered without it.
-      logger.warning("writing a chunk index failed", ["path": .string(path), "cause": .error(error)])
+      // The content can be read and salvaged without it.
+      logger.warning(
+        "writing a chunk index failed", ["inode": .describing(file.inode), "cause": .error(error)])
     }
   }
 

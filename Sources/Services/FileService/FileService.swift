@@ -513,10 +513,15 @@ public final class FileService: Sendable {
     if file.isClosed {
       // The writer's own cache has the discarded size too, so no client is left out.
       changes.publish([.inode(file.inode)], from: .zero)
-      let path = await path(of: file)
+      // The failure matters more than its path.
+      let inode = file.inode
+      let path = try? await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
       logger.error(
         "written content discarded",
-        ["inode": .describing(file.inode), "path": .string(path ?? ""), "cause": .error(failure)])
+        [
+          "inode": .describing(file.inode), "path": .string(path ?? deferredCreation(of: inode)?.path ?? ""),
+          "cause": .error(failure),
+        ])
     }
     throw failure
   }

@@ -304,14 +304,10 @@ public final class LocalFileOperations: FileOperations {
     } catch {
       if error.number != .exists || mode.contains(.exclusive) { throw error }
       let existing = try await lookUp(name, in: directory, as: caller)
-      let opened = try await open(existing.inode, mode, as: caller)
-      if let path = node.path { try handle(opened.handle).file.state.withLock { $0.path = path } }
-      return opened
+      return try await open(existing.inode, mode, as: caller)
     }
     inode.folder = folder
-    let opened = try await opened(inode, mode, isNew: true, as: caller)
-    if let path = node.path { try handle(opened.handle).file.state.withLock { $0.path = path } }
-    return opened
+    return try await opened(inode, mode, isNew: true, as: caller)
   }
 
   public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)

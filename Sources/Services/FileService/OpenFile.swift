@@ -10,8 +10,6 @@ final class OpenFile: Sendable {
     var handles = 0
     /// The service's count when the policy in the buffer was looked up.
     var policyChanges = 0
-    /// The path for the headers of chunks; nil until it is needed.
-    var path: String?
     /// True if a call has failed for lack of disks while a truncation was not committed. The `close` that follows must not commit it.
     var isReplacementRefused = false
     /// The owner and permissions that protected the old content, if they were widened while its truncation was not committed.

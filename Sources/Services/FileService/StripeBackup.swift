@@ -263,7 +263,6 @@ _ = try await service.submit(.moveStripe(FileStripe(new), replacing: old.version
       fileID: old.fileID, folder: old.folder, index: old.index,
       version: version, offset: old.offset, coding: coding,
       description: FileDescription(
-        path: attributes.inode.isInSnapshot ? nil : try await path(of: attributes.inode),
         fileBytes: attributes.size,
         owner: attributes.ownerInChunks,
         modified: attributes.modified))

@@ -25,17 +25,6 @@ struct BlockTests {
     }
   }
 
-  @Test func `a header has space for the checksums beside the longest path`() async throws {
-    let (fixture, path) = (
-      try await StoreFixture(), String(repeating: "p", count: FileDescription.pathBytesMaximum)
-    )
-    var new = fixture.newStripe(.fourPlusTwo, version: 2, path: path)
-    new.description = FileDescription(
-      path: path, fileBytes: 1, owner: FileDescription.Owner(mode: 0, user: 0, group: 0),
-      modified: fixture.time.wall)
-    #expect(try await fixture.store.check(fixture.store.write([content(1 << 20)], of: new), .deep).isEmpty)
-  }
-
   @Test(arguments: [(12, false), (13, true)])
   func `a sync covers only our files, unless they are many`(stripes: UInt64, syncsAll: Bool) async throws {
     let files = SimulatedFileSystem()

@@ -70,7 +70,7 @@ struct DamageTests {
     let header = try ChunkFile(
       parsing: files.contents(of: fixture.path(damaged[0], of: repaired), bytesMaximum: 10_000)
     ).header
-    #expect(header.description.path == "/a")
+    #expect(header.description.fileBytes == 77)
   }
 
   @Test(arguments: [0, 4])

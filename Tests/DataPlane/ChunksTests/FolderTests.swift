@@ -168,12 +168,12 @@ struct FolderTests {
       for index in 0..<count {
         stripes.append(try await fixture.write(content(512), coding, index: index, path: path))
       }
-      try await writeIndex(path, stripes)
+      try await writeIndex(stripes)
       return stripes
     }
 
-    func writeIndex(_ path: String, _ stripes: [StoredStripe]) async throws {
-      try await fixture.store.writeIndex(of: stripes[0].fileID, path: path, fileBytes: 0, stripes: stripes)
+    func writeIndex(_ stripes: [StoredStripe]) async throws {
+      try await fixture.store.writeIndex(of: stripes[0].fileID, fileBytes: 0, stripes: stripes)
     }
 
     func index(_ folder: String) throws -> ChunkIndex { try #require(try folders.folder(folder).index) }
@@ -186,7 +186,7 @@ struct FolderTests {
     let bytes = try disk.fixture.files.status(of: try disk.fixture.path(0, of: stripes[0])).bytes
     #expect(try disk.index(folder).statistics.chunks == 6 && disk.index(folder).statistics.bytes == 6 * bytes)
     await disk.fixture.store.remove([stripes.remove(at: 3)])
-    try await disk.writeIndex("/a", stripes)
+    try await disk.writeIndex(stripes)
     #expect(try disk.index(folder).statistics.chunks == 5)
     await disk.fixture.store.remove(stripes)
     #expect(try disk.folders.folders() == [])
@@ -200,7 +200,7 @@ struct FolderTests {
     for (path, stripes) in files { try await disk.store(path, stripes: stripes) }
     #expect(try disk.folders.folders() == files.keys.map { FolderHash(ofPath: $0).folder() }.sorted())
     let indexes = try disk.folders.folders().map(disk.index)
-    #expect(Dictionary(uniqueKeysWithValues: indexes.map { ($0.path, $0.statistics.chunks) }) == files)
+    #expect(indexes.map(\.statistics.chunks).sorted() == files.values.sorted())
     #expect(disk.fixture.store.diskStatistics.availableBytes > 0)
   }
 

@@ -173,7 +173,7 @@ struct FormatTests {
   }
 
   @Test func `a change of any byte of a version 2 file is detected`() throws {
-    let description = FileDescription(path: "/a", fileBytes: 9, stripeVersion: 3)
+    let description = FileDescription(fileBytes: 9, stripeVersion: 3)
     let bytes = try ChunkFile(header: Self.header(description: description), data: ByteBuffer("123456789"))
       .encoded()
     for offset in 0..<bytes.count {
@@ -189,24 +189,20 @@ struct FormatTests {
     let descriptions = [
       FileDescription(),
       FileDescription(
-        path: "/ü/file", fileBytes: .max, owner: .init(mode: 0o4755, user: 7, group: .max),
+        fileBytes: .max, owner: .init(mode: 0o4755, user: 7, group: .max),
         modified: Timestamp(nanoseconds: -5), stripeBytes: 1 << 20, stripeVersion: 9, storedBytes: 3,
         sharesStripes: true, mergedLayers: 5),
-      FileDescription(path: String(repeating: "p", count: FileDescription.pathBytesMaximum)),
     ]
     for description in descriptions {
       let header = try Self.header(description: description)
       #expect(try ChunkHeader(parsing: Self.bytes(of: header).readable) == header)
     }
-    let long = FileDescription(path: String(repeating: "p", count: 5000), fileBytes: 1)
-    let read = try ChunkHeader(parsing: Self.bytes(of: Self.header(description: long)).readable)
-    #expect(read.description == FileDescription(fileBytes: 1))
     #expect(try Self.parse(fields: [200, 2, 0, 1, 2]).description == FileDescription())
   }
 
   @Test(
     arguments: [
-      [1], [1, 5, 0], [1, 5, 0, 97], [1, 1, 0, 0xff], [2, 4, 0, 1, 2, 3, 4], [3, 0, 0], [200, 1, 0],
+      [1], [1, 5, 0], [1, 5, 0, 97], [2, 4, 0, 1, 2, 3, 4], [3, 0, 0], [200, 1, 0],
     ] as [[UInt8]])
   func `a malformed field is refused`(fields: [UInt8]) {
     #expect(throws: ChunkFormatError.invalidField(type: fields[0])) { try Self.parse(fields: fields) }

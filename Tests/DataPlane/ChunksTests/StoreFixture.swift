@@ -57,7 +57,7 @@ struct StoreFixture {
     NewStripe(
       fileID: UUID(high: 1, low: 2), folder: FolderHash(ofPath: path).folder(), index: index,
       version: version, offset: index * UInt64(coding.stripeBytes), coding: coding,
-      description: FileDescription(path: path))
+      description: FileDescription(fileBytes: 77))
   }
 
   func path(_ chunk: Int, of stripe: StoredStripe) throws -> FilePath {

@@ -147,7 +147,7 @@ struct StoreTests {
     #expect(try await fixture.store.read(stripes[7]).content == content(10))
     if hasFolder {
       try await fixture.store.writeIndex(
-        of: stripes[0].fileID, path: "/a", fileBytes: 1000, stripes: stripes)
+        of: stripes[0].fileID, fileBytes: 1000, stripes: stripes)
     }
     await fixture.store.remove(stripes)
     let directory = try #require(stripes[0].folder.split(separator: "/").first)
@@ -191,7 +191,7 @@ struct StoreTests {
     }
     for stripes in [stripes, [stripes[0], stripes[2]]] {
       try await fixture.store.writeIndex(
-        of: stripes[0].fileID, path: "/b", fileBytes: 3000, stripes: stripes)
+        of: stripes[0].fileID, fileBytes: 3000, stripes: stripes)
       for disk in fixture.store.disks {
         let expected = stripes.flatMap { stripe in
           stripe.disks.indices.filter { stripe.disks[$0] == disk.number }.map { (stripe, $0) }
@@ -199,7 +199,9 @@ struct StoreTests {
         if expected.isEmpty { continue }
         let index = try #require(
           try WormFSDirectory(disk.configuration.path, in: fixture.files).folder(stripes[0].folder).index)
-        #expect(index.path == "/b" && index.fileBytes == 3000 && index.entries.count == expected.count)
+        #expect(
+          index.path == "/\(index.fileID)" && index.fileBytes == 3000 && index.entries.count == expected.count
+        )
         for (stripe, chunk) in expected {
           let entry = try #require(index.entries[.init(stripe: stripe.index, chunk: chunk)])
           let path = try fixture.path(chunk, of: stripe)

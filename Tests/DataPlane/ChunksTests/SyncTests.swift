@@ -171,7 +171,7 @@ struct SyncTests {
     let fixture = try await StoreFixture(disks: 7) { $0.packsChunks = false }
     var expected: [StoredStripe] = []
     func description(_ file: UInt64) -> FileDescription {
-      FileDescription(path: "/\(file)", fileBytes: 1000, owner: .init(mode: 0o644, user: 1, group: 2))
+      FileDescription(fileBytes: 1000 + file, owner: .init(mode: 0o644, user: 1, group: 2))
     }
     for file in 0..<20 as Range<UInt64> {
       for index in 0...(file % 3) {
@@ -206,7 +206,8 @@ struct SyncTests {
     #expect(found.count == 20)
     #expect(found.filter { !$0.lostStripes.isEmpty }.map(\.fileID) == [lost.fileID])
     #expect(
-      found.allSatisfy { $0.description.path == "/\($0.fileID.low)" && $0.description.owner?.user == 1 })
+      found.allSatisfy { $0.description.fileBytes == 1000 + $0.fileID.low && $0.description.owner?.user == 1 }
+    )
   }
 
   @Test func `chunks of WormFS are read and repaired`() async throws {

@@ -10,12 +10,9 @@ import Node
 /// A header has no checksum in version 1, so it is also parsed without the data, whose checksum the fuzzer rarely finds.
 let chunkFileFuzz = FuzzTarget(name: "chunk-file") { bytes in
   let file = ByteBuffer(copying: bytes)
-  guard var header = try? ChunkHeader(parsing: file.readable) else { return }
+  guard let header = try? ChunkHeader(parsing: file.readable) else { return }
   if let chunk = try? ChunkFile(parsing: file) {
     law((try? ChunkFile(parsing: chunk.encoded()))?.data == chunk.data, "a chunk keeps its data")
-  }
-  if header.description.path?.utf8.count ?? 0 > FileDescription.pathBytesMaximum {
-    header.description.path = nil
   }
   var encoded = ByteBuffer()
   header.append(to: &encoded)

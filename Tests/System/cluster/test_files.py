@@ -21,7 +21,7 @@ import pytest
 from ..clients.sync_client_peer import User
 from ..faults.test_flipped_bits import flip
 from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, read, write
-from ..files.packs import read_chunk, tear_chunk
+from ..files.packs import tear_chunk
 from ..harness import PATIENCE, ROOT, Process, free_port, run, wait
 from ..harness.cluster import Cluster, signal_with_etcd
 from ..harness.disks import cut_power
@@ -286,14 +286,14 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
     cluster.store("/file", content)
     cluster.settle()
     first.stop()
+    old = [chunk for node in others for chunk in cluster.chunks(node)]
     cluster.store("/lost", content)
     # The other nodes encode the file again, which the first one does not learn.
-    old = [chunk for node in others for chunk in cluster.chunks(node) if b"/file" in read_chunk(chunk)[:300]]
     cluster.command("cluster", "node", "drain", first.name)
     wait("the old chunks to go", lambda: not any(set(old).intersection(cluster.chunks(node)) for node in others))
     for node in others:
         node.kill()
-    chunks = [chunk for node in others for chunk in cluster.chunks(node) if b"/lost" in read_chunk(chunk)[:300]]
+    chunks = [chunk for node in others for chunk in cluster.chunks(node) if os.path.basename(old[0])[:32] not in chunk]
     assert "part of a cluster" in first.run("files", "recover", *first.arguments(), code=BAD_CONFIGURATION).stderr
     alone = first.run("files", "recover", "--data=empty", *first.arguments(), code=BAD_CONFIGURATION)
     assert "belongs to a cluster" in alone.stderr

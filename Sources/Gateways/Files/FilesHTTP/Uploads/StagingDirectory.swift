@@ -73,7 +73,7 @@ struct StagingDirectory: Sendable {
       as: .root)
   }
 
-  /// Chunks record the destination, so that a recovery from them does not put files here, where they would expire.
+  /// The folder of the chunks is named by a hash of the destination.
   private static func node(for destination: ResourcePath, mode: UInt32) -> NewNode {
     var node = NewNode(.file, mode: mode)
     node.path = destination.names.map { "/" + $0.lossyText }.joined()
