@@ -103,6 +103,11 @@ public struct RedundancyRules: Sendable {
       && soundDisks(of: stripe).count { sites[$0]?.node != node } < stripe.dataChunks + spareChunks
   }
 
+  /// Returns true if the stripe has a chunk on a disk, and too few chunks on the other disks that are known to work.
+  public func depends(_ stripe: StripeLayout, onDisk disk: DiskNumber) -> Bool {
+    stripe.disks.contains(disk) && soundDisks(of: stripe).count { $0 != disk } < stripe.dataChunks
+  }
+
   /// Returns true if the stripe has a chunk on a node that is drained.
   public func isOnDrainingNode(_ stripe: StripeLayout) -> Bool {
     stripe.disks.contains { $0.flatMap { sites[$0]?.isDraining } == true }

@@ -1,4 +1,5 @@
 public import Chunks
+import CommandLine
 public import Core
 import Damage
 import Database
@@ -149,16 +150,38 @@ public struct FileAdministrator: FileAdministration {
   /// Adds a disk, or prepares a new one in the place of a known one.
   ///
   /// - Parameter isRestricted: a new disk must be an empty directory in `files.disk_root` of its node.
-  public func addDisk(_ disk: NewDisk, isRestricted: Bool) async throws(FileOperationError) {
+  public func addDisk(_ disk: NewDisk, isRestricted: Bool, acceptsLoss: Bool) async throws(FileOperationError)
+  {
     // A replacement, also of a retired disk, would keep the next start from rolling back what is torn on the former disk.
     if let refusal = service.refusal { throw refusal }
+    if !acceptsLoss,
+      let former = await checkedDisks().first(where: { $0.id == disk.name && $0.state != .online })
+    {
+      try await requireParity(without: former)
+    }
     try await disks.add(disk, isRestricted: isRestricted)
     RedundancyMonitor(service).suspectEmptiedDisk()
   }
 
+  /// Refuses to give up a disk whose chunks the other disks cannot replace.
+  private func requireParity(without disk: DiskInfo) async throws(FileOperationError) {
+    let monitor = RedundancyMonitor(service)
+    await service.chunks.checkDisks()
+    try await monitor.refresh(isExact: true)
+    let rules = monitor.rules
+    let lost = monitor.intactGroups.filter { rules.depends($0.layout, onDisk: disk.number) }.reduce(0) {
+      $0 + $1.stripes
+    }
+    if lost == 0 { return }
+    throw FileOperationError(
+      .invalid,
+      "parity does not cover the loss of the disk \(disk.id): \(lost.counted("stripe")) may never be read again. Mount the missing "
+        + "disks and run `varve files repair`, or give that content up with --accept-loss")
+  }
+
   /// Moves all chunks of a disk to others, and stops using it. Force gives up the chunks that cannot be moved.
   public func retireDisk(
-    named name: String, isForced: Bool, progress: (FileCheckReport) async -> Void
+    named name: String, isForced: Bool, acceptsLoss: Bool, progress: (FileCheckReport) async -> Void
   ) async throws(FileOperationError) -> FileCheckReport {
     let chunks = service.chunks
     guard let disk = chunks.disks.first(where: { $0.id == name }),
@@ -182,6 +205,7 @@ public struct FileAdministrator: FileAdministration {
       guard error.number == .noSpace else { throw error }
       throw FileOperationError(.noSpace, "no other disk can take the chunks of \(name): add one first")
     }
+    if isForced && !acceptsLoss { try await requireParity(without: disk) }
     // The number of copies depends on the stripes.
     try await RedundancyMonitor(service).refresh(isExact: false)
     await service.logCopies?.catchUp()

@@ -214,7 +214,7 @@ public final class FileService: Sendable {
     return FileOperationError(
       .readOnly,
       "files are read-only, because writes may be torn: restart the node when its disks are back, "
-        + "or after giving them up with `varve files disk retire NAME --force`")
+        + "or after giving them up with `varve files disk retire NAME --force --accept-loss`")
   }
 
   /// Submits a command.

@@ -238,7 +238,7 @@ def test_disks_that_were_retired_with_their_chunks_come_back(folder):
         node.store("/file", "content")
         # There is no other disk for their chunks, so they stay where they are.
         for name in ("d0", "d1"):
-            node.files("disk", "retire", name, "--force")
+            node.files("disk", "retire", name, "--force", "--accept-loss")
         for name in ("d0", "d1"):
             node.files("disk", "add", name, name, "--min-free=0")
         assert node.retrieve("/file") == b"content"

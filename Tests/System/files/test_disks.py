@@ -402,7 +402,11 @@ def test_replaced_disks_that_return_are_merged_with_their_replacements(folder):
             os.rename(folder / disk, folder / f"away-{disk}")
         node.start()
         for disk in ("d0", "d1"):
-            assert "keep the former disk" in node.command("files", "disk", "add", disk, folder / disk, "--min-free=0").stderr
+            add = ["disk", "add", disk, folder / disk, "--min-free=0"]
+            for words in (add, ["disk", "retire", disk, "--force"]):
+                assert "parity does not cover" in node.files(*words, code=BAD_DATA)
+            assert not (folder / disk).exists()
+            assert "keep the former disk" in node.command("files", *add, "--accept-loss").stderr
         files["new"] = read(write(folder / "mnt/new", randbytes(STRIPE)))
         assert "If a replaced disk returns" in node.files("repair", code=DATA_LOST)
         node.stop()

@@ -594,7 +594,7 @@ def test_files_go_back_to_their_synced_content_when_the_missing_disks_are_given_
             os.rename(folder / disk, folder / f"away-{disk}")
         node.start().wait_for_lines("a write may be torn")
         for disk in ("d0", "d1"):
-            node.run("files", "disk", "retire", disk, "--force", code=None)
+            node.run("files", "disk", "retire", disk, "--force", "--accept-loss", code=None)
         assert "files are read-only" in node.run("files", "disk", "add", "d0", str(folder / "d0"), code=None).stderr
         node.stop()
         os.mkdir(node.start().folder / "mnt/new")

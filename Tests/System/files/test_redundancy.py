@@ -227,7 +227,7 @@ def test_lost_stripes_are_not_counted_as_safe_and_those_of_deleted_files_are_nam
             shutil.rmtree(folder / disk)
         node.start()
         for disk in ("d0", "d1"):
-            node.command("files", "disk", "add", disk, folder / disk, "--min-free=0")
+            node.command("files", "disk", "add", disk, folder / disk, "--min-free=0", "--accept-loss")
         node.files("repair", code=DATA_LOST)
         node.wait_until("the end of the rebuild", lambda: stats(node)["lost_stripes"] == 2 and spare_disks(node) == {})
         os.unlink(folder / "mnt" / name)

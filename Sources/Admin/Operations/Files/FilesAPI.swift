@@ -127,6 +127,8 @@ package enum FilesAPI {
   package struct NewDisk: Codable, Sendable {
     package let name, path: String
     package let minFreeBytes: Int?
+    /// Goes on although parity does not cover the loss of the disk.
+    package var acceptLoss: Bool?
 
     package init(name: String, path: String, minFreeBytes: Int?) {
       (self.name, self.path, self.minFreeBytes) = (name, path, minFreeBytes)
@@ -137,6 +139,8 @@ package enum FilesAPI {
     package let name: String
     /// Gives up the chunks that cannot be moved.
     package let force: Bool
+    /// Goes on although parity does not cover the loss of the disk.
+    package var acceptLoss: Bool?
 
     package init(name: String, force: Bool) { (self.name, self.force) = (name, force) }
   }

@@ -91,7 +91,8 @@ package enum FilesOperations {
       minFreeBytes: request.minFreeBytes ?? FileDiskConfiguration().minFreeBytes)
     try await call.withFiles { files in
       let before = await files.administrator.checkedDisks()
-      try await files.administrator.addDisk(disk, isRestricted: call.caller.rights != nil)
+      try await files.administrator.addDisk(
+        disk, isRestricted: call.caller.rights != nil, acceptsLoss: request.acceptLoss == true)
       if let warning = warning(ofAdding: disk.name, absent: before.filter { $0.state != .online }.map(\.id)) {
         call.warn(warning)
       }
@@ -106,8 +107,8 @@ package enum FilesOperations {
   /// - Parameter absent: the disks that were not online before.
   private static func warning(ofAdding name: String, absent: [String]) -> String? {
     guard absent.contains(name) else { return nil }
-    return "disk \(name) was replaced, with \(absent.count.counted("disk")) missing. Parity may not cover "
-      + "the loss, so keep the former disk until `varve files repair` succeeds; \(mergeHint)"
+    return "disk \(name) was replaced, with \(absent.count.counted("disk")) missing. Other disks may have "
+      + "unnoticed damage, so keep the former disk until `varve files repair` succeeds; \(mergeHint)"
   }
 
   package static let retireDisk = NodeOperation(
@@ -117,7 +118,9 @@ package enum FilesOperations {
   ) { (request, call) -> FilesAPI.RetiredDisk in
     let progress = call.progress(ProgressState("draining", unit: .bytes, total: nil))
     let report = try await call.withFiles { files in
-      try await files.administrator.retireDisk(named: request.name, isForced: request.force) {
+      try await files.administrator.retireDisk(
+        named: request.name, isForced: request.force, acceptsLoss: request.acceptLoss == true
+      ) {
         progress.advance(to: Int(clamping: $0.bytes))
       }
     }

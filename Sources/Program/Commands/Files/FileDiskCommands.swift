@@ -52,20 +52,23 @@ struct FileDiskAddCommand: DataCommand {
 
   var options = ReportOptions()
   var minFreeBytes = FileDiskConfiguration().minFreeBytes
+  var acceptsLoss = false
   var name = ""
   var path = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("min-free", \.minFreeBytes, .bytes(0...1 << 50), "Space that stays free.")
+    arguments.flag("accept-loss", \.acceptsLoss, "Replace a disk although parity does not cover its loss.")
     arguments.argument("NAME", \.name, .diskName, "Name of the disk; NODE:DISK in a cluster.")
     arguments.argument("PATH", \.path, .directory, "Directory of the disk on the node.")
   }
 
   func execute(_ console: Console) async throws {
-    let disk = FilesAPI.NewDisk(
+    var disk = FilesAPI.NewDisk(
       name: name, path: options.node.url == nil ? try FilePath(absolute: path).string : path,
       minFreeBytes: minFreeBytes)
+    disk.acceptLoss = acceptsLoss
     _ = try await options.node.call(FilesOperations.addDisk, disk, console)
     if !options.isJSON { try console.print("disk \(name) added") }
   }
@@ -80,18 +83,22 @@ struct FileDiskRetireCommand: DataCommand {
 
   var options = ReportOptions()
   var isForced = false
+  var acceptsLoss = false
   var name = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.flag(
       "force", \.isForced,
-      "Give up the chunks that cannot be moved. Stripes without spare parity are lost then.")
+      "Give up the chunks that cannot be moved, if parity covers their loss.")
+    arguments.flag(
+      "accept-loss", \.acceptsLoss, "With --force, also give up chunks that parity does not cover.")
     arguments.argument("NAME", \.name, .diskName, "Name of the disk; NODE:DISK in a cluster.")
   }
 
   func execute(_ console: Console) async throws {
-    let retirement = FilesAPI.Retirement(name: name, force: isForced)
+    var retirement = FilesAPI.Retirement(name: name, force: isForced)
+    retirement.acceptLoss = acceptsLoss
     try await options.report(FilesOperations.retireDisk, retirement, console) {
       "disk \(name) retired: \($0.movedChunks.counted("chunk")) moved, \($0.lostChunks) given up"
     }

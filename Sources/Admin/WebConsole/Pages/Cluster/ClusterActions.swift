@@ -177,8 +177,11 @@ enum ClusterActions {
     form.text = await request.part { losses(try await departure(of: place, request), at: place) }
     form.text +=
       "<p>First mount the empty disk at \(Markup.code(disk.path)). Its chunks are then written in the background.</p>"
-    form.fields = [.hidden("name", value: place), .hidden("path", value: disk.path)]
-    (form.command, form.confirmation) = ("files disk add {name} {path}", place)
+    form.fields = [
+      .hidden("name", value: place), .hidden("path", value: disk.path),
+      .checkbox("accept_loss", "Accept the loss of content that parity does not cover"),
+    ]
+    (form.command, form.confirmation) = ("files disk add {name} {path} --accept-loss={accept_loss}", place)
   }
 
   static let retireDisk = Action("retire-disk", "Retire", FilesOperations.retireDisk) { request, form in
@@ -190,8 +193,11 @@ enum ClusterActions {
       return moves(departure, from: name)
         + .when(!departure.fits || departure.lostStripes > 0, losses(departure, at: name))
     }
-    form.fields = [.hidden("name"), .checkbox("force", "Give up the chunks that cannot be moved")]
-    form.command = "files disk retire {name} --force={force}"
+    form.fields = [
+      .hidden("name"), .checkbox("force", "Give up the chunks that cannot be moved"),
+      .checkbox("accept_loss", "Accept the loss of content that parity does not cover"),
+    ]
+    form.command = "files disk retire {name} --force={force} --accept-loss={accept_loss}"
   }
 
   // MARK: Consequences
