@@ -273,6 +273,46 @@ struct Repairer: Sendable {
     return true
   }
 
+  /// Gives an unreadable stripe its content back. Returns false if a client writes the stripe. The steps are those of `recode`.
+  func restore(_ content: ByteBuffer, of listed: ListedStripe) async throws(FileOperationError) -> Bool {
+    await state.relocating.lock(listed.name)
+    defer { state.relocating.unlock(listed.name) }
+    let version = service.newVersion(after: listed.stripe.version)
+    if try await hasUncommittedContent(listed.name) { return false }
+    let stored = try await write(content, of: listed, version: version)
+    do { try await chunks.sync() } catch { throw FileOperationError(error) }
+    if try await commit(FileStripe(stored), replacing: listed) { return true }
+    await chunks.remove([stored])
+    return false
+  }
+
+  /// Writes the content of a stripe as a new version, without reading its chunks.
+  func write(_ content: ByteBuffer, of listed: ListedStripe, version: UInt64) async throws(FileOperationError)
+    -> StoredStripe
+  {
+    let (old, attributes) = (service.location(of: listed.stripe, in: listed.file), listed.file.attributes)
+    let coding: StripeCoding
+    do {
+      coding =
+        old.parityChunks == 0
+        ? try .unprotected(stripeBytes: listed.file.stripeBytes)
+        : try StripeCoding(
+          dataChunks: max(old.dataChunks, old.policyDataChunks), parityChunks: old.parityChunks,
+          stripeBytes: listed.file.stripeBytes)
+    } catch {
+      throw FileOperationError(.invalid, "\(error)")
+    }
+    let new = NewStripe(
+      fileID: old.fileID, folder: old.folder, index: old.index,
+      version: version,
+      offset: old.offset, coding: coding,
+      description: FileDescription(
+        fileBytes: attributes.size,
+        owner: attributes.ownerInChunks,
+        modified: attributes.modified))
+    do { return try await chunks.write([content], of: new) } catch { throw FileOperationError(error) }
+  }
+
   func openFile(_ id: UUID) async throws(FileOperationError) -> OpenFile? {
     try await inode(withID: id).flatMap(service.openFile)
   }

@@ -159,7 +159,7 @@ package struct StripeBackup: Sendable {
             if written.withLock({ $0.contains(ContentCache.Key(old)) }) { return nil }
             guard let bytes = try await content(old) else { return listed.id.inode }
             guard written.withLock({ $0.insert(ContentCache.Key(old)).inserted }) else { return nil }
-            let new = try await write(bytes, inPlaceOf: listed, version: service.newVersion(after: old.version))
+            let new = try await Repairer(service).write(bytes, of: listed, version: service.newVersion(after: old.version))
 // The decider compares the checksums of the two versions.
 _ = try await service.submit(.moveStripe(FileStripe(new), replacing: old.version, origin: old.fileID))
             written.withLock { _ = $0.insert(ContentCache.Key(new)) }
@@ -217,7 +217,7 @@ _ = try await service.submit(.moveStripe(FileStripe(new), replacing: old.version
     do {
       // If it returns false, a client is writing the stripe, or a file that shares the stripe has come first.
       _ = try await Repairer(service).replace(listed) { version throws(FileOperationError) in
-        try await write(content, inPlaceOf: listed, version: version)
+        try await Repairer(service).write(content, of: listed, version: version)
       }
     } catch {
       throw CommandFailure(
@@ -244,30 +244,6 @@ _ = try await service.submit(.moveStripe(FileStripe(new), replacing: old.version
     try await service.read { queries throws(DatabaseError) in try await queries.path(of: inode) }
   }
 
-  private func write(_ content: ByteBuffer, inPlaceOf listed: ListedStripe, version: UInt64) async throws(FileOperationError)
-    -> StoredStripe
-  {
-    let (old, attributes) = (service.location(of: listed.stripe, in: listed.file), listed.file.attributes)
-    let coding: StripeCoding
-    do {
-      coding =
-        old.parityChunks == 0
-        ? try .unprotected(stripeBytes: listed.file.stripeBytes)
-        : try StripeCoding(
-          dataChunks: max(old.dataChunks, old.policyDataChunks), parityChunks: old.parityChunks,
-          stripeBytes: listed.file.stripeBytes)
-    } catch {
-      throw FileOperationError(.invalid, "\(error)")
-    }
-    let new = NewStripe(
-      fileID: old.fileID, folder: old.folder, index: old.index,
-      version: version, offset: old.offset, coding: coding,
-      description: FileDescription(
-        fileBytes: attributes.size,
-        owner: attributes.ownerInChunks,
-        modified: attributes.modified))
-    do { return try await service.chunks.write([content], of: new) } catch { throw FileOperationError(error) }
-  }
 }
 
 extension FileAttributes {

@@ -313,7 +313,7 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
 
 
 @with_mounts
-def test_a_recovered_cluster_finds_a_merge_that_its_log_lacks(folder):
+def test_a_recovered_cluster_reads_files_whose_merge_or_append_its_log_lacks(folder):
     content, settings = bytearray(os.urandom(STRIPE)), {"files.merge_delay": "1h"}
     with FilesCluster(folder, settings=settings, fails_over=True) as cluster:
         cluster.start().wait_for_disks()
@@ -321,6 +321,7 @@ def test_a_recovered_cluster_finds_a_merge_that_its_log_lacks(folder):
         with open(write(mount.path / "file", content), "r+b", 0) as file:
             content[:5] = b"patch"
             file.write(b"patch")
+        write(mount.path / "appended", content[:10_000])
         mount.stop()
         cluster.settle()
         old = {chunk for node in cluster.nodes for chunk in cluster.chunks(node)}
@@ -330,6 +331,12 @@ def test_a_recovered_cluster_finds_a_merge_that_its_log_lacks(folder):
         shutil.copytree(first.data, folder / "earlier", ignore=shutil.ignore_patterns("disks", "*.sock*"))
         for node in cluster.nodes:
             node.launch()
+        cluster.settle()
+        cluster.wait_for_disks()
+        mount = cluster.mount("two", cluster.nodes)
+        with open(mount.path / "appended", "ab") as file:
+            file.write(b"later")
+        mount.stop()
         wait("the merge", lambda: not any(old.intersection(cluster.chunks(node)) for node in cluster.nodes))
         for node in cluster.nodes:
             node.kill()
@@ -344,7 +351,7 @@ def test_a_recovered_cluster_finds_a_merge_that_its_log_lacks(folder):
         cluster.settle()
         cluster.wait_for_disks()
         cluster.leader().run("files", "repair")
-        assert cluster.retrieve("/file") == content
+        assert cluster.retrieve("/file") == content and cluster.retrieve("/appended") == content[:10_000]
 
 
 @with_mounts

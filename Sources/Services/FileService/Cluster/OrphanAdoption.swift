@@ -11,13 +11,18 @@ import Runtime
 ///
 /// The log may lack the events by which chunks were moved, encoded again or merged. It then names chunks that are gone, while the same
 /// content is on the disks under other names. The headers of these chunks have the checksum that the log knows, or the fingerprint of the
-/// stripe and the patches that were merged.
+/// stripe and the patches that were merged. If the log lacks an append, the content that it knows is a part of a later stripe.
 struct OrphanAdoption {
   /// The result of a merge that the log lacks.
   private struct Merge: Hashable {
     let id: StripeID
     let version: UInt64
     let layers: UInt32
+  }
+
+  private struct Write: Hashable {
+    let name: StripeName
+    let version: UInt64
   }
 
   private let service: FileService
@@ -27,8 +32,12 @@ struct OrphanAdoption {
   func run() async throws(FileOperationError) {
     var candidates: [StripeID: [UInt64: StoredStripe]] = [:]
     var merges: [Merge: StoredStripe] = [:]
+    var writes: [Write: StoredStripe] = [:]
     try await service.scanUnnamedChunks { chunk, _ throws(FileOperationError) in
       guard case .success(let header) = chunk.header, !service.isOfOwnGeneration(chunk) else { return }
+      let write = Write(
+        name: StripeName(origin: header.fileID, index: chunk.name.stripe), version: chunk.name.version)
+      writes[write, default: StoredStripe(of: chunk, header)].add(chunk)
       if let merge = try await merge(of: chunk, header) {
         return merges[merge, default: StoredStripe(of: chunk, header)].add(chunk)
       }
@@ -53,6 +62,9 @@ struct OrphanAdoption {
       for stripe in versions.values where try await adopt(stripe, as: id) { adopted += 1 }
     }
     for (merge, stripe) in merges where try await adopt(stripe, for: merge) { adopted += 1 }
+    for stripe in writes.values where stripe.spareChunks >= 0 {
+      adopted += try await restoreLayers(within: stripe)
+    }
     if adopted > 0 { service.logger.info("stripes restored from orphans", ["stripes": .int(adopted)]) }
   }
 
@@ -95,6 +107,34 @@ struct OrphanAdoption {
       }
       return false
     } ?? false
+  }
+
+  /// Restores the unreadable stripe and patches whose bytes a later write has kept, and returns their number.
+  private func restoreLayers(within later: StoredStripe) async throws(FileOperationError) -> Int {
+    let ids = try await service.read { queries throws(DatabaseError) -> [StripeID] in
+      guard let inode = try await queries.inode(withID: later.fileID)?.attributes.inode else { return [] }
+      let found = try await queries.content(
+        of: inode, in: StripeIndex.range(of: StripeIndex.base(of: later.index)))
+      return found?.stripes.map { StripeID(inode: inode, index: $0.index) } ?? []
+    }
+    var restored = 0
+    for id in ids {
+      guard let listed = try await service.stripe(id) else { continue }
+      let layer = service.location(of: listed.stripe, in: listed.file)
+      let start = Int(clamping: layer.offset) - Int(clamping: later.offset)
+      guard start >= 0, start + layer.contentBytes <= later.contentBytes, try await !isReadable(layer),
+        try await isReadable(later)
+      else { continue }
+      let content: ByteBuffer
+      do {
+        content = try await service.chunks.read(later, range: start..<start + layer.contentBytes).content
+      } catch {
+        throw FileOperationError(error)
+      }
+      guard CRC32.checksum(of: content.readable) == layer.checksum else { continue }
+      if try await Repairer(service).restore(content, of: listed) { restored += 1 }
+    }
+    return restored
   }
 
   private func isReadable(_ stripe: StoredStripe) async throws(FileOperationError) -> Bool {
