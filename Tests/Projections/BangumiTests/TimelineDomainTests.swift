@@ -72,6 +72,29 @@ import Testing
     #expect(try await fixture.verify().holds)
   }
 
+  @Test(arguments: StoreKind.tested, [1, 6])
+  func aClearedCommentLeavesAllEntriesOfItsUser(store: StoreKind, batch: Int) async throws {
+    let actions = [
+      try Self.action(Self.collected(1, comment: "secret"), offset: 0),
+      try Self.action(Self.collected(12, comment: "kept"), offset: 1, second: 1000),
+      try Self.action(Self.collected(1, comment: "another secret"), offset: 2, second: 1000),
+      try Self.action(Self.collected(1, comment: "kept"), offset: 3, user: 2),
+      try Self.action(.clearedComment(subject: 1), offset: 4, second: 5000),
+      try Self.action(Self.collected(1, comment: "kept"), offset: 5, second: 6000),
+    ]
+    let fixture = try DomainFixture(try TimelineDomain(), store)
+    try await fixture.withDomain { timeline, _ in
+      for start in stride(from: 0, to: actions.count, by: batch) {
+        try await timeline.submit(Array(actions[start..<start + batch]))
+      }
+      let memos = try await timeline.entries().map(\.memo)
+      #expect(memos.first == #"{"subject_id":1,"collect_id":4,"collect_comment":"","collect_rate":8}"#)
+      #expect(memos.map { $0.contains("kept") } == [false, true, true, true])
+      #expect(!memos.joined().contains("secret"))
+    }
+    #expect(try await fixture.verify().holds)
+  }
+
   @Test func aLaterMessageAtAnEarlierOffsetIsNew() async throws {
     try await DomainFixture(try TimelineDomain()).withDomain { timeline, _ in
       let first = try Self.action(.post("first"), offset: 7, timestamp: 100)

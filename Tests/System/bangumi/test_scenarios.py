@@ -236,7 +236,7 @@ REQUESTS = {
         (
             "PATCH with type 2: the timeline is called once; not for a private collection",
             timeline(
-                ["subject"],
+                ["clearComment", "subject"],
                 patch("users/-/collections/8", {"comment": "", "tags": [], "private": False}, token="u"),
                 patch("users/-/collections/8", {"type": 2}, token="u"),
             ),

@@ -50,6 +50,9 @@ extension BangumiDecider {
     var transaction = BangumiTransaction()
     transaction.reply.changedSubject = id
     let stored = try await store(change, of: subject, over: old, in: &transaction.writes)
+    if change.comment == "", old?.text(.interest_comment).isEmpty == false {
+      transaction.clearedComment = TimelineMessage(.clearedComment, subject, requester)
+    }
     if stored.privacy != Privacy.visible { return .accepted(transaction) }
     if change.type != nil {
       transaction.timeline.append(TimelineMessage(.collected(id: stored.id, change), subject, requester))

@@ -14,6 +14,8 @@ public typealias BangumiReply = Varve_Bangumi_Api_V1_Reply
 public struct BangumiTransaction: Sendable {
   public internal(set) var writes = RowWrites()
   var timeline: [TimelineMessage] = []
+  /// Only a catalogue on the log sends this message, because the programs beside MySQL do not know it.
+  var clearedComment: TimelineMessage?
   var reply = BangumiReply()
   var createdIndex: RowWrites.Value = 0
 

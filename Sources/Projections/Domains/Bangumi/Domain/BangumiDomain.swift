@@ -39,7 +39,8 @@ public struct BangumiDomain: Domain {
       }
       var events = RowEvents(projection, tables, at: context.now)
       let ids = try await events.append(transaction.writes)
-      events.append(transaction.messages(with: ids))
+      let cleared = transaction.clearedComment.map { [$0.encoded(with: ids)] } ?? []
+      events.append(cleared + transaction.messages(with: ids))
       return .accepted(try await events.finish(), reply: transaction.reply(with: ids))
     }
   }

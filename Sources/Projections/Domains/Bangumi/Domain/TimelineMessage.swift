@@ -7,6 +7,7 @@ struct TimelineMessage: Sendable {
   enum Action: Sendable {
     /// - Parameter id: of the collection.
     case collected(id: RowWrites.Value, CollectionChange)
+    case clearedComment
     case progressed(CollectionChange)
     case marked(episode: Int64, state: Int64)
   }
@@ -34,6 +35,7 @@ struct TimelineMessage: Sendable {
       writer.begin("collect", ["id": id.number(ids), "type": change.type ?? 0, "rate": change.rate ?? 0])
       writer.key("comment")
       writer.string(change.comment ?? "")
+    case .clearedComment: begin("clearComment", in: &writer)
     case .progressed(let change):
       begin("progressSubject", in: &writer)
       writer.numbers(["eps": subject.episodes, "volumes": subject.volumes])

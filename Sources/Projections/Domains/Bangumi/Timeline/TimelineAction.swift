@@ -6,6 +6,8 @@ public struct TimelineAction: Hashable, Sendable {
   public enum Kind: Hashable, Sendable {
     /// - Parameter collection: the kind of the collection, from 1 to 5 (dropped).
     case subject(id: Int64, type: Int64, collection: Int64, collectionID: Int64, rate: Int64, comment: String)
+    /// The user has cleared the comment on a subject, which earlier entries repeat.
+    case clearedComment(subject: Int64)
     case episode(subject: Int64, subjectType: Int64, id: Int64, status: Int64)
     /// Nil: not changed.
     case progress(
@@ -86,6 +88,7 @@ extension TimelineAction {
         id: try message.number("subject", "id"), type: try message.number("subject", "type"),
         collection: try message.number("collect", "type"), collectionID: try message.number("collect", "id"),
         rate: try message.optional("collect", "rate") ?? 0, comment: message.text("collect", "comment"))
+    case "clearComment": return .clearedComment(subject: try message.number("subject", "id"))
     case "progressEpisode":
       return .episode(
         subject: try message.number("subject", "id"), subjectType: try message.number("subject", "type"),

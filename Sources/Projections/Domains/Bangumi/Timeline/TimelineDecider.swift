@@ -26,6 +26,9 @@ struct TimelineDecider {
     var position = try await position(in: action.partition)
     guard position.advance(past: action) else { return nil }
     positions[action.partition] = position
+    if let subject = action.rules.clearedSubject {
+      try await clearComment(on: subject, of: action.rules.user)
+    }
     let previous = try await latest(action.rules.candidate, of: action.rules.user)
     switch action.rules.change(after: previous?.entry) {
     case .none: return nil
@@ -39,6 +42,23 @@ struct TimelineDecider {
       (entry.memo, entry.source, entry.isBatch) = (memo, source, isBatch)
       record(.merged(Varve_Timeline_V1_EntryMerged(id, from: old.memo, to: entry)), (id, entry))
       return Self.obstacle(to: entry)
+    }
+  }
+
+  private mutating func clearComment(on subject: Int64, of user: Int64) async throws(DatabaseError) {
+    let stored = try await tables.rows(
+      """
+      SELECT tml_id, tml_type, tml_related, tml_memo, tml_batch, tml_source, tml_dateline FROM chii_timeline
+      WHERE tml_uid = ?1 AND tml_cat = 3 AND tml_memo LIKE ?2
+      """, user, "%\"subject_id\":\(subject),%"
+    ) { row throws(DatabaseError) in try Self.decode(&row, user: user, category: 3) }
+    var entries = changed[user] ?? [:]
+    for (id, entry) in stored where entries[id] == nil { entries[id] = entry }
+    for (id, old) in entries.sorted(by: { $0.key < $1.key }) where old.category == 3 {
+      guard let memo = old.memo(withoutCommentOn: subject) else { continue }
+      var entry = old
+      entry.memo = memo
+      record(.merged(Varve_Timeline_V1_EntryMerged(id, from: old.memo, to: entry)), (id, entry))
     }
   }
 
@@ -89,16 +109,20 @@ struct TimelineDecider {
     return latest
   }
 
+  private static func decode(_ row: inout SQLRow, user: Int64, category: Int64) throws(DatabaseError) -> Row {
+    let id: Int64 = try row.take()
+    let entry = TimelineEntry(
+      user: user, category: category, type: try row.take(), related: try row.take(),
+      memo: try row.take(), isBatch: try row.take(Int64.self) != 0, source: try row.take(),
+      createdAt: try row.take())
+    return (id, entry)
+  }
+
   private func stored(_ candidate: TimelineRules.Candidate, of user: Int64) async throws(DatabaseError)
     -> Row?
   {
     func decode(_ row: inout SQLRow) throws(DatabaseError) -> Row {
-      let id: Int64 = try row.take()
-      let entry = TimelineEntry(
-        user: user, category: candidate.category, type: try row.take(), related: try row.take(),
-        memo: try row.take(), isBatch: try row.take(Int64.self) != 0, source: try row.take(),
-        createdAt: try row.take())
-      return (id, entry)
+      try Self.decode(&row, user: user, category: candidate.category)
     }
     guard let type = candidate.type else {
       return try await tables.first(

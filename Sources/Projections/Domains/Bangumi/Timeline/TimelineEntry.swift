@@ -32,6 +32,21 @@ public struct TimelineEntry: Hashable, Sendable {
 
   /// True if the entry takes no more items. Each item rewrites the whole memo, so its size must be bounded.
   var isFull: Bool { memo.utf8.count >= 256 << 10 }
+
+  /// Returns the memo of an entry about collected subjects without the comment on one subject; nil if it has no such comment.
+  func memo(withoutCommentOn subject: Int64) -> String? {
+    func cleared(_ value: PHPValue) -> PHPValue {
+      guard case .array(let members) = value else { return value }
+      let isItem = value["subject_id"] == .integer(subject)
+      return .array(
+        members.map {
+          PHPValue.Member(
+            $0.key, isItem && $0.key == .text("collect_comment") ? .text("") : cleared($0.value))
+        })
+    }
+    guard let old = try? PHPValue(stored: memo), case let new = cleared(old), new != old else { return nil }
+    return new.json
+  }
 }
 
 /// The rules by which actions become entries of the timeline: several actions within ten minutes share an entry.
@@ -71,6 +86,7 @@ public struct TimelineRules: Sendable {
     case item(id: Int64, json: String)
     /// Replaces the memo of an entry about the same subject.
     case progress(json: String)
+    case clearedComment(subject: Int64)
   }
 
   public init(_ action: TimelineAction) throws(Failure) {
@@ -86,6 +102,8 @@ public struct TimelineRules: Sendable {
           ("subject_id", .integer(id)), ("collect_id", .integer(collectionID)),
           ("collect_comment", .string(HTMLText.escape(comment))), ("collect_rate", .integer(rate)),
         ]))
+    case .clearedComment(let subject):
+      (category, type, related, memo) = (3, 0, "", .clearedComment(subject: subject))
     case .episode(let subject, let subjectType, let id, let status):
       guard (1...3).contains(status) else { throw .invalid("episode status \(status)") }
       category = 4
@@ -150,12 +168,15 @@ public struct TimelineRules: Sendable {
 
   public var user: Int64 { action.user }
 
+  /// The subject whose comment the action removes from all entries of the user.
+  var clearedSubject: Int64? { if case .clearedComment(let subject) = memo { subject } else { nil } }
+
   // MARK: Merging
 
   /// Nil if the action always has an entry of its own.
   public var candidate: Candidate? {
     switch memo {
-    case .text: nil
+    case .text, .clearedComment: nil
     case .item: Candidate(category: category, type: type)
     // An episode may follow progress of another kind, which then is the latest.
     case .progress: Candidate(category: category, type: type == 0 ? 0 : nil)
@@ -174,6 +195,7 @@ public struct TimelineRules: Sendable {
     }
     let recent = previous.flatMap { $0.createdAt > action.createdAt - Self.windowSeconds ? $0 : nil }
     switch memo {
+    case .clearedComment: return .none
     case .text(let text): return insert(text)
     case .progress(let json):
       guard let recent, recent.related == related, recent.type == type else { return insert(json) }
