@@ -118,7 +118,7 @@ def measure(folder, target, size, rate):
     restored = new_node(folder / "restored")
 
     def restore():
-        restored.run("backup", "restore", place, *restored.arguments(), seconds=HOUR)
+        restored.run("recover", "--yes", place, *restored.arguments(), seconds=HOUR)
         restored.launch().wait_until("the node to be ready", restored.is_ready, HOUR)
 
     report("restore until ready", seconds(place, restore))

@@ -303,6 +303,6 @@ extension CommandFailure {
       .data, "\(problem); other nodes of the cluster have copies of this log",
       hint:
         "start this node, which fetches what is damaged from the others; "
-        + "if no intact copy is left, run `varve cluster recover` here before and after `varve log repair`")
+        + "if no intact copy is left, run `varve recover` here before and after `varve log repair`")
   }
 }

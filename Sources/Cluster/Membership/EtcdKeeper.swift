@@ -49,7 +49,7 @@ package final class EtcdKeeper: Sendable {
     if isDamaged {
       return
         "this node's member of etcd does not work, and is replaced when the other members have a majority; "
-        + "if they cannot have one, see \"After a disaster\" in the guide to replication"
+        + "if they cannot have one, see \"The majority is lost\" in docs/operating/recovery.md"
     }
     guard let status = server.withLock({ $0 })?.status, status.processID == nil else { return nil }
     return status.lastFailure.map {

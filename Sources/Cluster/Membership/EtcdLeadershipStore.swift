@@ -78,7 +78,7 @@ package struct EtcdLeadershipStore: LeadershipStore {
 
   private func decode(_ bytes: [UInt8]?) throws -> Leadership {
     guard let bytes else {
-      throw ReplicationError("etcd has no key \(key); if it has lost its data, run `varve cluster recover`")
+      throw ReplicationError("etcd has no key \(key); if it has lost its data, run `varve recover`")
     }
     return try Leadership(encoded: ByteBuffer(bytes))
   }

@@ -43,7 +43,7 @@ package struct FilesConfiguration: ConfigurationSection {
   package var diskFailuresMaximum = 3
   package var rebuildDelay = Duration.seconds(1800)
   package var scrub = ScrubConfiguration()
-  /// Takes over the disks of a lost data directory. Only `varve files recover` sets it.
+  /// Takes over the disks of a lost data directory. Only `varve recover` sets it.
   package var adoptsDisks = false
 
   package init() {}

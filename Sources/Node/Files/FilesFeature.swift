@@ -35,7 +35,7 @@ package struct FilesFeature: NodeFeature {
 
   /// Precedes advice that would give up events of which the disks have copies.
   package static let recoveryAdvice =
-    "first stop the node and run `varve files recover`, which takes lost events from the copies on the disks"
+    "first stop the node and run `varve recover`, which takes lost events from the copies on the disks"
 
   private static let heartbeatInterval = Duration.milliseconds(500)
   /// The most by which a scheduled snapshot is late.
@@ -63,7 +63,7 @@ package struct FilesFeature: NodeFeature {
     if !configuration.adoptsDisks, try FilesRecovery.isInterrupted(in: scope.context) {
       throw CommandFailure(
         .configuration, "the recovery of the file system was interrupted",
-        hint: "run again: varve files recover")
+        hint: "run again: varve recover")
     }
     let storage =
       scope.features.isInCluster

@@ -12,7 +12,7 @@ import Projections
 import Runtime
 import Topology
 
-/// The steps of `varve files recover`, which starts the features of a stopped node one by one.
+/// The steps of `varve recover`, which starts the features of a stopped node one by one.
 package struct FilesRecovery {
   package let features: Features
   private let storage: ReadModelStorage

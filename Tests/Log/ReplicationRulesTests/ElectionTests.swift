@@ -139,7 +139,7 @@ import Testing
     var election = election(on: 1, old.changed())
     _ = try campaign(&election)
     #expect(election.swapped(.differs(old), now: at(3000)) == nil)
-    #expect(election.obstacle?.contains("varve cluster recover") == true)
+    #expect(election.obstacle?.contains("varve recover") == true)
     #expect(firstProbe(of: election) == 4000)
   }
 

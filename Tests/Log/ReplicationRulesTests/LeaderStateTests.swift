@@ -216,7 +216,7 @@ private struct Leader {
       (known.changed { $0.generation = .zero }, "the cluster was recovered on another node"),
       (
         Leadership(nodes: 3, inSync: [0, 1]),
-        "etcd has another history of the cluster than this node; if it was restored from a backup, run `varve cluster recover`"
+        "etcd has another history of the cluster than this node; if it was restored from a backup, run `varve recover`"
       ),
     ]
     for row in rows {

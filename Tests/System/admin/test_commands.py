@@ -29,10 +29,10 @@ LOCAL = {
     ],
     "describes the program, and needs no node": ["config schema", "man", "completions"],
     "works on local files alone": ["config check", "projections test"],
-    "works on a backup, also when the node is lost": ["backup list", "backup verify", "backup restore", "backup prune"],
+    "works on a backup, also when the node is lost": ["backup list", "backup verify", "backup prune", "recover"],
     "is only for the node's owner": ["backup create"],
     "calls a probe, which needs no token": ["health"],
-    "needs the node stopped": ["log repair", "log migrate", "files recover"],
+    "needs the node stopped": ["log repair", "log migrate"],
     "works on the files of an unmounted volume": ["volumes reindex"],
 }
 # The operations that no token may use, by the reason.
@@ -41,7 +41,8 @@ OWNERS_ONLY = {
     "gives the node's secrets or keys to commands on its machine": ["config_sources", "files_endpoint"],
     "signs a browser in as the owner": ["console_link_owner"],
     "gives a new node all data and keys": ["cluster_token"],
-    "replaces the identity of a stopped node": ["cluster_join", "cluster_recover"],
+    "replaces the identity of a stopped node": ["cluster_join"],
+    "makes the node read a directory of its machine": ["recover"],
 }
 # The options that name files of the node's machine instead of a node, or that are compared with those files.
 LOCAL_OPTIONS = {"--log", "--partition-dir", "--acks"}
@@ -83,7 +84,7 @@ def test_every_command_is_an_operation_or_says_why_not(folder):
         assert sorted(owners) == sorted(name for names in OWNERS_ONLY.values() for name in names)
         node.run("log", "topic", "create", "jobs")
         kafka = ["--set", "event_log.kafka.brokers=127.0.0.1:1"]
-        for words in (["log", "repair", "jobs"], ["log", "migrate", "to-kafka", *kafka], ["files", "recover", *node.arguments()]):
+        for words in (["log", "repair", "jobs"], ["log", "migrate", "to-kafka", *kafka]):
             assert "locked by process" in node.run(*words, code=75).stderr
 
 

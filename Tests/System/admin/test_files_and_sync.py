@@ -34,7 +34,7 @@ def test_files_commands_find_the_node_and_print_the_same_on_every_way(folder):
         node.run("files", "retrieve", "-f", "/wormfs", "-o", "copy")
         assert read(folder / "copy") == b"content"
         node.run("files", "delete", "/wormfs")
-        assert "stop the node" in node.command("files", "recover", code=TRY_LATER).stderr
+        assert "stop the node" in node.command("recover", "--force", code=USAGE).stderr
 
         ways = [node.run, lambda *words, **options: peer(node, *words, **options)]
         for words, code in ((["restore", "--json"], 0), (["verify", "--json"], 0), (["restore", "/nope"], BAD_DATA)):

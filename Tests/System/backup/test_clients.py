@@ -15,13 +15,13 @@ from ..harness.moments import moment
 from ..harness.s3 import S3
 from ..harness.seaweedfs import Master, VolumeServer
 from ..sync.accounts import IdentityProvider
-from .commands import NOT_EMPTY, backup, create, files_node, values, verify_node
+from .commands import NOT_EMPTY, backup, recover, create, files_node, values, verify_node
 
 
 def lose_and_restore(node, *words):
     node.kill()
     shutil.rmtree(node.data)
-    backup(node, "restore", *words)
+    recover(node, *words)
 
 
 @pytest.mark.basic
@@ -99,7 +99,7 @@ def test_blobs_return_and_cursors_are_renewed(folder, blobs, store):
     blobs.push(b"lost")
     seen = cursor()
     if store == "s3":
-        backup(Node(folder / "drill", node.settings), "restore", folder / "backups", code=NOT_EMPTY)
+        recover(Node(folder / "drill", node.settings), folder / "backups", code=NOT_EMPTY)
         node.settings["sync.blobs.bucket"] = "new"
     lose_and_restore(node, folder / "backups")
     blobs.check(node.start())
@@ -127,10 +127,10 @@ def test_a_lost_cluster_is_restored_and_grown_to_three_nodes(folder, blobs):
         lost.command("log", "append", "jobs", "second")
         assert back_up(lost, place)["copied_bytes"] < 200_000
     earlier = files_node(folder / "earlier")
-    assert "of jobs" in backup(earlier, "restore", place, "--as-of", before_the_failover).stdout
+    assert "of jobs" in recover(earlier, place, "--as-of", before_the_failover).stdout
     assert (values(earlier, "jobs"), earlier.retrieve("/note")) == (["first"], b"note" * 10_000)
     with FilesCluster(folder / "new", 3, blobs.settings, fails_over=True) as new:
-        assert "varve cluster init" in backup(new.nodes[0], "restore", place).stdout
+        assert "varve cluster init" in recover(new.nodes[0], place).stdout
         new.start().wait_for_disks()
         assert new.settle()["epoch"] > 1000
         new.store("/later", b"later")
@@ -150,7 +150,7 @@ def test_a_cluster_without_disks_of_its_own_keeps_its_blobs(folder, blobs):
         blobs.upload(lost.start().nodes[0], 300_000)
         back_up(lost, folder / "backups")
     with Cluster(folder / "new", 1, blobs.settings) as new:
-        backup(new.nodes[0], "restore", folder / "backups")
+        recover(new.nodes[0], folder / "backups")
         blobs.check(new.start().nodes[0])
 
 
@@ -173,13 +173,13 @@ def test_volumes_are_copied_beside_their_server_and_stay_writable(folder):
         data.write(os.urandom(100))
     assert 200_000 < create(tool, "backups", "--volumes", server.disk)["copied_bytes"] < 210_000
     backup(tool, "verify", "backups")
-    backup(tool, "restore", "backups", "--volumes", server.disk, code=NOT_EMPTY)
+    recover(tool, "backups", "--volumes", server.disk, code=NOT_EMPTY)
     mounted = server.disk / f"{last.split(',')[0]}.dat"
     assert "is in use" in run([VARVE, "volumes", "reindex", mounted], code=65).stderr
     assert mounted.with_suffix(".idx").exists()
     server.process.kill()
     wait("the master to notice", lambda: not master.lists(server))
-    backup(tool, "restore", "backups", "--volumes", folder / "new/volumes")
+    recover(tool, "backups", "--volumes", folder / "new/volumes")
     index = folder / f"new/volumes/{last.split(',')[0]}.idx"
     index.write_bytes(b"wrong" * 17)
     run([VARVE, "volumes", "reindex", index], code=65)

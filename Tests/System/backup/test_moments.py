@@ -11,7 +11,7 @@ from ..harness.clock import WrongClock
 from ..harness.moments import moment
 from ..node.test_history import DAY, FILES, SECRET, wait_until_gone
 from ..tables.test_declared import Ledger, new_node
-from .commands import backup, create, files_node, values
+from .commands import backup, recover, create, files_node, values
 
 
 def test_a_moment_ignores_the_times_of_producers_and_splits_no_transaction(folder):
@@ -44,8 +44,8 @@ def test_a_moment_ignores_the_times_of_producers_and_splits_no_transaction(folde
 
     restored = new_node(folder / "restored")
     for mistyped, reason in (("2001", "before the first moment"), ("2201", "after the backup")):
-        assert reason in backup(restored, "restore", place, "--as-of", mistyped + "-01-01T00:00:00Z", code=BAD_DATA).stderr
-    assert "left out 4 later records of paid\n" in backup(restored, "restore", place, "--as-of", wanted).stdout
+        assert reason in recover(restored, place, "--as-of", mistyped + "-01-01T00:00:00Z", code=BAD_DATA).stderr
+    assert "left out 4 later records of paid\n" in recover(restored, place, "--as-of", wanted).stdout
     ledger.node = restored.start()
     # The producer's next instance aborts the open transaction.
     Producer({"bootstrap.servers": restored.settings["kafka.listen"], "transactional.id": "transfer"}).init_transactions(PATIENCE)
@@ -73,5 +73,5 @@ def test_history_and_moments_survive_a_clock_that_was_ahead(folder):
     assert node.paths("--as-of", wanted) == ["/ahead"]
     create(node, place)
     restored = files_node(folder / "restored")
-    backup(restored, "restore", place, "--as-of", wanted)
+    recover(restored, place, "--as-of", wanted)
     assert (restored.retrieve("/ahead"), values(restored, "jobs")) == (b"ahead", ["first"])

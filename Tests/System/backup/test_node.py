@@ -21,7 +21,7 @@ from ..harness.moments import moment
 from ..harness.node import BACKUP_ENVIRONMENT, BACKUP_KEY
 from ..harness.postgres import Postgres
 from ..harness.s3 import S3
-from .commands import NOT_EMPTY, backup, create, files_node, listed, values, verify_node
+from .commands import NOT_EMPTY, backup, recover, create, files_node, listed, values, verify_node
 
 METRIC = "varve_backup_last_success_timestamp_seconds"
 # A node removes no deleted file during its first lease.
@@ -99,7 +99,7 @@ def test_backups_under_load_and_kills_have_all_that_was_acknowledged(folder, see
             doomed.kill()
         backup(node, "verify", place, "--replay=files")
         with files_node(folder / f"restored-{turn}", disks=4) as restored:
-            backup(restored, "restore", place)
+            recover(restored, place)
             restored.start()
             assert set(records) <= set(values(restored, "jobs"))
             assert all(restored.retrieve(path) == content for path, content in files.items())
@@ -116,7 +116,7 @@ def test_chunks_of_a_file_that_is_deleted_meanwhile_wait_for_the_backup(folder):
     running.finish()
     wait("the removal of the chunks", lambda: not node.chunks())
     restored = files_node(folder / "restored")
-    backup(restored, "restore", folder / "backups")
+    recover(restored, folder / "backups")
     assert restored.retrieve("/video") == content
 
 
@@ -138,7 +138,7 @@ def test_only_new_data_is_copied_and_pruning_frees_the_old(folder):
     node.stop()
     assert node.start().metrics()[METRIC] == success > 0
     restored = files_node(folder / "restored")
-    backup(restored, "restore", place)
+    recover(restored, place)
     assert restored.retrieve("/small") == small
 
 
@@ -152,7 +152,7 @@ def test_the_backup_after_a_kill_takes_over_what_was_written(folder):
     assert "has no backup" in backup(node, "list", place, code=BAD_DATA).stderr
     assert create(node, place, "--keep=1")["copied_bytes"] < 45 << 20
     restored = files_node(folder / "restored")
-    backup(restored, "restore", place)
+    recover(restored, place)
     assert restored.retrieve("/video") == content
 
 
@@ -170,13 +170,13 @@ def test_a_changed_byte_is_named_and_costs_only_its_file(folder, seed):
             flip(path, position)
     assert "cluster replayed" in backup(node, "verify", place).stdout
     flip(pack, pack.stat().st_size // 2)
-    refused, accepted = files_node(folder / "refused"), files_node(folder / "accepted")
-    assert "cannot restore /damaged" in backup(refused, "restore", place, code=BAD_DATA).stderr
+    refused = files_node(folder / "refused")
+    assert "cannot restore /damaged" in recover(refused, place, code=BAD_DATA).stderr
     assert "has not finished" in refused.launch().process.finish(BAD_DATA)
     assert "has not finished" in backup(refused, "create", place, "--keep=1", code=BAD_DATA).stderr
     assert "has not finished" in refused.run("log", "topic", "create", "jobs", code=BAD_DATA).stderr
-    assert "/damaged" in backup(accepted, "restore", place, "--accept-loss", code=DATA_LOST).stderr
-    assert accepted.retrieve("/intact") == b"intact"
+    assert "/damaged" in recover(refused, place, "--accept-loss", code=DATA_LOST).stderr
+    assert refused.retrieve("/intact") == b"intact"
     create(node, place, "--full", "--keep=1")
     backup(node, "verify", place)
 
@@ -197,10 +197,10 @@ def test_nothing_is_overwritten_or_left_out_silently(folder):
     node.store("/file", b"content")
     assert "--config" in node.run("backup", "create", place, code=BAD_CONFIGURATION).stderr
     create(node, place)
-    assert "data is not empty" in backup(node, "restore", place, code=NOT_EMPTY).stderr
-    assert "--config" in other.run("backup", "restore", place, code=BAD_CONFIGURATION).stderr
+    assert "restored" not in recover(node, place).stdout
+    assert "--config" in other.run("recover", "--yes", place, code=BAD_CONFIGURATION).stderr
     write(other.folder / "d1/notes", "mine")
-    assert "d1 is not empty" in backup(other, "restore", place, code=NOT_EMPTY).stderr
+    assert "d1 is not empty" in recover(other, place, code=NOT_EMPTY).stderr
     assert not other.data.exists()
     other.run("log", "topic", "create", "jobs")
     assert "backups of other data" in backup(other, "create", place, "--keep=1", code=BAD_DATA).stderr
@@ -229,7 +229,7 @@ def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
     )
     create(node, place)
     restored = files_node(folder / "restored")
-    assert "dropped-0 ends as in the backup" in backup(restored, "restore", place, "--as-of", before_the_mistake).stderr
+    assert "dropped-0 ends as in the backup" in recover(restored, place, "--as-of", before_the_mistake).stderr
     restored.start()
     assert (values(restored, "jobs"), values(restored, "dropped")) == (["first", "second"], ["first"])
     assert "later" not in restored.run("log", "topic", "list").stdout
@@ -258,7 +258,7 @@ def test_a_file_that_was_edited_around_the_moment_returns_as_in_the_earlier_back
         create(node, place)
         node.stop()
     restored = files_node(folder / "restored")
-    warnings = backup(restored, "restore", place, "--as-of", wanted, "--accept-loss", code=DATA_LOST).stderr
+    warnings = recover(restored, place, "--as-of", wanted, "--accept-loss", code=DATA_LOST).stderr
     assert "the edits of /database" in warnings
     assert restored.start().retrieve("/database") == earlier
     verify_node(restored)
@@ -284,7 +284,7 @@ def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
     wait("compaction and retention", are_removed)
     last = create(node, place)
     for name, options, state in (("both", [], "ends as in the backup"), ("later", ["--backup", last["id"]], "is empty")):
-        warnings = backup(Node(folder / name), "restore", place, "--as-of", before_the_mistake, *options).stderr
+        warnings = recover(Node(folder / name), place, "--as-of", before_the_mistake, *options).stderr
         assert "compacted-0 may lack values" in warnings and f"expiring-0 {state}" in warnings
 
 
@@ -345,7 +345,7 @@ def test_a_restored_copy_does_not_continue_the_backups_of_its_original_by_itself
     original, copy = Node(folder / "original", settings), Node(folder / "copy", settings)
     original.run("log", "topic", "create", "jobs")
     last = create(original)
-    backup(copy, "restore")
+    recover(copy, )
     copy.start().wait_until("the report", lambda: "run `varve backup create` once" in status(copy))
     assert listed(copy) == [last]
     # The command is refused while an attempt of the schedule is running.
@@ -358,7 +358,7 @@ def test_restored_records_do_not_expire_until_retention_is_resumed(folder):
     node.run("log", "topic", "create", "jobs", "--retention-age=1h")
     node.run("log", "append", "jobs", "first")
     create(node, folder / "backups")
-    assert "the retention of jobs is suspended" in backup(restored, "restore", folder / "backups").stderr
+    assert "the retention of jobs is suspended" in recover(restored, folder / "backups").stderr
     clock.control()
     clock.advance(7200)
     restored.start(env=clock.environment)
@@ -374,7 +374,7 @@ def test_a_lost_revocation_is_named(folder):
     node.run("access", "revoke", "a-former-user")
     create(node, place, UNENCRYPTED)
     damage_piece(place, b"PrincipalRevoked")
-    warnings = backup(Node(folder / "restored"), "restore", place, UNENCRYPTED, "--accept-loss", code=DATA_LOST).stderr
+    warnings = recover(Node(folder / "restored"), place, UNENCRYPTED, "--accept-loss", code=DATA_LOST).stderr
     assert "check `varve access list`" in warnings
 
 
@@ -404,11 +404,11 @@ def test_a_log_with_limited_history_is_restored_from_its_baseline(folder):
     node.store("/new", b"new")
     last = create(node, place)
     backup(node, "verify", place, "--replay=files")
-    refused = backup(files_node(folder / "refused"), "restore", place, "--as-of", too_early, code=BAD_DATA)
+    refused = recover(files_node(folder / "refused"), place, "--as-of", too_early, code=BAD_DATA)
     assert "the history of files is limited" in refused.stderr
     for name, options in (("whole", []), ("moment", ["--as-of", last["time"]])):
         restored = files_node(folder / name)
-        backup(restored, "restore", place, *options)
+        recover(restored, place, *options)
         restored.start()
         assert (restored.retrieve("/old"), restored.retrieve("/new")) == (b"old", b"new")
         verify_node(restored)
@@ -432,7 +432,7 @@ def test_a_broken_baseline_costs_only_its_domain_and_prunes_nothing(folder):
     assert "the baseline of files" in backup(node, "create", place, "--keep=1", code=BAD_DATA).stderr
     assert [entry["complete"] for entry in listed(node, place)] == [True, False]
     restored = files_node(folder / "restored")
-    assert "all data of files" in backup(restored, "restore", place, "--accept-loss", code=DATA_LOST).stderr
+    assert "all data of files" in recover(restored, place, "--accept-loss", code=DATA_LOST).stderr
     assert values(restored.start(), "jobs") == ["first"]
 
 
@@ -443,7 +443,7 @@ def test_a_damaged_list_of_topics_costs_no_record(folder):
     node.store("/file", b"content")
     create(node, place, UNENCRYPTED)
     damage_piece(place, b"invoices")
-    assert "the settings of invoices" in backup(restored, "restore", place, UNENCRYPTED, "--accept-loss", code=DATA_LOST).stderr
+    assert "the settings of invoices" in recover(restored, place, UNENCRYPTED, "--accept-loss", code=DATA_LOST).stderr
     assert (values(restored, "invoices"), restored.retrieve("/file")) == (["first"], b"content")
 
 
@@ -452,7 +452,7 @@ def test_damaged_events_of_the_cluster_cost_no_file(folder):
     node.store("/file", b"content")
     create(node, place, UNENCRYPTED)
     damage_piece(place, read(min(node.data.glob("log/cluster-0/*.log")))[:61])
-    assert "the records of cluster-0" in backup(restored, "restore", place, UNENCRYPTED, "--accept-loss", code=DATA_LOST).stderr
+    assert "the records of cluster-0" in recover(restored, place, UNENCRYPTED, "--accept-loss", code=DATA_LOST).stderr
     assert restored.retrieve("/file") == b"content"
 
 
@@ -479,11 +479,11 @@ def test_a_moment_between_two_timelines_needs_a_choice(folder):
     old.run("log", "append", "jobs", "first")
     last = create(old, place)["id"]
     late = moment()
-    backup(new, "restore", place, "--as-of", early)
+    recover(new, place, "--as-of", early)
     create(new, place)
-    assert last in backup(chosen, "restore", place, "--as-of", late, code=BAD_DATA).stderr
-    assert "leave out --as-of" in backup(chosen, "restore", place, "--as-of", late, "--backup", last, code=BAD_DATA).stderr
-    backup(chosen, "restore", place, "--backup", last)
+    assert last in recover(chosen, place, "--as-of", late, code=BAD_DATA).stderr
+    assert "leave out --as-of" in recover(chosen, place, "--as-of", late, "--backup", last, code=BAD_DATA).stderr
+    recover(chosen, place, "--backup", last)
     assert values(chosen, "jobs") == ["first"]
 
 
@@ -500,8 +500,8 @@ def test_a_backup_has_the_secrets_and_is_compressed_and_encrypted(folder):
     assert len(stored) < 100_000 and content in plain and content not in stored
     assert not any(BACKUP_KEY.encode() in read(path) for path in [node.log, *node.data.glob("log/varve.audit-0/*.log")])
     other_key = f"--set=backup.encryption_key={'x' * 32}"
-    assert "another key" in backup(restored, "restore", place, other_key, "--accept-loss", code=BAD_CONFIGURATION).stderr
-    backup(restored, "restore", place)
+    assert "another key" in recover(restored, place, other_key, "--accept-loss", code=BAD_CONFIGURATION).stderr
+    recover(restored, place)
     assert {name: read(restored.data / name) for name in secrets} == secrets
     assert not any(path.stat().st_mode & 0o077 for path in [*place.rglob("*"), restored.data / "access.key"])
 
@@ -518,7 +518,7 @@ def test_a_node_backs_up_to_a_bucket_on_its_schedule(folder):
     assert f"lake/backups/{first['backup']}" not in s3.keys("safe")
     backup(node, "verify")
     restored = files_node(folder / "restored", settings=settings)
-    backup(restored, "restore")
+    recover(restored, )
     assert restored.retrieve("/file") == content
 
 
@@ -528,8 +528,8 @@ def test_tables_in_postgresql_are_computed_again_in_an_empty_schema(folder):
         node, restored = (files_node(folder / name, settings=settings) for name in ("node", "restored"))
         node.start().store("/file", b"content")
         create(node, folder / "backups")
-        assert "has tables of" in backup(restored, "restore", folder / "backups", code=NOT_EMPTY).stderr
+        assert "has tables of" in recover(restored, folder / "backups", code=NOT_EMPTY).stderr
         restored.settings["projections.postgres.schema"] = "restored"
-        backup(restored, "restore", folder / "backups")
+        recover(restored, folder / "backups")
         assert restored.start().retrieve("/file") == b"content"
         verify_node(restored)

@@ -294,10 +294,9 @@ def test_nodes_that_join_a_recovered_cluster_bring_their_chunks_back(cluster):
     for node in others:
         node.kill()
     chunks = [chunk for node in others for chunk in cluster.chunks(node) if os.path.basename(old[0])[:32] not in chunk]
-    assert "part of a cluster" in first.run("files", "recover", *first.arguments(), code=BAD_CONFIGURATION).stderr
-    alone = first.run("files", "recover", "--data=empty", *first.arguments(), code=BAD_CONFIGURATION)
+    alone = first.run("recover", "--yes", "--data=empty", *first.arguments(), code=BAD_CONFIGURATION)
     assert "belongs to a cluster" in alone.stderr
-    first.run("cluster", "recover", *first.arguments())
+    first.run("recover", "--yes", *first.arguments())
     first.launch()
     for node in others:
         cluster.join(node)
@@ -343,7 +342,7 @@ def test_a_recovered_cluster_reads_files_whose_merge_or_append_its_log_lacks(fol
         (first.data / "disks").rename(folder / "earlier/disks")
         shutil.rmtree(first.data)
         (folder / "earlier").rename(first.data)
-        first.run("cluster", "recover", *first.arguments())
+        first.run("recover", "--yes", *first.arguments())
         first.launch()
         for node in others:
             cluster.join(node)

@@ -253,7 +253,7 @@ def test_the_only_complete_log_gives_up_no_partition_and_can_be_repaired_and_rec
     (node.data / "jobs-0").rename(node.data / "log/jobs-0")
     node.run("log", "repair", "jobs", "--yes")
     key = secret_of(node, "key")
-    node.run("cluster", "recover", *node.arguments())
+    node.run("recover", "--yes", *node.arguments())
     assert secret_of(node, "key") != key
     node.launch()
     append(cluster, "two")
@@ -276,19 +276,19 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     survivor = cluster.leader()
     wait("the status", lambda: cluster.status(survivor).get("survives_loss_of") == ["n3"])
 
-    assert "is running at" in stopped.run("cluster", "recover", *stopped.arguments(), code=65).stderr
-    assert "stop it first" in survivor.run("cluster", "recover", code=65).stderr
+    assert "is running at" in stopped.run("recover", "--yes", *stopped.arguments(), code=65).stderr
+    assert "keep the log as it is" in survivor.run("recover", "--yes").stdout
     witness.kill()
     survivor.stop()
     survivor.start()
     assert "there is no leader" in survivor.run("cluster", "status", code=69).stderr
     survivor.stop()
-    report = survivor.run("cluster", "recover", "--dry-run").stdout
+    report = survivor.run("recover", "--dry-run").stdout
     assert "this log is among them" in report
-    assert ["jobs-0", "2"] in [line.split() for line in report.splitlines()]
-    survivor.run("cluster", "recover", *survivor.arguments())
+    assert "records were written" in report
+    survivor.run("recover", "--yes", *survivor.arguments())
     versions = [
-        json.loads(node.run("cluster", "recover", "--dry-run", "--json").stdout)["version"] for node in (stopped, survivor)
+        int(node.run("recover", "--dry-run").stdout.split(" version ")[1].split()[0]) for node in (stopped, survivor)
     ]
     assert versions[0] < versions[1]
     survivor.launch()
@@ -318,7 +318,7 @@ def test_cluster_of_one_goes_on_beside_a_damaged_topic_and_repairs_it(folder):
     node.run("log", "repair", "damaged", "--yes")
     shutil.rmtree(node.data / "log/__varve-0")
     assert "has left its cluster" in node.run("log", "repair", "__varve", "--yes").stderr
-    node.run("cluster", "recover", *node.arguments())
+    node.run("recover", "--yes", *node.arguments())
     node.launch()
     append(cluster, "two")
     assert node.run("log", "cat", "damaged", "--value-only").stdout.split() == ["kept"]
@@ -341,7 +341,7 @@ def test_cluster_uses_an_existing_etcd(folder):
     cluster = with_data(Cluster(folder, 2, {"cluster.etcd.endpoints": [client]}, fails_over=True)).start()
     killed = cluster.leader()
     killed.kill()
-    assert "is running at" in killed.run("cluster", "recover", *killed.arguments(), code=65).stderr
+    assert "is running at" in killed.run("recover", "--yes", *killed.arguments(), code=65).stderr
     append(cluster, "one")
     expect_records(cluster.running, ["old", "one"])
     assert not any((node.data / "etcd").exists() for node in cluster.nodes)

@@ -315,7 +315,7 @@ def test_a_topic_keeps_its_partitions_through_a_backup_and_refuses_others(folder
             assert message in other.run("serve", *other.arguments(), code=None).stderr
 
         restored.settings |= node.settings
-        restored.run("backup", "restore", folder / "backup", *restored.arguments())
+        restored.run("recover", "--yes", folder / "backup", *restored.arguments())
         restored.start()
         for pusher in pushers:
             # A restore gives later cursors to all records.

@@ -75,8 +75,8 @@ def test_disks_of_a_running_node_are_not_taken_over(folder):
         shutil.copytree(folder / "data", folder / "copy", ignore=shutil.ignore_patterns("admin.sock"))
         node.start()
         markers = {path: path.read_text() for path in folder.glob("d?/.wormfs_disk.json")}
-        for data, command in (("mistyped", "recover"), ("mistyped", "list"), ("copy", "verify")):
+        for data, command in (("mistyped", "recover --yes"), ("mistyped", "files list"), ("copy", "files verify")):
             other = FilesNode(folder, CODING | {"files.disks": node.settings["files.disks"]}, ["--data", data])
-            assert "in use by a running node" in other.files(command, code=BAD_CONFIGURATION)
+            assert "in use by a running node" in other.command(*command.split(), code=BAD_CONFIGURATION).stderr
         assert len(markers) == 3 and all(path.read_text() == text for path, text in markers.items())
         node.verify_and_stop()

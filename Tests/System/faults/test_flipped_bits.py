@@ -176,8 +176,8 @@ class FilledNode(FilesNode):
                 self.stop()
             words = re.search("`varve ([^`]+)`", message)[1].split()
             result = self.command(*words, code=None)
-            if "varve files recover" in result.stderr:
-                self.files("recover")
+            if "varve recover" in result.stderr:
+                self.recover()
             elif result.returncode:
                 assert result.returncode == BAD_DATA and "repeat the command with --yes" in result.stderr, result.stderr
                 losses += re.findall("offsets? (.*) (?:is|are) lost", result.stdout)

@@ -40,10 +40,10 @@ def test_chunks_of_lost_stripes_are_kept_and_recovered(folder):
     node.start()
     errors = node.files("repair", "--orphans", code=DATA_LOST)
     assert node.chunks() == chunks
-    assert "no orphans were removed" in errors and "varve files recover" in errors
+    assert "no orphans were removed" in errors and "varve recover" in errors
     node.wait_until("the health", lambda: "1 stripe is lost" in health(node), ignoring=OSError)
     node.stop()
-    node.files("recover")
+    node.recover()
     assert node.start().retrieve(file) == content
     node.verify_and_stop()
 

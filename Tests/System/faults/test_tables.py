@@ -83,7 +83,7 @@ def test_a_shortened_log_stops_its_domain_until_the_operator_accepts_the_loss(fo
     with node:
         Node.start(node)
         wait_until_not_ready(node, "varve replay --projection files --accept-loss")
-        wait_until_not_ready(node, "first stop the node and run `varve files recover`")
+        wait_until_not_ready(node, "first stop the node and run `varve recover`")
         assert is_listening(kafka) and not node.lines("file system open")
         assert "has lost events" in node.command("projections", "list").stdout
         assert "--accept-loss" in node.command("replay", "--projection=files", code=BAD_DATA).stderr

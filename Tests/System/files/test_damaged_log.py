@@ -32,13 +32,13 @@ def test_recover_mends_what_a_repair_would_give_up(node, topic, batch):
     before = events(node, topic)
     flip_batch(segment(node, topic), batch, RECORD)
     for flags in ([], ["--yes"], ["--truncate", "--yes"]):
-        assert "run `varve files recover`" in node.run("log", "repair", topic, *flags, code=BAD_DATA).stderr
-    node.files("recover")
+        assert "run `varve recover`" in node.run("log", "repair", topic, *flags, code=BAD_DATA).stderr
+    node.recover()
     assert events(node, topic)[: len(before)] == before
     node.run("log", "verify")
     node.command("replay", "--verify")
     shutil.rmtree(node.data)
-    node.files("recover")
+    node.recover()
     assert contents(node) == FILES
     assert list(node.folder.glob("d?/log-copy/*aside*")) == []
 
@@ -50,7 +50,7 @@ def test_events_after_the_end_of_the_copies_are_kept(node):
     shutil.copytree(node.folder / "short", node.folder / "d0/log-copy")
     before = events(node, "files")
     flip_batch(segment(node, "files"), 1, RECORD)
-    node.files("recover")
+    node.recover()
     assert events(node, "files")[: len(before)] == before
     assert contents(node) == FILES | {"/later": b"later"}
 
@@ -59,13 +59,13 @@ def test_events_that_no_copy_has_are_given_up_only_on_request_and_are_reported(n
     node.remove_log_copies()
     flip_batch(segment(node, "files"), -1, RECORD)
     damaged = segment(node, "files").read_bytes()
-    assert "varve log repair files --ignore-copies" in node.files("recover", code=BAD_DATA)
+    assert "varve log repair files --ignore-copies" in node.recover(code=BAD_DATA)
     assert segment(node, "files").read_bytes() == damaged
     node.run("log", "repair", "files", "--ignore-copies", "--yes")
     assert contents(node) == FILES
     shutil.rmtree(node.data)
     (node.folder / "d0/log-copy/files.aside-1").mkdir()
-    errors = node.files("recover", code=DATA_LOST)
+    errors = node.recover(code=DATA_LOST)
     assert "that an earlier repair gave up" in errors and "files.aside-1 was set aside" in errors
 
 
@@ -75,7 +75,7 @@ def test_tables_that_have_outlived_their_topic_need_no_acceptance_of_a_loss(node
         shutil.rmtree(node.data / "log")
     else:
         node.run("log", "topic", "delete", "files", "--yes")
-    node.files("recover")
+    node.recover()
     assert contents(node) == FILES
     node.command("replay", "--verify")
 

@@ -195,7 +195,7 @@ def test_a_retired_disk_is_not_taken_for_its_successor(folder, has_labels):
     if has_labels:
         swap(folder, "d0", "new")
         assert "is a retired disk" in node.files("list", code=BAD_CONFIGURATION)
-        node.files("recover", "--disregard=d0")
+        node.recover("--disregard=d0")
         assert node.retrieve("/file") == b"x" * STRIPE
 
 
@@ -220,7 +220,7 @@ def test_a_backup_does_not_start_on_disks_that_were_retired_since(folder):
     swap(folder, "data", "backup")
     assert "was retired after" in node.files("list", code=BAD_CONFIGURATION)
     node.settings["files.disks"] |= {name: {"path": name} for name in ("e0", "e1", "e2")}
-    node.files("recover")
+    node.recover()
     assert node.retrieve("/file") == b"x" * STRIPE
 
 
@@ -237,9 +237,9 @@ def test_recover_refuses_while_an_unlisted_disk_has_a_newer_copy(folder):
         os.rename(folder / f"away-{disk}", folder / disk)
     for lost in ("d2", "data"):
         shutil.rmtree(folder / lost)
-    assert "newer copy of the log: d3" in node.files("recover", code=BAD_CONFIGURATION)
+    assert "newer copy of the log: d3" in node.recover(code=BAD_CONFIGURATION)
     node.settings["files.disks"]["d3"] = {"path": "d3"}
-    node.files("recover")
+    node.recover()
     assert node.retrieve("/new") == b"new"
 
 
@@ -410,8 +410,8 @@ def test_replaced_disks_that_return_are_merged_with_their_replacements(folder):
         files["new"] = read(write(folder / "mnt/new", randbytes(STRIPE)))
         assert "If a replaced disk returns" in node.files("repair", code=DATA_LOST)
         node.stop()
-        assert "is not a former disk" in node.files("recover", "--merge=data", code=BAD_CONFIGURATION)
-        node.files("recover", "--merge=away-d0", "--merge=away-d1")
+        assert "is not a former disk" in node.recover("--merge=data", code=BAD_CONFIGURATION)
+        node.recover("--merge=away-d0", "--merge=away-d1")
         node.start().files("repair")
         compare(node, files)
 

@@ -54,7 +54,7 @@ def test_a_recovery_from_an_old_backup_skips_the_numbers_of_all_later_runs(folde
         lose(folder, "data")
         node.remove_log_copies()
         (folder / "backup").rename(folder / "data")
-        node.files("recover")
+        node.recover()
         node.start()
         assert not (mount / "second0").exists()
         assert_rising(numbers + create(mount, "recovered"))

@@ -110,9 +110,9 @@ def test_a_tree_survives_the_loss_of_the_data_directory_and_of_two_disks(folder,
         for path, chunk in leftovers.items():
             write(path, chunk)
         lose(folder, "data", "d0", "d1")
-        assert "varve files recover" in node.files("list", code=BAD_CONFIGURATION)
-        assert "events restored" in node.files("recover")
-        assert node.files("recover") == "the file system is recovered\n"
+        assert "varve recover" in node.files("list", code=BAD_CONFIGURATION)
+        assert "events restored" in node.recover()
+        assert "restored" not in node.recover()
         node.start()
         assert tree(mount) == before
         assert os.getxattr(mount / "copy/photos", "user.wormfs.policy") == b"1+2/4096"
@@ -138,7 +138,7 @@ def test_what_was_synced_survives_a_power_cut_that_destroys_the_data_directory(f
         for disk in disks:
             disk.remount()
         lose(folder, "data", "d0/chunks")
-        node.files("recover")
+        node.recover()
         node.start().replace_disks("d0")
         assert tree(mount) == before
         node.verify_and_stop()
@@ -154,7 +154,7 @@ def test_a_recovery_names_the_salvage_for_what_was_written_after_the_last_sync(f
         write(mount / "later", b"later")
         node.kill()
         lose(folder, "data")
-        since = re.search(r"varve files salvage DIRECTORY --since (\S+)", node.command("files", "recover").stderr)[1]
+        since = re.search(r"varve files salvage DIRECTORY --since (\S+)", node.command("recover", "--yes").stderr)[1]
         node.start()
         assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == files
         node.verify_and_stop()
@@ -175,9 +175,9 @@ def test_a_restored_backup_is_refused_and_then_continued(folder, mount):
         os.rename(folder / "backup", folder / "data")
         copies = copied_bytes(folder)
         errors = node.command("serve", code=UNAVAILABLE).stderr
-        assert "d0, d1 have newer changes" in errors and "varve files recover" in errors
+        assert "d0, d1 have newer changes" in errors and "varve recover" in errors
         assert copied_bytes(folder) == copies
-        node.files("recover")
+        node.recover()
         node.start()
         assert tree(mount) == before
         assert list(folder.glob("d?/log-copy/*aside*")) == []
@@ -201,14 +201,14 @@ def test_a_copy_with_other_events_is_kept(folder, mount):
         node.remove_log_copies()
         os.rename(folder / "hidden", folder / "d0/log-copy")
         [copy] = copied_bytes(folder).values()
-        assert "other events than its copies on the disks d0" in node.files("recover", code=BAD_CONFIGURATION)
+        assert "other events than its copies on the disks d0" in node.recover(code=BAD_CONFIGURATION)
         node.start().wait_for_lines("log copy set aside, since it has events that the log lacks", disk="d0")
         assert [read(path) for path in folder.glob("d0/log-copy/files.aside-*/*.log")] == [copy]
         node.stop()
         [aside] = folder.glob("d0/log-copy/files.aside-*")
         assert str(aside) in node.start().files("health-check", code=ISSUES_FOUND)
         node.stop()
-        node.files("recover", "--disregard", aside)
+        node.recover("--disregard", aside)
         node.start()
         node.wait_until("the health", lambda: node.command("files", "health-check", code=None).returncode == 0)
         (mount / "only in the log").mkdir()
@@ -216,17 +216,17 @@ def test_a_copy_with_other_events_is_kept(folder, mount):
 
         [aside] = folder.glob("d0/log-copy/files.disregarded-*")
         copies = copied_bytes(folder)
-        assert "needs an empty data directory" in node.files("recover", "--use-copy", aside, code=BAD_CONFIGURATION)
+        assert "needs an empty data directory" in node.recover("--use-copy", aside, code=BAD_CONFIGURATION)
         lose(folder, "data")
-        assert "is not a copy" in node.files("recover", "--use-copy", aside.parent / "files", code=BAD_CONFIGURATION)
+        assert "is not a copy" in node.recover("--use-copy", aside.parent / "files", code=BAD_CONFIGURATION)
         assert copied_bytes(folder) == copies
-        node.files("recover", "--use-copy", aside)
+        node.recover("--use-copy", aside)
         node.start()
         assert os.listdir(mount) == ["only in the copy"]
         node.verify_and_stop()
 
         lose(folder, "data")
-        node.files("recover", "--use-copy", *folder.glob("d1/log-copy/files.disregarded-*"))
+        node.recover("--use-copy", *folder.glob("d1/log-copy/files.disregarded-*"))
         node.start()
         assert os.listdir(mount) == ["only in the log"]
         node.verify_and_stop()
@@ -244,7 +244,7 @@ def test_a_former_data_directory_is_refused_after_a_recovery(folder, mount):
         (mount / "not in the copies").mkdir()
         node.kill()
         os.rename(folder / "data", folder / "former")
-        node.files("recover")
+        node.recover()
         node.store("/new", b"new")
         copies = copied_bytes(folder)
         os.rename(folder / "data", folder / "current")
@@ -309,10 +309,10 @@ def test_disks_without_a_copy_refuse_a_backup(folder, mount, holders):
             (folder / disk).mkdir()
         chunks = node.chunks()
         assert "d2, d3, d4 have seen changes" in node.command("serve", code=UNAVAILABLE).stderr
-        assert "--force" in node.files("recover", code=BAD_CONFIGURATION)
+        assert "--force" in node.recover(code=BAD_CONFIGURATION)
         assert node.chunks() == chunks
         move(folder, "away-{}", "{}/log-copy" if holders == "without copies" else "{}", "d0", "d1")
-        node.files("recover")
+        node.recover()
         wait_for_cleanups(node.start())
         assert read(mount / "file") == content
         node.verify_and_stop()
@@ -322,9 +322,9 @@ def test_a_recovery_without_a_current_copy_asks_for_a_salvage_first(folder, moun
     content = randbytes(8 * STRIPE)
     with restore_after_a_backup(folder, mount, content) as node:
         lose(folder, "d0/log-copy", "d1/log-copy")
-        assert "varve files salvage" in node.files("recover", code=BAD_CONFIGURATION)
+        assert "varve files salvage" in node.recover(code=BAD_CONFIGURATION)
         assert node.salvage(code=None) == {"complete": {content}}
-        node.files("recover", "--force")
+        node.recover("--force")
         node.start()
         node.files("health-check")
         node.verify_and_stop()
@@ -347,7 +347,7 @@ def test_disks_that_return_to_a_backup_end_its_cleanup(folder, mount):
             assert node.chunks() == chunks
             node.start()
         node.stop()
-        node.files("recover", "--force")
+        node.recover("--force")
         node.start()
         node.files("health-check")
         node.verify_and_stop()
@@ -381,7 +381,7 @@ def test_a_backup_is_refused_if_the_copies_have_moved_to_later_disks(folder, mou
         move(folder, "backup", "data", "")
         assert "the disks d0, d1 have seen changes" in node.files("list", code=BAD_CONFIGURATION)
         node.settings["files.disks"] |= {disk: {"path": disk, "min_free": 0} for disk in ("d2", "d3")}
-        node.files("recover")
+        node.recover()
         assert node.retrieve("/new") == b"new"
 
 
@@ -398,20 +398,20 @@ def test_recover_does_not_ignore_current_copies_that_return(folder, mount):
         lose(folder, "data", "d0/log-copy")
         os.rename(folder / "outdated", folder / "d0/log-copy")
         move(folder, "{}", "away-{}", "d1")
-        assert "d2 have seen changes" in node.files("recover", code=BAD_CONFIGURATION)
-        node.files("recover", "--force")
+        assert "d2 have seen changes" in node.recover(code=BAD_CONFIGURATION)
+        node.recover("--force")
         wait_for_copies(node.start(), "d0", "d2")
         write(mount / "meanwhile", b"meanwhile")
         node.stop()
         move(folder, "away-{}", "{}", "d1")
         copies = copied_bytes(folder)
-        errors = node.files("recover", code=BAD_CONFIGURATION)
+        errors = node.recover(code=BAD_CONFIGURATION)
         assert "copies on the disks d1" in errors and "directory and --disregard d0 --disregard d2;" in errors
         lose(folder, "data")
-        assert "the disks d0, d2 and the disks d1 have different events" in node.files("recover", code=BAD_CONFIGURATION)
-        assert "has no disk d9" in node.files("recover", "--disregard=d0", "--disregard=d9", code=BAD_CONFIGURATION)
+        assert "the disks d0, d2 and the disks d1 have different events" in node.recover(code=BAD_CONFIGURATION)
+        assert "has no disk d9" in node.recover("--disregard=d0", "--disregard=d9", code=BAD_CONFIGURATION)
         assert copied_bytes(folder) == copies
-        node.files("recover", "--disregard=d0", "--disregard=d2")
+        node.recover("--disregard=d0", "--disregard=d2")
         assert b"meanwhile" in node.salvage(code=None)["complete"]
         node.start()
         assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == {"new": b"content"}
@@ -427,11 +427,11 @@ def test_recover_takes_no_disk_over_while_those_with_the_copies_are_away(folder,
         lose(folder, "data")
         move(folder, "{}", "away-{}", "d0", "d1")
         marker = read(folder / "d2/.wormfs_disk.json")
-        assert "files.disks.d0 is missing" in node.files("recover", code=BAD_CONFIGURATION)
-        assert "nothing was recovered" in node.files("recover", "--force", code=DATA_LOST)
+        assert "files.disks.d0 is missing" in node.recover(code=BAD_CONFIGURATION)
+        assert "nothing was recovered" in node.recover("--force", code=DATA_LOST)
         assert read(folder / "d2/.wormfs_disk.json") == marker and not (folder / "d0").exists()
         move(folder, "away-{}", "{}", "d0", "d1")
-        node.files("recover")
+        node.recover()
         node.start()
         assert tree(mount) == before
         node.verify_and_stop()
@@ -445,7 +445,7 @@ def test_recover_waits_for_the_disk_that_completes_a_synced_write(folder, mount)
         lose(folder, "data")
         tear_chunk(*node.chunks("d2"), 100)
         move(folder, "{}", "away-{}", "d0")
-        assert "the last writes cannot be read without the disks d0" in node.files("recover", code=DATA_LOST)
+        assert "the last writes cannot be read without the disks d0" in node.recover(code=DATA_LOST)
         node.start().stop()
         move(folder, "away-{}", "{}", "d0")
         node.start()
@@ -460,16 +460,17 @@ def test_recover_fails_if_it_leaves_files_missing_or_unreadable(folder):
     disks = node.settings["files.disks"]
     lose(folder, "data")
     node.settings["files.disks"] = {"d0": disks["d0"]}
-    assert "those of the disks d0 were moved to others" in node.files("recover", code=BAD_CONFIGURATION)
+    assert "those of the disks d0 were moved to others" in node.recover(code=BAD_CONFIGURATION)
     node.settings["files.disks"] = {"d4": disks["d4"]}
     marker = read(folder / "d4/.wormfs_disk.json")
-    assert "nothing was recovered" in node.files("recover", "--force", code=DATA_LOST)
+    assert "nothing was recovered" in node.recover("--force", code=DATA_LOST)
     assert read(folder / "d4/.wormfs_disk.json") == marker
     node.settings["files.disks"] = {name: disks[name] for name in ("d1", "d2", "d3")}
     move(folder, "{}", "away-{}", "d2", "d3")
-    assert "1 stripe has too few chunks without the disks d2, d3" in node.files("recover", code=DATA_LOST)
+    errors = node.recover(code=DATA_LOST)
+    assert "the disks d2, d3 are offline" in errors and errors.count("has too few chunks") == 1
     move(folder, "away-{}", "{}", "d2", "d3")
-    node.files("recover")
+    node.recover()
 
 
 def test_names_are_copied_while_the_topic_cluster_is_damaged(folder, mount):
@@ -489,7 +490,7 @@ def test_names_are_copied_while_the_topic_cluster_is_damaged(folder, mount):
         before = tree(mount)
         node.kill()
         lose(folder, "data")
-        node.files("recover")
+        node.recover()
         node.start()
         assert tree(mount) == before
         node.verify_and_stop()
@@ -502,15 +503,15 @@ def test_recover_refuses_the_disks_of_another_data_directory(folder):
     other.files("list")
     copies, disks = copied_bytes(folder), node.settings["files.disks"]
     mistyped = FilesNode(folder, node.settings, ["--data", "mistyped"])
-    assert f"belongs to the data directory {folder}/data" in mistyped.files("recover", code=BAD_CONFIGURATION)
+    assert f"belongs to the data directory {folder}/data" in mistyped.recover(code=BAD_CONFIGURATION)
     lose(folder, "data", "other/data")
     node.settings["files.disks"] = disks | {"d1": {"path": "other/d1"}}
-    assert "logs of different file systems" in node.files("recover", code=BAD_CONFIGURATION)
+    assert "logs of different file systems" in node.recover(code=BAD_CONFIGURATION)
     node.settings["files.disks"] = disks | {"d1": disks["d2"], "d2": disks["d1"]}
-    assert "is the disk d2" in node.files("recover", code=BAD_CONFIGURATION)
+    assert "is the disk d2" in node.recover(code=BAD_CONFIGURATION)
     assert copied_bytes(folder) == copies
     node.settings["files.disks"] = disks
-    node.files("recover")
+    node.recover()
     assert node.retrieve("/file") == b"content"
 
 
@@ -533,7 +534,7 @@ def test_flipped_bits_are_found_repaired_and_bridged(folder, mount):
         node.verify_and_stop()
         flip_bits()
         lose(folder, "data")
-        node.files("recover")
+        node.recover()
         node.start()
         assert tree(mount) == before
         node.verify_and_stop()
@@ -580,7 +581,7 @@ def test_content_and_names_keep_their_parity_when_a_policy_no_longer_applies(fol
         wait_for_copies(node, "d0", "d1", "d2")
         node.stop()
         lose(folder, "data", "d0", "d1")
-        node.files("recover")
+        node.recover()
         assert node.retrieve("/renamed/file") == content
 
 
@@ -614,7 +615,7 @@ def test_neither_a_full_nor_a_frozen_disk_stops_the_copies(folder, mount):
         before = tree(mount)
         node.kill()
         lose(folder, "data", "d1/chunks")
-        node.files("recover")
+        node.recover()
         node.start().replace_disks("d1")
         assert tree(mount) == before
         node.verify_and_stop()
@@ -637,7 +638,7 @@ def test_recover_writes_a_damaged_marker_again(folder, damage):
     node.store("/file", content)
     lose(folder, "data")
     write(marker, read(marker).replace(*damage))
-    node.files("recover")
+    node.recover()
     assert "no issues" in node.files("verify", "--deep") and node.retrieve("/file") == content
 
 
@@ -650,10 +651,10 @@ def test_another_name_for_the_node_is_refused_and_leaves_no_trace(folder):
     assert "other" not in node.command("cluster", "node", "list").stdout
     move(folder, "away-{}", "{}", "d0", "d1")
     lose(folder, "data")
-    assert "set files.node to nas" in node.files("recover", code=BAD_CONFIGURATION)
+    assert "set files.node to nas" in node.recover(code=BAD_CONFIGURATION)
     assert not (folder / "d2").exists()
     del node.settings["files.node"]
-    node.files("recover")
+    node.recover()
     assert node.retrieve("/file") == b"content" and len(node.objects("disk", "list")) == 3
 
 
@@ -663,7 +664,7 @@ def test_recover_does_not_blame_the_markers_of_swapped_disks(folder):
     lose(folder, "data")
     for old, new in (("d0", "swap"), ("d1", "d0"), ("swap", "d1")):
         os.rename(folder / old, folder / new)
-    advice = node.files("recover", code=BAD_CONFIGURATION)
+    advice = node.recover(code=BAD_CONFIGURATION)
     assert "mount each at its own path" in advice and "delete" not in advice
 
 

@@ -296,7 +296,7 @@ def test_chunks_that_a_sync_went_around_are_repaired_after_a_restart(folder, cou
     if course == "recover":
         for entry in machine.data.path.iterdir():
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
-        node.files("recover")
+        node.recover()
     elif course == "late return":
         node.files("disk", "list")
         node.wait_until("the repair", lambda: node.run("files", "health-check", code=None).returncode == 0)
@@ -349,7 +349,7 @@ def test_a_chunk_with_a_damaged_inode_stops_neither_checks_nor_recovery(folder):
     disk.unmount()
     run(["debugfs", "-w", "-R", f"clri {os.path.relpath(chunk, disk.path)}", disk.image])
     disk.mount()
-    node.files("recover")
+    node.recover()
     node.start().files("verify", "--deep", code=ISSUES_FOUND)
     assert node.retrieve("/file") == content
     assert not node.lines("disk suspect")

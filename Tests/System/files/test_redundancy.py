@@ -185,7 +185,7 @@ def test_recover_reports_the_stripes_that_emptied_disks_lack(folder):
         for chunk in node.chunks("d[01]"):
             os.unlink(chunk)
         shutil.rmtree(node.data)
-        assert "4 stripes have too few chunks" in node.files("recover", code=DATA_LOST)
+        assert "has too few chunks" in node.recover(code=DATA_LOST)
 
 
 def test_directories_of_one_file_system_are_counted_once(folder):

@@ -47,7 +47,7 @@ def test_chunks_alone_give_the_content_of_files_but_no_file_system(folder, mount
         (folder / "d1/.wormfs_disk.json").unlink()
         before = disk_contents(folder)
         assert node.salvage(code=ISSUES_FOUND) == files
-        assert "varve files salvage" in node.files("recover", "--force", code=DATA_LOST)
+        assert "varve files salvage" in node.recover("--force", code=DATA_LOST)
         assert disk_contents(folder) == before
 
         shutil.rmtree(folder / "d1")

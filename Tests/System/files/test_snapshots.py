@@ -10,7 +10,7 @@ from random import randbytes
 
 import pytest
 
-from ..backup.commands import backup, create
+from ..backup.commands import backup, recover, create
 from ..harness import free_port, run
 from .files_node import BAD_DATA, DATA_LOST, ISSUES_FOUND, FilesNode, delete_disk, read, write
 from .packs import tear_chunk
@@ -96,7 +96,7 @@ def test_a_snapshot_reads_the_same_after_changes_repairs_and_a_recovery_and_its_
         delete_disk(folder / "d3")
         del node.settings["files.disks"]["d3"]
         shutil.rmtree(folder / "data")
-        node.files("recover")
+        node.recover()
         node.start()
         assert describe(kept) == before and os.listdir(folder / "mnt") == []
         node.replace_disks("d1")
@@ -200,7 +200,7 @@ def test_a_backup_has_snapshots_copies_and_patches_once(folder):
         assert create(node, folder / "backups")["copied_bytes"] < 14 * STRIPE
         assert create(node, folder / "backups")["copied_bytes"] < STRIPE
     restored = FilesNode.with_disks(folder / "restored", 3, SETTINGS)
-    backup(restored, "restore", folder / "backups")
+    recover(restored, folder / "backups")
     (restored.folder / "mnt").mkdir()
     with restored.start():
         assert describe(restored.folder / "mnt/tree") == after and describe(restored.folder / "mnt/.snapshots/s/tree") == before

@@ -200,10 +200,10 @@ def test_a_consumer_holds_events_back_and_a_damaged_baseline_is_replaced(folder)
 def recover_onto(node, left):
     """A log that ends before the copies begin may be that of another file system, so only the operator can give it up."""
     if left == "nothing":
-        return node.files("recover")
-    assert "cannot be compared with the copies" in node.files("recover", "--force", code=BAD_CONFIGURATION)
+        return node.recover()
+    assert "cannot be compared with the copies" in node.recover("--force", code=BAD_CONFIGURATION)
     assert not (node.data / "log/damaged").exists()
-    assert "kept in data/log/damaged/" in node.command("files", "recover", "--replace-log").stderr
+    assert "kept in data/log/damaged/" in node.command("recover", "--yes", "--replace-log").stderr
     node.files("repair")
 
 
@@ -219,7 +219,7 @@ def test_trimmed_copies_do_not_replace_a_later_log_of_other_disks(folder):
     other.store("/other", "content")
     shutil.rmtree(node.data)
     other.data.rename(node.data)
-    assert "has changes of its own" in node.files("recover", "--force", "--replace-log", code=BAD_CONFIGURATION)
+    assert "has changes of its own" in node.recover("--force", "--replace-log", code=BAD_CONFIGURATION)
     assert not (node.data / "log/damaged").exists()
 
 
@@ -320,9 +320,9 @@ def test_trimmed_copies_do_not_replace_a_log_that_has_gone_on_without_them(folde
     move("away-{}", "{}", "d0", "d1")
     # The reason depends on how far the history of each side was trimmed.
     reasons = "the disks d2, d3 and the disks d0, d1 have different events", "has other events than its copies"
-    refusal = node.files("recover", code=BAD_CONFIGURATION)
+    refusal = node.recover(code=BAD_CONFIGURATION)
     assert any(reason in refusal for reason in reasons), refusal
-    node.files("recover", "--disregard=d0", "--disregard=d1")
+    node.recover("--disregard=d0", "--disregard=d1")
     assert node.retrieve("/latest") == b"latest"
 
 
@@ -364,7 +364,7 @@ def test_an_outdated_copy_is_passed_over_and_the_others_repair_the_baseline(fold
     for segment in segments:
         segment.write_bytes(segment.read_bytes().replace(b"a-kept-name", b"a-lost-name"))
     shutil.rmtree(node.data / "projections")
-    node.files("recover")
+    node.recover()
     assert node.start().retrieve("/a-kept-name") == b"content"
     wait_until_gone(SECRET, *folder.glob("d?"))
     stop_and_verify(node)

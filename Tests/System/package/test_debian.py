@@ -314,7 +314,7 @@ def lose_and_replace_disk(nodes, balancer, count):
 
 
 def restore(nodes, safe):
-    unpack_configuration, restore_first, start, wait_for_all = guide("restore.md", "A lost cluster")
+    unpack_configuration, restore_first, start, wait_for_all = guide("recovery.md", "A lost cluster")
     for node in nodes:
         shutil.copy(safe / f"{node.folder.name}-configuration.tar", node.home)
         node.run(unpack_configuration)

@@ -34,7 +34,7 @@ def test_a_data_directory_of_another_format_is_refused_and_left_untouched(folder
         "log repair cluster",
         "replay",
         "backup create backups",
-        "files recover --set 'files.disks={a: {path: a}}'",
+        "recover --yes --set 'files.disks={a: {path: a}}'",
     ):
         assert f"was written by {age} version of Varve" in node.run(*shlex.split(line), code=BAD_DATA).stderr, line
         assert state(node.data) == before, line

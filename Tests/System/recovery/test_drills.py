@@ -4,6 +4,7 @@ One installation and its clients live through all disasters in turn, so each rec
 """
 
 import contextlib
+import json
 import os
 import re
 import shutil
@@ -47,9 +48,9 @@ class Capture(Shop):
     def write(self, node):
         self.changes += 1
         self.mysql.sql(f"INSERT INTO shop.orders VALUES ({self.changes}, 0)", "UPDATE shop.orders SET changes = changes + 1")
-        expected = [",".join(row) for row in self.mysql.sql(ORDERS, database="shop")]
-        query = ["query", "canal_separate", "--sql", ORDERS, "--format=csv"]
-        wait("the captured rows", lambda: node.run(*query, code=None).stdout.split()[1:] == expected)
+        expected = [dict(zip(("id", "changes"), map(int, row), strict=True)) for row in self.mysql.sql(ORDERS, database="shop")]
+        query = ["query", "canal_separate", "--sql", ORDERS, "--json"]
+        wait("the captured rows", lambda: list(map(json.loads, node.run(*query, code=None).stdout.splitlines())) == expected)
 
     check = write
 
@@ -58,7 +59,7 @@ class Principal:
     """Signs in with a token that is older than all disasters."""
 
     def __init__(self, node):
-        self.token = node.run("access", "add", "auditor", "--permission=read").stdout.split()[0]
+        self.token = node.run("access", "add", "auditor", "--right=read").stdout.split()[0]
 
     def write(self, node):
         with send(node, "", headers={"Authorization": f"Bearer {self.token}"}) as response:

@@ -11,7 +11,7 @@ from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from ..admin.api import principals
-from ..backup.commands import backup, create
+from ..backup.commands import backup, recover, create
 from ..faults.test_topics import fill_disk
 from ..harness import PATIENCE, Cluster, Node, free_port, run, wait
 from ..harness.clock import Clock
@@ -239,14 +239,14 @@ def test_a_backup_has_the_tables_in_postgresql_that_have_outlived_their_events(f
             create(node, place)
         for name, store in (("postgres", settings | {"projections.postgres.schema": "restored"}), ("sqlite", {})):
             with new_node(folder / name, store | {"kafka.listen": node.settings["kafka.listen"]}) as restored:
-                backup(restored, "restore", place)
+                recover(restored, place)
                 ledger.node = restored.start()
                 assert ledger.rows(20) == rows
                 ledger.pay(1, account="new", producer=Producer(ledger.kafka))
                 assert len(ledger.rows(21)) == 21
         node.settings["projections.postgres.schema"] = "empty"
         assert "the tables of kept are missing" in backup(node, "create", place, code=65).stderr
-        assert "no snapshot fits" in backup(Node(folder / "lossy"), "restore", place, "--accept-loss", code=4).stderr
+        assert "no snapshot fits" in recover(Node(folder / "lossy"), place, "--accept-loss", code=4).stderr
 
 
 def test_a_restore_of_postgresql_under_a_running_node_brings_back_no_revision(folder):

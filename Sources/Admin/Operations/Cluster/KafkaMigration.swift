@@ -195,7 +195,7 @@ package struct KafkaMigration {
         throw CommandFailure(
           .data, "the Kafka cluster does not have this node's log, so there is nothing to move",
           hint:
-            "check brokers and topic_prefix under event_log.kafka; if that cluster is lost, run `varve cluster recover`"
+            "check brokers and topic_prefix under event_log.kafka; if that cluster is lost, run `varve recover`"
         )
       }
       let (own, roster) = (try directory.node(), found.leadership.roster)

@@ -64,7 +64,7 @@ extension EventLogOpener {
         throw .malformedFile(
           path: list.directory.path,
           reason:
-            "has lost records, and no other node was in sync; see \"After a disaster\" in the guide to replication"
+            "has lost records, and no other node was in sync; see \"The majority is lost\" in docs/operating/recovery.md"
         )
       }
       applied = reader.nextOffset.value

@@ -99,7 +99,7 @@ public struct PartitionRepair: Sendable {
     if !plan.isEmpty, try ReplicaRecord.read(in: log, files: directory.files) != nil {
       plan.doubts.append(
         "the log belongs to a cluster: after a repair the node cannot lead until it has caught up with a leader, or until "
-          + "`varve cluster recover`, and records in a gap are not copied again. If the cluster has a leader, it is simpler "
+          + "`varve recover`, and records in a gap are not copied again. If the cluster has a leader, it is simpler "
           + "and loses nothing to start the node, which fetches the damaged records from the others")
     }
     return plan

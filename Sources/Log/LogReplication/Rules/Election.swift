@@ -30,7 +30,7 @@ public struct Election: Sendable {
   }
 
   static let olderState =
-    "etcd has another history of the cluster than this node; if it was restored from a backup, run `varve cluster recover`"
+    "etcd has another history of the cluster than this node; if it was restored from a backup, run `varve recover`"
 
   private enum Phase {
     case waiting

@@ -110,7 +110,7 @@ public struct LogComparison: Sendable {
       let names = awaited.map(leadership.roster.name).sorted().joined(separator: " or ")
       return .wait(
         reason: "elected, and waiting for \(names), which may have records that this node has lost; "
-          + "if no such node can return, see \"After a disaster\" in the guide to replication")
+          + "if no such node can return, see \"The majority is lost\" in docs/operating/recovery.md")
     }
     // The word of one node stops no partition if another node can do without those records.
     for (key, progress) in own.sorted(by: { $0.key < $1.key }) where !isConfirmed {

@@ -35,7 +35,7 @@ struct ClusterJoinCommand: DataCommand {
     "join", "Make an empty data directory that of a new node.",
     purpose: """
       `varve serve` then copies the log from the leader. An interrupted join can be repeated. A node that was \
-      removed, or left out by `varve cluster recover`, can join again; its log and tables are moved aside.
+      removed, or left out by `varve recover`, can join again; its log and tables are moved aside.
       """,
     examples: [
       CommandExample(

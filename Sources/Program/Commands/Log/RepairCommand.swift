@@ -16,7 +16,7 @@ struct RepairCommand: DataCommand {
       records. The repair of __varve also gives each directory the name that its files state, sets aside a directory \
       whose name is not free, and rebuilds the topic list from the partitions, \
       including a deleted topic whose directories were restored. Records of the topics files and cluster have \
-      copies on the disks of a file system, and `varve files recover` repairs them. The node must be stopped.
+      copies on the disks of a file system, and `varve recover` repairs them. The node must be stopped.
       """,
     examples: [
       CommandExample("varve log repair jobs -p 0 --dry-run", "Show the repair without changes."),
@@ -46,7 +46,7 @@ struct RepairCommand: DataCommand {
       "Also drop all intact batches after the damage, so that the offsets have no gap.")
     arguments.flag(
       "ignore-copies", \.ignoresCopies,
-      "Allow the loss of records of files or cluster, which `varve files recover` cannot restore.")
+      "Allow the loss of records of files or cluster, which `varve recover` cannot restore.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per step and per partition.")
     arguments.rule("--salvage and --truncate exclude each other") { !$0.salvages || !$0.truncates }
   }
@@ -81,7 +81,7 @@ struct RepairCommand: DataCommand {
         throw CommandFailure(
           .data, "the disks of the file system may have these records, so the repair has not been made",
           hint:
-            "run `varve files recover` with the node's configuration; only if that fails, add --ignore-copies"
+            "run `varve recover` with the node's configuration; only if that fails, add --ignore-copies"
         )
       }
       if let log, partition.id.topic.isInternal { try await repairTopicList(of: log, after: plan, console) }
@@ -185,7 +185,7 @@ struct RepairCommand: DataCommand {
     let wasReplicated = try repair.isReplicated
     let restorations = plan.isExecuted ? try await run(repair) : try repair.plan()
     if wasReplicated, try !repair.isReplicated {
-      try console.note("the log has left its cluster: run `varve cluster recover` before you start the node")
+      try console.note("the log has left its cluster: run `varve recover` before you start the node")
     }
     for restoration in restorations {
       let topic = restoration.topic

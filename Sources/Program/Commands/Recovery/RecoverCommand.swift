@@ -111,7 +111,7 @@ struct RecoverCommand: DataCommand {
       + (keepsDisks ? ["take the files from the disks, and only their lost content from the backup"] : [])
     let losses =
       ["all changes after \(time)" + (keepsDisks ? ", except those of files" : "")] + (source.moment?.omissions ?? [])
-    try show(steps.map { ("plan", $0) } + losses.map { ("lost", $0) }, console)
+    try show(steps.map { ("plan", $0) } + (losses + disks.losses).map { ("lost", $0) }, console)
     guard try ask(console) else { return }
 
     try await restore.run()
@@ -158,12 +158,12 @@ if keepsDisks { var disks = disks
     var keys: LostKeys?
     // A node of a cluster restores its keys from its own copies.
     if let source, !remains.isMember { keys = try await LostKeys(of: configuration, in: source) }
-    let steps =
-      [readsDisks ? "complete the log from its copies on the disks" : "keep the log as it is"]
-      + (keys?.names ?? []).map { "restore the key \($0) from the backup" }
-      + [source == nil ? "look for lost files" : "take lost content of files and lost tables from the backup"]
+    var steps = [readsDisks ? "complete the log from its copies on the disks" : "keep the log as it is"]
+    steps += (keys?.names ?? []).map { "restore the key \($0) from the backup" }
+    steps.append(source == nil ? "look for lost files" : "take lost content of files and lost tables from the backup")
+    if remains.isMember { steps.append("this needs a leader; if the majority is lost for good, stop all nodes first") }
     let losses = remains.log == .lost ? ["principals, keys and all topics but those of the files, which only a backup has"] : []
-    try show(steps.map { ("plan", $0) } + losses.map { ("lost", $0) }, console)
+    try show(steps.map { ("plan", $0) } + (losses + disks.losses).map { ("lost", $0) }, console)
     guard try ask(console) else { return }
 
     try keys?.restore()

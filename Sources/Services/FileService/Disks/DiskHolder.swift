@@ -121,7 +121,7 @@ final class LocalHolder: DiskHolder {
   }
 
   /// Blocks.
-  private static func hasChunks(_ root: FilePath) -> Bool {
+  static func hasChunks(_ root: FilePath) -> Bool {
     func hasChunks(in directory: FilePath, depth: Int) -> Bool {
       // Nothing can be recovered from a directory that cannot be read.
       let entries = (try? LocalFileSystem().list(directory)) ?? []

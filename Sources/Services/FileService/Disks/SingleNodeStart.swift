@@ -142,12 +142,12 @@ package struct SingleNodeStart {
   /// Refuses a retired disk where the log expects chunks. It has no copy of the log that would show an outdated data directory.
   private func requireInService(_ name: String, at path: FilePath, among known: [ClusterDisk]) async throws {
     guard let label = try await DiskLabel.read(on: path), label.isRetired else { return }
-    let lastResort = "to use the disk as it is, run `varve files recover --disregard \(name)`"
+    let lastResort = "to use the disk as it is, run `varve recover --disregard \(name)`"
     guard let record = known.first(where: { $0.id == label.record && $0.state == .retired }) else {
       throw CommandFailure(
         .configuration, "the disk \(name) was retired after the last change that the data directory has",
         hint:
-          "list the disks that were added since in files.disks, and run `varve files recover`; \(lastResort)")
+          "list the disks that were added since in files.disks, and run `varve recover`; \(lastResort)")
     }
     // A disk that was given up may have come back read-only, and so with its label.
     guard record.error == DiskLineage.drainedReason else { return }
@@ -175,7 +175,7 @@ package struct SingleNodeStart {
   }
 
   private static let foreignDiskHint =
-    "is --data the directory that belongs to these disks? Only if that is lost, run: varve files recover"
+    "is --data the directory that belongs to these disks? Only if that is lost, run: varve recover"
 
   private func allDisks() async throws -> [ClusterDisk] {
     try await cluster.query { queries throws(DatabaseError) in try await queries.disks(includingRetired: true)

@@ -50,8 +50,8 @@ package struct FileLogCopies {
         .configuration,
         "the disks \(disks) have other and later changes of the file system than the data directory",
         hint:
-          "they were used with another data directory since: name that with --data, or if it is lost, run `varve files recover` "
-          + "with an empty one; to give up the later changes, run `varve files recover \(Self.disregard(diverged))`"
+          "they were used with another data directory since: name that with --data, or if it is lost, run `varve recover` "
+          + "with an empty one; to give up the later changes, run `varve recover \(Self.disregard(diverged))`"
       )
     }
     if ahead.isEmpty { return }
@@ -60,7 +60,7 @@ package struct FileLogCopies {
       "the disks \(ahead.joined(separator: ", ")) have newer changes of the file system than the data directory",
       hint:
         "is --data the directory that belongs to these disks? If that was lost, damaged or restored from a backup, "
-        + "run `varve files recover`")
+        + "run `varve recover`")
   }
 
   /// Refuses a log that is older than one with which the disks were used, also if those with its copies are away.
@@ -70,7 +70,7 @@ package struct FileLogCopies {
       .configuration, "\(changes)",
       hint:
         "is --data the directory that belongs to these disks? If that was restored from a backup, \(Self.allDisks), "
-        + "and run `varve files recover`")
+        + "and run `varve recover`")
   }
 
   private static func groups(_ first: [String], _ second: [String]) -> String {

@@ -38,7 +38,7 @@ final class LogEnds: Sendable {
     let foreign = state.withLock { $0.foreign }
     if foreign.isEmpty { return nil }
     let changes = LostChanges(foreign.map { (chunks.name(of: $0.key), $0.value) })
-    return "files may be missing, since \(changes): stop the node, and run `varve files recover`"
+    return "files may be missing, since \(changes): stop the node, and run `varve recover`"
   }
 
   /// Compares the record of a disk with the log, and returns it.
@@ -52,7 +52,7 @@ final class LogEnds: Sendable {
       "disk has seen changes that the log lacks",
       [
         "disk": .string(chunks.name(of: disk)), "until": .describing(found.time),
-        "hint": "stop the node, and run `varve files recover`",
+        "hint": "stop the node, and run `varve recover`",
       ])
     return found
   }

@@ -9,8 +9,6 @@ public import Runtime
 /// The state of the files' content after the log was recovered.
 public struct RecoveredContent: Sendable {
   public var offlineDisks: [String] = []
-  /// The stripes that have too few chunks on the disks that are online.
-  public var unreadableStripes = 0
   /// True if only the disks that are offline can tell whether the last writes are whole.
   public var hasUndecidedWrites = false
   /// The time of the earliest write that has left chunks, but no event in the log. Only a salvage reads such chunks.
@@ -25,7 +23,6 @@ extension FileService {
     // The tables do not show that a disk was replaced by an empty one.
     if try await check(FileCheckOptions(.quick), found: { _ in }).lostStripes > 0 {
       try await OrphanAdoption(self).run()
-      found.unreadableStripes = try await check(FileCheckOptions(.quick), found: { _ in }).lostStripes
     }
     await checkpoint()
     try await checkpointer.sync()

@@ -1,0 +1,94 @@
+import Backup
+import CommandLine
+import Core
+import Disk
+import FileService
+import Lifecycle
+import Node
+import Operations
+import Runtime
+
+/// The step of `varve recover` that continues the log from its copies on the disks, with its options.
+struct DiskRecovery: ArgumentGroup {
+ var consent = RecoveryConsent()
+
+ var hasOptions: Bool { consent != RecoveryConsent() }
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    
+    arguments.flag(
+      "force", \.consent.isForced, "Go on without a current copy of the log, although disks may be missing.")
+    arguments.flag(
+      "replace-log", \.consent.replacesLog,
+      "Replace the topics of a backup that is older than the limit of history.")
+    arguments.repeatedOption(
+      "disregard", \.consent.disregarded, .string(bytes: 1...4096).placeholder("DISK"),
+      "Set aside this disk's copy of the log, if it contradicts the names to keep. Its chunks are still read. "
+        + "With the path of a copy that the node has set aside, give up only that copy."
+    )
+    arguments.option(
+      "use-copy", \.consent.chosenCopy, .directory,
+      "Fill an empty data directory from a copy that was set aside, and set aside all others.")
+    arguments.repeatedOption(
+      "merge", \.consent.merged, .directory, "First copy the chunks of this replaced disk to its replacement."
+    )
+    arguments.rule("--disregard and --use-copy exclude each other") {
+      $0.consent.disregarded.isEmpty || $0.consent.chosenCopy == nil
+    }
+  }
+
+  /// The plan's line on what these options give up.
+  var losses: [String] {
+    guard consent.isForced || !consent.disregarded.isEmpty || consent.chosenCopy != nil else { return [] }
+    return ["the changes of files that only other copies of the log have; run `varve files salvage` first to keep their content"]
+  }
+
+  func run(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws -> RecoveryOperations.Report {
+    try await FilesRecovery.with(configuration, consent) { recovery in
+      for copy in recovery.copiesSetAside where consent.chosenCopy == nil {
+        try console.note("\(copy) was set aside, but may have events that the log lacks: choose with --use-copy or --disregard")
+      }
+      let restored = try await recovery.recoverLog()
+      try print(restored, console)
+      try judge(try await recovery.finish(), console)
+      var report = try await RecoveryCompletion(recovery.features, from: source).run()
+      if restored.givenUp > 0 {
+        report.lost.append(
+          "the log lacks \(restored.givenUp.counted("event")) that an earlier repair gave up, so files may be missing or outdated")
+      }
+      return report
+    }
+  }
+
+  private func judge(_ content: RecoveredContent, _ console: Console) throws {
+    if let time = content.firstUnknownWrite {
+      try console.note(
+        "the disks have content that the log lacks, from later writes or from deleted files. To export that content, "
+          + "run this before you start the node: varve files salvage DIRECTORY --since \(time)")
+    }
+    let offline = content.offlineDisks.joined(separator: ", ")
+    if content.hasUndecidedWrites {
+      throw CommandFailure(
+        .lost, "the last writes cannot be read without the disks \(offline), so a node would keep all files read-only",
+        hint: "mount these disks and run this again, or see \"Disks are lost\" in docs/operating/recovery.md")
+    }
+    if !offline.isEmpty {
+      try console.note("the disks \(offline) are offline: mount them, or replace them with `varve files disk add`")
+    }
+  }
+
+  private func print(_ report: LogRecovery.Report, _ console: Console) throws {
+    if let last = report.last {
+      try console.print(
+        "\(report.events.counted("event")) restored from the copies of the log, the last of \(last)")
+    }
+    for path in report.replaced {
+      try console.note("a partition was replaced from the copies; the former one is kept in \(path)")
+    }
+    if report.endsAtDamage {
+      try console.print(
+        "the copies end with bytes that are torn or damaged, so later changes may be missing")
+    }
+  }
+}
+
