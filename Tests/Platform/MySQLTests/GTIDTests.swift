@@ -7,11 +7,13 @@ import Testing
 
   @Test(arguments: [
     "", "\(server):1-5", "\(server):1-5:7:9-10", "0-1-100", "0-1-100,1-2-7",
+    "\(server):1,\(server):a_1:1-5",
   ])
   func keepsText(_ text: String) { #expect(GTIDSet(text)?.description == text) }
 
   @Test(arguments: [
-    "x", "\(server)", "\(server):", "\(server):5-1", "\(server):0-x", "1-2", "0-1-2-3", "\(server):tag:1-5",
+    "x", "\(server)", "\(server):", "\(server):5-1", "\(server):0-x", "1-2", "0-1-2-3", "\(server):1:tag",
+    "\(server):a'b:1",
   ])
   func refusesMalformedText(_ text: String) { #expect(GTIDSet(text) == nil) }
 
@@ -23,5 +25,10 @@ import Testing
     set.insert(.mariaDB(domain: 0, server: 1, number: 5))
     set.insert(.mariaDB(domain: 0, server: 2, number: 6))
     #expect(set.description.hasSuffix("0-2-6"))
+  }
+
+  @Test func aTagAppliesToTheRangesAfterIt() {
+    let server = Self.server
+    #expect(GTIDSet("\(server):1:b:2:4:a:3")?.description == "\(server):1,\(server):a:3,\(server):b:2:4")
   }
 }

@@ -177,7 +177,9 @@ public final class BinlogDecoder {
         try body.withReadableBytes { bytes throws(MySQLError) in
           try GTIDEvent(mariaDB: bytes, serverID: header.serverID)
         })
-    case .taggedGTID: throw .unsupported("a transaction whose global id has a tag")
+    case .taggedGTID:
+      return .transaction(
+        try body.withReadableBytes { bytes throws(MySQLError) in try GTIDEvent(tagged: bytes) })
     case let type? where [.query, .queryCompressed, .executeLoadQuery].contains(type):
       return .statement(
         try body.withReadableBytes { bytes throws(MySQLError) in

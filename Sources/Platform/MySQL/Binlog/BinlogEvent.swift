@@ -176,6 +176,40 @@ public struct GTIDEvent: Sendable {
     beginsTransaction = false
   }
 
+  /// Reads MySQL's serialization format, in which each field follows its number.
+  init(tagged body: UnsafeRawBufferPointer) throws(MySQLError) {
+    var reader = WireReader(body)
+    // The lowest bits of the first byte have a one for each further byte.
+    func integer() throws(MySQLError) -> UInt64 {
+      let first: UInt8 = try reader.read()
+      let count = (~first).trailingZeroBitCount
+      let rest = try reader.readInteger(bytes: count)
+      return count == 8 ? rest : (rest << 8 | UInt64(first)) >> UInt64(count + 1)
+    }
+    func field(_ number: UInt64) throws(MySQLError) -> UInt64 {
+      guard try integer() == number else { throw .malformed("a tagged global id without field \(number)") }
+      return try integer()
+    }
+    for _ in 0..<3 { _ = try integer() }  // version, size, and the last required field
+    _ = try field(0)  // flags
+    var server = UInt128(try field(1))
+    for _ in 1..<16 { server = try server << 8 | UInt128(integer()) }
+    // The lowest bit is the sign.
+    let signed = try field(2)
+    let length = try field(3)
+    let tag = String(mysql: try reader.readBytes(Int(clamping: length)))
+    let number = Int64(signed >> 1)
+    guard signed & 1 == 0, (1..<Int64.max).contains(number), tag.isEmpty || GTID.isTag(tag) else {
+      throw .malformed("a global id with an invalid tag or number")
+    }
+    _ = try (field(4), field(5))  // the logical clock
+    let time = try field(6)
+    gtid = .mysql(UUID(high: UInt64(server >> 64), low: UInt64(truncatingIfNeeded: server)), tag: tag, number)
+    commitTime = time / 1_000_000 <= UInt64(UInt32.max) ? Int64(time) : nil
+    isStandalone = false
+    beginsTransaction = false
+  }
+
   init(mariaDB body: UnsafeRawBufferPointer, serverID: UInt32) throws(MySQLError) {
     var reader = WireReader(body)
     let number: UInt64 = try reader.read()

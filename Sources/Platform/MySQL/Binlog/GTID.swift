@@ -2,12 +2,20 @@ public import Core
 
 /// The global id of a transaction.
 public enum GTID: Hashable, Sendable, CustomStringConvertible {
-  case mysql(UUID, Int64)
+  /// Since MySQL 8.3, a server counts the transactions of each tag separately.
+  case mysql(UUID, tag: String = "", Int64)
   case mariaDB(domain: UInt32, server: UInt32, number: UInt64)
+
+  /// True for a tag in the form in which servers write it.
+  static func isTag(_ text: some StringProtocol) -> Bool {
+    (1...32).contains(text.utf8.count) && text.first?.isNumber == false
+      && text.allSatisfy { $0.isASCII && ($0.isLowercase || $0.isNumber || $0 == "_") }
+  }
 
   public var description: String {
     switch self {
-    case .mysql(let server, let number): "\(server):\(number)"
+    case .mysql(let server, let tag, let number):
+      tag.isEmpty ? "\(server):\(number)" : "\(server):\(tag):\(number)"
     case .mariaDB(let domain, let server, let number): "\(domain)-\(server)-\(number)"
     }
   }
@@ -20,8 +28,15 @@ public struct GTIDSet: Hashable, Sendable {
     var number: UInt64
   }
 
-  /// The transactions of each MySQL server, as sorted ranges that do not touch.
-  private var transactions: [UUID: [ClosedRange<Int64>]] = [:]
+  private struct Source: Hashable, Comparable {
+    let server: UUID
+    var tag = ""
+
+    static func < (left: Self, right: Self) -> Bool { (left.server, left.tag) < (right.server, right.tag) }
+  }
+
+  /// The transactions of each MySQL server and tag, as sorted ranges that do not touch.
+  private var transactions: [Source: [ClosedRange<Int64>]] = [:]
   /// The last transaction of each of MariaDB's domains.
   private var domains: [UInt32: Last] = [:]
 
@@ -31,13 +46,14 @@ public struct GTIDSet: Hashable, Sendable {
 
   public mutating func insert(_ gtid: GTID) {
     switch gtid {
-    case .mysql(let server, let number): insert(number...number, of: server)
+    case .mysql(let server, let tag, let number):
+      insert(number...number, of: Source(server: server, tag: tag))
     case .mariaDB(let domain, let server, let number): domains[domain] = Last(server: server, number: number)
     }
   }
 
-  private mutating func insert(_ range: ClosedRange<Int64>, of server: UUID) {
-    var ranges = transactions[server] ?? []
+  private mutating func insert(_ range: ClosedRange<Int64>, of source: Source) {
+    var ranges = transactions[source] ?? []
     // Almost always the next transaction of the last range.
     if let last = ranges.last, last.upperBound + 1 == range.lowerBound {
       ranges[ranges.count - 1] = last.lowerBound...range.upperBound
@@ -51,25 +67,30 @@ public struct GTIDSet: Hashable, Sendable {
       ranges.append(lower...upper)
       ranges.sort { $0.lowerBound < $1.lowerBound }
     }
-    transactions[server] = ranges
+    transactions[source] = ranges
   }
 }
 
 extension GTIDSet: CustomStringConvertible {
-  /// Reads the form in which servers write it: `uuid:1-5:7,uuid:1` or `0-1-100,1-1-7`. Nil for anything else.
+  /// Reads the form in which servers write it: `uuid:1-5:7:tag:1,uuid:1` or `0-1-100,1-1-7`. Nil for anything else.
   public init?(_ text: String) {
     self.init()
     for part in text.split(whereSeparator: { $0 == "," || $0.isWhitespace }) {
       if part.contains(":") {
         let fields = part.split(separator: ":")
         guard let first = fields.first, let server = UUID(String(first)), fields.count > 1 else { return nil }
+        var source = Source(server: server)
         for field in fields.dropFirst() {
+          if GTID.isTag(field) && field.endIndex != part.endIndex {
+            source.tag = String(field)
+            continue
+          }
           let ends = field.split(separator: "-").map { Int64($0) }
           guard (1...2).contains(ends.count), let lower = ends[0], let upper = ends[ends.count - 1],
             lower > 0,
             upper >= lower, upper < .max
           else { return nil }
-          insert(lower...upper, of: server)
+          insert(lower...upper, of: source)
         }
       } else {
         let fields = part.split(separator: "-")
@@ -82,8 +103,9 @@ extension GTIDSet: CustomStringConvertible {
   }
 
   public var description: String {
-    let servers = transactions.sorted { $0.key < $1.key }.map { server, ranges in
-      ranges.reduce("\(server)") { text, range in
+    let servers = transactions.sorted { $0.key < $1.key }.map { source, ranges in
+      ranges.reduce(source.tag.isEmpty ? "\(source.server)" : "\(source.server):\(source.tag)") {
+        text, range in
         text + (range.count == 1 ? ":\(range.lowerBound)" : ":\(range.lowerBound)-\(range.upperBound)")
       }
     }
@@ -94,10 +116,17 @@ extension GTIDSet: CustomStringConvertible {
   /// The form in the command that requests the binlog from MySQL.
   var encoded: ByteBuffer {
     var bytes = ByteBuffer()
-    bytes.append(littleEndian: UInt64(transactions.count))
-    for (server, ranges) in transactions.sorted(by: { $0.key < $1.key }) {
-      bytes.append(bigEndian: server.high)
-      bytes.append(bigEndian: server.low)
+    // Older servers do not know the format with tags, whose number is in the first and the last byte of the count.
+    let hasTags = transactions.keys.contains { !$0.tag.isEmpty }
+    let count = UInt64(transactions.count)
+    bytes.append(littleEndian: hasTags ? count << 8 | 0x0100_0000_0000_0001 : count)
+    for (source, ranges) in transactions.sorted(by: { $0.key < $1.key }) {
+      bytes.append(bigEndian: source.server.high)
+      bytes.append(bigEndian: source.server.low)
+      if hasTags {
+        bytes.append(UInt8(source.tag.utf8.count << 1))
+        bytes.append(source.tag)
+      }
       bytes.append(littleEndian: UInt64(ranges.count))
       for range in ranges {
         bytes.append(littleEndian: range.lowerBound)

@@ -1,0 +1,39 @@
+"""Statements and transactions that the capture follows without reading or locking more than it has to."""
+
+import json
+
+import pytest
+
+from ..harness.mysql import MARIADB, MYSQL_RELEASES, MySQL
+from .shop import Shop
+
+NEWEST = MYSQL_RELEASES[-1]
+
+
+@pytest.fixture(scope="module")
+def servers(module_folder):
+    servers = {release: MySQL(module_folder / release, release).start() for release in (NEWEST, MARIADB)}
+    for server in servers.values():
+        server.sql(
+            "CREATE USER varve", "GRANT SELECT, RELOAD, LOCK TABLES, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO varve"
+        )
+    return servers
+
+
+def test_the_capture_continues_after_transactions_with_tags(folder, servers):
+    shop = Shop(folder, servers[NEWEST], None)
+
+    def insert(tag, number):
+        shop.sql(f"SET gtid_next = 'AUTOMATIC:{tag}'", f"INSERT INTO good VALUES ({number})")
+
+    insert("first", -1)
+    shop.node.start_streaming()
+    insert("Second_2", -2)
+    shop.catch_up()
+    shop.node.kill()
+    insert("first", -3)
+    shop.node.start()
+    shop.catch_up()
+    assert [row["id"] for row in shop.messages("dbz.shop.good")] == [-1, -2, 1, 2, -3, 3, 4]
+    gtids = json.loads(shop.command("canal", "status", "--json").stdout)["gtids"]
+    assert shop.sql(f"SELECT gtid_subtract('{gtids}', '') = @@gtid_executed") == [("1",)]
