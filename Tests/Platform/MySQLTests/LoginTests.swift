@@ -10,7 +10,7 @@ import Testing
   /// The methods of each server with the version that has them.
   static let methods: [(MySQLServer.Version, String)] = [
     (.mysql80, "mysql_native_password"), (.mysql80, "caching_sha2_password"), (.mysql80, "sha256_password"),
-    (.mysql9, "caching_sha2_password"), (.mariaDB, "mysql_native_password"),
+    (.mysql9, "caching_sha2_password"), (.mariaDB, "mysql_native_password"), (.mariaDB, "ed25519"),
   ]
 
   @Test(arguments: methods.indices) func acceptsPassword(_ index: Int) async throws {
@@ -18,6 +18,7 @@ import Testing
     let server = try SharedServer.of(version)
     let user = "u\(index)"
     try await server.connected { connection in
+      if method == "ed25519" { _ = try await connection.execute("INSTALL SONAME 'auth_ed25519'") }
       let identified =
         version == .mariaDB ? "VIA \(method) USING PASSWORD('pass é')" : "WITH \(method) BY 'pass é'"
       _ = try await connection.execute("CREATE USER \(user)@'%' IDENTIFIED \(identified)")
@@ -34,5 +35,21 @@ import Testing
     await #expect(throws: MySQLError.self) { () async throws -> Void in
       _ = try await server.connected(refused) { connection in try await connection.query("SELECT 1") }
     }
+  }
+
+  @Test(arguments: 0..<16) func aPasswordOf32BytesSignsLikeAKey(_ number: Int) throws {
+    let password = String(String(repeating: "\(number)-", count: 16).prefix(32))
+    let challenge = ByteBuffer((0..<32).map { UInt8(truncatingIfNeeded: $0 * number) })
+    let expected = try Ed25519.PrivateKey(seed: SecretBytes(utf8: password)).sign(challenge.readable)
+    var login = try Self.login(password: password)
+    var request = ByteBuffer([0xfe] + Array("client_ed25519\0".utf8))
+    request.append(challenge)
+    guard case .send(let signature) = try login.next(request) else { throw TestFailure("no signature") }
+    #expect(signature == expected.withUnsafeBytes { ByteBuffer(copying: $0) })
+  }
+
+  private static func login(password: String) throws -> Login {
+    let greeting = try Greeting(parsing: ByteBuffer([10, 0] + [UInt8](repeating: 1, count: 44)))
+    return Login(MySQLSettings(user: "varve", password: password), greeting)
   }
 }

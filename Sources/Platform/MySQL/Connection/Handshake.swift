@@ -57,6 +57,7 @@ enum PasswordPlugin {
   static let native = "mysql_native_password"
   static let cachingSHA2 = "caching_sha2_password"
   static let sha256 = "sha256_password"
+  static let ed25519 = "client_ed25519"
 
   /// The first response of a method to the server's challenge.
   ///
@@ -76,9 +77,7 @@ enum PasswordPlugin {
     case sha256:
       // Without TLS the server's key is requested first.
       return isEncrypted || password.isEmpty ? clearText(password) : ByteBuffer([1])
-    case "client_ed25519":
-      throw .authentication(
-        "the account uses the plugin ed25519, which this client does not know; give it \(native)")
+    case ed25519: return PasswordSignature.sign(challenge, password: password)
     default: throw .authentication("the server requests the unknown method \(plugin)")
     }
   }
@@ -102,7 +101,7 @@ enum PasswordPlugin {
     }
   }
 
-  private static func hash<Function: HashFunction>(
+  static func hash<Function: HashFunction>(
     _ function: Function.Type, _ parts: ByteBuffer...
   ) -> ByteBuffer {
     var state = Function()

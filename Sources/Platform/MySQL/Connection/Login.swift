@@ -83,7 +83,8 @@ struct Login {
     (plugin, challenge) = packet.withReadableBytes { bytes in
       var reader = WireReader(UnsafeRawBufferPointer(rebasing: bytes.dropFirst()))
       let plugin = String(mysql: reader.readZeroTerminated())
-      return (plugin, ByteBuffer(copying: reader.readZeroTerminated()))
+      let isBinary = plugin == PasswordPlugin.ed25519
+      return (plugin, ByteBuffer(copying: isBinary ? reader.readRemaining() : reader.readZeroTerminated()))
     }
     if challenge.isEmpty { throw .malformed("a method of authentication without a challenge") }
     return try PasswordPlugin.response(

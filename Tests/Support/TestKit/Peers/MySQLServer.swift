@@ -80,7 +80,10 @@ public final class MySQLServer: @unchecked Sendable {
     ]
     arguments +=
       version.isMariaDB
-      ? ["--log-bin=binlog", "--binlog-format=ROW"]
+      ? [
+        "--log-bin=binlog", "--binlog-format=ROW",
+        "--plugin-dir=\(Repository.root.path)/.peers/mariadb",
+      ]
       : ["--mysqlx=OFF", "--gtid-mode=ON", "--enforce-gtid-consistency", "--performance-schema=OFF"] + redoLog
     let process = try Subprocess(
       try program(), arguments + options, input: .null, output: .null, errors: .null)
