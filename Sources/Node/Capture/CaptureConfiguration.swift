@@ -2,6 +2,7 @@ package import Capture
 import CommandLine
 package import Configuration
 package import Core
+import Disk
 import MySQL
 import MySQLCapture
 import Observability
@@ -148,8 +149,12 @@ package struct MySQLConfiguration: ConfigurationSection {
     settings.responseTimeout = timeout
     if isEncrypted || authoritiesFile != nil {
       do {
-        settings.tls = try TLSClientContext(
-          TLSClientConfiguration(trust: authoritiesFile.map { .authorities(file: $0) } ?? .system))
+        var tls = TLSClientConfiguration(trust: authoritiesFile.map { .authorities(file: $0) } ?? .system)
+        if let authoritiesFile {
+          let pem = try LocalFileSystem().contents(of: FilePath(authoritiesFile), bytesMaximum: 4 << 20)
+          tls.checksHostName = !MySQLSettings.isAuthorityOfOneServer(String(validating: pem) ?? "")
+        }
+        settings.tls = try TLSClientContext(tls)
       } catch {
         throw CommandFailure(.configuration, "the CA certificates for \(address) cannot be used: \(error)")
       }

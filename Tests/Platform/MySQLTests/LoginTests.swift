@@ -48,8 +48,23 @@ import Testing
     #expect(signature == expected.withUnsafeBytes { ByteBuffer(copying: $0) })
   }
 
+  /// The server has the password in its cache, or requests it.
+  @Test(arguments: [3, 4] as [UInt8]) func anotherMachineNeedsTLS(_ status: UInt8) throws {
+    var login = try Self.login(password: "secret")
+    #expect(throws: MySQLError.self) { try login.next(ByteBuffer([1, status])) }
+  }
+
+  @Test func aKeyFromAnotherMachineIsRefused() throws {
+    let server = try SharedServer.of(.mysql80)
+    let key = try server.sql("SHOW STATUS LIKE 'Rsa_public_key'").drop { $0 != "-" }.replacing(
+      "\\n", with: "\n")
+    var login = try Self.login(password: "secret")
+    let error = #expect(throws: MySQLError.self) { try login.next(ByteBuffer([1] + Array(key.utf8))) }
+    #expect(error?.description.contains("needs TLS") == true)
+  }
+
   private static func login(password: String) throws -> Login {
     let greeting = try Greeting(parsing: ByteBuffer([10, 0] + [UInt8](repeating: 1, count: 44)))
-    return Login(MySQLSettings(user: "varve", password: password), greeting)
+    return Login(MySQLSettings(user: "varve", password: password), greeting, isLocal: false)
   }
 }

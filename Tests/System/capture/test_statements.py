@@ -37,3 +37,18 @@ def test_the_capture_continues_after_transactions_with_tags(folder, servers):
     assert [row["id"] for row in shop.messages("dbz.shop.good")] == [-1, -2, 1, 2, -3, 3, 4]
     gtids = json.loads(shop.command("canal", "status", "--json").stdout)["gtids"]
     assert shop.sql(f"SELECT gtid_subtract('{gtids}', '') = @@gtid_executed") == [("1",)]
+
+
+def test_the_authority_that_mysql_has_created_identifies_the_server(folder, servers):
+    shop = Shop(folder, servers[NEWEST], None)
+    shop.sql("CREATE USER secured IDENTIFIED BY 'a secret' REQUIRE SSL", "GRANT ALL ON *.* TO secured")
+    shop.node.settings |= {"canal.mysql.user": "secured", "canal.mysql.password": "a secret"}
+    own, other = shop.server.folder / "data/ca.pem", MySQL(folder / "other").folder / "data/ca.pem"
+    both = folder / "both.pem"
+    both.write_text((own.read_text() + other.read_text()).replace("\0", ""))
+    for authorities in (other, both):
+        shop.node.settings["canal.mysql.ca_file"] = str(authorities)
+        shop.node.start().wait_until("the refusal", lambda: "was refused" in shop.node.run("status", code=None).stdout)
+        shop.node.stop()
+    shop.node.settings["canal.mysql.ca_file"] = str(own)
+    shop.node.start_streaming()

@@ -12,12 +12,15 @@ struct Login {
   private let user: String
   private let password: String
   private let isEncrypted: Bool
+  private let isLocal: Bool
   private let capabilities: Capabilities
   private var plugin: String
   private var challenge: ByteBuffer
   private var packets = 0
 
-  init(_ settings: MySQLSettings, _ greeting: Greeting) {
+  /// - Parameter isLocal: true if the connection does not leave this machine.
+  init(_ settings: MySQLSettings, _ greeting: Greeting, isLocal: Bool) {
+    self.isLocal = isLocal
     user = settings.user
     password = settings.password.reveal()
     isEncrypted = settings.tls != nil
@@ -92,6 +95,14 @@ struct Login {
   }
 
   private func moreData(_ data: ByteBuffer) throws(MySQLError) -> Step {
+    // Anyone on the network could send a key of their own, and decrypt the password. A login from the server's cache needs no key, but
+    // is refused too, because it would work only until the server restarts.
+    guard isEncrypted || isLocal else {
+      throw .authentication(
+        "the account's method reveals the password to the server, which needs TLS on another machine: "
+          + "set ca_file beside the server's address, for example to a copy of ca.pem in MySQL's data directory"
+      )
+    }
     // The server's public key.
     if data.count > 1 {
       return .send(try PasswordPlugin.encrypted(password, challenge: challenge, publicKey: data))

@@ -27,6 +27,17 @@ public struct MySQLSettings: Sendable {
     self.password = Secret(password)
     self.tls = tls
   }
+
+  /// True if a PEM file has only the authority that a MySQL server creates at its first start. That authority signs no other server's
+  /// certificate, and the certificate has no host name to check.
+  public static func isAuthorityOfOneServer(_ pem: String) -> Bool {
+    let parts = pem.split(separator: "-----", omittingEmptySubsequences: false)
+    guard parts.count == 5,
+      let certificate = try? Base64.standard.decode(String(parts[2]).filter { !$0.isWhitespace })
+    else { return false }
+    return certificate.withReadableBytes { String(decoding: $0, as: UTF8.self) }.contains(
+      "_Auto_Generated_CA_Certificate")
+  }
 }
 
 /// A connection to a MySQL or MariaDB server, owned by one task on the connection's event loop.
@@ -63,7 +74,7 @@ public struct MySQLConnection: ~Copyable {
     else {
       throw .unsupported("server version \(greeting.version)")
     }
-    var login = Login(settings, greeting)
+    var login = Login(settings, greeting, isLocal: transport.peerAddress?.ip?.isLoopback == true)
     if let context = settings.tls {
       guard greeting.capabilities.contains(.tls) else {
         throw .authentication("the server has no TLS, which the configuration demands")
