@@ -169,7 +169,9 @@ extension CaptureSession {
         return remaining >= 0
       }.map(\.column)
     }
-    return try describe(name, table.columns, indexes: indexes, isNew: isNew)
+    return try describe(
+      name, table.columns, indexes: indexes, virtualColumns: table.key.isEmpty ? table.virtualColumns : [],
+      isNew: isNew)
   }
 
   /// The reason for which a table cannot be captured, whatever its rows are.
@@ -197,13 +199,15 @@ extension CaptureSession {
   ///
   /// - Parameter indexes: nil if they are not known.
   func describe(
-    _ name: Name, _ columns: [MySQLColumn], indexes: [[String]]? = nil, isNew: Bool = false
+    _ name: Name, _ columns: [MySQLColumn], indexes: [[String]]? = nil, virtualColumns: [String]? = nil,
+    isNew: Bool = false
   ) throws(CaptureError) -> UInt32 {
     let columns = columns.map { Varve_Canal_V1_Column($0) }
     let known = captured.tables[name]
     guard
       let event = captured.describing(
-        name, columns: columns, indexes: indexes, mirror: configuration.mirror(name))
+        name, columns: columns, indexes: indexes, virtualColumns: virtualColumns,
+        mirror: configuration.mirror(name))
     else { return known?.table ?? 0 }
     let hasRows = known.map { !$0.mirror.isEmpty && $0.mirrorFailure.isEmpty } ?? false
     if hasRows && event.mirror.isEmpty {

@@ -57,6 +57,7 @@ final class CaptureSession {
   /// The numbers of the tables that the binlog describes, until a statement changes tables.
   private var tables: [Name: (table: BinlogTable, number: UInt32)] = [:]
   private var transaction = Transaction()
+  private let undo = UndoLog()
   /// The checksum of the event that is being handled.
   private var eventChecksum: UInt32 = 0
 
@@ -286,6 +287,7 @@ final class CaptureSession {
     switch event {
     case .transaction(let event):
       transaction = Transaction()
+      undo.beginTransaction()
       transaction.gtid = event.gtid
       transaction.start = decoder.eventPosition
       transaction.isOpen = event.beginsTransaction
@@ -331,20 +333,18 @@ final class CaptureSession {
     _ rows: BinlogRows, of table: UInt32, _ decoder: BinlogDecoder
   ) async throws(CaptureError) {
     let name = Name(rows.table.database, rows.table.name)
-    transaction.tables.insert(name)
-    // Changes belong into the copy of a table as well whose reading was interrupted.
-    let isBeingRead = snapshots.contains { $0.table == table }
+    if table != 0 { transaction.tables.insert(name) }
     var row = ChangeWriter.Row(
-      table: table, offset: decoder.eventPosition.offset, destination: isBeingRead ? .both : .table)
+      table: table, offset: decoder.eventPosition.offset, destination: destination(of: table))
     let (before, skipped) = (transactionRows, max(0, skippedRows - transactionRows))
     if skipped > 0 { transaction.isAnnounced = true } else { try announce(decoder) }
     var rows = rows
     var isReadable = true
     while isReadable && !rows.isEmpty {
       // The rows of a failed table are counted all the same, so that a later session skips as many rows as this one has passed.
-      let first = hasFailed(name) ? Int.max : skipped
+      let first = table == 0 || hasFailed(name) ? Int.max : skipped
       do {
-        if let refusal = try writer.append(&rows, at: &row, from: first, time: transaction.time) {
+        if let refusal = try writer.append(&rows, at: &row, from: first, time: transaction.time, undo: undo) {
           leaveOut(name, refusal)
         }
       } catch {
@@ -353,6 +353,49 @@ final class CaptureSession {
       }
       transactionRows = before + Int(row.index)
       if writer.isFull { try await flush() }
+    }
+  }
+
+  /// Changes also belong into the copy of a table whose reading was interrupted.
+  private func destination(of table: UInt32) -> Varve_Canal_V1_Destination {
+    snapshots.contains { $0.table == table } ? .both : .table
+  }
+
+  /// Appends the opposite of each change that a rollback undoes. They count as rows of the transaction, so that no session repeats them.
+  private func rollBack(to savepoint: String?, _ decoder: BinlogDecoder) async throws(CaptureError) {
+    guard let count = undo.beginRollback(to: savepoint) else {
+      return readAfterRollback(transaction.tables.sorted())
+    }
+    var names: Set<Name> = []
+    for index in 0..<count {
+      var event = Varve_Canal_V1_RowChanged()
+      (event.table, event.before, event.after) = undo.undoLast()
+      transactionRows += 1
+      guard let name = captured.name(of: event.table), !hasFailed(name) else { continue }
+      names.insert(name)
+      if transactionRows <= skippedRows { continue }
+      (event.offset, event.row) = (decoder.eventPosition.offset, UInt32(index))
+      event.destination = destination(of: event.table)
+      try writer.append(event, at: transaction.time)
+      if writer.isFull { try await flush() }
+    }
+    // Servers log the changes that a rollback keeps separately, but that is certain only for InnoDB.
+    for name in names.sorted()
+    where try await server.table(name.database, name.table)?.isTransactional != true {
+      requestSnapshot(of: name)
+    }
+  }
+
+  private func readAfterRollback(_ names: [Name]) {
+    for name in names {
+      logger.warning(
+        "captured changes were rolled back, table will be read again",
+        [
+          "table": .describing(name), "position": .describing(transaction.start),
+          "effect":
+            "consumers of its changes receive no deletion for the rows that the transaction had inserted",
+        ])
+      requestSnapshot(of: name)
     }
   }
 
@@ -381,10 +424,10 @@ final class CaptureSession {
       transaction.threadID = statement.threadID
       return
     case .commit: return end(decoder)
-    case .rollback, .rollbackToSavepoint:
-      // Rows of tables without transactions remain, others do not, and the binlog does not tell them apart.
-      for name in transaction.tables { requestSnapshot(of: name) }
-      if effect == .rollback { return end(decoder) }
+    case .savepoint(let name): undo.addSavepoint(name)
+    case .rollback(let savepoint):
+      try await rollBack(to: savepoint, decoder)
+      if savepoint == nil { return end(decoder) }
     case .endXA: transaction.xaID = Self.xaID(in: statement)
     case .finishXA(let isCommitted):
       try await finishPrepared(Self.xaID(in: statement), isCommitted: isCommitted)
@@ -406,8 +449,9 @@ final class CaptureSession {
       return try await readAgain()
     }
     let entry = prepared.remove(at: index)
-    if isCommitted && !entry.precedesSnapshot { return }
-    for name in entry.tables.compactMap({ captured.name(of: $0) }) { requestSnapshot(of: name) }
+    let names = entry.tables.compactMap { captured.name(of: $0) }
+    if !isCommitted { return readAfterRollback(names) }
+    for name in names where entry.precedesSnapshot { requestSnapshot(of: name) }
   }
 
   private func apply(_ statement: TableStatement, in database: String, mayBeTemporary: Bool)
@@ -479,14 +523,22 @@ final class CaptureSession {
         "binlog has a statement with unknown effects, all tables will be read again",
         ["position": .describing(transaction.start)])
       try await readAgain()
-    case .beginTransaction, .commit, .rollback, .rollbackToSavepoint, .endXA, .finishXA, .harmless: break
+    case .beginTransaction, .commit, .savepoint, .rollback, .endXA, .finishXA, .harmless: break
     }
   }
 
-  /// The number of the description of a table in the binlog.
+  /// The number of the description of a table in the binlog; 0 for a sequence, which is not captured.
   private func number(of table: BinlogTable) async throws(CaptureError) -> UInt32 {
     let name = Name(table.database, table.name)
     if let known = tables[name], known.table === table { return known.number }
+    // MariaDB logs each state of a sequence as an inserted row. Its catalogue does not list sequences among the tables.
+    if server.isMariaDB, table.columns.first?.name == "next_not_cached_value",
+      try await server.table(name.database, name.table) == nil
+    {
+      try drop(name, because: "it has become a sequence")
+      tables[name] = (table, 0)
+      return 0
+    }
     if server.isMariaDB, table.columns.contains(where: { $0.type == "binary" }),
       let current = try await server.table(name.database, name.table)
     {

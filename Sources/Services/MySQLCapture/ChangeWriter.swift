@@ -105,7 +105,7 @@ final class ChangeWriter {
   ///   - first: the index of the first row to append; those before it are only counted.
   /// - Returns: the error for the last row if it is too large. The rows after it can still be read.
   func append(
-    _ rows: inout BinlogRows, at row: inout Row, from first: Int, time: Int64
+    _ rows: inout BinlogRows, at row: inout Row, from first: Int, time: Int64, undo: UndoLog
   ) throws(MySQLError) -> CaptureError? {
     let limit = rowBytesMaximum
     var (next, appended) = (row, 0)
@@ -123,6 +123,7 @@ final class ChangeWriter {
     }
     try rows.consume(into: &images, orThrow: { $0 }) { sizes, images throws(MySQLError) in
       defer { next.index += 1 }
+      undo.add(images.bytes, beforeBytes: sizes.beforeBytes, of: next.table)
       if next.index < first { return true }
       do throws(CaptureError) {
         try Self.append(next, sizes.beforeBytes, images.bytes, time, limit: limit, to: &batch)

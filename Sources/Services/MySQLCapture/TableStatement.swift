@@ -24,9 +24,9 @@ package enum TableStatement: Equatable {
   case changeRows
   case beginTransaction
   case commit
-  case rollback
-  /// The transaction goes on after it.
-  case rollbackToSavepoint
+  case savepoint(String)
+  /// The transaction goes on after a rollback to a savepoint.
+  case rollback(to: String?)
   /// Follows the last change of an XA transaction.
   case endXA
   /// Ends an XA transaction that was prepared before.
@@ -97,6 +97,13 @@ private struct StatementParser {
     case name(String)
     case text
     case symbol(Unicode.Scalar)
+
+    var identifier: String? {
+      switch self {
+      case .word(let text), .name(let text): text
+      default: nil
+      }
+    }
   }
 
   // MARK: Tokens
@@ -205,13 +212,10 @@ private struct StatementParser {
   }
 
   private mutating func identifier() -> String? {
-    switch current {
-    case .word(let text)?, .name(let text)?:
-      index += 1
-      if !text.allSatisfy(\.isASCII) { hasNamesBeyondASCII = true }
-      return text
-    default: return nil
-    }
+    guard let text = current?.identifier else { return nil }
+    index += 1
+    if !text.allSatisfy(\.isASCII) { hasNamesBeyondASCII = true }
+    return text
   }
 
   private mutating func table() -> TableReference? {
@@ -247,7 +251,10 @@ private struct StatementParser {
     case "COMMIT": return .commit
     case "ROLLBACK":
       _ = accept("WORK")
-      return accept("TO") ? .rollbackToSavepoint : .rollback
+      guard accept("TO") else { return .rollback(to: nil) }
+      _ = accept("SAVEPOINT")
+      return .rollback(to: current?.identifier ?? "")
+    case "SAVEPOINT": return .savepoint(current?.identifier ?? "")
     case "XA":
       if accept("START", "BEGIN") { return .beginTransaction }
       if accept("END") { return .endXA }
@@ -268,7 +275,7 @@ private struct StatementParser {
       // Hosted servers write heartbeats like this into their own tables, which cannot have triggers.
       return accept("INTO", "FROM") && tables()?.map(\.database) == ["mysql"] ? .harmless : .changeRows
     case "UPDATE", "LOAD", "WITH", "SELECT", "DO": return .changeRows
-    case "FLUSH", "GRANT", "OPTIMIZE", "RELEASE", "REVOKE", "SAVEPOINT": return .harmless
+    case "FLUSH", "GRANT", "OPTIMIZE", "RELEASE", "REVOKE": return .harmless
     default: return .unknown
     }
   }

@@ -52,4 +52,22 @@ import Testing
     #expect(error.isTransient == isTransient)
     #expect((error.tableFailure != nil) == concernsOneTable)
   }
+
+  /// Each step is a savepoint, or a change with that many bytes.
+  @Test(
+    arguments: [
+      ("1 a 1 1", nil, 3), ("1 a 1 1", "A", 2), ("a 1 A 1", "a", 1), ("1 a", "a", 0), ("1 a 1", "b", nil),
+      ("a 600 600", "a", nil), ("600 600 a 1", nil, nil), ("600 600 a 1", "a", 1), ("e 1 é 1", "e", nil),
+    ] as [(String, String?, Int?)])
+  func aRollbackIsUndoneCompletelyOrNotAtAll(steps: String, savepoint: String?, changes: Int?) {
+    let undo = UndoLog(bytesMaximum: 1000)
+    for step in steps.split(separator: " ") {
+      if let count = Int(step) {
+        [UInt8](repeating: 0, count: count).withUnsafeBytes { undo.add($0, beforeBytes: 0, of: 1) }
+      } else {
+        undo.addSavepoint(String(step))
+      }
+    }
+    #expect(undo.beginRollback(to: savepoint) == changes)
+  }
 }

@@ -45,8 +45,9 @@ import Testing
     ("TRUNCATE TABLE shop.t", .truncate(table("t", in: "shop"))), ("TRUNCATE a€", .truncate(table("a€"))),
     ("SET STATEMENT a = 5, b = (1) FOR TRUNCATE t", .truncate(table("t"))),
     ("-- a\r\n--\n#\r\n/*!50000 TRUNCATE */ `\u{301}`", .truncate(table("\u{301}"))),
-    ("BEGIN", .beginTransaction), ("COMMIT", .commit), ("ROLLBACK", .rollback),
-    ("ROLLBACK TO `s`", .rollbackToSavepoint), ("rollback work to savepoint s", .rollbackToSavepoint),
+    ("BEGIN", .beginTransaction), ("COMMIT", .commit), ("ROLLBACK", .rollback(to: nil)),
+    ("ROLLBACK TO `s`", .rollback(to: "s")), ("rollback work to savepoint s", .rollback(to: "s")),
+    ("SAVEPOINT `s`", .savepoint("s")),
     ("XA END X'31',X'',1", .endXA),
     ("XA COMMIT X'31',X'',1", .finishXA(isCommitted: true)),
     ("XA ROLLBACK X'31',X'',1", .finishXA(isCommitted: false)),
@@ -58,7 +59,7 @@ import Testing
   }
 
   @Test(arguments: [
-    "", "# Dummy event", "SAVEPOINT a", "ANALYZE TABLE t", "OPTIMIZE TABLE t",
+    "", "# Dummy event", "ANALYZE TABLE t", "OPTIMIZE TABLE t",
     "FLUSH TABLES",
     "GRANT SELECT ON *.* TO u", "REVOKE ALL ON *.* FROM u", "CREATE USER u", "RENAME USER u TO v",
     "DROP ROLE r",

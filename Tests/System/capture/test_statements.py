@@ -52,3 +52,41 @@ def test_the_authority_that_mysql_has_created_identifies_the_server(folder, serv
         shop.node.stop()
     shop.node.settings["canal.mysql.ca_file"] = str(own)
     shop.node.start_streaming()
+
+
+def tables_read(shop):
+    return [line["table"].removeprefix("shop.") for line in shop.node.settle().lines("table read")]
+
+
+@pytest.mark.parametrize("release", [NEWEST, MARIADB])
+def test_changes_that_were_rolled_back_are_undone_for_consumers(folder, servers, release):
+    shop = Shop(folder, servers[release], None)
+    shop.sql("CREATE TABLE t (id int PRIMARY KEY, v int)", "CREATE TABLE kept (id int PRIMARY KEY) ENGINE=MyISAM")
+    shop.node.start_streaming()
+    undone = ["INSERT INTO t VALUES (3, 3)", "UPDATE t SET v = 0", "DELETE FROM t WHERE id = 2"]
+    first = ["BEGIN", "INSERT INTO kept VALUES (1)", "INSERT INTO t VALUES (1, 1), (2, 2)"]
+    shop.sql(*first, "SAVEPOINT s", *undone, "ROLLBACK TO S", "INSERT INTO t VALUES (4, 4)", "COMMIT")
+    shop.sql("BEGIN", "SAVEPOINT s", "INSERT INTO kept VALUES (2)", *undone, "ROLLBACK TO s", "COMMIT")
+    shop.catch_up()
+    rows = {}
+    for record in map(json.loads, shop.node.run("log", "cat", "dbz.shop.t", "--json").stdout.splitlines()):
+        change = json.loads(record.get("value") or "{}")
+        if before := change.get("before"):
+            assert rows.pop(before["id"]) == before["v"]
+        if after := change.get("after"):
+            rows[after["id"]] = after["v"]
+    assert rows == {1: 1, 2: 2, 4: 4}
+    assert shop.query("SELECT * FROM t").split() == ["1|1", "2|2", "4|4"]
+    assert shop.query("SELECT * FROM kept").split() == ["1", "2"]
+    assert tables_read(shop).count("t") == 1
+
+
+def test_virtual_columns_and_sequences_leave_no_former_rows(folder, servers):
+    shop = Shop(folder, servers[MARIADB], None)
+    shop.sql("CREATE TABLE t (a int, r double AS (rand()))", "INSERT INTO t (a) VALUES (1), (1), (2)")
+    shop.node.start_streaming()
+    shop.sql("CREATE SEQUENCE numbers START WITH 7 NOCACHE", "DELETE FROM t WHERE a = 2", "UPDATE t SET a = nextval(numbers)")
+    shop.catch_up()
+    assert shop.query("SELECT a FROM t ORDER BY a").split() == ["7", "8"]
+    assert shop.query("SELECT DISTINCT mirror FROM varve_canal_tables ORDER BY 1").split() == ["good", "t"]
+    shop.verify()

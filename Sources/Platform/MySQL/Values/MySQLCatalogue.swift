@@ -13,6 +13,8 @@ public struct MySQLTable: Hashable, Sendable {
   public let isMerged: Bool
   /// True if a column has MariaDB's type YEAR(2), of whose values a query shows only the last two digits.
   public fileprivate(set) var hasShortYears = false
+  /// The names of the columns that are computed whenever they are read.
+  public fileprivate(set) var virtualColumns: [String] = []
   /// An estimate of the server.
   public let rows: Int
 
@@ -69,7 +71,7 @@ extension MySQLConnection {
     // One query for each part, instead of one for each table.
     let columnRows = try await query(
       """
-      SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_KEY, CHARACTER_MAXIMUM_LENGTH, \(MySQLColumn.catalogueFields) \
+      SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_KEY, CHARACTER_MAXIMUM_LENGTH, EXTRA, \(MySQLColumn.catalogueFields) \
       FROM information_schema.COLUMNS WHERE \(condition) ORDER BY TABLE_SCHEMA, TABLE_NAME, ORDINAL_POSITION
       """, columns: 5, where: isSelected)
     let indexRows = try await query(
@@ -179,9 +181,10 @@ extension MySQLTable {
     var lengths: [String: Int] = [:]
     var keyColumns: Set<String> = []
     for row in columnRows {
-      let column = try MySQLColumn(catalogue: Array(row.dropFirst(4)))
+      let column = try MySQLColumn(catalogue: Array(row.dropFirst(5)))
       columns.append(column)
-      if row[6]?.hasPrefix("year(2)") == true { hasShortYears = true }
+      if row[4]?.contains("VIRTUAL") == true { virtualColumns.append(column.name) }
+      if row[7]?.hasPrefix("year(2)") == true { hasShortYears = true }
       lengths[column.name] = row[3].flatMap { Int($0) } ?? 0
       if row[2] == "PRI" { keyColumns.insert(column.name) }
     }

@@ -209,14 +209,16 @@ public struct CapturedTables: Sendable {
   /// - Parameters:
   ///   - old: the name before a renaming.
   ///   - indexes: the columns of each index; nil keeps the known ones.
+  ///   - virtualColumns: nil keeps the known ones.
   ///   - mirror: the name that the mirror gets if it is free; empty for none.
   public func describing(
     _ name: Name, renamedFrom old: Name? = nil, columns: [Varve_Canal_V1_Column], indexes: [[String]]? = nil,
-    mirror: String
+    virtualColumns: [String]? = nil, mirror: String
   ) -> Varve_Canal_V1_TableDescribed? {
     let known = tables[old ?? name]
     var event = Varve_Canal_V1_TableDescribed()
     (event.database, event.name, event.columns) = (name.database, name.table, columns)
+    event.virtualColumns = virtualColumns ?? known?.virtualColumns ?? []
     if !mirror.isEmpty {
       // A mirror keeps its names, unless they may be the cause of its failure.
       let current = known.flatMap { $0.mirror.isEmpty || !$0.mirrorFailure.isEmpty ? nil : $0 }

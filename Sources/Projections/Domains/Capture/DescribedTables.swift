@@ -28,7 +28,10 @@ final class DescribedTables: Sendable {
         }
       mirror = Result { () throws(DatabaseError) in
         name.isEmpty
-          ? nil : try MirroredTable(description.columns, name: name, stored: layout.storedColumns, named)
+          ? nil
+          : try MirroredTable(
+            description.columns, name: name, stored: layout.storedColumns,
+            virtual: description.virtualColumns, named)
       }
     }
   }

@@ -48,7 +48,7 @@ final class MirroredTable: Sendable {
   let quotedName: String
   let quotedColumns: [String]
   private let fields: [Field]
-  /// The fields that identify a row: those of the key, or without one all that are exact.
+  /// The fields that identify a row: those of the key, or without one all that are exact and not virtual.
   private let identifying: [Field]
   /// The column with the key of rows that have none in the source: the offset of their event.
   private let rowColumn: String
@@ -59,7 +59,7 @@ final class MirroredTable: Sendable {
   /// - Parameter stored: the columns in the store.
   init(
     _ columns: [Varve_Canal_V1_Column], name: String, stored: [Varve_Canal_V1_MirrorColumn],
-    _ indexes: [Index]
+    virtual: [String], _ indexes: [Index]
   ) throws(DatabaseError) {
     let fields = try stored.map { stored throws(DatabaseError) in try Self.field(stored, of: columns) }
     let exact = Dictionary(fields.map { ($0.source, $0) }) { _, last in last }
@@ -77,7 +77,8 @@ final class MirroredTable: Sendable {
     quotedColumns = columns.indices.compactMap { exact[$0]?.quoted }
     key = columns.indices.filter { columns[$0].keyPosition > 0 }
       .sorted { columns[$0].keyPosition < columns[$1].keyPosition }
-    identifying = (key.isEmpty ? Array(columns.indices) : key).compactMap { exact[$0] }
+    let stable = columns.indices.filter { !virtual.contains(columns[$0].name) }
+    identifying = (key.isEmpty ? stable : key).compactMap { exact[$0] }
     rowColumn = MirrorLayout.rowColumn(beside: fields.map(\.name))
     let row = key.isEmpty ? rowColumn : nil
     table = try Self.statements(name, fields, identifying, rowColumn: row)
@@ -113,6 +114,7 @@ final class MirroredTable: Sendable {
 
   /// Joins conditions as a balanced tree, because SQLite limits the depth of expressions.
   private static func all(_ conditions: ArraySlice<String>) -> String {
+    if conditions.isEmpty { return "1 = 1" }
     if conditions.count <= 16 { return conditions.joined(separator: " AND ") }
     let half = conditions.count / 2
     return "(\(all(conditions.prefix(half)))) AND (\(all(conditions.dropFirst(half))))"
@@ -299,7 +301,7 @@ final class MirroredTable: Sendable {
   {
     let exact = Dictionary(old.fields.map { (old.columns[$0.source].name, $0) }) { _, last in last }
     var (common, values): ([Field], [String]) = ([], [])
-    var conditions = ["1 = 1"]
+    var conditions: [String] = []
     for field in fields {
       guard let source = exact[columns[field.source].name], Self.isKept(old.columns[source.source], as: field)
       else {

@@ -67,6 +67,9 @@ public struct Varve_Canal_V1_TableDescribed: Protobuf.Message {
   /// The error with which the store has refused the table. Only the read model's copy of a description has it, never an event.
   public var mirrorFailure: String = ""
 
+  /// The columns of a table without a key that do not identify a row, because the server computes them each time.
+  public var virtualColumns: [String] = []
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.TableDescribed", [
@@ -79,6 +82,7 @@ public struct Varve_Canal_V1_TableDescribed: Protobuf.Message {
     .repeated(7, Varve_Canal_V1_MirrorColumn.self, MemoryLayout<Self>.offset(of: \.mirrorColumns)),
     .repeated(8, Varve_Canal_V1_MirrorIndex.self, MemoryLayout<Self>.offset(of: \.mirrorIndexes)),
     .plain(9, .string, MemoryLayout<Self>.offset(of: \.mirrorFailure)),
+    .repeated(10, .string, MemoryLayout<Self>.offset(of: \.virtualColumns)),
   ])
 }
 
