@@ -1,4 +1,5 @@
 import Capture
+import Core
 import MySQL
 import Observability
 import Runtime
@@ -153,9 +154,33 @@ extension CaptureSession {
     try await warnOfForeignKeys(of: name)
   }
 
+  /// Describes a table after a statement that has at most added columns. Returns false unless its rows are known without reading them.
+  func extend(_ name: Name, by added: [AddedColumn]) async throws(CaptureError) -> Bool {
+    guard isCaptured(name), !hasFailed(name), !isPending(name), let known = captured.tables[name],
+      var table = try await server.table(name.database, name.table)
+    else { return false }
+    let old = Set(known.columns.map(\.name))
+    // The catalogue may already have the columns of later statements.
+    table.columns.removeAll { column in
+      !old.contains(column.name) && !added.contains { $0.name == column.name }
+    }
+    let kept = table.columns.filter { old.contains($0.name) }.map { Varve_Canal_V1_Column($0) }
+    let values = table.columns.compactMap { column -> ColumnValue? in
+      old.contains(column.name) ? .null : added.first { $0.name == column.name }?.value(as: column)
+    }
+    guard known.keepsRows(with: kept), values.count == table.columns.count,
+      values.count == kept.count + added.count
+    else { return false }
+    try describe(table, addedValues: added.isEmpty ? nil : values)
+    try await warnOfForeignKeys(of: name)
+    return true
+  }
+
   /// Describes a table of the server's catalogue. Returns the number of the description; nil if the table cannot be captured.
   @discardableResult
-  func describe(_ table: MySQLTable, isNew: Bool = false) throws(CaptureError) -> UInt32? {
+  func describe(_ table: MySQLTable, isNew: Bool = false, addedValues: [ColumnValue]? = nil)
+    throws(CaptureError) -> UInt32?
+  {
     let name = Name(table.database, table.name)
     if let cause = obstacle(to: table) {
       fail(name, cause: cause)
@@ -171,7 +196,7 @@ extension CaptureSession {
     }
     return try describe(
       name, table.columns, indexes: indexes, virtualColumns: table.key.isEmpty ? table.virtualColumns : [],
-      isNew: isNew)
+      isNew: isNew, addedValues: addedValues)
   }
 
   /// The reason for which a table cannot be captured, whatever its rows are.
@@ -200,22 +225,24 @@ extension CaptureSession {
   /// - Parameter indexes: nil if they are not known.
   func describe(
     _ name: Name, _ columns: [MySQLColumn], indexes: [[String]]? = nil, virtualColumns: [String]? = nil,
-    isNew: Bool = false
+    isNew: Bool = false, addedValues: [ColumnValue]? = nil
   ) throws(CaptureError) -> UInt32 {
     let columns = columns.map { Varve_Canal_V1_Column($0) }
     let known = captured.tables[name]
     guard
-      let event = captured.describing(
+      var event = captured.describing(
         name, columns: columns, indexes: indexes, virtualColumns: virtualColumns,
         mirror: configuration.mirror(name))
     else { return known?.table ?? 0 }
+    if let addedValues { event.addedValues = RowImage.encode(addedValues) }
     let hasRows = known.map { !$0.mirror.isEmpty && $0.mirrorFailure.isEmpty } ?? false
     if hasRows && event.mirror.isEmpty {
       logger.warning("mirror dropped", ["table": .describing(name), "cause": "canal.mirror is false"])
     }
     try append(event)
     // With other columns, the rows that existed before may have got other values, without events.
-    if !isNew && (known?.keepsRows(with: columns) != true || !hasRows && !event.mirror.isEmpty) {
+    let keepsRows = addedValues != nil || known?.keepsRows(with: columns) == true
+    if !isNew && (!keepsRows || !hasRows && !event.mirror.isEmpty) {
       requestSnapshot(of: name)
     }
     return event.table

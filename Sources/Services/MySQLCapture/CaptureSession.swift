@@ -431,7 +431,7 @@ final class CaptureSession {
     case .endXA: transaction.xaID = Self.xaID(in: statement)
     case .finishXA(let isCommitted):
       try await finishPrepared(Self.xaID(in: statement), isCommitted: isCommitted)
-    default: try await apply(effect, in: statement.database, mayBeTemporary: statement.isSessionSpecific)
+    default: try await apply(effect, of: statement)
     }
     if !transaction.isOpen { end(decoder) }
   }
@@ -454,16 +454,14 @@ final class CaptureSession {
     for name in names where entry.precedesSnapshot { requestSnapshot(of: name) }
   }
 
-  private func apply(_ statement: TableStatement, in database: String, mayBeTemporary: Bool)
-    async throws(CaptureError)
-  {
+  private func apply(_ statement: TableStatement, of query: QueryEvent) async throws(CaptureError) {
     func name(_ table: TableReference) -> Name {
-      server.name(Name(table.database ?? database, table.name), among: knownTables)
+      server.name(Name(table.database ?? query.database, table.name), among: knownTables)
     }
     // Later rows may use other columns under the same table.
     defer { tables = [:] }
     // A temporary table hides the table of the same name, and only the server knows which of them was meant.
-    if mayBeTemporary, !statement.emptiedOrRenamed.isEmpty {
+    if query.isSessionSpecific, !statement.emptiedOrRenamed.isEmpty {
       for table in statement.emptiedOrRenamed { try await readAgain(only: name(table)) }
       return
     }
@@ -472,14 +470,16 @@ final class CaptureSession {
       // With OR REPLACE, the new table has other rows.
       if captured.tables[name(table)] != nil { requestSnapshot(of: name(table)) }
       try await refresh(name(table), isNew: true)
-    case .alter(let table, let renamed, let keepsRows, let partner):
+    case .alter(let table, let renamed, let keepsRows, let added, let partner):
       var altered = name(table)
       if let renamed {
         try rename(altered, to: name(renamed))
         altered = name(renamed)
       }
+      let isCertain = added.isEmpty || !query.isSessionSpecific && query.hasEmptyStrings
+      if keepsRows, isCertain, try await extend(altered, by: added) { return }
       try await refresh(altered)
-      if !keepsRows && isCaptured(altered) { requestSnapshot(of: altered) }
+      if !(keepsRows && added.isEmpty) && isCaptured(altered) { requestSnapshot(of: altered) }
       if let partner { try await readAgain(only: name(partner)) }
     case .repair(let tables):
       for table in tables where isCaptured(name(table)) { requestSnapshot(of: name(table)) }

@@ -10,10 +10,11 @@ package struct TableReference: Hashable {
 package enum TableStatement: Equatable {
   case create(TableReference)
   /// - Parameters:
-  ///   - keepsRows: true if all clauses are known to leave the rows as they are.
+  ///   - keepsRows: true if all clauses are known to leave the rows as they are, apart from the `added` columns.
   ///   - partner: a table that is exchanged with a partition, or is made from one or into one.
   case alter(
-    TableReference, renamedTo: TableReference? = nil, keepsRows: Bool, partner: TableReference? = nil)
+    TableReference, renamedTo: TableReference? = nil, keepsRows: Bool, added: [AddedColumn] = [],
+    partner: TableReference? = nil)
   case repair([TableReference])
   case rename([Renaming])
   case drop([TableReference])
@@ -45,7 +46,7 @@ package enum TableStatement: Equatable {
     switch self {
     case .truncate(let table): [table]
     case .rename(let renamings): renamings.flatMap { [$0.old, $0.new] }
-    case .alter(let table, let renamed?, _, _): [table, renamed]
+    case .alter(let table, let renamed?, _, _, _): [table, renamed]
     default: []
     }
   }
@@ -95,7 +96,8 @@ private struct StatementParser {
     case word(String)
     /// A name in backquotes, or in double quotes.
     case name(String)
-    case text
+    /// A string with its backslashes.
+    case text(String)
     case symbol(Unicode.Scalar)
 
     var identifier: String? {
@@ -127,7 +129,7 @@ private struct StatementParser {
         tokens.append(.word(String(word)))
       } else if first == "`" || first == "\"" || first == "'" {
         let text = quoted(&rest, by: first, hasEscapes: hasBackslashEscapes && first != "`")
-        tokens.append(first == "'" ? .text : .name(text))
+        tokens.append(first == "'" ? .text(text) : .name(text))
       } else if first == "#" || (rest.dropFirst(2).first ?? " ") <= " " && skip("--") {
         rest = rest.drop { $0 != "\n" }
       } else if skip("/*!") || skip("/*M!") {
@@ -159,6 +161,7 @@ private struct StatementParser {
         guard rest.first == quote else { return text }
         rest = rest.dropFirst()
       } else if scalar == "\\" && hasEscapes {
+        if quote == "'" { text.unicodeScalars.append(scalar) }
         scalar = rest.popFirst() ?? scalar
       }
       text.unicodeScalars.append(scalar)
@@ -328,6 +331,7 @@ private struct StatementParser {
     skipWait()
     var renamed: TableReference?
     var partner: TableReference?
+    var added: [AddedColumn] = []
     while current != nil {
       if accept("RENAME") {
         if keyword == "COLUMN" {
@@ -335,6 +339,10 @@ private struct StatementParser {
         } else if !Self.partsWithoutRows.contains(keyword) {
           _ = accept("TO", "AS") || accept(symbol: "=")
           renamed = table()
+        }
+      } else if accept("ADD") {
+        if !Self.partsWithoutRows.contains(keyword) && keyword != "PARTITION" {
+          if let column = addedColumn() { added.append(column) } else { keepsRows = false }
         }
       } else if !clauseKeepsRows() {
         keepsRows = false
@@ -351,11 +359,56 @@ private struct StatementParser {
         }
       }
     }
-    return .alter(altered, renamedTo: renamed, keepsRows: keepsRows, partner: partner)
+    return .alter(
+      altered, renamedTo: renamed, keepsRows: keepsRows, added: keepsRows ? added : [], partner: partner)
+  }
+
+  /// The definition of a column; nil unless all of its attributes are known to give every row the same value.
+  private mutating func addedColumn() -> AddedColumn? {
+    _ = accept("COLUMN")
+    skipIfExists()
+    guard let name = current?.identifier else { return nil }
+    index += 1
+    if ["", "SERIAL", "KEY", "VERSIONING"].contains(keyword) { return nil }
+    index += 1
+    if current == .symbol("(") { skip() }
+    var column = AddedColumn(name: name)
+    while current != nil && current != .symbol(",") && current != .symbol(";") {
+      if accept("DEFAULT") {
+        guard let value = constant() else { return nil }
+        column.initial = value
+      } else if accept("AFTER", "CHARSET", "COLLATE", "COMMENT", "SET") {
+        index += 1
+      } else if !accept(
+        "BINARY", "CHARACTER", "FIRST", "NOT", "NULL", "PRECISION", "SIGNED", "UNSIGNED", "ZEROFILL")
+      {
+        return nil
+      }
+    }
+    return column
+  }
+
+  private mutating func constant() -> AddedColumn.Default? {
+    if accept("NULL") { return .absent }
+    if accept("TRUE") { return .number("1") }
+    if accept("FALSE") { return .number("0") }
+    if case .text(let text)? = current {
+      index += 1
+      // Other strings depend on character sets, escapes and padding.
+      let isPlain = text.unicodeScalars.allSatisfy { (" "..."}").contains($0) && $0 != "\\" }
+      return isPlain && !text.hasSuffix(" ") ? .text(text) : nil
+    }
+    let sign = accept(symbol: "-") ? "-" : ""
+    var parts: [String] = []
+    repeat {
+      guard UInt64(keyword) != nil else { return nil }
+      parts.append(keyword)
+      index += 1
+    } while accept(symbol: ".")
+    return .number(sign + parts.joined(separator: "."))
   }
 
   private mutating func clauseKeepsRows() -> Bool {
-    if accept("ADD") { return Self.partsWithoutRows.contains(keyword) || keyword == "PARTITION" }
     if accept("DROP") { return Self.partsWithoutRows.contains(keyword) }
     return Self.clausesWithoutRows.contains(keyword)
   }

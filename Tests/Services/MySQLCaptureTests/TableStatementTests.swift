@@ -1,3 +1,5 @@
+import Capture
+import MySQL
 import Testing
 
 @testable import MySQLCapture
@@ -12,7 +14,10 @@ import Testing
     ("CREATE TABLE IF NOT EXISTS shop.t LIKE u", .create(table("t", in: "shop"))),
     ("CREATE OR REPLACE TABLE t (id int)", .create(table("t"))),
     ("CREATE TABLE t (a int) PARTITION BY LIST (a) (PARTITION p VALUES IN (1))", .create(table("t"))),
-    ("ALTER TABLE `shop`.`t` ADD COLUMN x int", .alter(table("t", in: "shop"), keepsRows: false)),
+    (
+      "ALTER TABLE `shop`.`t` ADD COLUMN x int",
+      .alter(table("t", in: "shop"), keepsRows: true, added: [AddedColumn(name: "x")])
+    ),
     (
       "ALTER TABLE t RENAME TO other.u",
       .alter(table("t"), renamedTo: table("u", in: "other"), keepsRows: true)
@@ -99,6 +104,32 @@ import Testing
   ])
   func onlyKnownClausesKeepRows(clauses: String, keepsRows: Bool) {
     #expect(TableStatement("ALTER TABLE t \(clauses)") == .alter(Self.table("t"), keepsRows: keepsRows))
+  }
+
+  static let additions: [(String, ColumnValue?)] = [
+    ("json", .null), ("int NOT NULL", .integer(0)), ("int(3) DEFAULT -7 COMMENT 'a' AFTER b", .integer(-7)),
+    ("tinyint DEFAULT TRUE", .integer(1)), ("int DEFAULT '5'", .integer(5)), ("int DEFAULT 1.5", nil),
+    ("int DEFAULT 0x10", nil), ("int DEFAULT 1 + b", nil), ("int DEFAULT (b)", nil), ("int AS (b)", nil),
+    ("serial", nil),
+    ("int AUTO_INCREMENT", nil), ("decimal(5,2) DEFAULT -1.5", .text("-1.50")),
+    ("decimal(5,2) DEFAULT 1.555", nil),
+    ("decimal(5,2) DEFAULT -0.0", nil), ("char(4) DEFAULT 'it''s'", .text("it's")),
+    ("char(4) DEFAULT 'a' 'b'", nil),
+    ("char(4) DEFAULT 'a '", nil), (#"char(4) DEFAULT '\n'"#, nil), ("char(4) DEFAULT 01", nil),
+    ("char(4) DEFAULT x'41'", nil), ("text DEFAULT ''", nil), ("datetime DEFAULT now()", nil),
+    ("timestamp NOT NULL", nil),
+  ]
+
+  @Test(arguments: additions) func onlyACertainValueFillsAnAddedColumn(
+    definition: String, value: ColumnValue?
+  ) {
+    var column = MySQLColumn(name: "a", type: String(definition.prefix(while: \.isLetter)))
+    (column.isNullable, column.decimals) = (!definition.contains("NOT NULL"), 2)
+    var found: ColumnValue?
+    if case .alter(_, _, true, let added, _) = TableStatement("ALTER TABLE t ADD a \(definition)") {
+      found = added[0].value(as: column)
+    }
+    #expect(found == value)
   }
 
   @Test func theSessionDecidesHowTextIsRead() {

@@ -61,7 +61,6 @@ def test_the_api_is_not_ready_on_the_log_with_a_table_whose_capture_has_failed(f
     database.sql("ALTER TABLE chii_subjects ADD odd varchar(3) CHARACTER SET dec8 DEFAULT 'a'")
     try:
         # Only the binlog has the text in that character set.
-        node.wait_for_lines("table read", 2, table="chii_subjects")
         database.sql("UPDATE chii_subjects SET odd = 'b'")
         node.wait_until("the failure", lambda: json.loads(node.run("canal", "status", "--json").stdout)["failed_tables"])
         node.stop()

@@ -1,10 +1,12 @@
 """Statements and transactions that the capture follows without reading or locking more than it has to."""
 
+import contextlib
 import json
 
 import pytest
 
 from ..harness.mysql import MARIADB, MYSQL_RELEASES, MySQL
+from ..harness.postgres import Postgres
 from .shop import Shop
 
 NEWEST = MYSQL_RELEASES[-1]
@@ -90,3 +92,40 @@ def test_virtual_columns_and_sequences_leave_no_former_rows(folder, servers):
     assert shop.query("SELECT a FROM t ORDER BY a").split() == ["7", "8"]
     assert shop.query("SELECT DISTINCT mirror FROM varve_canal_tables ORDER BY 1").split() == ["good", "t"]
     shop.verify()
+
+
+ADDITIONS = [
+    "ADD INDEX (id)",
+    "ADD a int NOT NULL DEFAULT -7 FIRST",
+    "ALTER a SET DEFAULT 8",
+    "ADD COLUMN b varchar(9) DEFAULT 'it''s' AFTER id, ADD c datetime, ADD INDEX (b)",
+    "ADD d decimal(5,2) DEFAULT 1.5, ADD e decimal(30,10) NOT NULL DEFAULT '2', ADD f double NOT NULL, ADD g blob",
+    "ADD h enum('x', 'y') DEFAULT 'y', ADD i text NOT NULL, ADD j bool DEFAULT TRUE, ADD k bigint DEFAULT 5000000000",
+    "ADD l decimal(5,2), ADD m int",
+]
+
+
+@pytest.mark.parametrize("release, store", [(NEWEST, "sqlite"), (MARIADB, "postgres")])
+def test_added_columns_get_the_values_that_a_snapshot_would_read(folder, servers, release, store):
+    with Postgres(folder / "postgres") if store == "postgres" else contextlib.nullcontext() as postgres:
+        shop = Shop(folder, servers[release], postgres)
+        values = "9007199254740993, 0.1234567890123456, x'00ff', 7, 12345678901234567890.0000000001"
+        for name, key in [("keyed", "PRIMARY KEY"), ("loose", "")]:
+            shop.sql(f"CREATE TABLE {name} (id int {key}, v bigint, w double, x blob, y decimal(5,2), z decimal(30,10))")
+            shop.sql(f"INSERT INTO {name} VALUES (1, {values}), (2, {values})")
+        shop.node.start_streaming()
+        # The catalogue is ahead of each statement when the node reads it.
+        shop.node.stop()
+        for name in ("keyed", "loose"):
+            shop.sql(*(f"ALTER TABLE {name} {clauses}" for clauses in ADDITIONS), f"DELETE FROM {name} WHERE id = 2")
+        shop.node.start_streaming()
+        shop.catch_up()
+        assert len(shop.messages("dbz.shop.keyed")) == len(shop.messages("dbz.shop.loose")) == 3
+        rows = shop.query("SELECT * FROM keyed")
+        assert shop.query("SELECT * FROM loose").rpartition("|")[0] == rows
+        shop.command("canal", "snapshot", "shop.keyed")
+        shop.catch_up()
+        shop.node.wait_until("the snapshot", lambda: len(shop.messages("dbz.shop.keyed")) == 4)
+        shop.catch_up()
+        assert shop.query("SELECT * FROM keyed") == rows
+        shop.verify()

@@ -94,7 +94,7 @@ def test_tables_that_are_renamed_before_their_turn_in_a_snapshot_are_read(folder
     node = CaptureNode(folder / "node", server, ["shop.*"]).start_streaming()
     node.stop()
     # Only a snapshot can bring the new values.
-    for_each_table("ALTER TABLE {0} ADD COLUMN added int DEFAULT 7")
+    for_each_table("ALTER TABLE {0} ADD COLUMN added int DEFAULT (length(id))")
     with server.connect(database="shop") as connection:
         connection.query("LOCK TABLES a_locked WRITE")
         node.start()

@@ -93,6 +93,8 @@ public struct QueryEvent: Sendable {
   public let isUTF8: Bool
   /// False with the SQL mode `NO_BACKSLASH_ESCAPES`.
   public let hasBackslashEscapes: Bool
+  /// False with MariaDB's SQL mode `EMPTY_STRING_IS_NULL`.
+  public let hasEmptyStrings: Bool
   /// True if the statement depends on its session, as one does that uses a temporary table.
   public let isSessionSpecific: Bool
 
@@ -114,6 +116,7 @@ public struct QueryEvent: Sendable {
     let name = session.collation.map { characterSets[$0] ?? "" } ?? "utf8"
     isUTF8 = name.hasPrefix("utf8")
     hasBackslashEscapes = session.mode & 1 << 20 == 0
+    hasEmptyStrings = session.mode & 1 << 32 == 0
     // The second byte of a character may look like a quote. That cannot happen in the sets without a converter, which have single bytes.
     let characterSet = if let known = try? CharacterSet(name) { known } else { try CharacterSet("latin1") }
     if type == .queryCompressed {

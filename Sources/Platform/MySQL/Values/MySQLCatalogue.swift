@@ -2,7 +2,7 @@
 public struct MySQLTable: Hashable, Sendable {
   public let database: String
   public let name: String
-  public fileprivate(set) var columns: [MySQLColumn] = []
+  public var columns: [MySQLColumn] = []
   /// The indexes besides the primary key, without those for words, geometries and expressions.
   public fileprivate(set) var indexes: [MySQLIndex] = []
   /// True if its rows are read consistently with others in one transaction.

@@ -201,7 +201,11 @@ public struct CaptureProjection: Projection {
       if old?.name != tables.name(event.table) { try old?.drop(in: writer) }
       try store(event.table, failure: inherited, in: writer)
     } else if let table = try tables.mirror(event.table, at: position.offset) {
-      if let old { try table.replace(old, in: writer) } else { try table.create(in: writer) }
+      if let old {
+        try table.replace(old, adding: event.addedValues, in: writer)
+      } else {
+        try table.create(in: writer)
+      }
     } else {
       try old?.drop(in: writer)
     }

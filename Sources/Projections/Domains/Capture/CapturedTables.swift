@@ -235,7 +235,7 @@ public struct CapturedTables: Sendable {
         }
     }
     if var known, old == nil {
-      (known.table, known.replaces, known.mirrorFailure) = (0, 0, "")
+      (known.table, known.replaces, known.mirrorFailure, known.addedValues) = (0, 0, "", ByteBuffer())
       if known == event { return nil }
     }
     (event.table, event.replaces) = (nextTable, known?.table ?? 0)

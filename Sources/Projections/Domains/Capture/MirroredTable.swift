@@ -277,7 +277,9 @@ final class MirroredTable: Sendable {
   }
 
   /// Replaces a table by one with another name or other columns, and keeps the values of those that both have.
-  func replace(_ old: MirroredTable, in tables: TableWriter) throws(DatabaseError) {
+  ///
+  /// - Parameter added: a row with the values of the other columns; empty if they are not known.
+  func replace(_ old: MirroredTable, adding added: ByteBuffer, in tables: TableWriter) throws(DatabaseError) {
     let isSame = fields == old.fields && key == old.key
     if old.name == name && isSame && old.indexes == indexes { return }
     try old.dropIndexes(in: tables)
@@ -290,15 +292,16 @@ final class MirroredTable: Sendable {
         try rename(former, to: name, in: tables)
       } else {
         try create(name, in: tables)
-        try copy(from: former, of: old, in: tables)
+        try copy(from: former, of: old, adding: added, in: tables)
         try Self.drop(former, in: tables)
       }
     }
     try createIndexes(in: tables)
   }
 
-  private func copy(from former: String, of old: MirroredTable, in tables: TableWriter) throws(DatabaseError)
-  {
+  private func copy(
+    from former: String, of old: MirroredTable, adding added: ByteBuffer, in tables: TableWriter
+  ) throws(DatabaseError) {
     let exact = Dictionary(old.fields.map { (old.columns[$0.source].name, $0) }) { _, last in last }
     var (common, values): ([Field], [String]) = ([], [])
     var conditions: [String] = []
@@ -315,13 +318,17 @@ final class MirroredTable: Sendable {
     guard !common.isEmpty, key.isEmpty == old.key.isEmpty,
       fields.allSatisfy({ !key.contains($0.source) || common.contains($0) })
     else { return }
+    let new = added.isEmpty ? [] : fields.filter { !common.contains($0) }
+    let parameters = new.isEmpty ? [] : try self.values(new, in: try self.row(added))
+    common += new
+    values += new.enumerated().map { $1.parameter($0 + 1) }
     let (row, oldRow) = key.isEmpty ? (", \(rowColumn)", ", \(old.rowColumn)") : ("", "")
     try tables.write(
       try DynamicSQL(
         """
         INSERT INTO \(quotedName) (\(Self.list(common))\(row)) SELECT \(values.joined(separator: ", "))\(oldRow) \
         FROM \(Self.quoted(former)) WHERE \(Self.all(conditions[...])) ON CONFLICT DO NOTHING
-        """))
+        """), parameters)
   }
 
   /// True if the values of a column are also valid for its new type.

@@ -34,6 +34,7 @@ enum EventComments {
     varve.canal.v1.TableDescribed.mirror_indexes Indexes of the mirror besides its primary key.
     varve.canal.v1.TableDescribed.mirror_failure The error with which the store has refused the table. Only the read model's copy of a description has it, never an event.
     varve.canal.v1.TableDescribed.virtual_columns The columns of a table without a key that do not identify a row, because the server computes them each time.
+    varve.canal.v1.TableDescribed.added_values A row with the values that the existing rows have in the added columns, and null in the others; empty: none were added, or a snapshot follows.
     varve.canal.v1.MirrorColumn A column of a mirrored table.
     varve.canal.v1.MirrorColumn.source Index of the table's column whose values it has.
     varve.canal.v1.MirrorColumn.is_number True for a decimal that is stored as a number.

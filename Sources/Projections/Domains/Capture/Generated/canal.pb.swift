@@ -70,6 +70,14 @@ public struct Varve_Canal_V1_TableDescribed: Protobuf.Message {
   /// The columns of a table without a key that do not identify a row, because the server computes them each time.
   public var virtualColumns: [String] = []
 
+  /// A row with the values that the existing rows have in the added columns, and null in the others; empty: none were added, or a snapshot follows.
+  public var addedValues: ByteBuffer {
+    get { self._addedValues ?? ByteBuffer() }
+    set { self._addedValues = newValue.isEmpty ? nil : newValue }
+  }
+
+  private var _addedValues: ByteBuffer?
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.TableDescribed", [
@@ -83,6 +91,7 @@ public struct Varve_Canal_V1_TableDescribed: Protobuf.Message {
     .repeated(8, Varve_Canal_V1_MirrorIndex.self, MemoryLayout<Self>.offset(of: \.mirrorIndexes)),
     .plain(9, .string, MemoryLayout<Self>.offset(of: \.mirrorFailure)),
     .repeated(10, .string, MemoryLayout<Self>.offset(of: \.virtualColumns)),
+    .plain(11, .bytes, MemoryLayout<Self>.offset(of: \._addedValues)),
   ])
 }
 
