@@ -63,10 +63,10 @@ extension CaptureSession {
     captured.tables[name] != nil && configuration.tables.contains(database: name.database, table: name.table)
   }
 
-  /// Reads all selected tables again, or one of them, after something that may also have created or dropped them.
-  func readAgain(only: Name? = nil) async throws(CaptureError) {
+  /// Reads all selected tables again, or some of them, after something that may also have created or dropped them.
+  func readAgain(where isAffected: (Name) -> Bool = { _ in true }) async throws(CaptureError) {
     let present = Set(try await server.tables(configuration.tables).map { Name($0.database, $0.name) })
-    for name in present.union(knownTables).sorted() where only == nil || name == only {
+    for name in present.union(knownTables).sorted() where isAffected(name) {
       if present.contains(name) {
         requestSnapshot(of: name)
       } else if configuration.tables.contains(database: name.database, table: name.table) {
@@ -74,6 +74,8 @@ extension CaptureSession {
       }
     }
   }
+
+  func readAgain(only name: Name) async throws(CaptureError) { try await readAgain { $0 == name } }
 
   func requestSnapshot(of name: Name) {
     forget(name)

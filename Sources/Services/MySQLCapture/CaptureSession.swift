@@ -517,6 +517,11 @@ final class CaptureSession {
         "binlog has a statement instead of rows, all tables will be read again",
         ["position": .describing(transaction.start), "remedy": "use binlog_format=ROW in all sessions"])
       for name in names.sorted() { requestSnapshot(of: name) }
+    case .other(let names):
+      logger.warning(
+        "binlog has an unknown statement, the tables that it names will be read again",
+        ["position": .describing(transaction.start)])
+      try await readAgain { names.contains($0.table) || names.contains($0.database) }
     case .unknown:
       // The text is not logged, because it may have passwords or the values of rows.
       logger.warning(

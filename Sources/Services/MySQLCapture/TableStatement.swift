@@ -33,6 +33,8 @@ package enum TableStatement: Equatable {
   /// Ends an XA transaction that was prepared before.
   case finishXA(isCommitted: Bool)
   case harmless
+  /// An unknown statement without a query, which can only reach the tables and databases that it names.
+  case other(MentionedNames)
   /// Any table may have been created, changed or dropped.
   case unknown
 
@@ -56,8 +58,24 @@ package enum TableStatement: Equatable {
     var parser = StatementParser(sql, hasBackslashEscapes: hasBackslashEscapes)
     let statement = parser.parse()
     let isCertain = parser.isComplete && (isUTF8 || !parser.hasNamesBeyondASCII)
-    self = isCertain || statement == .changeRows ? statement : .unknown
+    if statement == .changeRows || isCertain && statement != .unknown {
+      self = statement
+    } else {
+      self = parser.mentionedNames.map { .other($0) } ?? .unknown
+    }
   }
+}
+
+/// The words of a statement that may be names of tables or databases.
+package struct MentionedNames: Equatable {
+  private let names: Set<String>
+
+  init(_ names: [String]) { self.names = Set(names.map(Self.folded)) }
+
+  func contains(_ name: String) -> Bool { names.contains(Self.folded(name)) }
+
+  /// All names beyond ASCII count as the same, because the server may convert them differently.
+  private static func folded(_ name: String) -> String { name.allSatisfy(\.isASCII) ? name.lowercased() : "" }
 }
 
 /// A parser of the statements that concern whole tables. It knows only as much of the grammar as it needs to find their names.
@@ -82,6 +100,11 @@ private struct StatementParser {
     "COMPRESSION", "DEFAULT", "DISABLE", "ENABLE", "ENCRYPTION", "ENGINE", "FORCE", "KEY_BLOCK_SIZE", "LOCK",
     "OPTIMIZE",
     "REBUILD", "REMOVE", "ROW_FORMAT", "STATS_AUTO_RECALC", "STATS_PERSISTENT", "STATS_SAMPLE_PAGES",
+  ]
+
+  /// The words with which a statement may reach other tables through triggers, views and routines.
+  private static let queryWords: Set<String> = [
+    "AS", "CALL", "DELETE", "EXECUTE", "INSERT", "INTO", "LOAD", "SELECT", "UPDATE", "VALUES",
   ]
 
   private var tokens: [Token] = []
@@ -168,6 +191,19 @@ private struct StatementParser {
     }
     isComplete = false
     return text
+  }
+
+  /// Nil if the statement may change a table that it does not name.
+  var mentionedNames: MentionedNames? {
+    guard isComplete else { return nil }
+    var names: [String] = []
+    for (index, token) in tokens.enumerated() {
+      if case .word(let word) = token, Self.queryWords.contains(word.uppercased()) { return nil }
+      let isQualifier =
+        index + 2 < tokens.count && tokens[index + 1] == .symbol(".") && tokens[index + 2].identifier != nil
+      if !isQualifier, let name = token.identifier { names.append(name) }
+    }
+    return MentionedNames(names)
   }
 
   // MARK: Grammar

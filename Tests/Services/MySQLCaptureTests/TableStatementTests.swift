@@ -84,13 +84,25 @@ import Testing
   func statementsInsteadOfRowsMayChangeAnyTable(sql: String) { #expect(TableStatement(sql) == .changeRows) }
 
   @Test(arguments: [
-    "FLASHBACK TABLE t", "(SELECT f())", "CREATE TABLE", "DROP TABLE", "DROP THING t",
-    "RENAME TABLE a TO b, c",
-    "SET STATEMENT a = 1", "ANALYZE UPDATE t SET v = 1", "CREATE TABLE t (SELECT f())",
+    "(SELECT f())", "CALL p()", "ANALYZE UPDATE t SET v = 1", "CREATE TABLE t (SELECT f())",
     "CREATE TABLE t AS VALUES (1)",
-    "CREATE OR REPLACE SEQUENCE t", "ALTER TABLE t COMMENT 'a",
+    "ALTER TABLE t COMMENT 'a",
   ])
-  func everythingElseIsUnknown(sql: String) { #expect(TableStatement(sql) == .unknown) }
+  func anUnknownQueryMayChangeAnyTable(sql: String) { #expect(TableStatement(sql) == .unknown) }
+
+  @Test(arguments: [
+    ("FLASHBACK TABLE shop.T", "t"), ("FLASHBACK DATABASE shop", "shop"), ("PURGE shop.*", "shop"),
+    ("DROP TABLE", ""),
+    ("RENAME TABLE t TO b, `u`", "t u"), ("SET STATEMENT a = 1", ""), ("CREATE OR REPLACE SEQUENCE t", "t"),
+    ("TRUNCATE café", "用户"),
+  ])
+  func otherStatementsChangeWhatTheyName(sql: String, expected: String) {
+    var found: [String]?
+    if case .other(let names) = TableStatement(sql, isUTF8: false) {
+      found = ["shop", "t", "u", "用户"].filter(names.contains)
+    }
+    #expect(found?.joined(separator: " ") == expected)
+  }
 
   @Test(arguments: [
     ("ADD INDEX (a, b), DROP KEY k, ALGORITHM=INPLACE, LOCK=NONE", true), ("ENGINE=InnoDB", true),
@@ -133,7 +145,6 @@ import Testing
   }
 
   @Test func theSessionDecidesHowTextIsRead() {
-    #expect(TableStatement("TRUNCATE café", isUTF8: false) == .unknown)
     #expect(TableStatement("CREATE TABLE t (é int)", isUTF8: false) == .create(Self.table("t")))
     #expect(
       TableStatement(#"ALTER TABLE t COMMENT '\', DROP v -- '"#, hasBackslashEscapes: false)

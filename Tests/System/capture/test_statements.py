@@ -129,3 +129,13 @@ def test_added_columns_get_the_values_that_a_snapshot_would_read(folder, servers
         shop.catch_up()
         assert shop.query("SELECT * FROM keyed") == rows
         shop.verify()
+
+
+def test_an_unknown_statement_affects_only_the_tables_that_it_names(folder, servers):
+    shop = Shop(folder, servers[MARIADB], None)
+    shop.sql("CREATE TABLE t (a int)")
+    shop.node.start_streaming()
+    shop.sql("CREATE OR REPLACE SEQUENCE shop.t")
+    shop.catch_up()
+    assert shop.query("SELECT mirror FROM varve_canal_tables WHERE is_current = 1") == "good"
+    assert sorted(tables_read(shop)) == ["good", "t"]
