@@ -12,21 +12,31 @@ extension CaptureSession {
     try await server.checkSettings()
     var connection = try await server.connect()
     let view: SourceServer.Position
-    var lockedTable: Name?
-    if let table = try await unprotectedTable() {
-      lockedTable = Name(table.database, table.name)
-      view = try await server.lock(table, &connection)
+    let due = try await dueTables()
+    let unprotected = due.first(where: \.needsLock)
+    // Nil if the view holds for all tables.
+    let lockedTable: Name?
+    if let unprotected {
+      lockedTable = Name(unprotected.database, unprotected.name)
+      view = try await server.lock(unprotected, &connection)
     } else {
-      view = try await server.beginView(&connection)
+      (view, lockedTable) = try await server.beginView(
+        of: due.map { Name($0.database, $0.name) }, &connection)
     }
     logger.info(
       "reading tables",
       ["tables": .int(lockedTable == nil ? snapshots.count : 1), "position": .describing(view.binlog)])
     if position == nil {
       position = try await server.checked(view, replicaID: source.serverID)
+    } else if var reached = position, reached.server == view.server, reached.binlog == view.binlog {
+      if !isPositionChecked { reached = try await server.checked(reached, replicaID: source.serverID) }
+      // The first view may have lacked the ids of transactions that were just being committed to other tables. This view includes their rows.
+      if !reached.gtids.isEmpty { reached.gtids.formUnion(view.gtids) }
+      (position, skippedRows) = (reached, 0)
     } else {
       try await stream(until: view)
     }
+    isPositionChecked = true
     while let next = snapshots.first(where: {
       lockedTable == nil || Name($0.database, $0.name) == lockedTable
     }) {
@@ -41,7 +51,15 @@ extension CaptureSession {
           continue
         }
         // The table has become due while the binlog was read up to the view. The next round locks it.
-        if table.needsLock && lockedTable == nil { break }
+        if table.needsLock && unprotected == nil || due.isEmpty {
+          // The catalogue may spell the name in another case.
+          let spelled = Name(table.database, table.name)
+          if spelled != Name(next.database, next.name) {
+            forget(Name(next.database, next.name))
+            requestSnapshot(of: spelled)
+          }
+          break
+        }
         try await read(table, next, in: view, &connection)
       } catch {
         guard let cause = error.tableFailure else { throw error }
@@ -55,12 +73,10 @@ extension CaptureSession {
     await connection.quit()
   }
 
-  /// The first table that is due and needs a lock.
-  private func unprotectedTable() async throws(CaptureError) -> MySQLTable? {
+  /// The tables that are due, and that the server has.
+  private func dueTables() async throws(CaptureError) -> [MySQLTable] {
     let due = Set(snapshots.map { Name($0.database, $0.name) })
-    return try await server.tables(configuration.tables).first {
-      due.contains(Name($0.database, $0.name)) && $0.needsLock
-    }
+    return try await server.tables(configuration.tables).filter { due.contains(Name($0.database, $0.name)) }
   }
 
   private func read(

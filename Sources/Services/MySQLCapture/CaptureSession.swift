@@ -27,10 +27,12 @@ final class CaptureSession {
 
   /// The position after the last complete transaction.
   var position: SourceServer.Position?
+  /// True if an earlier round of the current snapshot has checked the position. Each check occupies connections of the server for seconds.
+  var isPositionChecked = false
   /// Rows of the current transaction that were appended.
   private var transactionRows = 0
   /// Rows of the next transaction that a former session has appended.
-  private var skippedRows = 0
+  var skippedRows = 0
   /// The end of the topic when this session began: requests before it are in `snapshots`.
   private let requestsOffset: Int64
   /// Tables that have to be read.
@@ -139,8 +141,9 @@ final class CaptureSession {
     try await compareTables()
     try await warnOfForeignKeys()
     while true {
-      if position == nil || !snapshots.isEmpty { try await readTables() }
+      while position == nil || !snapshots.isEmpty { try await readTables() }
       try await stream(until: nil)
+      isPositionChecked = false
     }
   }
 
@@ -193,8 +196,7 @@ final class CaptureSession {
     } catch {
       throw binlogError(error)
     }
-    // A table that has to be locked is read in a round of its own.
-    if target == nil && snapshots.isEmpty { progress.update { $0.phase = .streaming } }
+    if target == nil { progress.update { $0.phase = .streaming } }
     let selection = configuration.tables
     let decoder = BinlogDecoder(from: start.binlog, characterSets: server.characterSets) {
       selection.contains(database: $0, table: $1)

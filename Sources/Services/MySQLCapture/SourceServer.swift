@@ -183,7 +183,7 @@ struct SourceServer {
     var fileID: UInt64?
     /// An event of the file before the position; nil if none is known.
     var event: EventMark?
-    let gtids: GTIDSet
+    var gtids: GTIDSet
   }
 
   /// The place and checksum of an event. A file's id has only the second of its creation, but the end of a transaction has a number
@@ -281,8 +281,15 @@ struct SourceServer {
     }
   }
 
+  /// Each view makes the server search its binlog for the position again, so more tables share one view.
+  private static let separateViewsMaximum = 16
+
   /// Begins a transaction that sees the tables as they are at a position of the binlog.
-  func beginView(_ connection: inout MySQLConnection) async throws(CaptureError) -> Position {
+  ///
+  /// - Returns: the position, and the table if the position holds for only one of the tables that are due.
+  func beginView(
+    of due: [CapturedTables.Name], _ connection: inout MySQLConnection
+  ) async throws(CaptureError) -> (Position, CapturedTables.Name?) {
     do throws(MySQLError) {
       try await connection.execute("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
       if isMariaDB {
@@ -294,29 +301,46 @@ struct SourceServer {
         guard let file = status["binlog_snapshot_file"], !file.isEmpty,
           let offset = status["binlog_snapshot_position"].flatMap({ UInt64($0) })
         else { throw .malformed("no position of the snapshot") }
-        return try await mariaDBPosition(BinlogPosition(file: file, offset: offset), &connection)
+        return (try await mariaDBPosition(BinlogPosition(file: file, offset: offset), &connection), nil)
       }
     } catch {
       throw .mysql(error)
     }
-    // MySQL does not say at which position a transaction sees the tables, unless nothing is committed meanwhile.
-    var lock = try await connect()
-    let position: Position
-    do {
-      // While this waits for a statement that changes tables, the server lets no other client write.
+    // MySQL does not say at which position a transaction sees a table, unless no change of it is committed meanwhile. Locking several
+    // tables could end an application's transaction with a deadlock.
+    let global = "FLUSH TABLES WITH READ LOCK"
+    let single = due.first.map {
+      "LOCK TABLES \(MySQLConnection.quoted($0.database)).\(MySQLConnection.quoted($0.table)) READ"
+    }
+    let prefersGlobal = due.count > Self.separateViewsMaximum
+    if !prefersGlobal {
+      do { return (try await beginView(under: single, &connection), due.first) } catch {
+        // The table always has open transactions, or the account may not lock it.
+        guard case .mysql(.server) = error else { throw error }
+      }
+    }
+    do { return (try await beginView(under: global, &connection), nil) } catch {
+      guard case .mysql(let cause) = error, [1227, 1045].contains(cause.serverCode) else { throw error }
+      guard prefersGlobal else {
+        throw .privilege(cause, remedy: "GRANT RELOAD ON *.* TO '\(settings.user)'@'%'")
+      }
+    }
+    return (try await beginView(under: single, &connection), due.first)
+  }
+
+  /// Begins the transaction while another connection holds a lock.
+  private func beginView(
+    under statement: String?, _ connection: inout MySQLConnection
+  ) async throws(CaptureError) -> Position {
+    try await withConnection { lock throws(MySQLError) in
+      // While the global lock waits for a statement that changes tables, the server lets no other client write.
       try await lock.execute("SET lock_wait_timeout = 2")
-      try await lock.execute("FLUSH TABLES WITH READ LOCK")
+      if let statement { try await lock.execute(statement) }
       try await connection.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT")
-      position = try await end(&lock)
+      let position = try await self.end(&lock)
       try await lock.execute("UNLOCK TABLES")
-    } catch {
-      if [1227, 1045].contains(error.serverCode) {
-        throw .privilege(error, remedy: "GRANT RELOAD ON *.* TO '\(settings.user)'@'%'")
-      }
-      throw .mysql(error)
+      return position
     }
-    await lock.quit()
-    return position
   }
 
   /// Locks a table that transactions do not protect, until the connection ends.

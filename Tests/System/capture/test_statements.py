@@ -139,3 +139,35 @@ def test_an_unknown_statement_affects_only_the_tables_that_it_names(folder, serv
     shop.catch_up()
     assert shop.query("SELECT mirror FROM varve_canal_tables WHERE is_current = 1") == "good"
     assert sorted(tables_read(shop)) == ["good", "t"]
+
+
+def test_mysql_is_locked_globally_only_if_a_table_cannot_be_locked(folder, servers):
+    def global_locks():
+        return int(shop.sql("SHOW GLOBAL STATUS LIKE 'Com_flush'")[0][1])
+
+    shop = Shop(folder, servers[NEWEST], None)
+    shop.sql("CREATE TABLE t (a int)", "INSERT INTO t VALUES (1)")
+    before = global_locks()
+    shop.node.start_streaming()
+    shop.sql("ALTER TABLE t CHANGE a b int")
+    shop.expect("SELECT b FROM t", "1")
+    shop.catch_up()
+    assert global_locks() == before
+    reads = tables_read(shop).count("t")
+    with shop.server.connect("shop") as connection:
+        connection.begin()
+        connection.query("INSERT INTO t VALUES (2)")
+        shop.command("canal", "snapshot", "shop.t")
+        shop.catch_up()
+        shop.node.wait_for_lines("table read", reads + 1, table="shop.t")
+        connection.commit()
+    shop.expect("SELECT b FROM t ORDER BY b", "1\n2")
+
+
+def test_an_account_without_the_global_lock_reads_many_tables(folder, servers):
+    shop = Shop(folder, servers[NEWEST], None)
+    shop.sql("CREATE USER hosted", "GRANT SELECT, LOCK TABLES, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO hosted")
+    shop.sql(*(f"CREATE TABLE t{number} (a int)" for number in range(17)))
+    shop.node.settings["canal.mysql.user"] = "hosted"
+    shop.node.start_streaming()
+    assert len(tables_read(shop)) == 18

@@ -215,9 +215,10 @@ def test_statements_that_change_rows_without_events_make_the_node_read_tables_ag
         "CREATE TRIGGER counts AFTER INSERT ON triggering FOR EACH ROW UPDATE t SET v = v + 1",
     )
     shop.node.start_streaming()
+    snapshots = len(shop.node.settle().lines("reading tables"))
     shop.sql("ANALYZE TABLE t", "OPTIMIZE TABLE t", "FLUSH TABLES", "ALTER TABLE t FORCE", "CREATE VIEW seen AS SELECT 1")
     shop.catch_up()
-    assert len(shop.node.settle().lines("reading tables")) == 1
+    assert len(shop.node.settle().lines("reading tables")) == snapshots
     for statements, values in CHANGES_WITHOUT_ROWS:
         shop.sql(*(text.format(file=folder / "rows") if "LOAD" in str(text) else text for text in statements))
         shop.expect("SELECT v FROM t ORDER BY v", values.replace(" ", "\n"))
@@ -391,8 +392,9 @@ def test_a_row_that_is_too_large_fails_alone(shop):
     shop.node.start_streaming()
     shop.sql("INSERT INTO large VALUES (1, repeat('x', 70000000)), (2, 'x')")
     shop.expect_failure("shop.large", "source", "more than")
+    snapshots = len(shop.node.lines("reading tables"))
     shop.node.run("canal", "snapshot", "shop.large")
-    shop.node.wait_until("the snapshot", lambda: len(shop.node.lines("reading tables")) == 2)
+    shop.node.wait_until("the snapshot", lambda: len(shop.node.lines("reading tables")) > snapshots)
     shop.expect_failure("shop.large", "source", "more than")
     shop.sql("DELETE FROM large WHERE id = 1")
     shop.node.run("canal", "snapshot", "shop.large")

@@ -52,6 +52,13 @@ public struct GTIDSet: Hashable, Sendable {
     }
   }
 
+  /// Adds the MySQL transactions of another set.
+  public mutating func formUnion(_ other: GTIDSet) {
+    for (source, ranges) in other.transactions {
+      for range in ranges { insert(range, of: source) }
+    }
+  }
+
   private mutating func insert(_ range: ClosedRange<Int64>, of source: Source) {
     var ranges = transactions[source] ?? []
     // Almost always the next transaction of the last range.
