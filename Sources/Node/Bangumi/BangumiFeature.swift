@@ -172,10 +172,11 @@ package struct BangumiFeature: NodeFeature {
     // A table that is read again keeps its rows meanwhile.
     if wasReady { return .ready }
     do {
-      let (unread, failed) = try await domain.read { tables throws(DatabaseError) in
+      let (unread, failed, followsSource) = try await domain.read { tables throws(DatabaseError) in
         (
           try await BangumiDomain.unreadTables(reading: tables),
-          try await BangumiDomain.failedTables(reading: tables)
+          try await BangumiDomain.failedTables(reading: tables),
+          try await CapturedTables(reading: tables).followsSource
         )
       }
       if !isCaptured, let table = failed.first {
@@ -184,6 +185,7 @@ package struct BangumiFeature: NodeFeature {
             "\(table) lacks rows, because its capture has failed: capture it again before the API moves to the log"
         )
       }
+      if !isCaptured && followsSource { return .notReady(reason: CapturedTables.takeOverAdvice) }
       return unread.first.map { .notReady(reason: "the rows of \($0) are being read") } ?? .ready
     } catch {
       return .notReady(reason: "\(error)")

@@ -1,4 +1,5 @@
 public import Bangumi
+import Capture
 import Database
 public import Projections
 public import Runtime
@@ -16,6 +17,8 @@ public final class BangumiStorage: Sendable {
 
   private let location: Location
   private let recentWriters: RecentWriters
+  /// True once the tables on the log are known to lack no change of a server from which they were captured.
+  private let hasTakenOver = LockedValue(false)
 
   public init(_ location: Location, time: any TimeSource) {
     self.location = location
@@ -68,10 +71,26 @@ public final class BangumiStorage: Sendable {
     }
   }
 
+  /// The first change on the log ends the chance to capture the rest of the server's changes.
+  private func requireTakeOver(of domain: DomainService<BangumiDomain>) async throws(StoreError) {
+    if hasTakenOver.withLock({ $0 }) { return }
+    let captured: CapturedTables
+    do throws(QueryError) {
+      captured = try await domain.read { tables throws(DatabaseError) in
+        try await CapturedTables(reading: tables)
+      }
+    } catch {
+      throw .unavailable(error)
+    }
+    if captured.followsSource { throw .readOnly }
+    hasTakenOver.withLock { $0 = true }
+  }
+
   /// Executes a command. On return its changes are durable, and its user's queries see them.
   public func submit(_ command: BangumiCommand, on loop: EventLoop) async throws(StoreError) -> BangumiReply {
     switch location {
     case .log(let domain):
+      try await requireTakeOver(of: domain)
       do throws(CommandError<BangumiError>) {
         return try await domain.submit(command).reply
       } catch .refused(let refusal) {

@@ -1,6 +1,6 @@
 public import Capture
 public import Observability
-import Runtime
+public import Runtime
 
 /// The progress of the capture of a source, for metrics, health and logs.
 public final class CaptureProgress: Sendable {
@@ -13,8 +13,15 @@ public final class CaptureProgress: Sendable {
     case failed(String)
   }
 
+  /// The last request to record that the log has all changes of the server.
+  enum Completion: Equatable {
+    case none, requested, recorded
+    case refused(String)
+  }
+
   public struct State: Sendable {
     public internal(set) var phase = Phase.connecting
+    var completion = Completion.none
     /// Tables that a snapshot still has to read.
     public internal(set) var pendingTables = 0
     /// Tables whose rows cannot be read from the source.
@@ -47,6 +54,22 @@ public final class CaptureProgress: Sendable {
     }
     registry.gauge("varve_canal_streaming", help: "1 while the binlog is read, otherwise 0.") {
       values.withLock { $0.phase == .streaming } ? 1 : 0
+    }
+  }
+
+  /// Has the capture reach the end of a read-only server's binlog, and record that. Returns the obstacle if it cannot.
+  public func complete(time: any TimeSource) async throws -> String? {
+    update { $0.completion = .requested }
+    defer { update { if $0.completion == .requested { $0.completion = .none } } }
+    while true {
+      let state = state
+      switch (state.completion, state.phase) {
+      case (.recorded, _): return nil
+      case (.refused(let cause), _), (_, .failed(let cause)): return cause
+      case (.none, _): return "another request for the same was cancelled"
+      case (_, .paused): return "the capture is paused"
+      default: try await time.sleep(for: .milliseconds(50))
+      }
     }
   }
 

@@ -150,7 +150,9 @@ final class CaptureSession {
   // MARK: Position
 
   /// Stores the events so far together with the position after them.
-  func flush() async throws(CaptureError) {
+  ///
+  /// - Parameter isFinal: true at the end of a read-only server's binlog. That holds until a captured table changes.
+  func flush(isFinal: Bool = false) async throws(CaptureError) {
     guard let position else { preconditionFailure("events have a position") }
     var event = Varve_Canal_V1_PositionReached()
     event.server = position.server
@@ -166,6 +168,8 @@ final class CaptureSession {
     event.excludedTables = excludedTables
     event.prepared = prepared
     event.precedesLookup = precedesLookup
+    event.isFinal =
+      isFinal || captured.position?.isFinal == true && writer.isEmpty && snapshots.isEmpty && failures.isEmpty
     event.requestsOffset = requestsOffset
     try await writer.flush(event, at: time.wall.milliseconds)
     captured.apply(.positionReached(event))
@@ -206,7 +210,7 @@ final class CaptureSession {
     var turnEnd = time.monotonic
     while !isDone(target) {
       if writer.isFull { try await flush() }
-      let event = try await receive(&connection)
+      let event = try await receive(&connection, after: decoder)
       eventChecksum = SourceServer.EventMark.checksum(of: event)
       do { try decoder.add(event) } catch { throw .mysql(error) }
       while true {
@@ -231,12 +235,15 @@ final class CaptureSession {
   }
 
   /// The next event of the server. Before this waits for the server, it appends what was read.
-  private func receive(_ connection: inout MySQLConnection) async throws(CaptureError) -> ByteBuffer {
+  private func receive(_ connection: inout MySQLConnection, after decoder: BinlogDecoder)
+    async throws(CaptureError) -> ByteBuffer
+  {
     while true {
       var packet: ByteBuffer?
       do { packet = try connection.receivedPacket() } catch { throw .mysql(error) }
       if packet == nil {
         try await prepareToWait(&connection)
+        if progress.state.completion == .requested { try await complete(at: decoder.position) }
         do {
           packet = try await connection.receivePacket(until: time.monotonic.advanced(by: Self.silenceMaximum))
         } catch {
@@ -273,6 +280,22 @@ final class CaptureSession {
       }
       acknowledgement = .none
     }
+  }
+
+  /// Records that the log has all changes of the server, unless there is more to read first.
+  private func complete(at reached: BinlogPosition) async throws(CaptureError) {
+    guard !transaction.isOpen, snapshots.isEmpty else { return }
+    var obstacle = try await server.causeOfChanges()
+    if obstacle == nil, try await server.binlogEnd().binlog != reached { return }
+    if let failure = failures.first {
+      obstacle = "\(failure.database).\(failure.name) has failed: \(failure.cause)"
+    }
+    if let entry = prepared.first { obstacle = "the XA transaction \(entry.id) is still prepared" }
+    if obstacle == nil {
+      try await flush(isFinal: true)
+      try await writer.awaitDurable()
+    }
+    progress.update { $0.completion = obstacle.map { .refused($0) } ?? .recorded }
   }
 
   private func binlogError(_ error: MySQLError) -> CaptureError {

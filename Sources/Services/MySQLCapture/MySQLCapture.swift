@@ -3,6 +3,7 @@ public import KafkaClient
 public import Log
 public import MySQL
 public import Observability
+import Projections
 public import Runtime
 
 /// Change data capture: appends every changed row of a MySQL or MariaDB server to the topic `canal`.
@@ -124,6 +125,18 @@ public struct MySQLCapture: Sendable {
       }
       do { try await time.sleep(for: backoff.next()) } catch { return }
     }
+  }
+
+  /// Lets the log take over from its source, whatever changes it lacks. Call it on `loop`, while nobody else appends to the partition.
+  public static func abandonSource(
+    of partition: Partition, in log: EventLog, on loop: EventLoop, time: any TimeSource
+  ) async throws {
+    let captured = try await CapturedTables(of: partition.id, in: log.events)
+    guard captured.followsSource, var position = captured.position else { return }
+    position.isFinal = true
+    let writer = ChangeWriter(partition, from: captured.next, on: loop)
+    try await writer.flush(position, at: time.wall.milliseconds)
+    try await writer.awaitDurable()
   }
 
   private func awaitResumption() async throws {

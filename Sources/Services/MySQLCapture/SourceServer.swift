@@ -382,6 +382,17 @@ struct SourceServer {
     return Position(server: identity, binlog: BinlogPosition(file: file, offset: offset), gtids: gtids)
   }
 
+  /// The reason for which the server may get further changes; nil if it is read-only.
+  func causeOfChanges() async throws(CaptureError) -> String? {
+    try await withConnection { connection throws(MySQLError) -> String? in
+      if try await Self.isReplica(&connection) {
+        return "the server is a replica: capture its source instead"
+      }
+      return try await connection.variables(["read_only"])["read_only", default: "OFF"] == "OFF"
+        ? "the server still accepts changes; run there: SET GLOBAL read_only = ON" : nil
+    }
+  }
+
   private static func isReplica(_ connection: inout MySQLConnection) async throws(MySQLError) -> Bool {
     // In MariaDB, SHOW REPLICA STATUS needs a further privilege.
     if connection.isMariaDB {

@@ -149,10 +149,10 @@ def test_bangumis_tables_are_replaced_and_exported_while_the_api_takes_changes(f
         collect()
 
         export = afar(node, "bangumi", "export", name="peer").stdout
-        assert "Harbour Pilot" in export and export == node.run("bangumi", "export").stdout
+        assert "Harbour Pilot" in export and export == node.run("bangumi", "export", "--data", node.data).stdout
         assert afar(node, "bangumi", "export", "chii_subjects", name="peer").stdout.count("DELETE FROM") == 1
         node.stop()
-        assert export == node.run("bangumi", "export").stdout
+        assert export == node.run("bangumi", "export", "--data", node.data).stdout
         node.verify_replay()
         assert not list(node.data.glob(".tmp-*"))
 
@@ -165,7 +165,7 @@ def test_a_node_without_the_api_takes_an_import_and_exports_it_in_many_blocks(fo
     with Node(folder).start() as node:
         imported = node.run("bangumi", "import", "table.sql", "rows.sql")
         assert imported.stdout == "10 rows of 1 table imported\n" and "the API also needs" in imported.stderr
-        assert re.findall(r"\(\d,'(\d+)'\)", node.run("bangumi", "export").stdout) == names
+        assert re.findall(r"\(\d,'(\d+)'\)", node.run("bangumi", "export", "--data", node.data).stdout) == names
 
 
 def test_a_running_volume_server_forgets_its_former_name_and_has_its_metrics_port_first(folder):

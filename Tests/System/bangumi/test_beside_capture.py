@@ -69,6 +69,7 @@ def test_tables_that_came_from_mysql_stay_while_another_database_is_captured(fol
     node.launch().process.finish(code=STOPPED)
     assert "earlier changes went to canal" in node.process.output()
     node.settings["canal.separate"] = True
+    node.run("bangumi", "take-over", "--accept-loss")
     node.start()
     node.client.status(202, "POST", "/v0/users/-/collections/7", {"type": 2}, token="token")
     wait_for_orders(node, 1)
@@ -102,6 +103,7 @@ def test_a_table_whose_capture_has_failed_is_not_exported(folder, database, shop
         node.stop()
     finally:
         database.sql("ALTER TABLE chii_usergroup DROP `\u00e9`, DROP `e\u0301`")
-    refusal = node.run("bangumi", "export", code=65)
+    refusal = node.run("bangumi", "export", "--data", node.data, code=65)
     assert "chii_usergroup lacks rows" in refusal.stderr and not refusal.stdout
-    assert "INSERT" in node.run("bangumi", "export", "chii_subjects").stdout
+    node.run("bangumi", "take-over", "--accept-loss")
+    assert "INSERT" in node.run("bangumi", "export", "--data", node.data, "chii_subjects").stdout

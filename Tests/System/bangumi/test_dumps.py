@@ -41,15 +41,15 @@ def test_a_dump_that_is_cut_between_statements_is_refused(folder, opening, closi
         assert "is cut off" in refusal and "nothing was imported" in refusal
     whole = opening + TABLE + rows("new") + closing
     assert "is cut off" in load(node, opening + TABLE + whole, code=65).stderr
-    assert "'old'" in node.run("bangumi", "export").stdout
+    assert "'old'" in node.run("bangumi", "export", "--data", node.data).stdout
     load(node, whole + "\n" + whole)
-    assert "'new'" in node.run("bangumi", "export").stdout
+    assert "'new'" in node.run("bangumi", "export", "--data", node.data).stdout
 
 
 def test_a_dump_with_a_mistake_changes_no_columns(folder):
     node = BangumiNode(folder)
     load(node, TABLE + rows("old"))
-    before = node.run("bangumi", "export").stdout
+    before = node.run("bangumi", "export", "--data", node.data).stdout
     # So many rows that some would be appended before the mistake is reached.
     many = ",".join(f"({number},'{'x' * 200}')" for number in range(1, 30_000))
     dump = (
@@ -57,7 +57,7 @@ def test_a_dump_with_a_mistake_changes_no_columns(folder):
         + f"INSERT INTO chii_subjects VALUES {many};\nINSERT INTO chii_subjects VALUES (;\n"
     )
     assert "nothing was imported" in load(node, dump, code=65).stderr
-    assert node.run("bangumi", "export").stdout == before
+    assert node.run("bangumi", "export", "--data", node.data).stdout == before
 
 
 def test_a_dump_that_the_tables_could_not_take_is_refused(folder):
@@ -67,7 +67,7 @@ def test_a_dump_that_the_tables_could_not_take_is_refused(folder):
     dumps = [TABLE.replace("subject_name text", column) for column in columns]
     for dump in [*dumps, TABLE + "INSERT INTO chii_subjects VALUES ('abc','new');\n", "mysqldump: access denied;\n"]:
         assert "nothing was imported" in load(node, dump, code=65).stderr
-    assert "'old'" in node.run("bangumi", "export").stdout
+    assert "'old'" in node.run("bangumi", "export", "--data", node.data).stdout
 
 
 def test_a_dump_has_one_database_of_any_name_and_is_in_utf8(folder):
@@ -79,7 +79,7 @@ def test_a_dump_has_one_database_of_any_name_and_is_in_utf8(folder):
     assert "equivalent" in load(node, twins, code=65).stderr
     assert "character set gbk" in load(node, "/*!50503 SET NAMES gbk */;\n" + TABLE + rows("new"), code=65).stderr
     load(node, "SET NAMES utf8mb4;\nUSE after;\n" + TABLE + rows("new"))
-    assert "'new'" in node.run("bangumi", "export").stdout
+    assert "'new'" in node.run("bangumi", "export", "--data", node.data).stdout
 
 
 def test_stray_text_before_rows_does_not_empty_their_table(folder):
@@ -87,7 +87,7 @@ def test_stray_text_before_rows_does_not_empty_their_table(folder):
     load(node, TABLE + rows("old"))
     dump = TABLE + "mysqldump: [Warning] Using a password\nINSERT INTO chii_subjects VALUES (1,'new');\n"
     assert "line 2: text that is not a statement" in load(node, dump, code=65).stderr
-    assert "'old'" in node.run("bangumi", "export").stdout
+    assert "'old'" in node.run("bangumi", "export", "--data", node.data).stdout
 
 
 def test_a_dump_that_would_lose_rows_is_refused_with_the_line(folder):
@@ -101,7 +101,7 @@ def test_a_dump_that_would_lose_rows_is_refused_with_the_line(folder):
     ]:
         refusal = load(node, TABLE + first + damage, code=65).stderr
         assert "line 3: " in refusal and reason in refusal and "nothing was imported" in refusal
-    assert "'old'" in node.run("bangumi", "export").stdout
+    assert "'old'" in node.run("bangumi", "export", "--data", node.data).stdout
 
 
 def test_keys_differ_by_any_byte_of_any_column(folder):
@@ -152,7 +152,7 @@ def test_an_import_on_a_full_disk_says_whether_it_took_effect(folder, is_running
         result = load_with_free_space(node, dump(), megabytes)
         assert result.returncode == code and message in result.stderr, result.stderr
         (node.data / "filler").unlink()
-        wait("the tables", lambda: ("'old'" if code else "'new ") in node.run("bangumi", "export").stdout)
+        wait("the tables", lambda: ("'old'" if code else "'new ") in node.run("bangumi", "export", "--data", node.data).stdout)
 
 
 @pytest.mark.needs("root")
@@ -161,7 +161,7 @@ def test_an_export_warns_of_tables_that_have_stopped(folder):
         mount_small_disk(node)
         node.import_dumps(ROOT / "docs/examples/catalogue.sql")
         load_with_free_space(node.start(), expanding_dump(), 2)
-        assert "may lack the newest changes" in node.run("bangumi", "export").stderr
+        assert "may lack the newest changes" in node.run("bangumi", "export", "--data", node.data).stderr
 
 
 def test_imported_tables_are_shown(folder):
@@ -190,7 +190,7 @@ def test_a_change_does_not_overwrite_states_of_episodes_that_cannot_be_read(fold
         node.client.status(202, "POST", "/v0/users/-/collections/1", {"type": 3}, token="example-token")
         refusal = node.client.status(400, "PUT", "/v0/users/-/collections/-/episodes/1", {"type": 2}, token="example-token")
         assert "ep_stt_status" in refusal["description"]
-        assert states in node.run("bangumi", "export").stdout
+        assert states in node.run("bangumi", "export", "--data", node.data).stdout
 
 
 def test_an_export_has_the_events_that_the_tables_lack(folder):
@@ -201,5 +201,5 @@ def test_an_export_has_the_events_that_the_tables_lack(folder):
     load(node, TABLE + rows("new"))
     shutil.rmtree(tables)
     shutil.copytree(older, tables)
-    export = node.run("bangumi", "export")
+    export = node.run("bangumi", "export", "--data", node.data)
     assert "behind the log" in export.stderr and "'new'" in export.stdout and "'old'" not in export.stdout

@@ -48,9 +48,9 @@ def test_columns_of_an_imported_dump_and_their_export(folder, database):
     node.import_dumps(folder / "dump.sql")
     check_columns(node.start().client)
     node.stop()
-    export = node.run("bangumi", "export", text=False).stdout
+    export = node.run("bangumi", "export", "--data", node.data, text=False).stdout
     database.load(export)
-    assert "no table chii_typo" in node.run("bangumi", "export", "chii_typo", code=65).stderr
+    assert "no table chii_typo" in node.run("bangumi", "export", "--data", node.data, "chii_typo", code=65).stderr
     assert database.sql("SELECT idx_title FROM chii_index ORDER BY idx_id DESC LIMIT 1") == [("😀" * 80,)]
 
 
@@ -62,7 +62,7 @@ def test_an_export_stops_at_a_value_that_the_server_would_change(folder, databas
     (folder / "dump.sql").write_bytes(database.dump())
     node = BangumiNode(folder / "node")
     node.import_dumps(folder / "dump.sql")
-    export = node.run("bangumi", "export", text=False).stdout
+    export = node.run("bangumi", "export", "--data", node.data, text=False).stdout
     database.load(export)
     assert database.sql("SELECT prsn_cat FROM chii_person_fields ORDER BY prsn_id") == [("crt",), ("",)], (
         "a lenient server's rows"
@@ -80,6 +80,7 @@ def test_columns_of_captured_tables(folder, database):
     node.stop()
     node.settings = {name: value for name, value in node.settings.items() if not name.startswith("canal.")}
     node.start()
+    node.run("bangumi", "take-over", "--accept-loss")
     node.wait_until("the node to be ready", node.is_ready)
     check_columns(client)
     node.stop()

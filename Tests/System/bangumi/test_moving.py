@@ -29,17 +29,37 @@ def test_the_api_moves_from_mysql_to_the_log_and_back(folder, database):
     wait("the change for others", lambda: rates() == [(7, 8)])
     wait("the counter for others", lambda: client("GET", "/v0/subjects/7")[2]["collection"]["collect"] == 1)
     node.stop()
-    # The log has the truth.
+    # The capture is left too early.
+    database.sql("UPDATE chii_subjects SET subject_name = 'late' WHERE subject_id = 7")
     source = {name: node.settings.pop(name) for name in list(node.settings) if name.startswith("canal.")}
+    node.launch()
+    node.wait_until("the reason", lambda: "take-over" in node.run("status", code=None).stdout)
+    client.status(503, "PATCH", "/v0/users/-/collections/7", {"rate": 1}, token="token")
+    assert not node.run("bangumi", "export", "--data", node.data, code=65).stdout
+    node.run("bangumi", "take-over", code=64)
+    node.stop()
+    node.settings |= source
+    node.start_streaming()
+    assert "read_only" in node.run("bangumi", "take-over", code=65).stderr
+    database.sql("SET GLOBAL read_only = ON", "FLUSH BINARY LOGS")
+    try:
+        node.run("bangumi", "take-over")
+    finally:
+        database.sql("SET GLOBAL read_only = OFF")
+    node.stop()
+    # The log has the truth.
+    node.settings = {name: value for name, value in node.settings.items() if name not in source}
     node.start()
     node.wait_until("the node to be ready", node.is_ready)
+    assert client.status(200, "GET", "/v0/subjects/7")["name"] == "late"
     assert rates() == [(7, 8)], "the collections after moving"
     client.status(202, "POST", "/v0/users/-/collections/8", {"type": 2, "rate": 9}, token="token")
     client.status(204, "PATCH", "/v0/users/-/collections/7", {"rate": 1}, token="token")
     assert rates() == [(7, 1), (8, 9)], "the collections on the log"
     assert collections() == [(7, 8)], "the rows of the server"
     # Back again.
-    database.load(node.run("bangumi", "export", text=False).stdout)
+    assert "--data" in node.run("bangumi", "export", code=64).stderr
+    database.load(node.run("bangumi", "export", "--data", node.data, text=False).stdout)
     assert collections() == [(7, 1), (8, 9)], "the rows of the server after moving back"
     node.stop()
     # The node cannot know that the server has the rows of its log, so it captures again only with the operator's word.

@@ -99,10 +99,10 @@ def test_actions_in_the_api_become_rows_that_the_export_adds_to_mysql_once(folde
         f"INSERT INTO chii_timeline ({COLUMNS}, tml_img, tml_replies) VALUES {(*older, '', 0)}",
     )
     for tables in ([], ["chii_timeline"]):
-        database.load(node.run("bangumi", "export", *tables, *node.arguments(), text=False).stdout)
+        database.load(node.run("bangumi", "export", "--data", node.data, *tables, *node.arguments(), text=False).stdout)
         exported = database.sql(f"SELECT {COLUMNS} FROM chii_timeline ORDER BY tml_id")
         assert exported == [tuple(map(str, row)) for row in [older, *rows]]
-    assert "chii_timeline" not in node.run("bangumi", "export", "chii_subjects", *node.arguments()).stdout
+    assert "chii_timeline" not in node.run("bangumi", "export", "--data", node.data, "chii_subjects", *node.arguments()).stdout
     node.stop()
 
 

@@ -490,13 +490,13 @@ def test_rows_without_names_or_values_of_columns_make_the_node_read_their_table_
 def test_imported_tables_are_dropped_only_with_the_operators_word(shop):
     node = shop.node
     node.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql")
-    rows = node.run("bangumi", "export").stdout
+    rows = node.run("bangumi", "export", "--data", node.data).stdout
     node.launch().process.finish(code=69)
     assert "tables that were imported" in node.process.output()
     refusal = node.run("canal", "snapshot", code=64).stderr
     assert "bangumi.chii_subjects" in refusal and "only copy" in refusal and "--yes" in refusal
     node.launch().process.finish(code=69)
-    assert node.run("bangumi", "export").stdout == rows
+    assert node.run("bangumi", "export", "--data", node.data).stdout == rows
     node.run("canal", "snapshot", "--yes")
     node.start_streaming()
     node.wait_for_lines("table dropped", table="bangumi.chii_subjects")

@@ -176,7 +176,7 @@ def test_a_catalogue_without_tables_is_not_ready_and_disabled_components_are_not
         body = wait_until_not_ready(node, "varve bangumi import")
         for name in ("sync", "grpc", "kafka", "canal", "bridges", "files", "files-http"):
             assert f'"{name}"' not in body
-        assert "no tables" in node.run("bangumi", "export", code=BAD_DATA).stderr
+        assert "no tables" in node.run("bangumi", "export", "--data", node.data, code=BAD_DATA).stderr
 
 
 def test_a_capturing_node_is_ready_with_all_tables(folder):

@@ -16,10 +16,10 @@ import Projections
 import RecordStreams
 import Runtime
 
-/// The operations that move Bangumi's tables to the log and back. Both need the right `node`, because the tables have the passwords
+/// The operations that move Bangumi's tables to the log and back. They need the right `node`, because the tables have the passwords
 /// and access tokens of the site's users.
 package enum BangumiOperations {
-  static let all: [AnyNodeOperation] = [importDumps, exportTables]
+  static let all: [AnyNodeOperation] = [importDumps, takeOver, exportTables]
 
   // MARK: Import
 
@@ -87,6 +87,49 @@ package enum BangumiOperations {
       throw CommandFailure(
         .configuration, "this node captures a database into the topic canal, which a dump must not change")
     }
+  }
+
+  // MARK: Taking over
+
+  package struct TakeOver: Codable, Sendable {
+    let acceptLoss: Bool
+
+    package init(acceptLoss: Bool) { self.acceptLoss = acceptLoss }
+  }
+
+  package static let takeOver = NodeOperation(
+    "bangumi take-over", .post, "/bangumi/take-over", right: .node,
+    "Let the log take over from the captured server.",
+    example: TakeOver(acceptLoss: false), kind: .job
+  ) { (request, call) -> Nothing in
+    let node = call.node
+    if let refusal = node.notLeader { throw refusal }
+    let isCapturing = node.serving != nil && node.configuration.capturesBangumi
+    if isCapturing && !request.acceptLoss && node.configuration.canal.debezium.cluster.brokers.isEmpty {
+      if let obstacle = try await node.running(CaptureFeature.self).complete(time: SystemTime()) {
+        throw CommandFailure(.data, "the log cannot take over: \(obstacle)")
+      }
+      return Nothing()
+    }
+    guard request.acceptLoss && !isCapturing else {
+      throw CommandFailure(
+        .usage,
+        request.acceptLoss
+          ? "the node still captures"
+          : "only a running node that reads the binlog can check that no change is missing",
+        hint:
+          "to take over without the check, remove canal from the configuration, restart the node, and use --accept-loss"
+      )
+    }
+    let (service, log) = (try await catalogue().service(call, mayCreate: true), try await node.log())
+    if let refusal = service.refusal { throw refusal }
+    let (partition, loop) = (try log.topic(service.domain.topic).partitions[0], node.loop)
+    try await service.withCommandsPaused {
+      try await loop.run {
+        try await MySQLCapture.abandonSource(of: partition, in: log, on: loop, time: SystemTime())
+      }
+    }
+    return Nothing()
   }
 
   // MARK: Export

@@ -139,7 +139,7 @@ package enum CaptureOperations {
         "each of these \(captured.tables.count) tables would be replaced by the source's table of that name, or dropped if "
           + "there is none: \(captured.tables.keys.sorted().map(\.description).joined(separator: ", ")). \(origin)"
       ],
-      hint: "nothing was changed; confirm with --yes, or name the tables to read. "
-        + "`varve bangumi export` saves the tables of Bangumi's API")
+      hint: "nothing was changed; confirm with --yes, or name the tables to read"
+        + (captured.followsSource ? "" : ". `varve bangumi export` saves the tables of Bangumi's API"))
   }
 }

@@ -12,7 +12,8 @@ enum BangumiCommands {
       """,
     [
       .command(BangumiServeCommand.self), workers,
-      .command(BangumiImportCommand.self), .command(BangumiExportCommand.self),
+      .command(BangumiImportCommand.self), .command(BangumiTakeOverCommand.self),
+      .command(BangumiExportCommand.self),
     ]
   )
 

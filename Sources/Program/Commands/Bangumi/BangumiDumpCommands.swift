@@ -65,6 +65,35 @@ struct BangumiImportCommand: DataCommand {
   }
 }
 
+struct BangumiTakeOverCommand: DataCommand {
+  static let about = CommandDescription(
+    "take-over", "Let the log take over from the captured MySQL server.",
+    purpose: """
+      Checks that the server is read-only, and waits until the running node has captured all of its changes. Only then can \
+      captured tables be changed on the log, or exported.
+      """,
+    examples: [CommandExample("varve bangumi take-over", "Prepare to remove canal from the configuration.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = NodeOptions()
+  var acceptsLoss = false
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.flag(
+      "accept-loss", \.acceptsLoss,
+      "Give up the changes that were not captured, on a node that no longer captures.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await options.call(BangumiOperations.takeOver, .init(acceptLoss: acceptsLoss), console)
+    try console.print(
+      acceptsLoss
+        ? "the log has taken over"
+        : "the log has all changes: remove canal from the configuration, and restart the node")
+  }
+}
+
 struct BangumiExportCommand: DataCommand {
   static let about = CommandDescription(
     "export", "Export the tables as SQL for a MySQL server.",
@@ -85,6 +114,9 @@ struct BangumiExportCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.arguments("TABLE", \.tables, .string(bytes: 1...64), "Tables to export; default: all.")
+    arguments.rule("the export replaces rows in MySQL, so name its source with --data, --config or --node") {
+      $0.options.url != nil || $0.options.configuration.data != nil || $0.options.configuration.file != nil
+    }
   }
 
   func execute(_ console: Console) async throws {

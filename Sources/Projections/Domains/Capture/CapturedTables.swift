@@ -52,6 +52,12 @@ public struct CapturedTables: Sendable {
     return position.server.isEmpty || position.hasOwnChanges
   }
 
+  /// True if the source may have changes that the log lacks. The tables must then neither be changed here, nor replace those of the source.
+  public var followsSource: Bool { !tables.isEmpty && !hasOwnRows && position?.isFinal == false }
+
+  public static let takeOverAdvice =
+    "MySQL may have changes that were not captured: run `varve bangumi take-over` while the node captures"
+
   /// True if an operator has asked to read all tables again, and to drop those that the source does not have.
   public var areAllRequested: Bool { requests.contains(where: \.event.tables.isEmpty) }
 

@@ -40,6 +40,9 @@ public struct TableExport {
     if selected.isEmpty || !captured.hasOwnRows {
       try Self.requireComplete(selected.isEmpty ? Set(names) : selected, in: captured)
     }
+    if captured.followsSource {
+      throw .inconsistent(reason: "an export could delete rows, because \(CapturedTables.takeOverAdvice)")
+    }
     try write(Self.preamble)
     var exported: [String] = []
     for name in names where selected.isEmpty || selected.contains(name) {

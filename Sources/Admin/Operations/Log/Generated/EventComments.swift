@@ -78,6 +78,7 @@ enum EventComments {
     varve.canal.v1.PositionReached.event_checksum The CRC-32C of that event.
     varve.canal.v1.PositionReached.excluded_tables The numbers of the described tables that the configuration does not select, so that they miss changes.
     varve.canal.v1.PositionReached.precedes_lookup True if a snapshot has looked for a table by the name that it had at a later position, so that it may have read another.
+    varve.canal.v1.PositionReached.is_final True if the log may take over from the source: it has all changes of a read-only server, or an operator has accepted their loss.
     varve.canal.v1.PreparedTransaction An XA transaction whose rows were appended when it was prepared, and that is neither committed nor rolled back yet.
     varve.canal.v1.PreparedTransaction.id Its id, as the statements in the binlog have it.
     varve.canal.v1.PreparedTransaction.tables The numbers of the tables that it changes.

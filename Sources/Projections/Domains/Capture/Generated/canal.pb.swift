@@ -362,6 +362,9 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
   /// True if a snapshot has looked for a table by the name that it had at a later position, so that it may have read another.
   public var precedesLookup: Bool = false
 
+  /// True if the log may take over from the source: it has all changes of a read-only server, or an operator has accepted their loss.
+  public var isFinal: Bool = false
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.PositionReached", [
@@ -381,6 +384,7 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
     .packed(14, .uint32, MemoryLayout<Self>.offset(of: \.excludedTables)),
     .repeated(15, Varve_Canal_V1_PreparedTransaction.self, MemoryLayout<Self>.offset(of: \.prepared)),
     .plain(16, .bool, MemoryLayout<Self>.offset(of: \.precedesLookup)),
+    .plain(17, .bool, MemoryLayout<Self>.offset(of: \.isFinal)),
   ])
 }
 
