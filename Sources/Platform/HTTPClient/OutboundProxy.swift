@@ -5,8 +5,6 @@ import Runtime
 
 /// The proxy for `https` requests that `HTTPS_PROXY` names. It only carries a tunnel (RFC 9110 section 9.3.6), so TLS ends at the server.
 struct OutboundProxy {
-  private static let responseBytesMaximum = 16 << 10
-
   let url: HTTPClientURL
   private let authorization: String?
 
@@ -55,18 +53,19 @@ struct OutboundProxy {
     let proof = authorization.map { "Proxy-Authorization: Basic \($0)\r\n" } ?? ""
     connection.write(ByteBuffer("CONNECT \(target) HTTP/1.1\r\nHost: \(target)\r\n\(proof)\r\n"))
     try await connection.flush(until: deadline)
-    while connection.input.count < Self.responseBytesMaximum {
-      guard try await connection.receive(until: deadline) > 0 else { break }
-      let response = connection.input.withReadableBytes { Array($0) }
-      if response.count < 12 { continue }
-      guard response.starts(with: "HTTP/1.".utf8),
-        let status = Int(String(decoding: response[9..<12], as: UTF8.self))
-      else { break }
+    var parser = HTTP1ResponseParser()
+    while try await connection.receive(until: deadline) > 0 {
+      let response: HTTP1ResponseMessage?
+      do { response = try parser.next(from: &connection.input, requestMethod: .connect) } catch {
+        throw Self.failure("the proxy \(url.authority) has sent a malformed response: \(error)")
+      }
+      guard let status = response?.head.status.code else { continue }
       guard status / 100 == 2 else {
         throw Self.failure("the proxy \(url.authority) has refused the tunnel with the status \(status)")
       }
       // In TLS the client sends first, so nothing follows the head.
-      if response.suffix(4).elementsEqual("\r\n\r\n".utf8) { return connection.input.consume(response.count) }
+      if connection.input.isEmpty { return }
+      break
     }
     throw Self.failure("the proxy \(url.authority) has sent no valid response")
   }
