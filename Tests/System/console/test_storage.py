@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import subprocess
 
 import pytest
 
@@ -11,9 +12,9 @@ from ..admin.terminal import create_lake
 from ..admin.test_jobs import finished_job
 from ..faults.test_tables import flip
 from ..files.files_node import BAD_DATA, FilesNode, delete_disk, read, write
-from ..harness import VARVE, Node, free_port, run, wait
+from ..harness import VARVE, Node, Process, free_port, run, wait
 from ..harness.postgres import Postgres
-from ..harness.seaweedfs import Master, VolumeServer
+from ..harness.seaweedfs import WEED, Master, VolumeServer
 from .client import Client
 
 STRIPE = 64 << 10
@@ -242,6 +243,13 @@ def test_the_volumes_of_running_servers_are_shown_and_maintained(folder):
             run([*curl, "-F", "file=@-", f"http://{address}/1,{needle}01020304"], input=content)
         run([*curl, "-X", "DELETE", f"http://{address}/1,0201020304"])
         act("vacuum-volume", "no server of", on=f"127.0.0.1:{port}")
+        shell = Process([WEED, "shell", f"-master={master.address}"], folder / "shell.log", stdin=subprocess.PIPE, bufsize=0)
+        shell.stdin.write(b"lock\ncollection.list\n")
+        shell.wait_until("the lock", lambda: "demo" in shell.output())
+        act("vacuum-volume", "already locked")
+        shell.stdin.write(b"unlock\n")
+        shell.stdin.close()
+        shell.finish()
         assert b"unwanted" in data.read_bytes()
         act("vacuum-volume", "succeeded")
         assert b"unwanted" not in data.read_bytes()

@@ -74,7 +74,7 @@ package enum VolumeMaintenance {
     "volumes scrub", .post, path + "/scrub", right: .manage, "Check every needle of a volume.",
     example: example, kind: .job
   ) { request, call in
-    try await run(scrub.route, request, call) { try await $0.scrub(request.volume) }
+    try await run(scrub.route, request, call, changesVolume: false) { try await $0.scrub(request.volume) }
   }
 
   package static let rebuild: NodeOperation<Target, Rebuilt> = NodeOperation(
@@ -86,7 +86,7 @@ package enum VolumeMaintenance {
   }
 
   private static func run<Output: Codable & Sendable>(
-    _ route: OperationRoute, _ target: some VolumeTarget, _ call: NodeCall,
+    _ route: OperationRoute, _ target: some VolumeTarget, _ call: NodeCall, changesVolume: Bool = true,
     locally work: @escaping @Sendable (LocalVolumes) async throws -> Output
   ) async throws -> Output {
     if let servers = call.node.volumeServers {
@@ -101,7 +101,12 @@ package enum VolumeMaintenance {
       throw CommandFailure.notFound(
         "this volume server is \(local.server.identity.id), and acts for no other")
     }
-    do { return try await local.loop.run { try await work(local) } } catch let status as GRPCStatus {
+    do {
+      return try await local.loop.run { () async throws -> Output in
+        guard changesVolume else { return try await work(local) }
+        return try await local.server.master.withShellLock { try await work(local) }
+      }
+    } catch let status as GRPCStatus {
       if status.code == .notFound { throw CommandFailure.notFound(status.message) }
       throw CommandFailure(
         status.code == .unavailable ? .unavailable : .data, status.message,

@@ -1,3 +1,4 @@
+import Core
 public import GRPC
 public import Observability
 public import Runtime
@@ -95,6 +96,55 @@ public final class MasterClient: Sendable {
         throw .cancelled
       }
     }
+  }
+
+  // MARK: The shell's lock
+
+  /// Runs `body` with the lock that `lock` takes in `weed shell`, and cancels it if the lock cannot be renewed.
+  public func withShellLock<Output: Sendable>(_ body: @escaping @Sendable () async throws -> Output)
+    async throws -> Output
+  {
+    let (name, loop, timeout) = ("shell", channels.loop, Duration.seconds(5))
+    let lease = LockedValue(MasterPb_LeaseAdminTokenResponse())
+    // The release needs the token of the last response, so a request is never cancelled.
+    let renew: @Sendable () async throws -> Void = { [self] in
+      var request = MasterPb_LeaseAdminTokenRequest()
+      (request.previousToken, request.previousLockTime) = lease.withLock { ($0.token, $0.lockTsNs) }
+      (request.lockName, request.clientName) = (name, "volume server \(server.id)")
+      do throws(GRPCStatus) {
+        let response = try await channels.master(current).leaseAdminToken(request, .betweenServers(timeout))
+        lease.withLock { $0 = response }
+      } catch {
+        throw GRPCStatus(.unavailable, "the lock of weed shell is not available: \(error.message)")
+      }
+    }
+    try await loop.runUncancelled { try await renew() }
+    let result = await Result<Output, any Error> {
+      try await withThrowingTaskGroup(of: Output.self) { group in
+        group.addTask { try await loop.run { try await body() } }
+        group.addTask {
+          while true {
+            try await loop.time.sleep(for: .seconds(3))
+            try await loop.runUncancelled { try await renew() }
+          }
+        }
+        defer { group.cancelAll() }
+        guard let output = try await group.next() else { preconditionFailure("the group has tasks") }
+        return output
+      }
+    }
+    do {
+      try await loop.runUncancelled { [self] () async throws -> Void in
+        var request = MasterPb_ReleaseAdminTokenRequest()
+        (request.previousToken, request.previousLockTime) = lease.withLock { ($0.token, $0.lockTsNs) }
+        request.lockName = name
+        _ = try await channels.master(current).releaseAdminToken(request, .betweenServers(timeout))
+      }
+    } catch {
+      logger.warning(
+        "releasing the lock of weed shell failed, it will expire", ["cause": .string("\(error)")])
+    }
+    return try result.get()
   }
 
   // MARK: Changes

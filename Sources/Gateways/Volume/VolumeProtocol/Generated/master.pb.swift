@@ -6,6 +6,72 @@
 public import GRPC
 public import Protobuf
 
+/// The message `master_pb.LeaseAdminTokenRequest`.
+public struct MasterPb_LeaseAdminTokenRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var previousToken: Int64 = 0
+
+  public var previousLockTime: Int64 = 0
+
+  public var lockName: String = ""
+
+  public var clientName: String = ""
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.LeaseAdminTokenRequest", [
+    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.previousToken)),
+    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.previousLockTime)),
+    .plain(3, .string, MemoryLayout<Self>.offset(of: \.lockName)),
+    .plain(4, .string, MemoryLayout<Self>.offset(of: \.clientName)),
+  ])
+}
+
+/// The message `master_pb.LeaseAdminTokenResponse`.
+public struct MasterPb_LeaseAdminTokenResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var token: Int64 = 0
+
+  public var lockTsNs: Int64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.LeaseAdminTokenResponse", [
+    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.token)),
+    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.lockTsNs)),
+  ])
+}
+
+/// The message `master_pb.ReleaseAdminTokenRequest`.
+public struct MasterPb_ReleaseAdminTokenRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var previousToken: Int64 = 0
+
+  public var previousLockTime: Int64 = 0
+
+  public var lockName: String = ""
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.ReleaseAdminTokenRequest", [
+    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.previousToken)),
+    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.previousLockTime)),
+    .plain(3, .string, MemoryLayout<Self>.offset(of: \.lockName)),
+  ])
+}
+
+/// The message `master_pb.ReleaseAdminTokenResponse`.
+public struct MasterPb_ReleaseAdminTokenResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.ReleaseAdminTokenResponse", [])
+}
+
 /// The message `master_pb.DiskTag`.
 public struct MasterPb_DiskTag: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -899,88 +965,96 @@ public enum MasterPb_SeaweedService {
       ZV9zZXJ2ZXJfcGIuVm9sdW1lVGllck1vdmVEYXRGcm9tUmVtb3RlUmVxdWVzdBo1LnZvbHVtZV9zZXJ2ZXJfcGIuVm9sdW1lVGll\
       ck1vdmVEYXRGcm9tUmVtb3RlUmVzcG9uc2UwARJKCgVRdWVyeRIeLnZvbHVtZV9zZXJ2ZXJfcGIuUXVlcnlSZXF1ZXN0Gh8udm9s\
       dW1lX3NlcnZlcl9wYi5RdWVyaWVkU3RyaXBlMAESXAoLUmVjZWl2ZUZpbGUSJC52b2x1bWVfc2VydmVyX3BiLlJlY2VpdmVGaWxl\
-      UmVxdWVzdBolLnZvbHVtZV9zZXJ2ZXJfcGIuUmVjZWl2ZUZpbGVSZXNwb25zZSgBYgZwcm90bzMKri8KDG1hc3Rlci5wcm90bxIJ\
-      bWFzdGVyX3BiGhN2b2x1bWVfc2VydmVyLnByb3RvInQKB0Rpc2tUYWcSFwoHZGlza19pZBgBIAEoDVIGZGlza0lkEhIKBHRhZ3MY\
-      AiADKAlSBHRhZ3MSEgoEdHlwZRgDIAEoCVIEdHlwZRIoChBtYXhfdm9sdW1lX2NvdW50GAQgASgDUg5tYXhWb2x1bWVDb3VudCLw\
-      CwoJSGVhcnRiZWF0Eg4KAmlwGAEgASgJUgJpcBISCgRwb3J0GAIgASgNUgRwb3J0Eh0KCnB1YmxpY191cmwYAyABKAlSCXB1Ymxp\
-      Y1VybBJVChFtYXhfdm9sdW1lX2NvdW50cxgEIAMoCzIpLm1hc3Rlcl9wYi5IZWFydGJlYXQuTWF4Vm9sdW1lQ291bnRzRW50cnlS\
-      D21heFZvbHVtZUNvdW50cxIgCgxtYXhfZmlsZV9rZXkYBSABKARSCm1heEZpbGVLZXkSHwoLZGF0YV9jZW50ZXIYBiABKAlSCmRh\
-      dGFDZW50ZXISEgoEcmFjaxgHIAEoCVIEcmFjaxIdCgphZG1pbl9wb3J0GAggASgNUglhZG1pblBvcnQSPQoHdm9sdW1lcxgJIAMo\
-      CzIjLm1hc3Rlcl9wYi5Wb2x1bWVJbmZvcm1hdGlvbk1lc3NhZ2VSB3ZvbHVtZXMSSQoLbmV3X3ZvbHVtZXMYCiADKAsyKC5tYXN0\
-      ZXJfcGIuVm9sdW1lU2hvcnRJbmZvcm1hdGlvbk1lc3NhZ2VSCm5ld1ZvbHVtZXMSUQoPZGVsZXRlZF92b2x1bWVzGAsgAygLMigu\
-      bWFzdGVyX3BiLlZvbHVtZVNob3J0SW5mb3JtYXRpb25NZXNzYWdlUg5kZWxldGVkVm9sdW1lcxIkCg5oYXNfbm9fdm9sdW1lcxgM\
-      IAEoCFIMaGFzTm9Wb2x1bWVzEkcKCWVjX3NoYXJkcxgQIAMoCzIqLm1hc3Rlcl9wYi5Wb2x1bWVFY1NoYXJkSW5mb3JtYXRpb25N\
-      ZXNzYWdlUghlY1NoYXJkcxJOCg1uZXdfZWNfc2hhcmRzGBEgAygLMioubWFzdGVyX3BiLlZvbHVtZUVjU2hhcmRJbmZvcm1hdGlv\
-      bk1lc3NhZ2VSC25ld0VjU2hhcmRzElYKEWRlbGV0ZWRfZWNfc2hhcmRzGBIgAygLMioubWFzdGVyX3BiLlZvbHVtZUVjU2hhcmRJ\
-      bmZvcm1hdGlvbk1lc3NhZ2VSD2RlbGV0ZWRFY1NoYXJkcxInChBoYXNfbm9fZWNfc2hhcmRzGBMgASgIUg1oYXNOb0VjU2hhcmRz\
-      EhsKCWdycGNfcG9ydBgUIAEoDVIIZ3JwY1BvcnQSJQoObG9jYXRpb25fdXVpZHMYFSADKAlSDWxvY2F0aW9uVXVpZHMSDgoCaWQY\
-      FiABKAlSAmlkEjkKBXN0YXRlGBcgASgLMiMudm9sdW1lX3NlcnZlcl9wYi5Wb2x1bWVTZXJ2ZXJTdGF0ZVIFc3RhdGUSLwoJZGlz\
-      a190YWdzGBggAygLMhIubWFzdGVyX3BiLkRpc2tUYWdSCGRpc2tUYWdzElIKEGRpc2tfdG90YWxfYnl0ZXMYGSADKAsyKC5tYXN0\
-      ZXJfcGIuSGVhcnRiZWF0LkRpc2tUb3RhbEJ5dGVzRW50cnlSDmRpc2tUb3RhbEJ5dGVzEk8KD2Rpc2tfZnJlZV9ieXRlcxgaIAMo\
-      CzInLm1hc3Rlcl9wYi5IZWFydGJlYXQuRGlza0ZyZWVCeXRlc0VudHJ5Ug1kaXNrRnJlZUJ5dGVzEigKDXZvbHVtZV9kaWdlc3QY\
-      GyABKARIAFIMdm9sdW1lRGlnZXN0iAEBEkwKD2NoYW5nZWRfdm9sdW1lcxgcIAMoCzIjLm1hc3Rlcl9wYi5Wb2x1bWVJbmZvcm1h\
-      dGlvbk1lc3NhZ2VSDmNoYW5nZWRWb2x1bWVzGkIKFE1heFZvbHVtZUNvdW50c0VudHJ5EhAKA2tleRgBIAEoCVIDa2V5EhQKBXZh\
-      bHVlGAIgASgNUgV2YWx1ZToCOAEaQQoTRGlza1RvdGFsQnl0ZXNFbnRyeRIQCgNrZXkYASABKAlSA2tleRIUCgV2YWx1ZRgCIAEo\
-      BFIFdmFsdWU6AjgBGkAKEkRpc2tGcmVlQnl0ZXNFbnRyeRIQCgNrZXkYASABKAlSA2tleRIUCgV2YWx1ZRgCIAEoBFIFdmFsdWU6\
-      AjgBQhAKDl92b2x1bWVfZGlnZXN0IrwDChFIZWFydGJlYXRSZXNwb25zZRIqChF2b2x1bWVfc2l6ZV9saW1pdBgBIAEoBFIPdm9s\
-      dW1lU2l6ZUxpbWl0EhYKBmxlYWRlchgCIAEoCVIGbGVhZGVyEicKD21ldHJpY3NfYWRkcmVzcxgDIAEoCVIObWV0cmljc0FkZHJl\
-      c3MSOAoYbWV0cmljc19pbnRlcnZhbF9zZWNvbmRzGAQgASgNUhZtZXRyaWNzSW50ZXJ2YWxTZWNvbmRzEkQKEHN0b3JhZ2VfYmFj\
-      a2VuZHMYBSADKAsyGS5tYXN0ZXJfcGIuU3RvcmFnZUJhY2tlbmRSD3N0b3JhZ2VCYWNrZW5kcxIpChBkdXBsaWNhdGVkX3V1aWRz\
-      GAYgAygJUg9kdXBsaWNhdGVkVXVpZHMSIAoLcHJlYWxsb2NhdGUYByABKAhSC3ByZWFsbG9jYXRlEjUKF3Jlc2VuZF9mdWxsX3Zv\
-      bHVtZV9saXN0GAggASgIUhRyZXNlbmRGdWxsVm9sdW1lTGlzdBI2Chd2b2x1bWVfZGlnZXN0X3N1cHBvcnRlZBgJIAEoCFIVdm9s\
-      dW1lRGlnZXN0U3VwcG9ydGVkIuIEChhWb2x1bWVJbmZvcm1hdGlvbk1lc3NhZ2USDgoCaWQYASABKA1SAmlkEhIKBHNpemUYAiAB\
-      KARSBHNpemUSHgoKY29sbGVjdGlvbhgDIAEoCVIKY29sbGVjdGlvbhIdCgpmaWxlX2NvdW50GAQgASgEUglmaWxlQ291bnQSIQoM\
-      ZGVsZXRlX2NvdW50GAUgASgEUgtkZWxldGVDb3VudBIsChJkZWxldGVkX2J5dGVfY291bnQYBiABKARSEGRlbGV0ZWRCeXRlQ291\
-      bnQSGwoJcmVhZF9vbmx5GAcgASgIUghyZWFkT25seRIrChFyZXBsaWNhX3BsYWNlbWVudBgIIAEoDVIQcmVwbGljYVBsYWNlbWVu\
-      dBIYCgd2ZXJzaW9uGAkgASgNUgd2ZXJzaW9uEhAKA3R0bBgKIAEoDVIDdHRsEikKEGNvbXBhY3RfcmV2aXNpb24YCyABKA1SD2Nv\
-      bXBhY3RSZXZpc2lvbhIsChJtb2RpZmllZF9hdF9zZWNvbmQYDCABKANSEG1vZGlmaWVkQXRTZWNvbmQSLgoTcmVtb3RlX3N0b3Jh\
-      Z2VfbmFtZRgNIAEoCVIRcmVtb3RlU3RvcmFnZU5hbWUSLAoScmVtb3RlX3N0b3JhZ2Vfa2V5GA4gASgJUhByZW1vdGVTdG9yYWdl\
-      S2V5EhsKCWRpc2tfdHlwZRgPIAEoCVIIZGlza1R5cGUSFwoHZGlza19pZBgQIAEoDVIGZGlza0lkEi8KFHJlYWRfb25seV9jYW5f\
-      ZGVsZXRlGBEgASgIUhFyZWFkT25seUNhbkRlbGV0ZSKsAgodVm9sdW1lU2hvcnRJbmZvcm1hdGlvbk1lc3NhZ2USDgoCaWQYASAB\
-      KA1SAmlkEh4KCmNvbGxlY3Rpb24YAyABKAlSCmNvbGxlY3Rpb24SKwoRcmVwbGljYV9wbGFjZW1lbnQYCCABKA1SEHJlcGxpY2FQ\
-      bGFjZW1lbnQSGAoHdmVyc2lvbhgJIAEoDVIHdmVyc2lvbhIQCgN0dGwYCiABKA1SA3R0bBIbCglkaXNrX3R5cGUYDyABKAlSCGRp\
-      c2tUeXBlEhcKB2Rpc2tfaWQYECABKA1SBmRpc2tJZBIbCglyZWFkX29ubHkYESABKAhSCHJlYWRPbmx5Ei8KFHJlYWRfb25seV9j\
-      YW5fZGVsZXRlGBIgASgIUhFyZWFkT25seUNhbkRlbGV0ZSLUAgofVm9sdW1lRWNTaGFyZEluZm9ybWF0aW9uTWVzc2FnZRIOCgJp\
-      ZBgBIAEoDVICaWQSHgoKY29sbGVjdGlvbhgCIAEoCVIKY29sbGVjdGlvbhIiCg1lY19pbmRleF9iaXRzGAMgASgNUgtlY0luZGV4\
-      Qml0cxIbCglkaXNrX3R5cGUYBCABKAlSCGRpc2tUeXBlEiIKDWV4cGlyZV9hdF9zZWMYBSABKARSC2V4cGlyZUF0U2VjEhcKB2Rp\
-      c2tfaWQYBiABKA1SBmRpc2tJZBIfCgtzaGFyZF9zaXplcxgHIAMoA1IKc2hhcmRTaXplcxIdCgpmaWxlX2NvdW50GAggASgEUglm\
-      aWxlQ291bnQSIQoMZGVsZXRlX2NvdW50GAkgASgEUgtkZWxldGVDb3VudBIgCgxlbmNvZGVfdHNfbnMYDiABKANSCmVuY29kZVRz\
-      TnMivgEKDlN0b3JhZ2VCYWNrZW5kEhIKBHR5cGUYASABKAlSBHR5cGUSDgoCaWQYAiABKAlSAmlkEkkKCnByb3BlcnRpZXMYAyAD\
-      KAsyKS5tYXN0ZXJfcGIuU3RvcmFnZUJhY2tlbmQuUHJvcGVydGllc0VudHJ5Ugpwcm9wZXJ0aWVzGj0KD1Byb3BlcnRpZXNFbnRy\
-      eRIQCgNrZXkYASABKAlSA2tleRIUCgV2YWx1ZRgCIAEoCVIFdmFsdWU6AjgBImIKE0xvb2t1cFZvbHVtZVJlcXVlc3QSKwoSdm9s\
-      dW1lX29yX2ZpbGVfaWRzGAEgAygJUg92b2x1bWVPckZpbGVJZHMSHgoKY29sbGVjdGlvbhgCIAEoCVIKY29sbGVjdGlvbiKVAgoU\
-      TG9va3VwVm9sdW1lUmVzcG9uc2USYAoTdm9sdW1lX2lkX2xvY2F0aW9ucxgBIAMoCzIwLm1hc3Rlcl9wYi5Mb29rdXBWb2x1bWVS\
-      ZXNwb25zZS5Wb2x1bWVJZExvY2F0aW9uUhF2b2x1bWVJZExvY2F0aW9ucxqaAQoQVm9sdW1lSWRMb2NhdGlvbhIpChF2b2x1bWVf\
-      b3JfZmlsZV9pZBgBIAEoCVIOdm9sdW1lT3JGaWxlSWQSMQoJbG9jYXRpb25zGAIgAygLMhMubWFzdGVyX3BiLkxvY2F0aW9uUgls\
-      b2NhdGlvbnMSFAoFZXJyb3IYAyABKAlSBWVycm9yEhIKBGF1dGgYBCABKAlSBGF1dGgi7QEKCExvY2F0aW9uEhAKA3VybBgBIAEo\
-      CVIDdXJsEh0KCnB1YmxpY191cmwYAiABKAlSCXB1YmxpY1VybBIbCglncnBjX3BvcnQYAyABKA1SCGdycGNQb3J0Eh8KC2RhdGFf\
-      Y2VudGVyGAQgASgJUgpkYXRhQ2VudGVyEiQKDmRhdGFfaW5fcmVtb3RlGAUgASgIUgxkYXRhSW5SZW1vdGUSGwoJcmVhZF9vbmx5\
-      GAYgASgIUghyZWFkT25seRIvChRyZWFkX29ubHlfY2FuX2RlbGV0ZRgHIAEoCFIRcmVhZE9ubHlDYW5EZWxldGUiNAoVTG9va3Vw\
-      RWNWb2x1bWVSZXF1ZXN0EhsKCXZvbHVtZV9pZBgBIAEoDVIIdm9sdW1lSWQi+wEKFkxvb2t1cEVjVm9sdW1lUmVzcG9uc2USGwoJ\
-      dm9sdW1lX2lkGAEgASgNUgh2b2x1bWVJZBJhChJzaGFyZF9pZF9sb2NhdGlvbnMYAiADKAsyMy5tYXN0ZXJfcGIuTG9va3VwRWNW\
-      b2x1bWVSZXNwb25zZS5FY1NoYXJkSWRMb2NhdGlvblIQc2hhcmRJZExvY2F0aW9ucxphChFFY1NoYXJkSWRMb2NhdGlvbhIZCghz\
-      aGFyZF9pZBgBIAEoDVIHc2hhcmRJZBIxCglsb2NhdGlvbnMYAiADKAsyEy5tYXN0ZXJfcGIuTG9jYXRpb25SCWxvY2F0aW9ucyKT\
-      AgoZVm9sdW1lTWFya1JlYWRvbmx5UmVxdWVzdBIOCgJpcBgBIAEoCVICaXASEgoEcG9ydBgCIAEoDVIEcG9ydBIbCgl2b2x1bWVf\
-      aWQYBCABKA1SCHZvbHVtZUlkEh4KCmNvbGxlY3Rpb24YBSABKAlSCmNvbGxlY3Rpb24SKwoRcmVwbGljYV9wbGFjZW1lbnQYBiAB\
-      KA1SEHJlcGxpY2FQbGFjZW1lbnQSGAoHdmVyc2lvbhgHIAEoDVIHdmVyc2lvbhIQCgN0dGwYCCABKA1SA3R0bBIbCglkaXNrX3R5\
-      cGUYCSABKAlSCGRpc2tUeXBlEh8KC2lzX3JlYWRvbmx5GAogASgIUgppc1JlYWRvbmx5IhwKGlZvbHVtZU1hcmtSZWFkb25seVJl\
-      c3BvbnNlIh8KHUdldE1hc3RlckNvbmZpZ3VyYXRpb25SZXF1ZXN0IuADCh5HZXRNYXN0ZXJDb25maWd1cmF0aW9uUmVzcG9uc2US\
-      JwoPbWV0cmljc19hZGRyZXNzGAEgASgJUg5tZXRyaWNzQWRkcmVzcxI4ChhtZXRyaWNzX2ludGVydmFsX3NlY29uZHMYAiABKA1S\
-      Fm1ldHJpY3NJbnRlcnZhbFNlY29uZHMSRAoQc3RvcmFnZV9iYWNrZW5kcxgDIAMoCzIZLm1hc3Rlcl9wYi5TdG9yYWdlQmFja2Vu\
-      ZFIPc3RvcmFnZUJhY2tlbmRzEi8KE2RlZmF1bHRfcmVwbGljYXRpb24YBCABKAlSEmRlZmF1bHRSZXBsaWNhdGlvbhIWCgZsZWFk\
-      ZXIYBSABKAlSBmxlYWRlchIwChV2b2x1bWVfc2l6ZV9saW1pdF9tX2IYBiABKA1SEXZvbHVtZVNpemVMaW1pdE1CEi0KEnZvbHVt\
-      ZV9wcmVhbGxvY2F0ZRgHIAEoCFIRdm9sdW1lUHJlYWxsb2NhdGUSLwoTbWFpbnRlbmFuY2Vfc2NyaXB0cxgIIAEoCVISbWFpbnRl\
-      bmFuY2VTY3JpcHRzEjoKGW1haW50ZW5hbmNlX3NsZWVwX21pbnV0ZXMYCSABKA1SF21haW50ZW5hbmNlU2xlZXBNaW51dGVzIkYK\
-      C1BpbmdSZXF1ZXN0EhYKBnRhcmdldBgBIAEoCVIGdGFyZ2V0Eh8KC3RhcmdldF90eXBlGAIgASgJUgp0YXJnZXRUeXBlInoKDFBp\
-      bmdSZXNwb25zZRIiCg1zdGFydF90aW1lX25zGAEgASgDUgtzdGFydFRpbWVOcxIkCg5yZW1vdGVfdGltZV9ucxgCIAEoA1IMcmVt\
-      b3RlVGltZU5zEiAKDHN0b3BfdGltZV9ucxgDIAEoA1IKc3RvcFRpbWVOczKFBAoHU2Vhd2VlZBJPCgxMb29rdXBWb2x1bWUSHi5t\
-      YXN0ZXJfcGIuTG9va3VwVm9sdW1lUmVxdWVzdBofLm1hc3Rlcl9wYi5Mb29rdXBWb2x1bWVSZXNwb25zZRJVCg5Mb29rdXBFY1Zv\
-      bHVtZRIgLm1hc3Rlcl9wYi5Mb29rdXBFY1ZvbHVtZVJlcXVlc3QaIS5tYXN0ZXJfcGIuTG9va3VwRWNWb2x1bWVSZXNwb25zZRJh\
-      ChJWb2x1bWVNYXJrUmVhZG9ubHkSJC5tYXN0ZXJfcGIuVm9sdW1lTWFya1JlYWRvbmx5UmVxdWVzdBolLm1hc3Rlcl9wYi5Wb2x1\
-      bWVNYXJrUmVhZG9ubHlSZXNwb25zZRJtChZHZXRNYXN0ZXJDb25maWd1cmF0aW9uEigubWFzdGVyX3BiLkdldE1hc3RlckNvbmZp\
-      Z3VyYXRpb25SZXF1ZXN0GikubWFzdGVyX3BiLkdldE1hc3RlckNvbmZpZ3VyYXRpb25SZXNwb25zZRI3CgRQaW5nEhYubWFzdGVy\
-      X3BiLlBpbmdSZXF1ZXN0GhcubWFzdGVyX3BiLlBpbmdSZXNwb25zZRJHCg1TZW5kSGVhcnRiZWF0EhQubWFzdGVyX3BiLkhlYXJ0\
-      YmVhdBocLm1hc3Rlcl9wYi5IZWFydGJlYXRSZXNwb25zZSgBMAFiBnByb3RvMw==
+      UmVxdWVzdBolLnZvbHVtZV9zZXJ2ZXJfcGIuUmVjZWl2ZUZpbGVSZXNwb25zZSgBYgZwcm90bzMKkTQKDG1hc3Rlci5wcm90bxIJ\
+      bWFzdGVyX3BiGhN2b2x1bWVfc2VydmVyLnByb3RvIqsBChZMZWFzZUFkbWluVG9rZW5SZXF1ZXN0EiUKDnByZXZpb3VzX3Rva2Vu\
+      GAEgASgDUg1wcmV2aW91c1Rva2VuEiwKEnByZXZpb3VzX2xvY2tfdGltZRgCIAEoA1IQcHJldmlvdXNMb2NrVGltZRIbCglsb2Nr\
+      X25hbWUYAyABKAlSCGxvY2tOYW1lEh8KC2NsaWVudF9uYW1lGAQgASgJUgpjbGllbnROYW1lIk0KF0xlYXNlQWRtaW5Ub2tlblJl\
+      c3BvbnNlEhQKBXRva2VuGAEgASgDUgV0b2tlbhIcCgpsb2NrX3RzX25zGAIgASgDUghsb2NrVHNOcyKMAQoYUmVsZWFzZUFkbWlu\
+      VG9rZW5SZXF1ZXN0EiUKDnByZXZpb3VzX3Rva2VuGAEgASgDUg1wcmV2aW91c1Rva2VuEiwKEnByZXZpb3VzX2xvY2tfdGltZRgC\
+      IAEoA1IQcHJldmlvdXNMb2NrVGltZRIbCglsb2NrX25hbWUYAyABKAlSCGxvY2tOYW1lIhsKGVJlbGVhc2VBZG1pblRva2VuUmVz\
+      cG9uc2UidAoHRGlza1RhZxIXCgdkaXNrX2lkGAEgASgNUgZkaXNrSWQSEgoEdGFncxgCIAMoCVIEdGFncxISCgR0eXBlGAMgASgJ\
+      UgR0eXBlEigKEG1heF92b2x1bWVfY291bnQYBCABKANSDm1heFZvbHVtZUNvdW50IvALCglIZWFydGJlYXQSDgoCaXAYASABKAlS\
+      AmlwEhIKBHBvcnQYAiABKA1SBHBvcnQSHQoKcHVibGljX3VybBgDIAEoCVIJcHVibGljVXJsElUKEW1heF92b2x1bWVfY291bnRz\
+      GAQgAygLMikubWFzdGVyX3BiLkhlYXJ0YmVhdC5NYXhWb2x1bWVDb3VudHNFbnRyeVIPbWF4Vm9sdW1lQ291bnRzEiAKDG1heF9m\
+      aWxlX2tleRgFIAEoBFIKbWF4RmlsZUtleRIfCgtkYXRhX2NlbnRlchgGIAEoCVIKZGF0YUNlbnRlchISCgRyYWNrGAcgASgJUgRy\
+      YWNrEh0KCmFkbWluX3BvcnQYCCABKA1SCWFkbWluUG9ydBI9Cgd2b2x1bWVzGAkgAygLMiMubWFzdGVyX3BiLlZvbHVtZUluZm9y\
+      bWF0aW9uTWVzc2FnZVIHdm9sdW1lcxJJCgtuZXdfdm9sdW1lcxgKIAMoCzIoLm1hc3Rlcl9wYi5Wb2x1bWVTaG9ydEluZm9ybWF0\
+      aW9uTWVzc2FnZVIKbmV3Vm9sdW1lcxJRCg9kZWxldGVkX3ZvbHVtZXMYCyADKAsyKC5tYXN0ZXJfcGIuVm9sdW1lU2hvcnRJbmZv\
+      cm1hdGlvbk1lc3NhZ2VSDmRlbGV0ZWRWb2x1bWVzEiQKDmhhc19ub192b2x1bWVzGAwgASgIUgxoYXNOb1ZvbHVtZXMSRwoJZWNf\
+      c2hhcmRzGBAgAygLMioubWFzdGVyX3BiLlZvbHVtZUVjU2hhcmRJbmZvcm1hdGlvbk1lc3NhZ2VSCGVjU2hhcmRzEk4KDW5ld19l\
+      Y19zaGFyZHMYESADKAsyKi5tYXN0ZXJfcGIuVm9sdW1lRWNTaGFyZEluZm9ybWF0aW9uTWVzc2FnZVILbmV3RWNTaGFyZHMSVgoR\
+      ZGVsZXRlZF9lY19zaGFyZHMYEiADKAsyKi5tYXN0ZXJfcGIuVm9sdW1lRWNTaGFyZEluZm9ybWF0aW9uTWVzc2FnZVIPZGVsZXRl\
+      ZEVjU2hhcmRzEicKEGhhc19ub19lY19zaGFyZHMYEyABKAhSDWhhc05vRWNTaGFyZHMSGwoJZ3JwY19wb3J0GBQgASgNUghncnBj\
+      UG9ydBIlCg5sb2NhdGlvbl91dWlkcxgVIAMoCVINbG9jYXRpb25VdWlkcxIOCgJpZBgWIAEoCVICaWQSOQoFc3RhdGUYFyABKAsy\
+      Iy52b2x1bWVfc2VydmVyX3BiLlZvbHVtZVNlcnZlclN0YXRlUgVzdGF0ZRIvCglkaXNrX3RhZ3MYGCADKAsyEi5tYXN0ZXJfcGIu\
+      RGlza1RhZ1IIZGlza1RhZ3MSUgoQZGlza190b3RhbF9ieXRlcxgZIAMoCzIoLm1hc3Rlcl9wYi5IZWFydGJlYXQuRGlza1RvdGFs\
+      Qnl0ZXNFbnRyeVIOZGlza1RvdGFsQnl0ZXMSTwoPZGlza19mcmVlX2J5dGVzGBogAygLMicubWFzdGVyX3BiLkhlYXJ0YmVhdC5E\
+      aXNrRnJlZUJ5dGVzRW50cnlSDWRpc2tGcmVlQnl0ZXMSKAoNdm9sdW1lX2RpZ2VzdBgbIAEoBEgAUgx2b2x1bWVEaWdlc3SIAQES\
+      TAoPY2hhbmdlZF92b2x1bWVzGBwgAygLMiMubWFzdGVyX3BiLlZvbHVtZUluZm9ybWF0aW9uTWVzc2FnZVIOY2hhbmdlZFZvbHVt\
+      ZXMaQgoUTWF4Vm9sdW1lQ291bnRzRW50cnkSEAoDa2V5GAEgASgJUgNrZXkSFAoFdmFsdWUYAiABKA1SBXZhbHVlOgI4ARpBChNE\
+      aXNrVG90YWxCeXRlc0VudHJ5EhAKA2tleRgBIAEoCVIDa2V5EhQKBXZhbHVlGAIgASgEUgV2YWx1ZToCOAEaQAoSRGlza0ZyZWVC\
+      eXRlc0VudHJ5EhAKA2tleRgBIAEoCVIDa2V5EhQKBXZhbHVlGAIgASgEUgV2YWx1ZToCOAFCEAoOX3ZvbHVtZV9kaWdlc3QivAMK\
+      EUhlYXJ0YmVhdFJlc3BvbnNlEioKEXZvbHVtZV9zaXplX2xpbWl0GAEgASgEUg92b2x1bWVTaXplTGltaXQSFgoGbGVhZGVyGAIg\
+      ASgJUgZsZWFkZXISJwoPbWV0cmljc19hZGRyZXNzGAMgASgJUg5tZXRyaWNzQWRkcmVzcxI4ChhtZXRyaWNzX2ludGVydmFsX3Nl\
+      Y29uZHMYBCABKA1SFm1ldHJpY3NJbnRlcnZhbFNlY29uZHMSRAoQc3RvcmFnZV9iYWNrZW5kcxgFIAMoCzIZLm1hc3Rlcl9wYi5T\
+      dG9yYWdlQmFja2VuZFIPc3RvcmFnZUJhY2tlbmRzEikKEGR1cGxpY2F0ZWRfdXVpZHMYBiADKAlSD2R1cGxpY2F0ZWRVdWlkcxIg\
+      CgtwcmVhbGxvY2F0ZRgHIAEoCFILcHJlYWxsb2NhdGUSNQoXcmVzZW5kX2Z1bGxfdm9sdW1lX2xpc3QYCCABKAhSFHJlc2VuZEZ1\
+      bGxWb2x1bWVMaXN0EjYKF3ZvbHVtZV9kaWdlc3Rfc3VwcG9ydGVkGAkgASgIUhV2b2x1bWVEaWdlc3RTdXBwb3J0ZWQi4gQKGFZv\
+      bHVtZUluZm9ybWF0aW9uTWVzc2FnZRIOCgJpZBgBIAEoDVICaWQSEgoEc2l6ZRgCIAEoBFIEc2l6ZRIeCgpjb2xsZWN0aW9uGAMg\
+      ASgJUgpjb2xsZWN0aW9uEh0KCmZpbGVfY291bnQYBCABKARSCWZpbGVDb3VudBIhCgxkZWxldGVfY291bnQYBSABKARSC2RlbGV0\
+      ZUNvdW50EiwKEmRlbGV0ZWRfYnl0ZV9jb3VudBgGIAEoBFIQZGVsZXRlZEJ5dGVDb3VudBIbCglyZWFkX29ubHkYByABKAhSCHJl\
+      YWRPbmx5EisKEXJlcGxpY2FfcGxhY2VtZW50GAggASgNUhByZXBsaWNhUGxhY2VtZW50EhgKB3ZlcnNpb24YCSABKA1SB3ZlcnNp\
+      b24SEAoDdHRsGAogASgNUgN0dGwSKQoQY29tcGFjdF9yZXZpc2lvbhgLIAEoDVIPY29tcGFjdFJldmlzaW9uEiwKEm1vZGlmaWVk\
+      X2F0X3NlY29uZBgMIAEoA1IQbW9kaWZpZWRBdFNlY29uZBIuChNyZW1vdGVfc3RvcmFnZV9uYW1lGA0gASgJUhFyZW1vdGVTdG9y\
+      YWdlTmFtZRIsChJyZW1vdGVfc3RvcmFnZV9rZXkYDiABKAlSEHJlbW90ZVN0b3JhZ2VLZXkSGwoJZGlza190eXBlGA8gASgJUghk\
+      aXNrVHlwZRIXCgdkaXNrX2lkGBAgASgNUgZkaXNrSWQSLwoUcmVhZF9vbmx5X2Nhbl9kZWxldGUYESABKAhSEXJlYWRPbmx5Q2Fu\
+      RGVsZXRlIqwCCh1Wb2x1bWVTaG9ydEluZm9ybWF0aW9uTWVzc2FnZRIOCgJpZBgBIAEoDVICaWQSHgoKY29sbGVjdGlvbhgDIAEo\
+      CVIKY29sbGVjdGlvbhIrChFyZXBsaWNhX3BsYWNlbWVudBgIIAEoDVIQcmVwbGljYVBsYWNlbWVudBIYCgd2ZXJzaW9uGAkgASgN\
+      Ugd2ZXJzaW9uEhAKA3R0bBgKIAEoDVIDdHRsEhsKCWRpc2tfdHlwZRgPIAEoCVIIZGlza1R5cGUSFwoHZGlza19pZBgQIAEoDVIG\
+      ZGlza0lkEhsKCXJlYWRfb25seRgRIAEoCFIIcmVhZE9ubHkSLwoUcmVhZF9vbmx5X2Nhbl9kZWxldGUYEiABKAhSEXJlYWRPbmx5\
+      Q2FuRGVsZXRlItQCCh9Wb2x1bWVFY1NoYXJkSW5mb3JtYXRpb25NZXNzYWdlEg4KAmlkGAEgASgNUgJpZBIeCgpjb2xsZWN0aW9u\
+      GAIgASgJUgpjb2xsZWN0aW9uEiIKDWVjX2luZGV4X2JpdHMYAyABKA1SC2VjSW5kZXhCaXRzEhsKCWRpc2tfdHlwZRgEIAEoCVII\
+      ZGlza1R5cGUSIgoNZXhwaXJlX2F0X3NlYxgFIAEoBFILZXhwaXJlQXRTZWMSFwoHZGlza19pZBgGIAEoDVIGZGlza0lkEh8KC3No\
+      YXJkX3NpemVzGAcgAygDUgpzaGFyZFNpemVzEh0KCmZpbGVfY291bnQYCCABKARSCWZpbGVDb3VudBIhCgxkZWxldGVfY291bnQY\
+      CSABKARSC2RlbGV0ZUNvdW50EiAKDGVuY29kZV90c19ucxgOIAEoA1IKZW5jb2RlVHNOcyK+AQoOU3RvcmFnZUJhY2tlbmQSEgoE\
+      dHlwZRgBIAEoCVIEdHlwZRIOCgJpZBgCIAEoCVICaWQSSQoKcHJvcGVydGllcxgDIAMoCzIpLm1hc3Rlcl9wYi5TdG9yYWdlQmFj\
+      a2VuZC5Qcm9wZXJ0aWVzRW50cnlSCnByb3BlcnRpZXMaPQoPUHJvcGVydGllc0VudHJ5EhAKA2tleRgBIAEoCVIDa2V5EhQKBXZh\
+      bHVlGAIgASgJUgV2YWx1ZToCOAEiYgoTTG9va3VwVm9sdW1lUmVxdWVzdBIrChJ2b2x1bWVfb3JfZmlsZV9pZHMYASADKAlSD3Zv\
+      bHVtZU9yRmlsZUlkcxIeCgpjb2xsZWN0aW9uGAIgASgJUgpjb2xsZWN0aW9uIpUCChRMb29rdXBWb2x1bWVSZXNwb25zZRJgChN2\
+      b2x1bWVfaWRfbG9jYXRpb25zGAEgAygLMjAubWFzdGVyX3BiLkxvb2t1cFZvbHVtZVJlc3BvbnNlLlZvbHVtZUlkTG9jYXRpb25S\
+      EXZvbHVtZUlkTG9jYXRpb25zGpoBChBWb2x1bWVJZExvY2F0aW9uEikKEXZvbHVtZV9vcl9maWxlX2lkGAEgASgJUg52b2x1bWVP\
+      ckZpbGVJZBIxCglsb2NhdGlvbnMYAiADKAsyEy5tYXN0ZXJfcGIuTG9jYXRpb25SCWxvY2F0aW9ucxIUCgVlcnJvchgDIAEoCVIF\
+      ZXJyb3ISEgoEYXV0aBgEIAEoCVIEYXV0aCLtAQoITG9jYXRpb24SEAoDdXJsGAEgASgJUgN1cmwSHQoKcHVibGljX3VybBgCIAEo\
+      CVIJcHVibGljVXJsEhsKCWdycGNfcG9ydBgDIAEoDVIIZ3JwY1BvcnQSHwoLZGF0YV9jZW50ZXIYBCABKAlSCmRhdGFDZW50ZXIS\
+      JAoOZGF0YV9pbl9yZW1vdGUYBSABKAhSDGRhdGFJblJlbW90ZRIbCglyZWFkX29ubHkYBiABKAhSCHJlYWRPbmx5Ei8KFHJlYWRf\
+      b25seV9jYW5fZGVsZXRlGAcgASgIUhFyZWFkT25seUNhbkRlbGV0ZSI0ChVMb29rdXBFY1ZvbHVtZVJlcXVlc3QSGwoJdm9sdW1l\
+      X2lkGAEgASgNUgh2b2x1bWVJZCL7AQoWTG9va3VwRWNWb2x1bWVSZXNwb25zZRIbCgl2b2x1bWVfaWQYASABKA1SCHZvbHVtZUlk\
+      EmEKEnNoYXJkX2lkX2xvY2F0aW9ucxgCIAMoCzIzLm1hc3Rlcl9wYi5Mb29rdXBFY1ZvbHVtZVJlc3BvbnNlLkVjU2hhcmRJZExv\
+      Y2F0aW9uUhBzaGFyZElkTG9jYXRpb25zGmEKEUVjU2hhcmRJZExvY2F0aW9uEhkKCHNoYXJkX2lkGAEgASgNUgdzaGFyZElkEjEK\
+      CWxvY2F0aW9ucxgCIAMoCzITLm1hc3Rlcl9wYi5Mb2NhdGlvblIJbG9jYXRpb25zIpMCChlWb2x1bWVNYXJrUmVhZG9ubHlSZXF1\
+      ZXN0Eg4KAmlwGAEgASgJUgJpcBISCgRwb3J0GAIgASgNUgRwb3J0EhsKCXZvbHVtZV9pZBgEIAEoDVIIdm9sdW1lSWQSHgoKY29s\
+      bGVjdGlvbhgFIAEoCVIKY29sbGVjdGlvbhIrChFyZXBsaWNhX3BsYWNlbWVudBgGIAEoDVIQcmVwbGljYVBsYWNlbWVudBIYCgd2\
+      ZXJzaW9uGAcgASgNUgd2ZXJzaW9uEhAKA3R0bBgIIAEoDVIDdHRsEhsKCWRpc2tfdHlwZRgJIAEoCVIIZGlza1R5cGUSHwoLaXNf\
+      cmVhZG9ubHkYCiABKAhSCmlzUmVhZG9ubHkiHAoaVm9sdW1lTWFya1JlYWRvbmx5UmVzcG9uc2UiHwodR2V0TWFzdGVyQ29uZmln\
+      dXJhdGlvblJlcXVlc3Qi4AMKHkdldE1hc3RlckNvbmZpZ3VyYXRpb25SZXNwb25zZRInCg9tZXRyaWNzX2FkZHJlc3MYASABKAlS\
+      Dm1ldHJpY3NBZGRyZXNzEjgKGG1ldHJpY3NfaW50ZXJ2YWxfc2Vjb25kcxgCIAEoDVIWbWV0cmljc0ludGVydmFsU2Vjb25kcxJE\
+      ChBzdG9yYWdlX2JhY2tlbmRzGAMgAygLMhkubWFzdGVyX3BiLlN0b3JhZ2VCYWNrZW5kUg9zdG9yYWdlQmFja2VuZHMSLwoTZGVm\
+      YXVsdF9yZXBsaWNhdGlvbhgEIAEoCVISZGVmYXVsdFJlcGxpY2F0aW9uEhYKBmxlYWRlchgFIAEoCVIGbGVhZGVyEjAKFXZvbHVt\
+      ZV9zaXplX2xpbWl0X21fYhgGIAEoDVIRdm9sdW1lU2l6ZUxpbWl0TUISLQoSdm9sdW1lX3ByZWFsbG9jYXRlGAcgASgIUhF2b2x1\
+      bWVQcmVhbGxvY2F0ZRIvChNtYWludGVuYW5jZV9zY3JpcHRzGAggASgJUhJtYWludGVuYW5jZVNjcmlwdHMSOgoZbWFpbnRlbmFu\
+      Y2Vfc2xlZXBfbWludXRlcxgJIAEoDVIXbWFpbnRlbmFuY2VTbGVlcE1pbnV0ZXMiRgoLUGluZ1JlcXVlc3QSFgoGdGFyZ2V0GAEg\
+      ASgJUgZ0YXJnZXQSHwoLdGFyZ2V0X3R5cGUYAiABKAlSCnRhcmdldFR5cGUiegoMUGluZ1Jlc3BvbnNlEiIKDXN0YXJ0X3RpbWVf\
+      bnMYASABKANSC3N0YXJ0VGltZU5zEiQKDnJlbW90ZV90aW1lX25zGAIgASgDUgxyZW1vdGVUaW1lTnMSIAoMc3RvcF90aW1lX25z\
+      GAMgASgDUgpzdG9wVGltZU5zMr8FCgdTZWF3ZWVkEk8KDExvb2t1cFZvbHVtZRIeLm1hc3Rlcl9wYi5Mb29rdXBWb2x1bWVSZXF1\
+      ZXN0Gh8ubWFzdGVyX3BiLkxvb2t1cFZvbHVtZVJlc3BvbnNlElUKDkxvb2t1cEVjVm9sdW1lEiAubWFzdGVyX3BiLkxvb2t1cEVj\
+      Vm9sdW1lUmVxdWVzdBohLm1hc3Rlcl9wYi5Mb29rdXBFY1ZvbHVtZVJlc3BvbnNlEmEKElZvbHVtZU1hcmtSZWFkb25seRIkLm1h\
+      c3Rlcl9wYi5Wb2x1bWVNYXJrUmVhZG9ubHlSZXF1ZXN0GiUubWFzdGVyX3BiLlZvbHVtZU1hcmtSZWFkb25seVJlc3BvbnNlEm0K\
+      FkdldE1hc3RlckNvbmZpZ3VyYXRpb24SKC5tYXN0ZXJfcGIuR2V0TWFzdGVyQ29uZmlndXJhdGlvblJlcXVlc3QaKS5tYXN0ZXJf\
+      cGIuR2V0TWFzdGVyQ29uZmlndXJhdGlvblJlc3BvbnNlEjcKBFBpbmcSFi5tYXN0ZXJfcGIuUGluZ1JlcXVlc3QaFy5tYXN0ZXJf\
+      cGIuUGluZ1Jlc3BvbnNlEkcKDVNlbmRIZWFydGJlYXQSFC5tYXN0ZXJfcGIuSGVhcnRiZWF0GhwubWFzdGVyX3BiLkhlYXJ0YmVh\
+      dFJlc3BvbnNlKAEwARJYCg9MZWFzZUFkbWluVG9rZW4SIS5tYXN0ZXJfcGIuTGVhc2VBZG1pblRva2VuUmVxdWVzdBoiLm1hc3Rl\
+      cl9wYi5MZWFzZUFkbWluVG9rZW5SZXNwb25zZRJeChFSZWxlYXNlQWRtaW5Ub2tlbhIjLm1hc3Rlcl9wYi5SZWxlYXNlQWRtaW5U\
+      b2tlblJlcXVlc3QaJC5tYXN0ZXJfcGIuUmVsZWFzZUFkbWluVG9rZW5SZXNwb25zZWIGcHJvdG8z
       """
 
   /// The service's methods.
@@ -1008,6 +1082,14 @@ public enum MasterPb_SeaweedService {
     /// Registers a volume server and its volumes for as long as the stream lasts.
     public static let sendHeartbeat = GRPC.GRPCMethod<MasterPb_Heartbeat, MasterPb_HeartbeatResponse>(
       GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "SendHeartbeat"), .bidirectional)
+
+    /// Takes or renews a lock, which expires after ten seconds.
+    public static let leaseAdminToken = GRPC.GRPCMethod<MasterPb_LeaseAdminTokenRequest, MasterPb_LeaseAdminTokenResponse>(
+      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "LeaseAdminToken"), .unary)
+
+    /// Releases a lock.
+    public static let releaseAdminToken = GRPC.GRPCMethod<MasterPb_ReleaseAdminTokenRequest, MasterPb_ReleaseAdminTokenResponse>(
+      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "ReleaseAdminToken"), .unary)
   }
 }
 
@@ -1057,5 +1139,19 @@ public struct MasterPb_SeaweedServiceClient: Sendable {
     _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCStreamingCall<MasterPb_Heartbeat, MasterPb_HeartbeatResponse> {
     try await self.caller.bidirectional(MasterPb_SeaweedService.Methods.sendHeartbeat, options)
+  }
+
+  /// Takes or renews a lock, which expires after ten seconds.
+  public func leaseAdminToken(
+    _ request: MasterPb_LeaseAdminTokenRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> MasterPb_LeaseAdminTokenResponse {
+    try await self.caller.unary(MasterPb_SeaweedService.Methods.leaseAdminToken, request, options)
+  }
+
+  /// Releases a lock.
+  public func releaseAdminToken(
+    _ request: MasterPb_ReleaseAdminTokenRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> MasterPb_ReleaseAdminTokenResponse {
+    try await self.caller.unary(MasterPb_SeaweedService.Methods.releaseAdminToken, request, options)
   }
 }
