@@ -60,7 +60,7 @@ STEPS = {
     "docs/internals/fault-testing.md": {"scripts/crash-test": "test -x scripts/crash-test # {}"},
     "docs/reference/protocols/files-grpc.md": {"(umask 077": f"{FILE_SYSTEM}\n{{}}"},
     "docs/guides/files/from-wormfs.md": {
-        "export VARVE_CONFIG": "mkdir config; cp ../../docs/examples/storage_node.yaml config; touch data/metadata.db\n{}",
+        "export VARVE_CONFIG": "mkdir config; cp ../../docs/examples/storage_node.yaml config\n{}",
         "varve serve": "{} --set admin.listen=127.0.0.1:7071 --set files.listen=127.0.0.1:4003 & ready 7071",
         # WormFS itself is not among the peers.
         "wormfs store": "# {}",

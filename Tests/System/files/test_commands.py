@@ -359,6 +359,7 @@ def test_import_takes_what_is_readable_and_reports_the_rest(folder):
     write(f"{chunks}/chunk_index.json", "{")
     files[nameless] = (f"/lost+found/{nameless}", files[nameless][1])
     overwritten, chunks = wormfs.store(root, "/earlier", randbytes(9000))
+    vanished, _ = wormfs.store(root, "/between", randbytes(100), folder=chunks)
     add("/same hash", 100, folder=chunks)
 
     lost, lost_chunks = wormfs.store(root, "/gone/lost", lost_data := randbytes(9000))
@@ -376,7 +377,9 @@ def test_import_takes_what_is_readable_and_reports_the_rest(folder):
         before = snapshot(root)
         report = import_files(node, root, DATA_LOST)
         outcomes = (
-            dict.fromkeys(files, "imported") | dict.fromkeys((lost, wrong, short, overwritten), "unreadable") | {taken: "refused"}
+            dict.fromkeys(files, "imported")
+            | dict.fromkeys((lost, wrong, short, overwritten, vanished), "unreadable")
+            | {taken: "refused"}
         )
         assert {file: line["outcome"] for file, line in report.items()} == outcomes
         assert report[damaged]["note"] == "6 chunks were missing or corrupt"
@@ -395,7 +398,8 @@ def test_import_takes_what_is_readable_and_reports_the_rest(folder):
         for path in (wrong_chunks, short_chunks, chunks):
             shutil.rmtree(path)
         node.stop()
-        result = node.command("files", "import", root, code=ISSUES_FOUND)
+        result = node.command("files", "import", root, "--metadata", f"{folder}/absent.db", code=ISSUES_FOUND)
+        assert "files may be missing" in result.stderr
         assert result.stdout.splitlines()[-1] == "1 file imported (8.79 KiB), 6 present already, 1 refused, 0 unreadable"
         assert f"refused: /taken ({wormfs.folder_of('/taken')}): /taken exists" in result.stdout
         assert node.retrieve(lost) == lost_data, "the file that was lost"

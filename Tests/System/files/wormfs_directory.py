@@ -1,7 +1,9 @@
 """Writes a storage_root as WormFS does, without any code of Varve."""
 
+import contextlib
 import json
 import os
+import sqlite3
 import struct
 import uuid
 import zlib
@@ -41,16 +43,23 @@ def folder_of(path):
     return f"{zlib.crc32(digits[:3].encode()) % 1000 + 1:03}/{digits}"
 
 
+def execute(root, statement, *values):
+    with contextlib.closing(sqlite3.connect(f"{root}/../metadata.db", isolation_level=None)) as database:
+        database.execute(statement, values)
+
+
 def create(root):
     assert folder_of("/test/file1.txt") == "430/00010knz3p"
     assert [shard.hex() for shard in encode(b"WormFS!", 3, 2, 7)[3:]] == ["1b2921", "b34556"]
     for number in range(1, 1001):
         os.makedirs(f"{root}/{number:03}")
+    execute(root, "CREATE TABLE files (file_id TEXT PRIMARY KEY, path TEXT UNIQUE NOT NULL, size INTEGER NOT NULL)")
 
 
 def store(root, path, content, data=4, parity=2, stripe_bytes=4096, checksum=None, folder=None):
     """Returns the ID of the file and its folder."""
     file_id, folder = uuid.uuid4(), folder or f"{root}/{folder_of(path)}"
+    execute(root, "INSERT INTO files VALUES (?, ?, ?)", str(file_id), path, len(content))
     index = {
         "file_id": str(file_id),
         "file_path": path,

@@ -2,6 +2,7 @@ import Chunks
 import CommandLine
 import Configuration
 import Core
+import Database
 import Disk
 import GRPC
 import Lifecycle
@@ -22,10 +23,13 @@ struct FileImportCommand: DataCommand {
 
   var options = FilesOptions()
   var directory = ""
+  var metadata: String?
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.argument("DIRECTORY", \.directory, .directory, "The storage_root of WormFS.")
+    arguments.option(
+      "metadata", \.metadata, .path, "The metadata_db_path of WormFS; default: metadata.db beside DIRECTORY.")
   }
 
   func execute(_ console: Console) async throws {
@@ -40,16 +44,23 @@ struct FileImportCommand: DataCommand {
       ProgressState("importing", unit: .items("files"), total: folders.count), console: console)
     var counts: [FolderImport.Outcome: Int] = [:]
     var bytes: UInt64 = 0
+    var found: Set<UUID> = []
     try await options.transfer(console) { transfer in
       defer { progress.stop() }
       for folder in folders {
         for report in try await FolderImport(source: source, transfer: transfer).run(folder) {
           counts[report.outcome, default: 0] += 1
+          if let id = report.fileID { found.insert(id) }
           if report.outcome == .imported { bytes += report.bytes }
           try print(report, folder, console)
         }
         progress.advance(by: 1)
       }
+    }
+    let missing = Result { try missingFiles(besides: found) }
+    if case .success(let reports) = missing {
+      counts[.unreadable, default: 0] += reports.count
+      for report in reports { try print(report, "no folder", console) }
     }
     let (refused, unreadable) = (counts[.refused] ?? 0, counts[.unreadable] ?? 0)
     if !options.isJSON {
@@ -57,12 +68,33 @@ struct FileImportCommand: DataCommand {
         "\((counts[.imported] ?? 0).counted("file")) imported (\(bytes.sizeText)), \(counts[.present] ?? 0) present already, "
           + "\(refused) refused, \(unreadable) unreadable")
     }
+    if case .failure(let error) = missing {
+      throw CommandFailure(
+        unreadable > 0 ? .lost : .found,
+        "files may be missing, because WormFS's list of them cannot be read: \(error)",
+        hint: "name its metadata_db_path with --metadata, and import again")
+    }
     if unreadable > 0 { throw CommandFailure(.lost, "\(unreadable.counted("file")) cannot be read") }
     if refused > 0 {
       throw CommandFailure(
         .found, "\(refused.counted("file was", "files were")) refused",
         hint: "remove the causes, and import again")
     }
+  }
+
+  /// The other files in WormFS's database. A file leaves no chunk if WormFS has stored a later path with the same hash in its folder.
+  private func missingFiles(besides found: Set<UUID>) throws -> [FolderImport.Report] {
+    var reports: [FolderImport.Report] = []
+    try ForeignDatabase.query(
+      "SELECT file_id, path, size FROM files", in: metadata ?? "\(directory)/../metadata.db"
+    ) { row in
+      var report = FolderImport.Report(note: "WormFS lists the file, but has none of its chunks")
+      if case .text(let id) = row[0] { report.fileID = UUID(id) }
+      if case .text(let path) = row[1] { report.path = path }
+      if case .integer(let size) = row[2] { report.bytes = UInt64(clamping: size) }
+      if report.fileID.map(found.contains) != true { reports.append(report) }
+    }
+    return reports
   }
 
   private struct ImportedFile: Encodable {

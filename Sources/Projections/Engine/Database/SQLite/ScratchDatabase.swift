@@ -30,3 +30,17 @@ package final class ScratchDatabase {
     return prepared
   }
 }
+
+/// A SQLite file of another program.
+package enum ForeignDatabase {
+  /// Runs a query without changing the file. Blocks.
+  package static func query(_ sql: StaticString, in path: String, _ body: ([SQLValue]) -> Void)
+    throws(DatabaseError)
+  {
+    let handle = try SQLiteConnection.open(path, mode: .reader)
+    let text = UnsafeBufferPointer(start: sql.utf8Start, count: sql.utf8CodeUnitCount)
+    try SQLiteStatement(preparing: text, on: handle, isKept: false).query([]) { row throws(DatabaseError) in
+      body(try row.values())
+    }
+  }
+}
