@@ -220,6 +220,8 @@ final class CaptureSession {
         try await handle(decoded, decoder)
         if writer.isFull { try await flush() }
       }
+      // A position at the beginning of a file is not the end of any transaction.
+      if decoder.position == target?.binlog { break }
       if time.monotonic >= turnEnd {
         await server.loop.yield()
         turnEnd = time.monotonic.advanced(by: Self.turnMaximum)

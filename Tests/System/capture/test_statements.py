@@ -171,3 +171,14 @@ def test_an_account_without_the_global_lock_reads_many_tables(folder, servers):
     shop.node.settings["canal.mysql.user"] = "hosted"
     shop.node.start_streaming()
     assert len(tables_read(shop)) == 18
+
+
+def test_a_table_is_read_at_the_beginning_of_a_binlog_file_without_global_ids(folder):
+    shop = Shop(folder, MySQL(folder / "server", options=["--gtid-mode=OFF"]).start(), None)
+    shop.node.settings["canal.mysql.user"] = "root"
+    shop.node.start_streaming().stop()
+    shop.sql("FLUSH BINARY LOGS")
+    shop.command("canal", "snapshot", "shop.good")
+    shop.node.start_streaming()
+    shop.catch_up()
+    assert shop.query("SELECT id FROM good").split() == ["1", "2"]
