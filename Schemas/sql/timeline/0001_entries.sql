@@ -14,5 +14,6 @@ CREATE TABLE chii_timeline (
 CREATE TABLE message_positions (
   partition INTEGER NOT NULL PRIMARY KEY,
   next_offset INTEGER NOT NULL,
-  latest_time INTEGER NOT NULL
+  latest_time INTEGER NOT NULL,
+  topic_timeline INTEGER NOT NULL
 ) STRICT;

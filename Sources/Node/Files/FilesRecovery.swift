@@ -57,6 +57,7 @@ package struct FilesRecovery {
     try LocalFileSystem().replace(atomically: Self.marker(in: context), with: ByteBuffer())
     let loop = context.loops.next()
     try await storage.with(.full, on: loop) { models in
+      try await (models as? ReadModelSchemas)?.attach(to: log, replacingLostLog: true)
       try await models.followRestoredTopic(of: try TopologyDomain(), in: log, on: loop)
       try await models.followRestoredTopic(of: try NamespaceDomain(), in: log, on: loop)
     }

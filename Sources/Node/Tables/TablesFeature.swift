@@ -32,7 +32,8 @@ package struct QueriesFeature: NodeFeature {
       if try files.exists(directory) { try files.removeTree(directory) }
     }
     let service = QueryService(
-      scope.context.provided((any TableRegistry).self), limits: limits, directory: directory,
+      scope.context.provided((any TableRegistry).self), log: try await scope.need(LogFeature.self),
+      limits: limits, directory: directory,
       on: scope.loops.next(),
       logger: scope.logger)
     scope.onStop { _ in await service.stop() }

@@ -16,7 +16,7 @@ public struct MySQLTimeline: Sendable {
         """
         CREATE TABLE IF NOT EXISTS \(Self.positions) (
           consumer VARBINARY(200) NOT NULL, topic VARBINARY(249) NOT NULL, partition_index INT NOT NULL,
-          next_offset BIGINT NOT NULL, latest_time BIGINT NOT NULL,
+          next_offset BIGINT NOT NULL, latest_time BIGINT NOT NULL, topic_timeline BIGINT NOT NULL,
           PRIMARY KEY (consumer, topic, partition_index)) ENGINE=InnoDB
         """)
     }
@@ -45,7 +45,7 @@ public struct MySQLTimeline: Sendable {
       }
       for (key, position) in positions {
         try await connection.execute(
-          "REPLACE INTO \(Self.positions) VALUES (\(connection.literal(consumer)), \(connection.literal(key.topic)), \(key.index), \(position.next), \(position.time))"
+          "REPLACE INTO \(Self.positions) VALUES (\(connection.literal(consumer)), \(connection.literal(key.topic)), \(key.index), \(position.next), \(position.time), \(position.topicTimeline))"
         )
       }
       try await connection.execute("COMMIT")
@@ -62,13 +62,13 @@ public struct MySQLTimeline: Sendable {
   ) async throws(MySQLError) -> TimelinePosition {
     let rows = try await connection.query(
       """
-      SELECT next_offset, latest_time FROM \(positions) WHERE consumer = \(connection.literal(consumer))
+      SELECT next_offset, latest_time, topic_timeline FROM \(positions) WHERE consumer = \(connection.literal(consumer))
       AND topic = \(connection.literal(partition.topic)) AND partition_index = \(partition.index) FOR UPDATE
       """)
-    guard let row = rows.first, row.count == 2, let next = row[0].flatMap({ Int64($0) }),
-      let time = row[1].flatMap({ Int64($0) })
+    guard let row = rows.first, row.count == 3, let next = row[0].flatMap({ Int64($0) }),
+      let time = row[1].flatMap({ Int64($0) }), let topicTimeline = row[2].flatMap({ Int64($0) })
     else { return TimelinePosition() }
-    return TimelinePosition(next: next, time: time)
+    return TimelinePosition(next: next, time: time, topicTimeline: topicTimeline)
   }
 
   // MARK: Calls

@@ -97,7 +97,8 @@ public final class TimelineWorker: BangumiWorker {
     return TimelineMessage(
       topic: record.topic,
       action: ConsumedAction(
-        rules, partition: record.partition, offset: stored.offset, timestamp: stored.timestamp),
+        rules, partition: record.partition, offset: stored.offset, timestamp: stored.timestamp,
+        topicTimeline: record.timeline),
       record: stored.record)
   }
 

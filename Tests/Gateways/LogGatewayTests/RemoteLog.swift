@@ -10,8 +10,6 @@ struct RemoteLog: Sendable {
   /// Timeout of unary calls.
   var timeout = Duration.seconds(30)
   let client: Varve_Log_V1_LogServiceClient
-  /// The restore epoch of each topic that was used, and the error since one of them has risen.
-  private let restores = LockedValue<(epochs: [TopicName: Int32], failure: LogError?)>(([:], nil))
 
   init(_ transport: any GRPCTransport) { client = Varve_Log_V1_LogServiceClient(transport) }
 
@@ -30,7 +28,6 @@ struct RemoteLog: Sendable {
   struct Topic: Sendable {
     let description: TopicDescription
     var name: TopicName { description.name }
-    let restoreEpoch: Int32
     /// By index. `trouble` is the reason why a partition refuses appends.
     let partitions: [(extent: OffsetRange, trouble: String?)]
   }
@@ -49,7 +46,6 @@ struct RemoteLog: Sendable {
   private func listing(_ name: TopicName) async throws(LogError) -> Varve_Log_V1_TopicListing {
     let response = try await mapError { () throws(GRPCStatus) in try await listings(of: name) }
     guard let listing = response.first else { throw .unknownTopic(name) }
-    try note(listing)
     return listing
   }
 
@@ -57,23 +53,6 @@ struct RemoteLog: Sendable {
     var request = Varve_Log_V1_TopicsRequest()
     request.topic = name.text
     return try await client.topics(request, options).topics
-  }
-
-  func note(_ listing: Varve_Log_V1_TopicListing) throws(LogError) {
-    let name = try TopicName(allowingInternal: listing.name)
-    restores.withLock { seen in
-      guard let before = seen.epochs.updateValue(listing.restoreEpoch, forKey: name),
-        before < listing.restoreEpoch
-      else { return }
-      seen.failure = .remote(
-        "the log was restored from a backup, and may lack records that were read; restart this process")
-    }
-    try requireNoRestore()
-  }
-
-  /// Throws once the log is known to have been restored while this client was using it.
-  func requireNoRestore() throws(LogError) {
-    if let failure = restores.withLock({ $0.failure }) { throw failure }
   }
 
   @discardableResult
@@ -131,7 +110,6 @@ struct RemoteLog: Sendable {
   func append(
     _ records: [Record], to partition: PartitionID, _ options: AppendOptions = .durable
   ) async throws(LogError) -> AppendReceipt {
-    try requireNoRestore()
     var request = Varve_Log_V1_AppendRequest()
     request.topic = partition.topic.text
     request.partition = UInt32(partition.index)
@@ -243,7 +221,6 @@ extension RemoteLog.Topic {
     description = TopicDescription(
       name: try TopicName(allowingInternal: listing.name), id: id,
       settings: try TopicSettings(listing.settings, topic: listing.name))
-    restoreEpoch = listing.restoreEpoch
     partitions = try listing.partitions.map { partition throws(LogError) in
       (try OffsetRange(partition.extent), partition.trouble.isEmpty ? nil : partition.trouble)
     }

@@ -86,14 +86,11 @@ struct RemoteSubscription: Sendable {
   /// Receives one response, or waits before a retry.
   private mutating func receive() async throws(LogError) {
     let response: Varve_Log_V1_ReadResponse
-    var listings: [Varve_Log_V1_TopicListing] = []
     do throws(GRPCStatus) {
       let call = try await open()
       guard let received = try await call.next() else {
         throw GRPCStatus(.unavailable, "the node ended the call")
       }
-      // The node that has come back may have been restored, and have other records at these offsets.
-      if losses > 0 { listings = try await log.listings(of: partition.topic) }
       response = received
     } catch {
       responses = nil
@@ -102,7 +99,6 @@ struct RemoteSubscription: Sendable {
       if let lossesMaximum, losses > lossesMaximum { throw LogError(error) }
       return try await awaitRetry()
     }
-    for listing in listings { try log.note(listing) }
     losses = 0
     buffer = response.batches
     knownEnd = max(knownEnd, try LogOffset(received: response.extent.end))

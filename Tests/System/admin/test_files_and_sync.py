@@ -282,7 +282,6 @@ def test_the_first_signing_key_needs_no_restart(folder):
         assert "promoted_for_signing=true" in afar(node, *keygen).stdout
         assert len(json.loads(get(port, "/.well-known/jwks.json"))["keys"]) == 1
         assert node.run("sync", "federation-keys").stdout.endswith("#one signs\n")
-        assert node.run("sync", "renew").stdout == "renewed spaces: 0\n"
         node.run("sync", "home", uuid.uuid4(), "there.example.com", code=BAD_DATA)
         node.stop()
         node.start().wait_for_lines("federation signing key loaded")

@@ -103,6 +103,7 @@ def test_blobs_return_and_cursors_are_renewed(folder, blobs, store):
         node.settings["sync.blobs.bucket"] = "new"
     lose_and_restore(node, folder / "backups")
     blobs.check(node.start())
+    blobs.push(b"new")
     assert cursor() > seen
     verify_node(node)
 

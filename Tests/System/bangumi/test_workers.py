@@ -384,13 +384,15 @@ def posts(site):
     return sorted(row[0] for row in site.sql("SELECT tml_memo FROM chii_timeline"))
 
 
-def produce(site, value, partition=0, **settings):
+def produce(site, value, partition=0, timestamp=0, **settings):
     producer = confluent_kafka.Producer({"bootstrap.servers": f"127.0.0.1:{site.kafka_port}"} | settings)
     if "transactional.id" in settings:
         producer.init_transactions(PATIENCE)
         producer.begin_transaction()
     errors = []
-    producer.produce("timeline", value, partition=partition, on_delivery=lambda error, _: errors.append(error))
+    producer.produce(
+        "timeline", value, partition=partition, timestamp=timestamp, on_delivery=lambda error, _: errors.append(error)
+    )
     assert producer.flush(PATIENCE) == 0 and errors == [None]
     return producer
 
@@ -514,7 +516,8 @@ def test_a_deleted_timeline_is_created_again(folder, database):
     node.wait_until("the first post", lambda: node.metrics()["varve_timeline_worker_actions_total"] == 1)
     node.run("log", "topic", "delete", "timeline", "--yes")
     node.wait_until("the topic", lambda: "timeline" in node.run("log", "topic", "list").stdout.split())
-    produce(site, post("second"))
+    # The clock of this producer is behind.
+    produce(site, post("second"), timestamp=1_000_000_000_000)
     node.wait_until("the second post", lambda: posts(site) == ["first", "second"])
     node.stop()
 

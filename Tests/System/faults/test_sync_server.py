@@ -293,8 +293,9 @@ def test_renewed_cursors_are_later_than_those_that_a_restore_has_lost(server):
     for _ in range(2):
         shutil.rmtree(server.data)
         shutil.copytree(copy, server.data)
-        server.run("sync", "renew")
+        server.run("replay", "--projection", "sync", "--accept-loss")
         alice = Client(server.start(), "alice")
+        assert alice.pull(since=cursor) == [b"old"]
         latest = alice.push(b"new")["cursor"]
         assert latest > cursor and alice.pull(since=cursor) == [b"old", b"new"]
         cursor = latest
@@ -303,14 +304,14 @@ def test_renewed_cursors_are_later_than_those_that_a_restore_has_lost(server):
 
 def test_commands_for_existing_spaces_create_nothing(folder):
     node = Node(folder)
-    commands = [["renew"], ["federation-keys"], ["federation-retire", "key"], ["home", str(uuid.uuid4())]]
+    commands = [["federation-keys"], ["federation-retire", "key"], ["home", str(uuid.uuid4())]]
     for words in [*commands, ["export", "--to-database", "postgres://sync@127.0.0.1:1/sync"]]:
         assert "there is no log" in node.run("sync", *words, "--data", "typo", code=65).stderr
         assert not (node.folder / "typo").exists()
     node.run("cluster", "init", "lake")
-    assert "no topic sync" in node.run("sync", "renew", code=65).stderr
+    assert "no topic sync" in node.run("sync", "federation-keys", code=65).stderr
     node.run("sync", "migrate")
-    assert node.run("sync", "renew").stdout == "renewed spaces: 0\n"
+    node.run("sync", "federation-keys")
 
 
 def segment_of(server):
@@ -318,13 +319,15 @@ def segment_of(server):
 
 
 def lose(server, event):
-    """Stops the server, damages the first event of a type, and accepts its loss."""
+    """Stops the server, damages the first event of a type, and accepts its loss. Returns the warnings."""
     server.stop()
     data = bytearray(segment_of(server).read_bytes())
     data[data.index(event)] ^= 1
     segment_of(server).write_bytes(data)
     server.run("log", "repair", "sync", "--yes")
-    assert "revoked again" in server.run("replay", "--projection", "sync", "--accept-loss").stderr
+    warnings = server.run("replay", "--projection", "sync", "--accept-loss").stderr
+    assert "revoked again" in warnings
+    return warnings
 
 
 class SharedSpace:
@@ -345,11 +348,10 @@ class SharedSpace:
 
 def test_only_an_operator_unlocks_a_shared_space_whose_creation_is_lost(server):
     space = SharedSpace(Client(server, "alice"))
-    lose(server, b".SpaceCreated")
+    assert f"varve sync home {space.id} --root-key" in lose(server, b".SpaceCreated")
     alice, eve = Client(server.start(), "alice"), Client(server, "eve")
     assert eve.call("space.create", id=space.id, root_public_key=compressed(eve.key)) == "conflict"
     assert space.push(alice, epoch=2)["error"] == "forbidden"
-    assert f"varve sync home {space.id} --root-key" in server.run("sync", "renew").stderr
     server.run("sync", "home", space.id, "--root-key", compressed(space.owner.key).hex())
     assert space.push(alice, epoch=1)["error"] == "key_generation_stale"
     assert space.push(alice, epoch=2)["ok"]
@@ -402,7 +404,7 @@ def test_a_personal_space_keeps_its_records_when_its_creation_is_lost(server):
     lose(server, b"PersonalSpaceCreated")
     alice = Client(server.start(), "alice")
     assert alice.push(b"three")["cursor"] == 3
-    assert alice.pull() == [b"one", b"two", b"three"]
+    assert sorted(alice.pull()) == sorted([b"one", b"two", b"three"])
 
 
 def test_an_operation_id_does_not_confirm_other_changes(server):

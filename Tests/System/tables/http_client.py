@@ -41,6 +41,10 @@ def removed(id):
     return {"type": "Removed", "id": id}
 
 
+def without_timelines(positions):
+    return [position.rpartition(".")[0] for position in positions]
+
+
 def send(node, path, parameters=(), user="admin", headers=None, body=None, method=None):
     """Returns the response, whose body is still unread."""
     connection = http.client.HTTPConnection(node.settings["projections.http.listen"], timeout=PATIENCE)

@@ -13,7 +13,7 @@ import pytest
 from ..admin.api import principals, token
 from ..harness import Node, Process, wait
 from ..harness.postgres import Postgres
-from .http_client import Follower, Items, fetch, ports, put, removed, send
+from .http_client import Follower, Items, fetch, ports, put, removed, send, without_timelines
 
 ORIGIN = "https://shop.example"
 NOTES = [None, "", 'a "b", c', "line\nbreak", "用户", "'; drop table items; --"]
@@ -97,7 +97,8 @@ def test_filters(stock):
 def test_rows_by_key(stock):
     for row in stock.rows[:4]:
         id = urllib.parse.quote(row["id"], safe="")
-        assert stock.get(f"tables/items/{id}") == {"row": row, "position": [stock.position]}
+        found = stock.get(f"tables/items/{id}")
+        assert (found["row"], without_timelines(found["position"])) == (row, [stock.position])
         assert stock.get(f"tables/pairs/{row['shelf']},{id}")["row"]["id"] == row["id"]
     stock.get("tables/items/none", status=404)
     stock.get("tables/pairs/a", status=400)
@@ -168,7 +169,7 @@ def test_positions_tags_and_moments(node):
 
     def tag(status, known='""'):
         with send(node, "/versions/tables/items/a", headers={"If-None-Match": known}) as response:
-            assert (response.status, response.headers["Varve-Position"]) == (status, items.position)
+            assert (response.status, without_timelines([response.headers["Varve-Position"]])) == (status, [items.position])
             return response.headers["ETag"]
 
     first = tag(304, tag(200))
@@ -235,7 +236,9 @@ def test_rights(node, stock):
     stock.get("sql", body={"sql": "select id from items where id in (select id from pairs)"}, user="items", status=400)
     assert stock.get("queries/mine", user="b")["rows"] == [{"id": row["id"]} for row in stock.rows if row["shelf"] == "b"]
     stock.get("queries/mine", {"_caller": "a"}, user="b", status=400)
-    assert fetch(node, "", user="items") == {"projections": [{"name": "stock", "position": [stock.position]}]}
+    assert fetch(node, "", user="items") == {
+        "projections": [{"name": "stock", "position": stock.get("tables/items")["position"]}]
+    }
     assert [table["name"] for table in fetch(node, "/stock", user="items")["tables"]] == ["items"]
     assert stock.kcat(*sign_in("items")) == stock.table()
     assert stock.kcat(*sign_in("b"), code=1) == stock.kcat(*sign_in("stranger"), code=1) == {}

@@ -12,7 +12,7 @@ from ..admin.api import principals
 from ..harness import Process, free_port, is_listening, wait
 from ..harness.cluster import Cluster
 from ..harness.postgres import Postgres
-from .http_client import Follower, Items, fetch, ports, put, removed
+from .http_client import Follower, Items, fetch, ports, put, removed, without_timelines
 
 PAGE = """<script>
 for (const [name, url] of Object.entries(URLS)) {
@@ -71,7 +71,7 @@ def test_copies_equal_the_table(folder, store):
         assert follower.connect() == ["put a", "put b", "put c"]
         check(3)
         items.produce(put("d"))
-        assert fetch(other, "/stock/tables/items/d")["position"] == [items.position]
+        assert without_timelines(fetch(other, "/stock/tables/items/d")["position"]) == [items.position]
 
         items.declare(":amount * 10")
         items.produce(removed("b"))
@@ -105,7 +105,8 @@ def test_a_follower_does_not_answer_from_before_a_skip(folder):
             leader.run("log", "append", "ids", '{"id": "a"}')
 
         def position(node):
-            return wait("a response", lambda: fetch(node, "/ids/tables/t"), ignoring=(AssertionError, OSError))["position"]
+            page = wait("a response", lambda: fetch(node, "/ids/tables/t"), ignoring=(AssertionError, OSError))
+            return without_timelines(page["position"])
 
         # These reads return when the nodes have stopped at the duplicate.
         assert position(leader) == position(follower) == ["ids-0@1"]

@@ -145,6 +145,7 @@ package struct ClusterFounding: Sendable {
         ?? ReplicaRecord(
           adopting: current.log, cluster: current.clusterID(), generation: known.generation, files: files)
       record.generation = UUID.random()
+      try TopicTimelineMarks(in: current.log, files: files).place()
       // With the former key, any backup of this node would be a member of the recovered cluster.
       let key = try Ed25519.PrivateKey()
       let roster = Roster(

@@ -138,6 +138,10 @@ package struct KafkaMigration {
 
   private func requireMovable(_ log: EventLog) throws -> [TopicName] {
     if let defect = log.defect() { throw defect }
+    guard try TopicTimelineMarks(in: log.path, files: files).topics().isEmpty else {
+      throw CommandFailure(
+        .data, "the node has not run since its recovery", hint: "start it once, and stop it again")
+    }
     try UnfinishedImport.requireNone(in: log, reserved: configuration.reservedNames)
     if let open = log.partitions.first(where: { $0.lastStableOffset < $0.extent().end }) {
       throw CommandFailure(

@@ -43,6 +43,9 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     }
     // A client sends the position of its last change, whichever domain that was made in.
     let own = position?.partition.topic == domain.topic ? position : nil
+    if let log = call.node.startedLog, let loss = try await own?.loss(in: log) {
+      throw CommandFailure(.data, loss, hint: "repeat the request without X-Varve-Position")
+    }
     switch opened(in: call.node) {
     case let service as DomainService<Decider>:
       if call.node.notLeader != nil { await service.catchUpWithOwnLog() }
@@ -63,7 +66,7 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     -> Decider.Reply
   {
     let accepted = try await service(call, mayCreate: mayCreate).submit(command, id: call.nextCommandID())
-    call.reached(position: accepted.position.description)
+    call.reached(position: accepted.position.text(in: try await call.node.log()))
     return accepted.reply
   }
 

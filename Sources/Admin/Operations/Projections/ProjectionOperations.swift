@@ -193,7 +193,14 @@ package enum ProjectionOperations {
         of: projection, from: stored.log, on: stored.loop, mayDecide: call.node.notLeader == nil,
         progress: progress
       ) { try await call.node.log() }
+      // A follower only replaces its own tables.
+      if call.node.notLeader == nil { try await call.node.log().beginTimeline(of: projection.topic) }
       if let warning = consequenceOfLoss(in: projection) { call.warn(warning) }
+      if projection is SyncDomain {
+        try await stored.models.read(rebuilt.generation, on: stored.loop) {
+          try await SyncOperations.warnOfOrphans(in: $0, call)
+        }
+      }
       return rebuilt
     }
     return ProjectionAPI.Built(
@@ -215,8 +222,7 @@ package enum ProjectionOperations {
       "a principal whose revocation was lost has access again, at the latest after a restart: "
         + "check `varve access list` now, and revoke it again"
     case is SyncDomain:
-      "a UCAN whose revocation was lost is valid again, and has to be revoked again; check the signing keys and home servers too. "
-        + "Run `varve sync renew` before apps connect: it also names the shared spaces that are locked because their creation was lost"
+      "a UCAN whose revocation was lost is valid again, and has to be revoked again; check the signing keys and home servers too"
     default: nil
     }
   }
@@ -406,6 +412,9 @@ struct StoredProjections {
     return try await TemporaryEventLoop.with { loop in
       let log = try configuration.storedEvents(on: loop, writer: writer)
       return try await storage.with(access, on: loop) {
+        if access == .full, let schemas = $0 as? ReadModelSchemas {
+          try await schemas.requireLog(with: configuration.logDirectories.openForReading().topics().map(\.id))
+        }
         if let leaderLog { try await $0.takeOver(asLeaderOf: leaderLog) }
         return try await body(StoredProjections(log: log, models: $0, loop: loop))
       }

@@ -52,16 +52,16 @@ package struct NodeRestore {
 
   /// Throws if the restore cannot begin. Returns the directories whose content it will set aside.
   ///
-  /// - Parameter ownsStores: true if the node that has used the tables in PostgreSQL and the store of blobs is the one that is replaced.
-  package func check(ownsStores: Bool) async throws -> [FilePath] {
+  /// - Parameter ownsBlobs: true if the node that has used the store of blobs is the one that is replaced.
+  package func check(ownsBlobs: Bool) async throws -> [FilePath] {
     guard configuration.files.isEnabled || source.last.entries(of: .stripe).isEmpty else { throw Self.noDisks }
     try source.loseOmissions()
     try await FoundDisks.requireAvailable(disks, forLogAt: LogDirectories(data: data).log, mounted: keptDisks == nil)
     let occupied = try target.check(recognizing: [DataDirectory.lockName, DiskMarker.fileName])
-    // An earlier attempt has passed these checks, and may have written there.
-    if ownsStores || RestoreTarget.isUnfinished(data) { return occupied }
-    try await requireNoTables()
-    try await requireNoBlobs()
+    try await requireOwnSchema()
+// An earlier attempt has passed this check, and may have written blobs.
+
+    if !ownsBlobs && !RestoreTarget.isUnfinished(data) { try await requireNoBlobs() }
     return occupied
   }
 
@@ -76,9 +76,9 @@ package struct NodeRestore {
         source.last.entries(of: .secret).map { ($0, data / $0.key.name) }, step: "restoring secrets")
       let log = try await features.running(LogFeature.self)
       if let moment = source.moment { try await log.replaceMoments(with: moment.table) }
-      try await log.recordRestore()
+      
       if keptDisks == nil, log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(features, log) }
-      if log.hasTopic(try SyncDomain().topic) { try await restoreSpaces(features) }
+      if log.hasTopic(try SyncDomain().topic) { try await BlobBackup(in: features, configuration).restore(source) }
       try await restoreDeclaredTables(features, log)
       for topic in log.heldTopics {
         observer.warn(
@@ -128,22 +128,22 @@ package struct NodeRestore {
     }
   }
 
-  private static let takeOverAdvice = "if the node that has used it is lost, add --from-backup; for a drill"
 
   private static let noDisks = CommandFailure(
     .configuration, "the backup has a file system, but the configuration names no disks for it",
     hint: "pass the configuration of the new node with --config")
 
-  private func requireNoTables() async throws {
-    let storage = try ReadModelStorage(configuration)
-    guard case .schemas = storage else { return }
+  private func requireOwnSchema() async throws {
+    let (storage, topics) = (try ReadModelStorage(configuration), source.last.partitions.map(\.topicID))
     try await TemporaryEventLoop.with { loop in
       try await storage.with(.full, on: loop) { models in
-        for projection in try Features.projections
-        where try await !models.generations(of: projection.name).isEmpty {
-          throw CommandFailure(
-            .cannotCreate, "\(models.location) is not empty: it has tables of \(projection.name)",
-            hint: "\(Self.takeOverAdvice), set projections.postgres.schema to a new name")
+        guard let schemas = models as? ReadModelSchemas else { return }
+        do throws(EngineError) {
+          try await schemas.requireLog(with: topics)
+          try await schemas.requireNoOtherWriter()
+        } catch {
+          guard case .foreignSchema = error else { throw error }
+          throw CommandFailure(.cannotCreate, error.description)
         }
       }
     }
@@ -153,7 +153,7 @@ package struct NodeRestore {
   private func requireNoBlobs() async throws {
     guard try await hasBlobs() else { return }
     throw CommandFailure(
-      .cannotCreate, "the store of sync.blobs is not empty", hint: "\(Self.takeOverAdvice), name a new bucket or path")
+      .cannotCreate, "the store of sync.blobs is not empty", hint: "if the node that has used it is lost, add --from-backup; for a drill, name a new bucket or path")
   }
 
   private func hasBlobs() async throws -> Bool {
@@ -284,15 +284,9 @@ package struct NodeRestore {
     let snapshots = ReadModelDirectory(data / ReadModelStorage.directoryName, files: LocalFileSystem())
     for name in tables.irreplaceable {
       let models = try await features.running(ProjectionsFeature.self).engine.readModels
+      try await (models as? ReadModelSchemas)?.attach(to: log)
       if try await tables.restore(name, from: snapshots, into: models) { continue }
       try source.lose("the tables of \(name): the log lacks their events, and no snapshot fits the log")
     }
-  }
-
-  private func restoreSpaces(_ features: Features) async throws {
-    let blobs = try await BlobBackup(in: features, configuration)
-    try await blobs.restore(source)
-    // Apps have cursors of the changes after the backup, and would ignore new changes that get the same ones.
-    _ = try await blobs.spaces.renewCursors()
   }
 }

@@ -90,7 +90,8 @@ let tables = try await TablesBackup(of: log, on: loop)
     let snapshots = ReadModelDirectory(data / ReadModelStorage.directoryName, files: LocalFileSystem())
     for name in tables.irreplaceable where !tables.canCompute(name) {
       let models = try await features.running(ProjectionsFeature.self).engine.readModels
-      if try await models.current(of: name) != nil { continue }
+      try await (models as? ReadModelSchemas)?.attach(to: log)
+ if try await models.current(of: name) != nil { continue }
       let folder = "\(ReadModelStorage.directoryName)/\(name)/snapshots/"
       let wanted = (source?.last.entries(of: .tables) ?? []).filter { $0.key.name.hasPrefix(folder) }
       let missing = try await loop.pool.perform {

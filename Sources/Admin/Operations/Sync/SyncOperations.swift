@@ -14,14 +14,10 @@ import SyncGateway
 /// The operations on the spaces and signing keys of a sync server.
 package enum SyncOperations {
   static let all: [AnyNodeOperation] = [
-    migrate, renew, setHome, listKeys, generateKey, retireKey, importDatabase, exportDatabase,
+    migrate, setHome, listKeys, generateKey, retireKey, importDatabase, exportDatabase,
   ]
 
   // MARK: Spaces
-
-  package struct Renewal: Codable, Sendable {
-    package let spaces: Int
-  }
 
   package struct Home: Codable, Sendable {
     let space: String
@@ -46,17 +42,13 @@ package enum SyncOperations {
     return Nothing()
   }
 
-  package static let renew = NodeOperation(
-    "sync renew", .post, "/sync/renewal", right: .manage, "Make all apps pull everything again.",
-    example: Nothing(), kind: .job
-  ) { (_, call) -> Renewal in
-    let spaces = try await call.spaces.service(call)
-    let progress = call.progress(ProgressState("renewing", unit: .items("spaces"), total: nil))
-    let count = try await spaces.renewCursors { space in
-      if space.isOrphaned && !space.id.isDerived { warn(ofOrphan: space, call) }
-      progress.advance(by: 1)
+  /// Names the shared spaces that a loss of events has locked.
+  static func warnOfOrphans(in tables: TableReader, _ call: NodeCall) async throws {
+    var page = try await SyncQueries(tables).spaces(after: nil)
+    while let last = page.last {
+      for space in page where space.isOrphaned && !space.id.isDerived { warn(ofOrphan: space, call) }
+      page = try await SyncQueries(tables).spaces(after: last.id)
     }
-    return Renewal(spaces: count)
   }
 
   private static func warn(ofOrphan space: StoredSpace, _ call: NodeCall) {
@@ -346,31 +338,5 @@ extension NodeCall {
   fileprivate func keyEncryptionKey() async throws -> KeyEncryptionKey {
     let file = kekFile
     return try await node.blocking { try file.loadOrGenerate() }
-  }
-}
-
-extension DomainService<SyncDomain> {
-  /// Gives all records and files of this server's own spaces later cursors, and returns the number of those spaces.
-  func renewCursors(visit: (StoredSpace) -> Void = { _ in }) async throws -> Int {
-    // No space has had a change for each millisecond since 1970. Unlike a fixed step, the time is also later than the cursors of
-    // an earlier renewal that the log has lost.
-    let now = SystemTime().wall.milliseconds
-    var (count, last): (Int, SpaceID?) = (0, nil)
-    while true {
-      let previous = last
-      let page = try await read { tables throws(DatabaseError) in
-        try await SyncQueries(tables).spaces(after: previous)
-      }
-      if page.isEmpty { return count }
-      for space in page {
-        try Task.checkCancellation()
-        visit(space)
-        if space.homeServer != nil { continue }
-        let cursor = SpaceCursor(max(now, space.cursor.value + 1))
-        try await submit(.change(space.id, .renewCursors(after: cursor), by: .init()))
-        count += 1
-      }
-      last = page.last?.id
-    }
   }
 }

@@ -89,6 +89,7 @@ extension LogRPCService {
     response.partition = UInt32(index)
     response.first = receipt.first.value
     response.count = UInt32(receipt.count)
+    response.timeline = topic.timeline.id.value
     response.isDuplicate = receipt.isDuplicate
     return response
   }
@@ -118,8 +119,8 @@ extension LogRPCService {
     _ request: Varve_Log_V1_ReadRequest, _ responses: GRPCResponseWriter<Varve_Log_V1_ReadResponse>,
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
-    let (partition, rights) = try await partition(request, call)
-    var stream = try await RecordStream(request, partition, rights, .init(readMemory, user: call.user))
+    let (log, partition, rights) = try await partition(request, call)
+    var stream = try await RecordStream(request, log, partition, rights, .init(readMemory, user: call.user))
     stream.end = min(stream.end, partition.extent().end.value)
     while let response = try await stream.next() { try await responses.send(response) }
     // An empty read returns the position too.
@@ -131,8 +132,8 @@ extension LogRPCService {
     _ request: Varve_Log_V1_ReadRequest, _ responses: GRPCResponseWriter<Varve_Log_V1_ReadResponse>,
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
-    let (partition, rights) = try await partition(request, call)
-    var stream = try await RecordStream(request, partition, rights, .init(readMemory, user: call.user))
+    let (log, partition, rights) = try await partition(request, call)
+    var stream = try await RecordStream(request, log, partition, rights, .init(readMemory, user: call.user))
     // The first response reports the position, even if no record follows for a long time.
     try await responses.send(stream.emptyResponse)
     while true {
@@ -173,12 +174,37 @@ extension LogRPCService {
 
   private func partition(
     _ request: Varve_Log_V1_ReadRequest, _ call: GRPCCall
-  ) async throws(GRPCStatus) -> (Partition, LogAccess.Rights) {
+  ) async throws(GRPCStatus) -> (EventLog, Partition, LogAccess.Rights) {
     let (log, rights) = try await authorize(call, .read, on: .topic(request.topic))
     let partition = try await mapError { () throws(LogError) in
       try log.partition(try Self.partition(request.topic, request.partition))
     }
-    return (partition, rights)
+    if case .offset(let offset) = request.from {
+      try await requireRecords(
+        before: try LogOffset(offset, field: "offset"), of: request.timeline, in: partition.id, log)
+    }
+    return (log, partition, rights)
+  }
+
+  /// Refuses an offset that follows records which the log has lost.
+  func requireRecords(before offset: LogOffset, of timeline: UInt32, in id: PartitionID, _ log: EventLog)
+    async throws(GRPCStatus)
+  {
+    guard let origin = TopicTimeline.ID(value: timeline) else { return }
+    let shared = try await mapError { () throws(LogError) in
+      try await log.divergence(of: offset, in: id, from: origin)
+    }
+    guard let shared else { return }
+    let first = try await mapError { () throws(LogError) in try log.partition(id).extent().first }
+    let end = max(first, shared)
+    var refusal = Varve_Log_V1_LogRefusal()
+    (refusal.reason, refusal.topic, refusal.partition) = (.offsetOutOfRange, id.topic.text, UInt32(id.index))
+    (refusal.offset, refusal.extent) = (
+      offset.value, Varve_Log_V1_Extent(OffsetRange(first: first, end: end))
+    )
+    throw GRPCStatus(
+      .outOfRange, "offset \(offset) of \(id) belongs to another timeline: read again from offset \(end)",
+      details: [refusal])
   }
 
   /// The responses of a read.
@@ -186,6 +212,7 @@ extension LogRPCService {
     /// The read ends before this offset.
     var end: Int64
     private(set) var hasResponded = false
+    private let log: EventLog
     private let partition: Partition
     private let rights: LogAccess.Rights
     private let givesBatches: Bool
@@ -202,7 +229,8 @@ extension LogRPCService {
     private var batchBytes = (sum: 0, largest: 0)
 
     init(
-      _ request: Varve_Log_V1_ReadRequest, _ partition: Partition, _ rights: LogAccess.Rights,
+      _ request: Varve_Log_V1_ReadRequest, _ log: EventLog, _ partition: Partition,
+      _ rights: LogAccess.Rights,
       _ memory: MemoryBudget.Reservation
     ) async throws(GRPCStatus) {
       let start: ReadStart =
@@ -217,6 +245,7 @@ extension LogRPCService {
       case .records: givesBatches = false
       case .UNRECOGNIZED(let number): throw GRPCStatus(.invalidArgument, "unknown form \(number)")
       }
+      self.log = log
       self.partition = partition
       self.rights = rights
       self.memory = memory
@@ -236,6 +265,7 @@ extension LogRPCService {
     var emptyResponse: Varve_Log_V1_ReadResponse {
       var response = Varve_Log_V1_ReadResponse()
       response.next = position
+      response.timeline = log.timeline(of: partition.id.topic)?.id.value ?? 0
       response.extent = Varve_Log_V1_Extent(partition.extent())
       return response
     }

@@ -148,7 +148,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     var listing = Varve_Log_V1_TopicListing()
     listing.name = topic.name.text
     topic.id.append(to: &listing.topicID)
-    listing.restoreEpoch = topic.restoreEpoch
+    listing.timeline = topic.timeline.id.value
     listing.settings = topic.settings.event
     listing.partitions = topic.partitions.map { partition in
       var listing = Varve_Log_V1_PartitionListing()
@@ -198,10 +198,13 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
       throw GRPCStatus(.invalidArgument, "unknown kind of consumer \(number)")
     }
     let position = try LogOffset(request.position, field: "position")
+    let partition = try await mapError { () throws(LogError) in
+      try Self.partition(request.topic, request.partition)
+    }
+    try await requireRecords(before: position, of: request.timeline, in: partition, log)
     try await mapError { () throws(LogError) in
       try await log.commit(
-        try ConsumerName(request.consumer), try Self.partition(request.topic, request.partition),
-        position: position, kind: kind)
+        try ConsumerName(request.consumer), partition, position: position, kind: kind)
     }
     await rights.claim(resource)
     return Varve_Log_V1_CommitPositionResponse()

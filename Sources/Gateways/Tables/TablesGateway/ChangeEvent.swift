@@ -10,20 +10,20 @@ public struct ChangeID: Hashable, Sendable, CustomStringConvertible {
   var next: Int64
   /// All records from there on were appended after this time, in seconds since 1970.
   var time: Int64
-  /// The end of the topic's ID, which differs if the topic was deleted and created again.
-  let topic: String
+  /// The timeline of the topic, which differs after a loss of records, and if the topic was deleted and created again.
+  let timeline: String
 
   init(next: Int64, time: Int64, in topic: Topic) {
-    (self.next, self.time, self.topic) = (next, time, String(topic.id.description.suffix(8)))
+    (self.next, self.time, timeline) = (next, time, topic.timeline.id.description)
   }
 
   public init?(_ text: String) {
     let parts = text.split(separator: "-", omittingEmptySubsequences: false)
     guard parts.count == 3, let next = Int64(parts[0]), let time = Int64(parts[1]) else { return nil }
-    (self.next, self.time, topic) = (next, time, String(parts[2]))
+    (self.next, self.time, timeline) = (next, time, String(parts[2]))
   }
 
-  public var description: String { "\(next)-\(time)-\(topic)" }
+  public var description: String { "\(next)-\(time)-\(timeline)" }
 }
 
 /// A column with one of its values, by which a stream selects rows.

@@ -113,7 +113,8 @@ final class ChangeStream: @unchecked Sendable {
     sent = ChangeID(
       next: (start == "now" ? extent.end : extent.first).value, time: loop.time.wall.seconds, in: topic)
     guard let resumed else { return }
-    if resumed.topic == sent.topic, (extent.first.value...extent.end.value).contains(resumed.next) {
+    // An offset that two timelines share is not enough, since compaction may have hidden rows for the sake of lost changes.
+    if resumed.timeline == sent.timeline, (extent.first.value...extent.end.value).contains(resumed.next) {
       (sent.next, sent.time) = (resumed.next, min(resumed.time, sent.time))
     } else {
       needsReset = true

@@ -4,7 +4,7 @@ public import Disk
 import EventFields
 import HTTP
 public import JSON
-import Log
+public import Log
 public import Observability
 import Projections
 public import Publishing
@@ -64,6 +64,7 @@ public final class QueryService: Sendable {
   private let requests: MemoryBudget
   private let exportSpace: MemoryBudget
   private let catalogues: [any TableRegistry]
+  private let log: EventLog
   private let directory: FilePath
   private let pool: BlockingPool
   private let time: any TimeSource
@@ -75,11 +76,11 @@ public final class QueryService: Sendable {
 
   /// - Parameter directory: for exports and moments. It is created when it is needed.
   public init(
-    _ catalogues: [any TableRegistry], limits: Limits, directory: FilePath, on loop: EventLoop,
+    _ catalogues: [any TableRegistry], log: EventLog, limits: Limits, directory: FilePath, on loop: EventLoop,
     logger: Logger
   ) {
     (self.catalogues, self.limits, self.directory, pool) = (catalogues, limits, directory, loop.pool)
-    time = loop.time
+    (self.log, time) = (log, loop.time)
     requests = MemoryBudget(bytesMaximum: limits.requestsMaximum, uncountedBytes: 0)
     exportSpace = MemoryBudget(bytesMaximum: limits.exportBytesMaximum)
     turns = QueryTurns(connections: limits.connections, waitMaximum: limits.queryTimeout)
@@ -132,6 +133,8 @@ public final class QueryService: Sendable {
 
   // MARK: Rows
 
+  func positions(of version: TablesVersion) -> [String] { version.positions.map { $0.text(in: log) } }
+
   /// Returns a page, in the form that the HTTP port sends.
   public func page(_ request: RowsRequest, of name: String, for client: TablesClient) async throws
     -> JSONValue
@@ -150,11 +153,15 @@ public final class QueryService: Sendable {
     async throws -> Rows?
   {
     let tables = try projection(name, for: client)
+    if !request.after.isEmpty || request.moment != nil || request.since != nil {
+      try VisibleProjection(tables, to: client).requireRight(to: request)
+    }
+    for position in request.after where tables.topics.contains(position.partition.topic) {
+      guard let loss = try await position.loss(in: log) else { continue }
+      throw TablesError(410, "position_lost", loss, hint: "discard the position, and read the rows again")
+    }
     if let since = request.since {
       return try await differences(request, since: since, of: tables, for: client)
-    }
-    if !request.after.isEmpty || request.moment != nil {
-      try VisibleProjection(tables, to: client).requireRight(to: request)
     }
     for _ in 0..<Self.attemptsMaximum {
       let current = try await tables.version(atLeast: request.after, timeout: request.wait)
@@ -194,7 +201,6 @@ public final class QueryService: Sendable {
   private func differences(
     _ request: RowsRequest, since: ReplayEnd, of tables: any PublishedTables, for client: TablesClient
   ) async throws -> Rows {
-    try VisibleProjection(tables, to: client).requireRight(to: request)
     let current = try await tables.version(atLeast: request.after, timeout: request.wait)
     let earlier = try await moments.tables(of: tables, current, asOf: since, for: client, wait: request.wait)
     var later: Moments.Tables?
@@ -243,7 +249,7 @@ public final class QueryService: Sendable {
       page = merged
       if merged.next != nil && !merged.isFull && time.monotonic < deadline { continue }
       let version = later?.version ?? current
-      let positions = version.positions.map(\.description)
+      let positions = self.positions(of: version)
       let encoder = merged.finished(at: positions)
       guard held.tryResize(to: encoder.output.count) else { throw TablesError.outOfMemory }
       return Rows(
@@ -312,7 +318,7 @@ public final class QueryService: Sendable {
       }
     }
     if let failure { throw failure }
-    let positions = version.positions.map(\.description)
+    let positions = self.positions(of: version)
     encoder.finish(at: positions)
     return Rows(
       version: version, positions: positions, count: encoder.count, file: file, bytes: encoder.output,

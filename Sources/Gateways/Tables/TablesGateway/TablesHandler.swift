@@ -149,8 +149,7 @@ public final class TablesHandler: HTTPHandler {
       var list: [JSONValue] = []
       for tables in service.projections(for: client) {
         // One projection that has stopped must not hide the others.
-        let positions = try? await tables.version(atLeast: [], timeout: .seconds(1)).positions.map(
-          \.description)
+        let positions = try? await service.positions(of: tables.version(atLeast: [], timeout: .seconds(1)))
         list.append(["name": .string(tables.name.text), "position": positions.map { JSONValue($0) } ?? .null])
       }
       body = ByteBuffer((["projections": .array(list)] as JSONValue).text() + "\n")
@@ -185,7 +184,7 @@ public final class TablesHandler: HTTPHandler {
   ) async throws {
     let result = try await service.rows(request, of: projection, for: client) { version in
       guard exchange.request.fields.contains("if-none-match") else { return false }
-      let position = version.positions.map(\.description).joined(separator: ",")
+      let position = service.positions(of: version).joined(separator: ",")
       let tag = Self.entityTag(version, position, request, client)
       guard HTTPConditions(exchange.request, HTTPValidators(entityTag: tag), now: 0) == .notModified else {
         return false

@@ -11,27 +11,28 @@ public struct RestoredLog: Sendable {
   private let directories: TopicDirectories
   private let epochFile: EpochFile
 
-  /// - Parameter epoch: the leader epoch of new records, which is above all that clients may have seen.
-  public init(creating path: FilePath, epoch: Int32, files: any FileSystem) throws(FileError) {
+  /// - Parameter epoch: the highest leader epoch that clients may have seen.
+  public init(creating path: FilePath, epoch: Int32, files: any FileSystem) throws {
     directories = TopicDirectories(path: path, files: files)
     epochFile = EpochFile(in: path, files: files)
     try files.createDirectories(path)
     try Self.store(epoch, in: path, files: files)
+    try TopicTimelineMarks(in: path, files: files).place()
   }
 
-  private static func store(_ epoch: Int32, in log: FilePath, files: any FileSystem) throws(FileError) {
+  static func store(_ epoch: Int32, in log: FilePath, files: any FileSystem) throws(FileError) {
     try files.replace(
       atomically: log / epochName, with: ChecksummedOffset.encode(Int64(epoch), magic: epochMagic))
   }
 
-  /// The leader epoch of a log outside a cluster, which is 0 unless the log was restored. A damaged file is written again.
+  /// The leader epoch of a log outside a cluster, which is 0 unless the log has lost records. A damaged file is written again.
   public static func epoch(of log: FilePath, files: any FileSystem) throws(LogError) -> Int32 {
     let content = try LogError.wrapFileErrors { () throws(FileError) in
       try ChecksummedOffset.load(log / epochName, magic: epochMagic, from: files)
     }
     if case .missing = content { return 0 }
     if case .offset(let number) = content, let epoch = Int32(exactly: number) { return epoch }
-    // The restore has written to the topic list, so that ends with a batch of its epoch.
+    // The new timeline was written to the topic list, so the list ends with a batch of its epoch.
     var reader = try LogDirectory(path: log, files: files).partition(PartitionID(.metadata, 0))
       .reader(from: .beginning)
     var epoch: Int32 = 0
@@ -62,19 +63,6 @@ public struct RestoredLog: Sendable {
     try directory.files.createDirectory(directory.path)
     try directories.storeID(topicID, of: id)
     return try RestoredPartition(directory, epochFile, start: start, moment: moment)
-  }
-}
-
-extension EventLog {
-  /// Sets the `restoreEpoch` of all topics.
-  public func recordRestore() async throws(LogError) {
-    try await changeTopics { () throws(LogError) in
-      for topic in self.topics {
-        guard var entry = try self.entry(topic.name) else { continue }
-        (entry.revision, entry.restoreEpoch) = (entry.revision + 1, self.shared.restoredEpoch)
-        _ = try await self.set(entry, keeping: topic.partitions)
-      }
-    }
   }
 }
 

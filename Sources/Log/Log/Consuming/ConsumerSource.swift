@@ -93,8 +93,11 @@ public struct ConsumedRecord: Sendable {
   public let topic: String
   public let partition: Int
   public let stored: StoredRecord
+  /// Nil in a Kafka cluster.
+  public let timeline: TopicTimeline?
 
-  public init(topic: String, partition: Int, stored: StoredRecord) {
+  public init(topic: String, partition: Int, stored: StoredRecord, timeline: TopicTimeline? = nil) {
+    self.timeline = timeline
     self.topic = topic
     self.partition = partition
     self.stored = stored
@@ -193,6 +196,7 @@ public struct TopicSource: ConsumerSource {
     var subscription = try await partition.subscribe(from: .offset(start))
     var (records, unreadable): ([ConsumedRecord], [DeadLetter]) = ([], [])
     var bytes = 0
+    let timeline = log.timeline(of: topic)
     while records.count < Self.recordsMaximum && bytes < Self.bytesMaximum {
       guard let batch = try await subscription.nextIfAny(), batch.header.baseOffset < stable.value else {
         position = max(start, stable)
@@ -203,7 +207,9 @@ public struct TopicSource: ConsumerSource {
       if partition.isAborted(batch.header) { continue }
       do throws(RecordError) {
         for stored in try batch.records() where stored.offset >= start.value {
-          records.append(ConsumedRecord(topic: topic.text, partition: partition.id.index, stored: stored))
+          records.append(
+            ConsumedRecord(
+              topic: topic.text, partition: partition.id.index, stored: stored, timeline: timeline))
           // Compressed records take more memory than their batch.
           bytes += stored.record.contentBytes
         }

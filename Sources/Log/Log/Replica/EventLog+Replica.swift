@@ -38,6 +38,8 @@ final class ReplicaState: Sendable {
   /// Held while the file is replaced, so that `record` can be read meanwhile.
   private let storing = LockedValue(())
   let standing = LockedValue(StandingKeeper())
+  /// False while a new leader appends to the internal topic alone, in order to begin timelines.
+  let isLeading = LockedValue(false)
   /// The syncs of segments since the leader last asked for them.
   let syncs = LockedValue((count: 0, time: Duration.zero))
   let catalogue: LockedValue<Catalogue>
@@ -81,7 +83,9 @@ extension EventLog {
   public var replica: ReplicaRecord? { shared.replica?.record.withLock { $0 } }
 
   /// False on a node of a cluster that is not its active leader.
-  public var acceptsAppends: Bool { metadata.leaderEpoch != nil }
+  public var acceptsAppends: Bool {
+    metadata.leaderEpoch != nil && shared.replica?.isLeading.withLock({ $0 }) != false
+  }
 
   /// The partition of the internal topic.
   public var topicList: Partition { metadata }
@@ -177,12 +181,13 @@ extension EventLog {
   /// Accepts appends from now on. All records must be committed. A log never becomes a follower again before it is reopened.
   public func lead(epoch: Int32) async throws(LogError) {
     try await applyCommitted()
+    try await beginMarkedTimelines(asLeaderIn: epoch)
     let replica = replicaState
     await replica.applying.lock()
     defer { replica.applying.unlock() }
     replica.catalogue.withLock { $0.leaderEpoch = epoch }
-    // The internal topic is last, because `acceptsAppends` asks it.
     try await begin(epoch, in: partitions.reversed())
+    replica.isLeading.withLock { $0 = true }
     // After a disaster, the topic list may be ahead of the other partitions.
     await rewindConsumers()
   }

@@ -187,6 +187,7 @@ public struct LogDirectory: Sendable {
     for partition in partitions where missing.contains(partition) {
       guard let entry = catalogue.topic(partition.topic) else { continue }
       try ReplicaRecord.read(in: path, files: files)?.renew(in: path, files: files)
+      try TopicTimelineMarks(in: path, files: files).place(beforeRepairOf: partition.topic)
       try directories.create(partition, topicID: entry.id, catalogue)
     }
     do throws(FileError) { try lock.release() } catch { throw .file(error) }

@@ -63,6 +63,9 @@ public struct PartitionRepair: Sendable {
         try TopicDirectories(path: path.parent, files: files).placeHoldsOnAllTopics()
       }
     }
+    if plan.isExecuted && plan.lost.contains(where: { $0.end > plan.extent.end }) {
+      try TopicTimelineMarks(in: path.parent, files: files).place(beforeRepairOf: plan.partition.topic)
+    }
     if plan.isExecuted && !plan.isEmpty {
       plan.aside = try RepairExecution(plan, partition.directory, at: time.wall).run()
     }

@@ -102,6 +102,7 @@ public final class EventLog: Sendable {
         logger.warning("storing a change of a topic failed", ["cause": .error(error)])
       }
     }
+    if configuration.opensTopics { try await log.beginMarkedTimelinesOrClose() }
     await log.rewindConsumers()
     return log
   }
@@ -346,9 +347,8 @@ extension EventLog {
           reason: "it cannot be decreased from \(old.settings.partitions)")
       }
       if settings == old.settings { return try self.topic(name) }
-      let entry = TopicEntry(
-        name: name, id: old.id, settings: settings, revision: old.revision + 1, restoreEpoch: old.restoreEpoch
-      )
+      var entry = old
+      (entry.settings, entry.revision) = (settings, old.revision + 1)
       let topic = try await self.set(entry, keeping: try self.topic(name).partitions)
       let isCorrection =
         settings.retentionAge != old.settings.retentionAge

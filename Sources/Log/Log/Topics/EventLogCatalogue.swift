@@ -41,7 +41,10 @@ struct TopicEntry: Hashable, Sendable {
   var revision = 0
   /// See `Topic.restoreEpoch`.
   var restoreEpoch: Int32 = 0
+  /// Nil until the topic loses records.
+  var laterTimeline: TopicTimeline?
 
+  var timeline: TopicTimeline { laterTimeline ?? TopicTimeline(ofNewTopic: id) }
   var partitions: [PartitionID] { (0..<settings.partitions).map { PartitionID(name, $0) } }
 }
 
@@ -178,6 +181,7 @@ extension EventLogCatalogue.Change {
       entry.id.append(to: &id)
       event.topicID = id
       event.settings = entry.settings.event
+      if let timeline = entry.laterTimeline { event.timeline = timeline.event }
       var record = try Self.record(Self.key(entry.name), event)
       record.headers.append(RecordHeader(key: Self.revisionHeader, value: ByteBuffer(String(entry.revision))))
       if entry.restoreEpoch != 0 {
@@ -247,7 +251,8 @@ extension EventLogCatalogue.Change {
             name: try TopicName(event.name), id: id,
             settings: try TopicSettings(event.settings, topic: event.name),
             revision: header(Self.revisionHeader).flatMap { Int($0) } ?? 0,
-            restoreEpoch: header(Self.restoreHeader).flatMap { Int32($0) } ?? 0))
+            restoreEpoch: header(Self.restoreHeader).flatMap { Int32($0) } ?? 0,
+            laterTimeline: event.hasTimeline ? TopicTimeline(event.timeline, of: id) : nil))
       } else if key.hasPrefix(Self.consumerPrefix) {
         self = .consumerSet(try Self.position(Varve_Log_V1_ConsumerSet(serializedBytes: value)))
       } else {

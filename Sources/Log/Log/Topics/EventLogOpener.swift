@@ -169,7 +169,7 @@ extension Topic {
   init(_ entry: TopicEntry, partitions: [Partition]) {
     self.init(
       name: entry.name, id: entry.id, settings: entry.settings, partitions: partitions,
-      restoreEpoch: entry.restoreEpoch)
+      timeline: entry.timeline, restoreEpoch: entry.restoreEpoch)
   }
 }
 

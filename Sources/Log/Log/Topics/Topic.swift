@@ -7,7 +7,8 @@ public struct Topic: Sendable {
   public let id: UUID
   public let settings: TopicSettings
   public let partitions: [Partition]
-  /// The leader epoch that the last restore from a backup began, or 0. When it changes, known offsets may have other records.
+  public let timeline: TopicTimeline
+  /// The leader epoch that the last restore began, or 0. It keeps the backups of a restored copy apart from those of its original.
   public internal(set) var restoreEpoch: Int32 = 0
 
   /// Kafka's producers choose the same partition.

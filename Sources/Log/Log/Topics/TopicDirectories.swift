@@ -15,7 +15,7 @@ struct TopicDirectories {
   /// Suffix of the file that suspends the retention and compaction of a topic.
   private static let holdSuffix = ".hold"
   /// Above the size of any valid file with a topic's id or record.
-  private static let bytesMaximum = 64 << 10
+  private static let bytesMaximum = 1 << 20
 
   /// A directory with the name of a partition.
   struct Found {

@@ -103,7 +103,7 @@ struct RecoverCommand: DataCommand {
     let restore = try NodeRestore(source, into: configuration, keeping: keepsDisks ? remains.disks : nil)
     // Without remains of its own, this may be a drill whose configuration still names the stores of the real node.
     let isOriginal = prefersBackup || keepsDisks || [.current, .behindBackup].contains(remains.log)
-    let occupied = try await restore.check(ownsStores: isOriginal)
+    let occupied = try await restore.check(ownsBlobs: isOriginal)
     let time = BackupID(milliseconds: source.moment?.cut.time ?? source.last.time).time
     let steps =
       occupied.map { "set the content of \($0) aside" }
@@ -170,6 +170,13 @@ if keepsDisks { var disks = disks
     if keys?.names.isEmpty == false && remains.isRunning { try show([("next", "restart the node for its keys")], console) }
     let report =
       readsDisks ? try await disks.run(configuration, from: source, console) : try await callNode(configuration, from: source, console)
+    if !remains.isRunning && remains.log == .current {
+      // The data directory may be an older copy, which nothing in it would show.
+      try await DataDirectory.withLock(of: configuration.dataPath) {
+        try TopicTimelineMarks(in: configuration.logDirectories.log, files: LocalFileSystem()).place()
+      }
+      if configuration.backup.location != nil { try show([("next", "start the node, and run `varve backup create`")], console) }
+    }
     try conclude(report, console)
   }
 

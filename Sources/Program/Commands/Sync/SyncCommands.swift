@@ -17,7 +17,7 @@ enum SyncCommands {
       .command(SyncTryCommand.self), .command(SyncServeCommand.self), .command(SyncMigrateCommand.self),
       .command(FederationKeygenCommand.self), .command(FederationKeysCommand.self),
       .command(FederationRetireCommand.self), .command(SyncHomeCommand.self),
-      .command(SyncImportCommand.self), .command(SyncExportCommand.self), .command(SyncRenewCommand.self),
+      .command(SyncImportCommand.self), .command(SyncExportCommand.self),
     ])
 }
 
@@ -92,28 +92,6 @@ struct SyncMigrateCommand: DataCommand {
   func execute(_ console: Console) async throws {
     try await options.callSyncServer(SyncOperations.migrate, Nothing(), console)
     try console.print("migrations complete")
-  }
-}
-
-struct SyncRenewCommand: DataCommand {
-  static let about = CommandDescription(
-    "renew", "Make all apps pull everything again, after a restore or a loss of events.",
-    purpose: """
-      Apps have cursors of changes that the log has lost, and would ignore new changes with the same cursors. \
-      This gives all records and files later ones. Run it before apps connect again.
-      """,
-    examples: [
-      CommandExample("varve sync renew --data /srv/sync", "Prepare the first start after a restore.")
-    ],
-    exitCodes: ExitCodes.projections)
-
-  var options = NodeOptions()
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
-
-  func execute(_ console: Console) async throws {
-    let renewal = try await options.callSyncServer(SyncOperations.renew, Nothing(), console)
-    try console.print("renewed spaces: \(renewal.spaces)")
   }
 }
 

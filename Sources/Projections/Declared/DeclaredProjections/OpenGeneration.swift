@@ -159,17 +159,30 @@ final class OpenGeneration: Sendable {
     }
   }
 
-  /// Notes it in the tables if the log ends before them. This has to precede new appends, which would hide the loss.
+  /// Notes it in the tables if they contain events that the log has lost, and otherwise notes the timelines that they continue on.
   func checkForLoss(in log: EventLog) async throws {
-    for (id, position) in state.positions where log.hasTopic(id.topic) {
+    let known = state
+    var values: [String: String] = [:]
+    for name in known.revision.topics where log.hasTopic(name) {
+      let (topic, key) = (try log.topic(name), TablesState.Key.timeline(of: name))
       // The end of a damaged partition is not final, since a repair may bring back its records.
-      guard let partition = try log.topic(id.topic).partitions.first(where: { $0.id == id }),
-        partition.status == .open,
-        partition.extent(.written).end.value < position
-      else { continue }
-      let loss = EventLoss.shortened(id, applied: LogOffset(position), end: partition.extent().end)
-      try await store.change { try $0.writer.setState(TablesState.Key.loss, ByteBuffer(loss.description)) }
-      return try recordCommit(try await store.state())
+      for partition in topic.partitions where partition.status == .open {
+        let (id, position) = (partition.id, known.positions[partition.id, default: 0])
+        var end = partition.extent(.written).end.value
+        if let origin = known.values[key].flatMap({ TopicTimeline.ID($0[...]) }), topic.timeline.beganAt > 0 {
+          end = min(end, topic.timeline.resumption(of: position, in: id.index, from: origin))
+        }
+        guard end < position else { continue }
+        values[TablesState.Key.loss] =
+          EventLoss.shortened(id, applied: LogOffset(position), end: LogOffset(end)).description
+      }
+      values[key] = topic.timeline.id.description
     }
+    let changed = values.filter { known.values[$0.key] != $0.value }
+    if changed.isEmpty { return }
+    try await store.change {
+      for (key, value) in changed { try $0.writer.setState(key, ByteBuffer(value)) }
+    }
+    try recordCommit(try await store.state())
   }
 }

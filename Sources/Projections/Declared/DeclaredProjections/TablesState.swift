@@ -12,6 +12,7 @@ public struct TablesState: Sendable {
   /// The names in `varve_state`.
   enum Key {
     static let (declaration, order, loss) = ("declaration", "order", "loss")
+    static func timeline(of topic: TopicName) -> String { "timeline.\(topic)" }
     static func changes(of table: String) -> String { "changes.\(table)" }
     static func reached(_ revision: Revision) -> String { "revision.\(revision.number)" }
   }

@@ -105,8 +105,21 @@ struct SyncDecider {
     }
   }
 
-  /// - Parameter cursors: the cursors of pushed records, if already read.
+  /// The first change after a loss of events takes a cursor that clients may have already, so a renewal follows the change at once.
   private func decide(
+    _ change: SpaceChange, of space: StoredSpace, knowing cursors: [UUID: SpaceCursor]?,
+    from connection: UUID?
+  ) async throws(DatabaseError) -> Decision<SyncDomain> {
+    let decision = try await decideAlone(change, of: space, knowing: cursors, from: connection)
+    if case .renewCursors = change { return decision }
+    guard space.needsRenewal(afterLossAt: context.lastLoss), case .accepted(let events, let reply) = decision,
+      !events.isEmpty
+    else { return decision }
+    return .accepted(events + [renewal(of: space, after: space.cursor.value + 1)], reply: reply)
+  }
+
+  /// - Parameter cursors: the cursors of pushed records, if already read.
+  private func decideAlone(
     _ change: SpaceChange, of space: StoredSpace, knowing cursors: [UUID: SpaceCursor]?,
     from connection: UUID?
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
@@ -131,10 +144,24 @@ extension SyncDecider {
   private static let renewedCursorMaximum = SpaceCursor(1 << 50)
 
   private func renewCursors(of space: StoredSpace, after cursor: SpaceCursor) -> Decision<SyncDomain> {
-    guard cursor > space.cursor, cursor < Self.renewedCursorMaximum else { return unchanged() }
+    let isAhead = cursor > space.cursor && cursor < Self.renewedCursorMaximum
+    guard isAhead || space.needsRenewal(afterLossAt: context.lastLoss) else { return unchanged() }
+    return .accepted([renewal(of: space, after: (isAhead ? cursor : space.cursor).value)], reply: Reply())
+  }
+
+  /// The protocol has no place for a timeline, so the cursors of a timeline begin at its time. No space has had a change for each
+  /// millisecond since 1970. Unlike a fixed step, the time is also later than the cursors of a renewal that the log has lost.
+  private func renewal(of space: StoredSpace, after cursor: Int64) -> NewEvent {
     var event = Varve_Sync_V1_CursorsRenewed()
-    (event.spaceID, event.cursor) = (space.id.uuid.bytes, cursor.value + 1)
-    return .accepted([NewEvent(.cursorsRenewed(event), about: EventKey.space(space.id))], reply: Reply())
+    (event.spaceID, event.cursor) = (space.id.uuid.bytes, max(cursor, context.lastLoss) + 1)
+    return NewEvent(.cursorsRenewed(event), about: EventKey.space(space.id))
+  }
+}
+
+extension StoredSpace {
+  /// True if the cursors of the space still belong to the timeline before a loss of events.
+  public func needsRenewal(afterLossAt time: Int64) -> Bool {
+    homeServer == nil && renewedCursor.value < time
   }
 }
 

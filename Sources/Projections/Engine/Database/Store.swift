@@ -83,6 +83,34 @@ public final class Store: Sendable {
     backend.disconnectWriter()
   }
 
+  /// Makes `hasOtherUser` true for other processes, as long as this is repeated every few seconds.
+  ///
+  /// - Parameter process: a positive number that distinguishes the caller from the other clients of the server.
+  public func showUse(by process: Int32) async throws(DatabaseError) {
+    guard case .postgres(let backend) = backend else { return }
+    _ = try await backend.readers.withConnection { connection throws(DatabaseError) in
+      try await connection.query(
+        "SELECT 1::bigint FROM pg_advisory_lock_shared(hashtext(current_schema()), $1::int)",
+        [.integer(Int64(process))]
+      ).count
+    }
+  }
+
+  /// True if another process shows its use of the schema. A lock alone proves nothing, since the server may keep the connection of
+  /// a lost machine for hours.
+  public func hasOtherUser(than process: Int32) async throws(DatabaseError) -> Bool {
+    guard case .postgres(let backend) = backend else { return false }
+    return try await backend.readers.withConnection { connection throws(DatabaseError) in
+      try await !connection.query(
+        """
+        SELECT pid::bigint FROM pg_locks JOIN pg_stat_activity USING (pid)
+        WHERE locktype = 'advisory' AND objsubid = 2 AND classid = hashtext(current_schema())::oid AND objid::bigint <> $1
+          AND datname = current_database() AND state_change > clock_timestamp() - interval '10 seconds'
+        """, [.integer(Int64(process))]
+      ).isEmpty
+    }
+  }
+
   /// Ends the connections of processes that have written to a table, and that keep others waiting although they have sent nothing
   /// for some time. Returns their number.
   ///

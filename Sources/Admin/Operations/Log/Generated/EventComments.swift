@@ -237,6 +237,14 @@ enum EventComments {
     varve.log.v1.TopicSet.name The name, as clients use it.
     varve.log.v1.TopicSet.topic_id A UUID, unique even among later topics of the same name.
     varve.log.v1.TopicSet.settings The settings in force from here on.
+    varve.log.v1.TopicSet.timeline Not set for the first timeline, whose ID is the last four bytes of `topic_id`, or 1 if these are zero.
+    varve.log.v1.TopicTimeline The history to which the offsets of a topic belong. Each loss of records begins a new timeline.
+    varve.log.v1.TopicTimeline.id A random number other than 0.
+    varve.log.v1.TopicTimeline.began_at_ms The time of the beginning, in milliseconds since 1970.
+    varve.log.v1.TopicTimeline.ancestors Up to 16 earlier timelines, the newest first.
+    varve.log.v1.TopicAncestor An earlier timeline of a topic.
+    varve.log.v1.TopicAncestor.id The ID of the earlier timeline.
+    varve.log.v1.TopicAncestor.ends For each partition, the end of the records that the earlier timeline shares with the present timeline.
     varve.log.v1.ConsumerSet A consumer committed its position in one partition. Key: `consumer/`, the consumer's name, the topic and the partition, with slashes between.
     varve.log.v1.ConsumerSet.name The consumer's name.
     varve.log.v1.ConsumerSet.kind The kind of consumer.
@@ -352,6 +360,7 @@ enum EventComments {
     varve.timeline.v1.EntryMerged.is_batch The memo has several items, by their ids.
     varve.timeline.v1.MessagesProcessed The messages of a partition of `timeline` were processed up to a position. It is appended together with their effects, so that no message has them twice.
     varve.timeline.v1.MessagesProcessed.latest_time The latest timestamp of these messages, in milliseconds since 1970.
+    varve.timeline.v1.MessagesProcessed.topic_timeline The ID of the `varve.log.v1.TopicTimeline` to which the offset belongs; 0 for the messages of a Kafka cluster.
     varve.volumes.v1.Volume Description of a volume.
     varve.volumes.v1.Volume.volume_id The volume id, the same on every server with a replica.
     varve.volumes.v1.Volume.collection Empty: no collection.

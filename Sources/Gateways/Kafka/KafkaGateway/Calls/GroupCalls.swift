@@ -212,7 +212,9 @@ extension KafkaBroker {
         $0.name = topic
         $0.partitions = partitions.map { partition in
           let key = TopicPartition(topic: topic, partition: partition)
-          let entry = committed[key]
+          let entry = committed[key].map {
+            $0.resumed(in: partition, on: $0.topicID.flatMap { log.topic(id: $0) }?.timeline)
+          }
           return OffsetFetchResponse.Group.Topic.Partition {
             $0.partition = partition
             $0.metadata = ""

@@ -79,6 +79,7 @@ extension KafkaBroker {
       $0.metadata = metadata
       $0.commitTimestamp = time.wall.milliseconds
       $0.topicID = topic.id
+      $0.timeline = Int64(topic.timeline.id.value)
     }
     return GroupCoordinator.Commit(
       partition: TopicPartition(topic: topic.name.text, partition: requested.partition), value: value)

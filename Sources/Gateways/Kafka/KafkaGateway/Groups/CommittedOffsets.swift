@@ -11,8 +11,10 @@ struct TopicPartition: Hashable, Sendable {
 /// The offsets that consumer groups have committed, as they are stored in `__consumer_offsets`.
 struct CommittedOffsets: Sendable {
   struct Entry: Sendable {
-    let offset: Int64
-    let leaderEpoch: Int32
+    private(set) var offset: Int64
+    private(set) var leaderEpoch: Int32
+    /// Nil in a record that Kafka has written.
+    private let timeline: TopicTimeline.ID?
     let metadata: String
     /// Nil if the record lacks it, which Kafka's format allows.
     let topicID: UUID?
@@ -27,7 +29,18 @@ struct CommittedOffsets: Sendable {
       metadata = value.metadata
       topicID = value.topicID
       committedAt = value.commitTimestamp
+      timeline = TopicTimeline.ID(value: value.timeline ?? 0)
       self.position = position
+    }
+
+    /// The commit as it applies to the present timeline. A group that has read lost records would skip the records in their place.
+    func resumed(in partition: Int32, on present: TopicTimeline?) -> Entry {
+      guard let timeline, let start = present?.resumption(of: offset, in: Int(partition), from: timeline),
+        start < offset
+      else { return self }
+      var entry = self
+      (entry.offset, entry.leaderEpoch) = (start, -1)
+      return entry
     }
   }
 

@@ -72,7 +72,9 @@ public enum ConsumerList {
     -> [ConsumerState]
   {
     let topics = log.unsortedTopics.map { TopicDescription(name: $0.name, id: $0.id, settings: $0.settings) }
-    return list(log.consumers, offsets, groups, topics) { id, _ in try log.partition(id).extent() }
+    return list(log.consumers, offsets, groups, topics, log.timelines) { id, _ in
+      try log.partition(id).extent()
+    }
   }
 
   /// The consumers of a log that another process may have open. It blocks.
@@ -85,7 +87,7 @@ public enum ConsumerList {
         while let batch = try reader.next() { try offsets.replay(batch) }
       }
     }
-    return list(try directory.consumers(), offsets, [:], topics) { id, topic in
+    return list(try directory.consumers(), offsets, [:], topics, try directory.timelines()) { id, topic in
       try directory.partition(id, of: topic ?? directory.topic(id.topic)).extent()
     }
   }
@@ -98,7 +100,8 @@ public enum ConsumerList {
 
   private static func list(
     _ consumers: [ConsumerPosition], _ offsets: CommittedOffsets, _ groups: [String: Membership],
-    _ descriptions: [TopicDescription], extent: (PartitionID, TopicDescription?) throws -> OffsetRange
+    _ descriptions: [TopicDescription], _ timelines: [TopicName: TopicTimeline],
+    extent: (PartitionID, TopicDescription?) throws -> OffsetRange
   ) -> [ConsumerState] {
     let topics = Dictionary(uniqueKeysWithValues: descriptions.map { ($0.name.text, $0) })
     func lag(of position: Int64, in partition: PartitionID) -> Int? {
@@ -113,7 +116,11 @@ public enum ConsumerList {
       for (key, commit) in offsets.groups[group] ?? [:] where key.partition >= 0 {
         // As for clients, the offsets of a deleted topic are gone, even if there is a new one of the same name.
         guard let topic = topics[key.topic], commit.topicID ?? topic.id == topic.id else { continue }
-        commits.append((PartitionID(topic.name, Int(key.partition)), commit))
+        commits.append(
+          (
+            PartitionID(topic.name, Int(key.partition)),
+            commit.resumed(in: key.partition, on: timelines[topic.name])
+          ))
       }
       var states = commits.sorted { $0.partition < $1.partition }.map { partition, commit in
         ConsumerState(group: group, in: partition, commit, lag: lag(of: commit.offset, in: partition))
@@ -156,7 +163,8 @@ extension KafkaBroker {
     let commits = try offsets.map { partition, offset in
       var value = OffsetCommitValue()
       (value.offset, value.leaderEpoch, value.commitTimestamp) = (offset, -1, time.wall.milliseconds)
-      value.topicID = try log.topic(partition.topic).id
+      let topic = try log.topic(partition.topic)
+      (value.topicID, value.timeline) = (topic.id, Int64(topic.timeline.id.value))
       return GroupCoordinator.Commit(
         partition: TopicPartition(topic: partition.topic.text, partition: Int32(partition.index)),
         value: value)

@@ -89,6 +89,7 @@ public struct OffsetCommitValue: RecordStructure {
   public var commitTimestamp: Int64 = 0
   public var expireTimestamp: Int64 = -1
   public var topicID: UUID? = nil
+  public var timeline: Int64? = nil
 
   public init() {}
 
@@ -98,12 +99,16 @@ public struct OffsetCommitValue: RecordStructure {
     try coder.string(&metadata)
     try coder.int64(&commitTimestamp)
     if coder.version >= 1 && coder.version <= 1 { try coder.int64(&expireTimestamp) }
-    try coder.tags([(0, topicID != nil && coder.version >= 4)]) { tag, coder throws(MessageCodingError) in
+    try coder.tags([(0, topicID != nil && coder.version >= 4), (100, timeline != nil && coder.version >= 4)]) { tag, coder throws(MessageCodingError) in
       switch tag {
       case 0:
         var value = topicID ?? .zero
         try coder.uuid(&value)
         topicID = value
+      case 100:
+        var value = timeline ?? 0
+        try coder.int64(&value)
+        timeline = value
       default: return false
       }
       return true

@@ -129,8 +129,8 @@ public struct Varve_Log_V1_TopicListing: Protobuf.Message {
   /// In the order of their indexes.
   public var partitions: [Varve_Log_V1_PartitionListing] = []
 
-  /// Changes when the log is restored from a backup, after which known offsets may have other records.
-  public var restoreEpoch: Int32 = 0
+  /// Changes when the topic loses records, after which known offsets may have other records.
+  public var timeline: UInt32 = 0
 
   private var _topicID: ByteBuffer?
   private var _settings: Protobuf.ProtobufBox<Varve_Log_V1_TopicSettings>?
@@ -142,7 +142,7 @@ public struct Varve_Log_V1_TopicListing: Protobuf.Message {
     .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._topicID)),
     .boxed(3, Varve_Log_V1_TopicSettings.self, MemoryLayout<Self>.offset(of: \._settings)),
     .repeated(4, Varve_Log_V1_PartitionListing.self, MemoryLayout<Self>.offset(of: \.partitions)),
-    .plain(5, .int32, MemoryLayout<Self>.offset(of: \.restoreEpoch)),
+    .plain(5, .uint32, MemoryLayout<Self>.offset(of: \.timeline)),
   ])
 }
 
@@ -465,6 +465,9 @@ public struct Varve_Log_V1_AppendResponse: Protobuf.Message {
   /// True for a retry of an append that had succeeded.
   public var isDuplicate: Bool = false
 
+  /// The timeline of these offsets.
+  public var timeline: UInt32 = 0
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.log.v1.AppendResponse", [
@@ -472,6 +475,7 @@ public struct Varve_Log_V1_AppendResponse: Protobuf.Message {
     .plain(2, .int64, MemoryLayout<Self>.offset(of: \.first)),
     .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.count)),
     .plain(4, .bool, MemoryLayout<Self>.offset(of: \.isDuplicate)),
+    .plain(5, .uint32, MemoryLayout<Self>.offset(of: \.timeline)),
   ])
 }
 
@@ -521,6 +525,10 @@ public struct Varve_Log_V1_ReadRequest: Protobuf.Message {
   /// those of lost records.
   public var controlBatches: Bool = false
 
+  /// The timeline from which the caller has `offset`; 0: no check. If records before the offset were lost since, the call fails
+  /// with REASON_OFFSET_OUT_OF_RANGE, and the extent of the refusal ends at the offset from which the caller has to read again.
+  public var timeline: UInt32 = 0
+
   /// The start position. An offset outside the retained range is an error.
   public enum OneOf_From: Protobuf.ProtobufOneof {
     case offset(Int64)
@@ -564,6 +572,7 @@ public struct Varve_Log_V1_ReadRequest: Protobuf.Message {
     .plain(8, .uint64, MemoryLayout<Self>.offset(of: \.recordsMaximum)),
     .plain(9, .int64, MemoryLayout<Self>.offset(of: \.until)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.controlBatches)),
+    .plain(11, .uint32, MemoryLayout<Self>.offset(of: \.timeline)),
   ])
 }
 
@@ -591,6 +600,9 @@ public struct Varve_Log_V1_ReadResponse: Protobuf.Message {
   public var hasExtent: Bool { self._extent != nil }
   public mutating func clearExtent() { self._extent = nil }
 
+  /// The timeline of these offsets. Keep it together with `next`.
+  public var timeline: UInt32 = 0
+
   private var _batches: ByteBuffer?
   private var _extent: Varve_Log_V1_Extent?
 
@@ -601,6 +613,7 @@ public struct Varve_Log_V1_ReadResponse: Protobuf.Message {
     .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._batches)),
     .plain(3, .int64, MemoryLayout<Self>.offset(of: \.next)),
     .optional(4, Varve_Log_V1_Extent.self, MemoryLayout<Self>.offset(of: \._extent)),
+    .plain(5, .uint32, MemoryLayout<Self>.offset(of: \.timeline)),
   ])
 }
 
@@ -712,6 +725,9 @@ public struct Varve_Log_V1_CommitPositionRequest: Protobuf.Message {
 
   public var position: Int64 = 0
 
+  /// The timeline from which the caller has `position`. It is checked as in a ReadRequest.
+  public var timeline: UInt32 = 0
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.log.v1.CommitPositionRequest", [
@@ -720,6 +736,7 @@ public struct Varve_Log_V1_CommitPositionRequest: Protobuf.Message {
     .plain(3, .string, MemoryLayout<Self>.offset(of: \.topic)),
     .plain(4, .uint32, MemoryLayout<Self>.offset(of: \.partition)),
     .plain(5, .int64, MemoryLayout<Self>.offset(of: \.position)),
+    .plain(6, .uint32, MemoryLayout<Self>.offset(of: \.timeline)),
   ])
 }
 
@@ -869,7 +886,7 @@ public enum Varve_Log_V1_LogService {
       Cv8BCh9nb29nbGUvcHJvdG9idWYvdGltZXN0YW1wLnByb3RvEg9nb29nbGUucHJvdG9idWYiOwoJVGltZXN0YW1wEhgKB3NlY29u\
       ZHMYASABKANSB3NlY29uZHMSFAoFbmFub3MYAiABKAVSBW5hbm9zQoUBChNjb20uZ29vZ2xlLnByb3RvYnVmQg5UaW1lc3RhbXBQ\
       cm90b1ABWjJnb29nbGUuZ29sYW5nLm9yZy9wcm90b2J1Zi90eXBlcy9rbm93bi90aW1lc3RhbXBwYvgBAaICA0dQQqoCHkdvb2ds\
-      ZS5Qcm90b2J1Zi5XZWxsS25vd25UeXBlc2IGcHJvdG8zCtwRChBldmVudHMvbG9nLnByb3RvEgx2YXJ2ZS5sb2cudjEaH2dvb2ds\
+      ZS5Qcm90b2J1Zi5XZWxsS25vd25UeXBlc2IGcHJvdG8zCscTChBldmVudHMvbG9nLnByb3RvEgx2YXJ2ZS5sb2cudjEaH2dvb2ds\
       ZS9wcm90b2J1Zi90aW1lc3RhbXAucHJvdG8i8gcKDVRvcGljU2V0dGluZ3MSHgoKcGFydGl0aW9ucxgBIAEoDVIKcGFydGl0aW9u\
       cxIjCg1zZWdtZW50X2J5dGVzGAIgASgEUgxzZWdtZW50Qnl0ZXMSJAoOc2VnbWVudF9hZ2VfbXMYAyABKARSDHNlZ21lbnRBZ2VN\
       cxImCgxyZXRlbnRpb25fbXMYBCABKARIAFILcmV0ZW50aW9uTXOIAQESLAoPcmV0ZW50aW9uX2J5dGVzGAUgASgESAFSDnJldGVu\
@@ -884,86 +901,90 @@ public enum Varve_Log_V1_LogService {
       ZRgSIAEoCFIKYXBwZW5kVGltZRI+Chljb21wYWN0aW9uX2xhZ19tYXhpbXVtX21zGBMgASgESAJSFmNvbXBhY3Rpb25MYWdNYXhp\
       bXVtTXOIAQESPgoNa2Fma2FfY29uZmlncxgUIAMoCzIZLnZhcnZlLmxvZy52MS5LYWZrYUNvbmZpZ1IMa2Fma2FDb25maWdzQg8K\
       DV9yZXRlbnRpb25fbXNCEgoQX3JldGVudGlvbl9ieXRlc0IcChpfY29tcGFjdGlvbl9sYWdfbWF4aW11bV9tcyI3CgtLYWZrYUNv\
-      bmZpZxISCgRuYW1lGAEgASgJUgRuYW1lEhQKBXZhbHVlGAIgASgJUgV2YWx1ZSJyCghUb3BpY1NldBISCgRuYW1lGAEgASgJUgRu\
-      YW1lEhkKCHRvcGljX2lkGAIgASgMUgd0b3BpY0lkEjcKCHNldHRpbmdzGAMgASgLMhsudmFydmUubG9nLnYxLlRvcGljU2V0dGlu\
-      Z3NSCHNldHRpbmdzIuABCgtDb25zdW1lclNldBISCgRuYW1lGAEgASgJUgRuYW1lEi4KBGtpbmQYAiABKA4yGi52YXJ2ZS5sb2cu\
-      djEuQ29uc3VtZXJLaW5kUgRraW5kEhQKBXRvcGljGAMgASgJUgV0b3BpYxIcCglwYXJ0aXRpb24YBCABKA1SCXBhcnRpdGlvbhIa\
-      Cghwb3NpdGlvbhgFIAEoA1IIcG9zaXRpb24SPQoMY29tbWl0dGVkX2F0GAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFt\
-      cFILY29tbWl0dGVkQXQicwoMQ3V0c1JlY29yZGVkEh8KC2N1dHNfYmVmb3JlGAEgASgNUgpjdXRzQmVmb3JlEhsKCXRvcGljX2lk\
-      cxgCIAMoDFIIdG9waWNJZHMSJQoEY3V0cxgDIAMoCzIRLnZhcnZlLmxvZy52MS5DdXRSBGN1dHMiqQEKA0N1dBIWCgZudW1iZXIY\
-      ASABKA1SBm51bWJlchIXCgd0aW1lX21zGAIgASgDUgZ0aW1lTXMSKwoEZW5kcxgDIAMoCzIXLnZhcnZlLmxvZy52MS5DdXRPZmZz\
-      ZXRSBGVuZHMSRAoRb3Blbl90cmFuc2FjdGlvbnMYBCADKAsyFy52YXJ2ZS5sb2cudjEuQ3V0T2Zmc2V0UhBvcGVuVHJhbnNhY3Rp\
-      b25zIngKCUN1dE9mZnNldBIUCgV0b3BpYxgBIAEoDVIFdG9waWMSHAoJcGFydGl0aW9uGAIgASgNUglwYXJ0aXRpb24SFgoGb2Zm\
-      c2V0GAMgASgDUgZvZmZzZXQSHwoLcHJvZHVjZXJfaWQYBCABKANSCnByb2R1Y2VySWQqTgoHQ2xlYW51cBISCg5DTEVBTlVQX0RF\
-      TEVURRAAEhMKD0NMRUFOVVBfQ09NUEFDVBABEhoKFkNMRUFOVVBfQ09NUEFDVF9ERUxFVEUQAip8CgtDb21wcmVzc2lvbhIUChBD\
-      T01QUkVTU0lPTl9OT05FEAASEwoPQ09NUFJFU1NJT05fTFo0EAESFAoQQ09NUFJFU1NJT05fWlNURBACEhQKEENPTVBSRVNTSU9O\
-      X0daSVAQAxIWChJDT01QUkVTU0lPTl9TTkFQUFkQBCpbCg1QcmVhbGxvY2F0aW9uEhcKE1BSRUFMTE9DQVRJT05fQUhFQUQQABIZ\
-      ChVQUkVBTExPQ0FUSU9OX1NFR01FTlQQARIWChJQUkVBTExPQ0FUSU9OX05PTkUQAipGCgxDb25zdW1lcktpbmQSGgoWQ09OU1VN\
-      RVJfS0lORF9DT05TVU1FUhAAEhoKFkNPTlNVTUVSX0tJTkRfU05BUFNIT1QQAWIGcHJvdG8zCo0lCg92YXJ2ZS9sb2cucHJvdG8S\
-      DHZhcnZlLmxvZy52MRoQZXZlbnRzL2xvZy5wcm90byIlCg1Ub3BpY3NSZXF1ZXN0EhQKBXRvcGljGAEgASgJUgV0b3BpYyJ9Cg5U\
-      b3BpY3NSZXNwb25zZRIyCgZ0b3BpY3MYASADKAsyGi52YXJ2ZS5sb2cudjEuVG9waWNMaXN0aW5nUgZ0b3BpY3MSNwoIZGVmYXVs\
-      dHMYAiABKAsyGy52YXJ2ZS5sb2cudjEuVG9waWNTZXR0aW5nc1IIZGVmYXVsdHMi2wEKDFRvcGljTGlzdGluZxISCgRuYW1lGAEg\
-      ASgJUgRuYW1lEhkKCHRvcGljX2lkGAIgASgMUgd0b3BpY0lkEjcKCHNldHRpbmdzGAMgASgLMhsudmFydmUubG9nLnYxLlRvcGlj\
-      U2V0dGluZ3NSCHNldHRpbmdzEj4KCnBhcnRpdGlvbnMYBCADKAsyHi52YXJ2ZS5sb2cudjEuUGFydGl0aW9uTGlzdGluZ1IKcGFy\
-      dGl0aW9ucxIjCg1yZXN0b3JlX2Vwb2NoGAUgASgFUgxyZXN0b3JlRXBvY2giWgoQUGFydGl0aW9uTGlzdGluZxIsCgZleHRlbnQY\
-      ASABKAsyFC52YXJ2ZS5sb2cudjEuRXh0ZW50UgZleHRlbnQSGAoHdHJvdWJsZRgCIAEoCVIHdHJvdWJsZSIwCgZFeHRlbnQSFAoF\
-      Zmlyc3QYASABKANSBWZpcnN0EhAKA2VuZBgCIAEoA1IDZW5kImEKEkNyZWF0ZVRvcGljUmVxdWVzdBISCgRuYW1lGAEgASgJUgRu\
-      YW1lEjcKCHNldHRpbmdzGAIgASgLMhsudmFydmUubG9nLnYxLlRvcGljU2V0dGluZ3NSCHNldHRpbmdzIkcKE0NyZWF0ZVRvcGlj\
-      UmVzcG9uc2USMAoFdG9waWMYASABKAsyGi52YXJ2ZS5sb2cudjEuVG9waWNMaXN0aW5nUgV0b3BpYyKZAQoRQWx0ZXJUb3BpY1Jl\
-      cXVlc3QSEgoEbmFtZRgBIAEoCVIEbmFtZRI3CghzZXR0aW5ncxgCIAEoCzIbLnZhcnZlLmxvZy52MS5Ub3BpY1NldHRpbmdzUghz\
-      ZXR0aW5ncxI3CghwcmV2aW91cxgDIAEoCzIbLnZhcnZlLmxvZy52MS5Ub3BpY1NldHRpbmdzUghwcmV2aW91cyJGChJBbHRlclRv\
-      cGljUmVzcG9uc2USMAoFdG9waWMYASABKAsyGi52YXJ2ZS5sb2cudjEuVG9waWNMaXN0aW5nUgV0b3BpYyIoChJEZWxldGVUb3Bp\
-      Y1JlcXVlc3QSEgoEbmFtZRgBIAEoCVIEbmFtZSIVChNEZWxldGVUb3BpY1Jlc3BvbnNlItMBCgZSZWNvcmQSFQoDa2V5GAEgASgM\
-      SABSA2tleYgBARIZCgV2YWx1ZRgCIAEoDEgBUgV2YWx1ZYgBARI0CgdoZWFkZXJzGAMgAygLMhoudmFydmUubG9nLnYxLlJlY29y\
-      ZEhlYWRlclIHaGVhZGVycxImCgx0aW1lc3RhbXBfbXMYBCABKANIAlILdGltZXN0YW1wTXOIAQESFgoGb2Zmc2V0GAUgASgDUgZv\
-      ZmZzZXRCBgoEX2tleUIICgZfdmFsdWVCDwoNX3RpbWVzdGFtcF9tcyJHCgxSZWNvcmRIZWFkZXISEgoEbmFtZRgBIAEoCVIEbmFt\
-      ZRIZCgV2YWx1ZRgCIAEoDEgAUgV2YWx1ZYgBAUIICgZfdmFsdWUiuwIKDUFwcGVuZFJlcXVlc3QSFAoFdG9waWMYASABKAlSBXRv\
-      cGljEiEKCXBhcnRpdGlvbhgCIAEoDUgAUglwYXJ0aXRpb26IAQESLgoHcmVjb3JkcxgDIAMoCzIULnZhcnZlLmxvZy52MS5SZWNv\
-      cmRSB3JlY29yZHMSPgoKZHVyYWJpbGl0eRgEIAEoDjIeLnZhcnZlLmxvZy52MS5BcHBlbmREdXJhYmlsaXR5UgpkdXJhYmlsaXR5\
-      EigKDWV4cGVjdGVkX25leHQYBSABKANIAVIMZXhwZWN0ZWROZXh0iAEBEjcKCHByb2R1Y2VyGAYgASgLMhsudmFydmUubG9nLnYx\
-      LlByb2R1Y2VyU3RhbXBSCHByb2R1Y2VyQgwKCl9wYXJ0aXRpb25CEAoOX2V4cGVjdGVkX25leHQiUQoNUHJvZHVjZXJTdGFtcBIO\
-      CgJpZBgBIAEoA1ICaWQSFAoFZXBvY2gYAiABKAVSBWVwb2NoEhoKCHNlcXVlbmNlGAMgASgFUghzZXF1ZW5jZSJ9Cg5BcHBlbmRS\
-      ZXNwb25zZRIcCglwYXJ0aXRpb24YASABKA1SCXBhcnRpdGlvbhIUCgVmaXJzdBgCIAEoA1IFZmlyc3QSFAoFY291bnQYAyABKA1S\
-      BWNvdW50EiEKDGlzX2R1cGxpY2F0ZRgEIAEoCFILaXNEdXBsaWNhdGUixgIKC1JlYWRSZXF1ZXN0EhQKBXRvcGljGAEgASgJUgV0\
-      b3BpYxIcCglwYXJ0aXRpb24YAiABKA1SCXBhcnRpdGlvbhIYCgZvZmZzZXQYAyABKANIAFIGb2Zmc2V0Eh4KCWJlZ2lubmluZxgE\
-      IAEoCEgAUgliZWdpbm5pbmcSEgoDZW5kGAUgASgISABSA2VuZBIZCgd0aW1lX21zGAYgASgDSABSBnRpbWVNcxIqCgRmb3JtGAcg\
-      ASgOMhYudmFydmUubG9nLnYxLlJlYWRGb3JtUgRmb3JtEicKD3JlY29yZHNfbWF4aW11bRgIIAEoBFIOcmVjb3Jkc01heGltdW0S\
-      FAoFdW50aWwYCSABKANSBXVudGlsEicKD2NvbnRyb2xfYmF0Y2hlcxgKIAEoCFIOY29udHJvbEJhdGNoZXNCBgoEZnJvbSKaAQoM\
-      UmVhZFJlc3BvbnNlEi4KB3JlY29yZHMYASADKAsyFC52YXJ2ZS5sb2cudjEuUmVjb3JkUgdyZWNvcmRzEhgKB2JhdGNoZXMYAiAB\
-      KAxSB2JhdGNoZXMSEgoEbmV4dBgDIAEoA1IEbmV4dBIsCgZleHRlbnQYBCABKAsyFC52YXJ2ZS5sb2cudjEuRXh0ZW50UgZleHRl\
-      bnQiYAoRRmluZE9mZnNldFJlcXVlc3QSFAoFdG9waWMYASABKAlSBXRvcGljEhwKCXBhcnRpdGlvbhgCIAEoDVIJcGFydGl0aW9u\
-      EhcKB3RpbWVfbXMYAyABKANSBnRpbWVNcyIsChJGaW5kT2Zmc2V0UmVzcG9uc2USFgoGb2Zmc2V0GAEgASgDUgZvZmZzZXQiLgoQ\
-      UG9zaXRpb25zUmVxdWVzdBIaCghjb25zdW1lchgBIAEoCVIIY29uc3VtZXIiSQoRUG9zaXRpb25zUmVzcG9uc2USNAoJcG9zaXRp\
-      b25zGAEgAygLMhYudmFydmUubG9nLnYxLlBvc2l0aW9uUglwb3NpdGlvbnMi4AEKCFBvc2l0aW9uEhoKCGNvbnN1bWVyGAEgASgJ\
-      Ughjb25zdW1lchIuCgRraW5kGAIgASgOMhoudmFydmUubG9nLnYxLkNvbnN1bWVyS2luZFIEa2luZBIUCgV0b3BpYxgDIAEoCVIF\
-      dG9waWMSHAoJcGFydGl0aW9uGAQgASgNUglwYXJ0aXRpb24SGgoIcG9zaXRpb24YBSABKANSCHBvc2l0aW9uEiYKD2NvbW1pdHRl\
-      ZF9hdF9tcxgGIAEoA1INY29tbWl0dGVkQXRNcxIQCgNsYWcYByABKANSA2xhZyKzAQoVQ29tbWl0UG9zaXRpb25SZXF1ZXN0EhoK\
-      CGNvbnN1bWVyGAEgASgJUghjb25zdW1lchIuCgRraW5kGAIgASgOMhoudmFydmUubG9nLnYxLkNvbnN1bWVyS2luZFIEa2luZBIU\
-      CgV0b3BpYxgDIAEoCVIFdG9waWMSHAoJcGFydGl0aW9uGAQgASgNUglwYXJ0aXRpb24SGgoIcG9zaXRpb24YBSABKANSCHBvc2l0\
-      aW9uIhgKFkNvbW1pdFBvc2l0aW9uUmVzcG9uc2UiegoVUmVtb3ZlUG9zaXRpb25SZXF1ZXN0EhoKCGNvbnN1bWVyGAEgASgJUghj\
-      b25zdW1lchIUCgV0b3BpYxgCIAEoCVIFdG9waWMSIQoJcGFydGl0aW9uGAMgASgNSABSCXBhcnRpdGlvbogBAUIMCgpfcGFydGl0\
-      aW9uIi4KFlJlbW92ZVBvc2l0aW9uUmVzcG9uc2USFAoFY291bnQYASABKA1SBWNvdW50IrEDCgpMb2dSZWZ1c2FsEjcKBnJlYXNv\
-      bhgBIAEoDjIfLnZhcnZlLmxvZy52MS5Mb2dSZWZ1c2FsLlJlYXNvblIGcmVhc29uEhQKBXRvcGljGAIgASgJUgV0b3BpYxIcCglw\
-      YXJ0aXRpb24YAyABKA1SCXBhcnRpdGlvbhIWCgZvZmZzZXQYBCABKANSBm9mZnNldBIsCgZleHRlbnQYBSABKAsyFC52YXJ2ZS5s\
-      b2cudjEuRXh0ZW50UgZleHRlbnQi7wEKBlJlYXNvbhIWChJSRUFTT05fVU5TUEVDSUZJRUQQABIYChRSRUFTT05fVU5LTk9XTl9U\
-      T1BJQxABEhwKGFJFQVNPTl9VTktOT1dOX1BBUlRJVElPThACEhcKE1JFQVNPTl9UT1BJQ19FWElTVFMQAxIeChpSRUFTT05fT0ZG\
-      U0VUX09VVF9PRl9SQU5HRRAEEhMKD1JFQVNPTl9DT05GTElDVBAFEhsKF1JFQVNPTl9VTktOT1dOX0NPTlNVTUVSEAYSFwoTUkVB\
-      U09OX05PVF9XUklUQUJMRRAHEhEKDVJFQVNPTl9DTE9TRUQQCCpQChBBcHBlbmREdXJhYmlsaXR5Eh0KGUFQUEVORF9EVVJBQklM\
-      SVRZX0RVUkFCTEUQABIdChlBUFBFTkRfRFVSQUJJTElUWV9XUklUVEVOEAEqOAoIUmVhZEZvcm0SFQoRUkVBRF9GT1JNX1JFQ09S\
-      RFMQABIVChFSRUFEX0ZPUk1fQkFUQ0hFUxABMq8HCgNMb2cSQwoGVG9waWNzEhsudmFydmUubG9nLnYxLlRvcGljc1JlcXVlc3Qa\
-      HC52YXJ2ZS5sb2cudjEuVG9waWNzUmVzcG9uc2USUgoLQ3JlYXRlVG9waWMSIC52YXJ2ZS5sb2cudjEuQ3JlYXRlVG9waWNSZXF1\
-      ZXN0GiEudmFydmUubG9nLnYxLkNyZWF0ZVRvcGljUmVzcG9uc2USTwoKQWx0ZXJUb3BpYxIfLnZhcnZlLmxvZy52MS5BbHRlclRv\
-      cGljUmVxdWVzdBogLnZhcnZlLmxvZy52MS5BbHRlclRvcGljUmVzcG9uc2USUgoLRGVsZXRlVG9waWMSIC52YXJ2ZS5sb2cudjEu\
-      RGVsZXRlVG9waWNSZXF1ZXN0GiEudmFydmUubG9nLnYxLkRlbGV0ZVRvcGljUmVzcG9uc2USQwoGQXBwZW5kEhsudmFydmUubG9n\
-      LnYxLkFwcGVuZFJlcXVlc3QaHC52YXJ2ZS5sb2cudjEuQXBwZW5kUmVzcG9uc2USSgoJQXBwZW5kQWxsEhsudmFydmUubG9nLnYx\
-      LkFwcGVuZFJlcXVlc3QaHC52YXJ2ZS5sb2cudjEuQXBwZW5kUmVzcG9uc2UoATABEj8KBFJlYWQSGS52YXJ2ZS5sb2cudjEuUmVh\
-      ZFJlcXVlc3QaGi52YXJ2ZS5sb2cudjEuUmVhZFJlc3BvbnNlMAESPwoEVGFpbBIZLnZhcnZlLmxvZy52MS5SZWFkUmVxdWVzdBoa\
-      LnZhcnZlLmxvZy52MS5SZWFkUmVzcG9uc2UwARJPCgpGaW5kT2Zmc2V0Eh8udmFydmUubG9nLnYxLkZpbmRPZmZzZXRSZXF1ZXN0\
-      GiAudmFydmUubG9nLnYxLkZpbmRPZmZzZXRSZXNwb25zZRJMCglQb3NpdGlvbnMSHi52YXJ2ZS5sb2cudjEuUG9zaXRpb25zUmVx\
-      dWVzdBofLnZhcnZlLmxvZy52MS5Qb3NpdGlvbnNSZXNwb25zZRJbCg5Db21taXRQb3NpdGlvbhIjLnZhcnZlLmxvZy52MS5Db21t\
-      aXRQb3NpdGlvblJlcXVlc3QaJC52YXJ2ZS5sb2cudjEuQ29tbWl0UG9zaXRpb25SZXNwb25zZRJbCg5SZW1vdmVQb3NpdGlvbhIj\
-      LnZhcnZlLmxvZy52MS5SZW1vdmVQb3NpdGlvblJlcXVlc3QaJC52YXJ2ZS5sb2cudjEuUmVtb3ZlUG9zaXRpb25SZXNwb25zZWIG\
-      cHJvdG8z
+      bmZpZxISCgRuYW1lGAEgASgJUgRuYW1lEhQKBXZhbHVlGAIgASgJUgV2YWx1ZSKrAQoIVG9waWNTZXQSEgoEbmFtZRgBIAEoCVIE\
+      bmFtZRIZCgh0b3BpY19pZBgCIAEoDFIHdG9waWNJZBI3CghzZXR0aW5ncxgDIAEoCzIbLnZhcnZlLmxvZy52MS5Ub3BpY1NldHRp\
+      bmdzUghzZXR0aW5ncxI3Cgh0aW1lbGluZRgEIAEoCzIbLnZhcnZlLmxvZy52MS5Ub3BpY1RpbWVsaW5lUgh0aW1lbGluZSJ6Cg1U\
+      b3BpY1RpbWVsaW5lEg4KAmlkGAEgASgNUgJpZBIeCgtiZWdhbl9hdF9tcxgCIAEoA1IJYmVnYW5BdE1zEjkKCWFuY2VzdG9ycxgD\
+      IAMoCzIbLnZhcnZlLmxvZy52MS5Ub3BpY0FuY2VzdG9yUglhbmNlc3RvcnMiMwoNVG9waWNBbmNlc3RvchIOCgJpZBgBIAEoDVIC\
+      aWQSEgoEZW5kcxgCIAMoA1IEZW5kcyLgAQoLQ29uc3VtZXJTZXQSEgoEbmFtZRgBIAEoCVIEbmFtZRIuCgRraW5kGAIgASgOMhou\
+      dmFydmUubG9nLnYxLkNvbnN1bWVyS2luZFIEa2luZBIUCgV0b3BpYxgDIAEoCVIFdG9waWMSHAoJcGFydGl0aW9uGAQgASgNUglw\
+      YXJ0aXRpb24SGgoIcG9zaXRpb24YBSABKANSCHBvc2l0aW9uEj0KDGNvbW1pdHRlZF9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1\
+      Zi5UaW1lc3RhbXBSC2NvbW1pdHRlZEF0InMKDEN1dHNSZWNvcmRlZBIfCgtjdXRzX2JlZm9yZRgBIAEoDVIKY3V0c0JlZm9yZRIb\
+      Cgl0b3BpY19pZHMYAiADKAxSCHRvcGljSWRzEiUKBGN1dHMYAyADKAsyES52YXJ2ZS5sb2cudjEuQ3V0UgRjdXRzIqkBCgNDdXQS\
+      FgoGbnVtYmVyGAEgASgNUgZudW1iZXISFwoHdGltZV9tcxgCIAEoA1IGdGltZU1zEisKBGVuZHMYAyADKAsyFy52YXJ2ZS5sb2cu\
+      djEuQ3V0T2Zmc2V0UgRlbmRzEkQKEW9wZW5fdHJhbnNhY3Rpb25zGAQgAygLMhcudmFydmUubG9nLnYxLkN1dE9mZnNldFIQb3Bl\
+      blRyYW5zYWN0aW9ucyJ4CglDdXRPZmZzZXQSFAoFdG9waWMYASABKA1SBXRvcGljEhwKCXBhcnRpdGlvbhgCIAEoDVIJcGFydGl0\
+      aW9uEhYKBm9mZnNldBgDIAEoA1IGb2Zmc2V0Eh8KC3Byb2R1Y2VyX2lkGAQgASgDUgpwcm9kdWNlcklkKk4KB0NsZWFudXASEgoO\
+      Q0xFQU5VUF9ERUxFVEUQABITCg9DTEVBTlVQX0NPTVBBQ1QQARIaChZDTEVBTlVQX0NPTVBBQ1RfREVMRVRFEAIqfAoLQ29tcHJl\
+      c3Npb24SFAoQQ09NUFJFU1NJT05fTk9ORRAAEhMKD0NPTVBSRVNTSU9OX0xaNBABEhQKEENPTVBSRVNTSU9OX1pTVEQQAhIUChBD\
+      T01QUkVTU0lPTl9HWklQEAMSFgoSQ09NUFJFU1NJT05fU05BUFBZEAQqWwoNUHJlYWxsb2NhdGlvbhIXChNQUkVBTExPQ0FUSU9O\
+      X0FIRUFEEAASGQoVUFJFQUxMT0NBVElPTl9TRUdNRU5UEAESFgoSUFJFQUxMT0NBVElPTl9OT05FEAIqRgoMQ29uc3VtZXJLaW5k\
+      EhoKFkNPTlNVTUVSX0tJTkRfQ09OU1VNRVIQABIaChZDT05TVU1FUl9LSU5EX1NOQVBTSE9UEAFiBnByb3RvMwr1JQoPdmFydmUv\
+      bG9nLnByb3RvEgx2YXJ2ZS5sb2cudjEaEGV2ZW50cy9sb2cucHJvdG8iJQoNVG9waWNzUmVxdWVzdBIUCgV0b3BpYxgBIAEoCVIF\
+      dG9waWMifQoOVG9waWNzUmVzcG9uc2USMgoGdG9waWNzGAEgAygLMhoudmFydmUubG9nLnYxLlRvcGljTGlzdGluZ1IGdG9waWNz\
+      EjcKCGRlZmF1bHRzGAIgASgLMhsudmFydmUubG9nLnYxLlRvcGljU2V0dGluZ3NSCGRlZmF1bHRzItIBCgxUb3BpY0xpc3RpbmcS\
+      EgoEbmFtZRgBIAEoCVIEbmFtZRIZCgh0b3BpY19pZBgCIAEoDFIHdG9waWNJZBI3CghzZXR0aW5ncxgDIAEoCzIbLnZhcnZlLmxv\
+      Zy52MS5Ub3BpY1NldHRpbmdzUghzZXR0aW5ncxI+CgpwYXJ0aXRpb25zGAQgAygLMh4udmFydmUubG9nLnYxLlBhcnRpdGlvbkxp\
+      c3RpbmdSCnBhcnRpdGlvbnMSGgoIdGltZWxpbmUYBSABKA1SCHRpbWVsaW5lIloKEFBhcnRpdGlvbkxpc3RpbmcSLAoGZXh0ZW50\
+      GAEgASgLMhQudmFydmUubG9nLnYxLkV4dGVudFIGZXh0ZW50EhgKB3Ryb3VibGUYAiABKAlSB3Ryb3VibGUiMAoGRXh0ZW50EhQK\
+      BWZpcnN0GAEgASgDUgVmaXJzdBIQCgNlbmQYAiABKANSA2VuZCJhChJDcmVhdGVUb3BpY1JlcXVlc3QSEgoEbmFtZRgBIAEoCVIE\
+      bmFtZRI3CghzZXR0aW5ncxgCIAEoCzIbLnZhcnZlLmxvZy52MS5Ub3BpY1NldHRpbmdzUghzZXR0aW5ncyJHChNDcmVhdGVUb3Bp\
+      Y1Jlc3BvbnNlEjAKBXRvcGljGAEgASgLMhoudmFydmUubG9nLnYxLlRvcGljTGlzdGluZ1IFdG9waWMimQEKEUFsdGVyVG9waWNS\
+      ZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUSNwoIc2V0dGluZ3MYAiABKAsyGy52YXJ2ZS5sb2cudjEuVG9waWNTZXR0aW5nc1II\
+      c2V0dGluZ3MSNwoIcHJldmlvdXMYAyABKAsyGy52YXJ2ZS5sb2cudjEuVG9waWNTZXR0aW5nc1IIcHJldmlvdXMiRgoSQWx0ZXJU\
+      b3BpY1Jlc3BvbnNlEjAKBXRvcGljGAEgASgLMhoudmFydmUubG9nLnYxLlRvcGljTGlzdGluZ1IFdG9waWMiKAoSRGVsZXRlVG9w\
+      aWNSZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUiFQoTRGVsZXRlVG9waWNSZXNwb25zZSLTAQoGUmVjb3JkEhUKA2tleRgBIAEo\
+      DEgAUgNrZXmIAQESGQoFdmFsdWUYAiABKAxIAVIFdmFsdWWIAQESNAoHaGVhZGVycxgDIAMoCzIaLnZhcnZlLmxvZy52MS5SZWNv\
+      cmRIZWFkZXJSB2hlYWRlcnMSJgoMdGltZXN0YW1wX21zGAQgASgDSAJSC3RpbWVzdGFtcE1ziAEBEhYKBm9mZnNldBgFIAEoA1IG\
+      b2Zmc2V0QgYKBF9rZXlCCAoGX3ZhbHVlQg8KDV90aW1lc3RhbXBfbXMiRwoMUmVjb3JkSGVhZGVyEhIKBG5hbWUYASABKAlSBG5h\
+      bWUSGQoFdmFsdWUYAiABKAxIAFIFdmFsdWWIAQFCCAoGX3ZhbHVlIrsCCg1BcHBlbmRSZXF1ZXN0EhQKBXRvcGljGAEgASgJUgV0\
+      b3BpYxIhCglwYXJ0aXRpb24YAiABKA1IAFIJcGFydGl0aW9uiAEBEi4KB3JlY29yZHMYAyADKAsyFC52YXJ2ZS5sb2cudjEuUmVj\
+      b3JkUgdyZWNvcmRzEj4KCmR1cmFiaWxpdHkYBCABKA4yHi52YXJ2ZS5sb2cudjEuQXBwZW5kRHVyYWJpbGl0eVIKZHVyYWJpbGl0\
+      eRIoCg1leHBlY3RlZF9uZXh0GAUgASgDSAFSDGV4cGVjdGVkTmV4dIgBARI3Cghwcm9kdWNlchgGIAEoCzIbLnZhcnZlLmxvZy52\
+      MS5Qcm9kdWNlclN0YW1wUghwcm9kdWNlckIMCgpfcGFydGl0aW9uQhAKDl9leHBlY3RlZF9uZXh0IlEKDVByb2R1Y2VyU3RhbXAS\
+      DgoCaWQYASABKANSAmlkEhQKBWVwb2NoGAIgASgFUgVlcG9jaBIaCghzZXF1ZW5jZRgDIAEoBVIIc2VxdWVuY2UimQEKDkFwcGVu\
+      ZFJlc3BvbnNlEhwKCXBhcnRpdGlvbhgBIAEoDVIJcGFydGl0aW9uEhQKBWZpcnN0GAIgASgDUgVmaXJzdBIUCgVjb3VudBgDIAEo\
+      DVIFY291bnQSIQoMaXNfZHVwbGljYXRlGAQgASgIUgtpc0R1cGxpY2F0ZRIaCgh0aW1lbGluZRgFIAEoDVIIdGltZWxpbmUi4gIK\
+      C1JlYWRSZXF1ZXN0EhQKBXRvcGljGAEgASgJUgV0b3BpYxIcCglwYXJ0aXRpb24YAiABKA1SCXBhcnRpdGlvbhIYCgZvZmZzZXQY\
+      AyABKANIAFIGb2Zmc2V0Eh4KCWJlZ2lubmluZxgEIAEoCEgAUgliZWdpbm5pbmcSEgoDZW5kGAUgASgISABSA2VuZBIZCgd0aW1l\
+      X21zGAYgASgDSABSBnRpbWVNcxIqCgRmb3JtGAcgASgOMhYudmFydmUubG9nLnYxLlJlYWRGb3JtUgRmb3JtEicKD3JlY29yZHNf\
+      bWF4aW11bRgIIAEoBFIOcmVjb3Jkc01heGltdW0SFAoFdW50aWwYCSABKANSBXVudGlsEicKD2NvbnRyb2xfYmF0Y2hlcxgKIAEo\
+      CFIOY29udHJvbEJhdGNoZXMSGgoIdGltZWxpbmUYCyABKA1SCHRpbWVsaW5lQgYKBGZyb20itgEKDFJlYWRSZXNwb25zZRIuCgdy\
+      ZWNvcmRzGAEgAygLMhQudmFydmUubG9nLnYxLlJlY29yZFIHcmVjb3JkcxIYCgdiYXRjaGVzGAIgASgMUgdiYXRjaGVzEhIKBG5l\
+      eHQYAyABKANSBG5leHQSLAoGZXh0ZW50GAQgASgLMhQudmFydmUubG9nLnYxLkV4dGVudFIGZXh0ZW50EhoKCHRpbWVsaW5lGAUg\
+      ASgNUgh0aW1lbGluZSJgChFGaW5kT2Zmc2V0UmVxdWVzdBIUCgV0b3BpYxgBIAEoCVIFdG9waWMSHAoJcGFydGl0aW9uGAIgASgN\
+      UglwYXJ0aXRpb24SFwoHdGltZV9tcxgDIAEoA1IGdGltZU1zIiwKEkZpbmRPZmZzZXRSZXNwb25zZRIWCgZvZmZzZXQYASABKANS\
+      Bm9mZnNldCIuChBQb3NpdGlvbnNSZXF1ZXN0EhoKCGNvbnN1bWVyGAEgASgJUghjb25zdW1lciJJChFQb3NpdGlvbnNSZXNwb25z\
+      ZRI0Cglwb3NpdGlvbnMYASADKAsyFi52YXJ2ZS5sb2cudjEuUG9zaXRpb25SCXBvc2l0aW9ucyLgAQoIUG9zaXRpb24SGgoIY29u\
+      c3VtZXIYASABKAlSCGNvbnN1bWVyEi4KBGtpbmQYAiABKA4yGi52YXJ2ZS5sb2cudjEuQ29uc3VtZXJLaW5kUgRraW5kEhQKBXRv\
+      cGljGAMgASgJUgV0b3BpYxIcCglwYXJ0aXRpb24YBCABKA1SCXBhcnRpdGlvbhIaCghwb3NpdGlvbhgFIAEoA1IIcG9zaXRpb24S\
+      JgoPY29tbWl0dGVkX2F0X21zGAYgASgDUg1jb21taXR0ZWRBdE1zEhAKA2xhZxgHIAEoA1IDbGFnIs8BChVDb21taXRQb3NpdGlv\
+      blJlcXVlc3QSGgoIY29uc3VtZXIYASABKAlSCGNvbnN1bWVyEi4KBGtpbmQYAiABKA4yGi52YXJ2ZS5sb2cudjEuQ29uc3VtZXJL\
+      aW5kUgRraW5kEhQKBXRvcGljGAMgASgJUgV0b3BpYxIcCglwYXJ0aXRpb24YBCABKA1SCXBhcnRpdGlvbhIaCghwb3NpdGlvbhgF\
+      IAEoA1IIcG9zaXRpb24SGgoIdGltZWxpbmUYBiABKA1SCHRpbWVsaW5lIhgKFkNvbW1pdFBvc2l0aW9uUmVzcG9uc2UiegoVUmVt\
+      b3ZlUG9zaXRpb25SZXF1ZXN0EhoKCGNvbnN1bWVyGAEgASgJUghjb25zdW1lchIUCgV0b3BpYxgCIAEoCVIFdG9waWMSIQoJcGFy\
+      dGl0aW9uGAMgASgNSABSCXBhcnRpdGlvbogBAUIMCgpfcGFydGl0aW9uIi4KFlJlbW92ZVBvc2l0aW9uUmVzcG9uc2USFAoFY291\
+      bnQYASABKA1SBWNvdW50IrEDCgpMb2dSZWZ1c2FsEjcKBnJlYXNvbhgBIAEoDjIfLnZhcnZlLmxvZy52MS5Mb2dSZWZ1c2FsLlJl\
+      YXNvblIGcmVhc29uEhQKBXRvcGljGAIgASgJUgV0b3BpYxIcCglwYXJ0aXRpb24YAyABKA1SCXBhcnRpdGlvbhIWCgZvZmZzZXQY\
+      BCABKANSBm9mZnNldBIsCgZleHRlbnQYBSABKAsyFC52YXJ2ZS5sb2cudjEuRXh0ZW50UgZleHRlbnQi7wEKBlJlYXNvbhIWChJS\
+      RUFTT05fVU5TUEVDSUZJRUQQABIYChRSRUFTT05fVU5LTk9XTl9UT1BJQxABEhwKGFJFQVNPTl9VTktOT1dOX1BBUlRJVElPThAC\
+      EhcKE1JFQVNPTl9UT1BJQ19FWElTVFMQAxIeChpSRUFTT05fT0ZGU0VUX09VVF9PRl9SQU5HRRAEEhMKD1JFQVNPTl9DT05GTElD\
+      VBAFEhsKF1JFQVNPTl9VTktOT1dOX0NPTlNVTUVSEAYSFwoTUkVBU09OX05PVF9XUklUQUJMRRAHEhEKDVJFQVNPTl9DTE9TRUQQ\
+      CCpQChBBcHBlbmREdXJhYmlsaXR5Eh0KGUFQUEVORF9EVVJBQklMSVRZX0RVUkFCTEUQABIdChlBUFBFTkRfRFVSQUJJTElUWV9X\
+      UklUVEVOEAEqOAoIUmVhZEZvcm0SFQoRUkVBRF9GT1JNX1JFQ09SRFMQABIVChFSRUFEX0ZPUk1fQkFUQ0hFUxABMq8HCgNMb2cS\
+      QwoGVG9waWNzEhsudmFydmUubG9nLnYxLlRvcGljc1JlcXVlc3QaHC52YXJ2ZS5sb2cudjEuVG9waWNzUmVzcG9uc2USUgoLQ3Jl\
+      YXRlVG9waWMSIC52YXJ2ZS5sb2cudjEuQ3JlYXRlVG9waWNSZXF1ZXN0GiEudmFydmUubG9nLnYxLkNyZWF0ZVRvcGljUmVzcG9u\
+      c2USTwoKQWx0ZXJUb3BpYxIfLnZhcnZlLmxvZy52MS5BbHRlclRvcGljUmVxdWVzdBogLnZhcnZlLmxvZy52MS5BbHRlclRvcGlj\
+      UmVzcG9uc2USUgoLRGVsZXRlVG9waWMSIC52YXJ2ZS5sb2cudjEuRGVsZXRlVG9waWNSZXF1ZXN0GiEudmFydmUubG9nLnYxLkRl\
+      bGV0ZVRvcGljUmVzcG9uc2USQwoGQXBwZW5kEhsudmFydmUubG9nLnYxLkFwcGVuZFJlcXVlc3QaHC52YXJ2ZS5sb2cudjEuQXBw\
+      ZW5kUmVzcG9uc2USSgoJQXBwZW5kQWxsEhsudmFydmUubG9nLnYxLkFwcGVuZFJlcXVlc3QaHC52YXJ2ZS5sb2cudjEuQXBwZW5k\
+      UmVzcG9uc2UoATABEj8KBFJlYWQSGS52YXJ2ZS5sb2cudjEuUmVhZFJlcXVlc3QaGi52YXJ2ZS5sb2cudjEuUmVhZFJlc3BvbnNl\
+      MAESPwoEVGFpbBIZLnZhcnZlLmxvZy52MS5SZWFkUmVxdWVzdBoaLnZhcnZlLmxvZy52MS5SZWFkUmVzcG9uc2UwARJPCgpGaW5k\
+      T2Zmc2V0Eh8udmFydmUubG9nLnYxLkZpbmRPZmZzZXRSZXF1ZXN0GiAudmFydmUubG9nLnYxLkZpbmRPZmZzZXRSZXNwb25zZRJM\
+      CglQb3NpdGlvbnMSHi52YXJ2ZS5sb2cudjEuUG9zaXRpb25zUmVxdWVzdBofLnZhcnZlLmxvZy52MS5Qb3NpdGlvbnNSZXNwb25z\
+      ZRJbCg5Db21taXRQb3NpdGlvbhIjLnZhcnZlLmxvZy52MS5Db21taXRQb3NpdGlvblJlcXVlc3QaJC52YXJ2ZS5sb2cudjEuQ29t\
+      bWl0UG9zaXRpb25SZXNwb25zZRJbCg5SZW1vdmVQb3NpdGlvbhIjLnZhcnZlLmxvZy52MS5SZW1vdmVQb3NpdGlvblJlcXVlc3Qa\
+      JC52YXJ2ZS5sb2cudjEuUmVtb3ZlUG9zaXRpb25SZXNwb25zZWIGcHJvdG8z
       """
 
   /// The service's methods.

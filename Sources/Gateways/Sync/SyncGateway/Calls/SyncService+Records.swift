@@ -119,6 +119,9 @@ extension SyncService {
       let credentials = credentials(connection, entry.ucan)
       do throws(AuthorizationError) {
         let state = try await authorizer.open(space, toRead: credentials)
+        if state.needsRenewal(afterLossAt: spaces.lastLoss()) {
+          await renewCursors(of: space, after: state.cursor, by: SyncCaller())
+        }
         if entry.since > state.cursor { await renewCursors(of: space, after: entry.since, credentials) }
       } catch {
         // Skipping the space would tell the client that it has everything.
@@ -146,20 +149,25 @@ extension SyncService {
   private func renewCursors(
     of space: SpaceID, after cursor: SpaceCursor, _ credentials: SpaceAuthorizer.Credentials
   ) async {
-    // `varve sync renew` takes its cursors from the clock. One far beyond that is made up, and would defeat the next renewal.
+    // A new timeline takes its cursors from the clock. One far beyond that is made up, and would defeat the next renewal.
     guard cursor.value <= credentials.loop.time.wall.milliseconds + Self.cursorLeadMaximum else { return }
     do throws(AuthorizationError) {
       let caller = try await authorizer.open(space, toChange: credentials)
       logger.warning(
         "a client is ahead of the log, which may have been restored: all clients pull again",
         ["space": .string("\(space)"), "cursor": .string("\(cursor)")])
-      do throws(CommandError<SyncError>) {
-        try await spaces.submit(.change(space, .renewCursors(after: cursor), by: caller))
-      } catch {
-        logger.warning("renewing cursors failed", ["cause": .string("\(error)")])
-      }
+      await renewCursors(of: space, after: cursor, by: caller)
     } catch {
       return  // a client that may write will notice it as well
+    }
+  }
+
+  /// After a failure, the next pull tries again.
+  private func renewCursors(of space: SpaceID, after cursor: SpaceCursor, by caller: SyncCaller) async {
+    do throws(CommandError<SyncError>) {
+      try await spaces.submit(.change(space, .renewCursors(after: cursor), by: caller))
+    } catch {
+      logger.warning("renewing cursors failed", ["cause": .string("\(error)")])
     }
   }
 

@@ -289,8 +289,17 @@ public struct Varve_Log_V1_TopicSet: Protobuf.Message {
   public var hasSettings: Bool { self._settings != nil }
   public mutating func clearSettings() { self._settings = nil }
 
+  /// Not set for the first timeline, whose ID is the last four bytes of `topic_id`, or 1 if these are zero.
+  public var timeline: Varve_Log_V1_TopicTimeline {
+    get { self._timeline ?? Varve_Log_V1_TopicTimeline() }
+    set { self._timeline = newValue }
+  }
+  public var hasTimeline: Bool { self._timeline != nil }
+  public mutating func clearTimeline() { self._timeline = nil }
+
   private var _topicID: ByteBuffer?
   private var _settings: Protobuf.ProtobufBox<Varve_Log_V1_TopicSettings>?
+  private var _timeline: Varve_Log_V1_TopicTimeline?
 
   public init() {}
 
@@ -298,6 +307,47 @@ public struct Varve_Log_V1_TopicSet: Protobuf.Message {
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
     .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._topicID)),
     .boxed(3, Varve_Log_V1_TopicSettings.self, MemoryLayout<Self>.offset(of: \._settings)),
+    .optional(4, Varve_Log_V1_TopicTimeline.self, MemoryLayout<Self>.offset(of: \._timeline)),
+  ])
+}
+
+/// The history to which the offsets of a topic belong. Each loss of records begins a new timeline.
+public struct Varve_Log_V1_TopicTimeline: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// A random number other than 0.
+  public var id: UInt32 = 0
+
+  /// The time of the beginning, in milliseconds since 1970.
+  public var beganAtMs: Int64 = 0
+
+  /// Up to 16 earlier timelines, the newest first.
+  public var ancestors: [Varve_Log_V1_TopicAncestor] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.log.v1.TopicTimeline", [
+    .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.id)),
+    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.beganAtMs)),
+    .repeated(3, Varve_Log_V1_TopicAncestor.self, MemoryLayout<Self>.offset(of: \.ancestors)),
+  ])
+}
+
+/// An earlier timeline of a topic.
+public struct Varve_Log_V1_TopicAncestor: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// The ID of the earlier timeline.
+  public var id: UInt32 = 0
+
+  /// For each partition, the end of the records that the earlier timeline shares with the present timeline.
+  public var ends: [Int64] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.log.v1.TopicAncestor", [
+    .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.id)),
+    .packed(2, .int64, MemoryLayout<Self>.offset(of: \.ends)),
   ])
 }
 

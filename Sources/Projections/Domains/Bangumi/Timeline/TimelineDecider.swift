@@ -69,6 +69,7 @@ struct TimelineDecider {
         (event.partition, event.nextOffset, event.latestTime) = (
           UInt32(partition), position.next, position.time
         )
+        event.topicTimeline = UInt32(clamping: position.topicTimeline)
         return NewEvent(.processed(event), about: "partition/\(partition)")
       }
   }
@@ -91,8 +92,10 @@ struct TimelineDecider {
   private func position(in partition: Int) async throws(DatabaseError) -> TimelinePosition {
     if let known = positions[partition] { return known }
     return try await tables.first(
-      "SELECT next_offset, latest_time FROM message_positions WHERE partition = ?1", partition
-    ) { row throws(DatabaseError) in TimelinePosition(next: try row.take(), time: try row.take()) }
+      "SELECT next_offset, latest_time, topic_timeline FROM message_positions WHERE partition = ?1", partition
+    ) { row throws(DatabaseError) in
+      TimelinePosition(next: try row.take(), time: try row.take(), topicTimeline: try row.take())
+    }
       ?? TimelinePosition()
   }
 

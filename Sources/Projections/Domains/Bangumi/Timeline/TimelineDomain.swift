@@ -59,9 +59,10 @@ public struct TimelineDomain: Domain {
     case .processed(let messages):
       try tables.write(
         """
-        INSERT INTO message_positions (partition, next_offset, latest_time) VALUES (?1, ?2, ?3)
-        ON CONFLICT (partition) DO UPDATE SET next_offset = excluded.next_offset, latest_time = excluded.latest_time
-        """, messages.partition, messages.nextOffset, messages.latestTime)
+        INSERT INTO message_positions (partition, next_offset, latest_time, topic_timeline) VALUES (?1, ?2, ?3, ?4)
+        ON CONFLICT (partition) DO UPDATE SET next_offset = excluded.next_offset, latest_time = excluded.latest_time,
+          topic_timeline = excluded.topic_timeline
+        """, messages.partition, messages.nextOffset, messages.latestTime, messages.topicTimeline)
     }
   }
 }
@@ -93,12 +94,18 @@ public struct ConsumedAction: Sendable {
   public let offset: Int64
   /// The timestamp of the record, in milliseconds since 1970.
   public let timestamp: Int64
+  /// Nil in a Kafka cluster.
+  let topicTimeline: TopicTimeline?
 
-  public init(_ rules: TimelineRules, partition: Int, offset: Int64, timestamp: Int64) {
+  public init(
+    _ rules: TimelineRules, partition: Int, offset: Int64, timestamp: Int64,
+    topicTimeline: TopicTimeline? = nil
+  ) {
     self.rules = rules
     self.partition = partition
     self.offset = offset
     self.timestamp = timestamp
+    self.topicTimeline = topicTimeline
   }
 }
 
@@ -108,16 +115,24 @@ public struct TimelinePosition: Hashable, Sendable {
   public private(set) var next: Int64
   /// The latest timestamp of a processed message.
   public private(set) var time: Int64
+  /// The value of the `TopicTimeline.ID` to which `next` belongs, or 0.
+  public private(set) var topicTimeline: Int64
 
-  public init(next: Int64 = 0, time: Int64 = .min) {
+  public init(next: Int64 = 0, time: Int64 = .min, topicTimeline: Int64 = 0) {
     self.next = next
     self.time = time
+    self.topicTimeline = topicTimeline
   }
 
-  /// Moves past a message; false if it was processed before. A later message with a lower offset is new: its topic was restored, or
-  /// deleted and created again.
+  /// Moves past a message; false if it was processed before. A message with a lower offset is new if its topic was restored, or
+  /// deleted and created again. A Kafka cluster has no timelines, so there only a later timestamp shows such a message.
   public mutating func advance(past action: ConsumedAction) -> Bool {
-    if action.offset < next && action.timestamp <= time { return false }
+    var end = next
+    if let present = action.topicTimeline, let origin = TopicTimeline.ID(value: topicTimeline) {
+      end = present.resumption(of: next, in: action.partition, from: origin)
+    }
+    if action.offset < end && action.timestamp <= time { return false }
+    topicTimeline = Int64(action.topicTimeline?.id.value ?? 0)
     next = action.offset + 1
     time = max(time, action.timestamp)
     return true

@@ -290,7 +290,7 @@ extension CommandProcessor {
         continue
       }
       let now = max(time.wall.milliseconds, batch.newestTime)
-      let context = DecisionContext(now: now, random: random)
+      let context = DecisionContext(now: now, lastLoss: lastLoss(), random: random)
       switch try await domain.decide(pending.command, in: context, reading: tables.reader) {
       case .refused(let refusal): pending.outcome = .refused(.refused(refusal))
       case .accepted(let newEvents, let reply):

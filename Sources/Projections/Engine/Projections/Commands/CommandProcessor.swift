@@ -62,6 +62,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   let limits: Limits
   let time: any TimeSource
   let random: any RandomSource
+  /// See `DecisionContext.lastLoss`.
+  let lastLoss: @Sendable () -> Int64
   let logger: Logger
   let metrics: ProjectionCounts
   private let state: LockedValue<State>
@@ -85,7 +87,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionApplier<Decider>,
     lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, overlaps: Bool, replicated: EventLog? = nil,
     sharedPositions: SharedPositions? = nil, time: any TimeSource, random: any RandomSource, logger: Logger,
-    metrics: ProjectionCounts
+    metrics: ProjectionCounts, lastLoss: @escaping @Sendable () -> Int64
   ) {
     precondition(!overlaps || !partition.isShared, "another writer could take the offsets of unsynced events")
     self.lifeCycle = lifeCycle
@@ -96,6 +98,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     self.sharedPositions = sharedPositions
     self.time = time
     self.random = random
+    self.lastLoss = lastLoss
     self.logger = logger
     self.metrics = metrics
     self.follower = ThreadConfined(follower)

@@ -70,6 +70,8 @@ public struct NewEvent<Event: Sendable>: Sendable {
 public struct DecisionContext: Sendable {
   /// The current time in milliseconds since 1970, never before that of the newest event.
   public let now: Int64
+  /// The `TopicTimeline.beganAt` of the domain's topic. Clients may know of events that were lost at that time.
+  public let lastLoss: Int64
   let random: any RandomSource
 
   /// Returns a new UUID that sorts by time.

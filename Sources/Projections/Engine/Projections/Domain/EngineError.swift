@@ -31,6 +31,8 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
   case unsuitableTopic(TopicName, obstacles: [String])
   /// The current tables were built by another version of the projection.
   case otherVersion(ProjectionName, tables: Int, program: Int)
+  /// The schema in PostgreSQL is not this node's.
+  case foreignSchema(location: String, reason: String)
   /// An invalid file in a read model's directory.
   case damagedCatalogue(path: FilePath, found: String)
   /// PostgreSQL read models have no snapshots; the server's backups replace them.
@@ -156,6 +158,8 @@ extension EngineError: CustomStringConvertible {
     case .noSnapshots(let projection):
       "the tables of \(projection) are in PostgreSQL, which has no snapshots: use pg_dump or pg_basebackup"
     case .unknown(let kind, let name): "unknown \(kind) \(name)"
+    case .foreignSchema(let location, let reason):
+      "\(location) \(reason): set projections.postgres.schema to a name that is not in use"
     case .inUse(let generation): "\(generation) is in use"
     case .closed: "closed"
     }

@@ -24,6 +24,8 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   /// Empty: a domain catches up before it is open.
   var initialEnds: [PartitionID: LogOffset] { [:] }
   public let domain: Decider
+  /// See `DecisionContext.lastLoss`.
+  public let lastLoss: @Sendable () -> Int64
   let source: any EventSource
   let tables: ActiveReadModel
   private let makeProcessors: @Sendable () -> [CommandProcessor<Decider>]
@@ -32,10 +34,12 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   /// - Parameter makeProcessors: creates a command processor per partition, on the current tables.
   init(
     _ domain: Decider, tables: ActiveReadModel, source: any EventSource,
+    lastLoss: @escaping @Sendable () -> Int64,
     makeProcessors: @escaping @Sendable () -> [CommandProcessor<Decider>]
   ) {
     self.domain = domain
     self.source = source
+    self.lastLoss = lastLoss
     self.tables = tables
     self.makeProcessors = makeProcessors
   }

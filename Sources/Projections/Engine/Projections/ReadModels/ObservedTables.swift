@@ -13,9 +13,19 @@ extension ProjectionEngine {
   }
 
   /// Returns false if the tables are left to another node. A new leader locks the former leaders out first.
+  /// Throws if the tables belong to another log.
   package func claimTables() async throws(EngineError) -> Bool {
-    if observesTables && log.acceptsAppends { try await readModels.takeOver(asLeaderOf: log) }
-    return !observesTables
+    guard let schemas = readModels as? ReadModelSchemas else { return true }
+    if observesTables && log.acceptsAppends { try await schemas.takeOver(asLeaderOf: log) }
+    guard observesTables else {
+      try await schemas.attach(to: log)
+      return true
+    }
+    if !schemas.isObservable.withLock({ $0 }) {
+      try await schemas.requireLog(with: log.unsortedTopics.map(\.id))
+    }
+    schemas.isObservable.withLock { $0 = true }
+    return false
   }
 
   /// Makes a leader the writer of the tables that it has observed. A failure becomes the error of the projection.

@@ -8,6 +8,8 @@ public struct ConsistencyToken: Hashable, Sendable {
   public let partition: PartitionID
   /// The offset after the last event seen.
   public let next: LogOffset
+  /// Set in the positions that clients get. A client that has computed a position from an offset may not know the timeline.
+  public private(set) var timeline: TopicTimeline.ID?
 
   public init(_ partition: PartitionID, next: LogOffset) {
     self.partition = partition
@@ -19,18 +21,37 @@ public struct ConsistencyToken: Hashable, Sendable {
     guard text.utf8.count <= Self.bytesMaximum, let at = text.lastIndex(of: "@"),
       let partition = PartitionID(directoryName: String(text[..<at]))
     else { return nil }
-    let digits = text[text.index(after: at)...]
+    let digits = text[text.index(after: at)...].prefix { $0 != "." }
     guard let offset = Int64(digits), offset >= 0, String(offset) == digits else { return nil }
     self.init(partition, next: LogOffset(offset))
+    if digits.endIndex == text.endIndex { return }
+    timeline = TopicTimeline.ID(text[digits.endIndex...].dropFirst())
+    if timeline == nil { return nil }
+  }
+
+  /// The text for a client, which names the present timeline of the topic.
+  public func text(in log: EventLog) -> String {
+    var token = self
+    token.timeline = log.timeline(of: partition.topic)?.id
+    return token.description
+  }
+
+  /// The message for a client whose position follows events that the log has lost; nil if the position holds.
+  public func loss(in log: EventLog) async throws(LogError) -> String? {
+    guard let timeline, let shared = try await log.divergence(of: next, in: partition, from: timeline) else {
+      return nil
+    }
+    return
+      "the position \(self) belongs to another timeline, whose events from offset \(shared) on may be lost"
   }
 
   /// The maximum length of the text form.
-  static let bytesMaximum = TopicName.bytesMaximum + 32
+  static let bytesMaximum = TopicName.bytesMaximum + 48
 }
 
 extension ConsistencyToken: CustomStringConvertible {
-  /// `cluster-0@1234`.
-  public var description: String { "\(partition)@\(next)" }
+  /// `cluster-0@1234`, or `cluster-0@1234.5f0c81d2` with a timeline.
+  public var description: String { "\(partition)@\(next)" + (timeline.map { ".\($0)" } ?? "") }
 }
 
 /// The durable position of a read model in one partition, with callers waiting for it to advance.

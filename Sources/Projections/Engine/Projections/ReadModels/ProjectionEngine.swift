@@ -177,7 +177,11 @@ public final class ProjectionEngine: Sendable {
       overlaps: overlaps,
       replicated: tables.replicated, sharedPositions: sharedPositions, time: time, random: random,
       logger: logger,
-      metrics: metrics.counts(of: domain.name))
+      metrics: metrics.counts(of: domain.name), lastLoss: lastLoss(in: domain.topic))
+  }
+
+  fileprivate func lastLoss(in topic: TopicName) -> @Sendable () -> Int64 {
+    { [log] in log.timeline(of: topic)?.beganAt ?? 0 }
   }
 
   /// Opens the current generation of a projection's tables, or creates the first. Tables are rebuilt if they are
@@ -342,6 +346,7 @@ public final class ProjectionEngine: Sendable {
   /// Throws if the current generations cannot be determined.
   public func adoptCurrentTables() async throws(EngineError) {
     await takeOverTables(retries: true)
+    if !observesTables { _ = try await claimTables() }
     for service in running.withLock({ $0 }) {
       if log.replicated != nil { try await adoptDecisions(for: service) }
       let inUse = service.tables.storage.generation
@@ -432,7 +437,8 @@ public final class ProjectionEngine: Sendable {
       return inUse
     }
     if let failure { throw failure }
-    return nil
+    // In an emptied database, an interrupted rebuild may have taken the number of the deleted tables.
+    return service.tables.lifeCycle.damage == nil ? nil : inUse
   }
 
   /// Records how much of the log is both applied and durable. After a failure the earlier record is still true.
@@ -500,7 +506,9 @@ extension Domain {
     _ tables: OpenTables, appendingTo appenders: [any PartitionAppender]
   ) async -> DomainService<Self> {
     let (model, source) = (tables.model, tables.source)
-    let service = DomainService(self, tables: model, source: source) {
+    let service = DomainService(
+      self, tables: model, source: source, lastLoss: tables.engine.lastLoss(in: topic)
+    ) {
       tables.engine.processors(of: self, appenders, source, model)
     }
     await service.start()

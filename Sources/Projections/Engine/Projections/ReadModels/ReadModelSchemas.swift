@@ -39,6 +39,10 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   private let catalogue: Catalogue
   /// The same table behind the fence of a cluster's leader, for its changes.
   private let fencedCatalogue = LockedValue<Store?>(nil)
+  let attaching = AsyncMutex()
+  let attachment = LockedValue<Attachment?>(nil)
+  /// True once a follower has found the tables to be those of its log.
+  let isObservable = LockedValue(false)
 
   /// - Parameters:
   ///   - settings: the server and database. Their schema, `varve` by default, contains the table of
@@ -89,6 +93,15 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     } catch {
       do { try await store.close() } catch { throw .database(error) }
       throw .migration(error)
+    }
+  }
+
+  /// Creates the fence and the table of generations in a database that has lost them.
+  func createCatalogue() async throws(EngineError) {
+    let (settings, loop) = (Self.withCatalogueTimeouts(settings), writableCatalogue.loop)
+    try await withEngineErrors {
+      try await settings.fence?.raise(in: settings, on: loop)
+      try await Self.opened(settings, on: loop).close()
     }
   }
 
@@ -360,14 +373,14 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     return settings
   }
 
-  private var writableCatalogue: Store {
+  var writableCatalogue: Store {
     guard case .full(let store) = catalogue else {
       preconditionFailure("read models opened read-only cannot be changed")
     }
     return fencedCatalogue.withLock { $0 } ?? store
   }
 
-  private func read<Output: Sendable>(
+  func read<Output: Sendable>(
     orIfNone nothing: Output, _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(EngineError) -> Output {
     do {
@@ -380,7 +393,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     }
   }
 
-  private func write<Output: Sendable>(
+  func write<Output: Sendable>(
     _ body: @escaping @Sendable (Tables) async throws(DatabaseError) -> Output
   ) async throws(EngineError) -> Output {
     try await withEngineErrors { try await writableCatalogue.change(body) }

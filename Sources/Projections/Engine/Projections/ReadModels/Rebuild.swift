@@ -59,7 +59,7 @@ extension ReadModels {
       $0.number > (replaced?.number ?? 0) && $0.version == projection.version
     }
     if !check.hasAppliedRanges, let newest = replaced ?? unfinished {
-      let applied = try await positions(in: newest, of: check.partitions, on: loop)
+      let applied = try await positions(in: newest, on: loop)
       try await check.requireEvents(before: applied, waitsForSync: true)
     }
     // Refusing here leaves no empty generation, which a later rebuild would resume instead of a snapshot.
@@ -109,11 +109,11 @@ extension ReadModels {
   }
 
   /// Returns the positions of a generation's tables; none if they are unreadable, as such tables preserve nothing.
-  private func positions(
-    in generation: Generation, of partitions: [PartitionID], on loop: EventLoop
+  func positions(
+    in generation: Generation, on loop: EventLoop
   ) async throws(EngineError) -> Positions {
     do {
-      return try await read(generation, on: loop) { try await EngineTables.positions(of: partitions, $0) }
+      return try await read(generation, on: loop) { try await $0.positions() }
     } catch {
       if case .database(let cause) = error.engineError, cause.isFaultOfRequest { return [:] }
       if error.showsDamage { return [:] }

@@ -318,7 +318,7 @@ struct RetryState {
     case .ahead, .unsynced: return true
     // Another node that shares the tables may apply the missing events.
     case .lost(_, .gap): return true
-    case .lost, .behind, .unsuitableTopic, .otherVersion, .damagedCatalogue, .noSnapshots,
+    case .lost, .behind, .unsuitableTopic, .foreignSchema, .otherVersion, .damagedCatalogue, .noSnapshots,
       .momentGone, .baseline, .baselineVersion, .unknown, .inUse, .migration, .closed:
       return false
     }

@@ -90,11 +90,15 @@ public struct Varve_Timeline_V1_MessagesProcessed: Protobuf.Message {
   /// The latest timestamp of these messages, in milliseconds since 1970.
   public var latestTime: Int64 = 0
 
+  /// The ID of the `varve.log.v1.TopicTimeline` to which the offset belongs; 0 for the messages of a Kafka cluster.
+  public var topicTimeline: UInt32 = 0
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.timeline.v1.MessagesProcessed", [
     .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.partition)),
     .plain(2, .int64, MemoryLayout<Self>.offset(of: \.nextOffset)),
     .plain(3, .int64, MemoryLayout<Self>.offset(of: \.latestTime)),
+    .plain(4, .uint32, MemoryLayout<Self>.offset(of: \.topicTimeline)),
   ])
 }
