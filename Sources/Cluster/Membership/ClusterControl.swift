@@ -30,6 +30,7 @@ package protocol MemberServices: Sendable {
 package final class ClusterControl: Sendable {
   private static let invitationSeconds: Int64 = 3600
   private static let reportTimeout = Duration.seconds(2)
+  private static let confirmationTimeout = Duration.seconds(15)
 
   private struct Attachment {
     weak var replicator: (any ClusterReplicator)?
@@ -66,7 +67,7 @@ package final class ClusterControl: Sendable {
     method = PeerMethod("control", calls)
     method.serve { [weak self] request, source in
       if let peer = source.peer { try self?.requireMember(peer) }
-      return try await self?.respond(to: request)
+      return try await self?.respond(to: request, from: source.peer ?? own.id)
     }
   }
 
@@ -130,6 +131,31 @@ package final class ClusterControl: Sendable {
     return response
   }
 
+  /// Removes a node, and waits until the others have shut it out. Returns the names of the nodes that have not confirmed that.
+  package func expel(_ node: Roster.Node, reason: String, isForced: Bool) async throws -> [String] {
+    let others = try replicator.status.leadership.roster.nodes.filter { $0.id != node.id }
+    let removal = try await askLeader(isForced ? .forceRemove(node.name) : .remove(node.name), reason: reason)
+    return try await wait(for: others) {
+      $0.version >= removal.version && !$0.trustedNodes.contains(node.id.description)
+    }
+  }
+
+  /// Waits a limited time for the connected nodes to report a change, and returns the names of all nodes that have not reported it.
+  private func wait(for nodes: [Roster.Node], until isDone: (ControlResponse) -> Bool) async throws
+    -> [String]
+  {
+    let deadline = time.monotonic.advanced(by: Self.confirmationTimeout)
+    var pending = nodes
+    while true {
+      let (reports, connected) = (await reports(), try replicator.status.connected)
+      pending.removeAll { reports[$0.name].map(isDone) == true }
+      guard time.monotonic < deadline,
+        pending.contains(where: { $0.id == own.id || connected.contains($0.id) })
+      else { return pending.map(\.name) }
+      try await time.sleep(for: .milliseconds(200))
+    }
+  }
+
   /// Has the leader add an entry to the audit.
   package func audit(_ entry: ByteBuffer) async throws {
     try await askLeader(.audit(entry), within: Self.reportTimeout)
@@ -160,7 +186,7 @@ package final class ClusterControl: Sendable {
     }
   }
 
-  private func respond(to request: ControlRequest) async throws -> ControlResponse {
+  private func respond(to request: ControlRequest, from sender: PeerID) async throws -> ControlResponse {
     var response = ControlResponse()
     if let refusal = request.refusalAsUnknown {
       response.refusal = refusal
@@ -175,6 +201,7 @@ package final class ClusterControl: Sendable {
     }
     guard let change = request.change else {
       response.lacksEtcdData = try await etcd?.hasUsableData() == false
+      response.trustedNodes = etcd?.trustedNodes ?? []
       response.release = VarveVersion.text
       services.describe(in: &response)
       if let obstacle = status.obstacle { response.obstacle = obstacle }
@@ -190,12 +217,14 @@ package final class ClusterControl: Sendable {
     do {
       try requireLeadership(status)
       switch change {
-      case .invite(let key): response.expires = try await invite(try PeerID(parsing: key)).seconds
+      case .invite(let key):
+        response.expires = try await invite(try PeerID(parsing: key), for: sender).seconds
       case .remove(let name): try await remove(name, reason: request.reason)
       case .forceRemove(let name): try await remove(name, reason: request.reason, isForced: true)
       case .transfer(let name): try transfer(to: name, status)
       case .audit(let entry): try await services.audit(entry)
       }
+      response.version = try replicator.status.leadership.version
     } catch {
       response.refusal = Refusal(error)
     }
@@ -208,20 +237,29 @@ package final class ClusterControl: Sendable {
       .unavailable, "\(own.name) does not lead" + (status.obstacle.map { ": \($0)" } ?? ""))
   }
 
-  private func invite(_ key: PeerID) async throws -> Timestamp {
+  private func invite(_ key: PeerID, for sender: PeerID) async throws -> Timestamp {
     let now = time.wall
     let expires = Timestamp(nanoseconds: now.nanoseconds + Self.invitationSeconds * 1_000_000_000)
-    try await replicator.changeRoster { $0.invite(Roster.Invitation(key: key, expires: expires), now: now) }
+    try await replicator.changeRoster { roster in
+      // The sender may have been removed while its request was waiting.
+      guard roster[sender]?.isWitness == false else {
+        throw CommandFailure(
+          .data, "only a data node can admit nodes", hint: "run the command on a data node")
+      }
+      roster.invite(Roster.Invitation(key: key, expires: expires), now: now)
+    }
     logger.info("join token created", ["invitation": .describing(key)])
     return expires
   }
 
-  private func remove(_ name: String, reason: String = "", isForced: Bool = false) async throws {
+  private func remove(_ name: String, reason: String = "", isForced: Bool = false, successor: PeerID? = nil)
+    async throws
+  {
     let replicator = try replicator
     @Sendable func removal(_ roster: inout Roster) throws {
       // On a Kafka cluster no commit needs a node's copy.
       let needed = isOnKafka ? [] : replicator.status.leadership.inSync.map(\.node)
-      try roster.remove(name, leader: replicator.id, inSync: needed)
+      try roster.remove(name, leader: replicator.id, inSync: needed, successor: successor)
     }
     await removing.lock()
     defer { removing.unlock() }
@@ -286,7 +324,7 @@ package final class ClusterControl: Sendable {
       guard old.id != own.id, !replicator.status.connected.contains(old.id) else {
         throw CommandFailure(.data, "\(old.name) is running", hint: "stop it, or choose another name")
       }
-      try await remove(old.name)
+      try await remove(old.name, successor: peer)
     }
     try await replicator.changeRoster {
       try $0.admit(node, from: peer, former: former, now: now, nodesMaximum: maximum)

@@ -19,15 +19,15 @@ package struct ClusterDirectory: Sendable {
   /// An entry of the file `identity`.
   package enum File: String {
     case id, key, secret, node
-    case authority = "authority.crt"
-    case authorityKey = "authority.key"
+    case trusted
+    case anchors = "trusted.crt"
     case certificate = "etcd.crt"
     case certificateKey = "etcd.key"
     case existingEtcd = "existing-etcd"
     case kafka
 
     /// The entries that are also files of their own, for etcd and OpenSSL.
-    static let exported: [File] = [.authority, .certificate, .certificateKey]
+    static let exported: [File] = [.anchors, .certificate, .certificateKey]
   }
 
   package static let name = "cluster"
@@ -213,19 +213,22 @@ package struct ClusterDirectory: Sendable {
     TLSIdentity(certificateFile: self[.certificate].string, keyFile: self[.certificateKey].string)
   }
 
-  /// Creates an authority for etcd, and the certificate of this node.
-  package func createAuthority(named name: String, for node: Roster.Node) throws {
-    let authority = try CertificateAuthority(name: name)
-    try store(ByteBuffer(authority.root.certificate), as: .authority)
-    try store(ByteBuffer(authority.root.key.reveal()), as: .authorityKey)
-    for (file, content) in try issueCertificate(for: node) { try store(content, as: file) }
+  /// Creates this node's certificate for etcd, and trusts the nodes of a roster.
+  package func createCertificates(for node: Roster.Node, key: Ed25519.PrivateKey, among roster: Roster) throws
+  {
+    let issued = try CertificateAuthority(key).issue(name: node.name, hosts: [node.address.host])
+    try store(ByteBuffer(issued.certificate), as: .certificate)
+    try store(ByteBuffer(issued.key.reveal()), as: .certificateKey)
+    try trust(roster)
   }
 
-  package func issueCertificate(for node: Roster.Node) throws -> [File: ByteBuffer] {
-    let root = CertifiedKey(
-      certificate: try read(.authority) { $0 }, key: try read(.authorityKey) { Secret($0) })
-    let issued = try CertificateAuthority(root).issue(name: node.name, hosts: [node.address.host])
-    return [.certificate: ByteBuffer(issued.certificate), .certificateKey: ByteBuffer(issued.key.reveal())]
+  /// The IDs of the nodes that the file of anchors lets in.
+  func trustedNodes() throws -> [String] { try read(.trusted) { $0.split(separator: " ").map(String.init) } }
+
+  func trust(_ roster: Roster) throws {
+    let anchors = try roster.nodes.map { try CertificateAuthority.anchor(for: $0.id.key) }
+    try store(ByteBuffer(anchors.joined()), as: .anchors)
+    try store(ByteBuffer(roster.nodeIDs.joined(separator: " ")), as: .trusted)
   }
 
   // MARK: The log

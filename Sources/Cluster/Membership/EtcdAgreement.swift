@@ -120,6 +120,7 @@ extension EtcdLeadershipStore {
     for _ in 0..<3 {
       guard let view = try await collectViews(timeout: timeout) else { continue }
       lastAgreed.withLock { $0 = view }
+      noteNodes(of: view)
       return view
     }
     throw ReplicationError("no two members of etcd agree")
@@ -136,6 +137,12 @@ extension EtcdLeadershipStore {
     let agreed = part(try await agreedView(timeout: timeout))
     if agreed != response, let source { client.demote(source) }
     return agreed
+  }
+
+  private func noteNodes(of view: EtcdView) {
+    // The replicator reports a value that cannot be read.
+    guard let bytes = view.value, let value = try? Leadership(encoded: ByteBuffer(bytes)) else { return }
+    newest.withLock { if value.version >= $0?.version ?? 0 { $0 = value } }
   }
 
   private func collectViews(timeout: Duration) async throws -> EtcdView? {
@@ -156,6 +163,8 @@ extension EtcdLeadershipStore {
           group.addTask { try await view(of: endpoint, timeout: timeout) }
         }
       }
+      // A node that was away may trust only one of the present members, and needs the keys of the others to find a second opinion.
+      if views.count == 1 { noteNodes(of: views[0]) }
       if views.count < 2, let failure { throw failure }
       return nil
     }

@@ -8,6 +8,8 @@ package import Observability
 package import Runtime
 
 /// Runs this node's member of etcd for as long as etcd lists it. On the leader it also adds and removes the members of all nodes.
+///
+/// Both ports of the member accept the keys of the nodes in the roster, and no others.
 package final class EtcdKeeper: Sendable {
   private static let timeout = Duration.seconds(2)
   /// Leaves time for the response within `MembershipProtocol.timeout`.
@@ -29,6 +31,8 @@ package final class EtcdKeeper: Sendable {
   private let markFiles: [MirroredFile]
   /// The node that is being removed.
   private let leaving = LockedValue<String?>(nil)
+  /// The IDs of the nodes that the running member accepts. While they are changing, the file of anchors may have others.
+  private let trust = LockedValue((nodes: [String](), isChanging: false))
   private let files = LocalFileSystem()
 
   /// - Parameter markDirectories: the places for the `EtcdLogMark`.
@@ -57,6 +61,9 @@ package final class EtcdKeeper: Sendable {
     }
   }
 
+  /// Empty if the node has no member that works.
+  var trustedNodes: [String] { isDamaged || server.withLock { $0 == nil } ? [] : trust.withLock { $0.nodes } }
+
   /// False makes the leader remove this node's member, and add a new one.
   func hasUsableData() async throws -> Bool { isDamaged ? false : try await hasData() }
 
@@ -68,6 +75,8 @@ package final class EtcdKeeper: Sendable {
 
   /// Starts the member if the node has one.
   package func start() async throws {
+    let nodes = try await loop.pool.perform { [store] in try store.directory.trustedNodes() }
+    trust.withLock { $0.nodes = nodes }
     guard try await hasData() else { return }
     // Without the ID, the data is taken for that of the listed member until `checkMember` finds otherwise.
     let id = try? await loop.pool.perform { [self] () -> EtcdMember.ID? in
@@ -109,7 +118,22 @@ package final class EtcdKeeper: Sendable {
 
   package func stop() async { await server.withLock { $0.take() }?.stop() }
 
-  func prepareForExec() { server.withLock { $0 }?.prepareForExec() }
+  func prepareForExec() {
+    // The next image would take the member for one that has read the present anchors.
+    if !trust.withLock({ $0.isChanging }) { server.withLock { $0 }?.prepareForExec() }
+  }
+
+  /// Restarts the member if nodes have joined or were removed.
+  private func followRoster() async throws {
+    guard let roster = store.newest.withLock({ $0?.roster }), case let nodes = roster.nodeIDs,
+      trust.withLock({ $0.isChanging || $0.nodes != nodes })
+    else { return }
+    trust.withLock { $0.isChanging = true }
+    try await loop.pool.perform { [store] in try store.trust(roster) }
+    await server.withLock { $0 }?.restart()
+    trust.withLock { $0 = (nodes, false) }
+    logger.info("trusted nodes changed", ["nodes": .string(roster.nodes.map(\.name).joined(separator: ","))])
+  }
 
   private func launch(in cluster: EtcdServerSettings.InitialCluster?) async throws {
     var settings = settings
@@ -121,6 +145,7 @@ package final class EtcdKeeper: Sendable {
   /// Starts or ends the member as etcd's list says, and returns that list. It is nil while etcd has no quorum, which the
   /// replicator reports.
   package func followMembers() async throws -> [EtcdMember]? {
+    try await followRoster()
     guard let listed = try? await client.members(timeout: Self.timeout),
       let members = try? await store.confirm(listed, as: \.members, timeout: Self.timeout)
     else { return nil }
@@ -142,6 +167,7 @@ package final class EtcdKeeper: Sendable {
     if let own, !own.hasStarted {
       // A member that has lost its write-ahead log leaves its database behind.
       try await discardMember()
+      try await followRoster()
       try await remember(own.id)
       try await launch(in: .existing(members: members))
     }
@@ -160,7 +186,7 @@ package final class EtcdKeeper: Sendable {
   /// Compares this node's member with the others. Its data is deleted only after etcd has removed it, so nodes that are wrong about
   /// their members cannot destroy the majority.
   package func checkMember() async throws {
-    guard let running = server.withLock({ $0 }) else { return }
+    guard let running = server.withLock({ $0 }), !trust.withLock({ $0.isChanging }) else { return }
     let own = try? await store.view(of: settings.endpoint, timeout: Self.timeout)
     // Without a quorum nothing can be concluded, and the replicator reports that.
     guard let agreed = try? await store.agreedView(timeout: Self.timeout), server.withLock({ $0 === running })
@@ -221,6 +247,8 @@ package final class EtcdKeeper: Sendable {
     async throws
   {
     let leaving = leaving.withLock { $0 }
+    // Members that are about to restart would refuse a new one. A node that is stuck must remain removable.
+    if leaving == nil, reports.values.contains(where: { $0.hasOutdatedTrust(roster) }) { return }
     let nodes = roster.nodes.filter { $0.name != leaving }.map {
       EtcdMembership.Node(
         name: $0.name, peerURL: $0.etcdPeerURL, lacksData: reports[$0.name]?.lacksEtcdData == true)
@@ -295,7 +323,7 @@ extension EtcdServerSettings {
     self.init(
       name: node.name, directory: directory.etcd, advertisedHost: node.address.host,
       listenAddress: listenAddress,
-      identity: directory.identity, authorityFile: directory[.authority].string)
+      identity: directory.identity, authorityFile: directory[.anchors].string)
     (program, clientPort, peerPort) = (configuration.program, node.etcdEndpoint.port, node.etcdPeerPort)
   }
 }

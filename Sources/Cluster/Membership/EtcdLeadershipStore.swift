@@ -14,6 +14,10 @@ package struct EtcdLeadershipStore: LeadershipStore {
   /// False for an existing etcd, whose members may be behind one address.
   package let isSupervised: Bool
   let lastAgreed = LockedValue<EtcdView?>(nil)
+  /// The value whose nodes this node should trust.
+  let newest = LockedValue<Leadership?>(nil)
+  let directory: ClusterDirectory
+  private let tls: TLSClientConfiguration?
 
   /// - Parameter own: its member is asked first.
   package init(
@@ -21,7 +25,7 @@ package struct EtcdLeadershipStore: LeadershipStore {
     directory: ClusterDirectory, on loop: EventLoop, logger: Logger
   ) throws {
     let authorities =
-      configuration.isSupervised ? directory[.authority].string : configuration.authoritiesFile
+      configuration.isSupervised ? directory[.anchors].string : configuration.authoritiesFile
     var tls = authorities.map { TLSClientConfiguration(trust: .authorities(file: $0)) }
     tls?.identity =
       configuration.isSupervised
@@ -39,6 +43,13 @@ package struct EtcdLeadershipStore: LeadershipStore {
       tls: context, on: loop, logger: logger)
     key = "/varve/\(cluster)/leadership"
     isSupervised = configuration.isSupervised
+    (self.directory, self.tls) = (directory, tls)
+  }
+
+  /// Makes the client, and each later start of the member, accept the nodes of a roster and no others. It blocks.
+  func trust(_ roster: Roster) throws {
+    try directory.trust(roster)
+    client.setTLS(try tls.map { try TLSClientContext($0) })
   }
 
   package func read(timeout: Duration) async throws -> Leadership {

@@ -113,6 +113,13 @@ extension ControlRequest {
   }
 }
 
+extension ControlResponse {
+  /// True if the node's member of etcd accepts other nodes than those of a roster.
+  package func hasOutdatedTrust(_ roster: Roster) -> Bool {
+    !trustedNodes.isEmpty && trustedNodes != roster.nodeIDs
+  }
+}
+
 extension Refusal {
   /// The rules throw a `CommandFailure` before they change anything. After any other error the change may still take effect.
   package init(_ error: any Error) {

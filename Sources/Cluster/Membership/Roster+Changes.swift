@@ -10,6 +10,8 @@ extension Roster {
   /// Each node is connected to all others.
   static let nodesMaximumOnKafka = 256
 
+  var nodeIDs: [String] { nodes.map(\.id.description) }
+
   func node(named name: String) throws -> Node {
     if let node = nodes.first(where: { $0.name == name }) { return node }
     throw CommandFailure(.data, "there is no node \(name)", hint: "`varve cluster status` lists the nodes")
@@ -31,7 +33,9 @@ extension Roster {
       )
     }
     guard let invitation = invitations.first(where: { $0.key == peer }), invitation.expires > now else {
-      throw refusal("the token has been used, or has expired", "`varve cluster token` prints a new one")
+      throw refusal(
+        "the token has been used, has expired, or is older than the removal of a node",
+        "`varve cluster token` prints a new one")
     }
     if let member = former.flatMap({ self[$0] }) ?? self[node.id] {
       throw refusal("the data directory is that of the node \(member.name)", "`varve serve` starts it")
@@ -55,13 +59,17 @@ extension Roster {
     nodes.append(node)
   }
 
-  mutating func remove(_ name: String, leader: PeerID, inSync: [PeerID]) throws {
+  /// Also withdraws the open invitations, since the node may have made or seen any of them.
+  ///
+  /// - Parameter successor: the invitation with which another node is taking the node's place.
+  mutating func remove(_ name: String, leader: PeerID, inSync: [PeerID], successor: PeerID? = nil) throws {
     let id = try node(named: name).id
     guard id != leader else {
       throw CommandFailure(.data, "\(name) is the leader", hint: "run `varve cluster transfer` first")
     }
     var rest = self
     rest.nodes.removeAll { $0.id == id }
+    rest.invitations.removeAll { $0.key != successor }
     let copies = Set(inSync).count { rest[$0] != nil }
     // One of two nodes may go on alone after a failure, but no command should bring that about.
     let needed = min(inSyncMinimum, rest.dataNodes.count)

@@ -14,9 +14,7 @@ package struct JoinFiles {
   package static let shared = keys + [SyncFeature.trialAccountsFileName, identities]
   private static let keys = [Principals.keyFileName, KEKFile.name]
   static let identities = "identities"
-  private static let given: [ClusterDirectory.File] = [
-    .authority, .authorityKey, .secret, .certificate, .certificateKey, .existingEtcd, .kafka,
-  ]
+  private static let given: [ClusterDirectory.File] = [.secret, .existingEtcd, .kafka]
   private static let fileBytesMaximum = 32 << 20
 
   private let directory: ClusterDirectory
@@ -45,13 +43,11 @@ package struct JoinFiles {
     return digests
   }
 
-  /// A witness never leads, so it gets no secret but its own key for etcd.
+  /// A witness never leads, so it gets no secret.
   func collect(for node: Roster.Node) throws -> [JoinResponse.File] {
     let isOnKafka = try directory.isOnKafka
-    var own = isOnKafka ? [.kafka: ByteBuffer()] : try directory.issueCertificate(for: node)
-    let copied: [ClusterDirectory.File] =
-      isOnKafka ? [.secret] : node.isWitness ? [.authority] : [.authority, .authorityKey, .secret]
-    for file in copied { own[file] = try directory.contents(of: file) }
+    var own: [ClusterDirectory.File: ByteBuffer] = isOnKafka ? [.kafka: ByteBuffer()] : [:]
+    if !node.isWitness { own[.secret] = try directory.contents(of: .secret) }
     if try directory.usesExistingEtcd && !isOnKafka { own[.existingEtcd] = ByteBuffer() }
     var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
     if !node.isWitness { contents += try sharedFiles() }

@@ -115,7 +115,7 @@ package struct ReplicationFeature: NodeFeature {
     }
     try fitness?.start(scope, control, on: loop)
     try await replicator.start()
-    if let secret = configuration.bootstrap.secret {
+    if let secret = configuration.bootstrap.secret, !own.isWitness {
       let server = try BootstrapPort(secret).open(
         for: own, at: address, on: scope.loops, logger: scope.logger
       ) {

@@ -14,31 +14,34 @@ public struct CertifiedKey: Sendable {
   }
 }
 
-/// A private certificate authority with a P-256 key, for mutual TLS between the nodes of one cluster.
+/// A node's own Ed25519 key as a certificate authority, for mutual TLS between the nodes of one cluster. The nodes share no authority,
+/// so a node that is taken off the list of trusted keys cannot sign its way back in.
 ///
-/// Nothing renews its certificates, and an expired one would stop the cluster. A node with a wrong clock must not lose
+/// Nothing renews the certificates, and an expired one would stop the cluster. A node with a wrong clock must not lose
 /// etcd either, nor issue a certificate that the others refuse. They are therefore valid at all times.
 public struct CertificateAuthority: Sendable {
   /// The longest common name that X.509 allows.
   private static let nameCharactersMaximum = 64
 
-  /// The authority's own certificate and key. Peers that only verify certificates need no more than the certificate.
-  public let root: CertifiedKey
+  public let key: Ed25519.PrivateKey
 
-  /// Creates an authority with a new key.
-  public init(name: String) throws(CryptoError) {
-    root = try Self.sign(
-      name: name, unit: "authority", by: nil,
+  public init(_ key: Ed25519.PrivateKey) { self.key = key }
+
+  /// Returns a certificate in PEM with which TLS trusts the authority that has a public key.
+  ///
+  /// A trust anchor is only a name and a key (RFC 5280, 6.1.1). Its own signature is not verified, so any key can make that signature.
+  public static func anchor(for key: Ed25519.PublicKey) throws(CryptoError) -> String {
+    let subject = key.encoded.withUnsafeBytes {
+      EVP_PKEY_new_raw_public_key(
+        NID_ED25519, nil, $0.baseAddress?.assumingMemoryBound(to: UInt8.self), $0.count)
+    }
+    guard let subject else { throw failure("load a public key") }
+    defer { EVP_PKEY_free(subject) }
+    return try certificate(
+      for: subject, named: key.encoded.description, issuer: key, signer: try Ed25519.PrivateKey(),
       extensions: [
         (NID_basic_constraints, "critical,CA:TRUE,pathlen:0"), (NID_key_usage, "critical,keyCertSign"),
-        (NID_subject_key_identifier, "hash"),
       ])
-  }
-
-  /// Loads an authority, and checks that the key belongs to the certificate.
-  public init(_ root: CertifiedKey) throws(CryptoError) {
-    _ = try Issuer(root)
-    self.root = root
   }
 
   /// Creates a key, and a certificate that is valid for both a server and a client.
@@ -47,13 +50,17 @@ public struct CertificateAuthority: Sendable {
   public func issue(name: String, hosts: [String]) throws(CryptoError) -> CertifiedKey {
     var extensions = [
       (NID_basic_constraints, "critical,CA:FALSE"), (NID_key_usage, "critical,digitalSignature"),
-      (NID_ext_key_usage, "serverAuth,clientAuth"), (NID_subject_key_identifier, "hash"),
-      (NID_authority_key_identifier, "keyid"),
+      (NID_ext_key_usage, "serverAuth,clientAuth"),
     ]
     if !hosts.isEmpty {
       extensions.append((NID_subject_alt_name, try hosts.map(Self.alternativeName).joined(separator: ",")))
     }
-    return try Self.sign(name: name, unit: "node", by: try Issuer(root), extensions: extensions)
+    let subject = try Self.generateKey()
+    defer { EVP_PKEY_free(subject) }
+    return CertifiedKey(
+      certificate: try Self.certificate(
+        for: subject, named: name, issuer: key.publicKey, signer: key, extensions: extensions),
+      key: Secret(try Self.pem { PEM_write_bio_PrivateKey($0, subject, nil, nil, 0, nil, nil) }))
   }
 
   private static func alternativeName(_ host: String) throws(CryptoError) -> String {
@@ -65,24 +72,27 @@ public struct CertificateAuthority: Sendable {
     return "DNS:\(host)"
   }
 
-  /// Creates a key and its certificate, which is self-signed if there is no issuer.
-  private static func sign(
-    name: String, unit: String, by issuer: Issuer?, extensions: [(Int32, String)]
-  ) throws(CryptoError) -> CertifiedKey {
-    let key = try generateKey()
-    defer { EVP_PKEY_free(key) }
+  private static func certificate(
+    for key: OpaquePointer, named name: String, issuer: Ed25519.PublicKey, signer: Ed25519.PrivateKey,
+    extensions: [(Int32, String)]
+  ) throws(CryptoError) -> String {
+    let signingKey = signer.seed.withUnsafeBytes {
+      EVP_PKEY_new_raw_private_key(
+        NID_ED25519, nil, $0.baseAddress?.assumingMemoryBound(to: UInt8.self), $0.count)
+    }
+    guard let signingKey else { throw failure("load a private key") }
+    defer { EVP_PKEY_free(signingKey) }
     guard let certificate = X509_new() else { throw failure("create a certificate") }
     defer { X509_free(certificate) }
-    defer { withExtendedLifetime(issuer) {} }
 
     let subject = X509_get_subject_name(certificate)
     let commonName = String(String.UnicodeScalarView(name.unicodeScalars.prefix(nameCharactersMaximum)))
     let serial = UInt64.random(in: 1...UInt64.max)
     guard X509_set_version(certificate, Int(X509_VERSION_3)) == 1,
       ASN1_INTEGER_set_uint64(X509_get_serialNumber(certificate), serial) == 1,
-      X509_NAME_add_entry_by_txt(subject, "OU", MBSTRING_UTF8, unit, -1, -1, 0) == 1,
       X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_UTF8, commonName, -1, -1, 0) == 1,
-      X509_set_issuer_name(certificate, X509_get_subject_name(issuer?.certificate ?? certificate)) == 1,
+      X509_NAME_add_entry_by_txt(
+        X509_get_issuer_name(certificate), "CN", MBSTRING_UTF8, issuer.encoded.description, -1, -1, 0) == 1,
       X509_set_pubkey(certificate, key) == 1,
       ASN1_TIME_set_string_X509(X509_getm_notBefore(certificate), "19700101000000Z") == 1,
       // RFC 5280 gives this value to certificates that do not expire.
@@ -90,7 +100,7 @@ public struct CertificateAuthority: Sendable {
     else { throw failure("fill in the certificate of \(Quoting.quoted(name))") }
 
     var context = X509V3_CTX()
-    X509V3_set_ctx(&context, issuer?.certificate ?? certificate, certificate, nil, nil, 0)
+    X509V3_set_ctx(&context, nil, certificate, nil, nil, 0)
     for (identifier, value) in extensions {
       let entry = X509V3_EXT_nconf_nid(nil, &context, identifier, value)
       defer { X509_EXTENSION_free(entry) }
@@ -98,12 +108,8 @@ public struct CertificateAuthority: Sendable {
         throw failure("add \(value) to a certificate")
       }
     }
-    guard X509_sign(certificate, issuer?.key ?? key, EVP_sha256()) > 0 else {
-      throw failure("sign a certificate")
-    }
-    return CertifiedKey(
-      certificate: try pem { PEM_write_bio_X509($0, certificate) },
-      key: Secret(try pem { PEM_write_bio_PrivateKey($0, key, nil, nil, 0, nil, nil) }))
+    guard X509_sign(certificate, signingKey, nil) > 0 else { throw failure("sign a certificate") }
+    return try pem { PEM_write_bio_X509($0, certificate) }
   }
 
   private static func generateKey() throws(CryptoError) -> OpaquePointer {
@@ -124,39 +130,6 @@ public struct CertificateAuthority: Sendable {
     let count = BIO_ctrl_pending(memory)
     return String(unsafeUninitializedCapacity: count) {
       max(0, Int(BIO_read(memory, $0.baseAddress, Int32(count))))
-    }
-  }
-}
-
-/// An authority's certificate and key as OpenSSL's objects.
-private final class Issuer {
-  let certificate: OpaquePointer?
-  let key: OpaquePointer?
-
-  init(_ root: CertifiedKey) throws(CryptoError) {
-    // Without a callback, OpenSSL would prompt on the terminal for the passphrase of an encrypted key.
-    certificate = Self.read(root.certificate) { PEM_read_bio_X509($0, nil, { _, _, _, _ in -1 }, nil) }
-    key = Self.read(root.key.reveal()) { PEM_read_bio_PrivateKey($0, nil, { _, _, _, _ in -1 }, nil) }
-    defer { ERR_clear_error() }
-    guard certificate != nil, X509_check_ca(certificate) == 1 else {
-      throw .malformed(format: "PEM", reason: "it is not the certificate of an authority")
-    }
-    guard key != nil else { throw .malformed(format: "PEM", reason: "it is not an unencrypted private key") }
-    guard X509_check_private_key(certificate, key) == 1 else {
-      throw .invalidKey(kind: "authority", reason: "it does not belong to the certificate")
-    }
-  }
-
-  deinit {
-    X509_free(certificate)
-    EVP_PKEY_free(key)
-  }
-
-  private static func read(_ text: String, _ parse: (OpaquePointer) -> OpaquePointer?) -> OpaquePointer? {
-    text.withCString { bytes in
-      guard let source = BIO_new_mem_buf(bytes, -1) else { return nil }
-      defer { BIO_free(source) }
-      return parse(source)
     }
   }
 }

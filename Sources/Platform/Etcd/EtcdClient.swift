@@ -21,9 +21,9 @@ public final class EtcdClient: Sendable {
     /// The endpoints in the order in which they are tried.
     var order: [HostPort] = []
     var channels: [HostPort: GRPCChannel] = [:]
+    var tls: TLSClientContext?
   }
 
-  private let tls: TLSClientContext?
   private let loop: EventLoop
   private let logger: Logger
   private let state = LockedValue(State())
@@ -33,9 +33,9 @@ public final class EtcdClient: Sendable {
   ///   - tls: nil for plain HTTP.
   ///   - loop: runs the connections, which close when the client is released.
   public init(endpoints: [HostPort], tls: TLSClientContext?, on loop: EventLoop, logger: Logger) {
-    self.tls = tls
     self.loop = loop
     self.logger = logger
+    setTLS(tls)
     setEndpoints(endpoints)
   }
 
@@ -50,6 +50,9 @@ public final class EtcdClient: Sendable {
       state.channels = state.channels.filter { endpoints.contains($0.key) }
     }
   }
+
+  /// Replaces the certificates. No further request uses a connection that was made with the former ones.
+  public func setTLS(_ tls: TLSClientContext?) { state.withLock { ($0.tls, $0.channels) = (tls, [:]) } }
 
   // MARK: Keys
 
@@ -239,7 +242,7 @@ public final class EtcdClient: Sendable {
     state.withLock { state in
       if let channel = state.channels[endpoint] { return channel }
       var configuration = GRPCChannel.Configuration(host: endpoint.host, port: endpoint.port)
-      configuration.tls = tls
+      configuration.tls = state.tls
       // A member that has returned may be the only way to a quorum.
       configuration.backoffMaximum = .milliseconds(250)
       configuration.connectTimeout = .seconds(5)

@@ -84,6 +84,14 @@ public final class EtcdServer: Sendable {
     }
   }
 
+  /// Stops etcd, which closes all its connections, and has it started again. etcd reads its authorities only when it starts.
+  public func restart() async {
+    await stop()
+    if Task.isCancelled { return }
+    let task = loop.spawn { await self.supervise() }
+    state.withLock { $0.task = task }
+  }
+
   // MARK: Starting
 
   /// Returns true if an inherited child runs with the present settings. Any other inherited child is killed.

@@ -18,14 +18,15 @@ import Testing
       ([], -57 * 365 * 24, true), ([], 200 * 365 * 24, true),
     ] as [([String], Int64, Bool)])
   func opensslVerifiesCertificates(options: [String], hoursLater: Int64, isValid: Bool) async throws {
-    let root = try CertificateAuthority(name: "prod").root
-    let issued = try CertificateAuthority(root).issue(
+    let key = try Ed25519.PrivateKey()
+    let anchor = try CertificateAuthority.anchor(for: key.publicKey)
+    let issued = try CertificateAuthority(key).issue(
       name: String(repeating: "é", count: 100), hosts: ["db1.example", "192.0.2.7", "2001:db8::7"])
-    let arguments = ["verify", "-x509_strict", "-attime", "\(now.seconds + hoursLater * 3600)"] + options
+    let arguments = ["verify", "-attime", "\(now.seconds + hoursLater * 3600)"] + options
     let ending = try await blocking {
       let folder = try TemporaryFolder()
       defer { withExtendedLifetime(folder) {} }
-      try Data(root.certificate.utf8).write(to: folder.url("authority.pem"))
+      try Data(anchor.utf8).write(to: folder.url("authority.pem"))
       return try InteropProgram.outcome(
         "openssl", arguments + ["-CAfile", folder.path("authority.pem")], input: Data(issued.certificate.utf8)
       ).ending
@@ -35,18 +36,7 @@ import Testing
 
   @Test(arguments: ["", "a,DNS:b", "*.example", "a b", "[::1]"]) func refusesInvalidHosts(host: String) throws
   {
-    let authority = try CertificateAuthority(name: "prod")
+    let authority = try CertificateAuthority(Ed25519.PrivateKey())
     #expect(throws: CryptoError.self) { try authority.issue(name: "a", hosts: [host]) }
-  }
-
-  @Test func loadsOnlyAnAuthorityWithItsOwnKey() throws {
-    let authority = try CertificateAuthority(name: "prod")
-    let issued = try authority.issue(name: "a", hosts: [])
-    let invalid = [
-      issued, CertifiedKey(certificate: authority.root.certificate, key: issued.key),
-      CertifiedKey(certificate: "", key: authority.root.key),
-      CertifiedKey(certificate: authority.root.certificate, key: Secret("key")),
-    ]
-    for root in invalid { #expect(throws: CryptoError.self) { try CertificateAuthority(root) } }
   }
 }

@@ -1,4 +1,5 @@
 import Core
+import Crypto
 import Etcd
 import Foundation
 import Glibc
@@ -60,7 +61,7 @@ import Testing
       let settings = try fixture.settings("a")
       try await fixture.start(settings)
       let client = try await fixture.connect(to: settings)
-      let other = try CertificateAuthority(name: "test")
+      let other = try CertificateAuthority(Ed25519.PrivateKey())
       let foreign = try fixture.settings("foreign", signedBy: other)
       let anonymous = TLSClientConfiguration(trust: .authorities(file: settings.authorityFile))
       for tls in [foreign.clientTLS, anonymous, nil] {

@@ -1,4 +1,5 @@
 import Core
+import Crypto
 import Disk
 import Etcd
 import Foundation
@@ -44,8 +45,9 @@ final class EtcdFixture {
     self.program = program
     self.loop = loop
     folder = try TemporaryFolder()
-    authority = try CertificateAuthority(name: "test")
-    try Data(authority.root.certificate.utf8).write(to: folder.url("authority.pem"))
+    authority = try CertificateAuthority(Ed25519.PrivateKey())
+    try Data(CertificateAuthority.anchor(for: authority.key.publicKey).utf8).write(
+      to: folder.url("authority.pem"))
   }
 
   static func with(_ release: Release = .installed, _ body: (EtcdFixture) async throws -> Void) async throws {

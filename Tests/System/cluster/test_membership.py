@@ -1,15 +1,18 @@
 """Making a cluster, changing its nodes, and replacing its leader, with the commands of an operator."""
 
 import collections
+import contextlib
 import json
 import shutil
 import signal
+import socket
+import ssl
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from ..faults.test_flipped_bits import RECORD, flip, segment
-from ..harness import Cluster, Process, free_port, wait
+from ..harness import PATIENCE, Cluster, Process, free_port, wait
 from ..harness.cluster import ETCD, secret_of
 
 
@@ -37,6 +40,21 @@ def member_states(node):
 def transfer(node, successor):
     """On a busy machine the successor may be out of the in-sync set for a moment, and the command is refused."""
     wait("the transfer", lambda: node.run("cluster", "transfer", successor.name), ignoring=AssertionError)
+
+
+def etcd_connections(holder, nodes):
+    """Opens the client port and the peer port of each node with the files of `holder`, and returns the accepted connections."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # With TLS 1.2, a refused certificate fails the handshake.
+    context.check_hostname, context.verify_mode, context.maximum_version = False, ssl.CERT_NONE, ssl.TLSVersion.TLSv1_2
+    context.load_cert_chain(holder.data / "cluster/etcd.crt", holder.data / "cluster/etcd.key")
+    accepted = []
+    for node in nodes:
+        for offset in (2, 3):
+            with contextlib.suppress(OSError):
+                plain = socket.create_connection((node.host, int(node.address.split(":")[1]) + offset), PATIENCE)
+                accepted.append(context.wrap_socket(plain))
+    return accepted
 
 
 def with_data(cluster):
@@ -209,6 +227,41 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     expect_records([old, new], ["old", "one", "two"])
 
 
+def test_a_removed_node_gets_nowhere_with_its_files(folder):
+    cluster = with_data(Cluster(folder, 4))
+    first, late, third, removed = cluster.nodes
+    cluster.init(first).launch()
+    for node in (late, third, removed):
+        cluster.join(node)
+    # The late node knows only one of the three members of etcd when it starts.
+    third.launch()
+    removed.launch()
+    cluster.settle()
+    late.launch()
+    cluster.settle()
+    wait("the late node", lambda: len(cluster.status(late).get("nodes", [])) == 4)
+    token, held = cluster.token(removed), etcd_connections(removed, [first, third])
+    assert len(held) == 4
+    removed.stop()
+    wait("the removal", lambda: first.run("cluster", "node", "remove", removed.name), ignoring=AssertionError)
+    for connection in held:
+        with connection, contextlib.suppress(ConnectionError, ssl.SSLError):
+            assert connection.recv(1) == b""
+    cluster.settle()
+    rest = cluster.running
+    assert len(etcd_connections(late, rest)) == 6 and not etcd_connections(removed, rest)
+    assert "removal of a node" in cluster.join(cluster.new_node(), token=token, code=65).stderr
+
+    # The node still takes itself for a member.
+    removed.start()
+    wait("its status", lambda: "have removed this node" in (cluster.status(removed).get("obstacle") or ""))
+    append(cluster, "one")
+    expect_records(rest, ["old", "one"])
+    removed.run("cluster", "token", code=69)
+    removed.stop()
+    assert records(removed) == ["old"]
+
+
 @pytest.mark.any_engine
 def test_a_node_out_of_contact_applies_no_outdated_retention(folder):
     cluster = with_data(Cluster(folder, 2, {"event_log.maintenance_interval": "1h"}))
@@ -267,6 +320,7 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     wait("the witness to know the leader", lambda: cluster.status(witness).get("leader") == stopped.name)
     assert not any((witness.data / name).exists() for name in ["log", "projections", "federation.seal"])
     assert not secret_of(witness, "secret")
+    assert "only a data node" in witness.run("cluster", "token", code=65).stderr
     assert "varve_cluster_has_leader" not in witness.metrics()
     entries = stopped.run("audit", "--json").stdout.count("token")
     cluster.token(cluster.followers()[0])

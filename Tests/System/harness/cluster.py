@@ -169,6 +169,7 @@ class Cluster:
                 status.get("role") == "leader"
                 and set(status["in_sync"]) >= (running if self.brokers else data)
                 and (is_external or len(voters) == min(5, len(nodes) - 1 + len(nodes) % 2))
+                and "does not know the present nodes" not in (status.get("unsettled") or "")
                 and all(member["responds"] for member in voters if member["name"] in running)
                 and all(self[node["name"]].is_ready() for node in nodes if node["name"] in running)
                 and status

@@ -74,7 +74,7 @@ package struct ClusterFounding: Sendable {
       try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
       try unfinished.store(node, of: cluster)
       let epoch = try RestoredLog.epoch(of: current.log, files: files)
-      try await begin(record, roster: roster, epoch: epoch, version: 1, at: address, in: unfinished)
+      try await begin(record, key: key, roster: roster, epoch: epoch, version: 1, at: address, in: unfinished)
       try JoinFiles(current).createKeys(for: configuration)
       // In the other order, a crash would leave a cluster whose only log is taken for one that has lost records.
       try record.store(in: current.log, files: files)
@@ -152,7 +152,7 @@ package struct ClusterFounding: Sendable {
         name: known.roster.name,
         nodes: [Roster.Node(id: PeerID(key.publicKey), name: node.name, address: node.address)])
       try await begin(
-        record, roster: roster, epoch: epoch + Leadership.recoveryEpochs,
+        record, key: key, roster: roster, epoch: epoch + Leadership.recoveryEpochs,
         version: known.version + Leadership.recoveryVersions, at: address, in: current)
       try current.store(key.seed, as: .key)
       try record.store(in: current.log, files: files)
@@ -187,10 +187,11 @@ package struct ClusterFounding: Sendable {
 
   // MARK: The first value
 
-  /// Creates an etcd unless an existing one is used, and stores the first value of a generation. The new authority keeps the members
+  /// Creates an etcd unless an existing one is used, and stores the first value of a generation. The new key keeps the members
   /// of an earlier generation out.
   private func begin(
-    _ record: ReplicaRecord, roster: Roster, epoch: Int32, version: UInt64, at address: IPAddress,
+    _ record: ReplicaRecord, key: Ed25519.PrivateKey, roster: Roster, epoch: Int32, version: UInt64,
+    at address: IPAddress,
     in directory: ClusterDirectory
   ) async throws {
     let (node, options) = (roster.nodes[0], configuration.cluster.etcd)
@@ -204,7 +205,7 @@ package struct ClusterFounding: Sendable {
       return try directory.store(value)
     }
     if try files.exists(directory.etcd) { _ = try directory.moveAside([directory.etcd.name]) }
-    try directory.createAuthority(named: roster.name, for: node)
+    try directory.createCertificates(for: node, key: key, among: roster)
     let store = try EtcdLeadershipStore(
       cluster: record.cluster, own: node, roster: roster, options, directory: directory, on: loop,
       logger: .disabled)

@@ -65,6 +65,9 @@ struct ClusterJoin: Sendable {
       try JoinFiles(unfinished).store(response.files)
       try unfinished.store(node, of: token.cluster)
       try unfinished.store(leadership)
+      if try !unfinished.isOnKafka {
+        try unfinished.createCertificates(for: node, key: key, among: leadership.roster)
+      }
       let aside = try current.exists ? try current.moveAside(Self.history + [ClusterDirectory.name]) : nil
       try unfinished.finish(keys: SharedKey.allCases)
       return ReplicationAPI.Joined(cluster: leadership.roster.name, node: node.name, aside: aside?.string)
@@ -116,7 +119,7 @@ struct ClusterJoin: Sendable {
     let addresses = token.nodes.map(\.address.description).joined(separator: ", ")
     response.refusal.kind = .unavailable
     response.refusal.text =
-      "no node accepts the token: either it has been used or is that of another cluster, or \(addresses) cannot be reached"
+      "no node accepts the token: it has been used or withdrawn, or is that of another cluster, or \(addresses) cannot be reached"
     // Once a request may have had its effect, no refusal is final: that request may be the one that has used the token.
     var isInDoubt = hosts.count > 1
     while time.monotonic < deadline {

@@ -127,8 +127,13 @@ package enum ClusterOperations {
         }
         // The leader records the reason only after the removal.
         try TopologyCommand.remove(node.id.memberID, reason: request.reason ?? "", isForced: true).check()
-        try await control.askLeader(
-          request.force ? .forceRemove(node.name) : .remove(node.name), reason: request.reason ?? "")
+        for name in try await control.expel(node, reason: request.reason ?? "", isForced: request.force) {
+          call.warn("\(name) has not confirmed the removal, and accepts \(node.name) until it has caught up")
+        }
+        if control.isOnKafka || call.node.configuration.cluster.bootstrap.secret != nil {
+          let secret = control.isOnKafka ? "its credentials for Kafka" : "cluster.bootstrap.secret"
+          call.warn("\(node.name) can join again as a new node until you change \(secret)")
+        }
         return ClusterAPI.Change()
       }
     }

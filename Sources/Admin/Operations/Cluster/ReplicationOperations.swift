@@ -225,6 +225,8 @@ extension ClusterControl {
       unsettled = obstacle.isEmpty ? "\(node.name) is catching up" : "\(node.name) is stuck: \(obstacle)"
     } else if let (name, hindered) = reports.first(where: { !$0.value.obstacle.isEmpty }) {
       unsettled = "\(name): \(hindered.obstacle)"
+    } else if let name = reports.filter({ $0.value.hasOutdatedTrust(roster) }).keys.min() {
+      unsettled = "etcd on \(name) does not know the present nodes yet"
     } else if etcd != nil, responding.count(where: { !$0.isLearner }) < voters {
       unsettled = "etcd lacks voters"
     } else if report?.version ?? .max > status.leadership.version {
@@ -232,6 +234,11 @@ extension ClusterControl {
       unsettled = "this node may not know the leader's last change"
     } else if report?.filesAreAtRisk == true {
       unsettled = "the files may not survive the loss of a node"
+    }
+    var obstacle = status.obstacle ?? "\(roster.name(of: elected)) does not lead"
+    // Nobody tells a node that has been shut out.
+    if etcd != nil, status.storeFailure != nil, up.count == 1, roster.nodes.count > 1 {
+      obstacle += "; the other nodes are unreachable, or have removed this node"
     }
     return ReplicationAPI.Status(
       name: roster.name, id: cluster.description, node: own.name, role: status.role.rawValue,
@@ -257,7 +264,7 @@ extension ClusterControl {
           brokers: operated.configuration.eventLog.kafka.cluster.brokers.map(\.description),
           failure: status.storeFailure)
         : nil,
-      obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
+      obstacle: leader == nil ? obstacle : nil,
       unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
       survivesLossOf: leader == nil ? [] : up.map(\.name).filter { survivesLoss(of: [$0]) },
       neededFailureDomains: leader == nil || domains.isEmpty

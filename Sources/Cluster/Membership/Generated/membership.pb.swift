@@ -360,6 +360,9 @@ public struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The failure domains of the nodes that have one, by their names. Only the leader sets it.
   public var failureDomains: [String: String] = [:]
 
+  /// The peer IDs of the nodes that the node's member of etcd accepts; empty if it has no member that works.
+  public var trustedNodes: [String] = []
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   public init() {}
@@ -402,6 +405,7 @@ public struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(25, .bool, MemoryLayout<Self>.offset(of: \.isDiskFull)),
     .repeated(26, .string, MemoryLayout<Self>.offset(of: \.slow)),
     .map(27, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.failureDomains)),
+    .repeated(28, .string, MemoryLayout<Self>.offset(of: \.trustedNodes)),
   ])
 }
 

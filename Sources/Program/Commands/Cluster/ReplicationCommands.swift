@@ -9,8 +9,8 @@ struct ClusterTokenCommand: DataCommand {
   static let about = CommandDescription(
     "token", "Print a token with which one node can join.",
     purpose: """
-      Run it on any running node of the cluster. The token is valid once, for an hour. Its holder gets all data \
-      and the cluster's keys, so treat it like a password.
+      Run it on any running data node. The token is valid once, for an hour or until a node is removed. \
+      Its holder gets all data and the cluster's keys, so treat it like a password.
       """,
     examples: [
       CommandExample("varve cluster token --data ./data", "Print a token for `varve cluster join`.")
