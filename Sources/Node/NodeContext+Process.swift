@@ -43,8 +43,10 @@ extension NodeContext {
     let manager = try ServiceManager(
       loops: { loops.loops + provided(EventLoop.self) }, isRestarting: { isRestarting },
       logger: logger("lifecycle"))
+    let renewal: [any Service] = provided(ListenerTLS.self).isEmpty ? [] : [CertificateRenewal(context: self)]
     let node = try Node(
-      services: [eventLoops] + services, logs: logs, health: health, limits: limits, manager: manager)
+      services: [eventLoops] + renewal + services, logs: logs, health: health, limits: limits,
+      manager: manager)
     for step in reloadSteps { node.onReload(step.name) { _ = try await loops.pool.perform(step.run) } }
     return node
   }

@@ -56,6 +56,30 @@ extension ReloadStep {
   }
 }
 
+/// Picks up renewed certificates, since Kubernetes and many other tools replace the files without sending a signal.
+struct CertificateRenewal: Service {
+  private static let interval = Duration.seconds(2)
+
+  let name = "certificates"
+  let context: NodeContext
+
+  func run() async throws {
+    await PeriodicJob(name, every: Self.interval, time: context.time).run {
+      for listener in context.provided(ListenerTLS.self) {
+        do {
+          try await context.loops.pool.perform { try ReloadStep.read { try listener.reloadIfChanged() } }
+        } catch {
+          if Task.isCancelled { return }
+          context.logger("tls").error(
+            "reload failed", ["what": .string("certificates of \(listener.name)"), "cause": .error(error)])
+        }
+      }
+    }
+  }
+
+  func stop(deadline: MonotonicInstant) async {}
+}
+
 extension NodeContext {
   package var reloadSteps: [ReloadStep] {
     var steps = provided(ListenerTLS.self).map { listener in

@@ -1,10 +1,11 @@
 package import AdminGateway
 import CommandLine
+import Disk
 package import Observability
 package import Runtime
 package import TLS
 
-/// The TLS context of a listener. Certificates are reloaded on SIGHUP; metrics and logs warn before they expire.
+/// The TLS context of a listener. Certificates are reloaded on SIGHUP and when their files change; metrics and logs warn before they expire.
 package final class ListenerTLS: Sendable {
   private static let expiryWarning = Duration.seconds(14 * 86_400)
 
@@ -18,6 +19,9 @@ package final class ListenerTLS: Sendable {
   private let metrics: TLSMetrics
   /// The error of the last reload; nil if it succeeded.
   private let failure = LockedValue<TLSError?>(nil)
+  /// The versions of the files before the last attempt to load them, and at the last check.
+  private let versions: LockedValue<(loaded: [FileStatus?], seen: [FileStatus?])>
+  private let isChecking = LockedValue(false)
 
   /// Loads the certificates and keys.
   ///
@@ -28,6 +32,7 @@ package final class ListenerTLS: Sendable {
     _ name: String, _ configuration: ListenerTLSConfiguration, entry: String, applicationProtocols: [String],
     logger: Logger, metrics: MetricRegistry, time: some TimeSource
   ) throws {
+    versions = LockedValue((loaded: configuration.fileVersions, seen: []))
     do {
       var keys: TLSPreSharedKeyFile?
       if let path = configuration.preSharedKeysFile { keys = try TLSPreSharedKeyFile(path) }
@@ -49,6 +54,8 @@ package final class ListenerTLS: Sendable {
 
   /// Reloads all files, or none if one is invalid. Blocks: do not call it on an event loop.
   package func reload() throws {
+    let found = configuration.fileVersions
+    versions.withLock { $0.loaded = found }
     do {
       if let preSharedKeys {
         try preSharedKeys.reload { () throws(TLSError) in try context.reload() }
@@ -63,6 +70,16 @@ package final class ListenerTLS: Sendable {
     failure.withLock { $0 = nil }
     metrics.reloaded(fails: false)
     reportExpiry()
+  }
+
+  /// Reloads changed files once they are the same at two checks in a row, so that a renewal can replace them one by one. It blocks.
+  func reloadIfChanged() throws {
+    // A mount that hangs must not cost a further thread at each check.
+    if isChecking.withLock({ exchange(&$0, with: true) }) { return }
+    defer { isChecking.withLock { $0 = false } }
+    let found = configuration.fileVersions
+    let isSettled = versions.withLock { exchange(&$0.seen, with: found) == found }
+    if isSettled, versions.withLock({ $0.loaded != found }) { try reload() }
   }
 
   /// For the admin port's start page.
@@ -133,6 +150,13 @@ private struct TLSMetrics: Sendable {
 }
 
 extension ListenerTLSConfiguration {
+  /// Nil stands for a file that cannot be found, which the reload then reports.
+  fileprivate var fileVersions: [FileStatus?] {
+    [certificateFile, keyFile, clientCAFile, preSharedKeysFile].compactMap(\.self).map {
+      try? LocalFileSystem().status(of: FilePath($0))
+    }
+  }
+
   /// The configuration key of the file that caused the error; nil for none.
   fileprivate func key(of error: TLSError) -> String? {
     switch error {

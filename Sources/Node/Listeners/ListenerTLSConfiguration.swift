@@ -30,19 +30,19 @@ package struct ListenerTLSConfiguration: ConfigurationSection {
       "Ports that use this entry. Default: all ports that no other entry names.")
     section.key(
       "certificate_file", \.certificateFile, .path,
-      "Certificate chain (PEM), the server's certificate first; reloaded on SIGHUP.")
+      "Certificate chain (PEM), the server's certificate first; reloaded when it changes.")
     section.key(
       "key_file", \.keyFile, .path,
-      "Private key of the certificate (PEM, no passphrase); reloaded on SIGHUP.")
+      "Private key of the certificate (PEM, no passphrase); reloaded when it changes.")
     section.key(
       "client_certificates", \.clientCertificates, .choice,
       "Client certificates: not requested, optional, or required.")
     section.key(
       "client_ca_file", \.clientCAFile, .path,
-      "CA certificates (PEM) for client certificates; reloaded on SIGHUP.")
+      "CA certificates (PEM) for client certificates; reloaded when it changes.")
     section.key(
       "psk_file", \.preSharedKeysFile, .path,
-      "Pre-shared keys, one identity:key per line with the key in hexadecimal; reloaded on SIGHUP. Without a certificate, only clients with such a key can connect."
+      "Pre-shared keys, one identity:key per line with the key in hexadecimal; reloaded when it changes. Without a certificate, only clients with such a key can connect."
     )
     section.key(
       "minimum_version", \.minimumVersion, .choice,

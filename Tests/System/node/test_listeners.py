@@ -200,14 +200,20 @@ def test_a_renewal_keeps_the_connections_and_a_wrong_one_keeps_the_certificate(f
     failure = reload(node)
     assert (failure["msg"], failure["level"]) == ("reload failed", "error") and str(file) in failure["cause"]
     assert serials() == ["11", "11"]
-    assert metric(node, authority, 'varve_tls_reloads_total{server="admin",result="failed"}') == 1
+    assert metric(node, authority, 'varve_tls_reloads_total{server="admin",result="failed"}') >= 1
     assert metric(node, authority, 'varve_tls_reload_failed{server="admin"}') == 1
 
     authority.sign("server", serial=0x12)
     assert reload(node)["msg"] == "reloaded" and node.lines("certificate in use", serial="12")
     assert serials() == ["11", "12"]
-    assert metric(node, authority, 'varve_tls_reloads_total{server="admin",result="done"}') == 1
+    assert metric(node, authority, 'varve_tls_reloads_total{server="admin",result="done"}') >= 1
     assert metric(node, authority, 'varve_tls_reload_failed{server="admin"}') == 0
+
+    # Kubernetes changes a symbolic link, and sends no signal.
+    authority.sign("server", serial=0x13)
+    file.symlink_to(file.rename(folder / "renewed.pem"))
+    node.wait_for_lines("certificate in use", serial="13")
+    assert serials() == ["11", "13"]
 
 
 def test_the_end_of_a_certificate_is_announced(folder, authority):
