@@ -189,6 +189,17 @@ def test_nodes_that_start_together_form_one_cluster_and_can_lose_their_directori
         key = secret_of(former, "secret")
         assert not any(key in (message.value() or b"") for message in in_kafka(kafka, "lake.varve.leader"))
 
+        # Only the operator can know that no other node has the keys.
+        for node in cluster.nodes:
+            node.kill()
+        shutil.rmtree(former.data)
+        former.launch().wait_until("the advice", lambda: "if their data directories are lost" in former.log.read_text())
+        former.kill()
+        assert not (former.data / "access.key").exists()
+        assert "has created the keys" in command(former, "cluster", "recover")
+        former.launch().wait_until("the node to be ready", former.is_ready)
+        assert "/kept" in succeed(former, "cluster", "policy", "list").stdout
+
 
 def test_a_node_joins_while_the_leader_never_rests(folder, kafka):
     node, address = node_of(kafka.address, folder), f"127.0.0.1:{free_port()}"

@@ -22,9 +22,9 @@ import Volumes
 /// Makes a data directory that of a node with `event_log.engine: kafka`, before its first start.
 ///
 /// The right to write to `varve.leader` takes the place of a join token. The cluster's keys never pass through Kafka: a new node gets
-/// them from the leader.
+/// them from the leader, and waits for as long as another node may have them.
 package struct KafkaEnrollment: Sendable {
-  /// The silence after which a new node stops waiting for a leader that has the keys.
+  /// The silence after which a new node takes the other nodes for stopped.
   private static let patience = Duration.seconds(20)
   /// The silence after which no other node is about to begin the log.
   private static let foundingSilence = Duration.seconds(2)
@@ -110,11 +110,17 @@ package struct KafkaEnrollment: Sendable {
         if let installation = follower.installation {
           try installation.requireOpen()
           if heard == now { return try await join(installation, kafka, on: loop) }
-          if now.since(heard ?? began) >= Self.patience {
-            return try await admitItself(to: installation, kafka, on: loop, report)
+          let holders = try keyHolders(in: installation.leadership.roster)
+          if holders.isEmpty, now.since(heard ?? began) >= Self.patience {
+            return try await admitItself(to: installation, kafka, on: loop) { try report("warning: \($0)") }
           }
           if now.since(heard ?? began) >= Self.foundingSilence, !exchange(&hasReported, with: true) {
-            try report("waiting for the cluster: no node leads that could give this one the cluster's keys")
+            let advice =
+              holders.isEmpty
+              ? ""
+              : "; start \(holders.joined(separator: " or ")), or run `varve cluster recover` here if their data directories are lost"
+            try report(
+              "waiting for the cluster: no node leads that could give this one the cluster's keys\(advice)")
           }
         } else if heard.map({ now.since($0) >= Self.foundingSilence }) ?? true {
           return try await found(in: kafka, on: loop)
@@ -122,6 +128,40 @@ package struct KafkaEnrollment: Sendable {
         try await follower.advance()
       }
       return false
+    }
+  }
+
+  /// The names of the nodes that may have the cluster's keys: all but the one whose place this node takes.
+  private func keyHolders(in roster: Roster) throws -> [String] {
+    let own = try unfinished.has(.key) ? PeerID(unfinished.key().publicKey) : nil
+    return roster.nodes.filter { $0.id != own && $0.name != configuration.cluster.nodeName }.map(\.name)
+  }
+
+  /// Enters without the keys of the other nodes, since the operator says that their data directories are lost.
+  func recover(isDryRun: Bool, on loop: EventLoop, warn: (String) -> Void) async throws
+    -> ReplicationAPI.Recovery
+  {
+    try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
+    return try await configuration.withKafka { kafka in
+      guard try await kafka.hasTopic(kafka.leaderTopic),
+        let installation = try await kafka.withLeaderTopic({ $0.installation })
+      else {
+        throw CommandFailure(
+          .data, "the Kafka cluster has no log to recover", hint: "`varve serve` begins one")
+      }
+      try installation.requireOpen()
+      let known = installation.leadership
+      if !isDryRun {
+        try await ClusterFounding(configuration, on: loop).requireStopped(known.roster.nodes)
+        guard try await admitItself(to: installation, kafka, on: loop, warn) else {
+          throw CommandFailure(.data, "another node has started meanwhile", hint: "`varve serve` joins it")
+        }
+      }
+      return ReplicationAPI.Recovery(
+        node: try isDryRun ? configuration.cluster.nodeName ?? "a new node" : current.node().name,
+        epoch: Int(known.epoch), version: Int(known.version),
+        inSync: known.inSync.map { known.roster.name(of: $0.node) },
+        wasInSync: false, ends: [:], recovered: !isDryRun)
     }
   }
 
@@ -203,8 +243,8 @@ package struct KafkaEnrollment: Sendable {
     }
     guard hasEntered else { return false }
     try report(
-      "warning: no other node has responded, so this one has joined with keys of its own; if the cluster has principals, "
-        + "mounts or a federation key, restore \(JoinFiles.shared.joined(separator: ", ")) from another node or a backup"
+      "this node has joined alone, and has created the keys that it lacked; if the cluster has principals, "
+        + "mounts or a federation key, give them new secrets, or restore a backup"
     )
     return true
   }
