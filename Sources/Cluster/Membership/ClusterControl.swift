@@ -48,6 +48,7 @@ package final class ClusterControl: Sendable {
   /// Nil on a witness.
   private let log: EventLog?
   private let services: any MemberServices
+  private let keys: SharedKeyStore
   /// It uses the connections of the replicator, which witnesses have too.
   private let calls: CallRouter
   private let method: PeerMethod<ControlRequest, ControlResponse>
@@ -58,11 +59,12 @@ package final class ClusterControl: Sendable {
 
   package init(
     cluster: UUID, own: Roster.Node, client: EtcdClient?, etcd: EtcdKeeper?, fitness: FitnessMonitor?,
-    restart: ProcessRestart, log: EventLog?, services: any MemberServices, _ scope: FeatureScope
+    restart: ProcessRestart, log: EventLog?, services: any MemberServices, keys: SharedKeyStore,
+    _ scope: FeatureScope
   ) {
     (self.cluster, self.own, self.client, self.etcd) = (cluster, own, client, etcd)
     (self.fitness, self.restart, self.log, self.services) = (fitness, restart, log, services)
-    (logger, time) = (scope.logger, scope.time)
+    (self.keys, logger, time) = (keys, scope.logger, scope.time)
     calls = CallRouter(on: scope.loops, metrics: scope.metrics, patience: .zero)
     method = PeerMethod("control", calls)
     method.serve { [weak self] request, source in
@@ -140,6 +142,21 @@ package final class ClusterControl: Sendable {
     }
   }
 
+  /// Replaces the shared keys, and returns the names of the data nodes that have not confirmed that they use the new ones.
+  package func replaceKeys() async throws -> [String] {
+    let version = try await askLeader(.replaceKeys(true)).keysVersion
+    return try await wait(for: replicator.status.leadership.roster.dataNodes) { $0.keysVersion >= version }
+  }
+
+  /// Exchanges the shared keys with the leader if their versions differ. After a failover, the follower may have the newer ones.
+  package func followKeys() async throws {
+    guard let leader = try replicator.status.activeLeader, leader != own.id,
+      let report = await report(of: leader),
+      report.leads, report.keysVersion != keys.version
+    else { return }
+    try await keys.merge(askLeader(.exchangeKeys(keys.current())).keys)
+  }
+
   /// Waits a limited time for the connected nodes to report a change, and returns the names of all nodes that have not reported it.
   private func wait(for nodes: [Roster.Node], until isDone: (ControlResponse) -> Bool) async throws
     -> [String]
@@ -202,6 +219,7 @@ package final class ClusterControl: Sendable {
     guard let change = request.change else {
       response.lacksEtcdData = try await etcd?.hasUsableData() == false
       response.trustedNodes = etcd?.trustedNodes ?? []
+      response.keysVersion = keys.version
       response.release = VarveVersion.text
       services.describe(in: &response)
       if let obstacle = status.obstacle { response.obstacle = obstacle }
@@ -223,6 +241,16 @@ package final class ClusterControl: Sendable {
       case .forceRemove(let name): try await remove(name, reason: request.reason, isForced: true)
       case .transfer(let name): try transfer(to: name, status)
       case .audit(let entry): try await services.audit(entry)
+      case .replaceKeys:
+        try status.leadership.roster.requireDataNode(sender)
+        try await keys.replace()
+        response.keysVersion = keys.version
+      case .exchangeKeys(let theirs):
+        try status.leadership.roster.requireDataNode(sender)
+        let merged = try await keys.merge(theirs)
+        // A request that has waited must not carry away keys that were made after its sender's removal.
+        try replicator.status.leadership.roster.requireDataNode(sender)
+        response.keys = merged
       }
       response.version = try replicator.status.leadership.version
     } catch {
@@ -242,10 +270,7 @@ package final class ClusterControl: Sendable {
     let expires = Timestamp(nanoseconds: now.nanoseconds + Self.invitationSeconds * 1_000_000_000)
     try await replicator.changeRoster { roster in
       // The sender may have been removed while its request was waiting.
-      guard roster[sender]?.isWitness == false else {
-        throw CommandFailure(
-          .data, "only a data node can admit nodes", hint: "run the command on a data node")
-      }
+      try roster.requireDataNode(sender)
       roster.invite(Roster.Invitation(key: key, expires: expires), now: now)
     }
     logger.info("join token created", ["invitation": .describing(key)])
@@ -315,7 +340,7 @@ package final class ClusterControl: Sendable {
     let former = request.formerID.isEmpty ? nil : try PeerID(parsing: request.formerID)
     var response = JoinResponse()
     // The files are read first, so that an error leaves the roster as it is.
-    response.files = try await services.files(for: node)
+    response.files = try await keys.whileUnchanged { try await services.files(for: node) }
     var trial = replicator.status.leadership.roster
     if request.replaces, let old = trial.nodes.first(where: { $0.name == node.name && $0.id != node.id }) {
       // Nothing is removed for a request that would be refused.

@@ -20,6 +20,7 @@ package struct ClusterDirectory: Sendable {
   package enum File: String {
     case id, key, secret, node
     case trusted
+    case replacedKeys = "replaced-keys"
     case anchors = "trusted.crt"
     case certificate = "etcd.crt"
     case certificateKey = "etcd.key"
@@ -145,14 +146,28 @@ package struct ClusterDirectory: Sendable {
   }
 
   /// Derives a key that all data nodes of the cluster share.
-  package func sharedKey(for purpose: String) throws -> SecretBytes {
-    let secret = try read(.secret) { text -> SecretBytes? in
+  ///
+  /// - Parameter isPermanent: true for a key that gives no access, and stays the same when the keys are replaced.
+  package func sharedKey(for purpose: String, isPermanent: Bool = false) throws -> SecretBytes {
+    let replaced = try replacedKeys().secret
+    if !isPermanent && !replaced.isEmpty { return Self.key(for: purpose, from: replaced) }
+    let secret = try read(.secret) { text -> ByteBuffer? in
       let bytes = try Hex.decode(text.filter { !$0.isNewline })
-      return bytes.isEmpty ? nil : SecretBytes(copying: bytes.readable)
+      return bytes.isEmpty ? nil : bytes
     }
-    return HMAC<SHA256>.code(of: ByteBuffer(purpose).readable, key: secret).withBytes {
+    return Self.key(for: purpose, from: secret)
+  }
+
+  static func key(for purpose: String, from secret: ByteBuffer) -> SecretBytes {
+    let key = SecretBytes(copying: secret.readable)
+    return HMAC<SHA256>.code(of: ByteBuffer(purpose).readable, key: key).withBytes {
       SecretBytes(copying: $0)
     }
+  }
+
+  /// Without the rings, which have their own files.
+  func replacedKeys() throws -> SharedKeys {
+    try SharedKeys(serializedBytes: entries()[File.replacedKeys.rawValue] ?? ByteBuffer())
   }
 
   package func store(_ secret: SecretBytes, as file: File) throws {

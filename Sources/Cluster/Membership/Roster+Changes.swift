@@ -17,6 +17,12 @@ extension Roster {
     throw CommandFailure(.data, "there is no node \(name)", hint: "`varve cluster status` lists the nodes")
   }
 
+  func requireDataNode(_ id: PeerID) throws {
+    if self[id]?.isWitness == false { return }
+    throw CommandFailure(
+      .data, "only a data node can admit nodes or change keys", hint: "run the command on a data node")
+  }
+
   /// Uses up an invitation. A request that is repeated changes nothing.
   ///
   /// - Parameters:

@@ -62,6 +62,8 @@ package struct AccessFeature: NodeFeature {
     let principals = Principals(
       portRules, providers: try await openProviders(scope), shared: shared, log: log,
       tables: scope.features.reference(to: ProjectionsFeature.self) { $0 }, scope)
+    // The keys may be replaced before this start has ended.
+    if scope.isServing { scope.context.provide(principals) }
     try await scope.whenLeading {
       guard log.hasTopic(try AccessDomain().topic) else { return }
       rules.owners.setRead(.principals, false)
@@ -149,7 +151,8 @@ package struct AccessFeature: NodeFeature {
   private func readKeyFiles(_ scope: FeatureScope) throws {
     let path = configuration.files.identitiesPath(data: scope.data)
     let shared =
-      configuration.isInCluster ? try ClusterDirectory(in: scope.data).sharedKey(for: "local user") : nil
+      configuration.isInCluster
+      ? try ClusterDirectory(in: scope.data).sharedKey(for: SharedKeyStore.localUserPurpose) : nil
     try FileIdentities.createLocal(in: path, shared: shared)
     // This takes a copy of a new key.
     if configuration.isInCluster {
@@ -170,6 +173,8 @@ package struct AccessFeature: NodeFeature {
 package protocol SessionKeeper: Sendable {
   /// Called with the tokens of the configuration at the start, and after each reload. It blocks.
   func followTokens(of table: PrincipalTable)
+  /// Ends all sessions and links, by giving up the key that has signed them.
+  func replaceKey() async throws
   /// Called once the log is open.
   func start(_ scope: FeatureScope) async throws
 }

@@ -14,7 +14,7 @@ package struct JoinFiles {
   package static let shared = keys + [SyncFeature.trialAccountsFileName, identities]
   private static let keys = [Principals.keyFileName, KEKFile.name]
   static let identities = "identities"
-  private static let given: [ClusterDirectory.File] = [.secret, .existingEtcd, .kafka]
+  private static let given: [ClusterDirectory.File] = [.secret, .replacedKeys, .existingEtcd, .kafka]
   private static let fileBytesMaximum = 32 << 20
 
   private let directory: ClusterDirectory
@@ -48,6 +48,9 @@ package struct JoinFiles {
     let isOnKafka = try directory.isOnKafka
     var own: [ClusterDirectory.File: ByteBuffer] = isOnKafka ? [.kafka: ByteBuffer()] : [:]
     if !node.isWitness { own[.secret] = try directory.contents(of: .secret) }
+    if !node.isWitness, try directory.has(.replacedKeys) {
+      own[.replacedKeys] = try directory.contents(of: .replacedKeys)
+    }
     if try directory.usesExistingEtcd && !isOnKafka { own[.existingEtcd] = ByteBuffer() }
     var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
     if !node.isWitness { contents += try sharedFiles() }

@@ -20,14 +20,14 @@ import Topology
 struct NodeServices: MemberServices {
   let name: String
   /// The keys and services that all data nodes should have alike.
-  let setup: [String: String]
+  let setup: LockedValue<[String: String]>
   let features: Features
   let logger: Logger
 
   private var blobs: ClusterBlobStore? { features.context.provided(ClusterBlobStore.self).last }
 
   func describe(in report: inout ControlResponse) {
-    report.setup = setup
+    report.setup = setup.withLock { $0 }
     report.failureDomains =
       features.context.provided(FailureDomainLabels.self).last?.byNode.withLock { $0 } ?? [:]
     report.movesBlobs = blobs?.isMoving == true

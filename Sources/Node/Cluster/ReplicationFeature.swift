@@ -22,6 +22,7 @@ package struct ReplicationFeature: NodeFeature {
   package static let notInSync = "not in sync"
   private static let membersInterval = Duration.milliseconds(500)
   private static let memberCheckInterval = Duration.seconds(2)
+  private static let keysInterval = Duration.seconds(1)
   private static let progressInterval = Duration.seconds(5)
   private static let kafkaTimeInterval = Duration.seconds(600)
 
@@ -48,7 +49,11 @@ package struct ReplicationFeature: NodeFeature {
 
   /// Returns nil on a node that is not part of a cluster.
   package func start(_ scope: FeatureScope) async throws -> Replication? {
-    guard let restart, scope.isServing else { return nil }
+    guard scope.isServing else { return nil }
+    guard let restart else {
+      scope.provide(try await scope.openSharedKeys(node))
+      return nil
+    }
     let (cluster, key, stored, leadership) = try await scope.loops.pool.perform { [directory] in
       (try directory.clusterID(), try directory.key(), try directory.node(), try directory.leadership())
     }
@@ -77,15 +82,15 @@ package struct ReplicationFeature: NodeFeature {
       try await etcd.start()
     }
 
-    var setup = try await scope.loops.pool.perform { [directory] in try JoinFiles(directory).keyDigests() }
-    for name in services { setup["the service \(name)"] = "" }
+    let setup = LockedValue(Dictionary(services.map { ("the service \($0)", "") }) { first, _ in first })
+    let keys = try await openKeys(reportingIn: setup, scope)
     let space = try await scope.need(DiskFeature.self)
     let fitness = try log.map { try monitorFitness(of: $0, space: space, restart, on: loop, scope) }
     let control = ClusterControl(
       cluster: cluster, own: own, client: store?.client, etcd: etcd, fitness: fitness, restart: restart,
       log: log,
       services: NodeServices(name: own.name, setup: setup, features: scope.features, logger: scope.logger),
-      scope)
+      keys: keys, scope)
     var options = ReplicatorConfiguration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
     options.timing = ReplicationTiming(electionTimeout: configuration.electionTimeout)
@@ -139,6 +144,7 @@ package struct ReplicationFeature: NodeFeature {
       }
     }
     if log != nil {
+      scope.every(Self.keysInterval, "shared-keys", on: loop) { try await control.followKeys() }
       scope.every(Self.progressInterval, "catch-up", on: loop) { [logger = scope.logger] in
         let status = replicator.status
         guard !status.hasCaughtUp, let report = await control.report(of: status.leadership.leader.node),
@@ -161,6 +167,19 @@ package struct ReplicationFeature: NodeFeature {
     scope.features.attach(replicator)
     scope.onStop { [features = scope.features] _ in features.attach(nil) }
     return Replication(replicator: replicator, key: key, node: own, listenAddress: address, control: control)
+  }
+
+  private func openKeys(reportingIn setup: LockedValue<[String: String]>, _ scope: FeatureScope) async throws
+    -> SharedKeyStore
+  {
+    let noteKeys: @Sendable () throws -> Void = { [directory, logger = scope.logger] in
+      // The copy of a replaced key must never be restored.
+      try directory.repair(keys: [SharedKey.localUser], logger: logger)
+      let digests = try JoinFiles(directory).keyDigests()
+      setup.withLock { $0.merge(digests) { _, new in new } }
+    }
+    try await scope.loops.pool.perform(noteKeys)
+    return try await scope.openSharedKeys(node, onChange: noteKeys)
   }
 
   private func monitorFitness(

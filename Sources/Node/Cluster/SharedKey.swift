@@ -1,14 +1,18 @@
 package import Core
 import AccessService
 import Crypto
+import Disk
 import FilesProtocol
 import JSON
+import Lifecycle
 import Membership
+import Observability
+import Runtime
 import SyncGateway
 
 /// A file with a key that all nodes of a cluster share. Operators may replace it, so it has no checksum. The node keeps a copy instead,
 /// and compares the two.
-package enum SharedKey: CaseIterable, KeyFile {
+package enum SharedKey: CaseIterable, KeyFile, Sendable {
   case access, federation, trialAccounts, localUser
 
   private static let keyBytes = 32
@@ -27,7 +31,7 @@ package enum SharedKey: CaseIterable, KeyFile {
   package func choose(found: ByteBuffer?, copy: ByteBuffer?) -> ByteBuffer? {
     guard let new = found.flatMap(key) else { return copy }
     guard let old = copy.flatMap(key), old != new else { return found }
-    return zip(old, new).count { $0 == $1 } >= old.count / 4 ? copy : found
+    return zip(old, new).count { $0 == $1 } >= min(old.count, new.count) / 4 ? copy : found
   }
 
   private func key(in content: ByteBuffer) -> [UInt8]? {
@@ -36,7 +40,7 @@ package enum SharedKey: CaseIterable, KeyFile {
       guard let text = String(validating: content),
         let key = try? Hex.decode(text.filter { !$0.isWhitespace })
       else { return nil }
-      return key.count == Self.keyBytes ? [UInt8](key) : nil
+      return !key.isEmpty && key.count.isMultiple(of: Self.keyBytes) ? [UInt8](key) : nil
     case .trialAccounts:
       guard (try? TrialAccounts(parsing: content.readable)) != nil,
         let secret = (try? JSONValue(parsing: content.readable))?["secret"]?.string
@@ -49,6 +53,31 @@ package enum SharedKey: CaseIterable, KeyFile {
         lines.contains(where: { $0.hasPrefix("role") })
       else { return nil }
       return (try? Hex.decode(user.key.withBytes { Hex.encode($0) })).map { [UInt8]($0) }
+    }
+  }
+}
+
+extension FeatureScope {
+  /// Connects the keys that can be replaced with the services that use them.
+  ///
+  /// - Parameter onChange: it may block.
+  func openSharedKeys(
+    _ configuration: NodeConfiguration, onChange: @escaping @Sendable () throws -> Void = {}
+  )
+    async throws -> SharedKeyStore
+  {
+    let (context, logger, pool) = (context, logger, loops.pool)
+    let rings: [SharedKey] =
+      configuration.sync.federation.keyEncryptionKeyFile == nil ? [.access, .federation] : [.access]
+    let localUser = FileIdentities.file(
+      of: FileIdentities.localUser, in: configuration.files.identitiesPath(data: data))
+    return try await pool.perform {
+      try SharedKeyStore(in: context.data, rings: rings, localUser: localUser, pool: pool) { hasNewSecret in
+        try await pool.perform(onChange)
+        if hasNewSecret { try await context.provided((any SessionKeeper).self).first?.replaceKey() }
+        try await context.provided(Principals.self).last?.reloadKey()
+        logger.info("keys replaced")
+      }
     }
   }
 }

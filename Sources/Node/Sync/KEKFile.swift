@@ -2,14 +2,14 @@ import CommandLine
 import Core
 import Crypto
 package import Disk
+import Membership
 import Runtime
 package import SyncGateway
 
-/// The file with the key encryption key of a sync server: 32 bytes in hexadecimal. It encrypts the signing keys in the
-/// log, so a copy of the log alone cannot be used to sign.
+/// The file with the key encryption key of a sync server: 32 bytes in hexadecimal, followed by the former keys. It encrypts the
+/// signing keys in the log, so a copy of the log alone cannot be used to sign.
 package struct KEKFile: Sendable {
   package static let name = "federation.seal"
-  private static let bytesMaximum = 1024
   /// Keeps two operations from generating a key each, of which one would be lost.
   private static let generation = LockedValue(())
 
@@ -23,7 +23,7 @@ package struct KEKFile: Sendable {
   /// nil when the file does not exist, which is so until a signing key is generated.
   package func load() throws -> KeyEncryptionKey? {
     guard try files.exists(path) else { return nil }
-    let text = try files.contents(of: path, bytesMaximum: Self.bytesMaximum)
+    let text = try files.contents(of: path, bytesMaximum: SharedKeyStore.fileBytesMaximum)
     let words = text.withReadableBytes { String(decoding: $0, as: UTF8.self) }.split(
       whereSeparator: \.isWhitespace)
     do {

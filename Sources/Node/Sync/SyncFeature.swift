@@ -88,7 +88,7 @@ package struct SyncFeature: NodeFeature {
     if let presence = cluster?.presence {
       let directory = ClusterDirectory(in: scope.data)
       limits.names = try await scope.loops.pool.perform {
-        PresencePseudonyms(secret: try directory.sharedKey(for: "presence pseudonyms"))
+        PresencePseudonyms(secret: try directory.sharedKey(for: "presence pseudonyms", isPermanent: true))
       }
       limits.otherNodes = { presence.send($0) }
     }
@@ -166,9 +166,10 @@ package struct SyncFeature: NodeFeature {
     let known: KeyEncryptionKey?
     do { known = try file.load() } catch { throw keyFailure(error, scope) }
     let signer = FederationSigner(of: spaces, time: scope.time) {
-      if let known { return known }
-      // The file appears with the first signing key, which may be generated while the node runs.
-      return try await pool.perform { try file.load() }
+      // The file may appear or get a new key while the node runs. If it is lost or damaged, the keys of the start still serve.
+      do { return try await pool.perform { try file.load() } ?? known } catch  where known != nil {
+        return known
+      }
     }
     // Without federation nothing is signed. And a node that takes over while PostgreSQL is down must not end for that.
     if cluster == nil { try await check(signer, scope) }

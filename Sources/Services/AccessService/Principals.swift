@@ -400,11 +400,22 @@ package final class Principals: Sendable {
 
   private var keyPath: FilePath { features.context.data / Self.keyFileName }
 
+  /// Takes up the keys that were added to the file.
+  package func reloadKey() async throws {
+    do {
+      await mutex.lock()
+      defer { mutex.unlock() }
+      _ = try await readKey()
+    }
+    // A principal may have arrived before its key.
+    if !locked.withLock({ $0.isEmpty }) { try await refresh() }
+  }
+
   /// Nil if the file does not exist.
   private func readKey() async throws -> AccessKey? {
     let text = try await features.context.fileSystem.perform(.read, keyPath) {
       [keyPath] files throws(FileError) in
-      try files.exists(keyPath) ? try files.contents(of: keyPath, bytesMaximum: 1024) : nil
+      try files.exists(keyPath) ? try files.contents(of: keyPath, bytesMaximum: 64 << 10) : nil
     }
     guard let text else { return nil }
     guard let bytes = Self.key(inFile: text) else {
@@ -421,7 +432,7 @@ package final class Principals: Sendable {
     guard let digits = String(validating: text),
       let bytes = try? Hex.decode(digits.filter { !$0.isWhitespace })
     else { return nil }
-    return bytes.count == AccessKey.byteCount ? bytes : nil
+    return !bytes.isEmpty && bytes.count.isMultiple(of: AccessKey.byteCount) ? bytes : nil
   }
 
   /// Returns the name of a principal whose secret cannot be derived from a key file, which is nil if it is missing.

@@ -112,6 +112,9 @@ private func readStoredFiles(_ bytes: ByteBuffer) throws {
   for key in SharedKey.allCases {
     law(key.choose(found: bytes, copy: bytes) == bytes, "an unchanged key is lost")
   }
+  if let keys = try? SharedKeys(serializedBytes: bytes), let merged = try? keys.merged(with: keys) {
+    law(merged.version >= keys.version, "the version of the keys has gone back")
+  }
   _ = try ClusterDirectory.entries(in: bytes)
 }
 

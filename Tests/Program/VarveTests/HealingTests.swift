@@ -135,6 +135,21 @@ private func at(_ seconds: Int) -> MonotonicInstant { start.advanced(by: .second
     #expect(throws: (any Error).self) { try file.read() }
   }
 
+  @Test func nodesAgreeOnKeysThatTwoLeadersHaveReplaced() throws {
+    var empty = SharedKeys()
+    empty.rings = [SharedKeys.Ring()]
+    let old = try empty.replaced()
+    let (one, other) = (try old.replaced(), try old.replaced())
+    #expect(try old.merged(with: one) == one && one.merged(with: old) == one)
+    let both = try one.merged(with: other)
+    #expect(both.rings[0].keys.count == 3 && both.version > max(one.version, other.version))
+    #expect(both.secret != old.secret && both.rings[0].keys[0] != old.rings[0].keys[0])
+    for keys in [old, one, other] { #expect(try keys.merged(with: both) == both) }
+    var full = old
+    full.rings[0].keys = Array(repeating: old.secret, count: SharedKeys.ringKeysMaximum)
+    #expect(throws: (any Error).self) { try full.replaced() }
+  }
+
   @Test func aDamagedKeyIsRestoredAndAReplacedOneIsKept() {
     let key = ByteBuffer(String(repeating: "0123456789012345", count: 4))
     let other = ByteBuffer(String(repeating: "9876543210987654", count: 4))

@@ -41,6 +41,7 @@ OWNERS_ONLY = {
     "gives the node's secrets or keys to commands on its machine": ["config_sources", "files_endpoint"],
     "signs a browser in as the owner": ["console_link_owner"],
     "gives a new node all data and keys": ["cluster_token"],
+    "ends all sessions, and locks out the mounts that use the local key": ["cluster_replace_keys"],
     "replaces the identity of a stopped node": ["cluster_join"],
     "makes the node read a directory of its machine": ["recover"],
 }

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from ..console.client import Client, url
 from ..faults.test_flipped_bits import RECORD, flip, segment
 from ..harness import PATIENCE, Cluster, Process, free_port, wait
 from ..harness.cluster import ETCD, secret_of
@@ -260,6 +261,43 @@ def test_a_removed_node_gets_nowhere_with_its_files(folder):
     removed.run("cluster", "token", code=69)
     removed.stop()
     assert records(removed) == ["old"]
+
+
+@pytest.mark.any_engine
+def test_replaced_keys_reach_running_stopped_and_new_nodes(folder):
+    def keys(node):
+        return [(node.data / name).read_text() for name in ("access.key", "federation.seal", "identities/local.psk")]
+
+    def accepts(node, visitor):
+        client = Client(url(node, ""))
+        client.cookies = dict(visitor.cookies)
+        return client.request("GET", "/", follow=False).status == 200
+
+    with Cluster(folder, 2) as cluster:
+        first, second = cluster.nodes
+        first.run("access", "add", "old")
+        (first.data / "identities").mkdir()
+        (first.data / "identities/local.psk").write_text("0a" * 32 + "\nuid=7\ngid=7\nrole=admin\n")
+        cluster.start()
+        stolen, intruder = keys(second), Client(first).sign_in_as_owner()
+        wait("the session", lambda: accepts(second, intruder))
+        second.run("cluster", "replace-keys")
+        assert keys(first) == keys(second) and keys(first)[2].endswith("\nuid=7\ngid=7\nrole=admin\n")
+        assert all(new.split()[0] not in old for new, old in zip(keys(first), stolen, strict=True))
+        assert not accepts(first, intruder) and not accepts(second, intruder)
+
+        second.stop()
+        assert "n2 has not confirmed" in first.run("cluster", "replace-keys").stderr
+        first.run("access", "add", "new")
+        second.launch()
+        cluster.join(third := cluster.new_node())
+        third.start()
+        owner = Client(first).sign_in_as_owner()
+        for node in cluster.nodes:
+            wait("the keys", lambda node=node: keys(node) == keys(first) and accepts(node, owner))
+            assert "new" in node.run("access", "list").stdout
+            wait("the principals", lambda node=node: "cannot use SCRAM" not in node.run("status", code=None).stdout)
+        assert cluster.status(first)["differences"] == []
 
 
 @pytest.mark.any_engine

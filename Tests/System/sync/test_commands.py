@@ -82,10 +82,15 @@ async def test_a_server_starts_as_in_the_containers_of_the_original(varve, alice
         raise AssertionError("a server was let in")
     except InvalidStatus as error:
         assert error.response.status_code == 404, error.response.status_code
+    # A new seal encrypts the new keys, and the former one still opens the others.
+    seal, old = varve.data / "federation.seal", generate_key(varve, "--domain a.example.com --kid old")
+    stolen = seal.read_text()
+    varve.output("cluster replace-keys")
+    assert generate_key(varve, "--domain a.example.com --kid old") == old
+    generate_key(varve, "--domain a.example.com")
     server.stop()
     # A key that cannot be decrypted is noticed at the start, and not when another server is called.
-    generate_key(varve, "--domain a.example.com")
-    (varve.data / "federation.seal").write_text("0a" * 32 + "\n")
+    seal.write_text(stolen)
     assert "cannot be decrypted" in varve.errors("sync serve", 69, env=variables)
 
 

@@ -130,6 +130,11 @@ package enum ClusterOperations {
         for name in try await control.expel(node, reason: request.reason ?? "", isForced: request.force) {
           call.warn("\(name) has not confirmed the removal, and accepts \(node.name) until it has caught up")
         }
+        if !node.isWitness {
+          call.warn(
+            "\(node.name) still knows the secrets of clients; unless you wipe it, run `varve cluster replace-keys`"
+          )
+        }
         if control.isOnKafka || call.node.configuration.cluster.bootstrap.secret != nil {
           let secret = control.isOnKafka ? "its credentials for Kafka" : "cluster.bootstrap.secret"
           call.warn("\(node.name) can join again as a new node until you change \(secret)")

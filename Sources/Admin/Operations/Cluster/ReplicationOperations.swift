@@ -13,7 +13,7 @@ import Topology
 
 /// The operations on a cluster of several nodes. Only the leader can write the audit, so other nodes log them instead.
 package enum ReplicationOperations {
-  static let all: [AnyNodeOperation] = [status, token, join, transfer]
+  static let all: [AnyNodeOperation] = [status, token, join, transfer, replaceKeys]
 
   static let noCluster = CommandFailure(
     .data, "this node does not replicate its log",
@@ -54,7 +54,21 @@ package enum ReplicationOperations {
     return Nothing()
   }
 
-  
+  package static let replaceKeys = NodeOperation(
+    "cluster replace-keys", .post, "/cluster/keys", right: .owner, "Replace the keys that the nodes share.",
+    example: Nothing(), audit: .attempted
+  ) { _, call in
+    if let keys = try call.node.requireRunning().context.provided(SharedKeyStore.self).last {
+      try await keys.replace()
+      return Nothing()
+    }
+    for name in try await call.clusterControl().replaceKeys() {
+      call.warn(
+        "\(name) has not confirmed the new keys, and uses the former ones until it has reached the leader")
+    }
+    return Nothing()
+  }
+
 }
 
 extension NodeCall {

@@ -33,6 +33,8 @@ package final class ConsoleGate: AdminConsole {
   private let makePages: Pages?
   private let pages = LockedValue<(any HTTPHandler)?>(nil)
   private let knownKey = LockedValue<ConsoleKey?>(nil)
+  /// The number of times that the key has been replaced.
+  private let replacements = LockedValue(0)
   private let loadingKey = AsyncMutex()
   private let ownerLinks = LockedValue(OwnerLinks())
 
@@ -171,7 +173,10 @@ package final class ConsoleGate: AdminConsole {
       guard let issuedAtMs = grant.issuedAtMs, issuedAtMs >= withdrawnTokens.validSinceMs(entry.principal)
       else { return nil }
     }
-    let active = ActiveSession(session: session, store: sessions, principal: entry, time: context.time)
+    let before = replacements.withLock { $0 }
+    let active = ActiveSession(session: session, store: sessions, principal: entry, time: context.time) { [replacements] in
+      replacements.withLock { $0 != before }
+    }
     if let right = grant.right {
       var principal = Principal(right.permission, name: grant.actor)
       (principal.groups, principal.transactionalIDs) = (
@@ -393,6 +398,16 @@ extension Exchange {
 }
 
 extension ConsoleGate: SessionKeeper {
+  package func replaceKey() async throws {
+    await loadingKey.lock()
+    defer { loadingKey.unlock() }
+    let key = try await context.loops.pool.perform { [node] in
+      try ConsoleKey(of: node.configuration, isReplaced: true)
+    }
+    knownKey.withLock { $0 = key }
+    replacements.withLock { $0 += 1 }
+  }
+
   package func followTokens(of table: PrincipalTable) { withdrawnTokens.update(from: table) }
 
   package func start(_ scope: FeatureScope) async throws { try await sessions.start(scope) }

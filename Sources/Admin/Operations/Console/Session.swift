@@ -104,8 +104,8 @@ package struct ConsoleKey: Sendable {
 
   package init(_ secret: SecretBytes) { self.secret = secret }
 
-  /// Reads the key, and creates it if it is missing or damaged. It blocks.
-  init(of configuration: NodeConfiguration) throws {
+  /// Reads the key, and creates it if it is missing, damaged or replaced. It blocks.
+  init(of configuration: NodeConfiguration, isReplaced: Bool = false) throws {
     if configuration.isInCluster {
       secret = try ClusterDirectory(in: configuration.dataPath).sharedKey(for: "console")
       return
@@ -113,7 +113,7 @@ package struct ConsoleKey: Sendable {
     let (files, path) = (LocalFileSystem(), configuration.dataPath / Self.fileName)
     let isWhole = try files.exists(path) && files.status(of: path).bytes == Self.byteCount
     var bytes = isWhole ? try files.contents(of: path, bytesMaximum: Self.byteCount) : ByteBuffer()
-    if [UInt8](bytes).allSatisfy({ $0 == 0 }) {
+    if isReplaced || [UInt8](bytes).allSatisfy({ $0 == 0 }) {
       bytes = SecureRandom.bytes(count: Self.byteCount)
       try files.replace(atomically: path, with: bytes)
     }
@@ -168,6 +168,7 @@ struct ActiveSession: CallerSession {
   /// The principal of the grant.
   let principal: PrincipalTable.Entry?
   let time: any TimeSource
+  let isKeyReplaced: @Sendable () -> Bool
 
   var account: String? {
     session.grant.method == .owner ? nil : session.grant.principal ?? session.grant.actor
@@ -175,5 +176,6 @@ struct ActiveSession: CallerSession {
   var hasEnded: Bool {
     principal?.isRevoked == true || store[session.id]?.hasEnded == true
       || session.hasOutlived(at: time.wall.seconds)
+ || isKeyReplaced()
   }
 }

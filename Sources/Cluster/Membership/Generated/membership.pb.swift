@@ -206,6 +206,49 @@ public struct Varve_Membership_V1_StoredIdentity: Protobuf.Message {
   ])
 }
 
+/// The keys that all data nodes share, and that can be replaced.
+public struct Varve_Membership_V1_SharedKeys: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// Rises with each change; 0 until the keys are first replaced.
+  public var version: UInt64 = 0
+
+  /// The keys of the console and of the file system's local user are derived from it. Empty at version 0.
+  public var secret: ByteBuffer {
+    get { self._secret ?? ByteBuffer() }
+    set { self._secret = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var rings: [Varve_Membership_V1_SharedKeys.Ring] = []
+
+  private var _secret: ByteBuffer?
+
+  public init() {}
+
+  /// The keys of one file, the newest first.
+  public struct Ring: Protobuf.Message {
+    public var unknownFields = Protobuf.UnknownStorage()
+
+    /// Relative to the data directory.
+    public var path: String = ""
+
+    public var keys: [ByteBuffer] = []
+
+    public init() {}
+
+    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.membership.v1.SharedKeys.Ring", [
+      .plain(1, .string, MemoryLayout<Self>.offset(of: \.path)),
+      .repeated(2, .bytes, MemoryLayout<Self>.offset(of: \.keys)),
+    ])
+  }
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.membership.v1.SharedKeys", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.version)),
+    .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._secret)),
+    .repeated(3, Varve_Membership_V1_SharedKeys.Ring.self, MemoryLayout<Self>.offset(of: \.rings)),
+  ])
+}
+
 /// A request of one node to another. One without a change only asks for the report.
 public struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -242,6 +285,18 @@ public struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
     set { self.change = .audit(newValue) }
   }
 
+  /// Has the leader replace the shared keys.
+  public var replaceKeys: Bool {
+    get { if case .replaceKeys(let value)? = self.change { value } else { false } }
+    set { self.change = .replaceKeys(newValue) }
+  }
+
+  /// The sender's keys, which the leader merges with its own.
+  public var exchangeKeys: Varve_Membership_V1_SharedKeys {
+    get { if case .exchangeKeys(let value)? = self.change { value } else { Varve_Membership_V1_SharedKeys() } }
+    set { self.change = .exchangeKeys(newValue) }
+  }
+
   /// The operator's reason for a removal.
   public var reason: String = ""
 
@@ -256,6 +311,10 @@ public struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
     case forceRemove(String)
     /// An entry for the audit, as JSON.
     case audit(ByteBuffer)
+    /// Has the leader replace the shared keys.
+    case replaceKeys(Bool)
+    /// The sender's keys, which the leader merges with its own.
+    case exchangeKeys(Varve_Membership_V1_SharedKeys)
 
     public static func decode(_ tag: UInt32, into choice: inout Self?, from decoder: inout Protobuf.ProtobufDecoder) throws(Protobuf.ProtobufError) {
       switch tag {
@@ -264,6 +323,12 @@ public struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
       case 26: choice = .transfer(try Protobuf.ProtobufString.decode(from: &decoder))
       case 34: choice = .forceRemove(try Protobuf.ProtobufString.decode(from: &decoder))
       case 42: choice = .audit(try Protobuf.ProtobufBytes.decode(from: &decoder))
+      case 56: choice = .replaceKeys(try Protobuf.ProtobufBool.decode(from: &decoder))
+      case 66:
+        var value = if case .exchangeKeys(let old)? = choice { old } else { Varve_Membership_V1_SharedKeys() }
+        choice = nil
+        try decoder.readMember(&value)
+        choice = .exchangeKeys(value)
       default: break
       }
     }
@@ -275,6 +340,8 @@ public struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
       case .transfer(let value): if tag == 26 { Protobuf.ProtobufString.encodeField(present: value, tag: tag, into: &encoder) }
       case .forceRemove(let value): if tag == 34 { Protobuf.ProtobufString.encodeField(present: value, tag: tag, into: &encoder) }
       case .audit(let value): if tag == 42 { Protobuf.ProtobufBytes.encodeField(present: value, tag: tag, into: &encoder) }
+      case .replaceKeys(let value): if tag == 56 { Protobuf.ProtobufBool.encodeField(present: value, tag: tag, into: &encoder) }
+      case .exchangeKeys(let value): if tag == 66 { Protobuf.ProtobufMessage<Varve_Membership_V1_SharedKeys>.encodeField(present: value, tag: tag, into: &encoder) }
       }
     }
   }
@@ -288,6 +355,8 @@ public struct Varve_Membership_V1_ControlRequest: Protobuf.Message {
     .member(34, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
     .member(42, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
     .plain(6, .string, MemoryLayout<Self>.offset(of: \.reason)),
+    .member(56, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
+    .member(66, OneOf_Change.self, MemoryLayout<Self>.offset(of: \.change)),
   ])
 }
 
@@ -363,7 +432,19 @@ public struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The peer IDs of the nodes that the node's member of etcd accepts; empty if it has no member that works.
   public var trustedNodes: [String] = []
 
+  /// The version of the shared keys that the node uses.
+  public var keysVersion: UInt64 = 0
+
+  /// The merged keys, in the response to exchange_keys.
+  public var keys: Varve_Membership_V1_SharedKeys {
+    get { self._keys ?? Varve_Membership_V1_SharedKeys() }
+    set { self._keys = newValue }
+  }
+  public var hasKeys: Bool { self._keys != nil }
+  public mutating func clearKeys() { self._keys = nil }
+
   private var _refusal: Varve_Membership_V1_Refusal?
+  private var _keys: Varve_Membership_V1_SharedKeys?
 
   public init() {}
 
@@ -406,6 +487,8 @@ public struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .repeated(26, .string, MemoryLayout<Self>.offset(of: \.slow)),
     .map(27, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.failureDomains)),
     .repeated(28, .string, MemoryLayout<Self>.offset(of: \.trustedNodes)),
+    .plain(29, .uint64, MemoryLayout<Self>.offset(of: \.keysVersion)),
+    .optional(30, Varve_Membership_V1_SharedKeys.self, MemoryLayout<Self>.offset(of: \._keys)),
   ])
 }
 

@@ -16,7 +16,7 @@ enum ClusterCommands {
       """,
     [
       .command(ClusterInitCommand.self), .command(ClusterTokenCommand.self),
-      .command(ClusterJoinCommand.self),
+      .command(ClusterJoinCommand.self), .command(ClusterReplaceKeysCommand.self),
       .command(ClusterStatusCommand.self), .command(ClusterTransferCommand.self),
       .group(
         "node", "List, update, drain and remove nodes.",

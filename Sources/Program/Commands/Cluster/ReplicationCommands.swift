@@ -26,6 +26,27 @@ struct ClusterTokenCommand: DataCommand {
   }
 }
 
+struct ClusterReplaceKeysCommand: DataCommand {
+  static let about = CommandDescription(
+    "replace-keys", "Replace the keys that the nodes share.",
+    purpose: """
+      Run it on a running data node, or on a single node, after a data directory or a backup has leaked. All sessions \
+      of the console end, and local.psk changes. Principals and signing keys work until you replace them too.
+      """,
+    examples: [CommandExample("varve cluster replace-keys --data ./data", "Replace the keys on all nodes.")],
+    exitCodes: [.data] + ExitCodes.runningNode)
+
+  var options = ReportOptions()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
+
+  func execute(_ console: Console) async throws {
+    try await options.report(ReplicationOperations.replaceKeys, Nothing(), console) { _ in
+      "keys replaced; now give each principal a new secret, and replace the signing keys of federation"
+    }
+  }
+}
+
 struct ClusterJoinCommand: DataCommand {
   static let advertiseMeaning =
     "Address at which other nodes reach this one; default port: 4001. The next three ports are used too."

@@ -10,9 +10,14 @@ public import Log
 public struct AccessKey: Sendable {
   public static let byteCount = 32
 
-  private let key: HMAC<SHA256>
+  private let keys: [HMAC<SHA256>]
 
-  public init(_ key: SecretBytes) { self.key = HMAC(key: key) }
+  /// - Parameter ring: one or more keys. New secrets are derived from the first, and the others are those that it has replaced.
+  public init(_ ring: SecretBytes) {
+    keys = stride(from: 0, to: ring.count, by: Self.byteCount).map { start in
+      HMAC(key: ring.withBytes { SecretBytes(copying: $0.extracting(start..<start + Self.byteCount)) })
+    }
+  }
 
   /// A new secret for a principal, as 64 hexadecimal digits, and the command that adds the principal with it.
   public func issue(_ principal: Principal, by grantor: Grantor) -> (secret: String, command: AccessCommand) {
@@ -33,16 +38,20 @@ public struct AccessKey: Sendable {
   /// The principal with its token and its pre-shared key; nil if another key has made its secret.
   public func unlock(_ stored: StoredPrincipal) -> Principal? {
     var principal = stored.principal
-    let secret = derive(principal.name, stored.salt)
-    guard Principal.digest(ofToken: secret.description) == principal.digest else { return nil }
+    let secrets = keys.indices.lazy.map { derive(stored.principal.name, stored.salt, key: $0) }
+    guard
+      let secret = secrets.first(where: {
+        Principal.digest(ofToken: $0.description) == stored.principal.digest
+      })
+    else { return nil }
     principal.token = SecretBytes(utf8: secret.description)
     principal.files?.key = secret.withBytes { SecretBytes(copying: $0) }
     return principal
   }
 
-  private func derive(_ name: String, _ salt: ByteBuffer) -> Digest<SHA256> {
+  private func derive(_ name: String, _ salt: ByteBuffer, key: Int = 0) -> Digest<SHA256> {
     var message = ByteBuffer("varve principal\0\(name)\0")
     message.append(salt)
-    return key.code(of: message.readable)
+    return keys[key].code(of: message.readable)
   }
 }

@@ -81,15 +81,22 @@ public final class FederationSigner: Sendable {
 public struct KeyEncryptionKey: Sendable {
   public static var byteCount: Int { AEADAlgorithm.chaCha20Poly1305.keyByteCount }
 
-  private let key: AEADKey
+  private var keys: [AEADKey] = []
 
-  public init(_ secret: SecretBytes) throws(CryptoError) { key = try AEADKey(.chaCha20Poly1305, secret) }
+  /// - Parameter ring: one or more keys. The first one encrypts, and the others are those that it has replaced.
+  public init(_ ring: SecretBytes) throws(CryptoError) {
+    for start in stride(from: 0, to: max(1, ring.count), by: Self.byteCount) {
+      let range = start..<min(start + Self.byteCount, ring.count)
+      let secret = ring.withBytes { SecretBytes(copying: $0.extracting(range)) }
+      keys.append(try AEADKey(.chaCha20Poly1305, secret))
+    }
+  }
 
   /// Encrypts a signing key.
   public func seal(_ signing: Ed25519.PrivateKey, named id: PeerKeyID) throws(CryptoError) -> ByteBuffer {
     let (nonce, name) = (AEADNonce.random(), ByteBuffer(id.text))
     let sealed = try signing.seed.withBytes { seed throws(CryptoError) in
-      try key.seal(seed, nonce: nonce, associatedData: name.readable)
+      try keys[0].seal(seed, nonce: nonce, associatedData: name.readable)
     }
     var ciphertext = ByteBuffer(capacity: AEADNonce.byteCount + sealed.count)
     ciphertext.append(nonce.value)
@@ -105,8 +112,12 @@ public struct KeyEncryptionKey: Sendable {
       ciphertext.slice(from: AEADNonce.byteCount, count: ciphertext.count - AEADNonce.byteCount)
     )
     let (nonce, name) = (try AEADNonce(nonceBytes.readable), ByteBuffer(id.text))
-    let seed = try key.open(encryptedSeed.readable, nonce: nonce, associatedData: name.readable)
-    return try Ed25519.PrivateKey(seed: SecretBytes(copying: seed.readable))
+    for key in keys {
+      guard let seed = try? key.open(encryptedSeed.readable, nonce: nonce, associatedData: name.readable)
+      else { continue }
+      return try Ed25519.PrivateKey(seed: SecretBytes(copying: seed.readable))
+    }
+    throw .authenticationFailed
   }
 }
 
