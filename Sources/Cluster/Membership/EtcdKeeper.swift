@@ -92,9 +92,19 @@ package final class EtcdKeeper: Sendable {
         return try !mark.isReached(in: settings.directory)
       }
     }
-    guard hasLostEntries == true else { return try await launch(in: nil) }
+    guard hasLostEntries == true else { return try await resume(trusting: nodes) }
     logger.warning("etcd member damaged, replacing it", ["cause": "its write-ahead log has lost entries"])
     checked.withLock { $0.diagnosis.note(.hasLostEntries) }
+  }
+
+  /// Asks the other members first, so that this one does not open its ports to a node that was removed while this node was down.
+  private func resume(trusting nodes: [String]) async throws {
+    // Of three nodes, none can be removed while another one is down. A failure may mean that the quorum needs this member.
+    if nodes.count > 3 { _ = try? await store.agreedView(timeout: Self.timeout) }
+    try await followRoster()
+    try await launch(in: nil)
+    // The process may have been adopted, with the former anchors.
+    if trust.withLock({ $0.nodes != nodes }) { await server.withLock { $0 }?.restart() }
   }
 
   /// Records how far the member's write-ahead log has come.

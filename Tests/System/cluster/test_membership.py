@@ -263,6 +263,20 @@ def test_a_removed_node_gets_nowhere_with_its_files(folder):
     assert records(removed) == ["old"]
 
 
+@pytest.mark.long
+def test_a_member_that_has_missed_a_removal_learns_of_it_before_it_opens_its_ports(folder):
+    cluster = Cluster(folder, 3, fails_over=True).start()
+    away, removed = cluster.followers()[0], cluster.new_node()
+    cluster.join(removed)
+    wait("its access", lambda: etcd_connections(removed, [away]))
+    away.stop()
+    assert f"{away.name} has not confirmed" in cluster.leader().run("cluster", "node", "remove", removed.name).stderr
+    # A token needs the quorum of etcd.
+    cluster.token()
+    away.launch()
+    assert wait("its ports", lambda: etcd_connections(away, [away])) and not etcd_connections(removed, [away])
+
+
 @pytest.mark.any_engine
 def test_replaced_keys_reach_running_stopped_and_new_nodes(folder):
     def keys(node):
