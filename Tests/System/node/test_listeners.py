@@ -211,7 +211,7 @@ def test_a_renewal_keeps_the_connections_and_a_wrong_one_keeps_the_certificate(f
 
     # Kubernetes changes a symbolic link, and sends no signal.
     authority.sign("server", serial=0x13)
-    file.symlink_to(file.rename(folder / "renewed.pem"))
+    file.symlink_to(file.rename(file.with_name("renewed.pem")))
     node.wait_for_lines("certificate in use", serial="13")
     assert serials() == ["11", "13"]
 
