@@ -30,7 +30,9 @@ package struct Remains: Sendable {
   package var isRunning = false
   /// True if the data directory belongs to a cluster.
   package var isMember = false
-  package var hasBackup = false
+  /// True if the configuration keeps the log in a Kafka cluster.
+ package var isOnKafka = false
+ package var hasBackup = false
   /// The address of a node of the cluster that still responds.
   package var runningPeer: String?
 
@@ -48,7 +50,9 @@ package enum RecoveryPlan: Equatable, Sendable {
   case complete
   /// The node becomes the only member of its cluster.
   case continueAlone
-  /// The log comes from the backup.
+  /// The log comes from the Kafka cluster, and only the keys come from the backup.
+ case returnToKafka
+ /// The log comes from the backup.
   case restore(keepsDisks: Bool)
 
   package init(for remains: Remains, _ goal: Goal) throws {
@@ -72,6 +76,10 @@ package enum RecoveryPlan: Equatable, Sendable {
     let keepsDisks = [.continuing, .refilled].contains(remains.disks)
     if goal != .newest {
       self = .restore(keepsDisks: keepsDisks && goal == .backup)
+      return
+    }
+    if remains.isOnKafka && remains.log == .lost && !remains.isMember && !remains.isRunning {
+      self = .returnToKafka
       return
     }
     if let refusal = Self.refusal(ofLog: remains) ?? Self.refusal(ofDisks: remains) { throw refusal }

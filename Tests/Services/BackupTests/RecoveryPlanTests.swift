@@ -33,10 +33,11 @@ import Testing
   @Test func givesUpNothingUnaskedAndStartsNoSecondCluster() {
     for log in Remains.Log.allCases {
       for disks in Remains.Disks.allCases {
-        for bits in 0..<16 {
-          let remains = Self.remains(
+        for bits in 0..<32 {
+ var remains = Self.remains(
             log, disks, backup: bits & 1 != 0, member: bits & 2 != 0, running: bits & 4 != 0, peer: bits & 8 != 0)
-          for goal in RecoveryPlan.Goal.allCases { check(remains, goal) }
+          remains.isOnKafka = bits & 16 != 0
+for goal in RecoveryPlan.Goal.allCases { check(remains, goal) }
         }
       }
     }
@@ -45,12 +46,14 @@ import Testing
   private func check(_ remains: Remains, _ goal: RecoveryPlan.Goal) {
     switch try? RecoveryPlan(for: remains, goal) {
     case .restore(let keepsDisks):
-      #expect(remains.hasBackup && !remains.isRunning)
+      #expect(goal != .newest || !remains.isOnKafka)
+#expect(remains.hasBackup && !remains.isRunning)
       #expect(goal != .newest || (remains.log == .lost && (keepsDisks || remains.disks == .empty)))
       #expect(remains.runningPeer == nil || (goal != .newest && !remains.isMember))
     case .continueAlone: #expect(remains.log == .current && remains.runningPeer == nil && !remains.isRunning)
     case .complete: #expect(goal == .newest && (remains.log == .current || !remains.hasBackup))
-    case nil: break
+    case .returnToKafka: #expect(remains.isOnKafka && remains.log == .lost && remains.runningPeer == nil)
+ case nil: break
     }
   }
 }

@@ -528,7 +528,7 @@ def test_tables_in_postgresql_are_computed_again_in_an_empty_schema(folder):
         node, restored = (files_node(folder / name, settings=settings) for name in ("node", "restored"))
         node.start().store("/file", b"content")
         create(node, folder / "backups")
-        assert "in use by a running node" in backup(restored, "restore", folder / "backups", code=NOT_EMPTY).stderr
+        assert "in use by a running node" in recover(restored, folder / "backups", code=NOT_EMPTY).stderr
         restored.settings["projections.postgres.schema"] = "restored"
         recover(restored, folder / "backups")
         assert restored.start().retrieve("/file") == b"content"

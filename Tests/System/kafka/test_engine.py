@@ -196,7 +196,7 @@ def test_nodes_that_start_together_form_one_cluster_and_can_lose_their_directori
         former.launch().wait_until("the advice", lambda: "if their data directories are lost" in former.log.read_text())
         former.kill()
         assert not (former.data / "access.key").exists()
-        assert "has created the keys" in command(former, "cluster", "recover")
+        assert "has created the keys" in command(former, "recover", "--yes")
         former.launch().wait_until("the node to be ready", former.is_ready)
         assert "/kept" in succeed(former, "cluster", "policy", "list").stdout
 

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from ..backup.commands import NOT_EMPTY, backup, create
+from ..backup.commands import NOT_EMPTY, backup, recover, create
 from ..harness import Cluster, Node, run, wait
 from ..tables.http_client import put, send
 from .clients import ChangeStream, GrpcConsumer, KafkaGroup, SqlReader, SyncApp, all_clients, settings
@@ -24,7 +24,7 @@ def check(clients, node):
 def restore(node, place):
     node.kill()
     shutil.rmtree(node.data)
-    backup(node, "restore", place)
+    recover(node, place)
     return node.start()
 
 
@@ -96,7 +96,7 @@ def test_clients_resume_after_a_cluster_is_recovered_from_a_node_that_was_behind
         shutil.move(behind.data, folder / "lost")
         (folder / "older").rename(behind.data)
         behind.clear_memory()
-        behind.run("cluster", "recover", *behind.arguments())
+        behind.run("recover", "--yes", *behind.arguments())
         behind.launch()
         cluster.join(other)
         other.launch()
@@ -109,7 +109,7 @@ def test_a_schema_is_refused_to_other_nodes_and_is_rebuilt_when_it_is_emptied(fo
     with Node(folder / "node", settings(issuer) | store).start() as node, Node(folder / "other", store) as other:
         write(clients, node)
         create(node, folder / "backups")
-        refusal = backup(Node(folder / "drill", store), "restore", folder / "backups", code=NOT_EMPTY).stderr
+        refusal = recover(Node(folder / "drill", store), folder / "backups", code=NOT_EMPTY).stderr
         assert "in use by a running node" in refusal
         other.launch().wait_for_lines("has the tables of another log")
         assert not other.is_ready()

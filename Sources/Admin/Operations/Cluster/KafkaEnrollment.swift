@@ -1,3 +1,4 @@
+package import Runtime
 import Access
 import CommandLine
 import Core
@@ -14,7 +15,6 @@ package import Node
 import NodeTables
 import Observability
 import Projections
-import Runtime
 import Sync
 import Topology
 import Volumes
@@ -118,7 +118,7 @@ package struct KafkaEnrollment: Sendable {
             let advice =
               holders.isEmpty
               ? ""
-              : "; start \(holders.joined(separator: " or ")), or run `varve cluster recover` here if their data directories are lost"
+              : "; start \(holders.joined(separator: " or ")), or run `varve recover` here if their data directories are lost"
             try report(
               "waiting for the cluster: no node leads that could give this one the cluster's keys\(advice)")
           }
@@ -138,30 +138,20 @@ package struct KafkaEnrollment: Sendable {
   }
 
   /// Enters without the keys of the other nodes, since the operator says that their data directories are lost.
-  func recover(isDryRun: Bool, on loop: EventLoop, warn: (String) -> Void) async throws
-    -> ReplicationAPI.Recovery
-  {
-    try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
-    return try await configuration.withKafka { kafka in
+  package func recover(on loop: EventLoop, warn: (String) throws -> Void) async throws {
+ try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
+ try await configuration.withKafka { kafka in
       guard try await kafka.hasTopic(kafka.leaderTopic),
         let installation = try await kafka.withLeaderTopic({ $0.installation })
       else {
         throw CommandFailure(
-          .data, "the Kafka cluster has no log to recover", hint: "`varve serve` begins one")
+          .data, "the Kafka cluster has no log to recover", hint: "check event_log.kafka; if that cluster is lost, add --from-backup")
       }
       try installation.requireOpen()
-      let known = installation.leadership
-      if !isDryRun {
-        try await ClusterFounding(configuration, on: loop).requireStopped(known.roster.nodes)
+      try await ClusterFounding(configuration, on: loop).requireStopped(installation.leadership.roster.nodes)
         guard try await admitItself(to: installation, kafka, on: loop, warn) else {
           throw CommandFailure(.data, "another node has started meanwhile", hint: "`varve serve` joins it")
         }
-      }
-      return ReplicationAPI.Recovery(
-        node: try isDryRun ? configuration.cluster.nodeName ?? "a new node" : current.node().name,
-        epoch: Int(known.epoch), version: Int(known.version),
-        inSync: known.inSync.map { known.roster.name(of: $0.node) },
-        wasInSync: false, ends: [:], recovered: !isDryRun)
     }
   }
 

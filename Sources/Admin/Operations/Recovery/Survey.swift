@@ -27,7 +27,7 @@ package struct Survey: Sendable {
     try DataDirectory.requireNodeUser(of: data)
     let lock = data / DataDirectory.lockName
     remains.isRunning = try files.exists(lock) && FileLock.holder(files, of: lock) != nil
-    remains.hasBackup = backup != nil
+    (remains.hasBackup, remains.isOnKafka) = (backup != nil, configuration.isOnKafka)
     if RestoreTarget.isUnfinished(data) {
       findings.append(("data", "\(data) has an unfinished restore"))
     } else {

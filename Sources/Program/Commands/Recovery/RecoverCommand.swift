@@ -91,11 +91,12 @@ struct RecoverCommand: DataCommand {
       try await restore(configuration, from: source, survey.remains, keepsDisks: keepsDisks, console)
     case (.restore, nil): preconditionFailure("only a plan with a backup restores")
     case (.continueAlone, _): try await continueAlone(configuration, console)
-    case (.complete, _): try await complete(configuration, from: source, survey.remains, console)
+    case (.returnToKafka, _): try await returnToKafka(configuration, from: source, console)
+ case (.complete, _): try await complete(configuration, from: source, survey.remains, console)
     }
   }
 
-  // MARK: The three plans
+  // MARK: The plans
 
   private func restore(
     _ configuration: NodeConfiguration, from source: RestoreSource, _ remains: Remains, keepsDisks: Bool, _ console: Console
@@ -141,9 +142,23 @@ if keepsDisks { var disks = disks
     try await TemporaryEventLoop.with { try await ClusterFounding(configuration, on: $0).recover() }
     let next = [
       "start this node, and let the others join again", Self.revocationAdvice,
-      "run `varve recover` again on the running cluster, which finds the content of files",
+      Self.contentAdvice,
     ]
     try show(next.map { ("next", $0) }, console)
+  }
+
+  private func returnToKafka(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws {
+    try show(
+      [
+        ("plan", "take the log from the Kafka cluster; this is right only if no other node still has its data directory"),
+        source == nil ? ("lost", "the keys, which only a backup has") : ("plan", "restore the keys from the backup"),
+      ], console)
+    guard try ask(console) else { return }
+    if let source { try await LostKeys(of: configuration, in: source).restore() }
+    try await TemporaryEventLoop.with { loop in
+      try await KafkaEnrollment(configuration)?.recover(on: loop) { if source == nil { try console.note($0) } }
+    }
+    try show([("next", "start all nodes"), ("next", Self.contentAdvice)], console)
   }
 
   private func complete(
@@ -180,7 +195,8 @@ if keepsDisks { var disks = disks
     try conclude(report, console)
   }
 
-  private static let revocationAdvice = "repeat the latest revocations, since they may be lost"
+  private static let contentAdvice = "run `varve recover` again on the running cluster, which finds the content of files"
+ private static let revocationAdvice = "repeat the latest revocations, since they may be lost"
 
   private func callNode(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws -> RecoveryOperations.Report {
     var request = RecoveryOperations.Request()
