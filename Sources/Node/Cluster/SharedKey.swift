@@ -1,5 +1,5 @@
-package import Core
 import AccessService
+package import Core
 import Crypto
 import Disk
 import FilesProtocol

@@ -1,9 +1,9 @@
-package import Lifecycle
 import CommandLine
 import Core
 import Database
 package import Disk
 package import FileService
+package import Lifecycle
 import Log
 import Namespace
 import NodeTables
@@ -23,7 +23,7 @@ package struct FilesRecovery {
     _ configuration: NodeConfiguration, _ consent: RecoveryConsent,
     _ body: (FilesRecovery) async throws -> Result
   ) async throws -> Result {
-    
+
     var configuration = configuration
     configuration.files.adoptsDisks = true
     let (paths, storage) = (

@@ -200,8 +200,8 @@ package struct Manifest: Hashable, Sendable {
     hasBlobs = try fields.number(upTo: 1) == 1
     origins = try fields.list { try $0.string() }
     diskOwner = try fields.list { try $0.string() }
- nodes = try fields.list { try $0.string() }
- omissions = try fields.list { try $0.string() }
+    nodes = try fields.list { try $0.string() }
+    omissions = try fields.list { try $0.string() }
     partitions = try fields.list { try $0.partition() }
     entries = try fields.list { try $0.entry() }
     guard fields.rest.isEmpty else { throw FormatError("it has bytes after its end") }

@@ -31,8 +31,8 @@ package struct Remains: Sendable {
   /// True if the data directory belongs to a cluster.
   package var isMember = false
   /// True if the configuration keeps the log in a Kafka cluster.
- package var isOnKafka = false
- package var hasBackup = false
+  package var isOnKafka = false
+  package var hasBackup = false
   /// The address of a node of the cluster that still responds.
   package var runningPeer: String?
 
@@ -51,8 +51,8 @@ package enum RecoveryPlan: Equatable, Sendable {
   /// The node becomes the only member of its cluster.
   case continueAlone
   /// The log comes from the Kafka cluster, and only the keys come from the backup.
- case returnToKafka
- /// The log comes from the backup.
+  case returnToKafka
+  /// The log comes from the backup.
   case restore(keepsDisks: Bool)
 
   package init(for remains: Remains, _ goal: Goal) throws {
@@ -134,7 +134,9 @@ package enum RecoveryPlan: Equatable, Sendable {
     case .empty where !remains.hasBackup:
       return CommandFailure(
         .lost, "nothing was recovered: there is neither a log, nor a disk with content, nor a backup",
-        hint: "pass the node's configuration with --config, mount its disks, and name the location of its backups")
+        hint:
+          "pass the node's configuration with --config, mount its disks, and name the location of its backups"
+      )
     default: return nil
     }
   }

@@ -53,7 +53,7 @@ package struct RestoreSource: Sendable {
     epoch = latest.epoch(restoredAt: now) + max(0, last.epoch - latest.epoch)
     (self.repository, self.manifests, self.acceptsLoss) = (repository, manifests, acceptsLoss)
     if let moment { self.moment = try await RestoreMoment(at: moment, in: self) }
-    }
+  }
 
   /// A restore calls this before it changes anything.
   package func loseOmissions() throws {
@@ -61,7 +61,9 @@ package struct RestoreSource: Sendable {
   }
 
   package func requireNoLosses() throws {
-    if losses > 0 { throw CommandFailure(.lost, "the restore has finished without the data that is named above") }
+    if losses > 0 {
+      throw CommandFailure(.lost, "the restore has finished without the data that is named above")
+    }
   }
 
   package var last: Manifest { manifests[manifests.count - 1] }

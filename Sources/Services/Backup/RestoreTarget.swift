@@ -1,5 +1,5 @@
-import Core
 import CommandLine
+import Core
 package import Disk
 
 /// The directories that a restore fills. One may be inside another. All calls block.
@@ -73,7 +73,9 @@ package struct RestoreTarget {
     for directory in directories.reversed() { try files.removeDurably(directory / Self.markerName) }
   }
 
-  package static func isUnfinished(_ directory: FilePath, in files: any FileSystem = LocalFileSystem()) -> Bool {
+  package static func isUnfinished(_ directory: FilePath, in files: any FileSystem = LocalFileSystem())
+    -> Bool
+  {
     // If the directory cannot be searched, opening it reports that.
     (try? files.exists(directory / markerName)) == true
   }

@@ -238,8 +238,9 @@ struct Repairer: Sendable {
   func recode(_ listed: ListedStripe) async throws(FileOperationError) -> Bool {
     try await replace(listed) { version throws(FileOperationError) -> StoredStripe? in
       let before = service.location(of: listed.stripe, in: listed.file)
- let after: StoredStripe
-      do throws(ChunkError) { after = try await chunks.recode(before, version: version, stripeBytes: listed.file.stripeBytes)
+      let after: StoredStripe
+      do throws(ChunkError) {
+        after = try await chunks.recode(before, version: version, stripeBytes: listed.file.stripeBytes)
       } catch {
         if try await service.stripe(listed.id)?.stripe != listed.stripe { return nil }
         throw FileOperationError(error)
@@ -252,7 +253,9 @@ struct Repairer: Sendable {
   }
 
   /// Replaces a stripe by a new version with the same content. Returns false if `write` returns nil, or if a client writes the stripe.
-  func replace(_ listed: ListedStripe, by write: (_ version: UInt64) async throws(FileOperationError) -> StoredStripe?)
+  func replace(
+    _ listed: ListedStripe, by write: (_ version: UInt64) async throws(FileOperationError) -> StoredStripe?
+  )
     async throws(FileOperationError) -> Bool
   {
     let (id, old) = (listed.id, listed.stripe)
@@ -264,7 +267,7 @@ struct Repairer: Sendable {
     if try await hasUncommittedContent(listed.name) { return false }
     guard try await service.stripe(id)?.stripe == old else { return false }
     guard let after = try await write(version) else { return false }
- guard try await commit(FileStripe(after), replacing: listed) else {
+    guard try await commit(FileStripe(after), replacing: listed) else {
       await chunks.remove([after])
       return false
     }

@@ -1,7 +1,7 @@
-import CommandLine
-import Damage
 package import Chunks
+import CommandLine
 package import Core
+import Damage
 package import Database
 import Disk
 import FileInterface
@@ -159,9 +159,11 @@ package struct StripeBackup: Sendable {
             if written.withLock({ $0.contains(ContentCache.Key(old)) }) { return nil }
             guard let bytes = try await content(old) else { return listed.id.inode }
             guard written.withLock({ $0.insert(ContentCache.Key(old)).inserted }) else { return nil }
-            let new = try await Repairer(service).write(bytes, of: listed, version: service.newVersion(after: old.version))
-// The decider compares the checksums of the two versions.
-_ = try await service.submit(.moveStripe(FileStripe(new), replacing: old.version, origin: old.fileID))
+            let new = try await Repairer(service).write(
+              bytes, of: listed, version: service.newVersion(after: old.version))
+            // The decider compares the checksums of the two versions.
+            _ = try await service.submit(
+              .moveStripe(FileStripe(new), replacing: old.version, origin: old.fileID))
             written.withLock { _ = $0.insert(ContentCache.Key(new)) }
             return nil
           }
@@ -229,12 +231,14 @@ _ = try await service.submit(.moveStripe(FileStripe(new), replacing: old.version
   private func unreadable(among batch: [ListedStripe]) async throws -> [ListedStripe] {
     let known = service.knownDamage.list
     let groups = Dictionary(grouping: batch) { listed in
-      known[.stripe(origin: listed.origin.fileID, index: listed.stripe.index, version: listed.stripe.version)] != nil
+      known[.stripe(origin: listed.origin.fileID, index: listed.stripe.index, version: listed.stripe.version)]
+        != nil
         || known[.unlistedStripes] != nil
     }
     var found: [ListedStripe] = []
     for (isSuspect, group) in groups {
-      let issues = try await service.issues(of: group, isSuspect ? .deep : .quick, repairs: false, replacesOffline: false)
+      let issues = try await service.issues(
+        of: group, isSuspect ? .deep : .quick, repairs: false, replacesOffline: false)
       found += zip(group, issues).filter { $1.contains { $0.kind == .unrecoverableStripe } }.map(\.0)
     }
     return found

@@ -54,7 +54,7 @@ import Testing
     }
     #expect(
       found.map(\.0).sorted() == [
-        "cluster init",  "files salvage", "log import", "log migrate", "log repair",
+        "cluster init", "files salvage", "log import", "log migrate", "log repair",
         "log topic delete",
       ])
   }

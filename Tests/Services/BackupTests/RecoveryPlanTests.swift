@@ -4,7 +4,8 @@ import Testing
 
 @Suite struct RecoveryPlanTests {
   private static func remains(
-    _ log: Remains.Log, _ disks: Remains.Disks, backup: Bool = true, member: Bool = false, running: Bool = false, peer: Bool = false
+    _ log: Remains.Log, _ disks: Remains.Disks, backup: Bool = true, member: Bool = false,
+    running: Bool = false, peer: Bool = false
   ) -> Remains {
     var remains = Remains()
     (remains.log, remains.disks, remains.hasBackup) = (log, disks, backup)
@@ -26,7 +27,9 @@ import Testing
     (remains(.lost, .empty, peer: true), .backup, .restore(keepsDisks: false)),
   ]
 
-  @Test(arguments: plans) func takesTheNewestOfEverything(_ remains: Remains, _ goal: RecoveryPlan.Goal, _ plan: RecoveryPlan) throws {
+  @Test(arguments: plans) func takesTheNewestOfEverything(
+    _ remains: Remains, _ goal: RecoveryPlan.Goal, _ plan: RecoveryPlan
+  ) throws {
     #expect(try RecoveryPlan(for: remains, goal) == plan)
   }
 
@@ -34,10 +37,11 @@ import Testing
     for log in Remains.Log.allCases {
       for disks in Remains.Disks.allCases {
         for bits in 0..<32 {
- var remains = Self.remains(
-            log, disks, backup: bits & 1 != 0, member: bits & 2 != 0, running: bits & 4 != 0, peer: bits & 8 != 0)
+          var remains = Self.remains(
+            log, disks, backup: bits & 1 != 0, member: bits & 2 != 0, running: bits & 4 != 0,
+            peer: bits & 8 != 0)
           remains.isOnKafka = bits & 16 != 0
-for goal in RecoveryPlan.Goal.allCases { check(remains, goal) }
+          for goal in RecoveryPlan.Goal.allCases { check(remains, goal) }
         }
       }
     }
@@ -47,13 +51,13 @@ for goal in RecoveryPlan.Goal.allCases { check(remains, goal) }
     switch try? RecoveryPlan(for: remains, goal) {
     case .restore(let keepsDisks):
       #expect(goal != .newest || !remains.isOnKafka)
-#expect(remains.hasBackup && !remains.isRunning)
+      #expect(remains.hasBackup && !remains.isRunning)
       #expect(goal != .newest || (remains.log == .lost && (keepsDisks || remains.disks == .empty)))
       #expect(remains.runningPeer == nil || (goal != .newest && !remains.isMember))
     case .continueAlone: #expect(remains.log == .current && remains.runningPeer == nil && !remains.isRunning)
     case .complete: #expect(goal == .newest && (remains.log == .current || !remains.hasBackup))
     case .returnToKafka: #expect(remains.isOnKafka && remains.log == .lost && remains.runningPeer == nil)
- case nil: break
+    case nil: break
     }
   }
 }

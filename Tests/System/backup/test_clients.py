@@ -15,7 +15,7 @@ from ..harness.moments import moment
 from ..harness.s3 import S3
 from ..harness.seaweedfs import Master, VolumeServer
 from ..sync.accounts import IdentityProvider
-from .commands import NOT_EMPTY, backup, recover, create, files_node, values, verify_node
+from .commands import NOT_EMPTY, backup, create, files_node, recover, values, verify_node
 
 
 def lose_and_restore(node, *words):

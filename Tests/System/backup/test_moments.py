@@ -11,7 +11,7 @@ from ..harness.clock import WrongClock
 from ..harness.moments import moment
 from ..node.test_history import DAY, FILES, SECRET, wait_until_gone
 from ..tables.test_declared import Ledger, new_node
-from .commands import backup, recover, create, files_node, values
+from .commands import create, files_node, recover, values
 
 
 def test_a_moment_ignores_the_times_of_producers_and_splits_no_transaction(folder):

@@ -21,7 +21,7 @@ from ..harness.moments import moment
 from ..harness.node import BACKUP_ENVIRONMENT, BACKUP_KEY
 from ..harness.postgres import Postgres
 from ..harness.s3 import S3
-from .commands import NOT_EMPTY, backup, recover, create, files_node, listed, values, verify_node
+from .commands import NOT_EMPTY, backup, create, files_node, listed, recover, values, verify_node
 
 METRIC = "varve_backup_last_success_timestamp_seconds"
 # A node removes no deleted file during its first lease.
@@ -345,7 +345,9 @@ def test_a_restored_copy_does_not_continue_the_backups_of_its_original_by_itself
     original, copy = Node(folder / "original", settings), Node(folder / "copy", settings)
     original.run("log", "topic", "create", "jobs")
     last = create(original)
-    recover(copy, )
+    recover(
+        copy,
+    )
     copy.start().wait_until("the report", lambda: "run `varve backup create` once" in status(copy))
     assert listed(copy) == [last]
     # The command is refused while an attempt of the schedule is running.
@@ -518,7 +520,9 @@ def test_a_node_backs_up_to_a_bucket_on_its_schedule(folder):
     assert f"lake/backups/{first['backup']}" not in s3.keys("safe")
     backup(node, "verify")
     restored = files_node(folder / "restored", settings=settings)
-    recover(restored, )
+    recover(
+        restored,
+    )
     assert restored.retrieve("/file") == content
 
 

@@ -2,7 +2,6 @@
 
 import collections
 import contextlib
-import json
 import shutil
 import signal
 import socket
@@ -393,9 +392,7 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     assert "this log is among them" in report
     assert "records were written" in report
     survivor.run("recover", "--yes", *survivor.arguments())
-    versions = [
-        int(node.run("recover", "--dry-run").stdout.split(" version ")[1].split()[0]) for node in (stopped, survivor)
-    ]
+    versions = [int(node.run("recover", "--dry-run").stdout.split(" version ")[1].split()[0]) for node in (stopped, survivor)]
     assert versions[0] < versions[1]
     survivor.launch()
     append(cluster, "two")

@@ -10,7 +10,7 @@ from random import randbytes
 
 import pytest
 
-from ..backup.commands import backup, recover, create
+from ..backup.commands import create, recover
 from ..harness import free_port, run
 from .files_node import BAD_DATA, DATA_LOST, ISSUES_FOUND, FilesNode, delete_disk, read, write
 from .packs import tear_chunk

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from ..backup.commands import NOT_EMPTY, backup, recover, create
+from ..backup.commands import NOT_EMPTY, create, recover
 from ..harness import Cluster, Node, run, wait
 from ..tables.http_client import put, send
 from .clients import ChangeStream, GrpcConsumer, KafkaGroup, SqlReader, SyncApp, all_clients, settings

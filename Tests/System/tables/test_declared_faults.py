@@ -11,7 +11,7 @@ from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from ..admin.api import principals
-from ..backup.commands import backup, recover, create
+from ..backup.commands import backup, create, recover
 from ..faults.test_topics import fill_disk
 from ..harness import PATIENCE, Cluster, Node, free_port, run, wait
 from ..harness.clock import Clock

@@ -1,4 +1,3 @@
-import LogReplication
 import Access
 import AccessService
 import Backup
@@ -11,6 +10,7 @@ import Disk
 import FileService
 import Lifecycle
 import Log
+import LogReplication
 import Membership
 import Namespace
 import Node
@@ -70,7 +70,7 @@ struct NodeBackup {
         try await blobs?.add(to: writer)
       }
       try await addSecrets(to: writer)
- try await addSurroundings(to: writer)
+      try await addSurroundings(to: writer)
     }
   }
 
@@ -210,10 +210,14 @@ struct NodeBackup {
   }
 
   private func addSurroundings(to writer: BackupWriter) async throws {
-    writer.manifest.diskOwner = try await FoundDisks(node.configuration.files.diskSettings(data: node.dataPath).paths).owner
+    writer.manifest.diskOwner = try await FoundDisks(
+      node.configuration.files.diskSettings(data: node.dataPath).paths
+    ).owner
     guard node.configuration.isInCluster else { return }
     let directory = ClusterDirectory(in: node.dataPath)
-    writer.manifest.nodes = try await node.blocking { try directory.leadership().roster.nodes.map { "\($0.address)" } }
+    writer.manifest.nodes = try await node.blocking {
+      try directory.leadership().roster.nodes.map { "\($0.address)" }
+    }
   }
 
   private func addSecrets(to writer: BackupWriter) async throws {

@@ -1,5 +1,3 @@
-package import Runtime
-package import Node
 import Backup
 import CommandLine
 import Core
@@ -13,9 +11,11 @@ import Log
 import LogReplication
 import Membership
 import Namespace
+package import Node
 import NodeTables
 import Observability
 import Projections
+package import Runtime
 import Topology
 
 /// Makes a stopped node the only one of a new cluster, or of a new generation of its cluster. Nothing else creates the key in etcd.
@@ -130,12 +130,12 @@ package struct ClusterFounding: Sendable {
   // MARK: After a disaster
 
   package func recover() async throws {
- try await DataDirectory.withLock(of: current.data) {
+    try await DataDirectory.withLock(of: current.data) {
       let (node, known) = (try current.node(), try current.leadership())
       let stored = try ReplicaRecord.read(in: current.log, files: files)
-      
+
       let epoch = max(stored?.epoch ?? 0, known.epoch)
-      
+
       try requireSegments(hint: "to go on without the Kafka cluster, set it to segments")
       let address = try await configuration.checkForCluster(as: node, on: loop)
       try await requireStopped(known.roster.nodes)
@@ -157,7 +157,7 @@ package struct ClusterFounding: Sendable {
       try current.store(key.seed, as: .key)
       try record.store(in: current.log, files: files)
       if try current.isOnKafka { try current.store(nil, as: .kafka) }
-      
+
     }
   }
 
@@ -167,14 +167,16 @@ package struct ClusterFounding: Sendable {
     let address = await Self.firstResponding(of: nodes.map(\.address), on: loop)
     guard let node = nodes.first(where: { $0.address == address }) else { return }
     throw CommandFailure(
-      .data, "\(node.name) is running at \(node.address), and may have records that this node lacks", hint: "stop all nodes")
+      .data, "\(node.name) is running at \(node.address), and may have records that this node lacks",
+      hint: "stop all nodes")
   }
 
   static func firstResponding(of addresses: [HostPort], on loop: EventLoop) async -> HostPort? {
     await loop.run { () -> HostPort? in
       for address in addresses {
         do {
-          _ = try await loop.connect(toHost: address.host, port: address.port, until: loop.deadline(in: .seconds(2)))
+          _ = try await loop.connect(
+            toHost: address.host, port: address.port, until: loop.deadline(in: .seconds(2)))
           return address
         } catch {
           continue
@@ -183,7 +185,6 @@ package struct ClusterFounding: Sendable {
       return nil
     }
   }
-
 
   // MARK: The first value
 

@@ -1,4 +1,3 @@
-package import Runtime
 import Access
 import CommandLine
 import Core
@@ -15,6 +14,7 @@ package import Node
 import NodeTables
 import Observability
 import Projections
+package import Runtime
 import Sync
 import Topology
 import Volumes
@@ -139,19 +139,20 @@ package struct KafkaEnrollment: Sendable {
 
   /// Enters without the keys of the other nodes, since the operator says that their data directories are lost.
   package func recover(on loop: EventLoop, warn: (String) throws -> Void) async throws {
- try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
- try await configuration.withKafka { kafka in
+    try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
+    try await configuration.withKafka { kafka in
       guard try await kafka.hasTopic(kafka.leaderTopic),
         let installation = try await kafka.withLeaderTopic({ $0.installation })
       else {
         throw CommandFailure(
-          .data, "the Kafka cluster has no log to recover", hint: "check event_log.kafka; if that cluster is lost, add --from-backup")
+          .data, "the Kafka cluster has no log to recover",
+          hint: "check event_log.kafka; if that cluster is lost, add --from-backup")
       }
       try installation.requireOpen()
       try await ClusterFounding(configuration, on: loop).requireStopped(installation.leadership.roster.nodes)
-        guard try await admitItself(to: installation, kafka, on: loop, warn) else {
-          throw CommandFailure(.data, "another node has started meanwhile", hint: "`varve serve` joins it")
-        }
+      guard try await admitItself(to: installation, kafka, on: loop, warn) else {
+        throw CommandFailure(.data, "another node has started meanwhile", hint: "`varve serve` joins it")
+      }
     }
   }
 

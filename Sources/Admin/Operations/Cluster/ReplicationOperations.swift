@@ -104,7 +104,6 @@ package enum ReplicationAPI {
     }
   }
 
-
   package struct Token: Codable, Sendable {
     package let token: String
     package let expires: Timestamp
@@ -115,7 +114,6 @@ package enum ReplicationAPI {
     /// The directory with the data that the node had before.
     package let aside: String?
   }
-
 
   package struct OptionalStatus: Codable, Sendable {
     /// Nil on a node that does not replicate its log.

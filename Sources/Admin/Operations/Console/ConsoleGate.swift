@@ -174,7 +174,8 @@ package final class ConsoleGate: AdminConsole {
       else { return nil }
     }
     let before = replacements.withLock { $0 }
-    let active = ActiveSession(session: session, store: sessions, principal: entry, time: context.time) { [replacements] in
+    let active = ActiveSession(session: session, store: sessions, principal: entry, time: context.time) {
+      [replacements] in
       replacements.withLock { $0 != before }
     }
     if let right = grant.right {

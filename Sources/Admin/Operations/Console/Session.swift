@@ -176,6 +176,6 @@ struct ActiveSession: CallerSession {
   var hasEnded: Bool {
     principal?.isRevoked == true || store[session.id]?.hasEnded == true
       || session.hasOutlived(at: time.wall.seconds)
- || isKeyReplaced()
+      || isKeyReplaced()
   }
 }

@@ -1,4 +1,3 @@
-package import Disk
 import Access
 package import Backup
 import Chunks
@@ -6,6 +5,7 @@ import CommandLine
 import Core
 import Database
 import DeclaredProjections
+package import Disk
 import FileService
 import Glibc
 import Lifecycle
@@ -25,11 +25,13 @@ package struct NodeRestore {
   private var configuration: NodeConfiguration
   private let data: FilePath
   /// Nil if the files come from the backup. Otherwise `FilesRecovery` follows.
- private let keptDisks: Remains.Disks?
+  private let keptDisks: Remains.Disks?
   private var observer: BackupObserver { source.repository.observer }
 
-  package init(_ source: RestoreSource, into configuration: NodeConfiguration, keeping disks: Remains.Disks? = nil) throws {
- keptDisks = disks
+  package init(
+    _ source: RestoreSource, into configuration: NodeConfiguration, keeping disks: Remains.Disks? = nil
+  ) throws {
+    keptDisks = disks
     guard source.last.source != .volumes else {
       throw CommandFailure(
         .usage, "\(source.repository.location) has the backups of a volume server",
@@ -54,12 +56,15 @@ package struct NodeRestore {
   ///
   /// - Parameter ownsBlobs: true if the node that has used the store of blobs is the one that is replaced.
   package func check(ownsBlobs: Bool) async throws -> [FilePath] {
-    guard configuration.files.isEnabled || source.last.entries(of: .stripe).isEmpty else { throw Self.noDisks }
+    guard configuration.files.isEnabled || source.last.entries(of: .stripe).isEmpty else {
+      throw Self.noDisks
+    }
     try source.loseOmissions()
-    try await FoundDisks.requireAvailable(disks, forLogAt: LogDirectories(data: data).log, mounted: keptDisks == nil)
+    try await FoundDisks.requireAvailable(
+      disks, forLogAt: LogDirectories(data: data).log, mounted: keptDisks == nil)
     let occupied = try target.check(recognizing: [DataDirectory.lockName, DiskMarker.fileName])
     try await requireOwnSchema()
-// An earlier attempt has passed this check, and may have written blobs.
+    // An earlier attempt has passed this check, and may have written blobs.
 
     if !ownsBlobs && !RestoreTarget.isUnfinished(data) { try await requireNoBlobs() }
     return occupied
@@ -76,9 +81,11 @@ package struct NodeRestore {
         source.last.entries(of: .secret).map { ($0, data / $0.key.name) }, step: "restoring secrets")
       let log = try await features.running(LogFeature.self)
       if let moment = source.moment { try await log.replaceMoments(with: moment.table) }
-      
+
       if keptDisks == nil, log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(features, log) }
-      if log.hasTopic(try SyncDomain().topic) { try await BlobBackup(in: features, configuration).restore(source) }
+      if log.hasTopic(try SyncDomain().topic) {
+        try await BlobBackup(in: features, configuration).restore(source)
+      }
       try await restoreDeclaredTables(features, log)
       for topic in log.heldTopics {
         observer.warn(
@@ -118,7 +125,9 @@ package struct NodeRestore {
 
   // MARK: The places
 
-  private var disks: [String: FilePath] { get throws { try configuration.files.diskSettings(data: data).paths } }
+  private var disks: [String: FilePath] {
+    get throws { try configuration.files.diskSettings(data: data).paths }
+  }
 
   private var target: RestoreTarget {
     get throws {
@@ -127,7 +136,6 @@ package struct NodeRestore {
       return RestoreTarget([data] + (keptDisks == nil ? disks : []), sparing: spared)
     }
   }
-
 
   private static let noDisks = CommandFailure(
     .configuration, "the backup has a file system, but the configuration names no disks for it",
@@ -153,19 +161,23 @@ package struct NodeRestore {
   private func requireNoBlobs() async throws {
     guard try await hasBlobs() else { return }
     throw CommandFailure(
-      .cannotCreate, "the store of sync.blobs is not empty", hint: "if the node that has used it is lost, add --from-backup; for a drill, name a new bucket or path")
+      .cannotCreate, "the store of sync.blobs is not empty",
+      hint: "if the node that has used it is lost, add --from-backup; for a drill, name a new bucket or path")
   }
 
   private func hasBlobs() async throws -> Bool {
     let (blobs, files) = (configuration.sync.blobs, LocalFileSystem())
     guard configuration.blobStore == .s3 else {
-      guard let path = try blobs.path.map({ try FilePath(absolute: $0) }), try files.exists(path) else { return false }
+      guard let path = try blobs.path.map({ try FilePath(absolute: $0) }), try files.exists(path) else {
+        return false
+      }
       return try files.list(path).contains { $0.name != "lost+found" }
     }
     let features = try Features([], in: NodeContext(configuration), source: configuration)
     return try await withCleanup {
       let store = try await blobs.open(.s3, in: features.context, metrics: nil)
-      return try await store?.list(storedBefore: Timestamp(nanoseconds: .max), from: nil).blobs.isEmpty == false
+      return try await store?.list(storedBefore: Timestamp(nanoseconds: .max), from: nil).blobs.isEmpty
+        == false
     } cleanup: {
       try await features.close()
     }
@@ -207,7 +219,8 @@ package struct NodeRestore {
     let latest = source.moment?.completeUntil ?? .max
     // Declared projections pass over a snapshot that is ahead of the log, but the others would stop.
     let unusable =
-      hasLostRecords || keptDisks != nil ? try Features.projections.map { "\(ReadModelStorage.directoryName)/\($0.name)/" } : []
+      hasLostRecords || keptDisks != nil
+      ? try Features.projections.map { "\(ReadModelStorage.directoryName)/\($0.name)/" } : []
     let entries = source.entries(of: .tables).values.compactMap { versions in
       versions.first { $0.modified <= latest && !unusable.contains(where: $0.key.name.hasPrefix) }
     }
@@ -238,7 +251,7 @@ package struct NodeRestore {
     let incomplete = try await StripeBackup(service).restore { [source] stripe in
       unnamed.withLock { _ = $0.remove("\(stripe.fileID)") }
       defer { advance(stripe.contentBytes) }
- return try await source.content(of: stripe, among: entries)
+      return try await source.content(of: stripe, among: entries)
     }
     if source.losses > 0, source.moment == nil, case let count = unnamed.withLock({ $0.count }), count > 0 {
       try source.lose("the content of \(count.counted("file")), which the restored log does not name")

@@ -1,13 +1,13 @@
-package import Lifecycle
-package import Backup
-import HTTP
 import AdminGateway
+package import Backup
 import Chunks
 import CommandLine
 import Core
 import DeclaredProjections
 import Disk
 import FileService
+import HTTP
+package import Lifecycle
 import Log
 import Namespace
 import Node
@@ -37,12 +37,14 @@ package enum RecoveryOperations {
   ) { (request, call) -> Report in
     if let refusal = call.node.notLeader { throw refusal }
     let features = try await call.node.features()
- guard let name = request.backup else { return try await RecoveryCompletion(features, from: nil).run() }
+    guard let name = request.backup else { return try await RecoveryCompletion(features, from: nil).run() }
     guard let id = BackupID(name) else { throw CommandFailure(.usage, "that is not the name of a backup") }
     var configuration = call.node.configuration.backup
     if let key = request.encryptionKey { configuration.encryptionKey = Secret(key) }
     return try await configuration.withRepository(at: request.location, call.backupObserver) { repository in
-      try await RecoveryCompletion(features, from: RestoreSource(from: repository, backup: id, acceptsLoss: true)).run()
+      try await RecoveryCompletion(
+        features, from: RestoreSource(from: repository, backup: id, acceptsLoss: true)
+      ).run()
     }
   }
 }
@@ -54,13 +56,17 @@ package struct RecoveryCompletion {
   private let features: Features
   private let source: RestoreSource?
 
-  package init(_ features: Features, from source: RestoreSource?) { (self.features, self.source) = (features, source) }
+  package init(_ features: Features, from source: RestoreSource?) {
+    (self.features, self.source) = (features, source)
+  }
 
   package func run() async throws -> RecoveryOperations.Report {
     let log = try await features.running(LogFeature.self)
     var report = RecoveryOperations.Report()
     for partition in log.topics.flatMap(\.partitions) {
-      guard let cause = partition.openingFailure.map({ "\($0)" }) ?? partition.damage.map({ "\($0)" }) else { continue }
+      guard let cause = partition.openingFailure.map({ "\($0)" }) ?? partition.damage.map({ "\($0)" }) else {
+        continue
+      }
       report.lost.append("\(partition.id) is damaged: \(cause)")
     }
     try await restoreTables(of: log, &report)
@@ -71,11 +77,14 @@ package struct RecoveryCompletion {
   private func restoreFiles(_ report: inout RecoveryOperations.Report) async throws {
     guard features.configuration.map(FilesFeature.isEnabled) == true else {
       throw CommandFailure(
-        .configuration, "the log has a file system, but the configuration names no disks", hint: "pass the node's configuration with --config")
+        .configuration, "the log has a file system, but the configuration names no disks",
+        hint: "pass the node's configuration with --config")
     }
-let stripes = StripeBackup(try await features.running(FilesFeature.self).service)
+    let stripes = StripeBackup(try await features.running(FilesFeature.self).service)
     let entries = source?.entries(of: .stripe) ?? [:]
-    let (restored, lost) = try await stripes.restoreUnreadable { try await source?.content(of: $0, among: entries) }
+    let (restored, lost) = try await stripes.restoreUnreadable {
+      try await source?.content(of: $0, among: entries)
+    }
     if restored > 0 { report.restored.append("the lost content of \(restored.counted("file"))") }
     report.lost += lost.prefix(Self.namedFilesMaximum).map { "\($0) has too few chunks" }
     if case let rest = lost.count - Self.namedFilesMaximum, rest > 0 {
@@ -86,12 +95,12 @@ let stripes = StripeBackup(try await features.running(FilesFeature.self).service
   /// A node computes all other tables by itself.
   private func restoreTables(of log: EventLog, _ report: inout RecoveryOperations.Report) async throws {
     let (loop, data) = (features.context.loops.next(), features.context.data)
-let tables = try await TablesBackup(of: log, on: loop)
+    let tables = try await TablesBackup(of: log, on: loop)
     let snapshots = ReadModelDirectory(data / ReadModelStorage.directoryName, files: LocalFileSystem())
     for name in tables.irreplaceable where !tables.canCompute(name) {
       let models = try await features.running(ProjectionsFeature.self).engine.readModels
       try await (models as? ReadModelSchemas)?.attach(to: log)
- if try await models.current(of: name) != nil { continue }
+      if try await models.current(of: name) != nil { continue }
       let folder = "\(ReadModelStorage.directoryName)/\(name)/snapshots/"
       let wanted = (source?.last.entries(of: .tables) ?? []).filter { $0.key.name.hasPrefix(folder) }
       let missing = try await loop.pool.perform {
@@ -99,9 +108,11 @@ let tables = try await TablesBackup(of: log, on: loop)
       }
       try await source?.restore(missing, step: "restoring the tables of \(name)")
       if try await tables.restore(name, from: snapshots, into: models) {
-        report.restored.append("the tables of \(name)" + (features.isServing ? "; restart the node to use them" : ""))
+        report.restored.append(
+          "the tables of \(name)" + (features.isServing ? "; restart the node to use them" : ""))
       } else {
-        report.lost.append("the tables of \(name) are missing: the log lacks their events, and no snapshot fits the log")
+        report.lost.append(
+          "the tables of \(name) are missing: the log lacks their events, and no snapshot fits the log")
       }
     }
   }

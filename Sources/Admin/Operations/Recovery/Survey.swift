@@ -1,4 +1,3 @@
-import LogReplication
 package import Backup
 import Chunks
 import CommandLine
@@ -7,6 +6,7 @@ import Disk
 import FileService
 import Lifecycle
 import Log
+import LogReplication
 import Membership
 package import Node
 import Runtime
@@ -44,7 +44,9 @@ package struct Survey: Sendable {
 
   private mutating func examineLog() throws {
     let (data, path) = (configuration.dataPath, configuration.logDirectories.log)
-    guard try ClusterDirectory(in: data).hasPartitions() else { return findings.append(("data", "\(data) has no log")) }
+    guard try ClusterDirectory(in: data).hasPartitions() else {
+      return findings.append(("data", "\(data) has no log"))
+    }
     remains.log = .current
     let (log, topics): (LogDirectory, [TopicDescription])
     do {
@@ -60,7 +62,11 @@ package struct Survey: Sendable {
     }
     let written = ends.values.filter { $0 != .max }.reduce(0, &+)
     let state = remains.isRunning ? "; its node is running" : ""
-    findings.append(("data", "\(data) has a log, to which \(Int(written).counted("record was", "records were")) written\(state)"))
+    findings.append(
+      (
+        "data",
+        "\(data) has a log, to which \(Int(written).counted("record was", "records were")) written\(state)"
+      ))
     guard let backup else { return }
     guard topics.contains(where: { backup.origins.contains("\($0.id)") }) else {
       // A start on an empty directory creates topics, and records the node's settings.
@@ -75,7 +81,9 @@ package struct Survey: Sendable {
 
   private func hasTimeline(after backup: Manifest) throws -> Bool {
     let directory = ClusterDirectory(in: configuration.dataPath)
-    if remains.isMember { return try directory.leadership().epoch >= backup.epoch + Leadership.recoveryEpochs }
+    if remains.isMember {
+      return try directory.leadership().epoch >= backup.epoch + Leadership.recoveryEpochs
+    }
     return try RestoredLog.epoch(of: directory.log, files: files) > backup.epoch
   }
 
@@ -83,7 +91,9 @@ package struct Survey: Sendable {
     topic.text.hasPrefix("varve.") || topic.text == CopiedTopic.cluster.rawValue
   }
 
-  private mutating func compare(_ ends: [PartitionID: Int64], of topics: [TopicDescription], with backup: Manifest) {
+  private mutating func compare(
+    _ ends: [PartitionID: Int64], of topics: [TopicDescription], with backup: Manifest
+  ) {
     let names = Dictionary(topics.map { ($0.id, $0.name) }) { first, _ in first }
     var (lacking, later) = (0, 0)
     for extent in backup.partitions {
@@ -94,7 +104,11 @@ package struct Survey: Sendable {
       if end < extent.end { lacking &+= Int(extent.end - end) } else { later &+= Int(end - extent.end) }
     }
     if lacking > 0 { remains.log = .behindBackup }
-    findings.append(("", "it has \(later.counted("record")) from after the backup, and lacks \(lacking) that the backup has"))
+    findings.append(
+      (
+        "",
+        "it has \(later.counted("record")) from after the backup, and lacks \(lacking) that the backup has"
+      ))
   }
 
   // MARK: The disks
@@ -108,7 +122,9 @@ package struct Survey: Sendable {
     remains.disks = relation(of: found)
     let changes = found.lastChange.map { ", with changes up to \(BackupID(milliseconds: $0).time)" } ?? ""
     findings.append(("disks", "present: \(found.present.joined(separator: ", "))\(changes)"))
-    if !found.missing.isEmpty { findings.append(("", "empty or not mounted: \(found.missing.joined(separator: ", "))")) }
+    if !found.missing.isEmpty {
+      findings.append(("", "empty or not mounted: \(found.missing.joined(separator: ", "))"))
+    }
   }
 
   private func relation(of found: FoundDisks) -> Remains.Disks {
@@ -118,7 +134,8 @@ package struct Survey: Sendable {
       return .continuing
     }
     // A restore keeps the ID of the cluster, and gives the node a new one.
-    return found.owner[0] == backup.diskOwner[0] && found.lastChange ?? 0 > backup.time ? .refilled : .unrelated
+    return found.owner[0] == backup.diskOwner[0] && found.lastChange ?? 0 > backup.time
+      ? .refilled : .unrelated
   }
 
   // MARK: The other nodes
@@ -127,11 +144,16 @@ package struct Survey: Sendable {
     var addresses = remains.log == .lost ? try (backup?.nodes ?? []).map { try HostPort(parsing: $0) } : []
     if remains.isMember {
       let directory = ClusterDirectory(in: configuration.dataPath)
-      let (known, stored) = (try directory.leadership(), try ReplicaRecord.read(in: directory.log, files: files))
+      let (known, stored) = (
+        try directory.leadership(), try ReplicaRecord.read(in: directory.log, files: files)
+      )
       let names = known.inSync.map { known.roster.name(of: $0.node) }.joined(separator: ", ")
       let isInSync = known.inSync.contains { $0.replica == stored?.replica }
       findings += [
-        ("cluster", "this is \(try directory.node().name), at epoch \(max(stored?.epoch ?? 0, known.epoch)) and version \(known.version)"),
+        (
+          "cluster",
+          "this is \(try directory.node().name), at epoch \(max(stored?.epoch ?? 0, known.epoch)) and version \(known.version)"
+        ),
         ("", "in sync at that version: \(names); this log is \(isInSync ? "" : "not ")among them"),
       ]
       addresses = known.roster.nodes.map(\.address)

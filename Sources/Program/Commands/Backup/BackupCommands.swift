@@ -16,7 +16,7 @@ enum BackupCommands {
     [
       .command(BackupCreateCommand.self), .command(BackupListCommand.self),
       .command(BackupVerifyCommand.self),
-       .command(BackupPruneCommand.self),
+      .command(BackupPruneCommand.self),
     ])
 }
 
@@ -186,7 +186,7 @@ struct BackupVerifyCommand: DataCommand {
         "\(ids.count.counted("backup")) intact, \(size(bytes)) read"
       )
       try source.loseOmissions()
-if source.last.source == .volumes { return text }
+      if source.last.source == .volumes { return text }
       let replayed = try await NodeRestore.replay(projections.isEmpty ? ["cluster"] : projections, of: source)
       if let missing = projections.first(where: { !replayed.contains($0) }) {
         throw CommandFailure(.data, "the backup \(source.last.id) has no events of \(missing)")
@@ -196,7 +196,6 @@ if source.last.source == .volumes { return text }
     try console.print(text)
   }
 }
-
 
 struct BackupPruneCommand: DataCommand {
   static let about = CommandDescription(

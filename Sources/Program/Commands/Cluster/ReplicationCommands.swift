@@ -131,7 +131,6 @@ struct ClusterTransferCommand: DataCommand {
   }
 }
 
-
 // MARK: Formats
 
 extension ValueFormat where Value == String {
@@ -203,4 +202,3 @@ extension ReplicationAPI.Status {
     return role + (node.outage != nil ? ", cannot serve" : node.slow ? ", slow" : "")
   }
 }
-

@@ -10,12 +10,12 @@ import Runtime
 
 /// The step of `varve recover` that continues the log from its copies on the disks, with its options.
 struct DiskRecovery: ArgumentGroup {
- var consent = RecoveryConsent()
+  var consent = RecoveryConsent()
 
- var hasOptions: Bool { consent != RecoveryConsent() }
+  var hasOptions: Bool { consent != RecoveryConsent() }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    
+
     arguments.flag(
       "force", \.consent.isForced, "Go on without a current copy of the log, although disks may be missing.")
     arguments.flag(
@@ -40,13 +40,19 @@ struct DiskRecovery: ArgumentGroup {
   /// The plan's line on what these options give up.
   var losses: [String] {
     guard consent.isForced || !consent.disregarded.isEmpty || consent.chosenCopy != nil else { return [] }
-    return ["the changes of files that only other copies of the log have; run `varve files salvage` first to keep their content"]
+    return [
+      "the changes of files that only other copies of the log have; run `varve files salvage` first to keep their content"
+    ]
   }
 
-  func run(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws -> RecoveryOperations.Report {
+  func run(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws
+    -> RecoveryOperations.Report
+  {
     try await FilesRecovery.with(configuration, consent) { recovery in
       for copy in recovery.copiesSetAside where consent.chosenCopy == nil {
-        try console.note("\(copy) was set aside, but may have events that the log lacks: choose with --use-copy or --disregard")
+        try console.note(
+          "\(copy) was set aside, but may have events that the log lacks: choose with --use-copy or --disregard"
+        )
       }
       let restored = try await recovery.recoverLog()
       try print(restored, console)
@@ -54,7 +60,8 @@ struct DiskRecovery: ArgumentGroup {
       var report = try await RecoveryCompletion(recovery.features, from: source).run()
       if restored.givenUp > 0 {
         report.lost.append(
-          "the log lacks \(restored.givenUp.counted("event")) that an earlier repair gave up, so files may be missing or outdated")
+          "the log lacks \(restored.givenUp.counted("event")) that an earlier repair gave up, so files may be missing or outdated"
+        )
       }
       return report
     }
@@ -69,11 +76,13 @@ struct DiskRecovery: ArgumentGroup {
     let offline = content.offlineDisks.joined(separator: ", ")
     if content.hasUndecidedWrites {
       throw CommandFailure(
-        .lost, "the last writes cannot be read without the disks \(offline), so a node would keep all files read-only",
+        .lost,
+        "the last writes cannot be read without the disks \(offline), so a node would keep all files read-only",
         hint: "mount these disks and run this again, or see \"Disks are lost\" in docs/operating/recovery.md")
     }
     if !offline.isEmpty {
-      try console.note("the disks \(offline) are offline: mount them, or replace them with `varve files disk add`")
+      try console.note(
+        "the disks \(offline) are offline: mount them, or replace them with `varve files disk add`")
     }
   }
 
@@ -91,4 +100,3 @@ struct DiskRecovery: ArgumentGroup {
     }
   }
 }
-

@@ -22,7 +22,8 @@ struct RecoverCommand: DataCommand {
       """,
     examples: [
       CommandExample("varve recover -c varve.yaml", "Recover from whatever is left."),
-      CommandExample("varve recover /mnt/backup -c varve.yaml --as-of 15m", "Return to the moment before a mistake."),
+      CommandExample(
+        "varve recover /mnt/backup -c varve.yaml --as-of 15m", "Return to the moment before a mistake."),
     ], exitCodes: [.lost, .cannotCreate] + ExitCodes.projections)
 
   var options = BackupOptions()
@@ -44,12 +45,15 @@ struct RecoverCommand: DataCommand {
     arguments.option("backup", \.backup, .backup, "Use this backup instead of the newest.")
     arguments.flag("from-backup", \.prefersBackup, "Restore the backup, although what is left may be newer.")
     arguments.flag("without-backup", \.ignoresBackup, "Do not read backup.location.")
-    arguments.flag("accept-loss", \.acceptsLoss, "Go on without the damaged parts of the backup, and name them.")
+    arguments.flag(
+      "accept-loss", \.acceptsLoss, "Go on without the damaged parts of the backup, and name them.")
     arguments.repeatedOption(
       "volumes", \.volumes, .directory, "Restore this directory of a volume server instead of a node.")
     arguments.group(\.disks)
     arguments.rule("--volumes excludes --as-of") { $0.volumes.isEmpty || $0.moment == nil }
-    arguments.rule("--without-backup excludes a location, --backup and --volumes") { !$0.ignoresBackup || !$0.namesBackup }
+    arguments.rule("--without-backup excludes a location, --backup and --volumes") {
+      !$0.ignoresBackup || !$0.namesBackup
+    }
   }
 
   private var namesBackup: Bool { options.location != nil || backup != nil || !volumes.isEmpty }
@@ -79,11 +83,14 @@ struct RecoverCommand: DataCommand {
         .data, "\(repository.location) has no backup",
         hint: "mount the disk of the backups or name their location; if there are none, use --without-backup")
     }
-    let time: Int64? = if case .time(let time)? = moment?.readEnd(now: SystemTime().wall) { time } else { nil }
+    let time: Int64? =
+      if case .time(let time)? = moment?.readEnd(now: SystemTime().wall) { time } else { nil }
     return try await RestoreSource(from: repository, backup: backup, moment: time, acceptsLoss: acceptsLoss)
   }
 
-  private func recover(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws {
+  private func recover(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console)
+    async throws
+  {
     let survey = try await Survey(of: configuration, backup: source?.last)
     try show(survey.findings, console)
     switch (try RecoveryPlan(for: survey.remains, goal), source) {
@@ -92,14 +99,15 @@ struct RecoverCommand: DataCommand {
     case (.restore, nil): preconditionFailure("only a plan with a backup restores")
     case (.continueAlone, _): try await continueAlone(configuration, console)
     case (.returnToKafka, _): try await returnToKafka(configuration, from: source, console)
- case (.complete, _): try await complete(configuration, from: source, survey.remains, console)
+    case (.complete, _): try await complete(configuration, from: source, survey.remains, console)
     }
   }
 
   // MARK: The plans
 
   private func restore(
-    _ configuration: NodeConfiguration, from source: RestoreSource, _ remains: Remains, keepsDisks: Bool, _ console: Console
+    _ configuration: NodeConfiguration, from source: RestoreSource, _ remains: Remains, keepsDisks: Bool,
+    _ console: Console
   ) async throws {
     let restore = try NodeRestore(source, into: configuration, keeping: keepsDisks ? remains.disks : nil)
     // Without remains of its own, this may be a drill whose configuration still names the stores of the real node.
@@ -111,14 +119,16 @@ struct RecoverCommand: DataCommand {
       + ["restore topics, keys and \(keepsDisks ? "tables" : "files") from the backup"]
       + (keepsDisks ? ["take the files from the disks, and only their lost content from the backup"] : [])
     let losses =
-      ["all changes after \(time)" + (keepsDisks ? ", except those of files" : "")] + (source.moment?.omissions ?? [])
+      ["all changes after \(time)" + (keepsDisks ? ", except those of files" : "")]
+      + (source.moment?.omissions ?? [])
     try show(steps.map { ("plan", $0) } + (losses + disks.losses).map { ("lost", $0) }, console)
     guard try ask(console) else { return }
 
     try await restore.run()
     try console.print("restored \(source.last.id) up to \(time)")
     var report: RecoveryOperations.Report?
-if keepsDisks { var disks = disks
+    if keepsDisks {
+      var disks = disks
       // No node has run on this log, so it has no changes of its own.
       disks.consent.replacesLog = true
       report = try await disks.run(configuration, from: source, console)
@@ -127,15 +137,20 @@ if keepsDisks { var disks = disks
       source.last.source == .cluster && !keepsDisks
       ? "unless cluster.bootstrap is set, run `varve cluster init`; start this node, and let the others join with empty directories"
       : "start the node"
-    try show([start, Self.revocationAdvice, "run `varve backup create`, except in a drill"].map { ("next", $0) }, console)
- if let report { try conclude(report, console) }
- try source.requireNoLosses()
+    try show(
+      [start, Self.revocationAdvice, "run `varve backup create`, except in a drill"].map { ("next", $0) },
+      console)
+    if let report { try conclude(report, console) }
+    try source.requireNoLosses()
   }
 
   private func continueAlone(_ configuration: NodeConfiguration, _ console: Console) async throws {
     try show(
       [
-        ("plan", "make this node the only one of its cluster; this is right only if the others cannot elect a leader again"),
+        (
+          "plan",
+          "make this node the only one of its cluster; this is right only if the others cannot elect a leader again"
+        ),
         ("lost", "all records that only other nodes have; compare those that are left with --dry-run"),
       ], console)
     guard try ask(console) else { return }
@@ -147,16 +162,24 @@ if keepsDisks { var disks = disks
     try show(next.map { ("next", $0) }, console)
   }
 
-  private func returnToKafka(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws {
+  private func returnToKafka(
+    _ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console
+  ) async throws {
     try show(
       [
-        ("plan", "take the log from the Kafka cluster; this is right only if no other node still has its data directory"),
-        source == nil ? ("lost", "the keys, which only a backup has") : ("plan", "restore the keys from the backup"),
+        (
+          "plan",
+          "take the log from the Kafka cluster; this is right only if no other node still has its data directory"
+        ),
+        source == nil
+          ? ("lost", "the keys, which only a backup has") : ("plan", "restore the keys from the backup"),
       ], console)
     guard try ask(console) else { return }
     if let source { try await LostKeys(of: configuration, in: source).restore() }
     try await TemporaryEventLoop.with { loop in
-      try await KafkaEnrollment(configuration)?.recover(on: loop) { if source == nil { try console.note($0) } }
+      try await KafkaEnrollment(configuration)?.recover(on: loop) {
+        if source == nil { try console.note($0) }
+      }
     }
     try show([("next", "start all nodes"), ("next", Self.contentAdvice)], console)
   }
@@ -175,34 +198,52 @@ if keepsDisks { var disks = disks
     if let source, !remains.isMember { keys = try await LostKeys(of: configuration, in: source) }
     var steps = [readsDisks ? "complete the log from its copies on the disks" : "keep the log as it is"]
     steps += (keys?.names ?? []).map { "restore the key \($0) from the backup" }
-    steps.append(source == nil ? "look for lost files" : "take lost content of files and lost tables from the backup")
-    if remains.isMember { steps.append("this needs a leader; if the majority is lost for good, stop all nodes first") }
-    let losses = remains.log == .lost ? ["principals, keys and all topics but those of the files, which only a backup has"] : []
+    steps.append(
+      source == nil ? "look for lost files" : "take lost content of files and lost tables from the backup")
+    if remains.isMember {
+      steps.append("this needs a leader; if the majority is lost for good, stop all nodes first")
+    }
+    let losses =
+      remains.log == .lost
+      ? ["principals, keys and all topics but those of the files, which only a backup has"] : []
     try show(steps.map { ("plan", $0) } + (losses + disks.losses).map { ("lost", $0) }, console)
     guard try ask(console) else { return }
 
     try keys?.restore()
-    if keys?.names.isEmpty == false && remains.isRunning { try show([("next", "restart the node for its keys")], console) }
+    if keys?.names.isEmpty == false && remains.isRunning {
+      try show([("next", "restart the node for its keys")], console)
+    }
     let report =
-      readsDisks ? try await disks.run(configuration, from: source, console) : try await callNode(configuration, from: source, console)
+      readsDisks
+      ? try await disks.run(configuration, from: source, console)
+      : try await callNode(configuration, from: source, console)
     if !remains.isRunning && remains.log == .current {
       // The data directory may be an older copy, which nothing in it would show.
       try await DataDirectory.withLock(of: configuration.dataPath) {
         try TopicTimelineMarks(in: configuration.logDirectories.log, files: LocalFileSystem()).place()
       }
-      if configuration.backup.location != nil { try show([("next", "start the node, and run `varve backup create`")], console) }
+      if configuration.backup.location != nil {
+        try show([("next", "start the node, and run `varve backup create`")], console)
+      }
     }
     try conclude(report, console)
   }
 
-  private static let contentAdvice = "run `varve recover` again on the running cluster, which finds the content of files"
- private static let revocationAdvice = "repeat the latest revocations, since they may be lost"
+  private static let contentAdvice =
+    "run `varve recover` again on the running cluster, which finds the content of files"
+  private static let revocationAdvice = "repeat the latest revocations, since they may be lost"
 
-  private func callNode(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws -> RecoveryOperations.Report {
+  private func callNode(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console)
+    async throws -> RecoveryOperations.Report
+  {
     var request = RecoveryOperations.Request()
-    (request.backup, request.encryptionKey) = (source?.last.id.description, configuration.backup.encryptionKey?.reveal())
-    request.location = try (options.location ?? configuration.backup.location).map(BackupConfiguration.absolute)
-    return try await NodeOptions(configuration: options.configuration).call(RecoveryOperations.complete, request, console)
+    (request.backup, request.encryptionKey) = (
+      source?.last.id.description, configuration.backup.encryptionKey?.reveal()
+    )
+    request.location = try (options.location ?? configuration.backup.location).map(
+      BackupConfiguration.absolute)
+    return try await NodeOptions(configuration: options.configuration).call(
+      RecoveryOperations.complete, request, console)
   }
 
   private func conclude(_ report: RecoveryOperations.Report, _ console: Console) throws {
@@ -221,7 +262,8 @@ if keepsDisks { var disks = disks
   private func show(_ lines: [(subject: String, text: String)], _ console: Console) throws {
     for (index, line) in lines.enumerated() {
       let subject = index > 0 && lines[index - 1].subject == line.subject ? "" : line.subject
-      try console.print(subject + String(repeating: " ", count: 9 - subject.count) + TerminalText.sanitized(line.text))
+      try console.print(
+        subject + String(repeating: " ", count: 9 - subject.count) + TerminalText.sanitized(line.text))
     }
   }
 

@@ -49,7 +49,8 @@ package struct DiskSettings: Sendable {
 
   static func isOfCluster(_ path: FilePath) async throws -> Bool {
     // The chunk store reports a disk that fails or hangs.
-    try await readUnlessStalled { (try? LocalFileSystem().exists(path / DiskMarker.clusterFileName)) == true } == true
+    try await readUnlessStalled { (try? LocalFileSystem().exists(path / DiskMarker.clusterFileName)) == true }
+      == true
   }
 
   package static func isInUse(_ path: FilePath) async throws -> Bool {

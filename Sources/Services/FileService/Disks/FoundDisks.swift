@@ -17,9 +17,12 @@ package struct FoundDisks: Sendable {
   /// - Parameter paths: the directories by the names of the disks.
   package init(_ paths: [String: FilePath]) async throws {
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) {
-      let (marker, copy) = (try await DiskMarker.read(on: path), try DiskLogCopy(onDisk: path, time: SystemTime()))
+      let (marker, copy) = (
+        try await DiskMarker.read(on: path), try DiskLogCopy(onDisk: path, time: SystemTime())
+      )
       let hasCopy = (try? await copy.segments(of: .files).isEmpty) == false
-      guard try await readUnlessStalled({ marker != nil || hasCopy || LocalHolder.hasChunks(path) }) == true else {
+      guard try await readUnlessStalled({ marker != nil || hasCopy || LocalHolder.hasChunks(path) }) == true
+      else {
         missing.append(name)
         continue
       }
@@ -32,7 +35,9 @@ package struct FoundDisks: Sendable {
   }
 
   /// Refuses disks that are not mounted, or that belong to another data directory which still has its log.
-  package static func requireAvailable(_ paths: [String: FilePath], forLogAt log: FilePath, mounted: Bool) async throws {
+  package static func requireAvailable(_ paths: [String: FilePath], forLogAt log: FilePath, mounted: Bool)
+    async throws
+  {
     try await DiskSettings.checkUnused(paths)
     try await FileLogCopies(on: paths, time: SystemTime(), logger: .disabled)
       .requireNoOtherLog(on: paths.keys.sorted(), than: log)

@@ -317,7 +317,9 @@ package struct FileLogCopies {
 
   func requireNoOtherLog(on disks: [String], than log: FilePath) async throws {
     // The recovery reports a disk that cannot be read.
-    for name in disks { try requireNoOtherLog(in: try? await copies[name]?.dataDirectory(), of: name, than: log) }
+    for name in disks {
+      try requireNoOtherLog(in: try? await copies[name]?.dataDirectory(), of: name, than: log)
+    }
   }
 
   private func requireNoOtherLog(in owner: FilePath?, of disk: String, than log: FilePath) throws {
