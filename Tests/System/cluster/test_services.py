@@ -170,9 +170,9 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
                 assert "/before" in listed and "/after" in listed and "/lost" not in listed
                 assert "cluster." in succeed(node, "replay", "--verify").stdout
                 assert not (node.data / "projections").exists()
-            assert (
-                len(set(postgres.query("SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2").split())) == 1
-            )
+            # The lock on the name of the schema is not a fence.
+            fences = "locktype = 'advisory' AND objsubid = 2 AND classid NOT IN (SELECT hashtext(nspname)::oid FROM pg_namespace)"
+            assert postgres.query(f"SELECT count(DISTINCT objid) FROM pg_locks WHERE {fences}") == "1"
 
             postgres.stop()
             wait("all nodes to report the outage", lambda: not any(node.is_ready() for node in cluster.nodes))

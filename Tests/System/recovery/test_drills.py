@@ -75,7 +75,7 @@ class Site:
         self.postgres, self.capture, self.is_cluster = postgres, Capture(folder / "mysql", 0), count > 1
         shared = self.capture.settings | (postgres.node_settings() if postgres else {})
         shared |= {"files.disks": {name: {"path": f"disks/{name}", "min_free": 0} for name in "abc"[: 1 if count > 1 else 3]}}
-        shared |= {"files.data_chunks": 2, "files.parity_chunks": 1, "files.lease": "1s"}
+        shared |= {"files.data_chunks": 2, "files.parity_chunks": 1, "files.lease": "1s", "files.keep_deleted": "0s"}
         shared |= {"backup.location": str(folder / "backups")}
         self.cluster = FilesCluster(folder, count, lambda _: settings(issuer) | shared, fails_over=True)
         self.first, *self.others = self.nodes = self.cluster.nodes
@@ -201,9 +201,9 @@ def everything(site):
 
 def mistake(site):
     before = moment(site.first)
-    site.first.run("log", "topic", "delete", site.clients[0].name, "--yes")
-    for name in site.mount.files:
-        (site.mount.process.path / name).unlink()
+    (site.mount.process.path / next(iter(site.mount.files))).unlink()
+    # The group fails if it ever reads this record.
+    site.first.run("log", "append", site.clients[0].name, "not JSON")
     site.read_guide("A mistake")
     site.run(site.first, "varve backup create")
     site.destroy(site.nodes)

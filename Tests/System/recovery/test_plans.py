@@ -45,7 +45,7 @@ def test_intact_disks_are_kept_and_nothing_changes_without_consent(node):
     assert "--yes" in node.command("recover", code=USAGE).stderr
     assert answer(node, b"\n") == USAGE and not node.data.exists()
     # A service manager tries this before anyone has noticed the loss.
-    assert "varve recover" in node.launch().process.finish(BAD_CONFIGURATION)
+    assert "varve recover" in node.launch().process.finish(69)
     assert answer(node, b"y\n") == 0
     assert has_all(node) and node.chunks() == chunks
     create(node)
