@@ -1,6 +1,6 @@
 import CommandLine
 
-/// What a disaster has left of a node, compared with its backup.
+/// The parts of a node that a disaster has left, compared with its backup.
 package struct Remains: Sendable {
   package enum Log: CaseIterable, Sendable {
     /// The data directory has no records, or only those of an unfinished restore.

@@ -3,7 +3,7 @@ package import Disk
 import Observability
 import Runtime
 
-/// What the directories of a node's disks show without a log. A disk that fails or hangs counts as missing.
+/// A node's disks as their directories show them, without a log. A disk that fails or hangs counts as missing.
 package struct FoundDisks: Sendable {
   /// The names of the disks that have a marker or chunks, and of the others.
   package private(set) var present: [String] = [], missing: [String] = []
