@@ -78,6 +78,7 @@ final class CaptureSession {
     var isAnnounced = false
     var tables: Set<Name> = []
     var xaID = ""
+    var isUncommittedAlter = false
   }
 
   init(
@@ -292,6 +293,9 @@ final class CaptureSession {
     if let failure = failures.first {
       obstacle = "\(failure.database).\(failure.name) has failed: \(failure.cause)"
     }
+    if !excludedTables.isEmpty {
+      obstacle = "canal.tables now excludes a table that the log has, so its rows are outdated"
+    }
     if let entry = prepared.first { obstacle = "the XA transaction \(entry.id) is still prepared" }
     if obstacle == nil {
       try await flush(isFinal: true)
@@ -317,7 +321,9 @@ final class CaptureSession {
       undo.beginTransaction()
       transaction.gtid = event.gtid
       transaction.start = decoder.eventPosition
-      transaction.isOpen = event.beginsTransaction
+      (transaction.isOpen, transaction.isUncommittedAlter) = (
+        event.beginsTransaction, event.isUncommittedAlter
+      )
       transaction.commitTime = event.commitTime ?? Int64(decoder.timestamp) * 1_000_000
     case .statement(let statement): try await handle(statement, decoder)
     case .rows(let rows):
@@ -458,7 +464,7 @@ final class CaptureSession {
     case .endXA: transaction.xaID = Self.xaID(in: statement)
     case .finishXA(let isCommitted):
       try await finishPrepared(Self.xaID(in: statement), isCommitted: isCommitted)
-    default: try await apply(effect, of: statement)
+    default: if !transaction.isUncommittedAlter { try await apply(effect, of: statement) }
     }
     if !transaction.isOpen { end(decoder) }
   }

@@ -388,8 +388,11 @@ struct SourceServer {
       if try await Self.isReplica(&connection) {
         return "the server is a replica: capture its source instead"
       }
-      return try await connection.variables(["read_only"])["read_only", default: "OFF"] == "OFF"
-        ? "the server still accepts changes; run there: SET GLOBAL read_only = ON" : nil
+      // MariaDB has no switch that stops its administrators too.
+      let values = try await connection.variables(["read_only", "super_read_only"])
+      let name = values["super_read_only"] == nil ? "read_only" : "super_read_only"
+      return values[name, default: "OFF"] == "OFF"
+        ? "the server still accepts changes; run there: SET GLOBAL \(name) = ON" : nil
     }
   }
 

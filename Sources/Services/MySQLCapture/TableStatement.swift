@@ -113,6 +113,8 @@ private struct StatementParser {
   private(set) var isComplete = true
   /// True if a name that was parsed has such characters.
   private(set) var hasNamesBeyondASCII = false
+  /// True if a part of the statement may give an added column another default on some servers.
+  private var hasUncertainDefaults = false
 
   private enum Token: Equatable {
     /// A keyword or an unquoted name.
@@ -156,7 +158,8 @@ private struct StatementParser {
       } else if first == "#" || (rest.dropFirst(2).first ?? " ") <= " " && skip("--") {
         rest = rest.drop { $0 != "\n" }
       } else if skip("/*!") || skip("/*M!") {
-        // Comments that MySQL executes; the digits of a version may follow.
+        // Comments that some servers execute; the digits of a version may follow.
+        hasUncertainDefaults = true
         rest = rest.drop { ("0"..."9").contains($0) }
       } else if skip("/*") {
         while !rest.isEmpty && !skip("*/") { rest = rest.dropFirst() }
@@ -369,6 +372,7 @@ private struct StatementParser {
     var partner: TableReference?
     var added: [AddedColumn] = []
     while current != nil {
+      if keyword == "ALTER" { hasUncertainDefaults = true }
       if accept("RENAME") {
         if keyword == "COLUMN" {
           keepsRows = false
@@ -395,6 +399,7 @@ private struct StatementParser {
         }
       }
     }
+    if hasUncertainDefaults && !added.isEmpty { keepsRows = false }
     return .alter(
       altered, renamedTo: renamed, keepsRows: keepsRows, added: keepsRows ? added : [], partner: partner)
   }

@@ -40,8 +40,8 @@ def test_the_api_moves_from_mysql_to_the_log_and_back(folder, database):
     node.stop()
     node.settings |= source
     node.start_streaming()
-    assert "read_only" in node.run("bangumi", "take-over", code=65).stderr
-    database.sql("SET GLOBAL read_only = ON", "FLUSH BINARY LOGS")
+    advice = node.run("bangumi", "take-over", code=65).stderr.split("run there: ")[1]
+    database.sql("FLUSH BINARY LOGS", advice.splitlines()[0])
     try:
         node.run("bangumi", "take-over")
     finally:

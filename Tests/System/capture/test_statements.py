@@ -3,6 +3,7 @@
 import contextlib
 import json
 
+import pymysql
 import pytest
 
 from ..harness.mysql import MARIADB, MYSQL_RELEASES, MySQL
@@ -92,6 +93,17 @@ def test_virtual_columns_and_sequences_leave_no_former_rows(folder, servers):
     assert shop.query("SELECT a FROM t ORDER BY a").split() == ["7", "8"]
     assert shop.query("SELECT DISTINCT mirror FROM varve_canal_tables ORDER BY 1").split() == ["good", "t"]
     shop.verify()
+
+
+def test_an_alter_that_fails_or_changes_a_new_default_leaves_the_mirror_right(folder, servers):
+    shop = Shop(folder, servers[MARIADB], None)
+    shop.sql("CREATE TABLE t (id int PRIMARY KEY, v int)", "INSERT INTO t VALUES (1, 0), (2, 0)")
+    shop.node.start_streaming()
+    with pytest.raises(pymysql.IntegrityError):
+        shop.sql("SET binlog_alter_two_phase = 1", "ALTER TABLE t ADD UNIQUE (v), RENAME TO other")
+    shop.sql("SET binlog_alter_two_phase = 1", "ALTER TABLE t ADD c varchar(9), ALTER c SET DEFAULT 'new'")
+    shop.catch_up()
+    assert shop.query("SELECT c FROM t").split() == ["new", "new"]
 
 
 ADDITIONS = [

@@ -157,6 +157,8 @@ public struct GTIDEvent: Sendable {
   public let isStandalone: Bool
   /// True if the event itself begins the transaction: MariaDB writes no BEGIN.
   public let beginsTransaction: Bool
+  /// MariaDB only: true for the start and the rollback of an ALTER in two phases, whose statement must not be applied.
+  public private(set) var isUncommittedAlter = false
 
   init(mysql body: UnsafeRawBufferPointer, isAnonymous: Bool) throws(MySQLError) {
     var reader = WireReader(body)
@@ -222,6 +224,11 @@ public struct GTIDEvent: Sendable {
     commitTime = nil
     isStandalone = flags & 1 != 0
     beginsTransaction = flags & 1 == 0
+    // Further flags follow the ID of a group commit, and that of an XA transaction, which is never an ALTER.
+    if flags & 2 != 0 { try reader.skip(8) }
+    guard flags & 0xc0 == 0, !reader.isAtEnd else { return }
+    let extraFlags: UInt8 = try reader.read()
+    isUncommittedAlter = extraFlags & 0b1010 != 0
   }
 }
 
