@@ -84,7 +84,10 @@ package final class SharedKeyStore: Sendable {
   ) throws {
     directory = ClusterDirectory(in: data)
     (self.rings, self.localUser, self.pool, self.onChange) = (rings, localUser, pool, onChange)
-    applied = LockedValue(try directory.replacedKeys())
+    let replaced = try directory.replacedKeys()
+    applied = LockedValue(replaced)
+    // The file may be older than the data directory.
+    if replaced.version != 0 { try storeLocalUser(of: replaced) }
   }
 
   var version: UInt64 { applied.withLock { $0.version } }
@@ -174,9 +177,13 @@ package final class SharedKeyStore: Sendable {
       let text = ring.keys.map { Hex.encode($0.readable) + "\n" }.joined()
       if try files.restore(directory.data / file.path, to: ByteBuffer(text)) { try repair(file, isNew: true) }
     }
+    if keys.secret != applied.withLock({ $0.secret }) { try storeLocalUser(of: keys) }
+  }
+
+  private func storeLocalUser(of keys: SharedKeys) throws {
     let lines = try words(of: localUser, separatedBy: \.isNewline)
-    guard !lines.isEmpty, keys.secret != applied.withLock({ $0.secret }) else { return }
     let key = ClusterDirectory.key(for: Self.localUserPurpose, from: keys.secret).withBytes { Hex.encode($0) }
+    if lines.isEmpty || lines.contains(key[...]) { return }
     let settings = lines.filter { $0.contains("=") }.map { "\($0)\n" }.joined()
     try files.replace(atomically: localUser, with: ByteBuffer("\(key)\n\(settings)"))
   }

@@ -121,7 +121,8 @@ package final class SharedPrincipals: Sendable {
     if names.isEmpty { return .ready }
     return .degraded(
       reason:
-        "another node has removed or changed these \(place), so make the same edit here: \(SharedSettings.list(names))"
+        "another node has removed or changed these \(place), so make the same edit here: \(SharedSettings.list(names)); "
+        + "to undo a removal, remove the secret here too, and then put it back"
     )
   }
 }

@@ -56,10 +56,12 @@ package struct SettingsState: Codable, Equatable, Sendable {
 
   /// The value of a credential that one node has removed while other nodes still have the credential.
   package static let withdrawn = ""
+  /// The number of withdrawn credentials that are remembered although no member has them, since a node with old files may join.
+  private static let withdrawalsMaximum = 2000
 
   /// Returns the state after a report whose keys are credentials.
   ///
-  /// An edit on any node counts here too, but a removal is remembered for as long as any member has the credential. A credential that
+  /// An edit on any node counts here too, but a removal holds until a node that lacked the credential adds it again. A credential that
   /// the cluster does not know is accepted, so that neither a lost record nor a recovery locks the operators out.
   ///
   /// - Parameter members: nil to forget no node.
@@ -67,15 +69,19 @@ package struct SettingsState: Codable, Equatable, Sendable {
     var next = self
     next.reported = reported.filter { members?.contains($0.key) ?? true }
     if !report.isPartial {
-      for key in Self.keys(of: report, differingFrom: reported[report.node] ?? report.values) {
+      let last = reported[report.node] ?? report.values
+      for key in Self.keys(of: report, differingFrom: last)
+      where inForce[key] != Self.withdrawn || last[key] == nil {
         next.inForce[key] = report.values[key] ?? Self.withdrawn
       }
       next.inForce.merge(report.values) { known, _ in known }
       next.reported[report.node] = report.values
     }
     let held = Set(next.reported.values.flatMap(\.keys))
-    next.inForce = next.inForce.filter { held.contains($0.key) }
-    return held.isEmpty ? Self() : next
+    let absent = next.inForce.filter { $0.value == Self.withdrawn && !held.contains($0.key) }.keys.sorted()
+    let kept = held.union(absent.prefix(Self.withdrawalsMaximum))
+    next.inForce = next.inForce.filter { kept.contains($0.key) }
+    return kept.isEmpty ? Self() : next
   }
 
   /// The keys for which a node has other values than those in force, sorted.

@@ -144,6 +144,15 @@ package enum AccessOperations {
   ) { (request, call) -> Credentials in
     let principals = try await call.principals(toChange: request.name)
     let secret = try await principals.rotate(request.name, by: call.grantor(principals))
+    // The holder of a leaked secret may have added them.
+    for principal in principals.rules.principals.all where principal.name == request.name {
+      for (part, value) in [(Part.subject, principal.subject), (.certificate, principal.certificate)] {
+        guard let value else { continue }
+        call.warn(
+          "the \(part) \(value) still signs in as \(request.name); `varve access change \(request.name) --clear \(part)` ends that"
+        )
+      }
+    }
     return Credentials(name: request.name, secret: secret)
   }
 

@@ -407,6 +407,7 @@ extension ConsoleGate: SessionKeeper {
     }
     knownKey.withLock { $0 = key }
     replacements.withLock { $0 += 1 }
+    ownerLinks.withLock { $0 = OwnerLinks() }
   }
 
   package func followTokens(of table: PrincipalTable) { withdrawnTokens.update(from: table) }

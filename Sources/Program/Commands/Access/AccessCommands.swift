@@ -195,7 +195,7 @@ private struct AccessListCommand: DataCommand {
     try await options.list(AccessOperations.list, ListRequest(), console) { entries in
       var table = TextTable(
         .text("NAME"), .text("RIGHT"), .text("TOPICS"), .text("FILES"), .text("SOURCE"), .text("ADDED"),
-        .text("PROJECTIONS"))
+        .text("PROJECTIONS"), .text("ALSO SIGNS IN"))
       for entry in entries {
         let topics =
           [.none, .report].contains(entry.right)
@@ -205,7 +205,8 @@ private struct AccessListCommand: DataCommand {
           entry.files.map { "\($0.right.rawValue) as \($0.uid):\($0.gid ?? $0.uid)" } ?? "none",
           entry.source.rawValue,
           entry.addedAt.map { "\($0.brief) by \(entry.addedBy ?? "")" } ?? "-",
-          entry.projections.isEmpty ? "-" : entry.projections.text)
+          entry.projections.isEmpty ? "-" : entry.projections.text,
+          [entry.subject, entry.certificate].compactMap(\.self).joined(separator: ", "))
       }
       return table
     }
