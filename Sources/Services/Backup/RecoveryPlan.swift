@@ -1,4 +1,4 @@
-import CommandLine
+package import CommandLine
 
 /// The parts of a node that a disaster has left, compared with its backup.
 package struct Remains: Sendable {
@@ -78,7 +78,12 @@ package enum RecoveryPlan: Equatable, Sendable {
       self = .restore(keepsDisks: keepsDisks && goal == .backup)
       return
     }
-    if remains.isOnKafka && remains.log == .lost && !remains.isMember && !remains.isRunning {
+    if remains.isOnKafka && remains.isMember && !remains.isRunning {
+      throw CommandFailure(
+        .configuration, "the Kafka cluster has the log, so this node needs no recovery",
+        hint: "start the node; to go on without the Kafka cluster, set event_log.engine to segments")
+    }
+    if remains.isOnKafka && remains.log == .lost && !remains.isRunning {
       self = .returnToKafka
       return
     }
@@ -90,11 +95,16 @@ package enum RecoveryPlan: Equatable, Sendable {
     }
   }
 
+  package static let otherLog = CommandFailure(
+    .data, "the data directory has another log than the backup, as after a start without data",
+    hint: "check the location of the backups; \(choice)")
+
+  private static let choice =
+    "--from-backup sets the data directory aside and restores the backup, and --without-backup keeps the data directory"
   private static let joinAdvice = "let this node join with `varve cluster join --replace`"
 
   private static func refusal(ofLog remains: Remains) -> CommandFailure? {
-    let choice =
-      "--from-backup sets the data directory aside and restores the backup, and --without-backup keeps the data directory"
+
     switch remains.log {
     case .current: return nil
     case .lost where remains.isRunning:
@@ -109,9 +119,7 @@ package enum RecoveryPlan: Equatable, Sendable {
     case .behindBackup:
       return CommandFailure(.data, "the backup has records that the data directory lacks", hint: choice)
     case .unrelated:
-      return CommandFailure(
-        .data, "the data directory has another log than the backup, as after a start without data",
-        hint: "check the location of the backups; \(choice)")
+      return otherLog
     }
   }
 

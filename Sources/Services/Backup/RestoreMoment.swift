@@ -13,6 +13,8 @@ package struct RestoreMoment: Sendable {
   /// The cut has all records that were written before this time, in milliseconds since 1970.
   package let completeUntil: Int64
   private let last: Manifest
+  /// A line for each partition with records before the cut that no backup has, because its topic was deleted.
+  private var gaps: [String] = []
 
   /// - Parameter time: in milliseconds since 1970.
   init(at time: Int64, in source: RestoreSource) async throws {
@@ -39,6 +41,12 @@ package struct RestoreMoment: Sendable {
     }
     (cut, table, self.last) = (found, recorded.ending(at: time, now: last.time), last)
     completeUntil = max(recordedUntil, found.time - 1000)
+    for extent in source.manifests[0].partitions where last.topicNames[extent.topicID] == nil {
+      let count = Int(end(of: extent.index, in: extent.topicID) - extent.end)
+      guard count > 0, let name = source.manifests[0].topicNames[extent.topicID] else { continue }
+      gaps.append(
+        "\(count.counted("earlier record")) of the deleted \(name)-\(extent.index), which no backup has")
+    }
   }
 
   private static func recordedCuts(in source: RestoreSource) async throws -> MomentTable {
@@ -71,7 +79,9 @@ package struct RestoreMoment: Sendable {
     let sorted = counts.filter { $0.value > 0 && $0.key != .moments }
       .sorted { ($1.value, $0.key) < ($0.value, $1.key) }
     let rest = sorted.count - Self.topicsMaximum
-    return sorted.prefix(Self.topicsMaximum).map { "\($0.value.counted("later record")) of \($0.key)" }
+    let named = sorted.prefix(Self.topicsMaximum).map { "\($0.value.counted("later record")) of \($0.key)" }
+
+    return Array(gaps.prefix(Self.topicsMaximum)) + named
       + (rest > 0 ? ["the later records of \(rest.counted("other topic"))"] : [])
   }
 }

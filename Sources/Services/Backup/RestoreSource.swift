@@ -1,6 +1,7 @@
 import CommandLine
 import Core
 package import Disk
+import Log
 import Runtime
 
 /// The backups from which a restore reads.
@@ -10,7 +11,7 @@ import Runtime
 package struct RestoreSource: Sendable {
   package let repository: BackupRepository
   /// One or two, the earlier first.
-  package let manifests: [Manifest]
+  package private(set) var manifests: [Manifest]
   /// Nil for all that the backup has.
   package private(set) var moment: RestoreMoment?
   /// The leader epoch of the restored log.
@@ -52,7 +53,35 @@ package struct RestoreSource: Sendable {
     let latest = stamps.last ?? BackupStamp(last)
     epoch = latest.epoch(restoredAt: now) + max(0, last.epoch - latest.epoch)
     (self.repository, self.manifests, self.acceptsLoss) = (repository, manifests, acceptsLoss)
-    if let moment { self.moment = try await RestoreMoment(at: moment, in: self) }
+    guard let moment else { return }
+    try separateTimelines(at: moment)
+    self.moment = try await RestoreMoment(at: moment, in: self)
+  }
+
+  /// If a repair lies between the two backups, they can have different records at one offset.
+  private mutating func separateTimelines(at moment: Int64) throws {
+    for (topic, time) in last.forks where manifests[0].forks[topic] != time {
+      if time <= moment {
+        manifests[0].partitions.removeAll { $0.topicID == topic }
+      } else {
+        try lose(
+          "the exact end of \(last.topicNames[topic] ?? .metadata), whose records were given up after that moment"
+        )
+      }
+    }
+  }
+
+  /// Adds the last complete backup, since a backup from after a loss lacks just what is needed.
+  package func withLastCompleteBackup() async throws -> RestoreSource {
+    var source = self
+    for id in try await repository.backups().reversed() where id < last.id && !last.omissions.isEmpty {
+      guard let manifest = try await repository.intactManifest(of: id), manifest.omissions.isEmpty else {
+        continue
+      }
+      source.manifests = [manifest, last]
+      break
+    }
+    return source
   }
 
   /// A restore calls this before it changes anything.

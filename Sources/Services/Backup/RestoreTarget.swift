@@ -1,6 +1,7 @@
 import CommandLine
 import Core
 package import Disk
+import Glibc
 
 /// The directories that a restore fills. One may be inside another. All calls block.
 ///
@@ -17,16 +18,27 @@ package struct RestoreTarget {
 
   /// - Parameter spared: paths that stay where they are, although they may be inside the directories.
   package init(_ directories: [FilePath], sparing spared: [FilePath] = []) {
-    (self.directories, self.spared) = (directories, directories + spared)
+    (self.directories, self.spared) = (
+      directories, (directories + spared).flatMap { [$0, Self.resolved($0)] }
+    )
+  }
+
+  private static func resolved(_ path: FilePath) -> FilePath {
+    guard let text = realpath(path.string, nil) else { return path }
+    defer { free(text) }
+    return FilePath(String(cString: text))
   }
 
   /// The entries of a directory that are in the way of a restore.
   private func content(of directory: FilePath) throws -> [String] {
     guard try files.exists(directory) else { return [] }
+    let parents = [directory, Self.resolved(directory)]
     return try files.list(directory).map(\.name).filter { name in
       // The root of a new file system has `lost+found`.
       !["lost+found", Self.markerName].contains(name) && !name.hasPrefix(Self.asidePrefix)
-        && !spared.contains { $0.components.starts(with: (directory / name).components) }
+        && !parents.contains { parent in
+          spared.contains { $0.components.starts(with: (parent / name).components) }
+        }
     }
   }
 
@@ -68,9 +80,13 @@ package struct RestoreTarget {
   }
 
   /// Makes all that was written durable. The marker of the first directory goes last, since a node looks only there.
-  package func finish() throws {
+  ///
+  /// - Parameter kept: directories that an interrupted earlier attempt may have filled.
+  package func finish(alsoUnmarking kept: [FilePath] = []) throws {
     for directory in directories { try files.open(directory, [.read, .directory]).syncFileSystem() }
-    for directory in directories.reversed() { try files.removeDurably(directory / Self.markerName) }
+    for directory in kept + directories.reversed() where Self.isUnfinished(directory) {
+      try files.removeDurably(directory / Self.markerName)
+    }
   }
 
   package static func isUnfinished(_ directory: FilePath, in files: any FileSystem = LocalFileSystem())

@@ -184,7 +184,7 @@ package struct StripeBackup: Sendable {
     return paths.sorted()
   }
 
-  /// Writes the stripes again that have lost more chunks than their parity, while clients use the others. It reads only the chunks that
+  /// Writes the stripes again that have lost more chunks than their parity, while clients use the others. It reads only the files that
   /// are on the list of damage.
   ///
   /// - Parameter content: returns nil for a stripe that the backup lacks.
@@ -195,10 +195,11 @@ package struct StripeBackup: Sendable {
     if let refusal = service.refusal { throw refusal }
     await service.chunks.checkDisks()
     if service.state.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(service).run() }
+    let suspects = damagedFiles
     var (last, restored, lost) = (StripeID.start, Set<String>(), Set<String>())
     while case let batch = try await service.batch(after: last), let end = batch.last {
       try Task.checkCancellation()
-      for listed in try await unreadable(among: batch) {
+      for listed in try await unreadable(among: batch, reading: suspects) {
         let stripe = service.location(of: listed.stripe, in: listed.file)
         let name = try await path(of: stripe)
         if let bytes = try await content(stripe) {
@@ -228,13 +229,18 @@ package struct StripeBackup: Sendable {
     }
   }
 
-  private func unreadable(among batch: [ListedStripe]) async throws -> [ListedStripe] {
+  /// Nil if the list of damage has overflowed.
+  private var damagedFiles: Set<UUID>? {
     let known = service.knownDamage.list
-    let groups = Dictionary(grouping: batch) { listed in
-      known[.stripe(origin: listed.origin.fileID, index: listed.stripe.index, version: listed.stripe.version)]
-        != nil
-        || known[.unlistedStripes] != nil
-    }
+    var files: Set<UUID> = []
+    for case .stripe(let origin, _, _) in known.all(.stripe).keys { files.insert(origin) }
+    return known[.unlistedStripes] == nil ? files : nil
+  }
+
+  private func unreadable(among batch: [ListedStripe], reading suspects: Set<UUID>?) async throws
+    -> [ListedStripe]
+  {
+    let groups = Dictionary(grouping: batch) { suspects?.contains($0.origin.fileID) ?? true }
     var found: [ListedStripe] = []
     for (isSuspect, group) in groups {
       let issues = try await service.issues(

@@ -189,3 +189,13 @@ def test_volumes_are_copied_beside_their_server_and_stay_writable(folder):
     server = VolumeServer(folder / "new", [VARVE, "volume"], master, "-minFreeSpace=0")
     assert all(get(server.port, f"/{fid}") == content for fid, content in files.items())
     store(last)
+
+
+def test_lost_blobs_return_to_a_running_node(folder, blobs):
+    node = Node(folder / "node", {"backup.location": str(folder / "backups")})
+    node.settings |= blobs.settings(node)
+    blobs.upload(node.start(), 1000)
+    create(node)
+    shutil.rmtree(node.data / "files/spaces")
+    assert "restored 1 blob" in recover(node).stdout
+    blobs.check(node)

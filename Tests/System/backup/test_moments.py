@@ -45,7 +45,7 @@ def test_a_moment_ignores_the_times_of_producers_and_splits_no_transaction(folde
     restored = new_node(folder / "restored")
     for mistyped, reason in (("2001", "before the first moment"), ("2201", "after the backup")):
         assert reason in recover(restored, place, "--as-of", mistyped + "-01-01T00:00:00Z", code=BAD_DATA).stderr
-    assert "left out 4 later records of paid\n" in recover(restored, place, "--as-of", wanted).stdout
+    assert " 4 later records of paid\n" in recover(restored, place, "--as-of", wanted).stdout
     ledger.node = restored.start()
     # The producer's next instance aborts the open transaction.
     Producer({"bootstrap.servers": restored.settings["kafka.listen"], "transactional.id": "transfer"}).init_transactions(PATIENCE)

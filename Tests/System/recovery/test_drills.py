@@ -195,7 +195,7 @@ def majority(site):
 def everything(site):
     site.destroy(site.nodes, "data", "disks")
     site.read_guide("Everything is lost")
-    site.run(site.first, "varve recover")
+    site.run(site.first, "varve recover --from-backup" if site.postgres else "varve recover")
     site.grow_from_the_backup()
 
 

@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 
-from ..backup.commands import create, files_node, recover, values, verify_node
-from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, USAGE
-from ..harness import PATIENCE, VARVE
+from ..backup.commands import backup, create, files_node, recover, values, verify_node
+from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, USAGE, write
+from ..harness import PATIENCE, VARVE, Node
 from ..harness.moments import moment
 
 EARLY, LATE = os.urandom(300_000), os.urandom(300_000)
@@ -103,3 +103,68 @@ def test_content_that_has_rotted_beyond_parity_comes_from_the_backup(node):
     assert "the lost content of 2 files" in recover(node).stdout
     assert has_all(node)
     node.wait_until("the end of the alarm", lambda: node.run("files", "health-check", code=None).returncode == 0)
+
+
+def test_a_key_comes_from_the_last_complete_backup(node):
+    node.run("access", "add", "auditor")
+    create(node)
+    key = (node.data / "access.key").read_bytes()
+    (node.data / "access.key").unlink()
+    backup(node, "create", code=BAD_DATA)
+    recover(node)
+    assert (node.data / "access.key").read_bytes() == key
+
+
+def test_a_moment_after_a_repair_has_none_of_the_records_that_were_given_up(node):
+    [segment] = node.data.glob("log/jobs-0/*.log")
+    segment.write_bytes(segment.read_bytes().replace(b"early", b"?????"))
+    node.run("log", "repair", "jobs", "--truncate", "--yes")
+    node.run("log", "append", "jobs", "instead")
+    wanted = moment()
+    create(node)
+    recover(node, "--as-of", wanted)
+    assert values(node, "jobs") == ["instead"]
+
+
+def test_the_folders_that_were_set_aside_are_a_working_node(node):
+    wanted = moment()
+    create(node)
+    node.store("/newest", b"newest")
+    recover(node, "--as-of", wanted)
+    node.settings["data"] = "data/aside-1"
+    for disk in node.settings["files.disks"].values():
+        disk["path"] += "/aside-1"
+    assert node.retrieve("/newest") == b"newest"
+
+
+COUNTER = """-- @from clicks typed by field type
+create table counts (id text not null, n integer not null, primary key (id));
+-- @on Click (id text)
+insert into counts (id, n) values (:id, 1) on conflict (id) do update set n = counts.n + 1;
+"""
+
+
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+def test_lost_tables_over_a_compacted_topic_stop_until_they_come_from_the_backup(request, folder, store):
+    def has_all_clicks():
+        return node.run("query", "counter", "--sql", "select n from counts", "--json", code=None).stdout.strip() == '{"n":40}'
+
+    def new_store():
+        return request.getfixturevalue("postgres").node_settings() if store == "postgres" else {}
+
+    node = Node(folder / "node", {"backup.location": str(folder / "backups")} | new_store()).start()
+    node.run("log", "topic", "create", "clicks", "--segment-bytes=4KiB", "--cleanup=compact")
+    for _ in range(4):
+        node.run("log", "append", "clicks", "--key=a", input=('{"type": "Click", "id": "a"' + " " * 400 + "}\n") * 10)
+    node.run("projections", "apply", write(folder / "counter.sql", COUNTER))
+    node.wait_until("the tables", has_all_clicks)
+    node.wait_for_lines("snapshot taken", count=store == "sqlite")
+    create(node)
+    node.stop()
+    shutil.rmtree(node.data / "projections", ignore_errors=True)
+    node.settings |= new_store()
+    node.start().wait_until("the report", lambda: "would give other rows" in node.run("status", code=None).stdout)
+    assert "the tables of counter are missing" in backup(node, "create", "--keep=1", code=BAD_DATA).stderr
+    assert "restored the tables of counter" in recover(node).stdout
+    node.stop()
+    node.start().wait_until("the restored tables", has_all_clicks)

@@ -24,7 +24,7 @@ def check(clients, node):
 def restore(node, place):
     node.kill()
     shutil.rmtree(node.data)
-    recover(node, place)
+    recover(node, place, "--from-backup")
     return node.start()
 
 

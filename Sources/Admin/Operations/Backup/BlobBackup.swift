@@ -108,22 +108,50 @@ struct BlobBackup {
       guard let entry = entries[blob.key.name]?.first else {
         return try source.lose("the \(blob.key), which no backup has")
       }
-      guard var upload = try await store.begin(blob.name, bytes: entry.bytes) else { return }
-      do {
-        try await source.repository.read(entry) { piece in
-          try await upload.write(piece)
-          advance(piece.count)
-          return true
-        }
-        _ = try await upload.finish()
-      } catch {
-        await upload.abandon()
-        guard error is BackupDamage else { throw error }
-        try source.lose("a blob: \(error)")
+      guard let upload = try await store.begin(blob.name, bytes: entry.bytes) else { return }
+      do { try await copy(entry, from: source, to: upload, advance) } catch let damage as BackupDamage {
+        try source.lose("a blob: \(damage)")
       }
     } take: { _, outcome in
       try outcome.get()
       return true
+    }
+  }
+
+  /// Adds the blobs that the store lacks. Returns their number, and the number of those that the backup lacks too.
+  func restoreMissing(from source: RestoreSource?) async throws -> (restored: Int, lost: Int) {
+    guard let store else { return (0, 0) }
+    let entries = source?.entries(of: .blob) ?? [:]
+    var (restored, lost) = (0, 0)
+    for blob in try await list() {
+      guard let size = blob.file?.size, try await store.content(of: blob.name)?.bytes != size else {
+        continue
+      }
+      guard let source, let entry = entries[blob.key.name]?.first(where: { $0.bytes == size }) else {
+        lost += 1
+        continue
+      }
+      try await copy(entry, from: source, to: store.replace(blob.name)) { _ in }
+      restored += 1
+    }
+    return (restored, lost)
+  }
+
+  private func copy(
+    _ entry: BackupEntry, from source: RestoreSource, to writer: any BlobWriter,
+    _ advance: BackupObserver.Advance
+  ) async throws {
+    var upload = writer
+    do {
+      try await source.repository.read(entry) { piece in
+        try await upload.write(piece)
+        advance(piece.count)
+        return true
+      }
+      _ = try await upload.finish()
+    } catch {
+      await upload.abandon()
+      throw error
     }
   }
 }

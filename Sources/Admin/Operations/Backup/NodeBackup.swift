@@ -84,6 +84,9 @@ struct NodeBackup {
     guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
     writer.manifest.epoch = epoch
     writer.manifest.timeline = timeline
+    for topic in log.topics where topic.timeline.beganAt > 0 {
+      writer.manifest.forks[topic.id] = topic.timeline.beganAt
+    }
     let listing = try await stripes?.list()
     if let listing, let index = cuts.firstIndex(where: { $0.partition.id == listing.partition }) {
       cuts[index].end = listing.end
@@ -117,9 +120,28 @@ struct NodeBackup {
     }
   }
 
+  /// A backup without the tables that the log cannot compute must not let pruning remove the last backup with them.
+  private func checkSnapshots(for writer: BackupWriter) async throws {
+    let (tables, names) = (
+      try await TablesBackup(of: log, on: node.loop), writer.manifest.entries(of: .tables).map(\.key.name)
+    )
+    for name in tables.irreplaceable where !tables.canCompute(name) {
+      if names.contains(where: { $0.hasPrefix("\(ReadModelStorage.directoryName)/\(name)/snapshots/") }) {
+        continue
+      }
+      // Tables that are still there get a snapshot within minutes.
+      if try await tables.hasTables(name, in: node.running(ProjectionsFeature.self).engine.readModels) {
+        continue
+      }
+      writer.omit("the tables of \(name) are missing, and the log lacks their events; run `varve recover`")
+    }
+  }
+
   /// A database server has no snapshots, so the backup takes its own of the tables that the log cannot compute again.
   private func addServerTables(to writer: BackupWriter) async throws {
-    guard case .schemas = try ReadModelStorage(node.configuration) else { return }
+    guard case .schemas = try ReadModelStorage(node.configuration) else {
+      return try await checkSnapshots(for: writer)
+    }
     // Backups to several locations may run at once, and each removes what a crash has left of its predecessor.
     let location = ByteBuffer(writer.repository.location)
     let scratch = ReadModelDirectory(

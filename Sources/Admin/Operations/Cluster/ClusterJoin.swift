@@ -87,7 +87,8 @@ struct ClusterJoin: Sendable {
     guard let found = try names.first(where: ClusterDirectory(in: data).hasContent) else { return }
     throw CommandFailure(
       .data, "\(data) has data already: \(found)",
-      hint: "a node joins with an empty data directory, and copies everything from the leader")
+      hint: "a node joins with an empty data directory, and copies everything from the leader; "
+        + "if the cluster was restored from a backup, the node needs empty disks too")
   }
 
   /// Asks the token's nodes until one gives a final response. Without one, it returns a refusal.

@@ -110,7 +110,7 @@ package struct NodeOverview: Codable, Sendable {
           severity: .warning, subject: "retention",
           text:
             "a repair or a restore has suspended the retention and compaction of \(held.count.counted("topic")), first \(first)",
-          remedy: "commit the positions that `varve log consumers list` lacks; "
+          remedy: "let your consumers read what they need; "
             + "then change the topic's retention or cleanup with `varve log topic alter`, or keep them with `varve log retention \(first) --resume`"
         ))
     }
@@ -172,7 +172,7 @@ package struct NodeOverview: Codable, Sendable {
     for name in unreachable {
       add(
         .warning, "node \(name)", "there is no connection to it",
-        remedy: "start it or repair its network; if it is lost, remove it from the cluster and add another",
+        remedy: "start it or repair its network; if it is lost, see docs/operating/recovery.md",
         concernsCluster: true)
     }
     for service in services {
@@ -180,7 +180,7 @@ package struct NodeOverview: Codable, Sendable {
       let remedy =
         switch service.state {
         case .failed: "remove the cause, and restart the node"
-        case .degraded: "the rest of the service works; repair what the message names"
+        case .degraded: "repair what the message names"
         default: "remove the cause that the message names, and the node goes on"
         }
       add(

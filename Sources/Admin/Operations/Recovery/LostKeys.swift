@@ -3,7 +3,7 @@ import Core
 import Disk
 package import Node
 
-/// The key files that a data directory has lost, and that its backup has. A key that the operator has replaced is not among them.
+/// The key files that a data directory has lost, and that its backup has.
 package struct LostKeys: Sendable {
   private static let fileBytesMaximum = 8 << 20
 
@@ -11,27 +11,46 @@ package struct LostKeys: Sendable {
   private var contents: [String: ByteBuffer] = [:]
   private let files = LocalFileSystem()
 
+  /// The key files that only the backup has. They stay away, since the operator may have removed their users.
+  package private(set) var absentUsers: [String] = []
+
   package var names: [String] { contents.keys.sorted() }
 
   package init(of configuration: NodeConfiguration, in source: RestoreSource) async throws {
     data = configuration.dataPath
-    for entry in source.last.entries(of: .secret) {
+    var hasReplacedKeys = false
+    for entry in source.entries(of: .secret).values.compactMap(\.last) {
       let (name, copy) = (entry.key.name, try await source.repository.content(of: entry))
       if let key = SharedKey.allCases.first(where: { $0.path == name }) {
         // A file that cannot be read counts as lost.
         let found = try? files.contents(of: data / name, bytesMaximum: Self.fileBytesMaximum)
-        if key.choose(found: found, copy: copy) != found { contents[name] = copy }
+        let chosen = key.choose(found: found, copy: copy) ?? copy
+        let wanted = [.access, .federation].contains(key) ? Self.ring(chosen, adding: copy) : chosen
+        if wanted != found { contents[name] = wanted }
+        if key == .access && chosen != copy { hasReplacedKeys = true }
       } else if try !files.exists((data / name).parent) {
-        // If only this file were missing, the operator would have removed its user.
         contents[name] = copy
+      } else if try !files.exists(data / name) {
+        absentUsers.append(name)
       }
     }
+    // The next start makes a new one.
+    if hasReplacedKeys { contents[SharedKey.localUser.path] = nil }
+  }
+
+  /// A node that had lost such a file may have made a new key, so events can depend on the keys of both.
+  private static func ring(_ own: ByteBuffer, adding other: ByteBuffer) -> ByteBuffer {
+    func keys(_ ring: ByteBuffer) -> [Substring] {
+      (String(validating: ring) ?? "").split(whereSeparator: \.isWhitespace)
+    }
+    let missing = keys(other).filter { !keys(own).contains($0) }
+    return missing.isEmpty ? own : ByteBuffer((keys(own) + missing).map { "\($0)\n" }.joined())
   }
 
   package func restore() throws {
     for (name, content) in contents {
       try files.createDirectories((data / name).parent)
-      if try files.exists(data / name) { try files.rename(data / name, to: data / "\(name).damaged") }
+      if try files.exists(data / name) { try files.rename(data / name, to: data / "\(name).former") }
       try files.replace(atomically: data / name, with: content)
     }
   }

@@ -53,21 +53,21 @@ package struct NodeRestore {
   }
 
   /// Throws if the restore cannot begin. Returns the directories whose content it will set aside.
-  ///
-  /// - Parameter ownsBlobs: true if the node that has used the store of blobs is the one that is replaced.
-  package func check(ownsBlobs: Bool) async throws -> [FilePath] {
+  package func check() async throws -> [FilePath] {
     guard configuration.files.isEnabled || source.last.entries(of: .stripe).isEmpty else {
       throw Self.noDisks
     }
     try source.loseOmissions()
+    if try await !source.repository.hasPacks(of: source.last) { try source.lose("the content of that pack") }
     try await FoundDisks.requireAvailable(
       disks, forLogAt: LogDirectories(data: data).log, mounted: keptDisks == nil)
-    let occupied = try target.check(recognizing: [DataDirectory.lockName, DiskMarker.fileName])
-    try await requireOwnSchema()
-    // An earlier attempt has passed this check, and may have written blobs.
+    return try target.check(recognizing: [DataDirectory.lockName, DiskMarker.fileName])
+  }
 
-    if !ownsBlobs && !RestoreTarget.isUnfinished(data) { try await requireNoBlobs() }
-    return occupied
+  /// The stores outside the directories that a node has used. The restored node would replace their tables, and delete their later blobs.
+  package func usedStores() async throws -> [String] {
+    let (schema, hasBlobs) = (try await usedSchema(), try await hasBlobs())
+    return [schema, hasBlobs ? "the store of sync.blobs" : nil].compactMap(\.self)
   }
 
   package func run() async throws {
@@ -93,7 +93,7 @@ package struct NodeRestore {
         )
       }
     }
-    try target.finish()
+    try target.finish(alsoUnmarking: Array(disks.values))
   }
 
   /// Computes the tables of built-in projections from a backup, in a temporary directory. Returns the names of those that it has.
@@ -141,11 +141,12 @@ package struct NodeRestore {
     .configuration, "the backup has a file system, but the configuration names no disks for it",
     hint: "pass the configuration of the new node with --config")
 
-  private func requireOwnSchema() async throws {
+  private func usedSchema() async throws -> String? {
     let (storage, topics) = (try ReadModelStorage(configuration), source.last.partitions.map(\.topicID))
-    try await TemporaryEventLoop.with { loop in
-      try await storage.with(.full, on: loop) { models in
-        guard let schemas = models as? ReadModelSchemas else { return }
+    guard case .schemas = storage else { return nil }
+    return try await TemporaryEventLoop.with { loop in
+      try await storage.with(.full, on: loop) { models -> String? in
+        guard let schemas = models as? ReadModelSchemas else { return nil }
         do throws(EngineError) {
           try await schemas.requireLog(with: topics)
           try await schemas.requireNoOtherWriter()
@@ -153,16 +154,9 @@ package struct NodeRestore {
           guard case .foreignSchema = error else { throw error }
           throw CommandFailure(.cannotCreate, error.description)
         }
+        return try await models.projections().isEmpty ? nil : models.location
       }
     }
-  }
-
-  /// The restored server would delete the later blobs as orphans, although the original server may still be using them.
-  private func requireNoBlobs() async throws {
-    guard try await hasBlobs() else { return }
-    throw CommandFailure(
-      .cannotCreate, "the store of sync.blobs is not empty",
-      hint: "if the node that has used it is lost, add --from-backup; for a drill, name a new bucket or path")
   }
 
   private func hasBlobs() async throws -> Bool {
@@ -298,8 +292,9 @@ package struct NodeRestore {
     for name in tables.irreplaceable {
       let models = try await features.running(ProjectionsFeature.self).engine.readModels
       try await (models as? ReadModelSchemas)?.attach(to: log)
-      if try await tables.restore(name, from: snapshots, into: models) { continue }
-      try source.lose("the tables of \(name): the log lacks their events, and no snapshot fits the log")
+      if let loss = try await tables.restore(name, from: snapshots, into: models) {
+        try source.lose("the tables of \(name): \(loss)")
+      }
     }
   }
 }

@@ -14,6 +14,7 @@ import Node
 import NodeTables
 import Projections
 import Runtime
+import Sync
 
 /// The last step of `varve recover`, which is the only one on a running node or cluster.
 package enum RecoveryOperations {
@@ -43,7 +44,8 @@ package enum RecoveryOperations {
     if let key = request.encryptionKey { configuration.encryptionKey = Secret(key) }
     return try await configuration.withRepository(at: request.location, call.backupObserver) { repository in
       try await RecoveryCompletion(
-        features, from: RestoreSource(from: repository, backup: id, acceptsLoss: true)
+        features,
+        from: RestoreSource(from: repository, backup: id, acceptsLoss: true).withLastCompleteBackup()
       ).run()
     }
   }
@@ -71,6 +73,13 @@ package struct RecoveryCompletion {
     }
     try await restoreTables(of: log, &report)
     if log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(&report) }
+    if let configuration = features.configuration, log.hasTopic(try SyncDomain().topic) {
+      let (restored, lost) = try await BlobBackup(in: features, configuration).restoreMissing(from: source)
+      if restored > 0 { report.restored.append(restored.counted("blob") + " of the sync server") }
+      if lost > 0 {
+        report.lost.append("the sync server lacks \(lost.counted("blob")), which apps have to upload again")
+      }
+    }
     return report
   }
 
@@ -100,19 +109,20 @@ package struct RecoveryCompletion {
     for name in tables.irreplaceable where !tables.canCompute(name) {
       let models = try await features.running(ProjectionsFeature.self).engine.readModels
       try await (models as? ReadModelSchemas)?.attach(to: log)
-      if try await models.current(of: name) != nil { continue }
+      if try await tables.hasTables(name, in: models) { continue }
       let folder = "\(ReadModelStorage.directoryName)/\(name)/snapshots/"
-      let wanted = (source?.last.entries(of: .tables) ?? []).filter { $0.key.name.hasPrefix(folder) }
+      let wanted = (source?.entries(of: .tables) ?? [:]).values.compactMap(\.first).filter {
+        $0.key.name.hasPrefix(folder)
+      }
       let missing = try await loop.pool.perform {
         try wanted.map { ($0, data / $0.key.name) }.filter { try !LocalFileSystem().exists($0.1) }
       }
       try await source?.restore(missing, step: "restoring the tables of \(name)")
-      if try await tables.restore(name, from: snapshots, into: models) {
+      if let loss = try await tables.restore(name, from: snapshots, into: models) {
+        report.lost.append("the tables of \(name): \(loss)")
+      } else {
         report.restored.append(
           "the tables of \(name)" + (features.isServing ? "; restart the node to use them" : ""))
-      } else {
-        report.lost.append(
-          "the tables of \(name) are missing: the log lacks their events, and no snapshot fits the log")
       }
     }
   }

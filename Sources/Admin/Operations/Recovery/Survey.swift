@@ -29,14 +29,19 @@ package struct Survey: Sendable {
     remains.isRunning = try files.exists(lock) && FileLock.holder(files, of: lock) != nil
     (remains.hasBackup, remains.isOnKafka) = (backup != nil, configuration.isOnKafka)
     if RestoreTarget.isUnfinished(data) {
-      findings.append(("data", "\(data) has an unfinished restore"))
+      findings.append(
+        ("data", "\(data) has an unfinished restore; any former content is in its folders aside-N"))
     } else {
       try configuration.logDirectories.requireOwnFormat()
       remains.isMember = try ClusterDirectory(in: data).exists
       try examineLog()
     }
     try await examineDisks()
-    findings.append(("backup", backup.map { "\($0.id), of a \($0.source)" } ?? "none"))
+    findings.append(
+      (
+        "backup",
+        backup.map { "\($0.id), of a \($0.source)\($0.omissions.isEmpty ? "" : ", incomplete")" } ?? "none"
+      ))
     if !remains.isRunning { try await examineCluster() }
   }
 

@@ -32,7 +32,7 @@ struct StatusCommand: DataCommand {
         let address = service.keyToEnable.map { "(set \($0))" } ?? service.addresses.joined(separator: "  ")
         services.append(service.name, service.state.rawValue, address.isEmpty ? "-" : address)
       }
-      var backup = node.makesBackups ? "none yet" : "the leader makes the backups"
+      var backup = node.makesBackups ? "none by this node yet" : "the leader makes the backups"
       if node.makesBackups, let time = node.lastBackupAt, let age = node.backupAgeSeconds {
         backup = "\(time.brief), \(age / 3600) h \(age / 60 % 60) min ago"
       }

@@ -135,7 +135,11 @@ struct ClusterStatusCommand: DataCommand {
       if let obstacle = status.obstacle {
         let state =
           status.unfollowedLeader.map { "this node does not follow the leader \($0)" } ?? "there is no leader"
-        throw CommandFailure(.unavailable, "\(state): \(obstacle)")
+        throw CommandFailure(
+          .unavailable, "\(state): \(obstacle)",
+          hint:
+            "the table shows the last known states; if nodes are lost for good, see docs/operating/recovery.md"
+        )
       }
       if let outage = status.leaderOutage { throw CommandFailure(.unavailable, outage) }
     }

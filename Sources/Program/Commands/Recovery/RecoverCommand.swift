@@ -93,13 +93,16 @@ struct RecoverCommand: DataCommand {
   {
     let survey = try await Survey(of: configuration, backup: source?.last)
     try show(survey.findings, console)
+    if survey.remains.log == .unrelated && !prefersBackup { throw RecoveryPlan.otherLog }
     switch (try RecoveryPlan(for: survey.remains, goal), source) {
     case (.restore(let keepsDisks), let source?):
       try await restore(configuration, from: source, survey.remains, keepsDisks: keepsDisks, console)
     case (.restore, nil): preconditionFailure("only a plan with a backup restores")
     case (.continueAlone, _): try await continueAlone(configuration, console)
-    case (.returnToKafka, _): try await returnToKafka(configuration, from: source, console)
-    case (.complete, _): try await complete(configuration, from: source, survey.remains, console)
+    case (.returnToKafka, _):
+      try await returnToKafka(configuration, from: source?.withLastCompleteBackup(), console)
+    case (.complete, _):
+      try await complete(configuration, from: source?.withLastCompleteBackup(), survey.remains, console)
     }
   }
 
@@ -111,13 +114,23 @@ struct RecoverCommand: DataCommand {
   ) async throws {
     let restore = try NodeRestore(source, into: configuration, keeping: keepsDisks ? remains.disks : nil)
     // Without remains of its own, this may be a drill whose configuration still names the stores of the real node.
-    let isOriginal = prefersBackup || keepsDisks || [.current, .behindBackup].contains(remains.log)
-    let occupied = try await restore.check(ownsBlobs: isOriginal)
+    let isOriginal =
+      keepsDisks || [.current, .behindBackup].contains(remains.log)
+      || RestoreTarget.isUnfinished(configuration.dataPath)
+    let (occupied, stores) = (try await restore.check(), try await restore.usedStores())
+    if let store = stores.first, !isOriginal, !prefersBackup || remains.runningPeer != nil {
+      throw CommandFailure(
+        .cannotCreate, "\(store) is not empty",
+        hint:
+          "a copy needs stores of its own; only if the node that has used them is lost, --from-backup takes them over"
+      )
+    }
     let time = BackupID(milliseconds: source.moment?.cut.time ?? source.last.time).time
-    let steps =
-      occupied.map { "set the content of \($0) aside" }
-      + ["restore topics, keys and \(keepsDisks ? "tables" : "files") from the backup"]
-      + (keepsDisks ? ["take the files from the disks, and only their lost content from the backup"] : [])
+    var steps = occupied.map { "set the content of \($0) aside" } + stores.map { "take over \($0)" }
+    steps.append("restore topics, keys and \(keepsDisks ? "tables" : "files") from the backup")
+    if keepsDisks {
+      steps.append("take the files from the disks, and only their lost content from the backup")
+    }
     let losses =
       ["all changes after \(time)" + (keepsDisks ? ", except those of files" : "")]
       + (source.moment?.omissions ?? [])
@@ -135,7 +148,7 @@ struct RecoverCommand: DataCommand {
     }
     let start =
       source.last.source == .cluster && !keepsDisks
-      ? "unless cluster.bootstrap is set, run `varve cluster init`; start this node, and let the others join with empty directories"
+      ? "unless cluster.bootstrap is set, run `varve cluster init`; start this node, and let the others join with new data directories and disks"
       : "start the node"
     try show(
       [start, Self.revocationAdvice, "run `varve backup create`, except in a drill"].map { ("next", $0) },
@@ -151,7 +164,10 @@ struct RecoverCommand: DataCommand {
           "plan",
           "make this node the only one of its cluster; this is right only if the others cannot elect a leader again"
         ),
-        ("lost", "all records that only other nodes have; compare those that are left with --dry-run"),
+        (
+          "lost",
+          "any records that the cluster has taken without this node; compare those that are left with --dry-run"
+        ),
       ], console)
     guard try ask(console) else { return }
     try await TemporaryEventLoop.with { try await ClusterFounding(configuration, on: $0).recover() }
@@ -200,8 +216,8 @@ struct RecoverCommand: DataCommand {
     steps += (keys?.names ?? []).map { "restore the key \($0) from the backup" }
     steps.append(
       source == nil ? "look for lost files" : "take lost content of files and lost tables from the backup")
-    if remains.isMember {
-      steps.append("this needs a leader; if the majority is lost for good, stop all nodes first")
+    steps += (keys?.absentUsers.sorted() ?? []).map {
+      "leave out \($0); unless you have removed it, take it from a restored copy"
     }
     let losses =
       remains.log == .lost
@@ -231,7 +247,8 @@ struct RecoverCommand: DataCommand {
 
   private static let contentAdvice =
     "run `varve recover` again on the running cluster, which finds the content of files"
-  private static let revocationAdvice = "repeat the latest revocations, since they may be lost"
+  private static let revocationAdvice =
+    "repeat the latest revocations and replacements of keys, since they may be lost"
 
   private func callNode(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console)
     async throws -> RecoveryOperations.Report
@@ -254,7 +271,8 @@ struct RecoverCommand: DataCommand {
         hint: "all the rest is back. If disks or nodes are only away, bring them back and run this again; "
           + "otherwise see \"Something is still lost\" in docs/operating/recovery.md")
     }
-    try console.print("no file or table is missing")
+    try console.print(
+      "no file or table is missing; `varve log verify` and `varve files verify` also read all bytes")
   }
 
   // MARK: The dialogue

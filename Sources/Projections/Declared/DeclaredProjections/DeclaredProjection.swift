@@ -402,8 +402,12 @@ public final class DeclaredProjection: Sendable {
       return try await openBuild(restored, of: target, isRestored: true)
     }
     if let begun { return begun }
-    if state.withLock({ $0.active >= target.number }) && context.log.compactsEvents(of: target) {
-      counts.logger.warning("rebuilding from a compacted topic, which can give other rows")
+    if state.withLock({ $0.active >= target.number }) && context.log.hasCompactedAway(eventsOf: target) {
+      throw DeclaredProjectionError(
+        "the tables of \(name) are lost, and its compacted topic would give other rows",
+        hint:
+          "`varve recover` takes them from the backup, and `varve replay --projection \(name)` builds new ones"
+      )
     }
     return try await openBuild(
       try await context.models.newGeneration(of: name, version: target.number), of: target)

@@ -30,13 +30,26 @@ package struct TablesBackup: Sendable {
     !revisionsInUse(of: name).allSatisfy(lacksEvents)
   }
 
+  /// False if the tables in use are missing or damaged.
+  package func hasTables(_ name: ProjectionName, in models: any ReadModels) async throws -> Bool {
+    guard let generation = try await models.current(of: name) else { return false }
+    do {
+      return try await models.read(generation, on: loop, allowsLongQueries: true) {
+        try await TablesState.read(from: $0) != nil
+      }
+    } catch let error where error.showsDamage {
+      return false
+    }
+  }
+
   /// The active revision, and the later ones that may replace it at any time.
   private func revisionsInUse(of name: ProjectionName) -> [Revision] {
     history.entries[name].map { entry in entry.revisions.filter { $0.number >= entry.activated } } ?? []
   }
 
   private func lacksEvents(of revision: Revision) -> Bool {
-    log.hasDeleted(from: revision.start, of: revision) || (try? revision.partitions(in: log)) == nil
+    log.hasDeleted(from: revision.start, of: revision) || log.hasCompactedAway(eventsOf: revision)
+      || (try? revision.partitions(in: log)) == nil
   }
 
   /// Adds a snapshot of the tables in use to a directory; nil if the projection has no tables.
@@ -60,15 +73,18 @@ package struct TablesBackup: Sendable {
 
   /// Gives a database server the tables of a restored snapshot. With SQLite, the start of the node restores them.
   ///
-  /// - Returns: false if neither a snapshot nor the log can give the tables.
+  /// - Returns: the reason why the projection cannot go on; nil if it can.
   package func restore(
     _ name: ProjectionName, from directory: ReadModelDirectory, into models: any ReadModels
-  ) async throws -> Bool {
+  ) async throws -> String? {
     let found = try await directory.newestSnapshot(of: name, on: loop.pool, .disabled) { _, tables in
-      try await TablesState.read(from: tables).flatMap { isContinued($0) ? $0 : nil }
+      try await TablesState.read(from: tables).flatMap { isInPastOfLog($0) ? $0 : nil }
     }
-    guard let found else { return canCompute(name) }
-    if models.snapshotStore != nil { return true }
+    let hasGap = found.map { log.hasDeleted(from: $0.state.positions, of: $0.state.revision) } ?? false
+    guard let found, !hasGap || (models.snapshotStore == nil && !canCompute(name)) else {
+      return canCompute(name) ? nil : "the log lacks their events, and no snapshot fits the log"
+    }
+    if models.snapshotStore != nil { return nil }
     let generation = try await models.newGeneration(of: name, version: found.state.revision.number)
     let store = try await models.open(generation, on: loop)
     try await withCleanup {
@@ -84,17 +100,16 @@ package struct TablesBackup: Sendable {
     try await models.makeCurrent(generation)
     // A node with a database server would never prune them.
     try directory.removeCopies(of: name)
-    return true
+    return hasGap
+      ? "only their rows of the backup are left, and they stay stopped, since retention has deleted the next events"
+      : nil
   }
 
-  private func isContinued(_ state: TablesState) -> Bool {
+  private func isInPastOfLog(_ state: TablesState) -> Bool {
     // Tables outlast the deletion of their topics.
     let partitions = (try? state.revision.partitions(in: log)) ?? []
     return history.entries[state.revision.name]?.revisions.contains(state.revision) == true
-      && partitions.allSatisfy { partition in
-        let (extent, position) = (partition.extent(), state.positions[partition.id, default: 0])
-        return extent.first.value <= position && position <= extent.end.value
-      }
+      && partitions.allSatisfy { state.positions[$0.id, default: 0] <= $0.extent().end.value }
   }
 }
 

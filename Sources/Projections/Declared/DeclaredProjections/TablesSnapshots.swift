@@ -85,6 +85,8 @@ final class TablesSnapshots: Sendable {
     var found = try await find { try self.canContinue($0, as: target) }
     if found == nil, let fetch = context.settings.fetchSnapshot,
       context.log.hasDeleted(from: target.start, of: target)
+        || context.history.withLock({ $0.entries[name]?.activated == target.number })
+          && context.log.hasCompactedAway(eventsOf: target)
     {
       try await fetch(target) { [self] path in
         let state = try await directory.inspectSnapshot(at: path, on: context.loop.pool) {
@@ -149,6 +151,16 @@ extension EventLog {
   func removesEvents(of revision: Revision) -> Bool {
     compactsEvents(of: revision)
       || sources(of: revision).contains { $0.settings.expiresEvents || hasBaselines(of: $0.id.topic) }
+  }
+
+  /// True if compaction may have removed events on which the rows depend, as those of a counter do.
+  func hasCompactedAway(eventsOf revision: Revision) -> Bool {
+    let compacted = sources(of: revision).filter {
+      $0.settings.cleanup.compacts && $0.segmentStart(of: $0.nextOffset) > .zero
+    }
+    // The projection itself reports a declaration that cannot be parsed.
+    return !compacted.isEmpty
+      && (try? revision.parse())?.warnings(compactedTopics: Set(compacted.map(\.id.topic))).isEmpty == false
   }
 
   func compactsEvents(of revision: Revision) -> Bool {

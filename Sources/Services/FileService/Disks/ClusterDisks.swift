@@ -288,7 +288,8 @@ public final class ClusterDisks: Sendable {
     if !byCommand, let former, snapshot.lineage.isAbandoned(disk.path, by: former) {
       let remedy =
         former.state == .retired
-        ? "remove the disk from files.disks" : "set the path in files.disks to \(former.path)"
+        ? "remove the disk from files.disks, or give it an empty directory"
+        : "set the path in files.disks to \(former.path)"
       throw FileOperationError(.exists, "\(disk.path) was retired: \(remedy)")
     }
     let marker = marker(of: disk.name, on: former.map(snapshot.lineage.origin)?.node ?? node)

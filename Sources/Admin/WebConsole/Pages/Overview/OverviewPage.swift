@@ -175,7 +175,7 @@ enum OverviewPage {
     let states = parts.map {
       $0.state == .ready ? Markup.tag($0.name) : .state(.warning, "\($0.name): \($0.state.rawValue)")
     }
-    var backup = Markup.text(node.makesBackups ? "none yet" : "the leader makes the backups")
+    var backup = Markup.text(node.makesBackups ? "none by this node yet" : "the leader makes the backups")
     if node.makesBackups, let time = node.lastBackupAt, let age = node.backupAgeSeconds {
       backup = "\(duration: Duration.seconds(age)) ago <small>at \(time)</small>"
     }
