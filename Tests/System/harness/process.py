@@ -17,8 +17,9 @@ VARVE = PROGRAMS / "varve"
 
 started = []
 # No test may use the cloud account of the machine that runs it.
-WITHOUT_AWS = {name: "" for name in os.environ if name.startswith("AWS_")}
-WITHOUT_AWS |= {"AWS_EC2_METADATA_DISABLED": "true", "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent"}
+for variable in [name for name in os.environ if name.startswith("AWS_")]:
+    del os.environ[variable]
+os.environ |= {"AWS_EC2_METADATA_DISABLED": "true", "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent"}
 
 
 class Process(subprocess.Popen):
@@ -36,7 +37,7 @@ class Process(subprocess.Popen):
         # This covers a test run that is itself killed. Linux sends the signal when the starting thread ends.
         if threading.current_thread() is threading.main_thread():
             launcher = ["setpriv", "--pdeathsig=KILL", *launcher]
-        environment = os.environ | WITHOUT_AWS | {name: str(value) for name, value in (env or {}).items()}
+        environment = os.environ | {name: str(value) for name, value in (env or {}).items()}
         with open(self.log, "ab") as output:
             self.log_start = output.tell()
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
