@@ -122,7 +122,7 @@ package final class SharedPrincipals: Sendable {
     return .degraded(
       reason:
         "another node has removed or changed these \(place), so make the same edit here: \(SharedSettings.list(names)); "
-        + "to undo a removal, remove the secret here too, and then put it back"
+        + "a removal is undone on the node that made it, or with a new secret"
     )
   }
 }

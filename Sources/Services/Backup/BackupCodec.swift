@@ -124,7 +124,9 @@ package struct BackupCodec: Sendable {
         found == Self.noKeyID ? ("not encrypted", Self.noKey) : ("encrypted with another key", "that key")
       throw CommandFailure(
         .configuration, "the backup \(id) is \(state)",
-        hint: "to use this location, set backup.encryption_key to \(value); a new key needs a new location")
+        hint:
+          "if you have made that backup, set backup.encryption_key to \(value); a new key needs a new location"
+      )
     }
     let manifest = try Manifest(
       parsing: open(rest, in: id, label: ByteBuffer(path), bytesMaximum: bytesMaximum))

@@ -63,8 +63,8 @@ package struct LogRestore {
   /// A partition as one backup has it.
   private struct Copy {
     let backup: BackupID
-    let extent: PartitionCut.Extent
-    let segments: [(base: Int64, entry: BackupEntry)]
+    var extent: PartitionCut.Extent
+    var segments: [(base: Int64, entry: BackupEntry)]
 
     var start: Int64 { segments.first?.base ?? extent.end }
   }
@@ -109,7 +109,7 @@ package struct LogRestore {
     let isListDamaged = source.losses > losses
     let listed = try await pool.blocking { [log] in try log.topics() }
     let topics = (isListDamaged ? completing(listed) : listed).filter { isNeeded($0.name) }
-    try await restore(topics, domains: domains)
+    try await onOneTimeline(topics).restore(topics, domains: domains)
     try await pool.blocking { [log] in try log.holdExpiring(topics) }
     guard isListDamaged else { return topics }
     try source.lose(
@@ -120,6 +120,34 @@ package struct LogRestore {
         "the settings of \(restoration.topic.name), which keeps all records until you set them again")
     }
     return topics
+  }
+
+  /// A repair between two backups gives them different records at one offset. The earlier copy then ends where it parts from the
+  /// timeline of the moment, which the restored list of topics has.
+  private func onOneTimeline(_ topics: [TopicDescription]) async throws -> LogRestore {
+    guard source.manifests.count == 2 else { return self }
+    let timelines = try await pool.blocking { [path, files] in
+      try LogDirectory(path: path, files: files).timelines()
+    }
+    var clipped = self
+    for topic in topics {
+      guard let timeline = timelines[topic.name] else { continue }
+      if let later = source.last.timelines[topic.id], later != timeline.id.value {
+        try source.lose("the exact end of \(topic.name), whose records were given up after that moment")
+      }
+      guard let earlier = TopicTimeline.ID(value: source.manifests[0].timelines[topic.id] ?? 0) else {
+        continue
+      }
+      for id in topic.partitions {
+        guard var copy = copies["\(topic.id)/\(id.index)"]?.first, copy.backup != source.last.id else {
+          continue
+        }
+        let end = timeline.resumption(of: copy.extent.end, in: id.index, from: earlier)
+        (copy.extent.end, copy.segments) = (end, copy.segments.filter { $0.base <= end })
+        clipped.copies[copy.extent.folder]?[0] = copy
+      }
+    }
+    return clipped
   }
 
   /// Adds the topics that the manifests name to what is left of their list.

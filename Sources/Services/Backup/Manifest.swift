@@ -128,8 +128,8 @@ package struct Manifest: Hashable, Sendable {
   package var timeline: Int32 = 0
   /// With these, the topics can be restored even if their list is damaged.
   var topicNames: [UUID: TopicName] = [:]
-  /// The times at which topics have begun their present timelines, unless these are their first.
-  package var forks: [UUID: Int64] = [:]
+  /// The IDs of the timelines of the topics.
+  package var timelines: [UUID: Int64] = [:]
   package var epoch: Int32 = 0
   /// The bytes that this backup has added to its repository.
   package var copiedBytes = 0
@@ -187,7 +187,7 @@ package struct Manifest: Hashable, Sendable {
         bytes.append(varint: piece.digest)
       }
     }
-    list(forks.sorted { "\($0.key)" < "\($1.key)" }) {
+    list(timelines.sorted { "\($0.key)" < "\($1.key)" }) {
       string($0.key.description)
       numbers($0.value)
     }
@@ -210,7 +210,9 @@ package struct Manifest: Hashable, Sendable {
     omissions = try fields.list { try $0.string() }
     partitions = try fields.list { try $0.partition() }
     entries = try fields.list { try $0.entry() }
-    for (id, time) in try fields.list({ (try $0.topicID(), try $0.number()) }) { forks[id] = time }
+    for (id, timeline) in try fields.list({ (try $0.topicID(), try $0.number()) }) {
+      timelines[id] = timeline
+    }
     guard fields.rest.isEmpty else { throw FormatError("it has bytes after its end") }
   }
 }

@@ -30,7 +30,13 @@ package struct RestoreMoment: Sendable {
     let recordedUntil = found?.isCoarse == false ? time - 2000 : 0
     // A backup is a cut too, and is never thinned out.
     for manifest in source.manifests where manifest.time <= time {
-      let ends = manifest.partitions.map { (LogMoment.Key($0.topicID, $0.index), $0.end) }
+      // After a repair, a topic may be shorter than in the earlier backup.
+      let repaired = last.timelines.filter {
+        manifest.timelines[$0.key] != $0.value && manifest.time < found?.time ?? 0
+      }
+      let ends = manifest.partitions.filter { repaired[$0.topicID] == nil }.map {
+        (LogMoment.Key($0.topicID, $0.index), $0.end)
+      }
       found = LogMoment(
         time: max(manifest.time, found?.time ?? 0), ends: (found?.ends ?? [:]).merging(ends) { max($0, $1) })
     }

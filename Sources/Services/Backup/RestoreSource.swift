@@ -1,7 +1,6 @@
 import CommandLine
 import Core
 package import Disk
-import Log
 import Runtime
 
 /// The backups from which a restore reads.
@@ -53,22 +52,7 @@ package struct RestoreSource: Sendable {
     let latest = stamps.last ?? BackupStamp(last)
     epoch = latest.epoch(restoredAt: now) + max(0, last.epoch - latest.epoch)
     (self.repository, self.manifests, self.acceptsLoss) = (repository, manifests, acceptsLoss)
-    guard let moment else { return }
-    try separateTimelines(at: moment)
-    self.moment = try await RestoreMoment(at: moment, in: self)
-  }
-
-  /// If a repair lies between the two backups, they can have different records at one offset.
-  private mutating func separateTimelines(at moment: Int64) throws {
-    for (topic, time) in last.forks where manifests[0].forks[topic] != time {
-      if time <= moment {
-        manifests[0].partitions.removeAll { $0.topicID == topic }
-      } else {
-        try lose(
-          "the exact end of \(last.topicNames[topic] ?? .metadata), whose records were given up after that moment"
-        )
-      }
-    }
+    if let moment { self.moment = try await RestoreMoment(at: moment, in: self) }
   }
 
   /// Adds the last complete backup, since a backup from after a loss lacks just what is needed.

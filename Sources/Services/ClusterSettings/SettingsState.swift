@@ -61,7 +61,7 @@ package struct SettingsState: Codable, Equatable, Sendable {
 
   /// Returns the state after a report whose keys are credentials.
   ///
-  /// An edit on any node counts here too, but a removal holds until a node that lacked the credential adds it again. A credential that
+  /// An edit on any node counts here too, but a removal holds until the same node adds the credential again. A credential that
   /// the cluster does not know is accepted, so that neither a lost record nor a recovery locks the operators out.
   ///
   /// - Parameter members: nil to forget no node.
@@ -75,12 +75,15 @@ package struct SettingsState: Codable, Equatable, Sendable {
         next.inForce[key] = report.values[key] ?? Self.withdrawn
       }
       next.inForce.merge(report.values) { known, _ in known }
-      next.reported[report.node] = report.values
+      // This node has not caused these withdrawals, so it cannot undo them by reading its file again.
+      let followed = last.filter { inForce[$0.key] == Self.withdrawn }.mapValues { _ in Self.withdrawn }
+      next.reported[report.node] = report.values.merging(followed) { own, _ in own }
     }
-    let held = Set(next.reported.values.flatMap(\.keys))
+    let held = Set(next.reported.values.joined().filter { $0.value != Self.withdrawn }.map(\.key))
     let absent = next.inForce.filter { $0.value == Self.withdrawn && !held.contains($0.key) }.keys.sorted()
     let kept = held.union(absent.prefix(Self.withdrawalsMaximum))
     next.inForce = next.inForce.filter { kept.contains($0.key) }
+    next.reported = next.reported.mapValues { $0.filter { kept.contains($0.key) } }
     return kept.isEmpty ? Self() : next
   }
 

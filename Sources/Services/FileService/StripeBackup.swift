@@ -94,11 +94,12 @@ package struct StripeBackup: Sendable {
   // MARK: Restoring
 
   /// Returns the IDs of the files with a stripe that the backups lack.
-  package func files(lacking isMissing: (StoredStripe) -> Bool) async throws -> Set<UUID> {
+  package func files(lacking isMissing: (StoredStripe) async throws -> Bool) async throws -> Set<UUID> {
     var (last, files) = (StripeID.start, Set<UUID>())
     while case let batch = try await service.batch(after: last), let end = batch.last {
       for listed in batch
-      where !listed.id.inode.isInSnapshot && isMissing(service.location(of: listed.stripe, in: listed.file)) {
+      where !listed.id.inode.isInSnapshot {
+        guard try await isMissing(service.location(of: listed.stripe, in: listed.file)) else { continue }
         files.insert(listed.file.attributes.fileID)
       }
       last = end.id

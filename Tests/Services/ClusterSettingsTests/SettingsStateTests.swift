@@ -56,6 +56,7 @@ struct SettingsStateTests {
     ("a removal outlasts a recovery", "a=1 b=1 a= -a -b c=1", ""),
     ("adding it again is an edit", "a=1 b=1 a= a=1", "1"),
     ("a removal is remembered when no node has it", "a=1 b=1 a= b= c=1", ""),
+    ("only its own node undoes a removal", "a=1 b=1 a= b= b= b=1", ""),
     ("other rights do not bring it back", "a=1 b=1 a= b=2", ""),
   ])
   func aCredentialEndsByAnEditOnAnyNode(_ name: String, _ steps: String, _ expected: String) {

@@ -32,7 +32,7 @@ LOCAL = {
     "works on a backup, also when the node is lost": ["backup list", "backup verify", "backup prune", "recover"],
     "is only for the node's owner": ["backup create"],
     "calls a probe, which needs no token": ["health"],
-    "needs the node stopped": ["log repair", "log migrate"],
+    "needs the node stopped": ["log repair", "log migrate", "files salvage"],
     "works on the files of an unmounted volume": ["volumes reindex"],
 }
 # The operations that no token may use, by the reason.

@@ -264,6 +264,25 @@ def test_a_file_that_was_edited_around_the_moment_returns_as_in_the_earlier_back
     verify_node(restored)
 
 
+@pytest.mark.needs("root", "fuse")
+def test_a_stripe_that_was_merged_after_the_backup_is_made_from_its_patches(folder):
+    mount, place, content = folder / "mnt", folder / "backups", os.urandom(200_000)
+    mount.mkdir()
+    with files_node(folder / "node", settings={"files.mounts": [str(mount)]}).start() as node:
+        node.store("/database", content)
+        with open(mount / "database", "r+b", 0) as file:
+            file.write(b"patch")
+        create(node, place)
+        node.stop()
+        patched, node.settings["files.merge_delay"] = set(node.chunks()), "1s"
+        node.start().wait_until("the merge", lambda: patched.isdisjoint(node.chunks()))
+        node.stop()
+    for chunk in node.chunks():
+        os.remove(chunk)
+    recover(node, place)
+    assert node.retrieve("/database") == b"patch" + content[5:]
+
+
 def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
     node, place = Node(folder / "node", {"event_log.maintenance_interval": "1s"}).start(), folder / "backups"
     node.run("log", "topic", "create", "compacted", "--cleanup=compact", "--segment-age=1s")

@@ -131,8 +131,13 @@ struct BlobBackup {
         lost += 1
         continue
       }
-      try await copy(entry, from: source, to: store.replace(blob.name)) { _ in }
-      restored += 1
+      do {
+        try await copy(entry, from: source, to: store.replace(blob.name)) { _ in }
+        restored += 1
+      } catch let damage as BackupDamage {
+        source.repository.observer.warn(damage.description)
+        lost += 1
+      }
     }
     return (restored, lost)
   }

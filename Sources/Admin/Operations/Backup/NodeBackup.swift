@@ -84,9 +84,7 @@ struct NodeBackup {
     guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
     writer.manifest.epoch = epoch
     writer.manifest.timeline = timeline
-    for topic in log.topics where topic.timeline.beganAt > 0 {
-      writer.manifest.forks[topic.id] = topic.timeline.beganAt
-    }
+    for topic in log.topics { writer.manifest.timelines[topic.id] = Int64(topic.timeline.id.value) }
     let listing = try await stripes?.list()
     if let listing, let index = cuts.firstIndex(where: { $0.partition.id == listing.partition }) {
       cuts[index].end = listing.end

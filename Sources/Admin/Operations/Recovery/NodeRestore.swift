@@ -266,7 +266,10 @@ package struct NodeRestore {
       let end = earlier.partitions.first(where: { $0.topicID == topicID })?.end,
       try await Baseline.current(of: domain.topic, in: log.events)?.offset.value ?? 0 <= end
     else { return }
-    let edited = try await stripes.files { $0.entry(among: entries[$0.backupKey.name] ?? []) == nil }
+    let edited = try await stripes.files { stripe in
+      if stripe.entry(among: entries[stripe.backupKey.name] ?? []) != nil { return false }
+      return try await source.content(of: stripe, among: entries) == nil
+    }
     if edited.isEmpty { return }
     let folder = try LocalFileSystem().createTemporaryDirectory(in: data, prefix: ".tmp-")
     try await TemporaryEventLoop.with { loop in

@@ -131,10 +131,35 @@ package struct RecoveryCompletion {
 extension RestoreSource {
   /// Returns nil if the backups lack the stripe, or have it damaged.
   func content(of stripe: StoredStripe, among entries: [String: [BackupEntry]]) async throws -> ByteBuffer? {
-    guard let entry = stripe.entry(among: entries[stripe.backupKey.name] ?? []) else { return nil }
-    do { return try await repository.content(of: entry) } catch let damage as BackupDamage {
+    do {
+      guard let entry = stripe.entry(among: entries[stripe.backupKey.name] ?? []) else {
+        return try await merged(stripe, among: entries)
+      }
+      return try await repository.content(of: entry)
+    } catch let damage as BackupDamage {
       repository.observer.warn(damage.description)
       return nil
     }
+  }
+
+  /// A node merges patches into their stripe, so a stripe can be newer than a backup that has all its bytes.
+  private func merged(_ stripe: StoredStripe, among entries: [String: [BackupEntry]]) async throws
+    -> ByteBuffer?
+  {
+    guard let base = entries[stripe.backupKey.name]?.last, base.bytes == stripe.contentBytes else {
+      return nil
+    }
+    let patches = StripeIndex.patches(of: stripe.index).prefix(base.bytes / StripeIndex.blockBytes + 1)
+      .compactMap { index in
+        entries["\(stripe.fileID)/\(index)"]?.last.map { (start: StripeIndex.start(of: index), entry: $0) }
+      }
+    if patches.isEmpty { return nil }
+    var bytes = [UInt8](try await repository.content(of: base))
+    for (start, entry) in patches where start + entry.bytes <= bytes.count {
+      bytes.replaceSubrange(
+        start..<start + entry.bytes, with: [UInt8](try await repository.content(of: entry)))
+    }
+    let content = ByteBuffer(bytes)
+    return CRC32.checksum(of: content.readable) == stripe.checksum ? content : nil
   }
 }

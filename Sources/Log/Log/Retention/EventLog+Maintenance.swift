@@ -223,11 +223,13 @@ extension EventLog {
     shared.scheduler.isStopping || partition.status != .open || partition.maintenance.isSuspended
   }
 
+  private func consumerPositions(in partition: Partition) -> [ConsumerPosition] {
+    (replica?.snapshots.filter { $0.partition == partition.id } ?? [])
+      + state.withLock { $0.catalogue.positions(in: partition.id) }
+  }
+
   private func lowestPosition(in partition: Partition) -> ConsumerPosition? {
-    var positions = replica?.snapshots.filter { $0.partition == partition.id } ?? []
-    if let stored = state.withLock({ $0.catalogue.lowestPosition(in: partition.id) }) {
-      positions.append(stored)
-    }
+    var positions = consumerPositions(in: partition)
     if let follower = partition.followerPositions.withLock({ $0.values.min() }) {
       positions.append(
         ConsumerPosition(
@@ -238,11 +240,15 @@ extension EventLog {
   }
 
   /// Compaction spares what a connected follower has yet to get. It also spares the part of the topic list that is not applied,
-  /// which would replace records that the next start needs to explain the directories.
+  /// which would replace records that the next start needs to explain the directories. And it spares the events that a projection's
+  /// snapshot lacks, since a counter needs all of them.
   private func compactionLimit(of partition: Partition) -> Int64? {
-    guard let replica = shared.replica else { return nil }
+    let projected = consumerPositions(in: partition).filter {
+      $0.name.text.hasPrefix(ConsumerName.projectionPrefix)
+    }.map(\.position.value).min()
+    guard let replica = shared.replica else { return projected }
     let applied = partition === metadata ? replica.catalogue.withLock { $0.appliedEnd } : .max
-    return min(applied, partition.followerPositions.withLock { $0.values.min() } ?? .max)
+    return min(applied, projected ?? .max, partition.followerPositions.withLock { $0.values.min() } ?? .max)
   }
 
   // MARK: Metrics

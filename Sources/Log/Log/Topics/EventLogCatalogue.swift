@@ -121,10 +121,9 @@ struct EventLogCatalogue: Sendable {
     positions[ConsumerKey(name: name, partition: partition)]?.value
   }
 
-  /// The lowest position in a partition, which limits retention.
-  func lowestPosition(in partition: PartitionID) -> ConsumerPosition? {
+  /// The lowest of them limits retention.
+  func positions(in partition: PartitionID) -> [ConsumerPosition] {
     positions.values.compactMap(\.value).filter { $0.partition == partition }
-      .min { $0.position < $1.position }
   }
 }
 

@@ -132,6 +132,8 @@ public struct OffsetRange: Hashable, Sendable {
 
 /// The name of a consumer: 1 to 200 letters, digits, dots, dashes, underscores and colons.
 public struct ConsumerName: Hashable, Sendable, CustomStringConvertible {
+  /// Begins the names under which declared projections hold their topics.
+  public static let projectionPrefix = "projection:"
   public let text: String
 
   public static let bytesMaximum = 200

@@ -127,7 +127,7 @@ public struct DeclarationHistory: Sendable {
   }
 
   public static let topicText = "varve.declarations"
-  public static let consumerPrefix = "projection:"
+  public static let consumerPrefix = ConsumerName.projectionPrefix
 
   static var partition: PartitionID { get throws { PartitionID(try TopicName(topicText), 0) } }
 

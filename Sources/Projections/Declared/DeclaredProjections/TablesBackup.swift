@@ -100,9 +100,30 @@ package struct TablesBackup: Sendable {
     try await models.makeCurrent(generation)
     // A node with a database server would never prune them.
     try directory.removeCopies(of: name)
+    if !hasGap, log.hasCompactedAway(eventsOf: found.state.revision), try await isSparse(after: found.state) {
+      return
+        "they lack the effects of events that were written after the backup, and that compaction has removed"
+    }
     return hasGap
       ? "only their rows of the backup are left, and they stay stopped, since retention has deleted the next events"
       : nil
+  }
+
+  /// True if an offset that the tables have yet to read has no record.
+  private func isSparse(after state: TablesState) async throws -> Bool {
+    let partitions = try state.revision.partitions(in: log)
+    return try await loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
+      () throws(any Error) in
+      try partitions.contains { partition in
+        var next = state.positions[partition.id, default: 0]
+        var reader = try partition.reader(from: .offset(LogOffset(next)))
+        while let header = try reader.next()?.header {
+          if header.nextOffset - next > header.recordCount { return true }
+          next = header.nextOffset
+        }
+        return false
+      }
+    }
   }
 
   private func isInPastOfLog(_ state: TablesState) -> Bool {
