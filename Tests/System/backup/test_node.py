@@ -269,8 +269,7 @@ def test_a_stripe_that_was_merged_after_the_backup_is_made_from_its_patches(fold
     mount, place, content = folder / "mnt", folder / "backups", os.urandom(200_000)
     mount.mkdir()
     with files_node(folder / "node", settings={"files.mounts": [str(mount)]}).start() as node:
-        node.store("/database", content)
-        with open(mount / "database", "r+b", 0) as file:
+        with open(write(mount / "database", content), "r+b", 0) as file:
             file.write(b"patch")
         create(node, place)
         node.stop()
