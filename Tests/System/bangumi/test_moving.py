@@ -79,10 +79,14 @@ def test_the_api_is_not_ready_on_the_log_with_a_table_whose_capture_has_failed(f
     database.fill()
     node.start_streaming()
     database.sql("ALTER TABLE chii_subjects ADD odd varchar(3) CHARACTER SET dec8 DEFAULT 'a'")
+
+    def has_failed():
+        # Only the binlog has the text in that character set, and the snapshot after the ALTER may include the first updates.
+        database.sql("UPDATE chii_subjects SET odd = IF(odd = 'b', 'c', 'b')")
+        return json.loads(node.run("canal", "status", "--json").stdout)["failed_tables"]
+
     try:
-        # Only the binlog has the text in that character set.
-        database.sql("UPDATE chii_subjects SET odd = 'b'")
-        node.wait_until("the failure", lambda: json.loads(node.run("canal", "status", "--json").stdout)["failed_tables"])
+        node.wait_until("the failure", has_failed)
         node.stop()
     finally:
         database.sql("ALTER TABLE chii_subjects DROP odd")
