@@ -49,8 +49,8 @@ struct TimelineDecider {
     let stored = try await tables.rows(
       """
       SELECT tml_id, tml_type, tml_related, tml_memo, tml_batch, tml_source, tml_dateline FROM chii_timeline
-      WHERE tml_uid = ?1 AND tml_cat = 3 AND tml_memo LIKE ?2
-      """, user, "%\"subject_id\":\(subject),%"
+      WHERE tml_uid = ?1 AND tml_cat = 3 AND instr(tml_memo, ?2) > 0
+      """, user, "\"subject_id\":\(subject),"
     ) { row throws(DatabaseError) in try Self.decode(&row, user: user, category: 3) }
     var entries = changed[user] ?? [:]
     for (id, entry) in stored where entries[id] == nil { entries[id] = entry }
