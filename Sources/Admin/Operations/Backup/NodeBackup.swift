@@ -124,7 +124,7 @@ struct NodeBackup {
       try await TablesBackup(of: log, on: node.loop), writer.manifest.entries(of: .tables).map(\.key.name)
     )
     for name in tables.irreplaceable where !tables.canCompute(name) {
-      if names.contains(where: { $0.hasPrefix("\(ReadModelStorage.directoryName)/\(name)/snapshots/") }) {
+      if names.contains(where: { $0.hasPrefix(name.snapshotsInBackup) }) {
         continue
       }
       // Tables that are still there get a snapshot within minutes.
@@ -154,7 +154,7 @@ struct NodeBackup {
       for snapshot in try await exportTables(to: scratch, for: writer) {
         let path = scratch.file(of: snapshot)
         let file = try await node.blocking { [files] in try files.open(path, .read) }
-        let name = "\(ReadModelStorage.directoryName)/\(snapshot.projection)/snapshots/\(path.name)"
+        let name = snapshot.projection.snapshotsInBackup + path.name
         writer.begin("copying the tables of \(snapshot.projection)", bytes: try file.status().bytes)
         try await writer.add(BackupEntry.Key(.tables, name), file: file, file.status())
       }
@@ -316,4 +316,9 @@ extension StoredStripe {
     entries.first { $0.version == backupVersion }
       ?? entries.first { $0.bytes == contentBytes && $0.version.hasSuffix(" \(checksum)") }
   }
+}
+
+extension ProjectionName {
+  /// Begins the names of the entries with the projection's snapshots.
+  var snapshotsInBackup: String { "\(ReadModelStorage.directoryName)/\(self)/snapshots/" }
 }

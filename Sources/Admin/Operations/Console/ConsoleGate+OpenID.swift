@@ -61,7 +61,7 @@ extension ConsoleGate {
       SecretBytes(utf8: query["state"] ?? "") == SecretBytes(utf8: pending.request.state)
     else { throw Self.denial("this sign-in has expired, or has not begun in this browser") }
     exchange.setSignedCookie(key.pendingCookieName, nil, seconds: 0)
-    // Anybody can invent codes, and the provider would blame the console's client for the flood.
+    // An anonymous client can invent codes, and the provider would blame the console's client for the flood.
     try tokens.admit(exchange.clientAddress, isFailure: false)
     do {
       guard let code = query["code"] else {

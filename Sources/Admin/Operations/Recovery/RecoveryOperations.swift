@@ -106,14 +106,12 @@ package struct RecoveryCompletion {
     let (loop, data) = (features.context.loops.next(), features.context.data)
     let tables = try await TablesBackup(of: log, on: loop)
     let snapshots = ReadModelDirectory(data / ReadModelStorage.directoryName, files: LocalFileSystem())
+    let entries = (source?.entries(of: .tables) ?? [:]).values.compactMap(\.first)
     for name in tables.irreplaceable where !tables.canCompute(name) {
       let models = try await features.running(ProjectionsFeature.self).engine.readModels
       try await (models as? ReadModelSchemas)?.attach(to: log)
       if try await tables.hasTables(name, in: models) { continue }
-      let folder = "\(ReadModelStorage.directoryName)/\(name)/snapshots/"
-      let wanted = (source?.entries(of: .tables) ?? [:]).values.compactMap(\.first).filter {
-        $0.key.name.hasPrefix(folder)
-      }
+      let wanted = entries.filter { $0.key.name.hasPrefix(name.snapshotsInBackup) }
       let missing = try await loop.pool.perform {
         try wanted.map { ($0, data / $0.key.name) }.filter { try !LocalFileSystem().exists($0.1) }
       }
