@@ -262,7 +262,6 @@ def test_a_removed_node_gets_nowhere_with_its_files(folder):
     assert records(removed) == ["old"]
 
 
-@pytest.mark.long
 def test_a_member_that_has_missed_a_removal_learns_of_it_before_it_opens_its_ports(folder):
     cluster = Cluster(folder, 3, fails_over=True).start()
     away, removed = cluster.followers()[0], cluster.new_node()
