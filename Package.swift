@@ -340,7 +340,7 @@ let suites: [Target] = [
   tests("Projections/CaptureTests", on: "Capture", "DomainTestKit"),
   tests("Projections/DatabaseTests", on: "Database", "TestKit"),
   tests("Projections/DeclarationsTests", on: "Declarations"),
-  tests("Projections/DeclaredProjectionsTests", on: "DeclaredProjections"),
+  tests("Projections/DeclaredProjectionsTests", on: "DeclaredProjections", "TestKit"),
   tests("Projections/EventFieldsTests", on: "EventFields"),
   tests("Projections/NamespaceTests", on: "DomainTestKit", "Namespace"),
   tests(

@@ -19,9 +19,10 @@ import time
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from System.harness import PATIENCE, Node, Process, free_port, get, run
+from System.harness.postgres import Postgres
 
 HERE = pathlib.Path(__file__).absolute().parent
-PARTS = ["build", "delay", "reads", "streams"]
+PARTS = ["build", "replays", "delay", "reads", "streams"]
 HOUR = 3600
 EVENTS_PER_TRANSACTION = 16_000
 SETTINGS = "pragma journal_mode = wal; pragma synchronous = normal; pragma cache_size = -32768; pragma wal_autocheckpoint = 4000;"
@@ -121,6 +122,46 @@ class Benchmark:
                     tables.executemany(re.sub(r":\w+", "?", UPSERT), values)
                 remaining -= len(messages)
             return time.monotonic() - began
+
+    def replays(self):
+        """A counter in both stores, builds with rejected events, and steps from one moment to the next."""
+        count = min(self.events, 1_000_000)
+
+        def build(node, name, rejected=0):
+            """The rate for a counter whose second statement rejects a percentage of the events."""
+            sql = f"""-- @from votes
+                -- @errors skip
+                create table results (choice integer primary key, votes integer not null);
+                create table latest (id integer primary key, n integer check (n % 100 >= {rejected}));
+                -- @on * (n integer)
+                insert into results values (:n % 2, 1) on conflict (choice) do update set votes = results.votes + 1;
+                insert into latest values (0, :n) on conflict (id) do update set n = :n;"""
+            (node.folder / f"{name}.sql").write_text(re.sub(r"\n +", "\n", sql))
+            began = time.monotonic()
+            node.run("projections", "apply", f"{name}.sql", seconds=HOUR)
+            return count / (time.monotonic() - began)
+
+        folder = self.node.folder
+        folder.chmod(0o755)
+        with Postgres(folder / "database") as server, Node(folder / "other", program=self.options.varve) as other:
+            other.settings = server.node_settings()
+            for node in (self.node, other.start()):
+                node.run("log", "topic", "create", "votes")
+                node.run("log", "append", "votes", input="".join(f'{{"n":{n}}}\n' for n in range(count)), seconds=HOUR)
+            plain, rate = build(self.node, "poll"), build(other, "poll")
+        report("build of a counter in PostgreSQL", f"{rate:,.0f}/s", f"{rate / plain:.2f}x of SQLite")
+        for percent in (1, 5):
+            rate = build(self.node, f"poll{percent}", percent)
+            report(f"build with {percent}% of the events rejected", f"{rate:,.0f}/s", f"{rate / plain:.2f}x of none")
+        first, times = count * 9 // 10, []
+        for offset in range(first, first + 10):
+            began = time.monotonic()
+            self.node.run("query", "poll", "results", f"_as_of=votes-0@{offset}", "_wait=30s")
+            built = time.monotonic()
+            # The repetition takes the time of the command alone.
+            self.node.run("query", "poll", "results", f"_as_of=votes-0@{offset}")
+            times.append(built - began - (time.monotonic() - built))
+        report(f"step to the next moment at offset {first:,}", f"{statistics.median(times[1:]) * 1000:.1f} ms")
 
     def delay(self):
         producer, client = Producer(self.kafka | {"linger.ms": 0}), http.client.HTTPConnection("127.0.0.1", self.port)

@@ -42,7 +42,8 @@ package enum Varve {
     summary: "An event-sourced storage and sync platform.",
     purpose: """
       Changes of metadata are events in a log, and every table can be rebuilt from it. The contents of files, \
-      secret keys and a few local files are kept beside the log, so back them up with it.
+      secret keys and a few local files are kept beside the log, so back them up with it. To declare tables \
+      of your own in SQL, begin with `varve projections new`.
       """,
     environmentPrefix: NodeConfiguration.environmentPrefix,
     commands: commands)

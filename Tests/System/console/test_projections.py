@@ -88,7 +88,7 @@ def test_sql_reads_the_present_or_the_past_and_changes_nothing(shelf):
 def test_a_record_leads_to_the_tables_after_it_and_to_what_it_changed(shelf):
     readers = shelf.open(link(shelf.open("/topics/shelf/0/120"), "projections?after="))
     past = shelf.open(link(readers, "as_of="))
-    assert "just after the event shelf 0:120" in past.text and past.rows[6][1] == "i006"
+    assert "just after the event shelf-0@121" in past.text and past.rows[6][1] == "i006"
     assert not [address for address in past.links if "/actions/" in address]
     changes = shelf.open(link(readers, "tab=changes"))
     assert [row[:4] for row in changes.rows] == [["updated", "a", "i005", f"5 → {LARGEST}"]]
@@ -123,14 +123,14 @@ def test_a_stopped_projection_names_its_event_and_is_skipped_with_a_reason(full_
     stuck = Shelf(full_node, "stuck", put("a"))
     client, status = stuck.client, f"{stuck.path}?tab=status"
     append(full_node, "stuck", [put("b", amount="many"), put("c")])
-    page = until(client, status, lambda page: "has stopped at the event stuck 0:1" in page.text)
+    page = until(client, status, lambda page: "has stopped at the event stuck-0@2" in page.text)
     assert "amount" in page.text and "Edit the declaration" in page.text
     until(client, status, lambda page: ["stuck-0", "1", "3", "2"] in page.rows)
     form = client.get(link(page, "skip-event"))
     assert "required" in client.submit(form, status=400).text
     client.submit(form, {"reason": "a typing error"})
     until(client, status, lambda page: ["stuck-0", "3", "3", "0"] in page.rows)
-    assert [row[0] for row in stuck.get(tab="rejects").rows] == ["stuck 0:1"]
+    assert [row[0] for row in stuck.get(tab="rejects").rows] == ["stuck-0@2"]
     assert re.search("projections skip.*stuck 1", full_node.run("audit").stdout)
 
 

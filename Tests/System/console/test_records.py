@@ -322,7 +322,7 @@ def test_a_followed_topic_is_paused_and_resumed_in_order(full_node, page):
     expect(shown(page)).to_have_text([str(n) for n in range(100, -1, -1)])
     expect(page.locator("#announcer")).to_have_text("Following")
     shown(page).first.click()
-    expect(page.get_by_role("heading", level=1)).to_have_text("Record 0:100")
+    expect(page.get_by_role("heading", level=1)).to_have_text("Record followed-0@101")
 
 
 def test_following_outlasts_a_restart_and_a_hidden_page(folder, page):

@@ -180,8 +180,8 @@ def test_try_merges_partitions_explains_rejections_and_writes_nothing(folder):
     output = projections(folder, "try", "shop.sql").stdout
     assert rows(output, "orders") == [["o-1", "0"]]
     assert (
-        re.search(r"orders-1@1  Placed .*12,50", output)
-        and "would stop at orders-1@1" in output
+        re.search(r"orders-1@2  Placed .*12,50", output)
+        and "would stop at orders-1@2" in output
         and "1 event of type Noted" in output
     )
     assert rows(projections(folder, "try", "shop.sql", "--first", "1").stdout, "orders") == [["o-1", "100"]]

@@ -220,6 +220,8 @@ package enum LogAPI {
     package var turn: Int?
     /// Responds before the records are durable.
     package var skipSync = false
+    /// Refuses the records unless the first record gets this offset. A topic with several partitions also needs `partition`.
+    package var expectedNext: Int64?
 
     package init(topic: String, partition: Int? = nil) { (self.topic, self.partition) = (topic, partition) }
   }
@@ -229,6 +231,8 @@ package enum LogAPI {
       package let partition: Int
       package let firstOffset: Int64
       package var nextOffset: Int64
+      /// The position after the records, for `_after`.
+      package var position: String
     }
 
     package let topic: String

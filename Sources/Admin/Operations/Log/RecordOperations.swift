@@ -35,6 +35,14 @@ package enum RecordOperations {
     defer { memory.release() }
     let records = try await records(of: call, in: memory)
     var appended = LogAPI.Appended(topic: name.text)
+    var options = request.skipSync ? AppendOptions.written : .durable
+    if let next = request.expectedNext {
+      guard next >= 0, !records.isEmpty, partitions == 1 || request.partition != nil else {
+        throw CommandFailure(
+          .usage, "expected_next must not be negative, and needs records for a single partition")
+      }
+      options.expectedNext = LogOffset(next)
+    }
     if records.isEmpty {
       for index in 0..<partitions where !request.skipSync {
         try await log.partition(PartitionID(name, index)).sync()
@@ -46,10 +54,12 @@ package enum RecordOperations {
       ?? records.grouped(partitions: partitions, keyless: keyless)
     {
       let receipt = try await log.partition(PartitionID(name, index)).append(
-        batch, request.skipSync ? .written : .durable)
+        batch, options)
       appended.records += receipt.count
       appended.partitions.append(
-        .init(partition: index, firstOffset: receipt.first.value, nextOffset: receipt.next.value))
+        .init(
+          partition: index, firstOffset: receipt.first.value, nextOffset: receipt.next.value,
+          position: ConsistencyToken(PartitionID(name, index), next: receipt.next).text(in: log)))
     }
     return appended
   }

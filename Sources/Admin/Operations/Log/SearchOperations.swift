@@ -92,7 +92,7 @@ package enum SearchOperations {
 
   package static let latest = NodeOperation(
     "log latest", .get, "/latest-records", right: .read,
-    "Show previews of the ten newest records of all topics, apart from the audit and the sessions.",
+    "Show previews of the ten newest records of all topics, apart from the audit, the sessions, and the records that projections derive.",
     example: Nothing()
   ) { _, call in
     let monitor = try call.node.monitor()
@@ -102,6 +102,7 @@ package enum SearchOperations {
     for topic in active {
       let name = topic.name.text
       guard name != AuditTopic.text, name != SessionStore.topicText, topic.name != .moments,
+        !name.hasPrefix(TopicName.orderPrefix), call.node.startedLog?.changeSources(of: name) == nil,
         call.caller.allows(.read, on: .topic(name))
       else { continue }
       if items.count == latestCount && topic.timestamp <= items[latestCount - 1].record.timestamp { break }

@@ -7,6 +7,7 @@ import Lifecycle
 import Log
 import Node
 package import Projections
+import Publishing
 package import Runtime
 
 /// Tables of the past may take as much space as the current ones, and have a single directory.
@@ -39,7 +40,7 @@ extension NodeCall {
     }
     let projection = try await declared(name)
     try await withTables(asOf: bound, body) { file, end, _ in
-      try await projection.build(asOf: end, into: file.string) { _ in }.positions.offsets
+      try await projection.build(asOf: end, into: file.string, from: []) { _ in }.version.positions.offsets
     }
   }
 

@@ -11,8 +11,10 @@ import Runtime
 final class Moments: Sendable {
   struct Tables: Sendable {
     let store: ReadOnlyStore
-    let schema: PublishedSchema
+    let built: BuiltMoment
     let version: TablesVersion
+
+    var schema: PublishedSchema { built.schema }
   }
 
   private struct Key: Hashable {
@@ -72,7 +74,8 @@ final class Moments: Sendable {
     default: break
     }
     let key = Key(projection: projection.name, build: current.build, end: end)
-    let deadline = loop.time.monotonic.advanced(by: wait)
+    let began = loop.time.monotonic
+    let deadline = began.advanced(by: wait)
     while true {
       let entry = try use(key, of: projection)
       if let outcome = entry.outcome {
@@ -86,7 +89,8 @@ final class Moments: Sendable {
         throw TablesError(
           202, "building", "the tables of that moment are being built\(progress)", hint: "repeat the request")
       }
-      try await loop.time.sleep(for: Self.pollInterval)
+      try await loop.time.sleep(
+        for: min(Self.pollInterval, .milliseconds(1) + loop.time.monotonic.since(began) / 10))
     }
   }
 
@@ -144,12 +148,14 @@ final class Moments: Sendable {
       defer { builds.release() }
       try await files.createDirectories(folder)
       let file = (folder / "tables.sqlite").string
-      let (schema, positions) = try await projection.build(asOf: key.end, into: file) { progress in
+      let earlier = state.withLock { $0.entries }.values.filter { $0.key.projection == key.projection }
+        .compactMap { try? $0.outcome?.get().built }
+      let built = try await projection.build(asOf: key.end, into: file, from: earlier) { progress in
         self.state.withLock { $0.entries[serial]?.progress = progress }
       }
       return Tables(
-        store: try await ReadOnlyStore(sqlite: file, pool: loop.pool), schema: schema,
-        version: TablesVersion(build: "\(key.build) as of \(key.end)", positions: positions))
+        store: try await ReadOnlyStore(sqlite: file, pool: loop.pool), built: built,
+        version: TablesVersion(build: "\(key.build) as of \(key.end)", positions: built.version.positions))
     }
     state.withLock { $0.entries[serial]?.outcome = outcome }
     let store = try? outcome.get().store

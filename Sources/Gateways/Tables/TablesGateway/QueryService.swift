@@ -156,6 +156,13 @@ public final class QueryService: Sendable {
     if !request.after.isEmpty || request.moment != nil || request.since != nil {
       try VisibleProjection(tables, to: client).requireRight(to: request)
     }
+    // The response must not depend on other topics, whose existence the client may have no right to know.
+    if let first = request.after.first,
+      !request.after.contains(where: { tables.topics.contains($0.partition.topic) })
+    {
+      throw TablesError.invalid(
+        "_after names the topic \(first.partition.topic), which \(name) does not read")
+    }
     for position in request.after where tables.topics.contains(position.partition.topic) {
       guard let loss = try await position.loss(in: log) else { continue }
       throw TablesError(410, "position_lost", loss, hint: "discard the position, and read the rows again")

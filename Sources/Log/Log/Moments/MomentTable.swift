@@ -59,6 +59,13 @@ public struct MomentTable: Sendable {
 
   // MARK: Lookups
 
+  public var latest: LogMoment? {
+    guard let cut = cuts.last else { return nil }
+    var moment = LogMoment(time: cut.time, ends: ends)
+    moment.openTransactions = cut.openTransactions
+    return moment
+  }
+
   /// Returns the last cut at or before a time; nil if there is no such cut.
   public func moment(at time: Int64, now: Int64) -> LogMoment? {
     guard let index = index(at: time, now: now) else { return nil }

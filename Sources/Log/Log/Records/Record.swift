@@ -110,7 +110,7 @@ public struct ControlRecord: Equatable, Sendable {
   }
 
   /// True if a control batch, of which these are the bytes, aborts a transaction.
-  static func isAbort(_ batch: UnsafeRawBufferPointer) -> Bool {
+  package static func isAbort(_ batch: UnsafeRawBufferPointer) -> Bool {
     do throws(RecordError) {
       let header = try RecordBatchHeader(parsing: batch)
       let payload = RawSpan(_unsafeBytes: batch).extracting(

@@ -126,13 +126,18 @@ extension ExportLine {
 extension Record {
   /// Parses the key, value and headers of a line in the format of an export. Its other members are ignored.
   public init(parsing bytes: ByteBuffer, line: Int) throws(ExportError) {
-    self = try ExportLineMembers(parsing: bytes, line: line).content(at: nil)
+    let members = try ExportLineMembers(parsing: bytes, line: line)
+    if members.hasCondition {
+      throw .malformed(line: line, reason: "has expected_next, which belongs in the query of the request")
+    }
+    self = try members.content(at: nil)
   }
 }
 
 /// The members found in a line.
 private struct ExportLineMembers {
   let line: Int
+  private(set) var hasCondition = false
   private var version: Int?
   private var endVersion: Int?
   private var id: String?
@@ -152,6 +157,7 @@ private struct ExportLineMembers {
   /// A key, a value or the value of a header: text, base64 or null.
   private struct Field {
     var isPresent = false
+    var hasWrongType = false
     var bytes: ByteBuffer?
     var encoded: String?
   }
@@ -188,6 +194,9 @@ private struct ExportLineMembers {
         try Self.readEncoded(&value, &reader)
       } else if reader.textEquals("headers") {
         try readHeaders(&reader)
+      } else if reader.textEquals("expected_next") {
+        hasCondition = true
+        try reader.skipValue()
       } else {
         try readEnvelopeMember(&reader)
       }
@@ -246,6 +255,11 @@ private struct ExportLineMembers {
   private static func readText(_ field: inout Field, _ reader: inout JSONReader) throws(JSONError) {
     field.isPresent = true
     if try reader.readNullIfPresent() { return }
+    guard try reader.peek() == .string else {
+      field.hasWrongType = true
+      try reader.skipValue()
+      return
+    }
     var bytes = ByteBuffer()
     try reader.readString(into: &bytes)
     field.bytes = bytes
@@ -304,6 +318,9 @@ private struct ExportLineMembers {
   }
 
   private func bytes(_ field: Field, _ name: String) throws(ExportError) -> ByteBuffer? {
+    if field.hasWrongType {
+      throw malformed(#"must have a string or null as its \#(name); quote JSON, as in "{\"n\": 1}""#)
+    }
     guard let encoded = field.encoded else { return field.bytes }
     if field.bytes != nil { throw malformed("has its \(name) twice, as text and as base64") }
     do throws(TextError) {

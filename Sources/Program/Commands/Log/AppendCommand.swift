@@ -156,6 +156,7 @@ private struct RecordAppender {
       try acks?.write(range)
       if let index = summary.partitions.firstIndex(where: { $0.partition == range.partition }) {
         summary.partitions[index].nextOffset = range.nextOffset
+        summary.partitions[index].position = range.position
       } else {
         summary.partitions.insert(range, at: summary.partitions.count { $0.partition < range.partition })
       }

@@ -227,10 +227,12 @@ struct ProjectionTryCommand: DataCommand {
   }
 
   private func print(_ result: TrialResult, _ policy: Declaration.ErrorPolicy, _ console: Console) throws {
-    var lines = result.rejected.prefix(limit).map { "\($0.partition)@\($0.offset)  \($0.type)  \($0.cause)" }
+    var lines = result.rejected.prefix(limit).map {
+      "\($0.partition)@\($0.offset + 1)  \($0.type)  \($0.cause)"
+    }
     if let allowed = policy.rejectsMaximum, let stop = result.rejected.dropFirst(Int(allowed)).first {
       lines.append(
-        "the projection would stop at \(stop.partition)@\(stop.offset); `-- @errors skip` would go on")
+        "the projection would stop at \(stop.partition)@\(stop.offset + 1); `-- @errors skip` would go on")
     }
     for (type, count) in result.unhandled.sorted(by: { $0.key < $1.key }) {
       lines.append(

@@ -12,7 +12,7 @@ import Runtime
 /// The commands under `varve projections`.
 enum ProjectionCommands {
   static let node = CommandNode.group(
-    "projections", "Show projections and their tables, skip a failed event, drop old tables.",
+    "projections", "Declare your own tables in SQL, and show, repair and drop projections.",
     [
       .command(ProjectionNewCommand.self), .command(ProjectionCheckCommand.self),
       .command(ProjectionTryCommand.self), .command(ProjectionTestCommand.self),

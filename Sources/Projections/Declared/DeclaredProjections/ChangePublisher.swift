@@ -155,6 +155,12 @@ final class ChangePublisher {
     return 0
   }
 
+  /// Takes the place of `publish` for a transaction whose changes do not fit into memory. The next `reconcile` publishes its effect.
+  func postpone(in writer: TableWriter) throws(DatabaseError) {
+    mark.stamp = ""
+    try setStamp(false, writer)
+  }
+
   private func append(_ changes: [Change], to topic: ChangeTopic) async throws -> Int {
     var (records, bytes): ([Record], Int) = ([], 0)
     for (index, (partition, place, change)) in changes.enumerated() {

@@ -41,7 +41,7 @@ extension DeclaredProjection: PublishedTables {
     let revision = commit.state.revision
     if context.log.replica != nil {
       let ends: Positions
-      do { ends = try revision.ends(in: context.log) } catch {
+      do { ends = try await commit.state.reachableEnds(in: context.log) } catch {
         throw .outdated(PartitionID(revision.topics[0], 0), cause: error.engineError)
       }
       // No node is beyond an event at which the projection has stopped, unless the log has a decision to skip the event.
@@ -104,12 +104,11 @@ extension DeclaredProjection: PublishedTables {
   }
 
   public func build(
-    asOf end: ReplayEnd, into file: String, progress: @escaping @Sendable (ReplayProgress) -> Void
-  )
-    async throws -> (schema: PublishedSchema, positions: [ConsistencyToken])
-  {
+    asOf end: ReplayEnd, into file: String, from earlier: [BuiltMoment],
+    progress: @escaping @Sendable (ReplayProgress) -> Void
+  ) async throws -> BuiltMoment {
     do {
-      return try await buildMoment(end, into: file, progress)
+      return try await buildMoment(end, into: file, from: earlier, progress)
     } catch let error as DeclaredProjectionError where error.isLoss {
       // Its hint would make an operator replace intact tables by incomplete ones.
       throw EngineError.momentGone(reason: error.message)
@@ -119,9 +118,11 @@ extension DeclaredProjection: PublishedTables {
   }
 
   private func buildMoment(
-    _ end: ReplayEnd, into file: String, _ progress: @escaping @Sendable (ReplayProgress) -> Void
-  ) async throws -> (schema: PublishedSchema, positions: [ConsistencyToken]) {
-    let revision = try tablesInUse().state.revision
+    _ end: ReplayEnd, into file: String, from earlier: [BuiltMoment],
+    _ progress: @escaping @Sendable (ReplayProgress) -> Void
+  ) async throws -> BuiltMoment {
+    let commit = try tablesInUse().commit
+    let (revision, schema) = (commit.state.revision, commit.declaration.schema)
     var goal = try revision.ends(in: context.log)
     let applied = try tablesInUse().state.positions
     var cut: LogMoment?
@@ -145,24 +146,34 @@ extension DeclaredProjection: PublishedTables {
       // A later snapshot has the events of the transactions that were open.
       stable[partition] = min(limit, open[partition]?.values.min() ?? limit)
     }
-    let isCopy = try await snapshots?.copy(of: revision, upTo: stable, to: file) ?? false
+    var base = earlier.filter {
+      stable.reaches($0.positions) && !context.log.hasDeleted(from: $0.positions, of: revision)
+    }
+    .nearest(to: goal, of: commit.version.build)
+    let distance = base?.positions.distance(to: stable) ?? .max
+    // A snapshot is read in full before it is used, which takes longer than a few events.
+    var isSnapshot = false
+    if distance > 16_384, let snapshots {
+      isSnapshot = try await snapshots.copy(of: revision, upTo: stable, within: distance, to: file)
+    }
+    if isSnapshot { base = nil }
+    if try await base?.copy(to: file, on: context.loop.pool) == false { base = nil }
     return try await Store.buildMoment(of: name, in: file, pool: context.loop.pool) { store in
-      // The copy has the view that names a generation.
-      if isCopy {
-        try await store.change { try await $0.replaceViews(try revision.parse().schema.relations) }
-      }
-      let positions = try await replay(revision, into: store, to: goal, without: open, progress)
-      return (try revision.parse().schema, positions.tokens)
+      // A snapshot has the view that names a generation.
+      if isSnapshot { try await store.change { try await $0.replaceViews(schema.relations) } }
+      let (positions, overtaken) = try await replay(revision, into: store, to: goal, without: open, progress)
+      return BuiltMoment(
+        file: file, schema, TablesVersion(build: commit.version.build, positions: positions.tokens),
+        overtaken: stable == goal ? overtaken.union(base?.overtaken ?? []) : nil)
     }
   }
 
-  @discardableResult
   private func replay(
     _ revision: Revision, into store: Store, to goal: Positions,
     without open: OrderedReader.OpenTransactions = [:],
     _ progress: @escaping @Sendable (ReplayProgress) -> Void
   )
-    async throws -> Positions
+    async throws -> (positions: Positions, overtaken: Set<PartitionID>)
   {
     try await store.prepare(creating: revision)
     return try await TablesApplier.with(store, upTo: goal, without: open, context) { follower in
@@ -170,7 +181,7 @@ extension DeclaredProjection: PublishedTables {
         try await follower.step(taking: self.context.buildTurns)
         progress(follower.state.progress(to: goal))
       }
-      return follower.state.positions
+      return (follower.state.positions, follower.overtaken)
     }
   }
 
@@ -199,7 +210,7 @@ extension DeclaredProjection: PublishedTables {
     if let loss = commit.state.loss { throw DeclaredProjectionError(loss: loss, in: name) }
     return try await context.models.compare(tables.generation, requiring: TablesState.schema, with: replayed)
     {
-      try await self.replay(revision, into: $0, to: $1, progress)
+      _ = try await self.replay(revision, into: $0, to: $1, progress)
     } shapes: { live in
       guard try await TablesState.read(from: live)?.revision == revision else {
         throw DeclaredProjectionError(
@@ -311,7 +322,7 @@ extension DeclaredProjection {
   public func awaitTables(of revision: Revision, progress: (ReplayProgress) -> Void = { _ in }) async throws
     -> DeclaredStatus
   {
-    let goal = try revision.ends(in: context.log)
+    var goal = try revision.ends(in: context.log)
     var outcome: Result<DeclaredStatus, any Error>?
     while true {
       try Task.checkCancellation()
@@ -337,6 +348,9 @@ extension DeclaredProjection {
         return outcome != nil
       }
       if let outcome { return try outcome.get() }
+      if let tables = live?.state, tables.revision == revision {
+        goal.merge(try await tables.reachableEnds(in: context.log), uniquingKeysWith: min)
+      }
     }
   }
 }

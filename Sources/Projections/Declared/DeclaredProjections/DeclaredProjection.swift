@@ -375,8 +375,8 @@ public final class DeclaredProjection: Sendable {
   func fill(_ tables: OpenGeneration) async throws {
     try await tables.clearChangeStamps()
     try await hold(tables.state.positions, onlyIfEarlier: true)
-    while try await catchUp(tables, to: try tables.state.revision.ends(in: context.log)) > Self.swapDistance {
-    }
+    try await MemoryBuild(tables: tables, context: context).run { self.clearFailure(\.build) }
+    while try await catchUp(tables, to: tables.state.reachableEnds(in: context.log)) > Self.swapDistance {}
   }
 
   /// Tables that have stopped at an event are used if there are no better ones.

@@ -16,6 +16,14 @@ public struct RejectedEvent: Hashable, Sendable {
   public let cause: String
 }
 
+/// The largest unit that ends at a point in the order of events.
+enum Boundary: Comparable {
+  /// A Kafka transaction is partly applied.
+  case withinTransaction
+  case event
+  case batch
+}
+
 /// Events whose values are ready for the statements of their handlers.
 struct DecodedEvents: Sendable {
   struct Event {
@@ -25,6 +33,8 @@ struct DecodedEvents: Sendable {
     /// Indexes into `runs`; empty once the event is rejected.
     var runs: Range<Int>
     let isUnknown: Bool
+    /// The point after the event.
+    var boundary = Boundary.event
   }
 
   struct Fault {
@@ -50,7 +60,14 @@ struct DecodedEvents: Sendable {
   fileprivate var bytes = 0
 
   /// True if this is enough for a transaction.
-  var isFull: Bool { events.count >= 16_384 || bytes + runs.byteCount >= 32 << 20 }
+  var isEnough: Bool { events.count >= 16_384 || bytes + runs.byteCount >= 16 << 20 }
+  /// True if no more events fit, even to complete a batch or a Kafka transaction.
+  var isFull: Bool { events.count >= 131_072 || bytes + runs.byteCount >= 32 << 20 }
+
+  /// The end of the longest prefix of a range that ends at a boundary.
+  func last(_ boundary: Boundary, in range: Range<Int>) -> Int {
+    range.last { events[$0].boundary >= boundary }.map { $0 + 1 } ?? range.lowerBound
+  }
 
   func rejected(_ index: Int, because cause: String) -> RejectedEvent {
     let event = events[index]
@@ -170,6 +187,8 @@ final class HandlerRunner {
   private static let changeBytesMaximum = 16 << 20
   /// It also ends after this time, since other builds wait for their turn.
   private static let transactionTime = Duration.seconds(1)
+  /// Savepoints are given up after this many events that needed no rollback.
+  private static let calmEvents = 65_536
 
   let writer: EventWriter
   /// The statements of each handler.
@@ -184,6 +203,12 @@ final class HandlerRunner {
   /// The place at which an event has run out of time between two statements.
   private var overdue: (event: Int, statement: Int?)?
   private var runsUntilSample = 1
+  /// True for PostgreSQL.
+  var isRemote = false
+  /// The number of events that were run, including repetitions.
+  private(set) var eventsRun = 0
+  /// The value of `eventsRun` at the last rollback, and the mean number of events between rollbacks.
+  private var rollbacks = (last: -HandlerRunner.calmEvents, gap: 256)
 
   init(_ declaration: Declaration, observing relations: [Relation] = [], limits: WriteLimits = WriteLimits())
   {
@@ -203,60 +228,133 @@ final class HandlerRunner {
   var failedHandler: String? { (overdue?.statement ?? writer.failedStatement).map { labels[$0] } }
   var failedEvent: Int? { overdue?.event ?? writer.failedEvent }
 
-  /// Applies a range of events, or a prefix of it, and returns the index of the next one.
+  /// Applies a range of events, and returns its end. It throws at the first event that the tables refuse.
   func run(_ decoded: DecodedEvents, _ range: Range<Int>, in tables: Tables) async throws(DatabaseError)
     -> Int
   {
     var next = range.lowerBound
-    let (writer, statements, places) = (writer, statements, places)
-    var countdown = runsUntilSample
-    defer { runsUntilSample = countdown }
-    overdue = nil
-    let end = clock?.monotonic.advanced(by: Self.transactionTime)
+    writer.mayDropChanges = false
     try await writer.write(to: tables) { () throws(DatabaseError) in
-      while next < range.upperBound && writer.changeBytes < Self.changeBytesMaximum {
-        writer.beginEvent(next)
-        let runs = decoded.events[next].runs
-        let deadline = runs.count > 1 ? clock?.monotonic.advanced(by: timeout) : nil
-        for index in runs {
-          let run = decoded.runs.runs[index]
-          if let deadline, let clock, clock.monotonic > deadline {
-            overdue = (next, statements[run.handler].first)
-            throw .exceeded(.time(timeout))
-          }
-          var began: MonotonicInstant?
-          countdown -= 1
-          if countdown == 0, let timer {
-            countdown = timer.nextGap()
-            try await tables.flush()
-            began = timer.time.monotonic
-          }
-          for statement in statements[run.handler] {
-            try writer.run(statement) { parameters in
-              for place in places[statement] {
-                decoded.runs.values.bind(run.firstValue + place, to: &parameters)
-              }
-            }
-            if writer.isFull { try await tables.flushIfFull() }
-          }
-          if let began, let timer {
-            try await tables.flush()
-            timer.histograms[run.handler].observe(timer.time.monotonic.since(began))
-          }
+      _ = try await run(decoded, from: &next, to: range.upperBound, in: tables, endsAfter: { _ in false })
+    }
+    return next
+  }
+
+  /// Applies a range of events, marks those that the tables refuse, and returns the index of the next event.
+  ///
+  /// Savepoints cost time, so they are used only while events are being refused. Without a savepoint it may throw a rejection, after
+  /// which the caller calls `reject` and repeats the transaction.
+  ///
+  /// - Parameter boundary: a long transaction ends early at such a point. Nil for a transaction that cannot end or be repeated.
+  func apply(
+    _ decoded: inout DecodedEvents, _ range: Range<Int>, endingAt boundary: Boundary?, in tables: Tables
+  )
+    async throws(DatabaseError) -> Int
+  {
+    var (next, hasEnded, isLate) = (range.lowerBound, false, false)
+    let deadline = clock?.monotonic.advanced(by: Self.transactionTime)
+    // PostgreSQL keeps each version of a row until the commit, and an update has to pass all of them.
+    let enough = eventsRun + (isRemote ? 1024 : range.count * 2)
+    func ends(after event: DecodedEvents.Event) -> Bool {
+      if event.runs.count > 1 || eventsRun.isMultiple(of: 8), let deadline, let clock {
+        isLate = clock.monotonic > deadline
+      }
+      guard let boundary, event.boundary >= boundary else { return false }
+      return isLate || eventsRun >= enough || writer.changeBytes >= Self.changeBytesMaximum
+    }
+    func advance(to end: Int) async throws(DatabaseError) {
+      while next < end && !hasEnded {
+        do throws(DatabaseError) {
+          hasEnded = try await run(decoded, from: &next, to: end, in: tables, endsAfter: ends)
+        } catch {
+          guard writer.isUndone(after: error) else { throw error }
+          _ = try mark(error, in: &decoded)
+          writer.forgetFailedEvent()
         }
-        next += 1
-        if runs.count > 1 || next.isMultiple(of: 8), let end, let clock, clock.monotonic > end { break }
+      }
+    }
+    writer.mayDropChanges = true
+    try await writer.write(to: tables) { () throws(DatabaseError) in
+      while next < range.upperBound && !hasEnded {
+        let (start, calm) = (next, eventsRun - rollbacks.last)
+        if calm >= Self.calmEvents && boundary != nil { return try await advance(to: range.upperBound) }
+        // A rejection repeats half a window, and each window costs a savepoint. The sum is least at this size.
+        let window = Int(Double(max(1, calm, rollbacks.gap) * (isRemote ? 8 : 2)).squareRoot())
+        var rejected: Int?
+        try await writer.attempt { () throws(DatabaseError) in
+          try await advance(to: min(range.upperBound, start + window))
+        } onRejection: { error throws(DatabaseError) in
+          rejected = try reject(error, in: &decoded)
+        }
+        guard let rejected else { continue }
+        (next, hasEnded) = (start, false)
+        try await advance(to: rejected + 1)
       }
     }
     return next
   }
 
+  /// Returns true if `endsAfter` has ended the run.
+  private func run(
+    _ decoded: DecodedEvents, from next: inout Int, to end: Int, in tables: Tables,
+    endsAfter: (DecodedEvents.Event) -> Bool
+  ) async throws(DatabaseError) -> Bool {
+    let (writer, statements, places) = (writer, statements, places)
+    var countdown = runsUntilSample
+    defer { runsUntilSample = countdown }
+    overdue = nil
+    while next < end {
+      eventsRun += 1
+      writer.beginEvent(next)
+      let runs = decoded.events[next].runs
+      let deadline = runs.count > 1 ? clock?.monotonic.advanced(by: timeout) : nil
+      for index in runs {
+        let run = decoded.runs.runs[index]
+        if let deadline, let clock, clock.monotonic > deadline {
+          overdue = (next, statements[run.handler].first)
+          throw .exceeded(.time(timeout))
+        }
+        var began: MonotonicInstant?
+        countdown -= 1
+        if countdown == 0, let timer {
+          countdown = timer.nextGap()
+          try await tables.flush()
+          began = timer.time.monotonic
+        }
+        for statement in statements[run.handler] {
+          try writer.run(statement) { parameters in
+            for place in places[statement] {
+              decoded.runs.values.bind(run.firstValue + place, to: &parameters)
+            }
+          }
+          if writer.isFull { try await tables.flushIfFull() }
+        }
+        if let began, let timer {
+          try await tables.flush()
+          timer.histograms[run.handler].observe(timer.time.monotonic.since(began))
+        }
+      }
+      next += 1
+      if endsAfter(decoded.events[next - 1]) { return true }
+    }
+    return false
+  }
+
   /// Marks the event that the tables have refused, and returns its index. Any other error says nothing about an event, and is thrown
   /// again: otherwise a busy machine would decide what the tables contain.
   func reject(after error: any Error, in decoded: inout DecodedEvents) throws -> Int {
-    guard case DatabaseError.rejected(let rejection) = error, let index = writer.failedEvent else {
-      throw error
-    }
+    guard let error = error as? DatabaseError else { throw error }
+    return try reject(error, in: &decoded)
+  }
+
+  private func reject(_ error: DatabaseError, in decoded: inout DecodedEvents) throws(DatabaseError) -> Int {
+    let index = try mark(error, in: &decoded)
+    rollbacks = (eventsRun, (3 * rollbacks.gap + min(eventsRun - rollbacks.last, 4096)) / 4)
+    return index
+  }
+
+  private func mark(_ error: DatabaseError, in decoded: inout DecodedEvents) throws(DatabaseError) -> Int {
+    guard case .rejected(let rejection) = error, let index = writer.failedEvent else { throw error }
     decoded.events[index].runs = 0..<0
     decoded.faults[index] = .init(
       kind: rejection == .tooManyRows ? "limit" : rejection.rawValue, cause: rejection.description,

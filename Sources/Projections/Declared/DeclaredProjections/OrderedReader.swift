@@ -34,7 +34,14 @@ final class OrderedReader {
   var limits: Positions?
   /// The transactions that a replay leaves out, because they were not committed at its moment.
   var openTransactions: OpenTransactions = [:]
+  /// The partitions whose next events, beyond their limits, precede an event that was read. A replay cannot be continued with them.
+  private(set) var overtaken: Set<PartitionID> = []
+  let transactions: TransactionIndex
 
+  /// The end of the group of transactions that is being read.
+  private var groupEnd: Positions?
+  /// The partitions of the steps that the limits have cut short.
+  private var limited: Set<PartitionID> = []
   private let revision: Revision
   private let isOrderFree: Bool
   let log: EventLog
@@ -47,7 +54,10 @@ final class OrderedReader {
   ) {
     (self.revision, self.isOrderFree, self.log, self.positions) = (revision, isOrderFree, log, positions)
     (self.orderOffset, nextOrderOffset) = (orderOffset, orderOffset)
+    transactions = TransactionIndex(revision, in: log, from: positions)
   }
+
+  var isWithinTransaction: Bool { groupEnd != nil }
 
   /// The next piece, which the caller passes with `advance`; nil if there is none now.
   ///
@@ -55,12 +65,13 @@ final class OrderedReader {
   func peek(mayWait: Bool) async throws -> Piece? {
     while true {
       guard let (id, stepEnd) = steps.first else {
-        orderOffset = nextOrderOffset
+        if limited.isEmpty { orderOffset = nextOrderOffset }
         guard try await findSteps(mayWait: mayWait) else { return nil }
         continue
       }
       let (position, end) = (positions[id, default: 0], min(stepEnd, limits?[id, default: 0] ?? .max))
       if position >= end {
+        if position < stepEnd { limited.insert(id) }
         steps.removeFirst()
         continue
       }
@@ -78,7 +89,10 @@ final class OrderedReader {
       }
       if let gap = batch.gap(from: LogOffset(position)) { try requireAccepted(gap, in: queue.partition) }
       let isOpen = batch.header.baseOffset >= openTransactions[id]?[batch.header.producerID] ?? .max
-      let isHidden = isOpen || batch.header.attributes.isControl || queue.partition.isAborted(batch.header)
+      let isHidden = isOpen || !queue.hasEvents(batch)
+      if limits == nil && !isHidden && batch.header.attributes.isTransactional {
+        guard try await extend(&groupEnd, over: batch, of: id, from: positions) else { return nil }
+      }
       return Piece(
         partition: id, batch: isHidden ? nil : batch,
         offsets: position..<min(end, stable, batch.header.nextOffset))
@@ -88,6 +102,22 @@ final class OrderedReader {
   func advance(_ partition: PartitionID, to position: Int64) {
     positions[partition] = position
     queues[partition]?.remove(before: position)
+    if !limited.isEmpty { overtaken = limited }
+    if let groupEnd, positions.reaches(groupEnd) { self.groupEnd = nil }
+  }
+
+  /// Moves the end of a group beyond a batch of a transaction; false if the batch has to wait for an open transaction.
+  private func extend(
+    _ end: inout Positions?, over batch: RecordBatch, of id: PartitionID, from cut: Positions
+  )
+    async throws -> Bool
+  {
+    if batch.header.nextOffset <= end?[id] ?? 0 { return true }
+    transactions.start = positions
+    let found = try await transactions.endOfGroup(
+      at: batch.header.lastOffset, of: id, from: cut.merging(end ?? [:], uniquingKeysWith: max))
+    end = found ?? end
+    return found != nil
   }
 
   private func requireAccepted(_ gap: Range<LogOffset>, in partition: Partition) throws {
@@ -131,6 +161,7 @@ final class OrderedReader {
     if positions.reaches(ends) { return false }
     if isOrderFree {
       steps = try await merge(upTo: ends)[...]
+      return !steps.isEmpty
     } else if !mayWait {
       return false
     } else if ends.count == 1 {
@@ -144,7 +175,7 @@ final class OrderedReader {
       if try revision.partitions(in: log).count == 1 { steps = ends.map { ($0.key, $0.value) }[...] }
     } else {
       guard log.acceptsAppends else { return false }
-      try await extendOrder(upTo: ends)
+      return try await extendOrder(upTo: ends)
     }
     return true
   }
@@ -172,7 +203,8 @@ final class OrderedReader {
     return true
   }
 
-  private func extendOrder(upTo ends: Positions) async throws {
+  /// Returns false if all events wait for open transactions.
+  private func extendOrder(upTo ends: Positions) async throws -> Bool {
     if !log.hasTopic(revision.orderTopic) { try await log.addTopic(revision.orderTopic, TopicSettings()) }
     let order = try log.partition(PartitionID(revision.orderTopic, 0))
     let new: [Step]
@@ -183,6 +215,7 @@ final class OrderedReader {
     } else {
       new = try await merge(upTo: ends)
     }
+    if new.isEmpty { return false }
     var event = EventsOrdered()
     event.steps = new.map { partition, end in
       var step = Varve_Declarations_V1_Step()
@@ -197,9 +230,10 @@ final class OrderedReader {
       // The tables in use and a rebuild share the order, and the other one was first.
       try await order.sync()
     }
+    return true
   }
 
-  /// Orders the next batches by the times of their first records.
+  /// Orders the next batches by the times of their first records. A group of transactions is completed before any other batch.
   private func merge(upTo ends: Positions) async throws -> [Step] {
     var heads: [(queue: BatchQueue, index: Int, batch: RecordBatch?, end: Int64)] = []
     for (id, end) in ends.sorted(by: { $0.key < $1.key }) where positions[id, default: 0] < end {
@@ -212,13 +246,28 @@ final class OrderedReader {
       return header.attributes.isLogAppendTime ? header.maxTimestamp : header.baseTimestamp
     }
     var (merged, bytes): ([Step], Int) = ([], 0)
+    var (cut, groupEnd) = (positions, groupEnd)
+    func isDue(_ index: Int) -> Bool {
+      guard let groupEnd else { return true }
+      let id = heads[index].queue.partition.id
+      return cut[id, default: 0] < groupEnd[id, default: 0]
+    }
     for _ in 0..<Self.mergedBatchesMaximum {
-      guard bytes < Self.mergedBytesMaximum, let oldest = heads.indices.min(by: { time($0) < time($1) })
+      guard bytes < Self.mergedBytesMaximum,
+        let oldest = heads.indices.filter(isDue).min(by: { time($0) < time($1) })
       else { break }
       let head = heads[oldest]
+      if let batch = head.batch, batch.header.attributes.isTransactional, head.queue.hasEvents(batch),
+        try await !extend(&groupEnd, over: batch, of: head.queue.partition.id, from: cut)
+      {
+        heads.remove(at: oldest)
+        continue
+      }
       let (id, end) = (head.queue.partition.id, min(head.end, head.batch?.header.nextOffset ?? .max))
       if merged.last?.partition == id { merged.removeLast() }
       merged.append((id, end))
+      cut[id] = end
+      if groupEnd.map(cut.reaches) == true { groupEnd = nil }
       bytes += head.batch?.bytes.count ?? 0
       if end == head.end {
         heads.remove(at: oldest)
@@ -226,6 +275,9 @@ final class OrderedReader {
         let batch = try await head.queue.batch(at: head.index + 1)
         heads[oldest] = (head.queue, head.index + 1, batch, head.end)
       }
+    }
+    for (id, end) in (groupEnd ?? [:]).sorted(by: { $0.key < $1.key }) where cut[id, default: 0] < end {
+      merged.append((id, end))
     }
     return merged
   }
@@ -247,6 +299,10 @@ private final class BatchQueue {
       batches.append(batch)
     }
     return batches[batches.startIndex + index]
+  }
+
+  func hasEvents(_ batch: RecordBatch) -> Bool {
+    !batch.header.attributes.isControl && !partition.isAborted(batch.header)
   }
 
   func remove(before offset: Int64) {

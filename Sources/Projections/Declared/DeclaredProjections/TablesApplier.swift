@@ -9,13 +9,21 @@ import Runtime
 
 /// Applies the log to the tables of a declared projection. Live traffic, rebuilds and verifications all use it, so their results are
 /// equal. It is confined to the store's loop. After an error a new one continues from what the tables have committed.
+///
+/// Tables never commit a part of a Kafka transaction. The tables in use commit a part of a batch only when they stop at an event.
 final class TablesApplier {
   /// Events with the reader's state after them.
   private struct Chunk: Sendable {
     var decoded = DecodedEvents()
     var positions: Positions = [:]
     var orderOffset: Int64 = 0
+    /// The point after the chunk.
+    var boundary = Boundary.batch
+    var overtaken: Set<PartitionID> = []
   }
+
+  /// Rolls back a transaction in which the tables have refused an event that stops the projection.
+  private struct Stop: Error { let event: RejectedEvent }
 
   /// The longest time for which a new partition, or a new role of the node, goes unnoticed.
   private static let lookupInterval = Duration.milliseconds(250)
@@ -35,15 +43,24 @@ final class TablesApplier {
   private var readAhead: (task: Task<Void, Never>, result: LockedValue<Result<Chunk, any Error>>)?
   private var readingLoop: EventLoop?
   private var hasEmptiedFormerTopics = false
+  /// The point after the last chunk.
+  private var readBoundary = Boundary.batch
+  /// See `OrderedReader.overtaken`.
+  private(set) var overtaken: Set<PartitionID> = []
+
+  /// Nobody reads a build, so a slow batch need not keep other builds waiting.
+  private var commitBoundary: Boundary { counts == nil ? .event : .batch }
 
   /// Runs `body` with a follower, on the store's loop.
   static func with<Output: Sendable>(
     _ store: Store, of generation: OpenGeneration? = nil, counts: DeclaredCounts? = nil,
     upTo limits: Positions? = nil, without open: OrderedReader.OpenTransactions = [:],
+    sizeBytesMaximum: Int = .max,
     _ context: DeclaredContext, _ body: @escaping @Sendable (TablesApplier) async throws -> Output
   ) async throws -> Output {
     try await store.loop.run {
-      let follower = try TablesApplier(store, try await store.state(), generation, counts, context)
+      let follower = try TablesApplier(
+        store, try await store.state(), generation, counts, context, sizeBytesMaximum)
       follower.input.value.reader.limits = limits
       follower.input.value.reader.openTransactions = open
       return try await withCleanup {
@@ -58,7 +75,7 @@ final class TablesApplier {
 
   private init(
     _ store: Store, _ state: TablesState, _ generation: OpenGeneration?, _ counts: DeclaredCounts?,
-    _ context: DeclaredContext
+    _ context: DeclaredContext, _ sizeBytesMaximum: Int
   ) throws {
     if let loss = state.loss { throw DeclaredProjectionError(loss: loss, in: state.revision.name) }
     try context.requireReadableSources(of: state.revision)
@@ -74,13 +91,17 @@ final class TablesApplier {
       }
       return try ChangePublisher(of: relation, in: generation, state, log: context.log)
     }
+    var limits = context.settings.limits
+    limits.sizeBytesMaximum = min(limits.sizeBytesMaximum, sizeBytesMaximum)
     runner = HandlerRunner(
-      declaration, observing: publishers.map(\.relation), limits: context.settings.limits)
+      declaration, observing: publishers.map(\.relation), limits: limits)
+    runner.isRemote = store.isShared
     runner.clock = context.time
     if generation != nil { runner.timer = HandlerTimer(declaration, in: store, context) }
     let reader = OrderedReader(
       state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
       orderOffset: state.orderOffset)
+    reader.transactions.logger = counts?.logger
     input = ThreadConfined((reader, HandlerDecoder(declaration)))
   }
 
@@ -102,14 +123,18 @@ final class TablesApplier {
       beforeWaiting()
       return try await watch.wait(on: store.loop, atMost: Self.lookupInterval)
     }
-    rejectCostlyEvents(in: &chunk.decoded)
     try await apply(&chunk, taking: turns)
+    // A build may come into use after any step.
+    while readBoundary < .batch {
+      chunk = try await nextChunk()
+      try await apply(&chunk, taking: turns)
+    }
     await store.loop.yield()
   }
 
   /// While there is a backlog, the next chunk is decoded on another thread.
   private func nextChunk() async throws -> Chunk {
-    let chunk: Chunk
+    var chunk: Chunk
     if let (task, result) = readAhead.take() {
       await withTaskCancellationHandler {
         await task.value
@@ -118,15 +143,17 @@ final class TablesApplier {
       }
       chunk = try result.withLock { $0 }.get()
     } else {
-      chunk = try await Self.read(input.value.reader, input.value.decoder)
+      chunk = try await Self.read(input.value.reader, input.value.decoder, after: readBoundary)
     }
-    guard chunk.decoded.events.count >= 4096 || chunk.decoded.isFull else { return chunk }
+    rejectCostlyEvents(in: &chunk.decoded)
+    (readBoundary, overtaken) = (chunk.boundary, chunk.overtaken)
+    guard chunk.decoded.events.count >= 4096 || chunk.decoded.isEnough else { return chunk }
     let loop = try readingLoop ?? context.startLoop("replay-\(declaration.name)")
     readingLoop = loop
     let result = LockedValue<Result<Chunk, any Error>>(.failure(CancellationError()))
-    let task = loop.spawn { [input] in
+    let task = loop.spawn { [input, readBoundary] in
       let read = await Result<Chunk, any Error> {
-        try await Self.read(input.value.reader, input.value.decoder)
+        try await Self.read(input.value.reader, input.value.decoder, after: readBoundary)
       }
       result.withLock { $0 = read }
     }
@@ -134,24 +161,36 @@ final class TablesApplier {
     return chunk
   }
 
-  private static func read(_ reader: OrderedReader, _ decoder: HandlerDecoder) async throws -> Chunk {
-    var chunk = Chunk()
-    while !chunk.decoded.isFull {
+  /// A chunk ends with a batch and outside transactions, unless it is full. The next chunk then has only the rest.
+  private static func read(_ reader: OrderedReader, _ decoder: HandlerDecoder, after start: Boundary)
+    async throws -> Chunk
+  {
+    var chunk = Chunk(boundary: start)
+    while chunk.boundary < .batch ? !chunk.decoded.isFull : start == .batch && !chunk.decoded.isEnough {
       let piece: OrderedReader.Piece?
       do {
-        piece = try await reader.peek(mayWait: chunk.decoded.events.isEmpty)
+        piece = try await reader.peek(mayWait: chunk.decoded.events.isEmpty || chunk.boundary < .batch)
       } catch is DeclaredProjectionError where !chunk.decoded.events.isEmpty {
         // The events before a loss are applied, and the next call meets it again.
         break
       }
       guard let piece else { break }
       var next = piece.offsets.upperBound
+      let first = chunk.decoded.events.count
       if let batch = piece.batch {
         try await decoder.prepare(for: piece.partition, at: piece.offsets.lowerBound, in: reader.log)
         next = try decoder.decode(batch, piece.offsets, of: piece.partition, into: &chunk.decoded)
       }
+      let count = chunk.decoded.events.count
+      if reader.isWithinTransaction {
+        for index in first..<count { chunk.decoded.events[index].boundary = .withinTransaction }
+      }
       reader.advance(piece.partition, to: next)
+      chunk.boundary =
+        reader.isWithinTransaction ? .withinTransaction : next < piece.offsets.upperBound ? .event : .batch
+      if count > 0 { chunk.decoded.events[count - 1].boundary = chunk.boundary }
     }
+    chunk.overtaken = reader.overtaken
     (chunk.positions, chunk.orderOffset) = (reader.positions, reader.orderOffset)
     return chunk
   }
@@ -187,28 +226,70 @@ final class TablesApplier {
     }
   }
 
-  /// There is no savepoint for each event. When the tables refuse one, the transaction is repeated up to it.
+  /// After a rollback, the transaction is repeated up to the last boundary before the event that has caused the rollback.
   private func apply(_ chunk: inout Chunk, taking turns: AsyncSemaphore?) async throws {
-    let count = chunk.decoded.events.count
+    let isWhole = chunk.boundary >= commitBoundary
+    let count = chunk.decoded.last(commitBoundary, in: chunk.decoded.events.indices)
     var range = 0..<count
-    repeat {
+    while isWhole || count > 0 {
       try await turns?.acquire()
       defer { turns?.release() }
-      let stop = firstStop(in: chunk.decoded, range)
-      if let stop, stop.index == range.lowerBound { throw try await self.stop(at: stop.event) }
+      if let stop = firstStop(in: chunk.decoded, range) {
+        range = range.lowerBound..<chunk.decoded.last(.event, in: range.lowerBound..<stop.index)
+        if range.isEmpty { throw try await self.stop(at: stop.event) }
+      }
       do {
-        range = try await commit(chunk, range.lowerBound..<(stop?.index ?? range.upperBound))..<count
+        range = try await commit(&chunk, range)..<count
+        if range.isEmpty { break }
+      } catch  where firstStop(in: chunk.decoded, range) != nil || error is Stop {
+        continue
       } catch DatabaseError.exceeded(let limit) {
-        if case .size = limit { throw try await explain(limit) }
-        guard let index = runner.failedEvent, range.contains(index) else { throw try await explain(limit) }
-        if index == range.lowerBound {
+        guard let index = event(exceeding: limit), range.contains(index) else {
+          throw try await explain(limit)
+        }
+        range = range.lowerBound..<chunk.decoded.last(commitBoundary, in: range.lowerBound..<index)
+        if range.isEmpty {
           throw try await explain(limit, at: chunk.decoded.rejected(index, because: limit.description))
         }
-        range = range.lowerBound..<index
       } catch {
-        range = try range.lowerBound..<runner.reject(after: error, in: &chunk.decoded) + 1
+        _ = try runner.reject(after: error, in: &chunk.decoded)
       }
-    } while !range.isEmpty
+    }
+    if !isWhole { try await commitAcrossChunks(&chunk, from: count) }
+  }
+
+  private func event(exceeding limit: ExceededLimit) -> Int? {
+    if case .size = limit { nil } else { runner.failedEvent }
+  }
+
+  /// Applies a batch or a group of transactions that does not fit into one chunk. It takes no turn, since it may have to wait for the log.
+  private func commitAcrossChunks(_ chunk: inout Chunk, from start: Int) async throws {
+    let before = state
+    var range = start..<chunk.decoded.events.count
+    do {
+      try await store.write(orThrow: { $0 as any Error }) { tables in
+        if store.isShared { try await requireKnownPositions(tables) }
+        while true {
+          var new = state
+          _ = try await write(&chunk, range, endingAt: nil, to: tables, &new)
+          state = new
+          counts?.record(chunk.decoded, range)
+          if chunk.boundary >= commitBoundary { break }
+          if !chunk.decoded.isFull { try await store.loop.sleep(for: Self.lookupInterval) }
+          chunk = try await nextChunk()
+          range = chunk.decoded.events.indices
+        }
+        for publisher in publishers { try publisher.postpone(in: tables.writer) }
+        generation?.beginCommit()
+      }
+    } catch {
+      state = before
+      if let stop = error as? Stop { throw try await self.stop(at: stop.event) }
+      guard case DatabaseError.exceeded(let limit) = error else { throw error }
+      guard let index = event(exceeding: limit) else { throw try await explain(limit) }
+      throw try await explain(limit, at: chunk.decoded.rejected(index, because: limit.description))
+    }
+    try generation?.recordCommit(state)
   }
 
   /// The first event that neither the declaration nor an operator allows the projection to pass.
@@ -237,14 +318,17 @@ final class TablesApplier {
   }
 
   /// Applies a range of events, or a prefix of it, in one transaction, and returns the index of the next one.
-  private func commit(_ chunk: Chunk, _ range: Range<Int>) async throws -> Int {
-    let decoded = chunk.decoded
+  private func commit(_ chunk: inout Chunk, _ range: Range<Int>) async throws -> Int {
     var new = state
     let end = try await store.write(orThrow: { $0 as any Error }) { tables in
       if store.isShared { try await requireKnownPositions(tables) }
-      let end = try await runner.run(decoded, range, in: tables)
-      try account(for: chunk, range.lowerBound..<end, in: &new, tables.writer)
+      let end = try await write(&chunk, range, endingAt: commitBoundary, to: tables, &new)
+      let decoded = chunk.decoded
       for publisher in publishers {
+        if runner.writer.hasDroppedChanges {
+          try publisher.postpone(in: tables.writer)
+          continue
+        }
         let count = try await publisher.publish(runner.writer.changes, of: decoded, in: tables.writer)
         counts?.changes.increment(by: UInt64(count))
       }
@@ -252,8 +336,19 @@ final class TablesApplier {
       return end
     }
     state = new
-    counts?.record(decoded, range.lowerBound..<end)
+    counts?.record(chunk.decoded, range.lowerBound..<end)
     try generation?.recordCommit(new)
+    if runner.writer.hasDroppedChanges { try await reconcileChanges() }
+    return end
+  }
+
+  private func write(
+    _ chunk: inout Chunk, _ range: Range<Int>, endingAt boundary: Boundary?, to tables: Tables,
+    _ new: inout TablesState
+  ) async throws -> Int {
+    let end = try await runner.apply(&chunk.decoded, range, endingAt: boundary, in: tables)
+    if let stop = firstStop(in: chunk.decoded, range.lowerBound..<end) { throw Stop(event: stop.event) }
+    try account(for: chunk, range.lowerBound..<end, in: &new, tables.writer)
     return end
   }
 

@@ -62,7 +62,7 @@ package struct TablesBackup: Sendable {
       path in
       // The rows are decoded on this loop, so it must not be one that serves clients.
       try await EventLoop.with(name: "backup-\(name)", pool: loop.pool) { reading in
-        try await Store.buildMoment(of: name, in: path.string, pool: loop.pool) { store in
+        try await Store.buildMoment(of: name, in: path.string, pool: loop.pool, isDurable: true) { store in
           try await models.read(generation, on: reading, allowsLongQueries: true) {
             try await store.fill(from: $0, onPage: onPage)
           }
@@ -136,36 +136,49 @@ package struct TablesBackup: Sendable {
 
 extension Store {
   /// Copies the tables of a declared projection, with their state, into an empty store of either database.
-  fileprivate func fill(from source: TableReader, onPage: () -> Void = {}) async throws {
+  func fill(from source: TableReader, onPage: () -> Void = {}) async throws {
     guard let state = try await TablesState.read(from: source) else {
       throw DatabaseError.damaged(target: "varve_state", findings: ["the declaration is missing"])
     }
     let declaration = try state.revision.parse()
     try await prepare(creating: nil)
     try await change { try await $0.create(declaration) }
-    for shape in try SchemaShape(of: [TablesState.schema]).tables + declaration.shapes {
-      let columns = shape.columns.map(DynamicSQL.quoted).joined(separator: ", ")
-      let values = shape.columns.indices.map { "?\($0 + 1)" }.joined(separator: ", ")
-      let insert = try DynamicSQL(
-        "INSERT INTO \(DynamicSQL.quoted(shape.name)) (\(columns)) VALUES (\(values))")
-      var (encoder, decoder) = (RowEncoder(shape), RowDecoder(columns: shape.columns.count))
-      while let page = try await encoder.nextPage(in: source) {
-        try Task.checkCancellation()
-        let rows = try decoder.add(page)
-        try await change { tables in
-          for row in rows {
-            try tables.writer.write(insert, row)
-            try await tables.flushIfFull()
-          }
-        }
-        onPage()
-      }
+    try await source.copyRows(of: declaration) { write in
+      try await change(write)
+      onPage()
     }
     try await change { tables in
       try tables.writer.setPositions(state.positions)
       // The topics of changes are ahead of this copy, so its rows have to be compared with them.
       for table in declaration.schema.changes.keys {
         try tables.writer.setState(TablesState.Key.changes(of: table), ByteBuffer())
+      }
+    }
+  }
+}
+
+extension TableReader {
+  /// Passes the writes that replace the rows of another store by these rows, a page at a time. Positions are not included.
+  func copyRows(
+    of declaration: Declaration,
+    to perform: (@escaping @Sendable (Tables) async throws -> Void) async throws -> Void
+  ) async throws {
+    for shape in try SchemaShape(of: [TablesState.schema]).tables + declaration.shapes {
+      let name = DynamicSQL.quoted(shape.name)
+      let columns = shape.columns.map(DynamicSQL.quoted).joined(separator: ", ")
+      let values = shape.columns.indices.map { "?\($0 + 1)" }.joined(separator: ", ")
+      let insert = try DynamicSQL("INSERT INTO \(name) (\(columns)) VALUES (\(values))")
+      try await perform { try $0.writer.write(try DynamicSQL("DELETE FROM \(name)")) }
+      var (encoder, decoder) = (RowEncoder(shape), RowDecoder(columns: shape.columns.count))
+      while let page = try await encoder.nextPage(in: self) {
+        try Task.checkCancellation()
+        let rows = try decoder.add(page)
+        try await perform { tables in
+          for row in rows {
+            try tables.writer.write(insert, row)
+            try await tables.flushIfFull()
+          }
+        }
       }
     }
   }

@@ -106,13 +106,16 @@ final class TablesSnapshots: Sendable {
     return generation
   }
 
-  /// Copies the newest snapshot that has no event beyond some positions; false if there is none.
-  func copy(of revision: Revision, upTo goal: Positions, to file: String) async throws
+  /// Copies the newest snapshot that has no event beyond some positions, and is less than a distance from them; false if there is none.
+  func copy(of revision: Revision, upTo goal: Positions, within distance: Int, to file: String) async throws
     -> Bool
   {
     await access.lock()
     defer { access.unlock() }
-    guard let found = try await find(where: { $0.revision == revision && goal.reaches($0.positions) })
+    guard
+      let found = try await find(where: {
+        $0.revision == revision && goal.reaches($0.positions) && $0.positions.distance(to: goal) < distance
+      })
     else {
       return false
     }

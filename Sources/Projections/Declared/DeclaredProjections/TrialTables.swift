@@ -39,7 +39,7 @@ public final class TrialTables: Sendable {
         var left = offsets[partition] ?? 0..<Int64.max
         while !left.isEmpty {
           left = try handlers.value.0.decode(batch, left, of: partition, into: &decoded)..<left.upperBound
-          if decoded.isFull { try await flush(&decoded, into: &result) }
+          if decoded.isEnough { try await flush(&decoded, into: &result) }
         }
       }
       try await flush(&decoded, into: &result)
@@ -53,12 +53,12 @@ public final class TrialTables: Sendable {
     while !range.isEmpty {
       do {
         let next = try await store.write { tables throws(DatabaseError) in
-          try await runner.run(decoded, range, in: tables)
+          try await runner.apply(&decoded, range, endingAt: .event, in: tables)
         }
         result.unmatchedUpdates += runner.writer.unmatchedUpdates
         range = next..<decoded.events.count
       } catch {
-        range = try range.lowerBound..<runner.reject(after: error, in: &decoded) + 1
+        _ = try runner.reject(after: error, in: &decoded)
       }
     }
     result.events += decoded.events.count

@@ -133,21 +133,27 @@ private final class CompiledTables: PublishedTables {
     }
   }
 
-  func build(asOf end: ReplayEnd, into file: String, progress: @escaping @Sendable (ReplayProgress) -> Void)
-    async throws
-    -> (schema: PublishedSchema, positions: [ConsistencyToken])
-  {
-    func replay(_ projection: some Projection, into store: Store) async throws -> (
-      PublishedSchema, [ConsistencyToken]
-    ) {
+  func build(
+    asOf end: ReplayEnd, into file: String, from earlier: [BuiltMoment],
+    progress: @escaping @Sendable (ReplayProgress) -> Void
+  ) async throws -> BuiltMoment {
+    let build = latest.withLock { $0 }.version(reader.current).build
+    func replay(_ projection: some Projection, into store: Store) async throws -> BuiltMoment {
       // The file system shows changes before it syncs them, and a replay reads only what is synced.
       try await events.sync(PartitionID(projection.topic, 0))
       let positions = try await Replay(projection, from: events).run(into: store, to: end, progress: progress)
       let views = try await store.createViews(of: projection)
-      return (PublishedSchema(views, queries: queries), positions.mapValues(\.value).tokens)
+      let version = TablesVersion(build: build, positions: positions.mapValues(\.value).tokens)
+      return BuiltMoment(file: file, PublishedSchema(views, queries: queries), version, overtaken: [])
     }
     guard let projection = try projections().first(where: { $0.name == name }) else {
       throw EngineError.unknown(kind: "projection", name: name.text)
+    }
+    if case .positions(let goal) = end, let base = earlier.nearest(to: goal.mapValues(\.value), of: build),
+      try await events.extent(of: PartitionID(projection.topic, 0)).first.value <= base.positions.values.min()
+        ?? 0
+    {
+      _ = try await base.copy(to: file, on: pool)
     }
     return try await Store.buildMoment(of: name, in: file, pool: pool) {
       try await replay(projection, into: $0)

@@ -1,7 +1,9 @@
 public import Database
+import Disk
 public import EventFields
 public import Log
 public import Projections
+package import Runtime
 
 /// The tables of a running projection as other services see them, whether it is compiled or declared.
 public protocol PublishedTables: Sendable {
@@ -27,9 +29,62 @@ public protocol PublishedTables: Sendable {
 
   /// Builds the tables of a past moment, with their views, in a new SQLite file. Throws `EngineError.momentGone` if the log lacks
   /// its events.
-  func build(asOf end: ReplayEnd, into file: String, progress: @escaping @Sendable (ReplayProgress) -> Void)
-    async throws
-    -> (schema: PublishedSchema, positions: [ConsistencyToken])
+  ///
+  /// - Parameter earlier: moments from which the build may continue.
+  func build(
+    asOf end: ReplayEnd, into file: String, from earlier: [BuiltMoment],
+    progress: @escaping @Sendable (ReplayProgress) -> Void
+  ) async throws -> BuiltMoment
+}
+
+/// The tables of a past moment, in a temporary SQLite file that no longer changes.
+public struct BuiltMoment: Sendable {
+  let file: String
+  public let schema: PublishedSchema
+  public let version: TablesVersion
+  /// The partitions whose further events cannot be added, since they precede events that the tables have; nil if events were left out.
+  package let overtaken: Set<PartitionID>?
+
+  package init(
+    file: String, _ schema: PublishedSchema, _ version: TablesVersion, overtaken: Set<PartitionID>?
+  ) {
+    (self.file, self.schema, self.version, self.overtaken) = (file, schema, version, overtaken)
+  }
+
+  package var positions: Positions {
+    Positions(version.positions.map { ($0.partition, $0.next.value) }, uniquingKeysWith: max)
+  }
+
+  /// True if further events can turn these tables into the tables at some positions.
+  package func leads(to goal: Positions, of build: String) -> Bool {
+    let positions = positions
+    return version.build == build && goal.reaches(positions)
+      && overtaken?.allSatisfy { goal[$0, default: 0] == positions[$0, default: 0] } == true
+  }
+
+  /// Returns false if the moment has been removed meanwhile.
+  package func copy(to target: String, on pool: BlockingPool) async throws -> Bool {
+    try await pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in
+      let files = LocalFileSystem()
+      let source: File
+      do { source = try files.open(FilePath(file), .read) } catch {
+        if try files.exists(FilePath(file)) { throw error }
+        return false
+      }
+      let copy = try files.open(FilePath(target), [.write, .create, .exclusive])
+      try source.copy(at: 0, length: try source.status().bytes, to: copy, at: 0)
+      try copy.close()
+      return true
+    }
+  }
+}
+
+extension [BuiltMoment] {
+  package func nearest(to goal: Positions, of build: String) -> BuiltMoment? {
+    filter { $0.leads(to: goal, of: build) }.min {
+      $0.positions.distance(to: goal) < $1.positions.distance(to: goal)
+    }
+  }
 }
 
 /// The tables, views and queries that a projection offers to its readers.

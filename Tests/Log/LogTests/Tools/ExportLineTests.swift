@@ -57,7 +57,7 @@ import Testing
       (#"{"partition":0,"offset":9223372036854775808}"#, "line 7 is not JSON"),
       (#"{"partition":0,"offset":0}"#, "it has no timestamp"),
       (#"{"partition":0,"offset":0,"timestamp":1}"#, "it has no value"),
-      (#"{"partition":0,"offset":0,"timestamp":1,"value":7}"#, "line 7 is not JSON"),
+      (#"{"partition":0,"offset":0,"timestamp":1,"value":7}"#, "a string or null as its value"),
       (#"{"partition":0,"offset":0,"timestamp":1,"value_base64":"?"}"#, "invalid base64 in its value"),
       (#"{"partition":0,"offset":0,"timestamp":1,"value":"a","value_base64":"YQ=="}"#, "its value twice"),
       (#"{"partition":0,"offset":0,"timestamp":1,"value":"a","value":"b"}"#, "line 7 is not JSON"),

@@ -161,6 +161,6 @@ extension ConsistencyToken {
 
 extension Markup {
   static func record(_ topic: String, _ partition: Int, _ offset: Int64) -> Markup {
-    link("\(topic) \(partition):\(offset)", to: Link("topics", topic, "\(partition)", "\(offset)"))
+    link("\(topic)-\(partition)@\(offset + 1)", to: Link("topics", topic, "\(partition)", "\(offset)"))
   }
 }

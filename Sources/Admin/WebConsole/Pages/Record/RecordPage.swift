@@ -34,7 +34,7 @@ enum RecordPage {
     let address = try address(request)
     let topic = try await TopicsPage.usage(request)
     let list = Link("topics", address.topic).with("partition", String(address.partition))
-    var view = View("Record \(address.partition):\(address.offset)")
+    var view = View("Record \(address.topic)-\(address.partition)@\(address.offset &+ 1)")
     view.parents = [(address.topic, Link("topics", address.topic))]
     let record: SearchAPI.Details
     do { record = try await request.call(SearchOperations.record, address) } catch let problem as Problem

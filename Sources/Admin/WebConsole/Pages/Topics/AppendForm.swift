@@ -54,7 +54,9 @@ enum AppendForm {
       try event(in: topic, value: members.map { try value(of: $0, request) } ?? request["value"], request)
     }
     form.done = {
-      Done("The record has been appended at \($0.partition):\($0.offset).", at: Link("topics", topic))
+      Done(
+        "The record has been appended as \(topic)-\($0.partition)@\($0.offset + 1).",
+        at: Link("topics", topic))
     }
   }
 

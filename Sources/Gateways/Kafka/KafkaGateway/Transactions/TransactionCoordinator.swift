@@ -29,6 +29,7 @@ final class TransactionCoordinator: Sendable {
     let connections = LockedValue(ProducerConnections())
     /// The partitions that have the marker of the decided transaction already.
     let marked = LockedValue<Set<TopicPartition>>([])
+    let lastDecisionTime = LockedValue<Int64>(0)
     /// Changed under the mutex. It keeps the size of the largest transaction, so that the next ones never lack memory.
     let memory: MemoryBudget.Reservation
 
@@ -45,6 +46,7 @@ final class TransactionCoordinator: Sendable {
   private let owners: ResourceOwners
   private let topic: CoordinatorTopic
   private let producers = LockedValue<[String: Producer]>([:])
+  private let gate = LockedValue(TransactionGate())
   private let loop: EventLoop
   private let pool: BlockingPool
   private let timer = LockedValue<Task<Void, Never>?>(nil)
@@ -99,6 +101,7 @@ final class TransactionCoordinator: Sendable {
         "kafka-transactions", every: Self.checkInterval, after: .zero, time: time, on: loop)
       await job.run(logger: logger) {
         if failure != nil && topic.partitions[0].damage == nil { try await load() }
+        findProjections()
         await finishDue()
       }
     }
@@ -199,7 +202,14 @@ final class TransactionCoordinator: Sendable {
       }
       producer.memory.resize(to: producer.memory.bytes + growth)
     }
-    if let failure = await store(state) { return failure.error }
+    let topics = Set(partitions.map(\.topic))
+    while !gate.withLock({ $0.enter(id, topics: topics, now: time.monotonic) }) {
+      do { try await time.sleep(for: .milliseconds(2)) } catch { return .concurrentTransactions }
+    }
+    if let failure = await store(state) {
+      if producer.state.withLock({ $0.status != .ongoing }) { gate.withLock { $0.leave(id) } }
+      return failure.error
+    }
     let changed = state
     producer.state.withLock { $0 = changed }
     return nil
@@ -299,9 +309,15 @@ final class TransactionCoordinator: Sendable {
 
   /// Stores the outcome of a transaction. No append can follow, even if that fails.
   private func decide(_ producer: Producer, committing: Bool, raisingEpoch: Bool) async -> CallFailure? {
+    // The markers have this time, by which projections find the parts of a transaction. So the next transaction needs another time.
+    let now = producer.lastDecisionTime.withLock { last in
+      let now = time.wall.milliseconds
+      last = (0..<1000).contains(last - now) ? last + 1 : now
+      return last
+    }
     let decided = producer.state.withLock { state in
       if raisingEpoch { state.raiseEpoch(newProducerID: Self.newProducerID) }
-      state.decide(committing: committing, now: time.wall.milliseconds)
+      state.decide(committing: committing, now: now)
       return state
     }
     return await store(decided)
@@ -321,6 +337,7 @@ final class TransactionCoordinator: Sendable {
   private func complete(_ producer: Producer) async -> CallFailure? {
     var state = producer.state.withLock { $0 }
     guard state.isDecided else { return nil }
+    gate.withLock { $0.leave(state.id) }
     log.setCommitted(state.status == .prepareCommit, producer: state.producerID)
     // The outcome holds. If a partition cannot take its marker now, the timer tries again.
     guard await writeMarkers(of: state, producer) else {
@@ -345,7 +362,8 @@ final class TransactionCoordinator: Sendable {
       for partition in unmarked {
         tasks.addTask { [self] in
           let isWritten = await writeMarker(
-            committing, to: partition, producerID: state.producerID, epoch: state.epoch)
+            committing, to: partition, producerID: state.producerID, epoch: state.epoch,
+            decidedAt: state.updatedAt)
           if isWritten { producer.marked.withLock { _ = $0.insert(partition) } }
           return isWritten
         }
@@ -355,7 +373,7 @@ final class TransactionCoordinator: Sendable {
   }
 
   private func writeMarker(
-    _ committing: Bool, to partition: TopicPartition, producerID: Int64, epoch: Int16
+    _ committing: Bool, to partition: TopicPartition, producerID: Int64, epoch: Int16, decidedAt: Int64? = nil
   ) async -> Bool {
     // The groups would miss the end of a transaction that comes while they are read.
     if partition.topic == GroupStorage.topicName && groups.failure != nil { return false }
@@ -364,7 +382,7 @@ final class TransactionCoordinator: Sendable {
       let marker = try RecordBatch(
         ending: committing ? .commit : .abort, producerID: producerID, producerEpoch: epoch,
         coordinatorEpoch: 0,
-        timestamp: time.wall.milliseconds)
+        timestamp: decidedAt ?? time.wall.milliseconds)
       try await target.append(target.admit(marker))
       if partition.topic == GroupStorage.topicName {
         groups.endTransaction(producerID, committing: committing)
@@ -382,6 +400,15 @@ final class TransactionCoordinator: Sendable {
   }
 
   // MARK: Timer
+
+  private func findProjections() {
+    if producers.withLock({ $0.isEmpty }) { return }
+    var readers: [String: Set<String>] = [:]
+    for consumer in log.consumers where consumer.name.text.hasPrefix(ConsumerName.projectionPrefix) {
+      readers[consumer.partition.topic.text, default: []].insert(consumer.name.text)
+    }
+    gate.withLock { $0.readers = readers }
+  }
 
   /// Aborts transactions that have timed out, finishes decided ones, and forgets unused ids.
   private func finishDue() async {

@@ -43,12 +43,18 @@ public final class EventWriter {
     }
   }
 
+  /// The counts to which a rollback returns.
+  private struct Totals { var changes = 0, changeBytes = 0, changedRows = 0, unmatchedUpdates = 0 }
+
   /// Measuring PostgreSQL's tables takes longer than a small transaction, so it is done after this many changed rows.
   private static let rowsPerSizeCheck = 256
 
   /// The changes of the observed tables, ordered by event, statement and key.
   public private(set) var changes: [(event: Int, change: RowChange)] = []
   public private(set) var changeBytes = 0
+  /// True to give up the changes when they exceed their memory, instead of failing.
+  public var mayDropChanges = false
+  public private(set) var hasDroppedChanges = false
   public private(set) var changedRows = 0
   /// The number of updates that have found no row.
   public private(set) var unmatchedUpdates = 0
@@ -70,6 +76,7 @@ public final class EventWriter {
   /// The statement whose results are arriving.
   private var current = (event: 0, statement: 0)
   private var rowsOfEvent = 0
+  private var beforeEvent = Totals()
   /// The first of the current statement's changes.
   private var firstChange = 0
   /// An error of collecting a row, which is thrown when its statement has ended.
@@ -91,9 +98,8 @@ public final class EventWriter {
     async throws(DatabaseError)
   {
     precondition(sqlite == nil && postgres == nil, "a writer serves one transaction at a time")
-    changes = []
-    (changeBytes, changedRows, unmatchedUpdates, rowsOfEvent, firstChange) = (0, 0, 0, 0, 0)
-    (failedEvent, failedStatement, failureDetail, rowFailure) = (nil, nil, nil, nil)
+    (changes, hasDroppedChanges) = ([], false)
+    restore(Totals())
     switch tables.writer.session {
     case .sqlite(let connection): try await write(to: connection, body)
     case .postgres(let connection): try await write(to: connection, body)
@@ -127,15 +133,74 @@ public final class EventWriter {
     }
   }
 
+  // MARK: Rejected events
+
+  /// Runs `body` in a savepoint, within `write`. If an event is rejected, it calls `onRejection` and undoes all of `body`.
+  public func attempt(
+    _ body: () async throws(DatabaseError) -> Void, onRejection: (DatabaseError) throws(DatabaseError) -> Void
+  )
+    async throws(DatabaseError)
+  {
+    if !pending.isEmpty { try await postgres?.drain() }
+    let before = totals
+    try control("SAVEPOINT varve_attempt")
+    do throws(DatabaseError) {
+      try await body()
+      try await postgres?.drain()
+    } catch {
+      guard case .rejected = error else { throw error }
+      try onRejection(error)
+      if let postgres {
+        // After a failure the server skips everything up to the next sync.
+        try postgres.sendSync()
+        try await postgres.readReplies(downTo: 0)
+        (postgres.failure, pending) = (nil, [])
+      }
+      try control("ROLLBACK TO varve_attempt")
+      restore(before)
+    }
+    try control("RELEASE varve_attempt")
+  }
+
+  /// True if a failed event has left nothing: SQLite undoes a statement that violates a constraint, and keeps the transaction.
+  public func isUndone(after error: DatabaseError) -> Bool {
+    sqlite != nil && rowsOfEvent == 0 && error == .rejected(.constraint)
+  }
+
+  /// Continues after an event for which `isUndone` is true.
+  public func forgetFailedEvent() { restore(beforeEvent) }
+
+  private var totals: Totals {
+    Totals(
+      changes: changes.count, changeBytes: changeBytes, changedRows: changedRows,
+      unmatchedUpdates: unmatchedUpdates)
+  }
+
+  private func restore(_ totals: Totals) {
+    changes.removeLast(max(0, changes.count - totals.changes))
+    (changeBytes, changedRows, unmatchedUpdates) = (
+      totals.changeBytes, totals.changedRows, totals.unmatchedUpdates
+    )
+    (beforeEvent, rowsOfEvent, firstChange) = (totals, 0, changes.count)
+    (failedEvent, failedStatement, failureDetail, rowFailure) = (nil, nil, nil, nil)
+  }
+
+  private func control(_ sql: StaticString) throws(DatabaseError) {
+    try sqlite?.statement(sql).execute([])
+    try postgres?.sendPlain(sql.description, .session)
+  }
+
   // MARK: Results
 
   private func begin(_ statement: Int, of event: Int) {
-    if event != current.event { rowsOfEvent = 0 }
+    if event != current.event { (rowsOfEvent, beforeEvent) = (0, totals) }
     current = (event, statement)
   }
 
   private func collect(_ values: () throws(DatabaseError) -> [SQLValue]) {
-    guard rowFailure == nil, let table = statements[current.statement].observed else { return }
+    guard rowFailure == nil, !hasDroppedChanges, let table = statements[current.statement].observed else {
+      return
+    }
     var row: [SQLValue]
     do { row = try values() } catch {
       rowFailure = error
@@ -144,6 +209,10 @@ public final class EventWriter {
     row.normalizeReals(of: table.columns)
     changeBytes += row.memoryBytes
     if changeBytes > limits.changeBytesMaximum {
+      if mayDropChanges {
+        (changes, firstChange, hasDroppedChanges) = ([], 0, true)
+        return
+      }
       rowFailure = .exceeded(.memory(bytes: limits.changeBytesMaximum))
     }
     let isDeletion = statements[current.statement].checked.write?.kind == .delete

@@ -105,7 +105,7 @@ final class SQLiteConnection: @unchecked Sendable {
       }
       try run(
         script: """
-          PRAGMA synchronous = NORMAL;
+          PRAGMA synchronous = \(settings.isDurable ? "NORMAL" : "OFF");
           PRAGMA foreign_keys = ON;
           PRAGMA wal_autocheckpoint = \(settings.checkpointPages);
           PRAGMA journal_size_limit = \(settings.journalBytesMaximum);
@@ -350,6 +350,8 @@ public struct SQLiteSettings: Hashable, Sendable {
   public var journalBytesMaximum = 64 << 20
   /// The maximum number of cached prepared statements per connection.
   public var statementsMaximum = 256
+  /// False for a file that is deleted after a crash, and therefore needs no syncs.
+  public var isDurable = true
   /// The number of reading connections.
   public var readers = 2
   /// The readers of tables that several clients share, whose queries may be slow.

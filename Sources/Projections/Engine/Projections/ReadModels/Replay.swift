@@ -344,7 +344,7 @@ extension Replay {
     progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
   ) async throws(EngineError) -> [PartitionID: LogOffset] {
     try await withEngineErrors {
-      try await Store.buildMoment(of: projection.name, in: file.string, pool: loop.pool) {
+      try await Store.buildMoment(of: projection.name, in: file.string, pool: loop.pool, isDurable: true) {
         try await run(into: $0, to: end, progress: progress)
       }
     }

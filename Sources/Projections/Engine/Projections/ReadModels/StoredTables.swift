@@ -96,10 +96,13 @@ extension Store {
 
   /// Has `replay` build the tables of a past moment in a SQLite file, which a thread of its own writes.
   package static func buildMoment<Output: Sendable>(
-    of name: ProjectionName, in file: String, pool: BlockingPool, _ replay: (Store) async throws -> Output
+    of name: ProjectionName, in file: String, pool: BlockingPool, isDurable: Bool = false,
+    _ replay: (Store) async throws -> Output
   ) async throws -> Output {
     try await EventLoop.with(name: "past-\(name)", pool: pool) { loop in
-      let store = try await openSQLite(file, on: loop)
+      var settings = SQLiteSettings()
+      settings.isDurable = isDurable
+      let store = try await openSQLite(file, settings, on: loop)
       return try await withCleanup {
         do { return try await replay(store) } catch let error where error is EngineError || error is LogError
         {
