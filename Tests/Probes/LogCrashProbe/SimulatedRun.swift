@@ -24,7 +24,7 @@ struct SimulatedRun {
     self.pool = pool
     random = SeededRandom(seed: seed)
     topic = try TopicName("events")
-    model = [.hostile, .tornAnywhere, .journaled][Int(random.next(below: 3))]
+    model = [.hostile, .cutAnywhere, .journaled][Int(random.next(below: 3))]
     settings = Self.settings(random)
   }
 

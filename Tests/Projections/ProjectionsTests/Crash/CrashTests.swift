@@ -54,7 +54,7 @@ private struct CrashedDisk {
   init(seed: UInt64) throws {
     plan = AccountPlan(seed: seed)
     random = SeededRandom(seed: seed)
-    model = [.hostile, .tornAnywhere, .journaled][Int(random.next(below: 3))]
+    model = [.hostile, .cutAnywhere, .journaled][Int(random.next(below: 3))]
     folder = try TemporaryFolder()
     pool = try BlockingPool(name: "test", threads: 2, queueLimit: 64)
     domain = Accounts(topic: try TopicName("accounts"))

@@ -22,18 +22,24 @@ public struct CrashModel: Hashable, Sendable {
   /// `data=ordered`). Otherwise the file may end with zeros after a crash. In both cases the rest of a block
   /// that existed before may become zeros.
   public var dataBeforeSize: Bool
+  /// True when a crash keeps a prefix of the bytes that were written to a file.
+  public var writesInOrder: Bool
 
-  public init(atomicBytes: Int, names: Names, dataBeforeSize: Bool) {
+  public init(atomicBytes: Int, names: Names, dataBeforeSize: Bool, writesInOrder: Bool = false) {
     precondition(atomicBytes > 0, "the disk writes at least one byte at a time")
     self.atomicBytes = atomicBytes
     self.names = names
     self.dataBeforeSize = dataBeforeSize
+    self.writesInOrder = writesInOrder
   }
 
   /// All that POSIX and a disk with 512-byte sectors allow.
   public static let hostile = CrashModel(atomicBytes: 512, names: .unordered, dataBeforeSize: false)
   /// Like `hostile`, with writes torn at any byte.
   public static let tornAnywhere = CrashModel(atomicBytes: 1, names: .unordered, dataBeforeSize: false)
+  /// Like `hostile`, with writes that end at any byte. Unlike `tornAnywhere` it leaves no hole within a sector, which the log cannot
+  /// tell from damage to an acknowledged batch.
+  public static let cutAnywhere = CrashModel(atomicBytes: 1, names: .unordered, dataBeforeSize: false, writesInOrder: true)
   /// A journaling file system in its default mode.
   public static let journaled = CrashModel(atomicBytes: 512, names: .journaled, dataBeforeSize: true)
 }
@@ -82,7 +88,7 @@ struct FileSurvival {
   /// The number of surviving changes to size and blocks.
   let metadataKept: Int
 
-  init(_ survival: Survival, changes: [FileChange], inode: Int, atomicBytes: Int) {
+  init(_ survival: Survival, changes: [FileChange], inode: Int, model: CrashModel) {
     self.changes = changes.count
     switch survival {
     case .nothing: (pattern, salt, metadataKept) = (.nothing, 0, 0)
@@ -90,7 +96,7 @@ struct FileSurvival {
     case .random(let seed):
       let random = SeededRandom(seed: seed ^ (UInt64(truncatingIfNeeded: inode) &* 0x9e37_79b9_7f4a_7c15))
       salt = random.next()
-      pattern = Self.draw(changes, atomicBytes, random)
+      pattern = Self.draw(changes, model, random)
       metadataKept =
         switch random.next(below: 3) {
         case 0: 0
@@ -101,15 +107,15 @@ struct FileSurvival {
   }
 
   private static func draw(
-    _ changes: [FileChange], _ atomicBytes: Int, _ random: SeededRandom
-  ) -> Pattern {
+    _ changes: [FileChange], _ model: CrashModel, _ random: SeededRandom) -> Pattern {
+    let atomicBytes = model.atomicBytes
     let writes = changes.indices.filter { changes[$0].writtenRange != nil }
     guard !writes.isEmpty else { return .everything }
     let chosen = writes[Int(random.next(below: UInt64(writes.count)))]
     let range = changes[chosen].writtenRange ?? 0..<1
     let units = range.lowerBound / atomicBytes...max(range.lowerBound, range.upperBound - 1) / atomicBytes
     let unit = units.lowerBound + Int(random.next(below: UInt64(units.count)))
-    switch random.next(below: 8) {
+    switch random.next(below: model.writesInOrder ? 4 : 8) {
     case 0: return .nothing
     case 1: return .everything
     case 2, 3: return .torn(count: chosen, cut: unit, keepsHead: true)

@@ -117,7 +117,7 @@ struct SimulatedFile: Sendable {
   /// Simulates a failed write-back as in Linux: some pages reach the disk, the others are dropped but stay
   /// cached and clean. Sizes and blocks stay dirty.
   mutating func failSync(_ survival: Survival, inode: Int, model: CrashModel, with error: ErrorNumber) {
-    let kept = FileSurvival(survival, changes: pending, inode: inode, atomicBytes: model.atomicBytes)
+    let kept = FileSurvival(survival, changes: pending, inode: inode, model: model)
     persist(pending, kept, metadataKept: 0, atomicBytes: model.atomicBytes, firstOrderedByte: .max)
     for change in pending {
       if let range = change.writtenRange { lostPages.formUnion(SparseBytes.pages(of: range)) }
@@ -131,7 +131,7 @@ struct SimulatedFile: Sendable {
   func afterCrash(_ survival: Survival, inode: Int, model: CrashModel) -> SimulatedFile {
     var survivor = SimulatedFile(mode: mode, now: modified)
     survivor.durable = durable
-    let kept = FileSurvival(survival, changes: pending, inode: inode, atomicBytes: model.atomicBytes)
+    let kept = FileSurvival(survival, changes: pending, inode: inode, model: model)
     // New blocks begin after the last existing one, whose remainder has no guaranteed order.
     let pageBytes = SparseBytes.pageBytes
     let firstNewBlock = (durable.size + pageBytes - 1) / pageBytes * pageBytes
